@@ -6,6 +6,7 @@
 
 use std::fmt::Write;
 
+use anyhow::{anyhow, bail};
 use clap::Args;
 use holdfast_cli::CommandResult;
 use holdfast_cli::node_selector::NodeSelector;
@@ -42,14 +43,12 @@ pub async fn run(arguments: AnnounceArguments) -> CommandResult {
     let mut backups = Vec::new();
     for requested in time_machine {
         let share = shares.iter().find(|share| share.name.eq_ignore_ascii_case(&requested));
-        let share = share.ok_or_else(|| format!("there is no share \"{requested}\""))?;
+        let share = share.ok_or_else(|| anyhow!("there is no share \"{requested}\""))?;
         if share.read_only {
-            return Err(
-                format!("share \"{requested}\" is read-only: no backup can go there").into()
-            );
+            bail!("share \"{requested}\" is read-only: no backup can go there");
         }
         if share.name.contains(',') {
-            return Err(format!("\"{requested}\" cannot be announced: its name has a comma").into());
+            bail!("\"{requested}\" cannot be announced: its name has a comma");
         }
         backups.push(share.name.as_str());
     }

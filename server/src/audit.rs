@@ -1,5 +1,6 @@
 //! `holdfast audit`: chooses what the nodes write to their audit logs.
 
+use anyhow::bail;
 use clap::{Args, Subcommand};
 use holdfast_admin::pb;
 use holdfast_cli::json::Json;
@@ -58,7 +59,7 @@ pub fn run(command: AuditCommand) -> CommandResult {
         match command {
             AuditCommand::Set(SetAuditArguments { mut kinds, share, node }) => {
                 if kinds.len() > 1 && kinds.iter().any(|kind| kind == NO_EVENTS) {
-                    return Err(format!("{NO_EVENTS} cannot be given together with events").into());
+                    bail!("{NO_EVENTS} cannot be given together with events");
                 }
                 kinds.retain(|kind| kind != NO_EVENTS);
                 let summary =

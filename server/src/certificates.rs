@@ -4,6 +4,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use anyhow::{anyhow, bail};
 use clap::{Args, Subcommand};
 use holdfast_cli::CommandResult;
 use holdfast_cli::argument_values::{parse_days, parse_new_node_id};
@@ -192,9 +193,10 @@ fn print_status(config: &ConfigFileArgument, dir: Option<PathBuf>, json: bool) -
         (_, Some(dir)) => dir,
         (Some(NodeConfig { certificates: Some(path), .. }), None) => path.clone(),
         _ => {
-            return Err("the settings name no certificates: the nodes talk in plain text, over \
+            bail!(
+                "the settings name no certificates: the nodes talk in plain text, over \
                         loopback alone"
-                .into());
+            );
         }
     };
     let directory = CertificateDirectory::at(path);
@@ -210,10 +212,10 @@ fn print_status(config: &ConfigFileArgument, dir: Option<PathBuf>, json: bool) -
         .and_then(|node_certificates| node_certificates.dns_names.first())
         .map_or("", String::as_str);
     let Some((node, cluster_id)) = parse_peer_name(name) else {
-        return Err(format!("\"{name}\" is not the name of a node").into());
+        bail!("\"{name}\" is not the name of a node");
     };
     if let Some(config) = config.filter(|config| config.id != node) {
-        return Err(format!("the settings are node {}'s", config.id.0).into());
+        bail!("the settings are node {}'s", config.id.0);
     }
     directory.credentials(cluster_id, node)?;
     Ok(())
@@ -279,13 +281,14 @@ pub fn issuer_for_init(
     config: &NodeConfig,
     authority: Option<&Path>,
     cluster_id: Option<Guid>,
-) -> Result<Option<CertificateAuthority>, Box<dyn std::error::Error + Send + Sync>> {
+) -> anyhow::Result<Option<CertificateAuthority>> {
     match (&config.certificates, authority) {
         (None, None) => Ok(None),
-        (None, Some(_)) => Err("the settings name no folder for certificates: add certificates = \
+        (None, Some(_)) => Err(anyhow!(
+            "the settings name no folder for certificates: add certificates = \
                                 \"/etc/holdfast/certificates\" to [cluster], or leave --authority \
                                 out"
-        .into()),
+        )),
         (Some(_), Some(directory)) => {
             let new_id = || new_cluster_id(&HostRandom);
             Ok(Some(CertificateAuthority::open_or_create(
@@ -294,22 +297,20 @@ pub fn issuer_for_init(
         }
         (Some(directory), None) => {
             let Some(id) = cluster_id else {
-                return Err(
+                bail!(
                     "the settings name certificates: say --authority with the folder of the \
                             cluster's authority, which is made if there is none; --token; or, where the \
                             node's certificate was issued elsewhere, --cluster-id"
-                        .into(),
                 );
             };
             let directory = CertificateDirectory::at(directory);
             if !fs::exists(directory.identity_path()).unwrap_or(false) {
-                return Err(format!(
+                bail!(
                     "{}: there is no certificate yet. Where the authority is, run `holdfast cluster \
                      certificates issue --node {}` and bring its folder here; or say --authority",
                     directory.identity_path().display(),
                     config.id.0
-                )
-                .into());
+                );
             }
             directory.credentials(id, config.id)?;
             Ok(None)

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use anyhow::{anyhow, bail};
 use clap::{Subcommand, ValueEnum};
 use holdfast_cli::argument_values::parse_volume_id;
 use holdfast_cli::node_selector::{ConfigFileArgument, NodeSelector, print_success};
@@ -158,12 +159,11 @@ async fn adopt_volume(volume: u64, is_confirmed: bool, node: NodeSelector) -> Co
     let status = client.status().await?;
     let Some(missing) = status.missing_volumes.iter().find(|missing| missing.volume == volume)
     else {
-        return Err(format!(
+        bail!(
             "node {} does not wait for a volume {volume}: it is this cluster's volume already, or not in the \
              node's configuration file. `holdfast status` names the volumes that a node waits for",
             status.node
-        )
-        .into());
+        );
     };
     let prompt = format!(
         "This gives volume {volume} a new mark, for the cluster of node {}.\n\n\
@@ -210,10 +210,9 @@ async fn init(
     let issuer = certificates::issuer_for_init(&config, authority.as_deref(), cluster_id)?;
     let existing_cluster = cluster_id.or(issuer.as_ref().map(|issuer| issuer.cluster_id()));
     if options.join && existing_cluster.is_none() {
-        return Err(
+        bail!(
             "which cluster is the node to join? --cluster-id says it (`holdfast status` on \
                     one of its nodes shows it); --authority and --token know it, too"
-                .into(),
         );
     }
     let id = existing_cluster.unwrap_or_else(|| new_cluster_id(&HostRandom));
@@ -253,7 +252,7 @@ fn make_certificate_directory(config: &NodeConfig) -> CommandResult {
     let parent_exists = directory.parent().is_some_and(Path::is_dir);
     if parent_exists && config.data_directory.is_dir() {
         create_private_directory_owned_like(directory, &config.data_directory)
-            .map_err(|error| format!("{}: {error}", directory.display()))?;
+            .map_err(|error| anyhow!("{}: {error}", directory.display()))?;
     }
     Ok(())
 }
@@ -277,9 +276,9 @@ fn existing_cluster_argument(
 
 /// Refuses to bootstrap a second cluster by mistake. A single node has a quorum by itself, and
 /// would serve the same storage as the existing cluster without sharing its locks.
-fn ensure_no_second_cluster(config: &NodeConfig, argument: Option<&str>) -> Result<(), String> {
+fn ensure_no_second_cluster(config: &NodeConfig, argument: Option<&str>) -> anyhow::Result<()> {
     match argument {
-        Some(argument) if config.peers.len() == 1 => Err(format!(
+        Some(argument) if config.peers.len() == 1 => Err(anyhow!(
             "{argument} means a cluster of other nodes, and the settings name node {} alone, which would \
              begin a second one on the same storage. If the cluster is there already, add --join; if \
              it is still to begin, list all of its nodes as [[cluster.peer]]. A cluster of this node \
@@ -300,15 +299,15 @@ fn init_command_for_peers(id: Guid, name: &str, authority: Option<&Path>) -> Str
     format!("holdfast cluster init --config FILE {cluster_argument}{name}")
 }
 
-pub(super) fn parse_cluster_id(text: &str) -> Result<Guid, String> {
+pub(super) fn parse_cluster_id(text: &str) -> anyhow::Result<Guid> {
     text.parse().map_err(|_| {
-        "not a cluster's id; it looks like 01234567-89ab-4cde-8f01-23456789abcd".to_owned()
+        anyhow!("not a cluster's id; it looks like 01234567-89ab-4cde-8f01-23456789abcd")
     })
 }
 
 /// Checks a cluster's name. The part before the first dot is the NetBIOS name, and the whole is the
 /// DNS name.
-fn parse_cluster_name(text: &str) -> Result<String, String> {
+fn parse_cluster_name(text: &str) -> anyhow::Result<String> {
     let label_fits = |label: &str, length_max: usize| {
         let letter = |c: char| c.is_ascii_alphanumeric() || c == '-';
         !label.is_empty() && label.len() <= length_max && label.chars().all(letter)
@@ -318,9 +317,10 @@ fn parse_cluster_name(text: &str) -> Result<String, String> {
     if netbios_fits && labels.all(|label| label_fits(label, 63)) && text.len() <= 255 {
         return Ok(text.to_owned());
     }
-    Err("a name has letters, digits and hyphens, and dots between its parts, of which the first \
+    Err(anyhow!(
+        "a name has letters, digits and hyphens, and dots between its parts, of which the first \
          has at most 15 characters"
-        .to_owned())
+    ))
 }
 
 #[cfg(test)]
@@ -350,18 +350,18 @@ mod tests {
         id: Option<Guid>,
         authority: Option<&Path>,
         join: bool,
-    ) -> Result<(), String> {
+    ) -> anyhow::Result<()> {
         let name = DEFAULT_NAME.to_owned();
         let authority = authority.map(Path::to_owned);
         let done = init(file.to_owned(), id, name, authority, InitOptions { join, token: false });
-        done.await.map_err(|error| error.to_string())
+        done.await
     }
 
     #[tokio::test]
     async fn a_second_node_must_join_instead_of_beginning_the_cluster_again() {
         let scratch = TempDir::new().unwrap();
         let file = write_config(&scratch, "plain", "");
-        let refused = try_init(&file, Some(CLUSTER), None, false).await.unwrap_err();
+        let refused = try_init(&file, Some(CLUSTER), None, false).await.unwrap_err().to_string();
         assert!(refused.contains("add --join"), "{refused}");
         assert!(!file.with_file_name("node").exists(), "nothing was begun");
         try_init(&file, Some(CLUSTER), None, true).await.unwrap();
@@ -371,7 +371,8 @@ mod tests {
         let first = write_config(&scratch, "first", certificates);
         try_init(&first, None, Some(&authority), false).await.unwrap();
         let second = write_config(&scratch, "second", certificates);
-        let refused = try_init(&second, None, Some(&authority), false).await.unwrap_err();
+        let refused =
+            try_init(&second, None, Some(&authority), false).await.unwrap_err().to_string();
         assert!(refused.starts_with("an authority that is there already"), "{refused}");
         try_init(&second, None, Some(&authority), true).await.unwrap();
     }

@@ -1,9 +1,9 @@
 //! `holdfast config`: checks a configuration file before a node depends on it.
 
-use std::error::Error;
 use std::net::{SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 
+use anyhow::bail;
 use clap::Subcommand;
 use holdfast_cli::node_selector::{ConfigFileArgument, print_success};
 use holdfast_cli::{CommandResult, block_on};
@@ -165,7 +165,7 @@ pub fn run(command: ConfigCommand) -> CommandResult {
         let problems = block_on(fence_problems(&config))?;
         if !problems.is_empty() {
             let problems = problems.join("\n");
-            return Err(format!("{}: the fence cannot work: {problems}", file.display()).into());
+            bail!("{}: the fence cannot work: {problems}", file.display());
         }
     }
     print_success(format_args!("{}: {}", file.display(), format_summary(&config)))
@@ -177,7 +177,7 @@ fn is_for_this_host(config: &NodeConfig) -> bool {
 }
 
 /// Checks the fence methods as a node does at its start.
-async fn fence_problems(config: &NodeConfig) -> Result<Vec<String>, Box<dyn Error + Send + Sync>> {
+async fn fence_problems(config: &NodeConfig) -> anyhow::Result<Vec<String>> {
     Ok(NodeFencer::new(&config.fence, FenceContext::for_checks(config)?).check().await)
 }
 

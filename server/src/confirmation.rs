@@ -2,6 +2,7 @@
 
 use std::io::{self, IsTerminal, Write};
 
+use anyhow::{anyhow, bail};
 use holdfast_input::SizeLimit;
 
 /// The only input that confirms.
@@ -12,19 +13,19 @@ const YES: &str = "yes";
 ///
 /// # Errors
 /// The answer is not "yes", or there is no terminal to ask at.
-pub fn confirm(prompt: &str, is_confirmed: bool) -> Result<(), String> {
+pub fn confirm(prompt: &str, is_confirmed: bool) -> anyhow::Result<()> {
     if is_confirmed {
         return Ok(());
     }
     if !io::stdin().is_terminal() {
-        return Err(format!("{prompt}\nNothing was done. To confirm this, add --yes"));
+        bail!("{prompt}\nNothing was done. To confirm this, add --yes");
     }
     eprint!("{prompt}\nType \"{YES}\" to go on: ");
-    io::stderr().flush().map_err(|error| error.to_string())?;
+    io::stderr().flush()?;
     let answer = holdfast_input::read_line(io::stdin().lock(), SizeLimit::ANSWER);
-    let answer = answer.map_err(|error| format!("nothing was done: {error}"))?;
+    let answer = answer.map_err(|error| anyhow!("nothing was done: {error}"))?;
     match answer.trim().eq_ignore_ascii_case(YES) {
         true => Ok(()),
-        false => Err("nothing was done".to_owned()),
+        false => Err(anyhow!("nothing was done")),
     }
 }

@@ -84,9 +84,7 @@ fn exit_status(findings: &[DoctorFinding]) -> u8 {
 
 type DoctorReport = (NodeConfig, Vec<DoctorFinding>);
 
-fn run_checks(
-    arguments: &DoctorArguments,
-) -> Result<DoctorReport, Box<dyn std::error::Error + Send + Sync>> {
+fn run_checks(arguments: &DoctorArguments) -> anyhow::Result<DoctorReport> {
     let config = arguments.config.load()?;
     let trials =
         arguments.trials || config.data_directory.parent().is_some_and(dev::is_dev_directory);

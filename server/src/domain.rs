@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
+use anyhow::{anyhow, bail};
 use clap::{Subcommand, ValueEnum};
 use holdfast_admin::{AdminClient, pb};
 use holdfast_cli::argument_values::parse_yes_or_no;
@@ -161,7 +162,7 @@ pub fn run(command: DomainCommand) -> CommandResult {
             }
             DomainCommand::Keytab { file, map_names, drop_old_keys, node } => {
                 let keytab = holdfast_input::read_file(&file, SizeLimit::KEYTAB)
-                    .map_err(|error| format!("{}: {error}", file.display()))?;
+                    .map_err(|error| anyhow!("{}: {error}", file.display()))?;
                 let request = pb::PutKeytabRequest { keytab, maps_names: map_names, drop_old_keys };
                 upload_keytab(&mut node.connect().await?, request).await
             }
@@ -192,10 +193,9 @@ async fn upload_keytab(client: &mut AdminClient, request: pb::PutKeytabRequest) 
     client.put_keytab(request).await?;
     // A node of an older version ignores the option, and does not report this field.
     if drop_old_keys && !client.status().await?.in_domain {
-        return Err(
+        bail!(
             "the new keys are in use, but the old ones were not dropped: this node runs an older \
                     program. Update every node, and run this again"
-                .into(),
         );
     }
     let deadline = Instant::now() + KEYTAB_ACTIVATION_TIMEOUT;
@@ -214,7 +214,7 @@ async fn upload_keytab(client: &mut AdminClient, request: pb::PutKeytabRequest) 
 fn rules_request(
     ntlm: Option<NtlmChoice>,
     administrators: Vec<String>,
-) -> Result<pb::SetDomainRulesRequest, String> {
+) -> anyhow::Result<pb::SetDomainRulesRequest> {
     let ntlm = ntlm.map(|choice| match choice {
         NtlmChoice::ClusterUsers => pb::NtlmRule::ClusterUsers.into(),
         NtlmChoice::AllUsers => pb::NtlmRule::AllUsers.into(),
@@ -222,7 +222,7 @@ fn rules_request(
     });
     let none = administrators.iter().any(|sid| sid == NO_GROUPS);
     if none && administrators.len() > 1 {
-        return Err(format!("--administrators {NO_GROUPS} cannot be given together with a group"));
+        bail!("--administrators {NO_GROUPS} cannot be given together with a group");
     }
     let sids = if none { Vec::new() } else { administrators };
     let administrators = (none || !sids.is_empty()).then_some(pb::DomainAdministrators { sids });
@@ -243,40 +243,35 @@ struct ComputerAccount {
 
 impl ComputerAccount {
     /// Creates the account, or changes its password. Returns the keytab.
-    fn join(
-        &self,
-        current: &pb::DomainStatus,
-    ) -> Result<Vec<u8>, Box<dyn std::error::Error + Send + Sync>> {
+    fn join(&self, current: &pb::DomainStatus) -> anyhow::Result<Vec<u8>> {
         if !current.realm.is_empty() && !current.realm.eq_ignore_ascii_case(&self.domain) {
-            return Err(format!(
+            bail!(
                 "the cluster is a member of {}: run `holdfast domain leave` first",
                 current.realm
-            )
-            .into());
+            );
         }
         let password = password::read(&self.user)?;
         let name = format!("{}$", self.computer_name());
         let is_own = current.account.eq_ignore_ascii_case(&name) && !current.keys_refused;
         if !is_own && !self.take_over && self.exists(&password)? {
-            return Err(format!(
+            bail!(
                 "the domain has an account {name} already, and this cluster does not have its keys; nothing was \
                  changed. A cluster or host that uses the account would stop working, so each cluster needs a name \
                  of its own (`holdfast cluster init --name`). If nothing else uses it, add --take-over-account"
-            )
-            .into());
+            );
         }
         let directory = PrivateTempDirectory::new()?;
         let keytab = directory.0.join("keytab");
         let mut join = self.adcli("join");
         join.args(self.join_arguments(&keytab));
         if !run_with_password(&mut join, &password)?.status.success() {
-            return Err("adcli has failed; nothing was changed in the cluster".into());
+            bail!("adcli has failed; nothing was changed in the cluster");
         }
         Ok(holdfast_input::read_file(&keytab, SizeLimit::KEYTAB)?)
     }
 
     /// True if the domain has an account with the name of the cluster.
-    fn exists(&self, password: &str) -> Result<bool, String> {
+    fn exists(&self, password: &str) -> anyhow::Result<bool> {
         let mut show = self.adcli("show-computer");
         show.arg(self.host_name()).stdout(Stdio::null()).stderr(Stdio::piped());
         let output = run_with_password(&mut show, password)?;
@@ -285,7 +280,7 @@ impl ComputerAccount {
         if output.status.success() || message.contains("No computer account for") {
             return Ok(output.status.success());
         }
-        Err(format!("{}\nadcli has failed; nothing was changed in the cluster", message.trim_end()))
+        Err(anyhow!("{}\nadcli has failed; nothing was changed in the cluster", message.trim_end()))
     }
 
     fn computer_name(&self) -> String {
@@ -322,15 +317,15 @@ impl ComputerAccount {
     }
 }
 
-fn run_with_password(adcli: &mut Command, password: &str) -> Result<Output, String> {
+fn run_with_password(adcli: &mut Command, password: &str) -> anyhow::Result<Output> {
     let mut child = adcli
         .stdin(Stdio::piped())
         .spawn()
-        .map_err(|error| format!("cannot run adcli: {error}; install the package adcli"))?;
+        .map_err(|error| anyhow!("cannot run adcli: {error}; install the package adcli"))?;
     if let Some(mut input) = child.stdin.take() {
-        input.write_all(password.as_bytes()).map_err(|error| format!("adcli: {error}"))?;
+        input.write_all(password.as_bytes()).map_err(|error| anyhow!("adcli: {error}"))?;
     }
-    child.wait_with_output().map_err(|error| format!("adcli: {error}"))
+    child.wait_with_output().map_err(|error| anyhow!("adcli: {error}"))
 }
 
 /// A directory for secrets that only this user can read. It is removed in the end.

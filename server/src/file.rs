@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use anyhow::bail;
 use clap::Subcommand;
 use holdfast_admin::{AdminClient, pb};
 use holdfast_cli::json::Json;
@@ -81,14 +82,12 @@ pub fn run(command: FileCommand) -> CommandResult {
     })
 }
 
-type Error = Box<dyn std::error::Error + Send + Sync>;
-
 /// Converts a path in any accepted form to `share/path`, once for each share that contains it.
 pub async fn resolve_paths(
     client: &mut AdminClient,
     path: &str,
     node: &NodeSelector,
-) -> Result<Vec<String>, Error> {
+) -> anyhow::Result<Vec<String>> {
     if path.is_empty() {
         return Ok(vec![String::new()]);
     }
@@ -100,7 +99,7 @@ async fn list_files_under(
     client: &mut AdminClient,
     paths: &[String],
     user: &str,
-) -> Result<Vec<pb::OpenFile>, Error> {
+) -> anyhow::Result<Vec<pb::OpenFile>> {
     let mut files = BTreeMap::new();
     for path in paths {
         files.extend(client.files(path, user).await?.into_iter().map(|file| (file.id, file)));
@@ -113,7 +112,7 @@ async fn explain_empty_list(
     client: &mut AdminClient,
     paths: &[String],
     user: &str,
-) -> Result<String, Error> {
+) -> anyhow::Result<String> {
     let is_known = |names: &[String], requested: &str| {
         names.iter().any(|name| FoldedName::new(name) == FoldedName::new(requested))
     };
@@ -135,7 +134,7 @@ async fn explain_empty_list(
 }
 
 /// Closes an open file by its number, or everything that is open at a path, but not below it.
-async fn close(client: &mut AdminClient, file: &str, node: &NodeSelector) -> Result<(), Error> {
+async fn close(client: &mut AdminClient, file: &str, node: &NodeSelector) -> anyhow::Result<()> {
     if let Ok(id) = file.parse() {
         client.close_file(id).await?;
         return print_success(format_args!("{id} is closed."));
@@ -145,13 +144,12 @@ async fn close(client: &mut AdminClient, file: &str, node: &NodeSelector) -> Res
     let (exact, below): (Vec<_>, Vec<_>) =
         files.into_iter().partition(|file| is_at_any_path(file, &paths));
     if exact.is_empty() {
-        return Err(match below.len() {
+        bail!(match below.len() {
             0 => explain_empty_list(client, &paths, "").await?,
             count => format!(
                 "\"{file}\" itself is not open, but {count} below it: `holdfast file list` shows their numbers"
             ),
-        }
-        .into());
+        });
     }
     for file in exact {
         client.close_file(file.id).await?;

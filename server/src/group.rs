@@ -1,5 +1,6 @@
 //! `holdfast group`: manages groups of the cluster's users.
 
+use anyhow::anyhow;
 use clap::Subcommand;
 use holdfast_admin::pb;
 use holdfast_cli::json::Json;
@@ -80,7 +81,7 @@ pub fn run(command: GroupCommand) -> CommandResult {
                 let mut groups = client.groups().await?.into_iter();
                 let group = groups.find(|group| FoldedName::new(&group.name) == requested);
                 let group = group.ok_or_else(|| {
-                    format!("there is no group \"{name}\"; `holdfast group list` lists them")
+                    anyhow!("there is no group \"{name}\"; `holdfast group list` lists them")
                 })?;
                 let columns: TableColumns<'_, String> = &[("NAME", String::clone)];
                 format.print(&group.members, |name| name.as_str().into(), columns, String::clone);

@@ -211,7 +211,7 @@ pub fn main() -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("holdfast: {error}");
-            serve::exit_status(&*error, std::env::var_os("NOTIFY_SOCKET").is_some())
+            serve::exit_status(&error, std::env::var_os("NOTIFY_SOCKET").is_some())
         }
     }
 }

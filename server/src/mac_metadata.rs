@@ -3,6 +3,7 @@
 
 use std::path::PathBuf;
 
+use anyhow::bail;
 use clap::Args;
 use holdfast_cli::node_selector::print_success;
 use holdfast_cli::{CommandResult, block_on};
@@ -44,7 +45,7 @@ pub fn run(arguments: MacMetadataArguments) -> CommandResult {
         if !report.failed.is_empty() {
             let failed = report.failed.len();
             let found = report.found;
-            return Err(format!("{found} files are done, {failed} are not").into());
+            bail!("{found} files are done, {failed} are not");
         }
         let found = report.found;
         let examined = report.examined;

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 
+use anyhow::bail;
 use clap::Args;
 use holdfast_admin::pb;
 use holdfast_admin::pb::change_members_request::Change;
@@ -116,11 +117,7 @@ async fn run_to_completion(change: Change, common: MemberChangeOptions) -> Comma
             return print_success(format_args!("{}, after {elapsed:.2} s", reply.text));
         }
         if progress.has_timed_out() {
-            return Err(format!(
-                "not done after {wait} s ({}); repeat the command to go on with it",
-                reply.text
-            )
-            .into());
+            bail!("not done after {wait} s ({}); repeat the command to go on with it", reply.text);
         }
         progress.pause(&reply.text).await;
     }

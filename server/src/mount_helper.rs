@@ -4,6 +4,7 @@
 use std::path::Path;
 use std::time::Duration;
 
+use anyhow::bail;
 use clap::Args;
 use futures::future::join_all;
 use holdfast_cli::node_selector::{ConfigFileArgument, print_success};
@@ -44,7 +45,7 @@ pub fn run(arguments: &MountHelperArguments) -> CommandResult {
         ));
     }
     if !rustix::process::geteuid().is_root() {
-        return Err("only root can mount: run the mount helper as root".into());
+        bail!("only root can mount: run the mount helper as root");
     }
     log_to_stderr();
     block_on(async {
@@ -80,21 +81,21 @@ async fn serve_request(
     config_path: &Path,
     request: &RemountRequest,
     volume: VolumeId,
-) -> Result<(), String> {
+) -> anyhow::Result<()> {
     if !request.claim()? {
         return Ok(());
     }
     // An administrator may have corrected the file since the last attempt.
-    let config = NodeConfig::load(config_path).map_err(|error| error.to_string())?;
+    let config = NodeConfig::load(config_path)?;
     if let Some(path) =
         config.volumes.get(&volume).filter(|_| needs_remount_helper(&config, volume))
     {
         remount(&config, volume, path).await?;
     }
-    request.finish()
+    Ok(request.finish()?)
 }
 
-async fn remount(config: &NodeConfig, volume: VolumeId, path: &Path) -> Result<(), String> {
+async fn remount(config: &NodeConfig, volume: VolumeId, path: &Path) -> anyhow::Result<()> {
     MountTable::check_fstab(path)?;
     tracing::info!(path = %path.display(), "mounting volume {} anew", volume.0);
     match config.fence.unfence_command(volume) {

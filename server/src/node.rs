@@ -1,5 +1,6 @@
 //! `holdfast node`: commands for single nodes of a running cluster.
 
+use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
 use holdfast_admin::{AdminClient, pb};
 use holdfast_cli::argument_values::{parse_node_id, parse_seconds};
@@ -107,7 +108,7 @@ pub fn run(command: NodeCommand) -> CommandResult {
                 let status = node.connect().await?.status().await?;
                 let filter = NodeFilter(number);
                 if status.nodes.iter().all(|node| !filter.matches(node.id)) {
-                    return Err("there is no such node".into());
+                    bail!("there is no such node");
                 }
                 let nodes: Vec<pb::Node> =
                     status.nodes.iter().filter(|node| filter.matches(node.id)).cloned().collect();
@@ -138,7 +139,7 @@ async fn fence(arguments: FenceArguments) -> CommandResult {
     if !yes {
         let status = client.status().await?;
         let target = status.nodes.iter().find(|node| node.id == number);
-        let target = target.ok_or("there is no such node: `holdfast node status` lists them")?;
+        let target = target.context("there is no such node: `holdfast node status` lists them")?;
         confirm(&if confirmed { confirm_off_prompt(target) } else { fence_prompt(target) }, false)?;
     }
     let mut request = pb::FenceNodeRequest { node: number, incarnation: 0, force, confirmed };
@@ -171,11 +172,10 @@ async fn fence(arguments: FenceArguments) -> CommandResult {
         let attempts: String = reply.failures.iter().map(attempts).collect();
         let state_text = format!("{}{attempts}", reply.detail);
         if progress.has_timed_out() {
-            return Err(format!(
+            bail!(
                 "no proof that node {number} can touch no storage after {wait} s ({state_text}); what \
                  it holds open waits. `holdfast status` on the other nodes says what they tried"
-            )
-            .into());
+            );
         }
         progress.pause(&state_text).await;
     }
@@ -200,11 +200,10 @@ async fn drain(arguments: DrainArguments) -> CommandResult {
             pluralize(reply.opens, "open file")
         );
         if progress.has_timed_out() {
-            return Err(format!(
+            bail!(
                 "node {number} is not drained after {wait} s: {state_text}. It goes on draining; \
                  `holdfast node resume {number}` takes it back"
-            )
-            .into());
+            );
         }
         progress.pause(&state_text).await;
     }
@@ -246,6 +245,6 @@ async fn drain_once(
     client: &mut AdminClient,
     node: u64,
     force: bool,
-) -> Result<pb::DrainNodeReply, Box<dyn std::error::Error + Send + Sync>> {
+) -> anyhow::Result<pb::DrainNodeReply> {
     Ok(client.drain_node(pb::DrainNodeRequest { node, force }).await?)
 }

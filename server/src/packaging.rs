@@ -4,6 +4,7 @@ use std::fs;
 use std::io;
 use std::path::PathBuf;
 
+use anyhow::anyhow;
 use clap::{Args, Command};
 use clap_complete::Shell;
 use holdfast_cli::CommandResult;
@@ -40,7 +41,7 @@ pub fn write_man_pages(arguments: &ManPagesArguments, program: Command) -> Comma
     let directory = &arguments.folder;
     fs::create_dir_all(directory)
         .and_then(|()| clap_mangen::generate_to(program, directory))
-        .map_err(|error| format!("{}: {error}", directory.display()).into())
+        .map_err(|error| anyhow!("{}: {error}", directory.display()))
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use anyhow::anyhow;
 use clap::Args;
 use holdfast_admin::{ActionOutcome, AdminAction, AuditActor, format_age, format_timestamp};
 use holdfast_cli::CommandResult;
@@ -90,7 +91,7 @@ async fn recover(
     for (volume, mut id_file) in id_files {
         HostRandom.fill(&mut id_file.random_id.0);
         let path = &config.volumes[&volume];
-        id_file.replace(path).map_err(|error| format!("{}: {error}", path.display()))?;
+        id_file.replace(path).map_err(|error| anyhow!("{}: {error}", path.display()))?;
         new_ids.insert(volume, id_file.random_id);
     }
     Ok(survivor.take_over(&new_ids, &HostRandom).await?)
@@ -100,19 +101,19 @@ async fn recover(
 fn read_volume_id_files(
     config: &NodeConfig,
     survivor: &SurvivingNode,
-) -> Result<BTreeMap<VolumeId, VolumeIdFile>, String> {
+) -> anyhow::Result<BTreeMap<VolumeId, VolumeIdFile>> {
     let cluster_id = survivor.state().cluster().map(|cluster| cluster.cluster_id);
     let mut id_files = BTreeMap::new();
     for (volume, path) in &config.volumes {
         let Some(recorded) = survivor.state().volume_guid(*volume) else { continue };
         let found =
-            VolumeIdFile::read(path).map_err(|error| format!("{}: {error}", path.display()))?;
+            VolumeIdFile::read(path).map_err(|error| anyhow!("{}: {error}", path.display()))?;
         // Any id of this cluster is accepted: an interrupted recovery may have written a new one.
         let is_ours = |id_file: &VolumeIdFile| {
             Some(id_file.cluster) == cluster_id && id_file.volume == *volume
         };
         let id_file = found.filter(is_ours).ok_or_else(|| {
-            format!(
+            anyhow!(
                 "{} is not volume {} of this cluster, whose mark is {}: is it mounted?",
                 path.display(),
                 volume.0,

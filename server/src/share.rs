@@ -4,6 +4,7 @@ mod host_options;
 
 use std::path::Path;
 
+use anyhow::anyhow;
 use clap::{ArgAction, Args, Subcommand, ValueEnum};
 use holdfast_admin::{AdminClient, AdminError, pb};
 use holdfast_cli::argument_values::{parse_ca_timeout, parse_volume_id, parse_yes_or_no};
@@ -335,7 +336,7 @@ async fn set(arguments: SetShareArguments) -> CommandResult {
     let requested = FoldedName::new(&name);
     let mut shares = client.shares().await?.into_iter();
     let share = shares.find(|share| FoldedName::new(&share.name) == requested);
-    let share = share.ok_or_else(|| format!("there is no share \"{name}\""))?;
+    let share = share.ok_or_else(|| anyhow!("there is no share \"{name}\""))?;
     let share = changes.apply_to(share);
     client.put_share(pb::Put::Change, share.clone()).await?;
     verify_host_options(&mut client, &share).await?;
@@ -355,12 +356,11 @@ async fn verify_host_options(client: &mut AdminClient, requested: &pb::Share) ->
     if stored.is_some_and(|stored| host_options::describe(stored) == options) {
         return Ok(());
     }
-    Err(format!(
+    Err(anyhow!(
         "share \"{}\" is stored without {}. Update and restart all nodes, then use `holdfast share set`",
         requested.name,
         options.join(", ")
-    )
-    .into())
+    ))
 }
 
 const COLUMNS: TableColumns<'static, pb::Share> = &[

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::{anyhow, bail};
 use clap::Args;
 use holdfast_cli::CommandResult;
 use holdfast_cli::argument_values::{parse_days, parse_hours, parse_new_node_id};
@@ -49,7 +50,7 @@ pub fn create(arguments: TokenArguments) -> CommandResult {
     let authority = CertificateAuthority::open(&arguments.authority)?;
     let config = arguments.config.load()?;
     let Some(certificates) = &config.certificates else {
-        return Err("the node's settings name no certificates: it hands none out".into());
+        bail!("the node's settings name no certificates: it hands none out");
     };
     // Otherwise the new node would get a certificate that this cluster does not accept.
     CertificateDirectory::at(certificates).credentials(authority.cluster_id(), config.id)?;
@@ -74,31 +75,28 @@ pub fn create(arguments: TokenArguments) -> CommandResult {
 }
 
 /// Asks for a token, and fetches the node's certificate with it. Returns the cluster's id.
-pub async fn fetch_certificate(
-    config: &NodeConfig,
-) -> Result<Guid, Box<dyn std::error::Error + Send + Sync>> {
+pub async fn fetch_certificate(config: &NodeConfig) -> anyhow::Result<Guid> {
     let Some(directory) = config.certificates.as_ref().map(CertificateDirectory::at) else {
-        return Err("the settings name no folder for certificates: add certificates = \
+        bail!(
+            "the settings name no folder for certificates: add certificates = \
                     \"/etc/holdfast/certificates\" to [cluster]"
-            .into());
+        );
     };
     if fs::exists(directory.identity_path())? {
-        return Err(format!(
+        bail!(
             "{}: there is a certificate already; say --cluster-id in place of --token",
             directory.identity_path().display()
-        )
-        .into());
+        );
     }
     let token: JoinToken = read_token()?.parse()?;
     let fetched = fetch_parcel(token.address, &token.parcel_id()).await;
     let sealed = fetched.map_err(|error| {
-        format!("{}: no node hands out certificates there: {error}", token.address)
+        anyhow!("{}: no node hands out certificates there: {error}", token.address)
     })?;
     let Some(sealed) = sealed else {
-        return Err(
+        bail!(
             "the token is not known there: it was used already, or its time is over; have \
                     another one made"
-                .into(),
         );
     };
     let parcel = token.open(sealed)?;
@@ -112,11 +110,10 @@ pub async fn fetch_certificate(
             directory.install_parcel(&parcel)?;
             Ok(cluster_id)
         }
-        _ => Err(format!(
+        _ => Err(anyhow!(
             "the token is for {name}, and the settings are node {}'s; have another one made",
             config.id.0
-        )
-        .into()),
+        )),
     }
 }
 

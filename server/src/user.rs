@@ -1,5 +1,6 @@
 //! `holdfast user`: manages the users who may log on.
 
+use anyhow::{anyhow, bail};
 use clap::{Args, Subcommand};
 use holdfast_admin::{check_stored_user_name, check_user_name, pb};
 use holdfast_cli::argument_values::parse_yes_or_no;
@@ -163,7 +164,7 @@ pub struct SidChange {
 
 impl SidChange {
     /// The user's SIDs after this change of `current`. None if nothing is to change.
-    fn apply_to(self, current: &pb::User) -> Result<Option<pb::Sids>, String> {
+    fn apply_to(self, current: &pb::User) -> anyhow::Result<Option<pb::Sids>> {
         if self.sid.is_none() && self.group.is_empty() {
             return Ok(None);
         }
@@ -174,7 +175,7 @@ impl SidChange {
         };
         let groups = match self.group.iter().any(|group| group == NO_GROUPS) {
             true if self.group.len() > 1 => {
-                return Err(format!("--group {NO_GROUPS} cannot be given together with a group"));
+                bail!("--group {NO_GROUPS} cannot be given together with a group");
             }
             true => Vec::new(),
             false if self.group.is_empty() => current.groups.clone(),
@@ -266,12 +267,12 @@ async fn set(name: &str, changes: UserChanges, node: &NodeSelector) -> CommandRe
     print_success(format_args!("Changed: {}", format_user(&changed)))
 }
 
-fn find_user(users: Vec<pb::User>, name: &str) -> Result<pb::User, String> {
+fn find_user(users: Vec<pb::User>, name: &str) -> anyhow::Result<pb::User> {
     let requested = FoldedName::new(name);
     let mut users = users.into_iter();
     users
         .find(|user| FoldedName::new(&user.name) == requested)
-        .ok_or_else(|| format!("there is no user \"{name}\"; `holdfast user list` lists them"))
+        .ok_or_else(|| anyhow!("there is no user \"{name}\"; `holdfast user list` lists them"))
 }
 
 const COLUMNS: TableColumns<'static, pb::User> = &[
@@ -321,22 +322,22 @@ mod tests {
         };
         let change = |sid: Option<&str>, groups: &[&str]| {
             let group = groups.iter().map(|group| (*group).to_owned()).collect();
-            SidChange { sid: sid.map(str::to_owned), group }.apply_to(&current)
+            SidChange { sid: sid.map(str::to_owned), group }.apply_to(&current).ok()
         };
         let sids = |user: &str, groups: &[&str]| {
             let groups = groups.iter().map(|group| (*group).to_owned()).collect();
-            Ok(Some(pb::Sids { user: user.to_owned(), groups }))
+            Some(Some(pb::Sids { user: user.to_owned(), groups }))
         };
-        assert_eq!(change(None, &[]), Ok(None));
+        assert_eq!(change(None, &[]), Some(None));
         let administrators = "S-1-5-32-544";
         assert_eq!(change(None, &[administrators]), sids(&current.sid, &[administrators]));
         assert_eq!(change(None, &["none"]), sids(&current.sid, &[]));
         let other = "S-1-5-21-1-2-3-1001";
         assert_eq!(change(Some(other), &[]), sids(other, &["S-1-5-32-545"]));
         assert_eq!(change(Some("own"), &["none"]), sids("", &[]));
-        assert!(change(None, &["none", administrators]).is_err());
+        assert!(change(None, &["none", administrators]).is_none());
 
-        assert_eq!(find_user(vec![current.clone()], "bob"), Ok(current));
+        assert_eq!(find_user(vec![current.clone()], "bob").unwrap(), current);
         assert!(find_user(Vec::new(), "bob").is_err());
     }
 }

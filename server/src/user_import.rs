@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
+use anyhow::{Context, anyhow, bail};
 use clap::Args;
 use holdfast_admin::{check_stored_user_name, check_user_name, pb};
 use holdfast_cli::CommandResult;
@@ -47,10 +48,17 @@ struct ParsedAccounts {
     skipped: Vec<String>,
 }
 
+/// A valid line of the file.
+enum AccountLine {
+    User(SambaAccount),
+    /// An account that is not imported, with the reason.
+    Skipped(String),
+}
+
 pub async fn run(arguments: ImportUsersArguments) -> CommandResult {
     let ImportUsersArguments { file, replace, node } = arguments;
     let content = holdfast_input::read_text_file(&file, SizeLimit::USER_LIST)
-        .map_err(|error| format!("{}: {error}", file.display()))?;
+        .map_err(|error| anyhow!("{}: {error}", file.display()))?;
     let ParsedAccounts { accounts, skipped } = parse(&content)?;
     let mut client = node.connect().await?;
     let existing_names = client.users().await?;
@@ -83,7 +91,7 @@ pub async fn run(arguments: ImportUsersArguments) -> CommandResult {
 }
 
 /// Reads all lines. An error names the lines that are wrong.
-fn parse(content: &str) -> Result<ParsedAccounts, String> {
+fn parse(content: &str) -> anyhow::Result<ParsedAccounts> {
     let mut found = ParsedAccounts::default();
     let mut errors = Vec::new();
     let mut line_by_name = BTreeMap::new();
@@ -93,42 +101,52 @@ fn parse(content: &str) -> Result<ParsedAccounts, String> {
             continue;
         }
         match parse_account(line, text) {
-            Ok(Ok(account)) => {
+            Ok(AccountLine::User(account)) => {
                 if let Some(first) = line_by_name.insert(FoldedName::new(&account.name), line) {
                     errors.push(format!("line {line}: the user of line {first} again"));
                 }
                 found.accounts.push(account);
             }
-            Ok(Err(reason)) => found.skipped.push(format!("line {line}: {reason}")),
+            Ok(AccountLine::Skipped(reason)) => {
+                found.skipped.push(format!("line {line}: {reason}"))
+            }
             Err(error) => errors.push(format!("line {line}: {error}")),
         }
     }
     fail_on_errors(errors, "the file must be the output of `pdbedit -Lw`")?;
     match found.accounts.len() {
-        0 => Err("the file has no users".to_owned()),
-        count if count > USERS_MAX => Err(format!("the file has more than {USERS_MAX} users")),
+        0 => Err(anyhow!("the file has no users")),
+        count if count > USERS_MAX => Err(anyhow!("the file has more than {USERS_MAX} users")),
         _ => Ok(found),
     }
 }
 
 /// Parses `name:uid:LM hash:NT hash:[flags]:LCT-time:`.
-fn parse_account(line: usize, text: &str) -> Result<Result<SambaAccount, String>, String> {
+fn parse_account(line: usize, text: &str) -> anyhow::Result<AccountLine> {
     let fields: Vec<&str> = text.split(':').collect();
     let [name, _, _, hash, flags, ..] = fields[..] else {
-        return Err("there are fewer than five fields".to_owned());
+        bail!("there are fewer than five fields");
     };
     let flags = flags.strip_prefix('[').and_then(|flags| flags.strip_suffix(']'));
-    let flags = flags.ok_or("the fifth field has no flags in brackets")?;
+    let flags = flags.context("the fifth field has no flags in brackets")?;
     if flags.contains(['W', 'S', 'I']) {
-        return Ok(Err(format!("\"{}\" is a computer or a domain", name.escape_debug())));
+        return Ok(AccountLine::Skipped(format!(
+            "\"{}\" is a computer or a domain",
+            name.escape_debug()
+        )));
     }
     check_stored_user_name(name)?;
     if hash.starts_with("NO PASSWORD") || hash.len() == 32 && hash.bytes().all(|b| b == b'X') {
-        return Ok(Err(format!("\"{name}\" has no password")));
+        return Ok(AccountLine::Skipped(format!("\"{name}\" has no password")));
     }
     let nt_hash =
-        parse_nt_hash(hash).ok_or("the fourth field is no hash of 32 hexadecimal digits")?;
-    Ok(Ok(SambaAccount { line, name: name.to_owned(), nt_hash, disabled: flags.contains('D') }))
+        parse_nt_hash(hash).context("the fourth field is no hash of 32 hexadecimal digits")?;
+    Ok(AccountLine::User(SambaAccount {
+        line,
+        name: name.to_owned(),
+        nt_hash,
+        disabled: flags.contains('D'),
+    }))
 }
 
 fn parse_nt_hash(text: &str) -> Option<[u8; 16]> {
@@ -138,7 +156,7 @@ fn parse_nt_hash(text: &str) -> Option<[u8; 16]> {
 }
 
 /// Refuses the file if lines are wrong. Nothing was changed then.
-fn fail_on_errors(errors: Vec<String>, remedy: &str) -> Result<(), String> {
+fn fail_on_errors(errors: Vec<String>, remedy: &str) -> anyhow::Result<()> {
     if errors.is_empty() {
         return Ok(());
     }
@@ -147,7 +165,7 @@ fn fail_on_errors(errors: Vec<String>, remedy: &str) -> Result<(), String> {
         more => format!("\n  and {more} more lines"),
     };
     let shown: Vec<String> = errors.into_iter().take(ERRORS_MAX).collect();
-    Err(format!("nobody was imported; {remedy}:\n  {}{more}", shown.join("\n  ")))
+    Err(anyhow!("nobody was imported; {remedy}:\n  {}{more}", shown.join("\n  ")))
 }
 
 #[cfg(test)]
@@ -185,13 +203,13 @@ mod tests {
             "joe:1000\n".to_owned(),
             line("ann", "+846F7EAEE8FB117AD06BDD830B7586C", "U"),
         ];
-        let error = parse(&errors.concat()).unwrap_err();
+        let error = parse(&errors.concat()).unwrap_err().to_string();
         for number in 2..=5 {
             assert!(error.contains(&format!("line {number}: ")), "{error}");
         }
         assert!(!error.contains('\u{1b}') && !error.contains("line 1: "), "{error}");
         let many = "x\n".repeat(2_000);
-        assert!(parse(&many).unwrap_err().lines().count() < 20);
+        assert!(parse(&many).unwrap_err().to_string().lines().count() < 20);
         assert!(parse("").is_err());
     }
 }

@@ -1,5 +1,6 @@
 //! `holdfast why`: explains which rule allows or denies a user's access to a file.
 
+use anyhow::bail;
 use clap::Args;
 use holdfast_admin::pb;
 use holdfast_cli::json::Json;
@@ -33,7 +34,7 @@ pub fn run(arguments: &AccessWhyArguments) -> CommandResult {
         let mut client = node.connect().await?;
         let paths = file_paths::to_share_paths(path, &client.shares().await?, &volumes);
         if paths.is_empty() {
-            return Err(format!("no share leads to \"{path}\"").into());
+            bail!("no share leads to \"{path}\"");
         }
         let mut replies = Vec::new();
         for path in paths {

@@ -13,21 +13,29 @@ pub use action::{ActionOutcome, AdminAction};
 pub use actor::AuditActor;
 pub(super) use actor::PeerCredentialsService;
 
+/// A name that is not one of the kinds of events.
+#[derive(Debug, thiserror::Error)]
+#[error("there are no events \"{0}\"; there are {known}", known = AuditKind::ALL.map(AuditKind::name).join(", "))]
+pub(crate) struct UnknownAuditKind(String);
+
+impl From<UnknownAuditKind> for Status {
+    fn from(error: UnknownAuditKind) -> Status {
+        Status::invalid_argument(error.to_string())
+    }
+}
+
 /// The command that chooses the events to record.
 pub(super) fn set_command(request: pb::SetAuditRequest) -> Result<Command, Status> {
-    let kinds = mask_from_names(&request.kinds).map_err(Status::invalid_argument)?;
+    let kinds = mask_from_names(&request.kinds)?;
     let share = (!request.share.is_empty()).then_some(request.share);
     Ok(Command::SetAudit { share, kinds })
 }
 
 /// The bit mask for kinds of events.
-pub(super) fn mask_from_names(names: &[String]) -> Result<u32, String> {
+pub(super) fn mask_from_names(names: &[String]) -> Result<u32, UnknownAuditKind> {
     let bit = |name: &String| {
         let kind = AuditKind::ALL.into_iter().find(|kind| kind.name() == name);
-        kind.map(AuditKind::bit).ok_or_else(|| {
-            let known = AuditKind::ALL.map(AuditKind::name).join(", ");
-            format!("there are no events \"{name}\"; there are {known}")
-        })
+        kind.map(AuditKind::bit).ok_or_else(|| UnknownAuditKind(name.clone()))
     };
     names.iter().try_fold(0, |all, name| Ok(all | bit(name)?))
 }

@@ -118,7 +118,7 @@ mod tests {
     struct FaultRecorder(Mutex<Vec<NodeFault>>);
 
     impl NodeFaultInjector for FaultRecorder {
-        fn inject(&self, fault: NodeFault) -> Result<(), String> {
+        fn inject(&self, fault: NodeFault) -> std::io::Result<()> {
             self.0.lock().push(fault);
             Ok(())
         }

@@ -31,9 +31,9 @@ mod volumes;
 pub use audit::{ActionOutcome, AdminAction, AuditActor};
 pub use client::{AdminClient, AdminError};
 pub use doctor::finding_from_proto as finding_from_wire;
-pub use names::{check_share_name, check_stored_user_name, check_user_name};
-pub use service::{AdminService, JoinedNode, NodeView, VolumesView};
-pub use socket::{AdminSocket, serve};
+pub use names::{InvalidName, check_share_name, check_stored_user_name, check_user_name};
+pub use service::{AdminService, AdoptError, JoinedNode, NodeView, VolumesView};
+pub use socket::{AdminSocket, ServeError, serve};
 pub use state_view::{PreJoinState, format_age, format_timestamp};
 
 /// The service's messages and stubs, generated from `proto/holdfast/admin.proto`.

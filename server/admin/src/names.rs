@@ -1,5 +1,7 @@
 //! Rules for the names of users and shares.
 
+use tonic::Status;
+
 /// The longest user name that all clients accept.
 const USER_NAME_MAX: usize = 64;
 /// The longest share name ([MS-SRVS] 2.2.4.23 leaves it open; clients stop at 80).
@@ -10,56 +12,69 @@ const RESERVED_SHARE_NAMES: [&str; 5] = ["IPC$", "ADMIN$", "PIPE", "MAILSLOT", "
 /// Characters that names of users and groups cannot have.
 const FORBIDDEN_IN_ACCOUNTS: &str = "\"/\\[]:;|=,+*?<>@";
 
+/// Why a name is refused, as a message for the administrator.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct InvalidName(String);
+
+impl From<InvalidName> for Status {
+    fn from(error: InvalidName) -> Status {
+        Status::invalid_argument(error.0)
+    }
+}
+
 /// Refuses the name of a new user if clients could not use it or people could not see all of it.
-pub fn check_user_name(name: &str) -> Result<(), String> {
+pub fn check_user_name(name: &str) -> Result<(), InvalidName> {
     check_stored_user_name(name)?;
     check_visible("a user's name", name)
 }
 
 /// Refuses the name of a new group if clients could not show it or people could not see all of it.
-pub fn check_group_name(name: &str) -> Result<(), String> {
+pub fn check_group_name(name: &str) -> Result<(), InvalidName> {
     check_stored_group_name(name)?;
     check_visible("a group's name", name)
 }
 
 /// Refuses the name of a new share if clients could not use it or people could not see all of it.
-pub fn check_share_name(name: &str) -> Result<(), String> {
+pub fn check_share_name(name: &str) -> Result<(), InvalidName> {
     check_stored_share_name(name)?;
     check_visible("a share's name", name)
 }
 
 /// Checks the name of a user that exists or was exported. Older versions accepted invisible
 /// characters.
-pub fn check_stored_user_name(name: &str) -> Result<(), String> {
+pub fn check_stored_user_name(name: &str) -> Result<(), InvalidName> {
     check_syntax("a user's name", name, USER_NAME_MAX, FORBIDDEN_IN_ACCOUNTS)
 }
 
 /// Checks the name of a group that was exported. Older versions accepted invisible characters.
-pub fn check_stored_group_name(name: &str) -> Result<(), String> {
+pub fn check_stored_group_name(name: &str) -> Result<(), InvalidName> {
     check_syntax("a group's name", name, USER_NAME_MAX, FORBIDDEN_IN_ACCOUNTS)
 }
 
 /// Checks the name of a share that exists or was exported. Older versions accepted invisible
 /// characters.
-pub fn check_stored_share_name(name: &str) -> Result<(), String> {
+pub fn check_stored_share_name(name: &str) -> Result<(), InvalidName> {
     if RESERVED_SHARE_NAMES.iter().any(|reserved| reserved.eq_ignore_ascii_case(name)) {
-        return Err(format!("\"{name}\" has a meaning of its own to clients; choose another name"));
+        return Err(InvalidName(format!(
+            "\"{name}\" has a meaning of its own to clients; choose another name"
+        )));
     }
     check_syntax("a share's name", name, SHARE_NAME_MAX, "\"/\\[]:;|=,+*?<>")
 }
 
 /// Refuses characters by which two names could look the same, or a name could reorder the text
 /// around it.
-fn check_visible(subject: &str, name: &str) -> Result<(), String> {
+fn check_visible(subject: &str, name: &str) -> Result<(), InvalidName> {
     let mut follows_visible_non_ascii = false;
     for (position, character) in (1..).zip(name.chars()) {
         let is_spelling = follows_visible_non_ascii && shapes_previous_character(character);
         if is_invisible(character) && !is_spelling {
-            return Err(format!(
+            return Err(InvalidName(format!(
                 "{subject} cannot hold the invisible character U+{:04X} (character {position}): type the \
                  name instead of pasting it",
                 u32::from(character)
-            ));
+            )));
         }
         follows_visible_non_ascii = !character.is_ascii() && !is_invisible(character);
     }
@@ -101,24 +116,28 @@ fn check_syntax(
     name: &str,
     length_max: usize,
     forbidden: &str,
-) -> Result<(), String> {
+) -> Result<(), InvalidName> {
     if name.is_empty() {
-        return Err(format!("{subject} cannot be empty"));
+        return Err(InvalidName(format!("{subject} cannot be empty")));
     }
     if name.chars().count() > length_max {
-        return Err(format!("{subject} has at most {length_max} characters"));
+        return Err(InvalidName(format!("{subject} has at most {length_max} characters")));
     }
     if name.trim() != name || name.ends_with('.') {
-        return Err(format!("{subject} neither begins nor ends with a space, nor ends with a dot"));
+        return Err(InvalidName(format!(
+            "{subject} neither begins nor ends with a space, nor ends with a dot"
+        )));
     }
     match name.chars().find(|c| c.is_control() || forbidden.contains(*c)) {
-        Some(c @ ('\\' | '@')) => Err(format!(
+        Some(c @ ('\\' | '@')) => Err(InvalidName(format!(
             "{subject} cannot hold \"{c}\": leave out the name of the domain or server"
-        )),
-        Some(c) if c.is_control() => Err(format!("{subject} cannot hold control characters")),
-        Some(c) => {
-            Err(format!("{subject} cannot hold \"{c}\"; these are not allowed: {forbidden}"))
+        ))),
+        Some(c) if c.is_control() => {
+            Err(InvalidName(format!("{subject} cannot hold control characters")))
         }
+        Some(c) => Err(InvalidName(format!(
+            "{subject} cannot hold \"{c}\"; these are not allowed: {forbidden}"
+        ))),
         None => Ok(()),
     }
 }
@@ -143,7 +162,10 @@ mod tests {
     fn invisible_characters_are_refused_in_new_names_only() {
         for name in ["\u{feff}jane", "ja\u{202e}ne", "jane\u{200b}", "ja\u{200d}ne", "a\u{2028}b"] {
             for check in [check_user_name, check_group_name, check_share_name] {
-                assert!(check(name).unwrap_err().contains("invisible character U+"), "{name:?}");
+                assert!(
+                    check(name).unwrap_err().to_string().contains("invisible character U+"),
+                    "{name:?}"
+                );
             }
             for check in [check_stored_user_name, check_stored_group_name, check_stored_share_name]
             {

@@ -76,7 +76,19 @@ pub trait VolumesView: Send + Sync {
     /// Where this node has each volume.
     fn paths(&self) -> BTreeMap<VolumeId, PathBuf>;
     /// Writes a new volume id file, which assigns the volume to this cluster.
-    async fn adopt(&self, volume: VolumeId) -> Result<(), String>;
+    async fn adopt(&self, volume: VolumeId) -> Result<(), AdoptError>;
+}
+
+/// Why a volume was not adopted.
+#[derive(Debug, thiserror::Error)]
+pub enum AdoptError {
+    #[error("the configuration of this node has no volume {}", .0.0)]
+    NotConfigured(VolumeId),
+    #[error("volume {} at {} is this cluster's volume", volume.0, path.display())]
+    AlreadyOwned { volume: VolumeId, path: PathBuf },
+    /// The volume id file could not be written.
+    #[error("{}: {reason}", path.display())]
+    WriteFailed { path: PathBuf, reason: String },
 }
 
 /// What the service needs of a node that has joined its cluster.
@@ -209,7 +221,7 @@ impl AdminService {
     }
 
     fn validate_share(&self, share: pb::Share) -> Result<ShareSettings, Status> {
-        check_stored_share_name(&share.name).map_err(Status::invalid_argument)?;
+        check_stored_share_name(&share.name)?;
         let volume = VolumeId(share.volume);
         if self.volumes.is_empty() {
             return Err(Status::failed_precondition(
@@ -328,7 +340,7 @@ impl Admin for AdminService {
         request: Request<pb::GroupRequest>,
     ) -> Result<Response<pb::Done>, Status> {
         let name = request.into_inner().name;
-        check_group_name(&name).map_err(Status::invalid_argument)?;
+        check_group_name(&name)?;
         let subject = format!("user or group \"{name}\"");
         self.submit(Command::PutGroup { name }, &subject).await
     }
@@ -382,7 +394,7 @@ impl Admin for AdminService {
         }
         let replace = request.put == i32::from(pb::Put::Change);
         if !replace {
-            check_share_name(&settings.name).map_err(Status::invalid_argument)?;
+            check_share_name(&settings.name)?;
         }
         let mut is_moved = true;
         if replace {
@@ -711,8 +723,12 @@ impl Admin for AdminService {
         let previous_state = self.storage.troubles().into_iter().find(|(id, _)| *id == volume);
         let previous_state = previous_state.map(|(_, reason)| reason).unwrap_or_default();
         let action = AdminAction::new("adopt volume", volume.0.to_string());
-        let adopted =
-            async { self.storage.adopt(volume).await.map_err(Status::failed_precondition) };
+        let adopted = async {
+            self.storage
+                .adopt(volume)
+                .await
+                .map_err(|error| Status::failed_precondition(error.to_string()))
+        };
         self.audited(action.change(format!("new mark; before: {previous_state}")), adopted).await?;
         Ok(Response::new(pb::Done {}))
     }
@@ -725,7 +741,11 @@ impl Admin for AdminService {
         let file = SettingsFile::from_state(&view.state, view.applied)
             .ok_or_else(|| Status::unavailable("the cluster has not begun yet"))?;
         let action = AdminAction::new("export settings", String::new()).change(file.summary());
-        let text = self.audited(action, async { file.to_text().map_err(Status::internal) }).await?;
+        let text = self
+            .audited(action, async {
+                file.to_text().map_err(|error| Status::internal(error.to_string()))
+            })
+            .await?;
         let as_of_micros = view.stale_since_micros();
         Ok(Response::new(pb::ExportSettingsReply { text, as_of_micros }))
     }

@@ -61,12 +61,21 @@ impl AdminSocket {
     }
 }
 
+/// Why the admin service has stopped.
+#[derive(Debug, thiserror::Error)]
+pub enum ServeError {
+    #[error(transparent)]
+    Socket(#[from] io::Error),
+    #[error(transparent)]
+    Transport(#[from] tonic::transport::Error),
+}
+
 /// Serves administrators until `stop` resolves.
 pub async fn serve(
     data_directory: &DataDirectory,
     service: Arc<AdminService>,
     stop: impl Future<Output = ()>,
-) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
+) -> Result<(), ServeError> {
     let socket = AdminSocket::locate(data_directory)?;
     let listener = socket.listen()?;
     let incoming = stream::unfold(listener, |listener| async move {

@@ -20,7 +20,7 @@ pub(super) fn merge_settings(
 ) -> Result<UserSettings, Status> {
     let mut settings = before.cloned().unwrap_or_default();
     if before.is_none() {
-        check_user_name(&request.name).map_err(Status::invalid_argument)?;
+        check_user_name(&request.name)?;
         settings.name = request.name;
     }
     if before.is_none() || !request.nt_hash.is_empty() {
@@ -98,7 +98,7 @@ pub(super) fn import_command(
 ) -> Result<Command, Status> {
     let settings = |user: pb::ImportedUser| {
         if state.user_by_name(&user.name).is_none() {
-            check_user_name(&user.name).map_err(Status::invalid_argument)?;
+            check_user_name(&user.name)?;
         }
         let nt_hash: Result<[u8; 16], _> = user.nt_hash[..].try_into();
         Ok::<_, Status>(UserSettings {

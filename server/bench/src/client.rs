@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::{anyhow, bail};
 use holdfast_cli::share_address::ServerAddress;
 use holdfast_client::connection::{ClientConnection, ConnectionMonitor, LeaseCache};
 use holdfast_client::{
@@ -139,7 +140,7 @@ impl BenchClient {
         settings: &LogonSettings,
         guid: ClientGuid,
         previous_session: SessionId,
-    ) -> Result<BenchClient, String> {
+    ) -> anyhow::Result<BenchClient> {
         let leases = Arc::<Mutex<LeaseCache>>::default();
         let connection = connect(server, &leases).await?;
         let (domain, user) = settings.user.split_once('\\').unwrap_or(("", &settings.user));
@@ -171,7 +172,7 @@ impl BenchClient {
             }
             Err(error) => {
                 connection.close();
-                Err(describe_logon_error(server, settings, error))
+                Err(anyhow!(describe_logon_error(server, settings, error)))
             }
         }
     }
@@ -328,18 +329,17 @@ pub fn with_close(create: CreateRequest) -> [Request; 2] {
 async fn connect(
     server: &ServerAddress,
     leases: &Arc<Mutex<LeaseCache>>,
-) -> Result<ClientConnection, String> {
+) -> anyhow::Result<ClientConnection> {
     let limit = CONNECT_TIMEOUT;
-    let addresses_found = match timeout(limit, lookup_host((server.host.as_str(), server.port)))
-        .await
-    {
-        Ok(Ok(addresses)) => addresses.collect::<Vec<SocketAddr>>(),
-        Ok(Err(error)) => {
-            let host = &server.host;
-            return Err(format!("no address is known for \"{host}\" ({error}); check the name"));
-        }
-        Err(_) => return Err(format!("no name server answers for \"{}\"", server.host)),
-    };
+    let addresses_found =
+        match timeout(limit, lookup_host((server.host.as_str(), server.port))).await {
+            Ok(Ok(addresses)) => addresses.collect::<Vec<SocketAddr>>(),
+            Ok(Err(error)) => {
+                let host = &server.host;
+                bail!("no address is known for \"{host}\" ({error}); check the name");
+            }
+            Err(_) => bail!("no name server answers for \"{}\"", server.host),
+        };
     let mut last_error = None;
     for address in addresses_found {
         let watcher = Arc::new(LoggingObserver);
@@ -349,15 +349,16 @@ async fn connect(
         }
     }
     Err(match last_error {
-        Some(error) if error.kind() == ErrorKind::ConnectionRefused => format!(
+        Some(error) if error.kind() == ErrorKind::ConnectionRefused => anyhow!(
             "no server listens on port {} of {}; check both (SMB uses port 445)",
-            server.port, server.host
+            server.port,
+            server.host
         ),
-        Some(error) if error.kind() == ErrorKind::TimedOut => format!(
+        Some(error) if error.kind() == ErrorKind::TimedOut => anyhow!(
             "{server} does not answer within {limit:?}; check the address, and firewalls on the way"
         ),
-        Some(error) => format!("{server} cannot be reached: {error}"),
-        None => format!("no address is known for \"{}\"; check the name", server.host),
+        Some(error) => anyhow!("{server} cannot be reached: {error}"),
+        None => anyhow!("no address is known for \"{}\"; check the name", server.host),
     })
 }
 

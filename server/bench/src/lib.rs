@@ -17,6 +17,7 @@ use std::io::Write;
 use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::{anyhow, bail};
 use clap::{Args, ValueEnum};
 use holdfast_cli::share_address::{self, ShareAddress};
 use holdfast_cli::stop_signal::StopToken;
@@ -103,7 +104,7 @@ pub struct BenchArguments {
     json: bool,
 }
 
-fn parse_duration(text: &str) -> Result<Duration, String> {
+fn parse_duration(text: &str) -> anyhow::Result<Duration> {
     let decimal = text.strip_suffix('s').unwrap_or(text).parse::<f64>().ok();
     let seconds = match decimal {
         Some(seconds) => seconds,
@@ -111,7 +112,7 @@ fn parse_duration(text: &str) -> Result<Duration, String> {
     };
     match DURATION_SECONDS.contains(&seconds) {
         true => Ok(Duration::from_secs_f64(seconds)),
-        false => Err(format!(
+        false => Err(anyhow!(
             "write a time from {} to {} seconds",
             DURATION_SECONDS.start(),
             DURATION_SECONDS.end()
@@ -120,7 +121,7 @@ fn parse_duration(text: &str) -> Result<Duration, String> {
 }
 
 /// Parses a size: `65536`, `64k` or `1m`. Returns bytes.
-fn parse_size(text: &str) -> Result<u32, String> {
+fn parse_size(text: &str) -> anyhow::Result<u32> {
     let lower = text.to_ascii_lowercase();
     let (number, unit) = match (lower.strip_suffix('k'), lower.strip_suffix('m')) {
         (Some(number), _) => (number, 1 << 10),
@@ -130,7 +131,7 @@ fn parse_size(text: &str) -> Result<u32, String> {
     let bytes = number.parse::<u32>().ok().and_then(|number| number.checked_mul(unit));
     bytes
         .filter(|bytes| IO_SIZE_BYTES.contains(bytes))
-        .ok_or_else(|| "write a size from 1k to 8m, such as 64k".to_owned())
+        .ok_or_else(|| anyhow!("write a size from 1k to 8m, such as 64k"))
 }
 
 pub fn run(arguments: BenchArguments) -> CommandResult {
@@ -158,7 +159,7 @@ async fn measure(
     };
     let first = tokio::select! {
         first = BenchClient::log_on(&target.servers[0], &account, new_guid(), SessionId(0)) => first?,
-        () = stop.requested() => return Err("interrupted".into()),
+        () = stop.requested() => bail!("interrupted"),
     };
     let server = first.logon.server;
     let bench = BenchContext {
@@ -179,7 +180,7 @@ async fn measure(
     let first = Arc::new(first);
     let results = tokio::select! {
         results = measure_all(&bench, &first, selected, arguments.json) => results,
-        () = bench.stop.grace_period_expired() => Err("interrupted".to_owned()),
+        () = bench.stop.grace_period_expired() => Err(anyhow!("interrupted")),
     };
     clean_up(&bench, first.clone()).await?;
     let results = results?;
@@ -188,9 +189,9 @@ async fn measure(
     }
     let failed = results.iter().filter(|(_, result)| is_failed(result)).count();
     match failed {
-        _ if bench.stop.is_requested() => Err("interrupted; nothing is left on the share".into()),
+        _ if bench.stop.is_requested() => Err(anyhow!("interrupted; nothing is left on the share")),
         0 => Ok(()),
-        _ => Err(format!("{failed} of {} measurements failed", selected.len()).into()),
+        _ => Err(anyhow!("{failed} of {} measurements failed", selected.len())),
     }
 }
 
@@ -205,14 +206,18 @@ async fn measure_all(
     first: &BenchClient,
     selected: &[Measurement],
     is_json: bool,
-) -> Result<Vec<(Measurement, MeasurementResult)>, String> {
+) -> anyhow::Result<Vec<(Measurement, MeasurementResult)>> {
     let print_line = |text: &str| {
         // Stop if standard output is closed.
         if !is_json && writeln!(std::io::stdout(), "{text}").is_err() {
             bench.stop.request();
         }
     };
-    bench.directory.create(first).await.map_err(|error| describe_create_error(bench, &error))?;
+    bench
+        .directory
+        .create(first)
+        .await
+        .map_err(|error| anyhow!(describe_create_error(bench, &error)))?;
     ensure_same_files(bench).await?;
     print_line(&report::format_header(bench, &first.logon));
     print_line(report::HEADINGS);
@@ -246,25 +251,25 @@ fn describe_create_error(bench: &BenchContext, error: &RequestError) -> String {
 }
 
 /// Checks that all servers offer the same files.
-async fn ensure_same_files(bench: &BenchContext) -> Result<(), String> {
+async fn ensure_same_files(bench: &BenchContext) -> anyhow::Result<()> {
     for server in bench.servers.iter().skip(1) {
         let client = BenchClient::log_on(server, &bench.account, new_guid(), SessionId(0)).await?;
-        let is_visible =
-            bench.directory.is_visible_to(&client).await.map_err(|error| error.to_string())?;
+        let is_visible = bench.directory.is_visible_to(&client).await?;
         client.log_off().await;
         if !is_visible {
-            return Err(format!(
+            bail!(
                 "{server} and {} have different files in the share \"{}\"; name servers of one \
                  cluster, or measure them one after the other",
-                bench.servers[0], bench.account.share
-            ));
+                bench.servers[0],
+                bench.account.share
+            );
         }
     }
     Ok(())
 }
 
 /// Deletes the work directory. Tries the servers in turn until [`CLEANUP_TIMEOUT`].
-async fn clean_up(bench: &BenchContext, first: Arc<BenchClient>) -> Result<(), String> {
+async fn clean_up(bench: &BenchContext, first: Arc<BenchClient>) -> anyhow::Result<()> {
     let work = remove_directory(bench, first);
     let result = tokio::select! {
         result = bench.progress.show_during(&bench.directory.name, "deleting the folder", work) => result,
@@ -272,17 +277,18 @@ async fn clean_up(bench: &BenchContext, first: Arc<BenchClient>) -> Result<(), S
             // People often press Ctrl-C several times. That must not leave the directory behind.
             sleep(UNINTERRUPTIBLE_CLEANUP).await;
             bench.stop.next_request().await;
-        } => Err("interrupted".to_owned()),
+        } => Err(anyhow!("interrupted")),
     };
     result.map_err(|error| {
-        format!(
+        anyhow!(
             "the folder \"{}\" remains in the share \"{}\" ({error}); delete it",
-            bench.directory.name, bench.account.share
+            bench.directory.name,
+            bench.account.share
         )
     })
 }
 
-async fn remove_directory(bench: &BenchContext, first: Arc<BenchClient>) -> Result<(), String> {
+async fn remove_directory(bench: &BenchContext, first: Arc<BenchClient>) -> anyhow::Result<()> {
     let deadline = Instant::now() + CLEANUP_TIMEOUT;
     let mut client = Ok(first);
     let mut attempts = 0;
@@ -293,8 +299,8 @@ async fn remove_directory(bench: &BenchContext, first: Arc<BenchClient>) -> Resu
                     client.log_off().await;
                     return Ok(());
                 }
-                Err(error) if error.status().is_some() => return Err(error.to_string()),
-                Err(error) => error.to_string(),
+                Err(error) if error.status().is_some() => return Err(error.into()),
+                Err(error) => error.into(),
             },
             Err(error) => error,
         };
@@ -317,13 +323,13 @@ mod tests {
     #[test]
     fn times_and_sizes_are_read_in_usual_forms() {
         for (text, millis) in [("5", 5000), ("0.5", 500), ("10s", 10_000), ("2m", 120_000)] {
-            assert_eq!(parse_duration(text), Ok(Duration::from_millis(millis)), "{text}");
+            assert_eq!(parse_duration(text).unwrap(), Duration::from_millis(millis), "{text}");
         }
         for wrong in ["0", "2h", "-1", "nan", "soon", "inf"] {
             assert!(parse_duration(wrong).is_err(), "{wrong}");
         }
         for (text, bytes) in [("64k", 64 << 10), ("1M", 1 << 20), ("4096", 4096), ("8m", 8 << 20)] {
-            assert_eq!(parse_size(text), Ok(bytes), "{text}");
+            assert_eq!(parse_size(text).unwrap(), bytes, "{text}");
         }
         for wrong in ["", "k", "9m", "100", "1g", "5000m"] {
             assert!(parse_size(wrong).is_err(), "{wrong}");

@@ -67,6 +67,12 @@ pub enum MeasurementError {
     Unreachable(String),
 }
 
+impl MeasurementError {
+    pub fn unreachable(logon_error: anyhow::Error) -> MeasurementError {
+        MeasurementError::Unreachable(logon_error.to_string())
+    }
+}
+
 impl From<RequestError> for MeasurementError {
     fn from(error: RequestError) -> MeasurementError {
         MeasurementError::Failed(error.to_string())
@@ -117,7 +123,7 @@ impl BenchContext {
         let clients = (0..count).map(|client| {
             BenchClient::log_on(self.server(client), &self.account, new_guid(), SessionId(0))
         });
-        let clients = try_join_all(clients).await.map_err(MeasurementError::Unreachable)?;
+        let clients = try_join_all(clients).await.map_err(MeasurementError::unreachable)?;
         Ok(clients.into())
     }
 

@@ -117,7 +117,7 @@ pub async fn measure(bench: &BenchContext, clients: &ClientSet) -> MeasurementRe
             let client =
                 BenchClient::log_on(server, &bench.account, new_guid(), SessionId(0)).await;
             Ok::<_, MeasurementError>(
-                DurableOpenHolder::open(client.map_err(MeasurementError::Unreachable)?, path)
+                DurableOpenHolder::open(client.map_err(MeasurementError::unreachable)?, path)
                     .await?,
             )
         }

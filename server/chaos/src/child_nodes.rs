@@ -77,7 +77,7 @@ impl NodeControl for ChildNodes {
         }
     }
 
-    async fn wait_until_all_serve(&self, login: &ShareLogin) -> Result<(), Error> {
+    async fn wait_until_all_serve(&self, login: &ShareLogin) -> anyhow::Result<()> {
         readiness::wait_until_all_serve(&self.layout, login).await;
         Ok(())
     }

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
+use anyhow::anyhow;
 use holdfast_proto::Opcode;
 
 use super::spelling;
@@ -86,12 +87,12 @@ impl Fault {
     ///
     /// # Errors
     /// The name is unknown. The message suggests the nearest one, or lists all.
-    pub fn from_name(name: &str) -> Result<Fault, String> {
+    pub fn from_name(name: &str) -> anyhow::Result<Fault> {
         let normalized = name.to_ascii_lowercase().replace('_', "-");
         let found = Fault::ALL.into_iter().find(|fault| fault.name() == normalized);
         found.ok_or_else(|| {
             let names = Fault::ALL.map(Fault::name);
-            format!("there is no fault \"{name}\"; {}", spelling::suggestion(&normalized, &names))
+            anyhow!("there is no fault \"{name}\"; {}", spelling::suggestion(&normalized, &names))
         })
     }
 
@@ -296,17 +297,17 @@ mod tests {
     fn faults_are_found_by_name_and_listed_once() {
         let listed = list();
         for fault in Fault::ALL {
-            assert_eq!(Fault::from_name(fault.name()), Ok(fault));
-            assert_eq!(Fault::from_name(&fault.name().replace('-', "_")), Ok(fault));
+            assert_eq!(Fault::from_name(fault.name()).unwrap(), fault);
+            assert_eq!(Fault::from_name(&fault.name().replace('-', "_")).unwrap(), fault);
             assert_eq!(listed.matches(&format!("\n  {} ", fault.name())).count(), 1, "{fault}");
         }
     }
 
     #[test]
     fn a_wrong_name_is_answered_by_the_nearest_one() {
-        let message = Fault::from_name("respons-lost").unwrap_err();
+        let message = Fault::from_name("respons-lost").unwrap_err().to_string();
         assert!(message.contains("did you mean \"response-lost\"?"), "{message}");
-        let message = Fault::from_name("earthquake").unwrap_err();
+        let message = Fault::from_name("earthquake").unwrap_err().to_string();
         assert!(message.contains("crash, freeze"), "{message}");
     }
 }

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::anyhow;
 use futures::future::join_all;
 use holdfast_admin::{AdminClient, pb};
 use holdfast_proto::types::NodeId;
@@ -149,7 +150,7 @@ impl FaultInjector {
     }
 
     /// Undoes all faults, and waits until every node serves.
-    pub async fn heal(&self) -> Result<(), Error> {
+    pub async fn heal(&self) -> anyhow::Result<()> {
         let healthy = async {
             self.undo_faults().await;
             self.nodes.wait_until_all_serve(&self.login).await
@@ -165,7 +166,7 @@ impl FaultInjector {
                  `holdfast status` shows the nodes",
             ),
         };
-        timeout(limit, healthy).await.map_err(|_| message)?
+        timeout(limit, healthy).await.map_err(|_| anyhow!(message))?
     }
 
     /// Thaws frozen nodes and resumes drained ones.

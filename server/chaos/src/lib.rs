@@ -36,6 +36,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::{Context, anyhow, bail};
 use clap::Args;
 use holdfast_cli::node_selector::ExplicitNodeSelector;
 use holdfast_cli::{CommandResult, argument_values};
@@ -152,15 +153,14 @@ struct RunSettings {
 }
 
 impl RunSettings {
-    fn new(arguments: &ChaosArguments) -> Result<RunSettings, Error> {
+    fn new(arguments: &ChaosArguments) -> anyhow::Result<RunSettings> {
         let plan = arguments.plan.as_deref().map(ChaosPlan::read).transpose()?;
         let planned = plan.clone().unwrap_or_default();
         let running_node = arguments.running.data_directory()?;
         if running_node.is_some() && planned.nodes.is_some() {
-            return Err(
+            bail!(
                 "the plan sets the number of nodes, which a running cluster has already: remove \
                         `nodes` from the plan"
-                    .into(),
             );
         }
         let time_budget = arguments.time.map(Duration::from_secs);
@@ -192,7 +192,7 @@ impl RunSettings {
     fn choices(
         &self,
         cluster: &dyn TestCluster,
-    ) -> Result<(Vec<FaultChoice>, Option<ImpossibleFault>), String> {
+    ) -> anyhow::Result<(Vec<FaultChoice>, Option<ImpossibleFault>)> {
         let planned = || self.plan.iter().flat_map(ChaosPlan::all_faults);
         for scheduled in planned() {
             cluster.ensure_target_exists(scheduled.target)?;
@@ -201,7 +201,7 @@ impl RunSettings {
         let named = self.choices.iter().map(|choice| choice.fault);
         for fault in named.chain(planned().map(|scheduled| scheduled.fault)) {
             if let Some((_, reason)) = impossible.filter(|(it, _)| *it == fault) {
-                return Err(format!("{fault} cannot happen: {reason}"));
+                bail!("{fault} cannot happen: {reason}");
             }
         }
         if !self.choices.is_empty() {
@@ -222,9 +222,9 @@ pub fn run(arguments: ChaosArguments) -> CommandResult {
         print!("{}", plan::EXAMPLE);
         return Ok(());
     }
-    let program = arguments.command.first().ok_or("name a command behind --")?;
+    let program = arguments.command.first().context("name a command behind --")?;
     if !program::exists(program) {
-        return Err(format!("there is no program \"{}\"", program.display()).into());
+        bail!("there is no program \"{}\"", program.display());
     }
     for warning in placeholders::misspelling_warnings(&arguments.command) {
         eprintln!("holdfast: {warning}");
@@ -270,21 +270,21 @@ async fn with_cluster(settings: &RunSettings, arguments: ChaosArguments) -> Comm
     report.print_live_address(&page.address)?;
     let result = tokio::select! {
         biased;
-        () = stop_signals.received() => Err("interrupted".into()),
+        () = stop_signals.received() => Err(anyhow!("interrupted")),
         result = run_rounds(settings, &cluster, &board, &mut report) => result,
     };
     let ended = cluster.clean_up(&mut stop_signals).await;
     report.finish()?;
     match (result, ended) {
         (Err(reason), Err(cleanup_error)) => {
-            return Err(format!("{reason}\n{cleanup_error}").into());
+            bail!("{reason}\n{cleanup_error}");
         }
         (result, ended) => result.and(ended)?,
     }
     match report.failure_count() {
         0 => Ok(()),
-        1 => Err("the command did not survive one round".into()),
-        failures => Err(format!("the command did not survive {failures} rounds").into()),
+        1 => Err(anyhow!("the command did not survive one round")),
+        failures => Err(anyhow!("the command did not survive {failures} rounds")),
     }
 }
 
@@ -321,7 +321,7 @@ async fn run_rounds(
         }
         let faults = faults(number);
         if faults.is_empty() && settings.plan.is_none() {
-            return Err("none of the faults can happen to this command".into());
+            bail!("none of the faults can happen to this command");
         }
         report.print_progress(number, &faults);
         board.begin_round(number, &faults);
@@ -337,7 +337,7 @@ async fn prepare_runner(
     settings: &RunSettings,
     test_cluster: &Arc<dyn TestCluster>,
     timeline: &Arc<RoundTimeline>,
-) -> Result<RoundRunner, Box<dyn std::error::Error + Send + Sync>> {
+) -> anyhow::Result<RoundRunner> {
     test_cluster.prepare().await?;
     let cluster = Arc::clone(test_cluster.injector());
     let placeholders = &test_cluster.injector().login;

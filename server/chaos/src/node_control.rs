@@ -12,8 +12,6 @@ use super::fault::Fault;
 use super::timeline::TimelineEvent;
 use crate::local_cluster::readiness::ShareLogin;
 
-pub type Error = Box<dyn std::error::Error + Send + Sync>;
-
 /// Controls the nodes of a cluster: child processes, or remote nodes.
 #[async_trait]
 pub trait NodeControl: Send + Sync {
@@ -34,7 +32,7 @@ pub trait NodeControl: Send + Sync {
     ///
     /// # Errors
     /// A fault could not be injected, so further rounds would be meaningless.
-    async fn wait_until_all_serve(&self, login: &ShareLogin) -> Result<(), Error>;
+    async fn wait_until_all_serve(&self, login: &ShareLogin) -> anyhow::Result<()>;
 
     /// Waits until every node has applied the log up to this index.
     async fn wait_until_applied(&self, index: u64);

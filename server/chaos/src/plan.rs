@@ -6,8 +6,9 @@ use std::ops::Range;
 use std::path::Path;
 use std::time::Duration;
 
+use anyhow::{anyhow, bail};
 use holdfast_host::config::NODES_MAX;
-use holdfast_input::SizeLimit;
+use holdfast_input::{SizeLimit, parse_duration};
 use holdfast_proto::types::NodeId;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
@@ -52,14 +53,14 @@ impl ChaosPlan {
     ///
     /// # Errors
     /// The first error, with its line and a remedy.
-    pub fn read(file: &Path) -> Result<ChaosPlan, String> {
+    pub fn read(file: &Path) -> anyhow::Result<ChaosPlan> {
         let name = file.display().to_string();
         let text = holdfast_input::read_text_file(file, SizeLimit::PLAN)
-            .map_err(|error| format!("{name}: {error}"))?;
+            .map_err(|error| anyhow!("{name}: {error}"))?;
         ChaosPlan::parse(&name, &text)
     }
 
-    fn parse(name: &str, text: &str) -> Result<ChaosPlan, String> {
+    fn parse(name: &str, text: &str) -> anyhow::Result<ChaosPlan> {
         let source = PlanSource { name, text };
         let table = DeTable::parse(text).map_err(|error| {
             let span = error.span().unwrap_or_default();
@@ -87,9 +88,7 @@ impl ChaosPlan {
             }
         }
         if plan.faults.is_empty() {
-            return Err(format!(
-                "{name}: no faults; {FAULT_SYNTAX_HINT} in a list: faults = [ ... ]"
-            ));
+            bail!("{name}: no faults; {FAULT_SYNTAX_HINT} in a list: faults = [ ... ]");
         }
         Ok(plan)
     }
@@ -128,10 +127,10 @@ struct PlanSource<'t> {
 }
 
 impl PlanSource<'_> {
-    fn error_at(&self, span: &Range<usize>, message: impl Display) -> String {
+    fn error_at(&self, span: &Range<usize>, message: impl Display) -> anyhow::Error {
         let before = self.text.as_bytes().iter().take(span.start);
         let line = 1 + before.filter(|byte| **byte == b'\n').count();
-        format!("{}:{line}: {message}", self.name)
+        anyhow!("{}:{line}: {message}", self.name)
     }
 
     fn unknown_key_error(
@@ -140,7 +139,7 @@ impl PlanSource<'_> {
         kind: &str,
         word: &str,
         known: &[&str],
-    ) -> String {
+    ) -> anyhow::Error {
         let remedy = spelling::suggestion(word, known);
         self.error_at(span, format!("there is no {kind} \"{word}\"; {remedy}"))
     }
@@ -149,7 +148,7 @@ impl PlanSource<'_> {
         &self,
         value: &Spanned<DeValue<'_>>,
         range: std::ops::RangeInclusive<u64>,
-    ) -> Result<T, String> {
+    ) -> anyhow::Result<T> {
         let number = match value.get_ref() {
             DeValue::Integer(number) => u64::from_str_radix(number.as_str(), number.radix()).ok(),
             _ => None,
@@ -162,19 +161,19 @@ impl PlanSource<'_> {
         })
     }
 
-    fn parse_time(&self, value: &Spanned<DeValue<'_>>) -> Result<Duration, String> {
+    fn parse_time(&self, value: &Spanned<DeValue<'_>>) -> anyhow::Result<Duration> {
         let time = value.get_ref().as_str().and_then(parse_duration);
         time.ok_or_else(|| self.error_at(&value.span(), TIME_SYNTAX_HINT))
     }
 
-    fn parse_faults(&self, value: &Spanned<DeValue<'_>>) -> Result<Vec<PlannedFault>, String> {
+    fn parse_faults(&self, value: &Spanned<DeValue<'_>>) -> anyhow::Result<Vec<PlannedFault>> {
         let DeValue::Array(entries) = value.get_ref() else {
             return Err(self.error_at(&value.span(), FAULT_SYNTAX_HINT));
         };
         entries.iter().map(|entry| self.parse_entry(entry)).collect()
     }
 
-    fn parse_entry(&self, entry: &Spanned<DeValue<'_>>) -> Result<PlannedFault, String> {
+    fn parse_entry(&self, entry: &Spanned<DeValue<'_>>) -> anyhow::Result<PlannedFault> {
         let DeValue::Table(table) = entry.get_ref() else {
             return Err(self.error_at(&entry.span(), FAULT_SYNTAX_HINT));
         };
@@ -213,7 +212,7 @@ impl PlanSource<'_> {
         &self,
         fault: Fault,
         value: &Spanned<DeValue<'_>>,
-    ) -> Result<ScheduledFault, String> {
+    ) -> anyhow::Result<ScheduledFault> {
         let DeValue::Table(table) = value.get_ref() else {
             return Err(self.error_at(&value.span(), FAULT_SYNTAX_HINT));
         };
@@ -241,7 +240,7 @@ impl PlanSource<'_> {
         Ok(scheduled)
     }
 
-    fn parse_target(&self, value: &Spanned<DeValue<'_>>) -> Result<FaultTarget, String> {
+    fn parse_target(&self, value: &Spanned<DeValue<'_>>) -> anyhow::Result<FaultTarget> {
         match value.get_ref() {
             DeValue::String(word) if word == "leader" => Ok(FaultTarget::Leader),
             DeValue::String(word) if word == "serving" => Ok(FaultTarget::Serving),
@@ -266,19 +265,6 @@ fn entry_keys() -> Vec<&'static str> {
     TRIGGER_KEYS.into_iter().chain(Fault::ALL.map(Fault::name)).collect()
 }
 
-/// Parses a time as the simulator's scenarios have it: `1.5s`, `200ms`, `2 min`.
-fn parse_duration(text: &str) -> Option<Duration> {
-    let text = text.trim();
-    let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit() && c != '.')?);
-    let unit = match unit.trim() {
-        "ms" => 0.001,
-        "s" => 1.0,
-        "min" => 60.0,
-        _ => return None,
-    };
-    Duration::try_from_secs_f64(number.parse::<f64>().ok()? * unit).ok()
-}
-
 #[cfg(test)]
 mod tests {
     use holdfast_proto::Opcode;
@@ -287,7 +273,7 @@ mod tests {
     use crate::trigger_point::MessageKind;
 
     fn parse_error(text: &str) -> String {
-        ChaosPlan::parse("p.toml", text).unwrap_err()
+        ChaosPlan::parse("p.toml", text).unwrap_err().to_string()
     }
 
     #[test]
@@ -341,14 +327,8 @@ mod tests {
     fn times_have_units() {
         assert_eq!(parse_duration("1.5s"), Some(Duration::from_millis(1500)));
         assert_eq!(parse_duration("200 ms"), Some(Duration::from_millis(200)));
-        assert_eq!(
-            (
-                parse_duration("5"),
-                parse_duration("-1s"),
-                parse_duration("1h"),
-                parse_duration("1.2.3s")
-            ),
-            (None, None, None, None)
-        );
+        for invalid in ["5", "-1s", "1d", "1.2.3s"] {
+            assert_eq!(parse_duration(invalid), None, "{invalid}");
+        }
     }
 }

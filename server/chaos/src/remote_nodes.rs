@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::{Context, anyhow, bail};
 use async_trait::async_trait;
 use holdfast_admin::pb::fault_target::Answer;
 use holdfast_admin::{AdminClient, AdminError, pb};
@@ -56,25 +57,26 @@ impl RemoteNodes {
         node: NodeId,
         fault: Fault,
         duration: Duration,
-    ) -> Result<(), String> {
+    ) -> anyhow::Result<()> {
         let kind = match fault {
             Fault::Crash => pb::NodeFault::Crash,
             Fault::Freeze => pb::NodeFault::Freeze,
             _ => pb::NodeFault::Restart,
         };
-        let address = self.addresses.get(&node).ok_or("no such node serves clients")?;
+        let address = self.addresses.get(&node).context("no such node serves clients")?;
         // The kernel closes this connection when the process ends.
         let connection = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await;
         let directories = self.data_directories();
         let admin =
             timeout(FAULT_TIMEOUT, readiness::connect_to_node_with_leader(&directories)).await;
-        let mut admin = admin.map_err(|_| "the node that passes requests on does not answer")?;
+        let mut admin =
+            admin.map_err(|_| anyhow!("the node that passes requests on does not answer"))?;
         let lasts_millis = duration.as_millis().try_into().unwrap_or(u64::MAX);
         let request = pb::BeginFaultRequest { node: node.0, fault: kind.into(), lasts_millis };
         match admin.inject_fault(request).await {
             // The node may exit before it has sent its reply.
             Ok(()) | Err(AdminError::OutcomeUnknown(_)) => {}
-            Err(error) => return Err(error.to_string()),
+            Err(error) => return Err(error.into()),
         }
         if fault == Fault::Freeze {
             sleep(FREEZE_DELAY).await;
@@ -91,17 +93,17 @@ impl RemoteNodes {
     }
 
     /// Refuses nodes to which this host cannot connect as a client does.
-    pub async fn ensure_reachable(&self) -> Result<(), String> {
+    pub async fn ensure_reachable(&self) -> anyhow::Result<()> {
         for (node, address) in &self.addresses {
             let reason = match timeout(FIRST_CONNECT_TIMEOUT, TcpStream::connect(address)).await {
                 Ok(Ok(_)) => continue,
                 Ok(Err(error)) => error.to_string(),
                 Err(_) => "no answer".to_owned(),
             };
-            return Err(format!(
+            bail!(
                 "this host cannot connect to node {} at {address}: {reason}. Run the command on a host that can",
                 node.0
-            ));
+            );
         }
         Ok(())
     }
@@ -145,10 +147,10 @@ impl NodeControl for RemoteNodes {
     /// Does nothing: frozen nodes resume by themselves when the fault's duration is over.
     fn thaw(&self) {}
 
-    async fn wait_until_all_serve(&self, _login: &ShareLogin) -> Result<(), Error> {
+    async fn wait_until_all_serve(&self, _login: &ShareLogin) -> anyhow::Result<()> {
         loop {
             if let Some(reason) = self.injection_error.lock().take() {
-                return Err(reason.into());
+                bail!(reason);
             }
             if self.are_all_serving().await {
                 return Ok(());

@@ -6,6 +6,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::{anyhow, bail};
 use holdfast_cluster::ports::Clock;
 use holdfast_host::clock::HostClock;
 
@@ -17,8 +18,6 @@ use super::timeline::{RoundTimeline, TimelineEntry};
 use crate::scheduled_fault::ScheduledFault;
 use crate::tree_snapshot::TreeSnapshot;
 use crate::trigger_point::MessageCounts;
-
-type Error = Box<dyn std::error::Error + Send + Sync>;
 
 /// Rounds without faults. Two, to find out what is the same each time.
 const BASELINE_RUNS: usize = 2;
@@ -91,7 +90,7 @@ impl RoundRunner {
         &self,
         number: u32,
         faults: Vec<ScheduledFault>,
-    ) -> Result<ProgramRun, Error> {
+    ) -> anyhow::Result<ProgramRun> {
         self.test_cluster.injector().heal().await?;
         let directory = self.test_cluster.share().reset().await?;
         let command_line: Vec<OsString> = self
@@ -105,7 +104,7 @@ impl RoundRunner {
         let environment = self.placeholders.environment(number);
         let outcome = program::run(&command_line, environment, self.timeout)
             .await
-            .map_err(|error| format!("{}: {error}", command_line[0].display()))?;
+            .map_err(|error| anyhow!("{}: {error}", command_line[0].display()))?;
         let duration = self.timeline.elapsed();
         let mut events = self.timeline.entries();
         for (at, event) in self.test_cluster.injector().fencings_since(started_at).await {
@@ -122,24 +121,22 @@ impl RoundRunner {
     ///
     /// # Errors
     /// The command fails, or does not use the cluster.
-    pub async fn run_baseline(&self) -> Result<BaselineRun, Error> {
+    pub async fn run_baseline(&self) -> anyhow::Result<BaselineRun> {
         let mut baseline: Option<BaselineRun> = None;
         for _ in 0..BASELINE_RUNS {
             let run = self.run_program(BASELINE_ROUND, Vec::new()).await?;
             if !run.outcome.exit.is_success() {
-                return Err(format!(
+                bail!(
                     "the command fails without any fault: {}\n{}",
                     run.outcome.exit.describe(),
                     indented_tail(&run.outcome.output)
-                )
-                .into());
+                );
             }
             if run.messages.is_empty() {
-                return Err(
-                    "the command has sent no request to the cluster. Write {address}, {port}, \
-                            {share}, {user} and {password} where it expects them, or read \
+                bail!(
+                    "the command has sent no request to the cluster. Write {{address}}, {{port}}, \
+                            {{share}}, {{user}} and {{password}} where it expects them, or read \
                             HOLDFAST_ADDRESS and so on from its environment"
-                        .into(),
                 );
             }
             let files = run.files.ok();
@@ -152,7 +149,7 @@ impl RoundRunner {
                 },
             });
         }
-        baseline.ok_or_else(|| "no rehearsal".into())
+        baseline.ok_or_else(|| anyhow!("no rehearsal"))
     }
 
     /// Runs the command with these faults.
@@ -161,7 +158,7 @@ impl RoundRunner {
         number: u32,
         faults: Vec<ScheduledFault>,
         baseline: &BaselineRun,
-    ) -> Result<RoundResult, Error> {
+    ) -> anyhow::Result<RoundResult> {
         let ProgramRun { outcome, untriggered, files, duration, events, observations, .. } =
             self.run_program(number, faults.clone()).await?;
         let difference = baseline.files.as_ref().and_then(|expected| match &files {

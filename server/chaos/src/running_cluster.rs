@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::{anyhow, bail};
 use async_trait::async_trait;
 use holdfast_admin::pb::fault_target::Answer;
 use holdfast_admin::pb::node::Standing;
@@ -56,7 +57,7 @@ impl RunningCluster {
     pub async fn find(
         data_directory: DataDirectory,
         timeline: &Arc<RoundTimeline>,
-    ) -> Result<RunningCluster, Error> {
+    ) -> anyhow::Result<RunningCluster> {
         let mut client = AdminClient::connect(&data_directory).await?;
         let status = client.status().await?;
         let targets = client.fault_targets().await?;
@@ -67,12 +68,12 @@ impl RunningCluster {
             targets.nodes.iter().any(|target| target.node == data_directory.0)
         });
         if addresses.is_empty() {
-            return Err("no node of the cluster serves clients".into());
+            bail!("no node of the cluster serves clients");
         }
         let unfit = |volume: u64| status.unfit_volumes.iter().any(|unfit| unfit.volume == volume);
         let volume = targets.volumes.iter().find(|volume| !unfit(volume.volume));
         let volume = volume.ok_or_else(|| {
-            format!(
+            anyhow!(
                 "node {} has no volume to test on: name another node of the cluster",
                 status.node
             )
@@ -108,19 +109,19 @@ impl RunningCluster {
     }
 
     /// Refuses nodes to which this host cannot connect.
-    pub async fn ensure_reachable(&self) -> Result<(), String> {
+    pub async fn ensure_reachable(&self) -> anyhow::Result<()> {
         self.nodes.ensure_reachable().await
     }
 
     /// Removes everything, and waits until the nodes serve as before.
-    async fn restore(&self) -> Result<(), Error> {
+    async fn restore(&self) -> anyhow::Result<()> {
         self.cluster.undo_faults().await;
         self.remove_test_resources().await?;
         self.cluster.heal().await
     }
 
     /// Removes share, directory and user.
-    async fn remove_test_resources(&self) -> Result<(), Error> {
+    async fn remove_test_resources(&self) -> anyhow::Result<()> {
         self.share.remove().await?;
         let user = &self.cluster.login.user;
         loop {
@@ -168,30 +169,30 @@ impl TestCluster for RunningCluster {
         is_single.then_some((Fault::Drain, "only one node serves clients"))
     }
 
-    fn ensure_target_exists(&self, target: FaultTarget) -> Result<(), String> {
+    fn ensure_target_exists(&self, target: FaultTarget) -> anyhow::Result<()> {
         match target {
             FaultTarget::Node(node) if !self.cluster.nodes.addresses().contains_key(&node) => {
-                Err(format!("the plan strikes node {}, which does not serve clients now", node.0))
+                Err(anyhow!("the plan strikes node {}, which does not serve clients now", node.0))
             }
             _ => Ok(()),
         }
     }
 
-    async fn prepare(&self) -> Result<(), Error> {
+    async fn prepare(&self) -> anyhow::Result<()> {
         let ShareLogin { user, password, .. } = &self.cluster.login;
         let password = password.as_deref().unwrap_or_default();
         Ok(self.cluster.admin().await.put_user(pb::Put::Add, user, password, None).await?)
     }
 
-    async fn clean_up(&self, stop_signals: &mut StopSignals) -> Result<(), Error> {
+    async fn clean_up(&self, stop_signals: &mut StopSignals) -> anyhow::Result<()> {
         let removed = tokio::select! {
             biased;
-            () = stop_signals.received() => Err("not everything could be removed in time".into()),
+            () = stop_signals.received() => Err(anyhow!("not everything could be removed in time")),
             removed = timeout(CLEANUP_TIMEOUT, self.restore()) => {
-                removed.unwrap_or_else(|_| Err("the cluster does not answer in time".into()))
+                removed.unwrap_or_else(|_| Err(anyhow!("the cluster does not answer in time")))
             }
         };
-        removed.map_err(|reason| format!("{reason}; {}", self.manual_cleanup_steps()).into())
+        removed.map_err(|reason| anyhow!("{reason}; {}", self.manual_cleanup_steps()))
     }
 }
 
@@ -207,7 +208,7 @@ fn serving_nodes(status: &pb::StatusReply) -> BTreeMap<NodeId, SocketAddr> {
 fn ensure_faults_allowed(
     status: &pb::StatusReply,
     targets: &[pb::FaultTarget],
-) -> Result<(), String> {
+) -> anyhow::Result<()> {
     let mut reasons = String::new();
     let mut remedy = "";
     for target in targets {
@@ -227,14 +228,14 @@ fn ensure_faults_allowed(
     if reasons.is_empty() {
         return Ok(());
     }
-    Err(format!(
+    Err(anyhow!(
         "every node must allow faults, and nothing was changed:\n{reasons}{remedy}\
          Without --node-dir and --config, `holdfast chaos` starts a cluster of its own"
     ))
 }
 
 /// A name that no share, user or directory has.
-async fn unused_name(client: &mut AdminClient, volume: &Path) -> Result<String, Error> {
+async fn unused_name(client: &mut AdminClient, volume: &Path) -> anyhow::Result<String> {
     let shares = client.shares().await?;
     let users = client.users().await?;
     loop {

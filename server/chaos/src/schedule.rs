@@ -17,9 +17,9 @@ pub struct FaultChoice {
 }
 
 impl FromStr for FaultChoice {
-    type Err = String;
+    type Err = anyhow::Error;
 
-    fn from_str(text: &str) -> Result<FaultChoice, String> {
+    fn from_str(text: &str) -> anyhow::Result<FaultChoice> {
         let (name, point) = match text.split_once('@') {
             Some((name, point)) => (name, Some(point.parse()?)),
             None => (text, None),

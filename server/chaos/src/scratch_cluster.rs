@@ -47,7 +47,7 @@ pub struct ScratchCluster {
 impl ScratchCluster {
     /// Starts the nodes in a scratch directory. [`TestCluster::clean_up`] must be called in any
     /// case.
-    pub async fn start(nodes: u8, timeline: &Arc<RoundTimeline>) -> Result<ScratchCluster, Error> {
+    pub async fn start(nodes: u8, timeline: &Arc<RoundTimeline>) -> anyhow::Result<ScratchCluster> {
         let layout = Arc::new(open_layout(nodes).await?);
         let (stop, stopped) = watch::channel(false);
         let (events_tx, events) = mpsc::unbounded_channel();
@@ -89,7 +89,7 @@ impl TestCluster for ScratchCluster {
         &self.share
     }
 
-    async fn prepare(&self) -> Result<(), Error> {
+    async fn prepare(&self) -> anyhow::Result<()> {
         let Some(mut events) = self.events.lock().take() else { return Ok(()) };
         let layout = &self.layout;
         let login = &self.cluster.login;
@@ -101,7 +101,7 @@ impl TestCluster for ScratchCluster {
         let ready = async {
             readiness::set_up(layout, &requested).await?;
             readiness::wait_until_all_serve(layout, login).await;
-            Ok::<(), Error>(())
+            anyhow::Ok(())
         };
         let failing = async {
             let mut failed = 0;
@@ -121,7 +121,7 @@ impl TestCluster for ScratchCluster {
     }
 
     /// Stops all nodes. The scratch directory is removed when the cluster is dropped.
-    async fn clean_up(&self, _stop_signals: &mut StopSignals) -> Result<(), Error> {
+    async fn clean_up(&self, _stop_signals: &mut StopSignals) -> anyhow::Result<()> {
         let supervisor = self.supervisor.lock().take();
         self.cluster.nodes.thaw();
         if let Some(supervisor) = supervisor {
@@ -133,7 +133,7 @@ impl TestCluster for ScratchCluster {
     }
 }
 
-async fn open_layout(nodes: u8) -> Result<ClusterLayout, Error> {
+async fn open_layout(nodes: u8) -> anyhow::Result<ClusterLayout> {
     let mut last_error = None;
     for _ in 0..ATTEMPTS_MAX {
         let port = FIRST_PORT + (HostRandom.next_u64() % u64::from(PORT_COUNT)) as u16;

@@ -31,14 +31,14 @@ pub trait TestCluster: Send + Sync {
     }
 
     /// Refuses a node that cannot be a fault target.
-    fn ensure_target_exists(&self, _target: FaultTarget) -> Result<(), String> {
+    fn ensure_target_exists(&self, _target: FaultTarget) -> anyhow::Result<()> {
         Ok(())
     }
 
     /// Creates what the command needs, and waits until every node serves.
-    async fn prepare(&self) -> Result<(), Error>;
+    async fn prepare(&self) -> anyhow::Result<()>;
 
     /// Removes everything that the run has made. Must be called in any case. If that takes long,
     /// another stop signal may end it.
-    async fn clean_up(&self, stop_signals: &mut StopSignals) -> Result<(), Error>;
+    async fn clean_up(&self, stop_signals: &mut StopSignals) -> anyhow::Result<()>;
 }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
+use anyhow::{anyhow, bail};
 use holdfast_admin::{AdminError, pb};
 use holdfast_host::data_directory::create_private_directory_owned_like;
 use holdfast_proto::types::AccessMask;
@@ -36,11 +37,11 @@ pub struct ShareLocation {
 
 impl ShareLocation {
     /// Makes a directory within the volume.
-    fn create_directory(&self, path: &str, mode: u32) -> Result<PathBuf, Error> {
+    fn create_directory(&self, path: &str, mode: u32) -> anyhow::Result<PathBuf> {
         let directory = self.root.join(path);
         let created = create_private_directory_owned_like(&directory, &self.owner_template)
             .and_then(|()| fs::set_permissions(&directory, Permissions::from_mode(mode)));
-        created.map_err(|error| format!("{}: {error}", directory.display()))?;
+        created.map_err(|error| anyhow!("{}: {error}", directory.display()))?;
         Ok(directory)
     }
 
@@ -81,7 +82,7 @@ impl TestShare {
 
     /// Gives the share a new directory, so that each round finds what the first one found. Returns
     /// the directory.
-    pub async fn reset(&self) -> Result<PathBuf, Error> {
+    pub async fn reset(&self) -> anyhow::Result<PathBuf> {
         let number = self.directory_count.fetch_add(1, Ordering::Relaxed);
         if number == 0 && !self.location.directory.is_empty() {
             // Local users of this host stay out. Clients come through the share alone.
@@ -108,7 +109,7 @@ impl TestShare {
         }
     }
 
-    async fn try_recreate(&self, path: &str) -> Result<(), Error> {
+    async fn try_recreate(&self, path: &str) -> anyhow::Result<()> {
         let mut client = self.cluster.admin().await;
         let name = &self.settings.name;
         if client.shares().await?.iter().any(|share| share.name == *name) {
@@ -120,7 +121,7 @@ impl TestShare {
 
     /// Restricts the share to the test user. Returns the log index that the nodes must have
     /// applied.
-    async fn restrict_to_test_user(&self) -> Result<u64, Error> {
+    async fn restrict_to_test_user(&self) -> anyhow::Result<u64> {
         let change = pb::ChangeShareAccessRequest {
             share: self.settings.name.clone(),
             names: vec![self.cluster.login.user.clone()],
@@ -132,7 +133,7 @@ impl TestShare {
             match client.change_share_access(change.clone()).await {
                 Ok(()) => return Ok(client.status().await?.applied),
                 Err(AdminError::Refused(reason)) => {
-                    return Err(format!("other users cannot be kept out: {reason}").into());
+                    bail!("other users cannot be kept out: {reason}");
                 }
                 // The node has lost its quorum or has exited. Setting the entry is idempotent.
                 Err(_) => sleep(POLL_INTERVAL).await,
@@ -141,7 +142,7 @@ impl TestShare {
     }
 
     /// Removes the share with its files.
-    pub async fn remove(&self) -> Result<(), Error> {
+    pub async fn remove(&self) -> anyhow::Result<()> {
         loop {
             self.cluster.close_files().await;
             let mut client = self.cluster.admin().await;
@@ -163,7 +164,7 @@ impl TestShare {
                 Ok(()) => return Ok(()),
                 Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
                 Err(error) if Instant::now() > deadline => {
-                    return Err(format!("{}: {error}", directory.display()).into());
+                    bail!("{}: {error}", directory.display());
                 }
                 // A node may be about to finish its work there.
                 Err(_) => sleep(POLL_INTERVAL).await,

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
+use anyhow::anyhow;
 use holdfast_proto::Opcode;
 
 use super::spelling;
@@ -59,23 +60,23 @@ fn all_kinds() -> impl Iterator<Item = MessageKind> {
 }
 
 impl FromStr for TriggerPoint {
-    type Err = String;
+    type Err = anyhow::Error;
 
-    fn from_str(text: &str) -> Result<TriggerPoint, String> {
+    fn from_str(text: &str) -> anyhow::Result<TriggerPoint> {
         let (name, number) = text.split_once([':', ' ']).unwrap_or((text, "1"));
         let normalized = name.to_ascii_lowercase().replace('_', "-");
         let message =
             all_kinds().find(|message| message.to_string() == normalized).ok_or_else(|| {
                 let names: Vec<String> = all_kinds().map(|known| known.to_string()).collect();
                 let names: Vec<&str> = names.iter().map(String::as_str).collect();
-                format!(
+                anyhow!(
                     "there is no request \"{name}\"; {}",
                     spelling::suggestion(&normalized, &names)
                 )
             })?;
         match number.trim().parse() {
             Ok(number) if number > 0 => Ok(TriggerPoint { message, number }),
-            _ => Err(format!(
+            _ => Err(anyhow!(
                 "\"{text}\": write a request and its number from 1 on, such as write:2"
             )),
         }
@@ -90,16 +91,16 @@ mod tests {
     fn moments_are_read_as_they_are_written() {
         for message in all_kinds() {
             let moment = TriggerPoint { message, number: 12 };
-            assert_eq!(moment.to_string().parse(), Ok(moment));
+            assert_eq!(moment.to_string().parse::<TriggerPoint>().unwrap(), moment);
         }
         let first = TriggerPoint { message: MessageKind::Request(Opcode::SET_INFO), number: 1 };
-        assert_eq!("set_info".parse(), Ok(first));
-        assert_eq!("SET-INFO 1".parse(), Ok(first));
+        assert_eq!("set_info".parse::<TriggerPoint>().unwrap(), first);
+        assert_eq!("SET-INFO 1".parse::<TriggerPoint>().unwrap(), first);
     }
 
     #[test]
     fn wrong_moments_are_explained() {
-        let error_for = |text: &str| text.parse::<TriggerPoint>().unwrap_err();
+        let error_for = |text: &str| text.parse::<TriggerPoint>().unwrap_err().to_string();
         assert!(error_for("wirte:1").contains("did you mean \"write\"?"));
         assert!(error_for("write:0").contains("from 1 on"));
         assert!(error_for("write:x").contains("write:2"));

@@ -3,57 +3,40 @@
 use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
 
+use anyhow::anyhow;
+
 /// Valid range of the time for which a persistent handle waits for its client, in seconds.
 const CA_TIMEOUT_SECONDS: RangeInclusive<u64> = 1..=300;
 
 /// Parses a time in seconds: `60`, `90s`, `5m`, `1h` or `1m30s`.
-pub fn parse_seconds(text: &str) -> Result<u64, String> {
-    let parsed = text.parse::<u64>().ok().or_else(|| parse_seconds_with_units(text));
-    parsed.ok_or_else(|| "write seconds, such as 60, or a time such as 90s, 5m or 1h".to_owned())
-}
-
-fn parse_seconds_with_units(text: &str) -> Option<u64> {
-    let mut total = 0u64;
-    let mut rest = text;
-    loop {
-        let (number, after) = rest.split_at(rest.find(|c: char| !c.is_ascii_digit())?);
-        let (unit, after) =
-            after.split_at(after.find(|c: char| c.is_ascii_digit()).unwrap_or(after.len()));
-        let unit = match unit {
-            "s" => 1,
-            "m" | "min" => 60,
-            "h" => 3600,
-            _ => return None,
-        };
-        total = number.parse::<u64>().ok()?.checked_mul(unit)?.checked_add(total)?;
-        rest = after;
-        if rest.is_empty() {
-            return Some(total);
-        }
-    }
+pub fn parse_seconds(text: &str) -> anyhow::Result<u64> {
+    let with_units =
+        || holdfast_input::parse_duration(text).filter(|time| time.subsec_nanos() == 0);
+    let parsed = text.parse::<u64>().ok().or_else(|| with_units().map(|time| time.as_secs()));
+    parsed.ok_or_else(|| anyhow!("write seconds, such as 60, or a time such as 90s, 5m or 1h"))
 }
 
 /// Parses the time for which a persistent handle waits for its client. Returns seconds.
-pub fn parse_ca_timeout(text: &str) -> Result<u64, String> {
+pub fn parse_ca_timeout(text: &str) -> anyhow::Result<u64> {
     let shortest = CA_TIMEOUT_SECONDS.start();
     let longest = CA_TIMEOUT_SECONDS.end();
     let timeout = parse_seconds(text)?;
     match CA_TIMEOUT_SECONDS.contains(&timeout) {
         true => Ok(timeout),
-        false => Err(format!("write a time from {shortest} to {longest} seconds")),
+        false => Err(anyhow!("write a time from {shortest} to {longest} seconds")),
     }
 }
 
 /// Parses the number of a node: `2` or `node2`.
-pub fn parse_node_id(text: &str) -> Result<u64, String> {
+pub fn parse_node_id(text: &str) -> anyhow::Result<u64> {
     let number = text.strip_prefix("node").unwrap_or(text);
     number.parse().map_err(|_| {
-        "write the number of a node, such as 2; `holdfast status` lists the nodes".to_owned()
+        anyhow!("write the number of a node, such as 2; `holdfast status` lists the nodes")
     })
 }
 
 /// Parses the number of a node that is to get a certificate.
-pub fn parse_new_node_id(text: &str) -> Result<u64, String> {
+pub fn parse_new_node_id(text: &str) -> anyhow::Result<u64> {
     parse_node_id(text).ok().filter(|number| (1..=u64::from(u16::MAX)).contains(number)).ok_or_else(
         || {
             format!(
@@ -65,64 +48,65 @@ pub fn parse_new_node_id(text: &str) -> Result<u64, String> {
 }
 
 /// Parses the address at which other nodes reach a node.
-pub fn parse_node_address(text: &str) -> Result<SocketAddr, String> {
+pub fn parse_node_address(text: &str) -> anyhow::Result<SocketAddr> {
     text.parse().map_err(|_| {
-        "write an IP address with its port, such as 192.0.2.4:14451: cluster.listen in the \
+        anyhow!(
+            "write an IP address with its port, such as 192.0.2.4:14451: cluster.listen in the \
          configuration file of the node"
-            .to_owned()
+        )
     })
 }
 
 /// Parses a floating address.
-pub fn parse_floating_address(text: &str) -> Result<String, String> {
+pub fn parse_floating_address(text: &str) -> anyhow::Result<String> {
     match (text.parse::<IpAddr>(), text.split_once('/')) {
         (Ok(_), _) => Ok(text.to_owned()),
         (Err(_), Some((address, _))) if address.parse::<IpAddr>().is_ok() => {
-            Err(format!("leave out the prefix length, and write {address}"))
+            Err(anyhow!("leave out the prefix length, and write {address}"))
         }
-        _ => Err("write an IP address, such as 192.0.2.10; names are not looked up".to_owned()),
+        _ => Err(anyhow!("write an IP address, such as 192.0.2.10; names are not looked up")),
     }
 }
 
 /// Parses the number of a session.
-pub fn parse_session_id(text: &str) -> Result<u64, String> {
+pub fn parse_session_id(text: &str) -> anyhow::Result<u64> {
     text.parse().map_err(|_| {
-        "write the number of a session; `holdfast session list` shows them with their users"
-            .to_owned()
+        anyhow!(
+            "write the number of a session; `holdfast session list` shows them with their users"
+        )
     })
 }
 
 /// Parses the number of a volume.
-pub fn parse_volume_id(text: &str) -> Result<u64, String> {
+pub fn parse_volume_id(text: &str) -> anyhow::Result<u64> {
     text.parse().map_err(|_| {
-        "write the number of the volume, such as 1: its id in the configuration file of the node"
-            .to_owned()
-    })
+anyhow!("write the number of the volume, such as 1: its id in the configuration file of the node")
+})
 }
 
 /// Parses a value that is on or off.
-pub fn parse_yes_or_no(text: &str) -> Result<bool, String> {
+pub fn parse_yes_or_no(text: &str) -> anyhow::Result<bool> {
     match text.to_ascii_lowercase().as_str() {
         "true" | "yes" | "on" => Ok(true),
         "false" | "no" | "off" => Ok(false),
-        _ => Err("write yes or no".to_owned()),
+        _ => Err(anyhow!("write yes or no")),
     }
 }
 
 /// Parses the number of days until a certificate expires.
-pub fn parse_days(text: &str) -> Result<u32, String> {
+pub fn parse_days(text: &str) -> anyhow::Result<u32> {
     let parsed = text.strip_suffix('d').unwrap_or(text).parse::<u32>().ok();
     parsed
         .filter(|days| (1..=36_500).contains(days))
-        .ok_or_else(|| "write a number of days from 1 to 36500".to_owned())
+        .ok_or_else(|| anyhow!("write a number of days from 1 to 36500"))
 }
 
 /// Parses the number of hours for which a token is valid.
-pub fn parse_hours(text: &str) -> Result<u32, String> {
+pub fn parse_hours(text: &str) -> anyhow::Result<u32> {
     let parsed = text.strip_suffix('h').unwrap_or(text).parse::<u32>().ok();
     parsed
         .filter(|hours| (1..=720).contains(hours))
-        .ok_or_else(|| "write a number of hours from 1 to 720".to_owned())
+        .ok_or_else(|| anyhow!("write a number of hours from 1 to 720"))
 }
 
 #[cfg(test)]
@@ -140,27 +124,30 @@ mod tests {
             ("1h", 3600),
             ("1m30s", 90),
         ] {
-            assert_eq!(parse_seconds(text), Ok(expected), "{text}");
+            assert_eq!(parse_seconds(text).unwrap(), expected, "{text}");
         }
         for wrong in
-            ["", "m", "1x", "-1", "1.5m", "1m30", "99999999999999999999", "9999999999999999999h"]
+            ["", "m", "1x", "-1", "1.5s", "1m30", "99999999999999999999", "9999999999999999999h"]
         {
             assert!(parse_seconds(wrong).is_err(), "{wrong}");
         }
-        assert_eq!(parse_ca_timeout("3m"), Ok(180));
+        assert_eq!(parse_ca_timeout("3m").unwrap(), 180);
         assert!(parse_ca_timeout("6m").is_err() && parse_ca_timeout("0").is_err());
     }
 
     #[test]
     fn nodes_may_be_named_and_switches_answered() {
-        assert_eq!((parse_node_id("2"), parse_node_id("node2")), (Ok(2), Ok(2)));
+        assert_eq!(parse_node_id("2").unwrap(), 2);
+        assert_eq!(parse_node_id("node2").unwrap(), 2);
         assert!(
             parse_node_id("nod").is_err()
                 && parse_new_node_id("0").is_err()
                 && parse_new_node_id("70000").is_err()
         );
-        assert_eq!((parse_yes_or_no("Yes"), parse_yes_or_no("off")), (Ok(true), Ok(false)));
-        assert_eq!((parse_days("30d"), parse_hours("24")), (Ok(30), Ok(24)));
+        assert!(parse_yes_or_no("Yes").unwrap());
+        assert!(!parse_yes_or_no("off").unwrap());
+        assert_eq!(parse_days("30d").unwrap(), 30);
+        assert_eq!(parse_hours("24").unwrap(), 24);
         assert!(parse_days("0").is_err() && parse_hours("721").is_err());
     }
 }

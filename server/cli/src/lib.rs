@@ -8,11 +8,9 @@ pub mod share_address;
 pub mod stop_signal;
 
 /// Result of a command. `main` prints the error, if there is one.
-pub type CommandResult = Result<(), Box<dyn std::error::Error + Send + Sync>>;
+pub type CommandResult = anyhow::Result<()>;
 
 /// Runs a short command on a single-threaded runtime.
-pub fn block_on<T>(
-    command: impl Future<Output = Result<T, Box<dyn std::error::Error + Send + Sync>>>,
-) -> Result<T, Box<dyn std::error::Error + Send + Sync>> {
+pub fn block_on<T>(command: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(command)
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
+use anyhow::anyhow;
 use clap::Args;
 use holdfast_admin::AdminClient;
 use holdfast_host::config::NodeConfig;
@@ -31,7 +32,7 @@ impl ConfigFileArgument {
     ///
     /// # Errors
     /// Neither is set, and the default file does not exist.
-    pub fn path(&self) -> Result<PathBuf, String> {
+    pub fn path(&self) -> anyhow::Result<PathBuf> {
         match &self.config {
             Some(file) => Ok(file.clone()),
             None => default_config_path(
@@ -42,7 +43,7 @@ impl ConfigFileArgument {
     }
 
     /// Reads and checks the file.
-    pub fn load(&self) -> Result<NodeConfig, Box<dyn std::error::Error + Send + Sync>> {
+    pub fn load(&self) -> anyhow::Result<NodeConfig> {
         Ok(NodeConfig::load(&self.path()?)?)
     }
 }
@@ -59,7 +60,7 @@ pub struct NodeSelector {
 
 impl NodeSelector {
     /// Connects to the node.
-    pub async fn connect(&self) -> Result<AdminClient, Box<dyn std::error::Error + Send + Sync>> {
+    pub async fn connect(&self) -> anyhow::Result<AdminClient> {
         let data_directory = match &self.node_dir {
             Some(data_directory) => DataDirectory::at(data_directory),
             None => DataDirectory::at(self.file.load()?.data_directory),
@@ -69,9 +70,7 @@ impl NodeSelector {
 
     /// Paths of the volumes on this host. Empty if the arguments name no configuration file, but a
     /// data directory.
-    pub fn volumes(
-        &self,
-    ) -> Result<BTreeMap<VolumeId, PathBuf>, Box<dyn std::error::Error + Send + Sync>> {
+    pub fn volumes(&self) -> anyhow::Result<BTreeMap<VolumeId, PathBuf>> {
         match self.node_dir {
             Some(_) => Ok(BTreeMap::new()),
             None => Ok(self.file.load()?.volumes),
@@ -95,9 +94,7 @@ pub struct ExplicitNodeSelector {
 
 impl ExplicitNodeSelector {
     /// Data directory of the node, if one is named.
-    pub fn data_directory(
-        &self,
-    ) -> Result<Option<DataDirectory>, Box<dyn std::error::Error + Send + Sync>> {
+    pub fn data_directory(&self) -> anyhow::Result<Option<DataDirectory>> {
         Ok(match (&self.node_dir, &self.config) {
             (Some(path), _) => Some(DataDirectory::at(path)),
             (None, Some(file)) => {
@@ -112,11 +109,11 @@ impl ExplicitNodeSelector {
 fn default_config_path(
     from_environment: Option<OsString>,
     default: &Path,
-) -> Result<PathBuf, String> {
+) -> anyhow::Result<PathBuf> {
     match from_environment {
         Some(from_environment) => Ok(from_environment.into()),
         None if default.exists() => Ok(default.to_owned()),
-        None => Err(format!(
+        None => Err(anyhow!(
             "which node is meant? Pass --config FILE, or set {CONFIG_VARIABLE}; there is no {}",
             default.display()
         )),
@@ -137,9 +134,10 @@ mod tests {
     fn the_node_of_this_host_is_found_without_arguments() {
         let existing = Path::new("/");
         let missing = Path::new("/nowhere/holdfast.toml");
-        assert_eq!(default_config_path(Some("/a.toml".into()), existing), Ok("/a.toml".into()));
-        assert_eq!(default_config_path(None, existing), Ok("/".into()));
-        let message = default_config_path(None, missing).unwrap_err();
+        let from_environment = default_config_path(Some("/a.toml".into()), existing);
+        assert_eq!(from_environment.unwrap(), Path::new("/a.toml"));
+        assert_eq!(default_config_path(None, existing).unwrap(), existing);
+        let message = default_config_path(None, missing).unwrap_err().to_string();
         assert!(
             message.contains("--config") && message.contains("/nowhere/holdfast.toml"),
             "{message}"

@@ -3,43 +3,44 @@
 
 use std::io::{self, IsTerminal};
 
+use anyhow::{anyhow, bail};
 use holdfast_input::SizeLimit;
 
 /// Maximum length in characters. Longer input is a mistake: a file was piped in.
 const PASSWORD_LENGTH_MAX: usize = 256;
 
 /// Asks for a new password twice. Without a terminal, this reads one line from standard input.
-pub fn read_new(user: &str) -> Result<String, Box<dyn std::error::Error + Send + Sync>> {
+pub fn read_new(user: &str) -> anyhow::Result<String> {
     let password = read(user)?;
     if io::stdin().is_terminal() && rpassword::prompt_password("Once more: ")? != password {
-        return Err("the two passwords differ; nothing was changed".into());
+        bail!("the two passwords differ; nothing was changed");
     }
     Ok(password)
 }
 
 /// Asks for the password of a user once. Without a terminal, this reads one line from standard
 /// input.
-pub fn read(user: &str) -> Result<String, Box<dyn std::error::Error + Send + Sync>> {
+pub fn read(user: &str) -> anyhow::Result<String> {
     let password = if io::stdin().is_terminal() {
         rpassword::prompt_password(format!("Password for \"{user}\": "))?
     } else {
         let line = holdfast_input::read_line(io::stdin().lock(), SizeLimit::PASSWORD);
-        line.map_err(|error| format!("standard input: {error}"))?.as_str().to_owned()
+        line.map_err(|error| anyhow!("standard input: {error}"))?.as_str().to_owned()
     };
     validate(&password)?;
     Ok(password)
 }
 
 /// Refuses a password that cannot be used, and gives the reason.
-pub fn validate(password: &str) -> Result<(), String> {
+pub fn validate(password: &str) -> anyhow::Result<()> {
     if password.is_empty() {
-        return Err("the password is empty; pass it on standard input, or type one".to_owned());
+        bail!("the password is empty; pass it on standard input, or type one");
     }
     if password.chars().count() > PASSWORD_LENGTH_MAX {
-        return Err(format!("a password has at most {PASSWORD_LENGTH_MAX} characters"));
+        bail!("a password has at most {PASSWORD_LENGTH_MAX} characters");
     }
     if password.chars().any(char::is_control) {
-        return Err("a password holds no control characters".to_owned());
+        bail!("a password holds no control characters");
     }
     Ok(())
 }

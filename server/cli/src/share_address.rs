@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use anyhow::{Context, anyhow, bail};
+
 /// Port of SMB.
 const SMB_PORT: u16 = 445;
 
@@ -33,11 +35,12 @@ pub struct ShareAddress {
 impl ShareAddress {
     /// Parses `//SERVER[:PORT][,SERVER[:PORT]...]/SHARE`. Backslashes and `smb://` are accepted,
     /// too.
-    pub fn parse(text: &str) -> Result<ShareAddress, String> {
+    pub fn parse(text: &str) -> anyhow::Result<ShareAddress> {
         let usage = || {
-            "write server and share as //SERVER/SHARE, or //SERVER:PORT/SHARE, such as \
+            anyhow!(
+                "write server and share as //SERVER/SHARE, or //SERVER:PORT/SHARE, such as \
              //files.example.org/projects"
-                .to_owned()
+            )
         };
         let path = text.replace('\\', "/");
         let path = path.strip_prefix("smb:").unwrap_or(&path);
@@ -47,23 +50,24 @@ impl ShareAddress {
             return Err(usage());
         }
         if share.contains('/') {
-            return Err("name the share alone, without a folder in it".to_owned());
+            bail!("name the share alone, without a folder in it");
         }
         let servers = servers.split(',').map(parse_server).collect::<Result<_, _>>()?;
         Ok(ShareAddress { servers, share: share.to_owned() })
     }
 
     /// Combines what was given several times. All must name one share.
-    pub fn merge(targets: Vec<ShareAddress>) -> Result<ShareAddress, String> {
+    pub fn merge(targets: Vec<ShareAddress>) -> anyhow::Result<ShareAddress> {
         let mut targets = targets.into_iter();
-        let mut merged = targets.next().ok_or("name a server and a share")?;
+        let mut merged = targets.next().context("name a server and a share")?;
         for other in targets {
             if !other.share.eq_ignore_ascii_case(&merged.share) {
-                return Err(format!(
+                bail!(
                     "all servers must offer one share, and \"{}\" is not \"{}\"; measure one share \
                      after the other",
-                    other.share, merged.share
-                ));
+                    other.share,
+                    merged.share
+                );
             }
             merged.servers.extend(other.servers);
         }
@@ -72,17 +76,18 @@ impl ShareAddress {
 }
 
 /// Parses a user name, and rejects the form `user%password` that other programs accept.
-pub fn parse_user_name(text: &str) -> Result<String, String> {
+pub fn parse_user_name(text: &str) -> anyhow::Result<String> {
     match text {
-        "" => Err("name a user of the server".to_owned()),
-        _ if text.contains('%') => Err("write the name alone: holdfast asks for the password, or \
+        "" => Err(anyhow!("name a user of the server")),
+        _ if text.contains('%') => Err(anyhow!(
+            "write the name alone: holdfast asks for the password, or \
                                         reads it as one line from standard input"
-            .to_owned()),
+        )),
         _ => Ok(text.to_owned()),
     }
 }
 
-fn parse_server(text: &str) -> Result<ServerAddress, String> {
+fn parse_server(text: &str) -> anyhow::Result<ServerAddress> {
     let (host, port) = match text.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
         Some((host, "")) => (host, None),
         Some((host, rest)) => (host, rest.strip_prefix(':')),
@@ -94,7 +99,7 @@ fn parse_server(text: &str) -> Result<ServerAddress, String> {
     };
     match port {
         Some(port) if !host.is_empty() => Ok(ServerAddress { host: host.to_owned(), port }),
-        _ => Err(format!(
+        _ => Err(anyhow!(
             "\"{text}\" is no server; write its name or address, and a port after a colon if it \
              is not {SMB_PORT}. An IPv6 address needs brackets"
         )),
@@ -128,7 +133,10 @@ mod tests {
             assert!(ShareAddress::parse(wrong).is_err(), "{wrong}");
         }
         assert!(
-            ShareAddress::parse("//files/projects/plans").unwrap_err().contains("without a folder")
+            ShareAddress::parse("//files/projects/plans")
+                .unwrap_err()
+                .to_string()
+                .contains("without a folder")
         );
     }
 
@@ -137,13 +145,19 @@ mod tests {
         let target = |text| ShareAddress::parse(text).unwrap();
         let joined = ShareAddress::merge(vec![target("//a/x"), target("//b,c/X")]).unwrap();
         assert_eq!((joined.servers.len(), joined.share.as_str()), (3, "x"));
-        let error = ShareAddress::merge(vec![target("//a/x"), target("//b/y")]).unwrap_err();
+        let error =
+            ShareAddress::merge(vec![target("//a/x"), target("//b/y")]).unwrap_err().to_string();
         assert!(error.contains("\"y\" is not \"x\""), "{error}");
     }
 
     #[test]
     fn a_user_is_named_without_the_password() {
-        assert_eq!(parse_user_name("OFFICE\\jane"), Ok("OFFICE\\jane".to_owned()));
-        assert!(parse_user_name("jane%secret").unwrap_err().contains("asks for the password"));
+        assert_eq!(parse_user_name("OFFICE\\jane").unwrap(), "OFFICE\\jane");
+        assert!(
+            parse_user_name("jane%secret")
+                .unwrap_err()
+                .to_string()
+                .contains("asks for the password")
+        );
     }
 }

@@ -5,9 +5,10 @@ use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use anyhow::{anyhow, bail};
 use async_trait::async_trait;
 use holdfast_admin::monitoring::{self, LogLatencies};
-use holdfast_admin::{AdminService, JoinedNode, NodeView, PreJoinState};
+use holdfast_admin::{AdminService, JoinedNode, NodeView, PreJoinState, ServeError};
 use holdfast_cluster::handle::Cluster;
 use holdfast_cluster::members::MemberInfo;
 use holdfast_cluster::ports::{Clock, RandomSource};
@@ -47,8 +48,6 @@ use super::storage::{VolumeError, VolumeManager, VolumeMap};
 use super::systemd::SystemdNotifier;
 use super::{ProcessResources, node_identity, process, watchdog_device};
 
-pub(super) type Error = Box<dyn std::error::Error + Send + Sync>;
-
 /// Why a node has shut down.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ShutdownReason {
@@ -65,7 +64,7 @@ pub async fn run(
     snapshots: raft::SnapshotConfig,
     resources: &ProcessResources,
     shutdown_requested: impl Future<Output = ()>,
-) -> Result<ShutdownReason, Error> {
+) -> anyhow::Result<ShutdownReason> {
     let notifier = SystemdNotifier::from_environment();
     let shutdown_requested = async {
         shutdown_requested.await;
@@ -183,7 +182,7 @@ fn admin_service(
 async fn leave_before_serving(
     raft_node: &raft::ClusterMember,
     ended: Result<Option<VolumeMap>, VolumeError>,
-) -> Result<ShutdownReason, Error> {
+) -> anyhow::Result<ShutdownReason> {
     leave(raft_node).await;
     raft_node.shutdown().await;
     ended.map_or_else(shutdown_reason_for, |_| Ok(ShutdownReason::Requested))
@@ -278,7 +277,7 @@ impl JoinedProcess<'_> {
 
     /// Starts the process watchdog, and arms the host's watchdog device. A node that cannot arm it
     /// leaves the cluster.
-    async fn start_watchdogs(&self, node: &Node) -> Result<Option<WatchdogFeeder>, Error> {
+    async fn start_watchdogs(&self, node: &Node) -> anyhow::Result<Option<WatchdogFeeder>> {
         let lease = self.raft_node.node_lease().clone();
         start_watchdog(lease, node.gate.operation_count(), self.clock.clone())?;
         let armed = watchdog_device::arm(self.config, node);
@@ -297,8 +296,8 @@ impl JoinedProcess<'_> {
         storage: &Arc<StorageReadmission>,
         feeder: Option<WatchdogFeeder>,
         mut shutdown_requested: Pin<&mut impl Future<Output = ()>>,
-        mut admin: Pin<&mut impl Future<Output = Result<(), Error>>>,
-    ) -> Result<ShutdownReason, Error> {
+        mut admin: Pin<&mut impl Future<Output = Result<(), ServeError>>>,
+    ) -> anyhow::Result<ShutdownReason> {
         let raft_node = &self.raft_node;
         let shared_node = node.clone();
         let lease = raft_node.node_lease().clone();
@@ -314,7 +313,7 @@ impl JoinedProcess<'_> {
             () = &mut shutdown_requested => Ok(ShutdownReason::Requested),
             // Without the log no open can be released. The nodes that take over must not wait for
             // this one.
-            halted = raft_node.halted() => return Err(format!("this node cannot go on: {halted}").into()),
+            halted = raft_node.halted() => bail!("this node cannot go on: {halted}"),
             () = node.service.retired() => {
                 tracing::info!("removed from the cluster: nothing is left to do here");
                 raft_node.shutdown().await;
@@ -417,13 +416,13 @@ fn trouble_report(
 async fn run_arbiter(
     raft_node: &raft::ClusterMember,
     shutdown_requested: Pin<&mut impl Future<Output = ()>>,
-    admin: Pin<&mut impl Future<Output = Result<(), Error>>>,
-) -> Result<(), Error> {
+    admin: Pin<&mut impl Future<Output = Result<(), ServeError>>>,
+) -> anyhow::Result<()> {
     let result = tokio::select! {
         biased;
         () = shutdown_requested => Ok(()),
-        halted = raft_node.halted() => return Err(format!("this node cannot go on: {halted}").into()),
-        result = raft_node.wait_rejected() => Err(format!("the cluster refuses this node: {result}").into()),
+        halted = raft_node.halted() => bail!("this node cannot go on: {halted}"),
+        result = raft_node.wait_rejected() => Err(anyhow!("the cluster refuses this node: {result}")),
         ended = admin => Err(admin_exit_error(ended)),
     };
     if timeout(LEAVE_TIMEOUT, raft_node.leave()).await.is_err() {
@@ -433,15 +432,15 @@ async fn run_arbiter(
     result
 }
 
-fn admin_exit_error(result: Result<(), Error>) -> Error {
+fn admin_exit_error(result: Result<(), ServeError>) -> anyhow::Error {
     match result {
-        Ok(()) => "the admin service ended by itself".into(),
-        Err(error) => format!("the admin service: {error}").into(),
+        Ok(()) => anyhow!("the admin service ended by itself"),
+        Err(error) => anyhow!("the admin service: {error}"),
     }
 }
 
 /// Decides whether a node with a volume error restarts to wait for its storage, or fails.
-fn shutdown_reason_for(cause: VolumeError) -> Result<ShutdownReason, Error> {
+fn shutdown_reason_for(cause: VolumeError) -> anyhow::Result<ShutdownReason> {
     match cause {
         VolumeError::RestartRequired(volume, cause) => {
             tracing::error!("volume {} {cause}", volume.0);
@@ -509,7 +508,7 @@ async fn build_ports(
     random: &Arc<dyn RandomSource>,
     fence_log: &Arc<FenceHistory>,
     peers: &Arc<PeerResponder>,
-) -> Result<(raft::MemberPorts, Arc<StorageReadmission>, Guid, bool), Error> {
+) -> anyhow::Result<(raft::MemberPorts, Arc<StorageReadmission>, Guid, bool)> {
     let stores = resources.data_directory.open_stores().await?;
     let cluster_id = resources.data_directory.check_members(config, &stores).await?;
     let waits_to_be_added = resources.data_directory.awaits_membership(&stores).await?;
@@ -558,12 +557,12 @@ fn peer_security(
     resources: &ProcessResources,
     cluster_id: Guid,
     clock: &Arc<dyn Clock>,
-) -> Result<PeerSecurity, Error> {
+) -> anyhow::Result<PeerSecurity> {
     let Some(path) = &config.certificates else { return Ok(PeerSecurity::Loopback) };
     let directory = CertificateDirectory::at(path);
     let credentials = directory
         .credentials(cluster_id, config.id)
-        .map_err(|error| format!("cluster.certificates: {error}"))?;
+        .map_err(|error| anyhow!("cluster.certificates: {error}"))?;
     let parcels = ParcelDirectory::at(resources.data_directory.parcels(), Arc::clone(clock));
     let credentials = Arc::new(credentials.with_parcels(Arc::new(parcels)));
     // The task runs until the process exits.
@@ -571,9 +570,9 @@ fn peer_security(
     Ok(PeerSecurity::Certificates(credentials))
 }
 
-fn open_interface(config: &NodeConfig) -> Result<Option<Arc<dyn FloatingAddressPort>>, Error> {
+fn open_interface(config: &NodeConfig) -> anyhow::Result<Option<Arc<dyn FloatingAddressPort>>> {
     let Some(name) = &config.address_interface else { return Ok(None) };
     let interface =
-        HostInterface::open(name).map_err(|reason| format!("addresses.interface: {reason}"))?;
+        HostInterface::open(name).map_err(|reason| anyhow!("addresses.interface: {reason}"))?;
     Ok(Some(Arc::new(interface)))
 }

@@ -23,12 +23,12 @@ pub struct ProcessFaultInjector {
 
 impl NodeFaultInjector for ProcessFaultInjector {
     /// Injects a fault after [`FAULT_DELAY`].
-    fn inject(&self, fault: NodeFault) -> Result<(), String> {
+    fn inject(&self, fault: NodeFault) -> std::io::Result<()> {
         let signal = match fault {
             NodeFault::Crash => Signal::KILL,
             NodeFault::Restart => Signal::TERM,
             NodeFault::Freeze(duration) => {
-                return freeze(duration).map_err(|error| error.to_string());
+                return freeze(duration);
             }
         };
         tracing::warn!(?fault, "an administrator tests how clients survive this");

@@ -12,10 +12,10 @@ mod storage;
 mod systemd;
 mod watchdog_device;
 
-use std::error::Error;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use anyhow::{anyhow, bail};
 use clap::Args;
 use holdfast_cli::CommandResult;
 use holdfast_cli::node_selector::ConfigFileArgument;
@@ -72,7 +72,7 @@ pub fn run(arguments: ServeArguments) -> CommandResult {
 
 fn run_node(arguments: ServeArguments) -> CommandResult {
     if cfg!(feature = "planted") {
-        return Err("this program was built with bugs on purpose, for the simulation only".into());
+        bail!("this program was built with bugs on purpose, for the simulation only");
     }
     if let Some(parent) = arguments.parent {
         process::exit_with_parent(parent)?;
@@ -96,10 +96,7 @@ fn run_node(arguments: ServeArguments) -> CommandResult {
 
 /// The exit status after an error. [`EXIT_REJECTED`] signals to systemd that a restart cannot help.
 /// Other supervisors always get 1.
-pub fn exit_status(
-    error: &(dyn Error + Send + Sync + 'static),
-    notifies_systemd: bool,
-) -> ExitCode {
+pub fn exit_status(error: &anyhow::Error, notifies_systemd: bool) -> ExitCode {
     match error.downcast_ref::<StartError>() {
         Some(StartError::Rejected(_)) if notifies_systemd => ExitCode::from(EXIT_REJECTED),
         _ => ExitCode::FAILURE,
@@ -114,10 +111,7 @@ struct ProcessResources {
     stamp: ProcessStamp,
 }
 
-async fn serve(
-    config: NodeConfig,
-    snapshots: SnapshotConfig,
-) -> Result<ShutdownReason, assembly::Error> {
+async fn serve(config: NodeConfig, snapshots: SnapshotConfig) -> anyhow::Result<ShutdownReason> {
     // Other nodes take the released locks as proof that this process has exited. A storage call
     // that hangs may outlive everything else here, so the locks are leaked and only the exit
     // releases them.
@@ -147,18 +141,16 @@ async fn serve(
 }
 
 /// Locks the data directory, and takes the lock of a new incarnation.
-fn acquire_resources(
-    config: &NodeConfig,
-) -> Result<ProcessResources, Box<dyn std::error::Error + Send + Sync>> {
+fn acquire_resources(config: &NodeConfig) -> anyhow::Result<ProcessResources> {
     let data_directory = DataDirectory::at(&config.data_directory);
     data_directory.check_initialized()?;
     let directory_lock = DataDirectoryLock::acquire(&data_directory)?;
     data_directory
         .write_pid()
-        .map_err(|error| format!("{}: {error}", data_directory.pid_file().display()))?;
+        .map_err(|error| anyhow!("{}: {error}", data_directory.pid_file().display()))?;
     let stamp = ProcessStamp::of_this_process()?;
     let incarnation_lock = IncarnationLock::create(&data_directory, &stamp, &HostRandom)
-        .map_err(|error| format!("{}: {error}", data_directory.incarnation_locks().display()))?;
+        .map_err(|error| anyhow!("{}: {error}", data_directory.incarnation_locks().display()))?;
     Ok(ProcessResources {
         data_directory,
         _data_directory_lock: directory_lock,
@@ -221,13 +213,13 @@ mod tests {
 
     #[test]
     fn only_a_refused_node_tells_systemd_to_give_up() {
-        let status = |error: assembly::Error| format!("{:?}", exit_status(&*error, true));
+        let status = |error: anyhow::Error| format!("{:?}", exit_status(&error, true));
         let refused = format!("{:?}", ExitCode::from(EXIT_REJECTED));
-        let removed = || assembly::Error::from(StartError::Rejected("it was removed".to_owned()));
+        let removed = || anyhow::Error::from(StartError::Rejected("it was removed".to_owned()));
         assert_eq!(status(removed()), refused);
-        assert_ne!(format!("{:?}", exit_status(&*removed(), false)), refused);
+        assert_ne!(format!("{:?}", exit_status(&removed(), false)), refused);
         assert_ne!(status(StartError::Closed.into()), refused);
-        assert_ne!(status("the disk is full".into()), refused);
+        assert_ne!(status(anyhow!("the disk is full")), refused);
     }
 
     #[tokio::test]

@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use holdfast_admin::VolumesView;
+use holdfast_admin::{AdoptError, VolumesView};
 use holdfast_cluster::command::{NodeIdentity, StorageClient, VolumeTrouble, VolumeTroubleKind};
 use holdfast_cluster::ports::StorageCheck;
 use holdfast_cluster::signal::OnceSignal;
@@ -67,7 +67,7 @@ impl StorageReadmission {
             reason = cycle.await_mount_loss() => reason,
             reason = open => reason,
         };
-        exit_to_be_fenced(&reason);
+        exit_to_be_fenced(&reason.to_string());
     }
 
     /// Called before a node that has lost a volume leaves the cluster. Exits instead if the node's
@@ -134,7 +134,7 @@ impl VolumesView for StorageReadmission {
         self.volumes.paths()
     }
 
-    async fn adopt(&self, volume: VolumeId) -> Result<(), String> {
+    async fn adopt(&self, volume: VolumeId) -> Result<(), AdoptError> {
         self.volumes.adopt(volume).await
     }
 }

@@ -10,8 +10,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::anyhow;
 use async_trait::async_trait;
-use holdfast_admin::VolumesView;
+use holdfast_admin::{AdoptError, VolumesView};
 use holdfast_cluster::command::{Command, VolumeTrouble, VolumeTroubleKind};
 use holdfast_cluster::handle::{Cluster, SubmitError};
 use holdfast_cluster::outcome::{CommandRefusal, Outcome};
@@ -27,8 +28,6 @@ use parking_lot::Mutex;
 use rustix::fs::{AtFlags, CWD, StatxFlags};
 use tokio::time::{sleep, timeout};
 use tracing::{error, info, warn};
-
-use super::assembly::Error;
 
 /// How often missing volumes are retried, and volume ids are compared with the replicated state.
 const VOLUME_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -58,12 +57,12 @@ pub enum VolumeError {
     /// mismatch, so that the restarted node waits for the right storage.
     RestartRequired(VolumeId, &'static str),
     /// An error that waiting does not solve.
-    Failed(Error),
+    Failed(anyhow::Error),
 }
 
-impl From<String> for VolumeError {
-    fn from(reason: String) -> VolumeError {
-        VolumeError::Failed(reason.into())
+impl<E: Into<anyhow::Error>> From<E> for VolumeError {
+    fn from(error: E) -> VolumeError {
+        VolumeError::Failed(error.into())
     }
 }
 
@@ -112,7 +111,8 @@ impl VolumeManager {
                         info!(volume = id.0, path = %path.display(), "the volume is there");
                     }
                 }
-                Err(reason) => {
+                Err(error) => {
+                    let reason = error.to_string();
                     let before =
                         self.troubles.lock().insert(*id, format!("{} {reason}", path.display()));
                     if before.is_none_or(|before| !before.ends_with(&reason)) {
@@ -126,16 +126,16 @@ impl VolumeManager {
 
     /// Opens a volume that this node has served before, and probes its mount. None for a new
     /// volume, which can only be verified against the replicated state.
-    async fn open_if_known(&self, id: VolumeId) -> Result<Option<LocalVolume>, String> {
+    async fn open_if_known(&self, id: VolumeId) -> anyhow::Result<Option<LocalVolume>> {
         let Some(path) = self.config.volumes.get(&id) else { return Ok(None) };
         let notes = self.notes(id, path);
         if run_blocking(move || notes.recognise()).await? == VolumeRecognition::New {
             return Ok(None);
         }
         let volume =
-            self.open_at(id, path).await.map_err(|reason| format!("cannot be opened: {reason}"))?;
+            self.open_at(id, path).await.map_err(|reason| anyhow!("cannot be opened: {reason}"))?;
         let probed = volume.probe(self.issuer(), ProbeDepth::Write).await;
-        probed.map_err(|error| format!("cannot be written: {error}"))?;
+        probed.map_err(|error| anyhow!("cannot be written: {error}"))?;
         Ok(Some(volume))
     }
 
@@ -267,8 +267,7 @@ impl VolumeManager {
         let mut created_id = None;
         loop {
             let root = path.clone();
-            let found =
-                run_blocking(move || VolumeIdFile::read(&root).map_err(|error| error.to_string()));
+            let found = run_blocking(move || VolumeIdFile::read(&root));
             let found = found.await?;
             let is_ours =
                 |mark: &&VolumeIdFile| mark.cluster == self.cluster_id && mark.volume == id;
@@ -280,8 +279,7 @@ impl VolumeManager {
                     let mut mark = mark.clone();
                     let path = path.clone();
                     mark.adopted = false;
-                    run_blocking(move || mark.replace(&path).map_err(|error| error.to_string()))
-                        .await?;
+                    run_blocking(move || mark.replace(&path)).await?;
                 }
                 (Some(recorded_id), Some(mark)) if mark.random_id == recorded_id => {
                     notes.accept(recorded_id)?;
@@ -296,10 +294,7 @@ impl VolumeManager {
                     let create_root = path.clone();
                     let mark = random_id();
                     let cluster_id = self.cluster_id;
-                    let create = move || {
-                        VolumeIdFile::create(&create_root, cluster_id, id, mark)
-                            .map_err(|error| error.to_string())
-                    };
+                    let create = move || VolumeIdFile::create(&create_root, cluster_id, id, mark);
                     created_id = run_blocking(create).await?.then_some(mark);
                 }
                 (Some(recorded_id), None)
@@ -314,7 +309,7 @@ impl VolumeManager {
                     let own_file = own_file.map(|mark| mark.random_id);
                     let remaining_id = own_file.filter(|_| created_id != own_file);
                     if remaining_id != own_file {
-                        VolumeIdFile::remove(path).map_err(|error| error.to_string())?;
+                        VolumeIdFile::remove(path)?;
                     }
                     notes.refuse(remaining_id)?;
                     return Err(VolumeError::RestartRequired(
@@ -356,7 +351,7 @@ impl VolumeManager {
                 // If another node was faster, its id in the state is authoritative.
                 Ok(Outcome::Done | Outcome::Refused(CommandRefusal::Exists)) => return Ok(()),
                 Err(SubmitError::Unknown) => sleep(VOLUME_CHECK_INTERVAL).await,
-                other => Err(format!("the cluster does not keep its mark: {other:?}"))?,
+                other => Err(anyhow!("the cluster does not keep its mark: {other:?}"))?,
             }
         }
     }
@@ -390,32 +385,36 @@ impl VolumeManager {
         let directory = self.config.data_directory.clone();
         let is_on_system_disk = move || {
             let volume_mount = mount_id(&path);
-            Ok(volume_mount.is_some()
-                && [Path::new("/"), &directory].into_iter().any(|at| mount_id(at) == volume_mount))
+            anyhow::Ok(
+                volume_mount.is_some()
+                    && [Path::new("/"), &directory]
+                        .into_iter()
+                        .any(|at| mount_id(at) == volume_mount),
+            )
         };
-        run_blocking(is_on_system_disk).await != Ok(false)
+        run_blocking(is_on_system_disk).await.unwrap_or(true)
     }
 
-    async fn open(self: &Arc<Self>, id: VolumeId) -> Result<(), Error> {
+    async fn open(self: &Arc<Self>, id: VolumeId) -> anyhow::Result<()> {
         let Some(path) = self.config.volumes.get(&id).cloned() else { return Ok(()) };
         if self.opened.lock().contains_key(&id) {
             return Ok(());
         }
         let opened = self.open_at(id, &path).await;
         let volume =
-            opened.map_err(|reason| format!("volume {} at {}: {reason}", id.0, path.display()))?;
+            opened.map_err(|reason| anyhow!("volume {} at {}: {reason}", id.0, path.display()))?;
         self.opened.lock().insert(id, volume);
         Ok(())
     }
 
-    async fn open_at(&self, id: VolumeId, path: &Path) -> Result<LocalVolume, String> {
+    async fn open_at(&self, id: VolumeId, path: &Path) -> anyhow::Result<LocalVolume> {
         let notes = self.notes(id, path);
         let snapshots = self.config.snapshots.get(&id).cloned();
         let path = path.to_owned();
         run_blocking(move || {
-            let volume = LocalVolume::with_snapshots(&path, id, snapshots);
-            let volume = volume.map_err(|error| error.to_string())?;
-            notes.record_root().map(|()| volume)
+            let volume = LocalVolume::with_snapshots(&path, id, snapshots)?;
+            notes.record_root()?;
+            anyhow::Ok(volume)
         })
         .await
     }
@@ -457,20 +456,18 @@ impl VolumesView for VolumeManager {
         self.config.volumes.clone()
     }
 
-    async fn adopt(&self, id: VolumeId) -> Result<(), String> {
+    async fn adopt(&self, id: VolumeId) -> Result<(), AdoptError> {
         let Some(path) = self.config.volumes.get(&id).cloned() else {
-            return Err(format!("the settings of this node name no volume {}", id.0));
+            return Err(AdoptError::NotConfigured(id));
         };
         if !self.troubles.lock().contains_key(&id) {
-            return Err(format!("volume {} at {} is this cluster's volume", id.0, path.display()));
+            return Err(AdoptError::AlreadyOwned { volume: id, path });
         }
         let cluster_id = self.cluster_id;
         info!(volume = id.0, path = %path.display(), "an administrator gives the volume to this cluster");
-        run_blocking(move || {
-            VolumeIdFile::adopt(&path, cluster_id, id, random_id())
-                .map_err(|error| format!("{}: {error}", path.display()))
-        })
-        .await
+        let root = path.clone();
+        let adopted = run_blocking(move || VolumeIdFile::adopt(&root, cluster_id, id, random_id()));
+        adopted.await.map_err(|error| AdoptError::WriteFailed { path, reason: error.to_string() })
     }
 }
 
@@ -503,13 +500,10 @@ fn mount_id(path: &Path) -> Option<u64> {
 
 /// Runs a blocking call on another thread. If the storage hangs, the node can still report its
 /// status and exit.
-async fn run_blocking<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, String> + Send + 'static,
-) -> Result<T, String> {
-    match tokio::task::spawn_blocking(work).await {
-        Ok(result) => result,
-        Err(error) => Err(error.to_string()),
-    }
+async fn run_blocking<T: Send + 'static, E: Into<anyhow::Error> + Send + 'static>(
+    work: impl FnOnce() -> Result<T, E> + Send + 'static,
+) -> anyhow::Result<T> {
+    tokio::task::spawn_blocking(work).await?.map_err(Into::into)
 }
 
 #[cfg(test)]
@@ -604,7 +598,7 @@ mod tests {
         let old = node(&scratch, "old", &real, CLUSTER_ID);
         assert_eq!(trouble(&old).await, "");
         old.verify_and_open(&cluster).await.unwrap();
-        assert!(old.adopt(ID).await.unwrap_err().contains("is this cluster's volume"));
+        assert!(old.adopt(ID).await.unwrap_err().to_string().contains("is this cluster's volume"));
 
         let new = node(&scratch, "new", &real, Guid([9; 16]));
         assert!(trouble(&new).await.contains(&format!("it belongs to cluster {CLUSTER_ID}")));

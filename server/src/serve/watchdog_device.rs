@@ -4,16 +4,15 @@ use std::fs::File;
 use std::io;
 use std::sync::atomic::Ordering;
 
+use anyhow::anyhow;
 use holdfast_host::config::NodeConfig;
 use holdfast_host::fence::WatchdogFeeder;
 use holdfast_node::Node;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
-use super::assembly::Error;
-
 /// Arms the configured device, if there is one. The node has joined, and serves no client yet.
-pub(super) fn arm(config: &NodeConfig, node: &Node) -> Result<Option<WatchdogFeeder>, Error> {
+pub(super) fn arm(config: &NodeConfig, node: &Node) -> anyhow::Result<Option<WatchdogFeeder>> {
     let Some(settings) = &config.fence.watchdog else { return Ok(None) };
     let lease = node.cluster.node_lease().clone();
     let feeder = WatchdogFeeder::arm(settings, lease, node.clock.clone()).map_err(|error| {
@@ -21,7 +20,7 @@ pub(super) fn arm(config: &NodeConfig, node: &Node) -> Result<Option<WatchdogFee
             io::ErrorKind::ResourceBusy => "; stop the other program that uses it, such as systemd",
             _ => "",
         };
-        format!("cannot arm the watchdog {}: {error}{remedy}", settings.device.display())
+        anyhow!("cannot arm the watchdog {}: {error}{remedy}", settings.device.display())
     })?;
     Ok(Some(feeder))
 }

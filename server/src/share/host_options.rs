@@ -1,5 +1,6 @@
 //! Options of `share add` and `share set` for files that programs on the host also use.
 
+use anyhow::{Context, anyhow};
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use holdfast_admin::pb;
 use holdfast_cli::json::Json;
@@ -22,11 +23,11 @@ pub(super) enum ModeOption {
 
 impl ModeOption {
     /// Parses the syntax. The node checks the range.
-    pub(super) fn parse(text: &str) -> Result<ModeOption, &'static str> {
+    pub(super) fn parse(text: &str) -> anyhow::Result<ModeOption> {
         match u32::from_str_radix(text, 8) {
             Ok(bits) => Ok(ModeOption::Bits(bits)),
             Err(_) if text == "default" => Ok(ModeOption::Default),
-            Err(_) => Err("write the mode in octal, such as 0660, or \"default\""),
+            Err(_) => Err(anyhow!("write the mode in octal, such as 0660, or \"default\"")),
         }
     }
 
@@ -40,7 +41,7 @@ impl ModeOption {
 
 pub(super) fn directory_leases_parser() -> impl TypedValueParser<Value = DirectoryLeases> {
     PossibleValuesParser::new(DirectoryLeases::ALL.map(DirectoryLeases::name))
-        .try_map(|name| DirectoryLeases::from_name(&name).ok_or("unknown rule"))
+        .try_map(|name| DirectoryLeases::from_name(&name).context("unknown rule"))
 }
 
 /// The settings that differ from their defaults, for `share list`.

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use anyhow::{anyhow, bail};
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use clap::{Args, ValueEnum};
 use holdfast_cli::share_address::{self, ShareAddress};
@@ -54,8 +55,6 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// How long the cleanup ignores further stop signals. People often press Ctrl-C several times.
 const UNINTERRUPTIBLE_CLEANUP: Duration = Duration::from_secs(3);
-
-type Error = Box<dyn std::error::Error + Send + Sync>;
 
 /// What to verify, and how.
 #[derive(Args)]
@@ -124,7 +123,7 @@ enum HistorySource {
 }
 
 impl HistorySource {
-    fn from_arguments(arguments: &VerifyArguments) -> Result<HistorySource, Error> {
+    fn from_arguments(arguments: &VerifyArguments) -> anyhow::Result<HistorySource> {
         if arguments.dialogue.is_empty() {
             return Ok(HistorySource::Random {
                 first_seed: arguments.seed.unwrap_or_else(|| HostRandom.next_u64() >> 32),
@@ -136,12 +135,12 @@ impl HistorySource {
                 mode: arguments.mode,
             });
         }
-        let read = |path: &PathBuf| -> Result<History, Error> {
+        let read = |path: &PathBuf| -> anyhow::Result<History> {
             Ok(holdfast_input::read_text_file(path, SizeLimit::DIALOGUE)?.parse()?)
         };
         let named = |path: &PathBuf| match read(path) {
             Ok(history) => Ok((path.display().to_string(), history)),
-            Err(error) => Err(format!("{}: {error}", path.display())),
+            Err(error) => Err(anyhow!("{}: {error}", path.display())),
         };
         Ok(HistorySource::Dialogues(
             arguments.dialogue.iter().map(named).collect::<Result<_, _>>()?,
@@ -188,21 +187,21 @@ async fn verify(
     arguments: &VerifyArguments,
     password: String,
     source: &HistorySource,
-) -> Result<VerifySummary, Error> {
+) -> anyhow::Result<VerifySummary> {
     let stop = StopToken::on_signals()?;
     let campaign = tokio::select! {
         campaign = setup::prepare_campaign(arguments, password) => Arc::new(campaign?),
-        () = stop.requested() => return Err("interrupted".into()),
+        () = stop.requested() => bail!("interrupted"),
     };
     let created = campaign.create_directory().await;
-    created.map_err(|error| format!("{error}; name a share and a user with write access"))?;
+    created.map_err(|error| anyhow!("{error}; name a share and a user with write access"))?;
     let tally = tokio::select! {
         tally = run_histories(arguments, &campaign, source, &stop) => tally,
-        () = stop.grace_period_expired() => Err("interrupted".into()),
+        () = stop.grace_period_expired() => Err(anyhow!("interrupted")),
     };
     let removed = tokio::select! {
-    removed = campaign.remove_directory() => removed.map_err(|error| error.to_string()),
-    () = async { sleep(UNINTERRUPTIBLE_CLEANUP).await; stop.next_request().await } => Err("interrupted".to_owned()),
+    removed = campaign.remove_directory() => removed.map_err(anyhow::Error::from),
+    () = async { sleep(UNINTERRUPTIBLE_CLEANUP).await; stop.next_request().await } => Err(anyhow!("interrupted")),
     };
     if let Err(error) = removed {
         eprintln!(
@@ -239,7 +238,7 @@ async fn run_histories(
     campaign: &Arc<HistoryCampaign>,
     source: &HistorySource,
     stop: &StopToken,
-) -> Result<VerifySummary, Error> {
+) -> anyhow::Result<VerifySummary> {
     let topology = campaign.probe().await?;
     report::print(&report::describe_missing_features(&topology), stop);
     let started_at = Instant::now();

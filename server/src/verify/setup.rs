@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use anyhow::{anyhow, bail};
 use holdfast_cli::share_address::ServerAddress;
 use holdfast_cluster::ports::RandomSource;
 use holdfast_host::random::HostRandom;
@@ -12,7 +13,7 @@ use holdfast_model::player::{DirectorySession, PlayerTimeouts, TargetServer, Tar
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::{Error, VerifyArguments};
+use super::VerifyArguments;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -20,7 +21,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 pub async fn prepare_campaign(
     arguments: &VerifyArguments,
     password: String,
-) -> Result<HistoryCampaign, Error> {
+) -> anyhow::Result<HistoryCampaign> {
     let mut nodes = Vec::new();
     for server in &arguments.share.servers {
         nodes.push(reachable_address(server).await?);
@@ -46,7 +47,7 @@ pub async fn prepare_campaign(
     for index in 0..target.shares.len() {
         let workspace = DirectorySession::connect(&target, 0, index).await;
         let workspace = workspace
-            .map_err(|error| format!("{error}; check the share, the user and the password"))?;
+            .map_err(|error| anyhow!("{error}; check the share, the user and the password"))?;
         let is_available = workspace.is_continuously_available();
         drop(workspace);
         target.shares[index].continuously_available = is_available;
@@ -55,9 +56,7 @@ pub async fn prepare_campaign(
     if let Some(parent) = &arguments.directory {
         let path = parent.replace('/', "\\").trim_matches('\\').to_owned();
         if !DirectorySession::connect(&target, 0, 0).await?.list(&path).await?.is_empty() {
-            return Err(
-                format!("the directory \"{parent}\" is not empty; name an empty one").into()
-            );
+            bail!("the directory \"{parent}\" is not empty; name an empty one");
         }
         directory = format!("{path}\\{directory}").trim_start_matches('\\').to_owned();
     }
@@ -71,13 +70,13 @@ pub async fn prepare_campaign(
 }
 
 /// The first address of a server that accepts a connection.
-async fn reachable_address(server: &ServerAddress) -> Result<SocketAddr, String> {
+async fn reachable_address(server: &ServerAddress) -> anyhow::Result<SocketAddr> {
     let connect = async {
         timeout(CONNECT_TIMEOUT, TcpStream::connect((server.host.as_str(), server.port)))
             .await??
             .peer_addr()
     };
     connect.await.map_err(|error| {
-        format!("cannot connect to {server}: {error}; check the name and the port")
+        anyhow!("cannot connect to {server}: {error}; check the name and the port")
     })
 }

@@ -121,7 +121,9 @@ async fn handle_request(
         "/health/ready" => text_response(StatusCode::SERVICE_UNAVAILABLE, "not ready\n"),
         "/metrics" if is_authorized => match page::render(service).await {
             Ok(page) => respond(StatusCode::OK, page::CONTENT_TYPE, page),
-            Err(error) => text_response(StatusCode::INTERNAL_SERVER_ERROR, &format!("{error}\n")),
+            Err(error) => {
+                text_response(StatusCode::INTERNAL_SERVER_ERROR, &format!("{}\n", error.message()))
+            }
         },
         "/metrics" => {
             let mut refused =

@@ -10,7 +10,7 @@ use prometheus_client::encoding::prometheus_text;
 use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
-use tonic::Request;
+use tonic::{Request, Status};
 
 use crate::pb;
 use crate::pb::admin_server::Admin;
@@ -28,9 +28,8 @@ pub struct LogLatencies {
 }
 
 /// Writes all metrics.
-pub async fn render(service: &AdminService) -> Result<String, String> {
-    let status = service.status(Request::new(pb::StatusRequest {})).await;
-    let status = status.map_err(|error| error.message().to_owned())?.into_inner();
+pub async fn render(service: &AdminService) -> Result<String, Status> {
+    let status = service.status(Request::new(pb::StatusRequest {})).await?.into_inner();
     let (counts, log) = service.counts();
     let mut registry = Registry::with_prefix("holdfast");
     let page = MetricsPage {
@@ -41,7 +40,8 @@ pub async fn render(service: &AdminService) -> Result<String, String> {
     };
     registry.register_collector(Box::new(page));
     let mut text = String::new();
-    prometheus_text::encode(&mut text, &registry).map_err(|error| error.to_string())?;
+    prometheus_text::encode(&mut text, &registry)
+        .map_err(|error| Status::internal(error.to_string()))?;
     Ok(text)
 }
 

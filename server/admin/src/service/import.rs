@@ -64,11 +64,11 @@ impl AdminService {
             let (subject, result) = match command {
                 Command::PutUser { settings, .. } => (
                     format!("user \"{}\"", settings.name),
-                    check_stored_user_name(&settings.name).map_err(Status::invalid_argument),
+                    check_stored_user_name(&settings.name).map_err(Status::from),
                 ),
                 Command::ImportGroup { name, .. } => (
                     format!("group \"{name}\""),
-                    check_stored_group_name(name).map_err(Status::invalid_argument),
+                    check_stored_group_name(name).map_err(Status::from),
                 ),
                 Command::PutShare { settings, .. } | Command::ImportShare { settings, .. } => {
                     let result = match self.validate_share(share_to_proto(settings)) {

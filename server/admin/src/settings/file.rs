@@ -17,7 +17,7 @@ use holdfast_proto::types::{AccessMask, Guid, Sid, VolumeId};
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::audit;
+use crate::audit::{self, UnknownAuditKind};
 use crate::users::members_by_group;
 
 /// The version of the format. Files with another one are refused.
@@ -30,6 +30,17 @@ const FILE_HEADER: &str = "\
 ";
 /// The name of the last section. A file without it is truncated.
 pub(super) const END_SECTION: &str = "end";
+
+/// Why a section that has the right syntax cannot be imported.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum InvalidSection {
+    #[error("group {text}: {reason}")]
+    GroupSid { text: String, reason: String },
+    #[error(transparent)]
+    Keytab(#[from] keytab::KeytabError),
+    #[error("ntlm = \"{0}\" is no rule")]
+    NtlmRule(String),
+}
 
 /// Settings of a cluster, as the file has them.
 #[derive(Serialize, Deserialize, PartialEq, Debug)]
@@ -186,8 +197,8 @@ impl SettingsFile {
     ///
     /// # Errors
     /// The settings cannot be written as TOML.
-    pub fn to_text(&self) -> Result<String, String> {
-        let sections = toml::to_string(self).map_err(|error| error.to_string())?;
+    pub fn to_text(&self) -> Result<String, toml::ser::Error> {
+        let sections = toml::to_string(self)?;
         Ok(format!("{FILE_HEADER}{sections}\n[{END_SECTION}]\n"))
     }
 
@@ -208,7 +219,7 @@ impl SettingsFile {
 
 impl ClusterSection {
     /// The kinds of events in the audit log, as a bit mask.
-    pub fn audit(&self) -> Result<u32, String> {
+    pub fn audit(&self) -> Result<u32, UnknownAuditKind> {
         audit::mask_from_names(&self.audit)
     }
 }
@@ -228,14 +239,17 @@ impl UserSection {
     }
 
     #[allow(clippy::needless_update, reason = "a new field is reported by a test")]
-    pub fn settings(&self) -> Result<UserSettings, String> {
-        let group = |text: &String| text.parse().map_err(|error| format!("group {text}: {error}"));
+    pub fn settings(&self) -> Result<UserSettings, InvalidSection> {
         Ok(UserSettings {
             name: self.name.clone(),
             nt_hash: self.password_hash,
             disabled: self.disabled,
             sid: Some(self.sid.clone()),
-            groups: self.groups.iter().map(group).collect::<Result<_, String>>()?,
+            groups: self
+                .groups
+                .iter()
+                .map(|text| parse_group_sid(text))
+                .collect::<Result<_, _>>()?,
             kerberos_keys: KerberosKeys(self.kerberos_keys.clone()),
             ..UserSettings::default()
         })
@@ -267,17 +281,21 @@ impl DomainSection {
     }
 
     #[allow(clippy::needless_update, reason = "a new field is reported by a test")]
-    pub fn settings(&self) -> Result<DomainSettings, String> {
+    pub fn settings(&self) -> Result<DomainSettings, InvalidSection> {
         let rule = NTLM_RULES.iter().find(|(name, _)| *name == self.ntlm);
-        let group = |text: &String| text.parse().map_err(|error| format!("group {text}: {error}"));
-        keytab::entries(&self.keytab).map_err(|error| error.to_string())?;
+
+        keytab::entries(&self.keytab)?;
         Ok(DomainSettings {
             realm: self.realm.clone(),
             short_name: self.short_name.clone(),
             keytab: Keytab(self.keytab.clone()),
             maps_names: self.maps_names,
-            ntlm: rule.ok_or_else(|| format!("ntlm = \"{}\" is no rule", self.ntlm))?.1,
-            administrators: self.administrators.iter().map(group).collect::<Result<_, String>>()?,
+            ntlm: rule.ok_or_else(|| InvalidSection::NtlmRule(self.ntlm.clone()))?.1,
+            administrators: self
+                .administrators
+                .iter()
+                .map(|text| parse_group_sid(text))
+                .collect::<Result<_, _>>()?,
             ..DomainSettings::default()
         })
     }
@@ -328,7 +346,7 @@ impl ShareSection {
     }
 
     /// The kinds of events in the audit log, as a bit mask.
-    pub fn audit(&self) -> Result<u32, String> {
+    pub fn audit(&self) -> Result<u32, UnknownAuditKind> {
         audit::mask_from_names(&self.audit)
     }
 
@@ -364,6 +382,13 @@ impl AccessSection {
     fn to_entry(&self) -> ShareEntry {
         ShareEntry { sid: self.sid.clone(), access: AccessMask(self.rights), denied: self.denied }
     }
+}
+
+fn parse_group_sid(text: &str) -> Result<Sid, InvalidSection> {
+    text.parse::<Sid>().map_err(|error| InvalidSection::GroupSid {
+        text: text.to_owned(),
+        reason: error.to_string(),
+    })
 }
 
 fn serialize_display<T: Display, S: Serializer>(

@@ -150,7 +150,7 @@ fn audit_step(
     state: &ClusterState,
     kind: impl Fn(Option<bool>) -> Kind,
 ) -> Result<Option<ImportStep>, Status> {
-    let kinds = file.cluster().audit().map_err(Status::invalid_argument)?;
+    let kinds = file.cluster().audit()?;
     let current = state.cluster().map_or(0, |cluster| cluster.audit);
     if (kinds, current) == (0, 0) {
         return Ok(None);
@@ -257,7 +257,8 @@ fn user_step(
 ) -> Result<ImportStep, Status> {
     let subject = format!("user \"{}\"", user.name);
     let invalid = |reason: String| Status::invalid_argument(format!("{subject}: {reason}"));
-    let settings = user.settings().map_err(invalid)?.for_version(state.version());
+    let settings =
+        user.settings().map_err(|error| invalid(error.to_string()))?.for_version(state.version());
     let cluster_id = state.cluster().map(|cluster| cluster.cluster_id).unwrap_or_default();
     let existing = state.user_by_name(&settings.name);
     let mut holders = accounts.by_sid.get(&user.sid).into_iter().flatten();

@@ -58,7 +58,7 @@ impl SettingsFile {
 }
 
 /// The text before the line `[end]`, which only comments may follow.
-fn strip_end_section(text: &str) -> Result<&str, String> {
+fn strip_end_section(text: &str) -> Result<&str, SettingsProblems> {
     let mut offset = text.len();
     // The first line after `[end]` that is neither blank nor a comment.
     let mut trailing_offset = None;
@@ -71,7 +71,8 @@ fn strip_end_section(text: &str) -> Result<&str, String> {
             let line = 1 + text[..trailing_offset].matches('\n').count();
             return Err(format!(
                 "line {line}: only comments may follow [{END_SECTION}]: move this above it"
-            ));
+            )
+            .into());
         }
         if !content.is_empty() {
             trailing_offset = Some(offset);
@@ -80,12 +81,13 @@ fn strip_end_section(text: &str) -> Result<&str, String> {
     Err(match text.contains("format") && text.contains("[cluster]") {
         true => format!("the file is cut short: its last line is not [{END_SECTION}]"),
         false => "this is not a file of `holdfast cluster export`".to_owned(),
-    })
+    }
+    .into())
 }
 
 /// Refuses a file in the format of another version. A missing format is reported with the other
 /// fields.
-fn check_format(root: &DeTable<'_>) -> Result<(), String> {
+fn check_format(root: &DeTable<'_>) -> Result<(), SettingsProblems> {
     let number = |value: &Spanned<DeValue<'_>>| {
         let literal = value.get_ref().as_integer()?;
         u32::from_str_radix(literal.as_str(), literal.radix()).ok()
@@ -98,8 +100,7 @@ fn check_format(root: &DeTable<'_>) -> Result<(), String> {
     let program =
         root.get("program").and_then(|value| value.get_ref().as_str()).unwrap_or_default();
     Err(format!(
-        "the file has format {format}, and this program reads format {FORMAT_VERSION}: import it with Holdfast {program}"
-    ))
+        "the file has format {format}, and this program reads format {FORMAT_VERSION}: import it with Holdfast {program}").into())
 }
 
 /// Converts values of the file, and collects their problems.

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io};
 
+use anyhow::{anyhow, bail};
 use clap::Args;
 use holdfast_admin::{check_share_name, check_user_name};
 use holdfast_cli::CommandResult;
@@ -94,12 +95,12 @@ pub struct DevArguments {
 impl DevArguments {
     /// The nodes' `[fence]` settings. All nodes are on this host, where a command is only used if
     /// it replaces SIGKILL.
-    fn fence(&self) -> Result<FenceSettings, String> {
+    fn fence(&self) -> anyhow::Result<FenceSettings> {
         if self.fence_command.is_empty() {
             return Ok(FenceSettings::default());
         }
         let mut command = FenceCommand::from_argv(self.fence_command.clone())
-            .map_err(|error| format!("--fence-command: {error}"))?;
+            .map_err(|error| anyhow!("--fence-command: {error}"))?;
         if let Some(seconds) = self.fence_timeout {
             command.timeout = Duration::from_secs(seconds);
         }
@@ -112,7 +113,7 @@ impl DevArguments {
 impl RequestedLogin {
     /// Takes share, user and password from the command line, and checks them before anything is
     /// created.
-    fn from_arguments(arguments: &DevArguments) -> Result<RequestedLogin, String> {
+    fn from_arguments(arguments: &DevArguments) -> anyhow::Result<RequestedLogin> {
         check_share_name(&arguments.share)?;
         if let Some(user) = &arguments.user {
             check_user_name(user)?;
@@ -194,9 +195,9 @@ async fn supervise(
         print!("{}", screen::welcome(layout, &cluster.login, &statuses, &page, elapsed));
         if let Some(file) = &arguments.ready_file {
             write_atomically(file, screen::ready_file_content(layout, &statuses).as_bytes(), 0o644)
-                .map_err(|error| format!("{}: {error}", file.display()))?;
+                .map_err(|error| anyhow!("{}: {error}", file.display()))?;
         }
-        Ok::<DevPage, Box<dyn std::error::Error + Send + Sync>>(page)
+        anyhow::Ok(page)
     };
     tokio::pin!(startup);
     // Kept as long as the cluster runs.
@@ -210,10 +211,10 @@ async fn supervise(
                     failed_starts += u32::from(page.is_none() && event.is_start_failure());
                     report_event(layout, event, page.is_some().then_some(&timeline));
                     if failed_starts >= FAILED_STARTS_MAX {
-                        return Err("the nodes do not start".into());
+                        bail!("the nodes do not start");
                     }
                 }
-                None => return Err("every node has ended".into()),
+                None => bail!("every node has ended"),
             },
             started = &mut startup, if page.is_none() => page = Some(started?),
         }
@@ -234,10 +235,10 @@ fn report_event(
     }
 }
 
-fn remove_stale(file: &PathBuf) -> Result<(), String> {
+fn remove_stale(file: &PathBuf) -> anyhow::Result<()> {
     match fs::remove_file(file) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            Err(format!("{}: {error}", file.display()))
+            Err(anyhow!("{}: {error}", file.display()))
         }
         _ => Ok(()),
     }

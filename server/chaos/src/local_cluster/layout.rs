@@ -9,6 +9,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+use anyhow::{anyhow, bail};
 use holdfast_cluster::ports::RandomSource;
 use holdfast_host::certificates::{
     CA_VALIDITY_DAYS, CertificateAuthority, CertificateDirectory, NODE_VALIDITY_DAYS,
@@ -26,8 +27,6 @@ use rustix::fs::{FlockOperation, flock};
 use serde::{Deserialize, Serialize};
 
 use super::ports as free_ports;
-
-type Error = Box<dyn std::error::Error + Send + Sync>;
 
 const NODES_DEFAULT: u8 = 3;
 /// File with the settings that a dev cluster keeps from one run to the next.
@@ -74,7 +73,7 @@ struct ClusterRoot {
 }
 
 impl ClusterRoot {
-    fn create(dir: Option<&Path>) -> Result<ClusterRoot, Error> {
+    fn create(dir: Option<&Path>) -> anyhow::Result<ClusterRoot> {
         let (requested, is_temporary) = match dir {
             Some(dir) => (dir.to_owned(), false),
             None => (scratch_path(), true),
@@ -117,7 +116,7 @@ impl ClusterLayout {
         ports: ClientPorts,
         tls: bool,
         fence: FenceSettings,
-    ) -> Result<ClusterLayout, Error> {
+    ) -> anyhow::Result<ClusterLayout> {
         let cluster_root = ClusterRoot::create(dir)?;
         let root = cluster_root.path.as_path();
         let lock = take_lock(root)?;
@@ -132,21 +131,19 @@ impl ClusterLayout {
             }
         };
         if let Some(nodes) = nodes.filter(|nodes| *nodes != state.nodes) {
-            return Err(format!(
+            bail!(
                 "{}: the cluster in this folder has {} nodes, not {nodes}; leave --nodes out, or \
                  take another --dir",
                 root.display(),
                 state.nodes
-            )
-            .into());
+            );
         }
         if tls && !state.tls {
-            return Err(format!(
+            bail!(
                 "{}: the cluster in this folder was begun without --tls; leave it out, or take \
                  another --dir",
                 root.display()
-            )
-            .into());
+            );
         }
         for port in [ports.smb].into_iter().chain(ports.witness) {
             free_ports::ensure_free(state.nodes, port)?;
@@ -166,7 +163,7 @@ impl ClusterLayout {
 
     /// Writes the nodes' configuration files. Done at each start, because the port may have
     /// changed.
-    async fn write_configs(&self) -> Result<(), Error> {
+    async fn write_configs(&self) -> anyhow::Result<()> {
         let cluster_id = new_cluster_id(&HostRandom);
         create_private_directory(&self.volume()).map_err(with_path(&self.volume()))?;
         if !self.reopened && self.state().tls {
@@ -269,7 +266,7 @@ impl ClusterLayout {
     }
 
     /// Changes the settings that are kept, and writes them to their file.
-    pub fn update_state(&self, change: impl FnOnce(&mut DevState)) -> Result<(), Error> {
+    pub fn update_state(&self, change: impl FnOnce(&mut DevState)) -> anyhow::Result<()> {
         let mut state = self.state.lock();
         change(&mut state);
         let file = self.root.path.join(DEV_STATE_FILE);
@@ -291,7 +288,7 @@ fn create_private_directory(path: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(path)
 }
 
-fn take_lock(root: &Path) -> Result<File, Error> {
+fn take_lock(root: &Path) -> anyhow::Result<File> {
     let path = root.join("dev.lock");
     let file = OpenOptions::new()
         .write(true)
@@ -303,30 +300,29 @@ fn take_lock(root: &Path) -> Result<File, Error> {
     match flock(&file, FlockOperation::NonBlockingLockExclusive) {
         Ok(()) => Ok(file),
         Err(rustix::io::Errno::WOULDBLOCK) => {
-            Err(format!("{}: another `holdfast dev` runs in this folder", root.display()).into())
+            Err(anyhow!("{}: another `holdfast dev` runs in this folder", root.display()))
         }
         Err(error) => Err(with_path(&path)(error.into())),
     }
 }
 
-fn ensure_empty(root: &Path) -> Result<(), Error> {
+fn ensure_empty(root: &Path) -> anyhow::Result<()> {
     for entry in fs::read_dir(root).map_err(with_path(root))? {
         if entry.map_err(with_path(root))?.file_name() != "dev.lock" {
-            return Err(format!(
+            bail!(
                 "{}: the folder holds something, and no whole dev cluster; take an empty one",
                 root.display()
-            )
-            .into());
+            );
         }
     }
     Ok(())
 }
 
-fn read_state(file: &Path) -> Result<Option<DevState>, Error> {
+fn read_state(file: &Path) -> anyhow::Result<Option<DevState>> {
     match holdfast_input::read_text_file(file, SizeLimit::CONFIGURATION).map_err(io::Error::from) {
         Ok(text) => match toml::from_str(&text) {
             Ok(state) => Ok(Some(state)),
-            Err(error) => Err(format!("{}: {error}", file.display()).into()),
+            Err(error) => Err(anyhow!("{}: {error}", file.display())),
         },
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(with_path(file)(error)),
@@ -334,6 +330,6 @@ fn read_state(file: &Path) -> Result<Option<DevState>, Error> {
 }
 
 /// Adds the file's path to an error.
-fn with_path(path: &Path) -> impl Fn(io::Error) -> Error {
-    move |error| format!("{}: {error}", path.display()).into()
+fn with_path(path: &Path) -> impl Fn(io::Error) -> anyhow::Error {
+    move |error| anyhow!("{}: {error}", path.display())
 }

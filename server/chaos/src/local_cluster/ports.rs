@@ -3,6 +3,7 @@
 use std::io;
 use std::net::TcpListener;
 
+use anyhow::anyhow;
 use holdfast_proto::types::NodeId;
 
 use super::layout::node_ip;
@@ -16,7 +17,7 @@ const ATTEMPTS_MAX: u16 = 100;
 
 /// Finds a port that is free on every node's address. A cluster gets the same port again, if
 /// possible.
-pub fn find_peer_port(nodes: u8, smb_port: u16) -> Result<u16, String> {
+pub fn find_peer_port(nodes: u8, smb_port: u16) -> anyhow::Result<u16> {
     let first = match smb_port.checked_add(PEER_PORT_OFFSET) {
         Some(port) if port < FIRST_EPHEMERAL_PORT => port,
         _ => smb_port.saturating_sub(PEER_PORT_OFFSET).max(1024),
@@ -24,14 +25,14 @@ pub fn find_peer_port(nodes: u8, smb_port: u16) -> Result<u16, String> {
     (first..first.saturating_add(ATTEMPTS_MAX))
         .filter(|port| *port != smb_port)
         .find(|port| first_bind_failure(nodes, *port).is_none())
-        .ok_or_else(|| format!("no free port from {first} on for the nodes to talk to each other"))
+        .ok_or_else(|| anyhow!("no free port from {first} on for the nodes to talk to each other"))
 }
 
 /// Refuses a port that is taken on a node's address.
-pub fn ensure_free(nodes: u8, port: u16) -> Result<(), String> {
+pub fn ensure_free(nodes: u8, port: u16) -> anyhow::Result<()> {
     match first_bind_failure(nodes, port) {
         None => Ok(()),
-        Some((node, error)) => Err(format!(
+        Some((node, error)) => Err(anyhow!(
             "{}:{port} cannot be had ({error}); if another dev cluster runs, end it or choose \
              another --smb-port and --dir",
             node_ip(node)

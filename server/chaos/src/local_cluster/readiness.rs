@@ -13,8 +13,6 @@ use tokio::time::sleep;
 
 use super::layout::{ClusterLayout, RequestedLogin};
 
-type Error = Box<dyn std::error::Error + Send + Sync>;
-
 const STATUS_POLL_INTERVAL: Duration = Duration::from_millis(50);
 const USER_DEFAULT: &str = "demo";
 /// Letters and digits that are not easily confused.
@@ -34,7 +32,7 @@ pub struct ShareLogin {
 pub async fn set_up(
     layout: &ClusterLayout,
     requested: &RequestedLogin,
-) -> Result<ShareLogin, Error> {
+) -> anyhow::Result<ShareLogin> {
     loop {
         let mut client = connect_to_node_with_leader(&layout.data_directories()).await;
         match try_set_up(layout, &mut client, requested).await {
@@ -54,7 +52,7 @@ pub async fn set_up(
 
 enum SetUpError {
     Admin(AdminError),
-    StateFile(Error),
+    StateFile(anyhow::Error),
 }
 
 impl From<AdminError> for SetUpError {

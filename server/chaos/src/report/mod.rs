@@ -11,6 +11,7 @@ use std::io::{self, IsTerminal, Write};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use anyhow::anyhow;
 use clap::Args;
 use holdfast_cli::CommandResult;
 
@@ -64,9 +65,9 @@ impl ChaosReport {
         command: Vec<OsString>,
         repeat_options: String,
         plan: Option<PathBuf>,
-    ) -> Result<ChaosReport, String> {
+    ) -> anyhow::Result<ChaosReport> {
         for file in [&formats.junit, &formats.html].into_iter().flatten() {
-            File::create(file).map_err(|error| format!("{}: {error}", file.display()))?;
+            File::create(file).map_err(|error| anyhow!("{}: {error}", file.display()))?;
         }
         Ok(ChaosReport { formats, command, repeat_options, plan, setup: None, rounds: Vec::new() })
     }
@@ -121,11 +122,11 @@ impl ChaosReport {
     pub fn finish(&self) -> CommandResult {
         if let Some(file) = &self.formats.junit {
             fs::write(file, junit::render(self)?)
-                .map_err(|error| format!("{}: {error}", file.display()))?;
+                .map_err(|error| anyhow!("{}: {error}", file.display()))?;
         }
         if let Some(file) = &self.formats.html {
             fs::write(file, html::page(self))
-                .map_err(|error| format!("{}: {error}", file.display()))?;
+                .map_err(|error| anyhow!("{}: {error}", file.display()))?;
         }
         print(&match self.formats.json {
             true => json::end_line(self)?,

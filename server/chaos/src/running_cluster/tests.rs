@@ -5,7 +5,9 @@ use std::fs;
 use std::sync::OnceLock;
 
 use holdfast_admin::monitoring::LogLatencies;
-use holdfast_admin::{AdminService, JoinedNode, NodeView, PreJoinState, VolumesView, serve};
+use holdfast_admin::{
+    AdminService, AdoptError, JoinedNode, NodeView, PreJoinState, VolumesView, serve,
+};
 use holdfast_cluster::handle::Cluster as _;
 use holdfast_cluster::members::MemberInfo;
 use holdfast_host::certificates::CertificateExpiry;
@@ -79,8 +81,8 @@ impl VolumesView for OneVolume {
         BTreeMap::from([(VolumeId(1), self.0.clone())])
     }
 
-    async fn adopt(&self, _volume: VolumeId) -> Result<(), String> {
-        Err("it belongs to the cluster".to_owned())
+    async fn adopt(&self, volume: VolumeId) -> Result<(), AdoptError> {
+        Err(AdoptError::NotConfigured(volume))
     }
 }
 
@@ -88,8 +90,8 @@ impl VolumesView for OneVolume {
 struct NoFaults;
 
 impl NodeFaultInjector for NoFaults {
-    fn inject(&self, _fault: NodeFault) -> Result<(), String> {
-        Err("it is a test".to_owned())
+    fn inject(&self, _fault: NodeFault) -> std::io::Result<()> {
+        Err(std::io::Error::other("it is a test"))
     }
 
     fn fenced_nodes(&self) -> Vec<FencedNode> {
@@ -142,7 +144,7 @@ impl TestNode {
         DataDirectory::at(self.scratch.path().join("node"))
     }
 
-    async fn find(&self) -> Result<RunningCluster, Error> {
+    async fn find(&self) -> anyhow::Result<RunningCluster> {
         // The admin service begins to listen in a task of its own.
         while !self.scratch.path().join("node/admin.sock").exists() {
             tokio::task::yield_now().await;
