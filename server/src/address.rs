@@ -3,11 +3,11 @@
 use clap::Subcommand;
 use holdfast_admin::pb;
 use holdfast_cli::argument_values::{parse_floating_address, parse_node_id};
-use holdfast_cli::json::Json;
+use holdfast_cli::json;
 use holdfast_cli::node_selector::{NodeSelector, print_success};
 use holdfast_cli::{CommandResult, block_on};
+use serde_json::{Value, json};
 
-use super::fencing::or_null;
 use super::listing::{ListFormat, TableColumns};
 
 /// Introduction of `holdfast address --help`.
@@ -110,13 +110,13 @@ const COLUMNS: TableColumns<'static, pb::Address> = &[
 ];
 
 /// An address as JSON. `node` is null if no node has the address.
-pub fn address_json(address: &pb::Address) -> Json {
-    Json::Record(vec![
-        ("address", address.address.as_str().into()),
-        ("node", or_null(address.node)),
-        ("sessions", address.clients.into()),
-        ("detail", address.detail.as_str().into()),
-    ])
+pub fn address_json(address: &pb::Address) -> Value {
+    json!({
+        "address": address.address,
+        "node": json::nonzero(address.node),
+        "sessions": address.clients,
+        "detail": address.detail,
+    })
 }
 
 /// A line for each address.

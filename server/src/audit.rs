@@ -3,10 +3,11 @@
 use anyhow::bail;
 use clap::{Args, Subcommand};
 use holdfast_admin::pb;
-use holdfast_cli::json::Json;
+use holdfast_cli::json;
 use holdfast_cli::node_selector::{NodeSelector, print_success};
 use holdfast_cli::{CommandResult, block_on};
 use holdfast_host::audit::AuditKind;
+use serde_json::{Value, json};
 
 use super::listing::{ListFormat, TableColumns};
 
@@ -93,8 +94,8 @@ fn format_setting(setting: &pb::AuditSetting) -> String {
     format!("{}  {}", share_label(setting), format_kinds(setting))
 }
 
-fn setting_json(setting: &pb::AuditSetting) -> Json {
-    let share = if setting.share.is_empty() { Json::Null } else { setting.share.as_str().into() };
-    let events = setting.kinds.iter().map(|kind| kind.as_str().into()).collect();
-    Json::Record(vec![("share", share), ("events", Json::List(events))])
+fn setting_json(setting: &pb::AuditSetting) -> Value {
+    let share = json::nonempty(&setting.share);
+
+    json!({ "share": share, "events": setting.kinds })
 }

@@ -8,7 +8,7 @@ use anyhow::{anyhow, bail};
 use clap::{Args, Subcommand};
 use holdfast_cli::CommandResult;
 use holdfast_cli::argument_values::{parse_days, parse_new_node_id};
-use holdfast_cli::json::Json;
+use holdfast_cli::json;
 use holdfast_cli::node_selector::{ConfigFileArgument, print_success};
 use holdfast_cluster::ports::Clock;
 use holdfast_host::certificates::{
@@ -20,6 +20,7 @@ use holdfast_host::cluster_identity::new_cluster_id;
 use holdfast_host::config::NodeConfig;
 use holdfast_host::random::HostRandom;
 use holdfast_proto::types::{Guid, NodeId};
+use serde_json::{Value, json};
 
 use super::cluster::parse_cluster_id;
 use super::token;
@@ -204,7 +205,7 @@ fn print_status(config: &ConfigFileArgument, dir: Option<PathBuf>, json: bool) -
     let node_certificates = parse_pem_certificates(identity.as_bytes())?;
     let trusted = parse_pem_certificates(&authorities)?;
     match json {
-        true => println!("{}", certificates_json(&node_certificates, &trusted)),
+        true => json::print(&certificates_json(&node_certificates, &trusted)),
         false => print!("{}", format_certificates(&node_certificates, &trusted, HostClock.wall())),
     }
     let name = node_certificates
@@ -239,22 +240,22 @@ fn format_certificates(
 }
 
 /// A node's certificates and the CAs that it trusts. Times are microseconds since the Unix epoch.
-fn certificates_json(node_certificates: &[CertificateInfo], trusted: &[CertificateInfo]) -> Json {
-    let list = |certificates: &[CertificateInfo]| {
-        Json::List(certificates.iter().map(certificate_json).collect())
-    };
-    Json::Record(vec![("certificates", list(node_certificates)), ("authorities", list(trusted))])
+fn certificates_json(node_certificates: &[CertificateInfo], trusted: &[CertificateInfo]) -> Value {
+    json!({
+        "certificates": json::array(node_certificates, certificate_json),
+        "authorities": json::array(trusted, certificate_json),
+    })
 }
 
-fn certificate_json(certificate: &CertificateInfo) -> Json {
+fn certificate_json(certificate: &CertificateInfo) -> Value {
     let micros = |time: std::time::Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
     let names = certificate.dns_names.iter().map(|name| name.as_str().into()).collect();
-    Json::Record(vec![
-        ("serial", certificate.serial.as_str().into()),
-        ("names", Json::List(names)),
-        ("valid_from", micros(certificate.not_before).into()),
-        ("valid_until", micros(certificate.not_after).into()),
-    ])
+    json!({
+        "serial": certificate.serial,
+        "names": certificate.names,
+        "valid_from": micros(certificate.not_before),
+        "valid_until": micros(certificate.not_after),
+    })
 }
 
 /// The node and the cluster that the name in a certificate stands for.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use clap::Args;
 use holdfast_admin::{AdminClient, AdminError, finding_from_wire, pb};
 use holdfast_chaos::dev;
-use holdfast_cli::json::Json;
+use holdfast_cli::json;
 use holdfast_cli::node_selector::ConfigFileArgument;
 use holdfast_host::clock::HostClock;
 use holdfast_host::config::NodeConfig;
@@ -17,6 +17,7 @@ use holdfast_host::data_directory::DataDirectory;
 use holdfast_node::doctor::{
     DoctorFinding, Severity, cephfs_fence, domain, host, reachability, worst_severity,
 };
+use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use progress::ProgressPrinter;
@@ -61,7 +62,7 @@ pub fn run(arguments: &DoctorArguments) -> ExitCode {
     match run_checks(arguments) {
         Ok((config, findings)) => {
             if arguments.json {
-                println!("{}", report_json(&config, &findings));
+                json::print(&report_json(&config, &findings));
             } else {
                 print!("{}", format_report(&config, &findings));
             }
@@ -231,22 +232,22 @@ fn format_summary(findings: &[DoctorFinding]) -> String {
     format!("{ok} ok, {warn} warn, {fail} FAIL{unknown}\n")
 }
 
-fn report_json(config: &NodeConfig, findings: &[DoctorFinding]) -> Json {
+fn report_json(config: &NodeConfig, findings: &[DoctorFinding]) -> Value {
     let finding_json = |finding: &DoctorFinding| {
-        Json::Record(vec![
-            ("check", finding.check.as_str().into()),
-            ("verdict", level_label(finding.level).into()),
-            ("figure", finding.figure.as_str().into()),
-            ("reason", finding.reason.as_str().into()),
-            ("remedy", finding.remedy.as_str().into()),
-        ])
+        json!({
+            "check": finding.check,
+            "verdict": level_label(finding.level),
+            "figure": finding.figure,
+            "reason": finding.reason,
+            "remedy": finding.remedy,
+        })
     };
-    Json::Record(vec![
-        ("node", config.id.0.into()),
-        ("name", config.name.as_str().into()),
-        ("verdict", level_label(worst_severity(findings)).into()),
-        ("checks", Json::List(findings.iter().map(finding_json).collect())),
-    ])
+    json!({
+        "node": config.id.0,
+        "name": config.name,
+        "verdict": level_label(worst_severity(findings)),
+        "checks": json::array(findings, finding_json),
+    })
 }
 
 #[cfg(test)]
@@ -272,7 +273,7 @@ mod tests {
         let output = format_report(&config(), &findings);
         assert!(output.contains("\nUNKNOWN  volume 1: data"), "{output}");
         assert!(output.ends_with("0 FAIL, 1 UNKNOWN: the examination is incomplete\n"), "{output}");
-        let output = report_json(&config(), &findings).to_string();
+        let output = json::to_string(&report_json(&config(), &findings));
         assert!(output.contains("\"node3\", \"verdict\": \"UNKNOWN\""), "{output}");
         findings.push(data.fail("stale", "mount it again"));
         assert_eq!(exit_status(&findings), 1);
@@ -293,7 +294,7 @@ mod tests {
              warn  volume 1: sync  median 2 ms\n      also\n\
              1 ok, 1 warn, 1 FAIL\n"
         );
-        let output = report_json(&config(), &findings).to_string();
+        let output = json::to_string(&report_json(&config(), &findings));
         assert!(output.starts_with("{\"node\": 3, \"name\": \"node3\", \"verdict\": \"FAIL\""));
         assert!(output.contains("{\"check\": \"log: sync\", \"verdict\": \"FAIL\""), "{output}");
     }

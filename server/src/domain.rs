@@ -12,12 +12,13 @@ use anyhow::{anyhow, bail};
 use clap::{Subcommand, ValueEnum};
 use holdfast_admin::{AdminClient, pb};
 use holdfast_cli::argument_values::parse_yes_or_no;
-use holdfast_cli::json::Json;
+use holdfast_cli::json;
 use holdfast_cli::node_selector::{NodeSelector, print_success};
 use holdfast_cli::{CommandResult, block_on, password};
 use holdfast_cluster::ports::RandomSource;
 use holdfast_host::random::HostRandom;
 use holdfast_input::SizeLimit;
+use serde_json::{Value, json};
 use tokio::time::Instant;
 
 /// How long a command waits until the node uses a new keytab. Problems that remain are then
@@ -174,7 +175,7 @@ pub fn run(command: DomainCommand) -> CommandResult {
             DomainCommand::Status { json, node } => {
                 let status = node.connect().await?.domain_status().await?;
                 print_success(if json {
-                    status_json(&status).to_string()
+                    json::to_string(&status_json(&status))
                 } else {
                     format_status(&status)
                 })
@@ -396,26 +397,23 @@ fn format_status(status: &pb::DomainStatus) -> String {
 }
 
 /// The status as JSON. `realm` is null if the cluster is in no domain.
-fn status_json(status: &pb::DomainStatus) -> Json {
-    let texts =
-        |list: &[String]| Json::List(list.iter().map(|text| text.as_str().into()).collect());
-    let text_or_null = |text: &str| if text.is_empty() { Json::Null } else { text.into() };
+fn status_json(status: &pb::DomainStatus) -> Value {
     let key = |key: &pb::DomainKey| {
-        Json::Record(vec![
-            ("version", key.version.into()),
-            ("age_seconds", key.age_seconds.into()),
-            ("aes", key.aes.into()),
-            ("expires_in_seconds", key.expires_in_seconds.map_or(Json::Null, Json::from)),
-        ])
+        json!({
+            "version": key.version,
+            "age_seconds": key.age_seconds,
+            "aes": key.aes,
+            "expires_in_seconds": key.expires_in_seconds,
+        })
     };
-    Json::Record(vec![
-        ("realm", text_or_null(&status.realm)),
-        ("account", text_or_null(&status.account)),
-        ("names", texts(&status.names)),
-        ("keys", Json::List(status.keys.iter().map(key).collect())),
-        ("ntlm", ntlm_rule_name(status).into()),
-        ("administrators", texts(&status.administrators)),
-        ("map_names", status.maps_names.into()),
-        ("troubles", texts(&status.troubles)),
-    ])
+    json!({
+        "realm": json::nonempty(&status.realm),
+        "account": json::nonempty(&status.account),
+        "names": status.names,
+        "keys": json::array(&status.keys, key),
+        "ntlm": ntlm_rule_name(status),
+        "administrators": status.administrators,
+        "map_names": status.maps_names,
+        "troubles": status.troubles,
+    })
 }

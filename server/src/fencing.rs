@@ -2,8 +2,9 @@
 
 use holdfast_admin::pb;
 use holdfast_admin::pb::fencing::Means;
-use holdfast_cli::json::Json;
+use holdfast_cli::json;
 use holdfast_proto::types::{DateTime, FileTime};
+use serde_json::{Value, json};
 
 /// A line for each proof, and for each incarnation without one.
 pub fn format_fencings(status: &pb::StatusReply, is_selected: impl Fn(u64) -> bool) -> String {
@@ -78,51 +79,46 @@ fn format_offset(requested_at: u64, micros: u64) -> String {
 
 /// A proof as JSON. Times are microseconds since the Unix epoch, or null for a step that did not
 /// happen.
-pub fn proof_json(fencing: &pb::Fencing) -> Json {
+pub fn proof_json(fencing: &pb::Fencing) -> Value {
     let means = match fencing.means() {
         Means::Process => "process",
         Means::HostRebooted => "host_rebooted",
         Means::Command => "command",
         Means::Watchdog => "watchdog",
     };
-    let command = fencing.command.as_ref().map_or(Json::Null, |run| {
-        Json::Record(vec![
-            ("program", run.program.as_str().into()),
-            ("started", or_null(run.started_micros)),
-            ("ended", or_null(run.ended_micros)),
-            ("exit_status", run.exit_status.unsigned_abs().into()),
-            ("attempt", run.attempt.into()),
-            ("volume", or_null(run.volume)),
-        ])
+    let command = fencing.command.as_ref().map(|run| {
+        json!({
+            "program": run.program,
+            "started": json::nonzero(run.started_micros),
+            "ended": json::nonzero(run.ended_micros),
+            "exit_status": run.exit_status.unsigned_abs(),
+            "attempt": run.attempt,
+            "volume": json::nonzero(run.volume),
+        })
     });
-    Json::Record(vec![
-        ("node", fencing.node.into()),
-        ("incarnation", fencing.incarnation.into()),
-        ("pid", fencing.pid.into()),
-        ("means", means.into()),
-        ("asked", or_null(fencing.asked_micros)),
-        ("killed", or_null(fencing.killed_micros)),
-        ("exited", or_null(fencing.exited_micros)),
-        ("lock_dropped", or_null(fencing.lock_dropped_micros)),
-        ("command", command),
-    ])
+    json!({
+        "node": fencing.node,
+        "incarnation": fencing.incarnation,
+        "pid": fencing.pid,
+        "means": means,
+        "asked": json::nonzero(fencing.asked_micros),
+        "killed": json::nonzero(fencing.killed_micros),
+        "exited": json::nonzero(fencing.exited_micros),
+        "lock_dropped": json::nonzero(fencing.lock_dropped_micros),
+        "command": command,
+    })
 }
 
 /// A failed fencing as JSON.
-pub fn failure_json(failure: &pb::FencingFailure) -> Json {
-    Json::Record(vec![
-        ("node", failure.node.into()),
-        ("incarnation", failure.incarnation.into()),
-        ("attempts", failure.attempts.into()),
-        ("last", or_null(failure.last_micros)),
-        ("why", failure.why.as_str().into()),
-        ("volume", or_null(failure.volume)),
-    ])
-}
-
-/// A number as JSON. 0 stands for a missing value and becomes null.
-pub fn or_null(number: u64) -> Json {
-    if number == 0 { Json::Null } else { Json::Number(number) }
+pub fn failure_json(failure: &pb::FencingFailure) -> Value {
+    json!({
+        "node": failure.node,
+        "incarnation": failure.incarnation,
+        "attempts": failure.attempts,
+        "last": json::nonzero(failure.last_micros),
+        "why": failure.why,
+        "volume": json::nonzero(failure.volume),
+    })
 }
 
 #[cfg(test)]

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use anyhow::bail;
 use clap::Subcommand;
 use holdfast_admin::{AdminClient, pb};
-use holdfast_cli::json::Json;
 use holdfast_cli::node_selector::{NodeSelector, print_success};
 use holdfast_cli::{CommandResult, block_on};
 use holdfast_proto::types::{AccessMask, FoldedName, ShareAccess};
+use serde_json::{Value, json};
 
 use super::file_paths;
 use super::file_use::{self, FileWhyArguments};
@@ -197,19 +197,19 @@ fn format_open_file(file: &pb::OpenFile) -> String {
 }
 
 /// An open as JSON. `node` is null if no node serves the open. Times are in milliseconds.
-pub fn open_file_json(file: &pb::OpenFile) -> Json {
+pub fn open_file_json(file: &pb::OpenFile) -> Value {
     let is_disconnected = file.node == 0;
-    Json::Record(vec![
-        ("id", file.id.into()),
-        ("path", file.path.as_str().into()),
-        ("user", file.user.as_str().into()),
-        ("node", if is_disconnected { Json::Null } else { file.node.into() }),
-        ("waits_millis", if is_disconnected { file.waits_millis.into() } else { Json::Null }),
-        ("access", right_letters(|right| has_right(file, right)).as_str().into()),
-        ("denies", right_letters(|right| !shares_right(file, right)).as_str().into()),
-        ("locks", file.locks.into()),
-        ("client", file.client.as_str().into()),
-    ])
+    json!({
+        "id": file.id,
+        "path": file.path,
+        "user": file.user,
+        "node": (!is_disconnected).then_some(file.node),
+        "waits_millis": is_disconnected.then_some(file.waits_millis),
+        "access": right_letters(|right| has_right(file, right)),
+        "denies": right_letters(|right| !shares_right(file, right)),
+        "locks": file.locks,
+        "client": file.client,
+    })
 }
 
 /// What the client may do, as letters. A hyphen stands for nothing.

@@ -3,8 +3,9 @@
 use clap::Args;
 use holdfast_admin::pb;
 use holdfast_cli::CommandResult;
-use holdfast_cli::json::Json;
+use holdfast_cli::json;
 use holdfast_cli::node_selector::NodeSelector;
+use serde_json::{Value, json};
 
 use super::file::{format_access, format_serving_node, resolve_paths};
 
@@ -28,7 +29,7 @@ pub async fn run(arguments: FileWhyArguments) -> CommandResult {
         files.extend(client.explain_file(&path).await?);
     }
     if json {
-        println!("{}", Json::List(files.iter().map(file_use_json).collect()));
+        json::print(&json::array(&files, file_use_json));
     } else if files.is_empty() {
         println!("Nobody has {path} open, and nobody waits for it.");
     } else {
@@ -92,36 +93,36 @@ fn format_caching(holder: &pb::FileHolder) -> String {
     text
 }
 
-fn file_use_json(file: &pb::FileUse) -> Json {
+fn file_use_json(file: &pb::FileUse) -> Value {
     let holder = |holder: &pb::FileHolder| {
         let open = holder.open.clone().unwrap_or_default();
-        let lease_break = holder.r#break.as_ref().map_or(Json::Null, |lease_break| {
-            Json::Record(vec![
-                ("keeps", lease_break.keeps.as_str().into()),
-                ("sent", lease_break.sent.into()),
-                ("left_millis", lease_break.left_millis.into()),
-            ])
+        let lease_break = holder.r#break.as_ref().map(|lease_break| {
+            json!({
+                "keeps": lease_break.keeps,
+                "sent": lease_break.sent,
+                "left_millis": lease_break.left_millis,
+            })
         });
-        Json::Record(vec![
-            ("open", super::file::open_file_json(&open)),
-            ("caches", holder.caches.as_str().into()),
-            ("break", lease_break),
-        ])
+        json!({
+            "open": super::file::open_file_json(&open),
+            "caches": holder.caches,
+            "break": lease_break,
+        })
     };
     let waiter = |waiter: &pb::FileWaiter| {
-        Json::Record(vec![
-            ("node", waiter.node.into()),
-            ("what", waiter.what.as_str().into()),
-            ("left_millis", waiter.left_millis.into()),
-        ])
+        json!({
+            "node": waiter.node,
+            "what": waiter.what,
+            "left_millis": waiter.left_millis,
+        })
     };
-    Json::Record(vec![
-        ("path", file.path.as_str().into()),
-        ("holders", Json::List(file.holders.iter().map(holder).collect())),
-        ("waiters", Json::List(file.waiters.iter().map(waiter).collect())),
-        ("changing", file.changing.into()),
-        ("blocked_by", if file.blocked_by == 0 { Json::Null } else { file.blocked_by.into() }),
-    ])
+    json!({
+        "path": file.path,
+        "holders": json::array(&file.holders, holder),
+        "waiters": json::array(&file.waiters, waiter),
+        "changing": file.changing,
+        "blocked_by": json::nonzero(file.blocked_by),
+    })
 }
 
 #[cfg(test)]

@@ -3,10 +3,10 @@
 use anyhow::anyhow;
 use clap::Subcommand;
 use holdfast_admin::pb;
-use holdfast_cli::json::Json;
 use holdfast_cli::node_selector::{NodeSelector, print_success};
 use holdfast_cli::{CommandResult, block_on};
 use holdfast_proto::types::FoldedName;
+use serde_json::{Value, json};
 
 use super::listing::{ListFormat, TableColumns};
 
@@ -101,11 +101,10 @@ fn format_group(group: &pb::Group) -> String {
     format!("{}  {}  {} users", group.name, group.sid, group.members.len())
 }
 
-fn group_json(group: &pb::Group) -> Json {
-    let members = group.members.iter().map(|name| name.as_str().into()).collect();
-    Json::Record(vec![
-        ("name", group.name.as_str().into()),
-        ("sid", group.sid.as_str().into()),
-        ("members", Json::List(members)),
-    ])
+fn group_json(group: &pb::Group) -> Value {
+    json!({
+        "name": group.name,
+        "sid": group.sid,
+        "members": group.members,
+    })
 }

@@ -4,7 +4,8 @@
 use std::io::{self, IsTerminal};
 
 use clap::Args;
-use holdfast_cli::json::Json;
+use holdfast_cli::json;
+use serde_json::Value;
 
 /// Headings of a table, each with a function that returns the cell of an item.
 pub type TableColumns<'c, T> = &'c [(&'static str, fn(&T) -> String)];
@@ -27,12 +28,12 @@ impl ListFormat {
     pub fn print<T>(
         &self,
         items: &[T],
-        json: impl Fn(&T) -> Json,
+        to_json: impl Fn(&T) -> Value,
         columns: TableColumns<'_, T>,
         line: impl Fn(&T) -> String,
     ) {
         if self.json {
-            println!("{}", Json::List(items.iter().map(json).collect()));
+            json::print(&json::array(items, to_json));
         } else if io::stdout().is_terminal() {
             print!("{}", format_table(items, columns));
         } else {

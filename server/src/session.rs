@@ -3,9 +3,9 @@
 use clap::Subcommand;
 use holdfast_admin::pb;
 use holdfast_cli::argument_values::{parse_node_id, parse_session_id};
-use holdfast_cli::json::Json;
 use holdfast_cli::node_selector::{NodeSelector, print_success};
 use holdfast_cli::{CommandResult, block_on};
+use serde_json::{Value, json};
 
 use super::listing::{ListFormat, TableColumns};
 
@@ -103,16 +103,16 @@ fn format_session(session: &pb::Session) -> String {
     )
 }
 
-fn session_json(session: &pb::Session) -> Json {
-    Json::Record(vec![
-        ("id", session.id.into()),
-        ("user", session.user.as_str().into()),
-        ("client", session.address.as_str().into()),
-        ("node", session.node.into()),
-        ("dialect", format_dialect(session.dialect).as_str().into()),
-        ("opens", session.opens.into()),
-        ("witness", witness_node(session).map_or(Json::Null, Json::from)),
-    ])
+fn session_json(session: &pb::Session) -> Value {
+    json!({
+        "id": session.id,
+        "user": session.user,
+        "client": session.address,
+        "node": session.node,
+        "dialect": format_dialect(session.dialect),
+        "opens": session.opens,
+        "witness": witness_node(session),
+    })
 }
 
 /// The node with which the client has registered.

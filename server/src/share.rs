@@ -8,7 +8,6 @@ use anyhow::anyhow;
 use clap::{ArgAction, Args, Subcommand, ValueEnum};
 use holdfast_admin::{AdminClient, AdminError, pb};
 use holdfast_cli::argument_values::{parse_ca_timeout, parse_volume_id, parse_yes_or_no};
-use holdfast_cli::json::Json;
 use holdfast_cli::node_selector::{NodeSelector, print_success};
 use holdfast_cli::{CommandResult, block_on};
 use holdfast_cluster::command::DirectoryLeases;
@@ -16,6 +15,7 @@ use holdfast_node::doctor::mac_metadata;
 use holdfast_proto::types::{FoldedName, VolumeId};
 use holdfast_vfs::VolumePath;
 use holdfast_vfs::local::LocalVolume;
+use serde_json::{Value, json};
 
 use self::host_options::ModeOption;
 use super::announce::{self, AnnounceArguments};
@@ -400,25 +400,25 @@ fn describe_options(share: &pb::Share) -> Vec<String> {
 }
 
 /// A share as JSON. `fencing` is "proof" or "timed", as for `share add`.
-fn share_json(share: &pb::Share) -> Json {
-    Json::Record(vec![
-        ("name", share.name.as_str().into()),
-        ("volume", share.volume.into()),
-        ("path", share.path.as_str().into()),
-        ("comment", share.comment.as_str().into()),
-        ("continuously_available", share.continuously_available.into()),
-        ("ca_timeout_millis", share.ca_timeout_millis.into()),
-        ("encrypt", share.encrypt.into()),
-        ("read_only", share.read_only.into()),
-        ("accept_unsigned", share.accept_unsigned.into()),
-        ("follow_links", share.follow_links.into()),
-        ("record_durable_first", share.record_durable_first.into()),
-        ("hide_unreadable", share.hide_unreadable.into()),
-        ("fencing", if share.timed { "timed" } else { "proof" }.into()),
-        ("file_mode", host_options::mode_json(share.file_mode)),
-        ("directory_mode", host_options::mode_json(share.directory_mode)),
-        ("directory_leases", host_options::directory_leases_name(share).into()),
-    ])
+fn share_json(share: &pb::Share) -> Value {
+    json!({
+        "name": share.name,
+        "volume": share.volume,
+        "path": share.path,
+        "comment": share.comment,
+        "continuously_available": share.continuously_available,
+        "ca_timeout_millis": share.ca_timeout_millis,
+        "encrypt": share.encrypt,
+        "read_only": share.read_only,
+        "accept_unsigned": share.accept_unsigned,
+        "follow_links": share.follow_links,
+        "record_durable_first": share.record_durable_first,
+        "hide_unreadable": share.hide_unreadable,
+        "fencing": if share.timed { "timed" } else { "proof" },
+        "file_mode": host_options::format_mode(share.file_mode),
+        "directory_mode": host_options::format_mode(share.directory_mode),
+        "directory_leases": host_options::directory_leases_name(share),
+    })
 }
 
 #[cfg(test)]

@@ -3,10 +3,11 @@
 use clap::Args;
 use holdfast_admin::pb;
 use holdfast_cli::CommandResult;
-use holdfast_cli::json::Json;
+use holdfast_cli::json;
 use holdfast_cli::node_selector::{NodeSelector, print_success};
 use holdfast_node::access::{SHARE_CHANGE, SHARE_READ};
 use holdfast_proto::types::AccessMask;
+use serde_json::{Value, json};
 
 use super::listing::{ListFormat, TableColumns};
 
@@ -113,7 +114,7 @@ pub async fn show(arguments: ShowAccessArguments) -> CommandResult {
     let ShowAccessArguments { share, format, node } = arguments;
     let reply = node.connect().await?.share_access(&share).await?;
     if format.is_json() {
-        return print_success(share_access_json(&reply));
+        return print_success(json::to_string(&share_access_json(&reply)));
     }
     println!("{}", format_summary(&reply));
     if reply.entries.is_empty() {
@@ -173,28 +174,27 @@ fn format_user_access(user: &pb::UserAccess) -> String {
     format!("{}  {}  ({})", user.name, access_name(user.access), format_matching_entries(user))
 }
 
-fn user_access_json(user: &pb::UserAccess) -> Json {
-    Json::Record(vec![
-        ("name", user.name.as_str().into()),
-        ("access", access_name(user.access).into()),
-        ("entries", Json::List(user.entries.iter().map(|number| (*number).into()).collect())),
-    ])
+fn user_access_json(user: &pb::UserAccess) -> Value {
+    json!({
+        "name": user.name,
+        "access": access_name(user.access),
+        "entries": user.entries,
+    })
 }
 
-fn share_access_json(reply: &pb::ShareAccessReply) -> Json {
+fn share_access_json(reply: &pb::ShareAccessReply) -> Value {
     let entry = |entry: &pb::ShareAccessEntry| {
-        let name = if entry.name.is_empty() { Json::Null } else { entry.name.as_str().into() };
-        Json::Record(vec![
-            ("name", name),
-            ("sid", entry.sid.as_str().into()),
-            ("access", access_name(entry.access).into()),
-            ("denied", entry.denied.into()),
-        ])
+        json!({
+            "name": json::nonempty(&entry.name),
+            "sid": entry.sid,
+            "access": access_name(entry.access),
+            "denied": entry.denied,
+        })
     };
-    Json::Record(vec![
-        ("share", reply.share.as_str().into()),
-        ("open_to_all", reply.entries.is_empty().into()),
-        ("entries", Json::List(reply.entries.iter().map(entry).collect())),
-        ("users", Json::List(reply.users.iter().map(user_access_json).collect())),
-    ])
+    json!({
+        "share": reply.share,
+        "open_to_all": reply.entries.is_empty(),
+        "entries": json::array(&reply.entries, entry),
+        "users": json::array(&reply.users, user_access_json),
+    })
 }

@@ -3,12 +3,13 @@
 use clap::Args;
 use holdfast_admin::pb;
 use holdfast_admin::pb::node::Standing;
-use holdfast_cli::json::Json;
+use holdfast_cli::json;
 use holdfast_cli::node_selector::NodeSelector;
 use holdfast_cli::{CommandResult, block_on};
 use holdfast_cluster::ports::Clock;
 use holdfast_host::clock::HostClock;
 use holdfast_proto::types::Guid;
+use serde_json::{Value, json};
 
 use super::listing::TableColumns;
 use super::share::TIMED_FENCING_WARNING;
@@ -32,7 +33,7 @@ pub fn run(arguments: StatusArguments) -> CommandResult {
     block_on(async {
         let status = arguments.node.connect().await?.status().await?;
         if arguments.json {
-            println!("{}", status_json(&status));
+            json::print(&status_json(&status));
         } else {
             print!("{}", format_status(&status));
         }
@@ -216,97 +217,73 @@ pub const NODE_COLUMNS: TableColumns<'static, pb::Node> = &[
 ];
 
 /// A node as JSON.
-pub fn node_json(node: &pb::Node) -> Json {
+pub fn node_json(node: &pb::Node) -> Value {
     let volume_trouble = |trouble: &pb::VolumeTrouble| {
-        Json::Record(vec![
-            ("volume", trouble.volume.into()),
-            ("state", trouble.state.as_str().into()),
-            ("why", trouble.why.as_str().into()),
-        ])
+        json!({
+            "volume": trouble.volume,
+            "state": trouble.state,
+            "why": trouble.why,
+        })
     };
-    Json::Record(vec![
-        ("id", node.id.into()),
-        ("name", node.name.as_str().into()),
-        ("role", node.role.as_str().into()),
-        ("standing", standing_name(node).into()),
-        ("withdrawn", node.withdrawn.into()),
-        ("detail", node.detail.as_str().into()),
-        ("incarnation", node.incarnation.into()),
-        ("smb_address", node.smb_address.as_str().into()),
-        ("peer_address", node.peer_address.as_str().into()),
-        ("pid", node.pid.into()),
-        ("opens", node.opens.into()),
-        ("sessions", node.sessions.into()),
-        ("program", node.program.as_str().into()),
-        ("delegations", node.delegations.into()),
-        (
-            "delegated_paths",
-            Json::List(node.delegated_paths.iter().map(|path| path.as_str().into()).collect()),
-        ),
-        (
-            "troubles",
-            Json::List(node.troubles.iter().map(|trouble| trouble.as_str().into()).collect()),
-        ),
-        ("volume_troubles", Json::List(node.volume_troubles.iter().map(volume_trouble).collect())),
-        (
-            "unproven_volumes",
-            Json::List(node.unproven_volumes.iter().map(|volume| (*volume).into()).collect()),
-        ),
-    ])
+    json!({
+        "id": node.id,
+        "name": node.name,
+        "role": node.role,
+        "standing": standing_name(node),
+        "withdrawn": node.withdrawn,
+        "detail": node.detail,
+        "incarnation": node.incarnation,
+        "smb_address": node.smb_address,
+        "peer_address": node.peer_address,
+        "pid": node.pid,
+        "opens": node.opens,
+        "sessions": node.sessions,
+        "program": node.program,
+        "delegations": node.delegations,
+        "delegated_paths": node.delegated_paths,
+        "troubles": node.troubles,
+        "volume_troubles": json::array(&node.volume_troubles, volume_trouble),
+        "unproven_volumes": node.unproven_volumes,
+    })
 }
 
 /// The status as JSON. Times are microseconds since the Unix epoch, or null for something that did
 /// not happen.
-fn status_json(status: &pb::StatusReply) -> Json {
-    let missing = |missing: &pb::MissingVolume| {
-        Json::Record(vec![("volume", missing.volume.into()), ("why", missing.why.as_str().into())])
-    };
-    let unfit = |unfit: &pb::UnfitVolume| {
-        Json::Record(vec![("volume", unfit.volume.into()), ("why", unfit.why.as_str().into())])
-    };
-    Json::Record(vec![
-        ("cluster", status.cluster_name.as_str().into()),
-        ("cluster_id", format_cluster_id(status).as_str().into()),
-        ("node", status.node.into()),
-        ("incarnation", status.incarnation.into()),
-        ("serving", status.serving.into()),
-        ("arbiter", status.arbiter.into()),
-        ("withdrawn", status.withdrawn.into()),
-        ("leader", fencing::or_null(status.leader)),
-        ("applied", status.applied.into()),
-        ("log_trouble", status.log_trouble.as_str().into()),
-        ("listen_trouble", status.listen_trouble.as_str().into()),
-        ("waits_for_storage", status.waits_for_storage.into()),
-        ("missing_volumes", Json::List(status.missing_volumes.iter().map(missing).collect())),
-        ("certificate_until", fencing::or_null(status.certificate_until_micros)),
-        ("authority_until", fencing::or_null(status.authority_until_micros)),
-        (
-            "unreached",
-            Json::List(status.unreached.iter().map(status_warnings::unreachable_json).collect()),
-        ),
-        (
-            "outdated_nodes",
-            Json::List(status.outdated_nodes.iter().map(|node| (*node).into()).collect()),
-        ),
-        ("unfit_volumes", Json::List(status.unfit_volumes.iter().map(unfit).collect())),
-        (
-            "timed_volumes",
-            Json::List(status.timed_volumes.iter().map(|volume| (*volume).into()).collect()),
-        ),
-        ("opens", status.opens.into()),
-        ("sessions", status.sessions.into()),
-        ("shares", status.shares.into()),
-        ("users", status.users.into()),
-        ("encryption_required", status.encryption_required.into()),
-        ("unencrypted_accepted", status.unencrypted_accepted.into()),
-        ("addresses", Json::List(status.addresses.iter().map(address::address_json).collect())),
-        ("nodes", Json::List(status.nodes.iter().map(node_json).collect())),
-        ("fencings", Json::List(status.fencings.iter().map(fencing::proof_json).collect())),
-        (
-            "fencing_failures",
-            Json::List(status.fencing_failures.iter().map(fencing::failure_json).collect()),
-        ),
-    ])
+fn status_json(status: &pb::StatusReply) -> Value {
+    let missing =
+        |missing: &pb::MissingVolume| json!({ "volume": missing.volume, "why": missing.why });
+    let unfit = |unfit: &pb::UnfitVolume| json!({ "volume": unfit.volume, "why": unfit.why });
+    json!({
+        "cluster": status.cluster_name,
+        "cluster_id": format_cluster_id(status),
+        "node": status.node,
+        "incarnation": status.incarnation,
+        "serving": status.serving,
+        "arbiter": status.arbiter,
+        "withdrawn": status.withdrawn,
+        "leader": json::nonzero(status.leader),
+        "applied": status.applied,
+        "log_trouble": status.log_trouble,
+        "listen_trouble": status.listen_trouble,
+        "waits_for_storage": status.waits_for_storage,
+        "missing_volumes": json::array(&status.missing_volumes, missing),
+        "certificate_until": json::nonzero(status.certificate_until_micros),
+        "authority_until": json::nonzero(status.authority_until_micros),
+        "unreached": json::array(&status.unreached, status_warnings::unreachable_json),
+        "outdated_nodes": status.outdated_nodes,
+        "unfit_volumes": json::array(&status.unfit_volumes, unfit),
+        "timed_volumes": status.timed_volumes,
+        "opens": status.opens,
+        "sessions": status.sessions,
+        "shares": status.shares,
+        "users": status.users,
+        "encryption_required": status.encryption_required,
+        "unencrypted_accepted": status.unencrypted_accepted,
+        "addresses": json::array(&status.addresses, address::address_json),
+        "nodes": json::array(&status.nodes, node_json),
+        "fencings": json::array(&status.fencings, fencing::proof_json),
+        "fencing_failures": json::array(&status.fencing_failures, fencing::failure_json),
+    })
 }
 
 #[cfg(test)]
@@ -320,7 +297,7 @@ mod tests {
         let status = pb::StatusReply { node: 1, nodes: vec![node], ..pb::StatusReply::default() };
         let output = format_nodes(&status, NodeFilter(None));
         assert!(output.starts_with("node 3   live, DRAINED  "), "{output}");
-        let output = status_json(&status).to_string();
+        let output = json::to_string(&status_json(&status));
         assert!(output.contains("\"standing\": \"live\", \"withdrawn\": true"), "{output}");
     }
 
@@ -341,7 +318,8 @@ mod tests {
                 .contains("VOLUME    3 at /srv/a is not this cluster's volume")
         );
         assert!(
-            status_json(&unmounted).to_string().contains("\"missing_volumes\": [{\"volume\": 3, ")
+            json::to_string(&status_json(&unmounted))
+                .contains("\"missing_volumes\": [{\"volume\": 3, ")
         );
         let joined = pb::StatusReply { node: 2, incarnation: 9, ..pb::StatusReply::default() };
         assert!(
@@ -358,8 +336,7 @@ mod tests {
             "{output}"
         );
         assert!(
-            status_json(&not_listening)
-                .to_string()
+            json::to_string(&status_json(&not_listening))
                 .contains("\"listen_trouble\": \"0.0.0.0:445: Perm")
         );
     }

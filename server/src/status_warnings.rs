@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use holdfast_admin::pb;
 use holdfast_admin::pb::node::Standing;
-use holdfast_cli::json::Json;
 use holdfast_host::certificates::{EXPIRY_WARNING_PERIOD, format_date};
 use holdfast_host::fence::FENCE_TROUBLE_PREFIX;
 use holdfast_node::coherence_status::COHERENCE_PROBLEM_PREFIX;
+use serde_json::{Value, json};
 
 use super::listing::replace_control_characters;
 
@@ -151,12 +151,12 @@ fn format_certificate_expiry(status: &pb::StatusReply, now: Duration) -> String 
 }
 
 /// An unreachable member as JSON.
-pub fn unreachable_json(unreached: &pb::Unreached) -> Json {
-    Json::Record(vec![
-        ("node", unreached.node.into()),
-        ("address", unreached.address.as_str().into()),
-        ("why", unreached.why.as_str().into()),
-    ])
+pub fn unreachable_json(unreached: &pb::Unreached) -> Value {
+    json!({
+        "node": unreached.node,
+        "address": unreached.address,
+        "why": unreached.why,
+    })
 }
 
 #[cfg(test)]

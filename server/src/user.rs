@@ -4,10 +4,10 @@ use anyhow::{anyhow, bail};
 use clap::{Args, Subcommand};
 use holdfast_admin::{check_stored_user_name, check_user_name, pb};
 use holdfast_cli::argument_values::parse_yes_or_no;
-use holdfast_cli::json::Json;
 use holdfast_cli::node_selector::{NodeSelector, print_success};
 use holdfast_cli::{CommandResult, block_on, password};
 use holdfast_proto::types::FoldedName;
+use serde_json::{Value, json};
 
 use super::listing::{ListFormat, TableColumns};
 use super::user_import::{self, ImportUsersArguments};
@@ -287,16 +287,14 @@ fn all_groups(user: &pb::User) -> Vec<&str> {
     user.member_of.iter().chain(&user.groups).map(String::as_str).collect()
 }
 
-fn user_json(user: &pb::User) -> Json {
-    let groups = user.groups.iter().map(|group| group.as_str().into()).collect();
-    let member_of = user.member_of.iter().map(|group| group.as_str().into()).collect();
-    Json::Record(vec![
-        ("name", user.name.as_str().into()),
-        ("sid", user.sid.as_str().into()),
-        ("groups", Json::List(groups)),
-        ("member_of", Json::List(member_of)),
-        ("disabled", user.disabled.into()),
-    ])
+fn user_json(user: &pb::User) -> Value {
+    json!({
+        "name": user.name,
+        "sid": user.sid,
+        "groups": user.groups,
+        "member_of": user.member_of,
+        "disabled": user.disabled,
+    })
 }
 
 fn format_user(user: &pb::User) -> String {

@@ -3,9 +3,10 @@
 use anyhow::bail;
 use clap::Args;
 use holdfast_admin::pb;
-use holdfast_cli::json::Json;
+use holdfast_cli::json;
 use holdfast_cli::node_selector::NodeSelector;
 use holdfast_cli::{CommandResult, block_on};
+use serde_json::{Value, json};
 
 use super::file_paths;
 use super::listing::{ListFormat, TableColumns};
@@ -41,7 +42,7 @@ pub fn run(arguments: &AccessWhyArguments) -> CommandResult {
             replies.push(client.explain_access(user, &path).await?);
         }
         if format.is_json() {
-            println!("{}", Json::List(replies.iter().map(reply_json).collect()));
+            json::print(&json::array(&replies, reply_json));
             return Ok(());
         }
         for reply in replies {
@@ -66,21 +67,21 @@ fn format_answer(answer: &pb::WhyAnswer) -> String {
     format!("{}  {}  {}", answer.right, verdict_label(answer), answer.because)
 }
 
-fn reply_json(reply: &pb::WhyReply) -> Json {
-    Json::Record(vec![
-        ("user", reply.user.as_str().into()),
-        ("path", reply.path.as_str().into()),
-        ("answers", Json::List(reply.answers.iter().map(answer_json).collect())),
-    ])
+fn reply_json(reply: &pb::WhyReply) -> Value {
+    json!({
+        "user": reply.user,
+        "path": reply.path,
+        "answers": json::array(&reply.answers, answer_json),
+    })
 }
 
-fn answer_json(answer: &pb::WhyAnswer) -> Json {
-    let entry = if answer.entry == 0 { Json::Null } else { answer.entry.into() };
-    Json::Record(vec![
-        ("right", answer.right.as_str().into()),
-        ("allowed", answer.allowed.into()),
-        ("rule", answer.rule.as_str().into()),
-        ("entry", entry),
-        ("because", answer.because.as_str().into()),
-    ])
+fn answer_json(answer: &pb::WhyAnswer) -> Value {
+    let entry = json::nonzero(answer.entry.into());
+    json!({
+        "right": answer.right,
+        "allowed": answer.allowed,
+        "rule": answer.rule,
+        "entry": entry,
+        "because": answer.because,
+    })
 }

@@ -21,7 +21,7 @@ use anyhow::{anyhow, bail};
 use clap::{Args, ValueEnum};
 use holdfast_cli::share_address::{self, ShareAddress};
 use holdfast_cli::stop_signal::StopToken;
-use holdfast_cli::{CommandResult, argument_values, password};
+use holdfast_cli::{CommandResult, argument_values, json, password};
 use holdfast_proto::NtStatus;
 use holdfast_proto::types::SessionId;
 use tokio::time::{Instant, sleep};
@@ -185,7 +185,7 @@ async fn measure(
     clean_up(&bench, first.clone()).await?;
     let results = results?;
     if arguments.json {
-        println!("{}", report::report_json(&bench, &first.logon, &results));
+        json::print(&report::report_json(&bench, &first.logon, &results));
     }
     let failed = results.iter().filter(|(_, result)| is_failed(result)).count();
     match failed {

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use holdfast_cli::json::Json;
+use holdfast_cli::json;
 use holdfast_client::ShareSession;
 use holdfast_proto::crypto::{Cipher, SigningAlgorithm};
 use holdfast_proto::msg::tree_connect::ShareCapabilities;
 use holdfast_proto::types::Dialect;
+use serde_json::{Value, json};
 
 use super::measurement::{
     BenchContext, Measurement, MeasurementError, MeasurementFigures, MeasurementResult,
@@ -95,28 +96,27 @@ pub fn report_json(
     bench: &BenchContext,
     logon: &ShareSession,
     results: &[(Measurement, MeasurementResult)],
-) -> Json {
-    let text = |text: Option<String>| text.map_or(Json::Null, |text| text.as_str().into());
-    let servers = bench.servers.iter().map(|server| server.to_string().as_str().into()).collect();
+) -> Value {
+    let servers: Vec<String> = bench.servers.iter().map(ToString::to_string).collect();
     let is_signed = !logon.is_encrypted;
-    Json::Record(vec![
-        ("servers", Json::List(servers)),
-        ("share", bench.account.share.as_str().into()),
-        ("dialect", dialect_name(logon).as_str().into()),
-        ("signing", text(is_signed.then(|| signing_name(logon).to_owned()))),
-        ("cipher", text(cipher_name(logon).map(str::to_owned))),
-        ("continuously_available", is_continuously_available(logon).into()),
-        ("clients", (bench.client_count as u64).into()),
-        ("folder_per_client", bench.directory.per_client.into()),
-        ("seconds", Json::Decimal(bench.duration.as_secs_f64())),
-        ("size", bench.io_size.into()),
-        ("files", (bench.file_count as u64).into()),
-        ("measurements", Json::List(results.iter().map(measurement_json).collect())),
-    ])
+    json!({
+        "servers": servers,
+        "share": bench.account.share,
+        "dialect": dialect_name(logon),
+        "signing": is_signed.then(|| signing_name(logon)),
+        "cipher": cipher_name(logon),
+        "continuously_available": is_continuously_available(logon),
+        "clients": bench.client_count,
+        "folder_per_client": bench.directory.per_client,
+        "seconds": bench.duration.as_secs_f64(),
+        "size": bench.io_size,
+        "files": bench.file_count,
+        "measurements": json::array(results, measurement_json),
+    })
 }
 
 /// A measurement as JSON. Every record has all fields; those without a value are null.
-fn measurement_json((measurement, measured): &(Measurement, MeasurementResult)) -> Json {
+fn measurement_json((measurement, measured): &(Measurement, MeasurementResult)) -> Value {
     let (state, reason) = match measured {
         Ok(_) => ("measured", ""),
         Err(MeasurementError::NotOffered(reason)) => ("not offered", reason.as_str()),
@@ -125,20 +125,20 @@ fn measurement_json((measurement, measured): &(Measurement, MeasurementResult)) 
         }
     };
     let figures = measured.as_ref().ok();
-    let decimal = |value: Option<f64>| value.map_or(Json::Null, Json::Decimal);
+
     let micros = |percent| {
         let latency = figures.map(|figures| figures.load.latencies.percentile(percent));
-        decimal(latency.map(|latency| latency.as_secs_f64() * 1e6))
+        latency.map(|latency| latency.as_secs_f64() * 1e6)
     };
-    Json::Record(vec![
-        ("name", measurement.name().as_str().into()),
-        ("state", state.into()),
-        ("reason", reason.into()),
-        ("operations_per_second", decimal(figures.map(operations_per_second))),
-        ("bytes_per_second", decimal(figures.and_then(bytes_per_second))),
-        ("median_microseconds", micros(50)),
-        ("p99_microseconds", micros(99)),
-    ])
+    json!({
+        "name": measurement.name(),
+        "state": state,
+        "reason": reason,
+        "operations_per_second": figures.map(operations_per_second),
+        "bytes_per_second": figures.and_then(bytes_per_second),
+        "median_microseconds": micros(50),
+        "p99_microseconds": micros(99),
+    })
 }
 
 fn is_continuously_available(logon: &ShareSession) -> bool {
@@ -206,13 +206,13 @@ mod tests {
 
     #[test]
     fn every_record_has_all_fields() {
-        let measured = measurement_json(&(Measurement::Open, figures(None))).to_string();
+        let measured = json::to_string(&measurement_json(&(Measurement::Open, figures(None))));
         let expected = "{\"name\": \"open\", \"state\": \"measured\", \"reason\": \"\", \
                         \"operations_per_second\": 50.000, \"bytes_per_second\": null, ";
         assert!(measured.starts_with(expected), "{measured}");
         let failed =
             measurement_json(&(Measurement::Open, Err(MeasurementError::Failed("x".to_owned()))));
-        assert!(failed.to_string().ends_with(
+        assert!(json::to_string(&failed).ends_with(
             "\"failed\", \"reason\": \"x\", \"operations_per_second\": null, \
              \"bytes_per_second\": null, \"median_microseconds\": null, \"p99_microseconds\": null}"
         ));

@@ -1,91 +1,97 @@
-//! A minimal JSON writer, for output that programs read.
+//! JSON output for programs. Print it with this module, not with `Display`, which leaves some
+//! control characters unescaped.
 
-use std::fmt;
+use std::io;
 
-use holdfast_host::audit::write_json_string;
+use serde::Serialize;
+use serde_json::ser::Formatter;
+use serde_json::{Serializer, Value};
 
-/// A JSON value.
-pub enum Json {
-    Null,
-    True,
-    False,
-    Number(u64),
-    /// A number that is printed with three decimals. It must be finite.
-    Decimal(f64),
-    Text(String),
-    List(Vec<Json>),
-    /// An object, with its fields in this order.
-    Record(Vec<(&'static str, Json)>),
+/// Prints a value as one line.
+pub fn print(value: &Value) {
+    println!("{}", to_string(value));
 }
 
-impl From<bool> for Json {
-    fn from(value: bool) -> Json {
-        if value { Json::True } else { Json::False }
+/// Formats a value as one line, with the fields of objects in insertion order.
+pub fn to_string(value: &Value) -> String {
+    let mut serializer = Serializer::with_formatter(Vec::new(), LineFormatter);
+    value.serialize(&mut serializer).expect("writing to a Vec cannot fail");
+    String::from_utf8(serializer.into_inner()).expect("JSON is UTF-8")
+}
+
+/// Converts a list element by element.
+pub fn array<T>(items: &[T], to_json: impl Fn(&T) -> Value) -> Value {
+    items.iter().map(to_json).collect()
+}
+
+/// Maps 0, which stands for a missing number in the admin protocol, to null.
+pub fn nonzero(number: u64) -> Option<u64> {
+    (number != 0).then_some(number)
+}
+
+/// Maps the empty string, which stands for a missing one in the admin protocol, to null.
+pub fn nonempty(text: &str) -> Option<&str> {
+    (!text.is_empty()).then_some(text)
+}
+
+/// Writes a space after each separator, three decimals, and no raw control character.
+struct LineFormatter;
+
+impl Formatter for LineFormatter {
+    fn begin_array_value<W: ?Sized + io::Write>(
+        &mut self,
+        writer: &mut W,
+        first: bool,
+    ) -> io::Result<()> {
+        writer.write_all(if first { b"" } else { b", " })
     }
-}
 
-impl From<u64> for Json {
-    fn from(value: u64) -> Json {
-        Json::Number(value)
+    fn begin_object_key<W: ?Sized + io::Write>(
+        &mut self,
+        writer: &mut W,
+        first: bool,
+    ) -> io::Result<()> {
+        self.begin_array_value(writer, first)
     }
-}
 
-impl From<u32> for Json {
-    fn from(value: u32) -> Json {
-        Json::Number(value.into())
+    fn begin_object_value<W: ?Sized + io::Write>(&mut self, writer: &mut W) -> io::Result<()> {
+        writer.write_all(b": ")
     }
-}
 
-impl From<&str> for Json {
-    fn from(value: &str) -> Json {
-        Json::Text(value.to_owned())
+    fn write_f64<W: ?Sized + io::Write>(&mut self, writer: &mut W, value: f64) -> io::Result<()> {
+        write!(writer, "{value:.3}")
     }
-}
 
-impl fmt::Display for Json {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Json::Null => f.write_str("null"),
-            Json::True => f.write_str("true"),
-            Json::False => f.write_str("false"),
-            Json::Number(number) => write!(f, "{number}"),
-            Json::Decimal(number) => write!(f, "{number:.3}"),
-            Json::Text(text) => write_json_string(f, text),
-            Json::List(values) => {
-                f.write_str("[")?;
-                for (index, value) in values.iter().enumerate() {
-                    write!(f, "{}{value}", if index > 0 { ", " } else { "" })?;
-                }
-                f.write_str("]")
-            }
-            Json::Record(fields) => {
-                f.write_str("{")?;
-                for (index, (name, value)) in fields.iter().enumerate() {
-                    f.write_str(if index > 0 { ", " } else { "" })?;
-                    write_json_string(f, name)?;
-                    write!(f, ": {value}")?;
-                }
-                f.write_str("}")
-            }
-        }
+    /// Escapes DEL and the C1 controls. JSON allows them, but they would act on a terminal.
+    fn write_string_fragment<W: ?Sized + io::Write>(
+        &mut self,
+        writer: &mut W,
+        fragment: &str,
+    ) -> io::Result<()> {
+        fragment.chars().try_for_each(|c| match c.is_control() {
+            true => write!(writer, "\\u{:04x}", u32::from(c)),
+            false => write!(writer, "{c}"),
+        })
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]
     fn json_text_is_escaped() {
-        let value = Json::Record(vec![
-            ("name", Json::from("a \"b\" \\ \n")),
-            ("up", Json::from(true)),
-            ("load", Json::Decimal(0.5)),
-            ("list", Json::List(vec![Json::from(1u64), Json::Null])),
-        ]);
+        let value = json!({
+            "name": "a \"b\" \\ \n \u{1b} \u{7f} \u{9b} ä",
+            "up": true,
+            "load": 0.5,
+            "list": [1, null],
+        });
         assert_eq!(
-            value.to_string(),
-            r#"{"name": "a \"b\" \\ \u000a", "up": true, "load": 0.500, "list": [1, null]}"#
+            to_string(&value),
+            r#"{"name": "a \"b\" \\ \n \u001b \u007f \u009b ä", "up": true, "load": 0.500, "list": [1, null]}"#
         );
     }
 }

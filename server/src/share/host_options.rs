@@ -3,7 +3,7 @@
 use anyhow::{Context, anyhow};
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use holdfast_admin::pb;
-use holdfast_cli::json::Json;
+
 use holdfast_cluster::command::DirectoryLeases;
 
 pub(super) const FILE_MODE_HELP: &str = "Mode of new files on the host, in octal, such as 0660. With `default`, \
@@ -60,6 +60,6 @@ pub(super) fn directory_leases_name(share: &pb::Share) -> &'static str {
 }
 
 /// A mode as `share set` takes it.
-pub(super) fn mode_json(mode: Option<u32>) -> Json {
-    mode.map_or_else(|| "default".to_owned(), |mode| format!("{mode:04o}")).as_str().into()
+pub(super) fn format_mode(mode: Option<u32>) -> String {
+    mode.map_or_else(|| "default".to_owned(), |mode| format!("{mode:04o}"))
 }
