@@ -2,62 +2,35 @@
 
 use std::time::Duration;
 
-/// Buckets for each power of two, so that a value is at most 0.8 % off.
-const PARTS: usize = 64;
-/// log2 of [`PARTS`].
-const PART_BITS: u32 = PARTS.trailing_zeros();
-const BUCKETS: usize = (u64::BITS as usize - PART_BITS as usize + 1) * PARTS;
+use hdrhistogram::Histogram;
 
-/// A histogram of latencies. Its buckets grow with the latency.
-pub struct LatencyHistogram {
-    buckets: Vec<u64>,
-    count: u64,
-}
+/// Precision of the histogram: a percentile is at most 0.1 % too high.
+const SIGNIFICANT_DIGITS: u8 = 3;
+
+/// A histogram of latencies, in nanoseconds.
+pub struct LatencyHistogram(Histogram<u64>);
 
 impl Default for LatencyHistogram {
     fn default() -> LatencyHistogram {
-        LatencyHistogram { buckets: vec![0; BUCKETS], count: 0 }
+        let histogram = Histogram::new_with_max(u64::MAX, SIGNIFICANT_DIGITS);
+        LatencyHistogram(histogram.expect("the bounds are valid"))
     }
 }
 
 impl LatencyHistogram {
     pub fn record(&mut self, latency: Duration) {
-        let nanos = u64::try_from(latency.as_nanos()).unwrap_or(u64::MAX);
-        self.buckets[bucket(nanos)] += 1;
-        self.count += 1;
+        self.0.saturating_record(u64::try_from(latency.as_nanos()).unwrap_or(u64::MAX));
     }
 
     /// Number of operations.
     pub fn count(&self) -> u64 {
-        self.count
+        self.0.len()
     }
 
     /// The latency that `percent` of the operations did not exceed. Zero if there was none.
     pub fn percentile(&self, percent: u64) -> Duration {
-        let rank = (self.count * percent).div_ceil(100).max(1);
-        let mut passed = 0;
-        for (index, count) in self.buckets.iter().enumerate() {
-            passed += count;
-            if passed >= rank {
-                return Duration::from_nanos(middle(index));
-            }
-        }
-        Duration::ZERO
+        Duration::from_nanos(self.0.value_at_percentile(percent as f64))
     }
-}
-
-/// The bucket of a value. Values below [`PARTS`] have buckets of their own.
-fn bucket(nanos: u64) -> usize {
-    let shift = nanos.checked_ilog2().unwrap_or(0).saturating_sub(PART_BITS);
-    // From the second power of two on, the highest bit is always set and is not part of the index.
-    shift as usize * PARTS + (nanos >> shift) as usize
-}
-
-/// The value in the middle of a bucket.
-fn middle(index: usize) -> u64 {
-    let shift = (index / PARTS).saturating_sub(1) as u32;
-    let begin = ((index - shift as usize * PARTS) as u64) << shift;
-    begin + (1 << shift) / 2
 }
 
 #[cfg(test)]
@@ -80,15 +53,13 @@ mod tests {
 
     #[test]
     fn every_value_has_a_bucket_near_it() {
-        let mut last = 0;
         for bits in 0..64 {
             for nanos in [1u64 << bits, (1 << bits) + (1 << bits) / 3, (1 << bits) - 1] {
-                let index = bucket(nanos);
-                let off = middle(index).abs_diff(nanos) as f64;
+                let mut latencies = LatencyHistogram::default();
+                latencies.record(Duration::from_nanos(nanos));
+                let off = latencies.percentile(50).as_nanos().abs_diff(nanos.into()) as f64;
                 assert!(off <= nanos as f64 * 0.008, "{nanos} is {off} off");
-                last = last.max(index);
             }
         }
-        assert!(bucket(u64::MAX) < BUCKETS && bucket(u64::MAX) >= last);
     }
 }

@@ -191,9 +191,9 @@ mod tests {
     #[test]
     fn figures_stand_below_their_headings() {
         let written = format_row(Measurement::Write, &figures(Some(1 << 20)));
-        assert_eq!(written, "write              52.4 MB/s     20.1 ms     20.1 ms");
+        assert_eq!(written, "write              52.4 MB/s     20.0 ms     20.0 ms");
         let opened = format_row(Measurement::LeaseBreak, &figures(None));
-        assert_eq!(opened, "lease-break           50.0/s     20.1 ms     20.1 ms");
+        assert_eq!(opened, "lease-break           50.0/s     20.0 ms     20.0 ms");
         assert!([written, opened].iter().all(|line| line.len() == HEADINGS.len()));
         let reason = "the share is not continuously available".to_owned();
         let missing =
