@@ -4,8 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 use std::{fs, io};
 
-use holdfast_cluster::ports::{Clock, RandomSource};
-use holdfast_host::clock::HostClock;
+use holdfast_cluster::ports::RandomSource;
 use holdfast_host::data_directory::DataDirectory;
 use holdfast_host::random::HostRandom;
 use holdfast_proto::auth::kerberos_keys::kerberos_keys;
@@ -59,6 +58,7 @@ pub struct AdminClient {
     stub: Stub<Channel>,
     /// Since when the last reply may be outdated, if the node had no quorum.
     stale_since: Option<Duration>,
+    stale_reply_handler: fn(Duration),
     _socket: AdminSocket,
 }
 
@@ -100,7 +100,13 @@ impl AdminClient {
         let stub = Stub::new(channel)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
-        Ok(AdminClient { stub, stale_since: None, _socket: socket })
+        Ok(AdminClient { stub, stale_since: None, stale_reply_handler: |_| {}, _socket: socket })
+    }
+
+    /// Sets a function to call when the node replies without a quorum. Its argument is the time since
+    /// which the reply may be outdated, since the Unix epoch.
+    pub fn on_stale_reply(self, handler: fn(Duration)) -> AdminClient {
+        AdminClient { stale_reply_handler: handler, ..self }
     }
 
     /// Reads the node's view of its cluster.
@@ -410,7 +416,7 @@ impl AdminClient {
         if self.stale_since.is_none()
             && let Some(as_of) = as_of
         {
-            eprintln!("{}", stale_reply_warning(as_of, HostClock.wall()));
+            (self.stale_reply_handler)(as_of);
         }
         self.stale_since = as_of;
     }
@@ -488,12 +494,6 @@ impl AdminClient {
     }
 }
 
-/// The warning about a reply from a node without a quorum. Both times are since the Unix epoch.
-fn stale_reply_warning(as_of: Duration, now: Duration) -> String {
-    let age = format_age(now.saturating_sub(as_of));
-    format!("There is no quorum. This is what the node knew {age} ago; it may have changed since.")
-}
-
 /// Classifies a failed connection by its root cause, the error of the operating system.
 fn connection_error(
     data_directory: &DataDirectory,
@@ -517,14 +517,6 @@ mod tests {
     use tempfile::TempDir;
 
     use super::*;
-
-    #[test]
-    fn an_answer_without_a_quorum_shows_its_age() {
-        let message = |age: u64| {
-            stale_reply_warning(Duration::from_secs(1_000), Duration::from_secs(1_000 + age))
-        };
-        assert!(message(34).contains("knew 34 seconds ago"), "{}", message(34));
-    }
 
     #[test]
     fn a_refused_user_learns_who_may_connect() {

@@ -3,10 +3,13 @@
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::anyhow;
 use clap::Args;
-use holdfast_admin::AdminClient;
+use holdfast_admin::{AdminClient, format_age};
+use holdfast_cluster::ports::Clock;
+use holdfast_host::clock::HostClock;
 use holdfast_host::config::NodeConfig;
 use holdfast_host::data_directory::DataDirectory;
 use holdfast_proto::types::VolumeId;
@@ -59,13 +62,15 @@ pub struct NodeSelector {
 }
 
 impl NodeSelector {
-    /// Connects to the node.
+    /// Connects to the node. The client warns on standard error of replies without a quorum.
     pub async fn connect(&self) -> anyhow::Result<AdminClient> {
         let data_directory = match &self.node_dir {
             Some(data_directory) => DataDirectory::at(data_directory),
             None => DataDirectory::at(self.file.load()?.data_directory),
         };
-        Ok(AdminClient::connect(&data_directory).await?)
+        let client = AdminClient::connect(&data_directory).await?;
+        Ok(client
+            .on_stale_reply(|as_of| eprintln!("{}", stale_reply_warning(as_of, HostClock.wall()))))
     }
 
     /// Paths of the volumes on this host. Empty if the arguments name no configuration file, but a
@@ -120,6 +125,12 @@ fn default_config_path(
     }
 }
 
+/// The warning about a reply from a node without a quorum. Both times are since the Unix epoch.
+fn stale_reply_warning(as_of: Duration, now: Duration) -> String {
+    let age = format_age(now.saturating_sub(as_of));
+    format!("There is no quorum. This is what the node knew {age} ago; it may have changed since.")
+}
+
 /// Prints the result of a command that has succeeded.
 pub fn print_success(message: impl std::fmt::Display) -> CommandResult {
     println!("{message}");
@@ -129,6 +140,14 @@ pub fn print_success(message: impl std::fmt::Display) -> CommandResult {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_answer_without_a_quorum_shows_its_age() {
+        let message = |age: u64| {
+            stale_reply_warning(Duration::from_secs(1_000), Duration::from_secs(1_000 + age))
+        };
+        assert!(message(34).contains("knew 34 seconds ago"), "{}", message(34));
+    }
 
     #[test]
     fn the_node_of_this_host_is_found_without_arguments() {
