@@ -140,7 +140,8 @@ async fn fence(arguments: FenceArguments) -> CommandResult {
         let status = client.status().await?;
         let target = status.nodes.iter().find(|node| node.id == number);
         let target = target.context("there is no such node: `holdfast node status` lists them")?;
-        confirm(&if confirmed { confirm_off_prompt(target) } else { fence_prompt(target) }, false)?;
+        let prompt = if confirmed { confirm_off_prompt(target) } else { fence_prompt(target) };
+        confirm(&prompt, yes)?;
     }
     let mut request = pb::FenceNodeRequest { node: number, incarnation: 0, force, confirmed };
     let first = client.fence_node(request).await?;

@@ -106,15 +106,15 @@ pub(super) async fn examine_volume(
 /// examination without a result changes nothing.
 async fn record_fitness(node: &Node, volume: VolumeId, fitness: &VolumeFitness) -> DoctorFinding {
     let state = node.cluster.state();
-    let unfit = match (fitness, state.unfit_volume(volume)) {
+    let command = match (fitness, state.unfit_volume(volume)) {
         (VolumeFitness::Unfit(reason), recorded) if recorded != Some(reason) => {
-            Some(Some(reason.clone()))
+            Some(Command::JudgeVolume { volume, unfit: Some(reason.clone()) })
         }
-        (VolumeFitness::Fit, Some(_)) => Some(None),
+        (VolumeFitness::Fit, Some(_)) => Some(Command::JudgeVolume { volume, unfit: None }),
         (VolumeFitness::Unfit(_) | VolumeFitness::Fit | VolumeFitness::Unknown, _) => None,
     };
-    if let Some(unfit) = unfit {
-        let outcome = node.cluster.submit(Command::JudgeVolume { volume, unfit }).await;
+    if let Some(command) = command {
+        let outcome = node.cluster.submit(command).await;
         if !matches!(outcome, Ok(Outcome::Done)) {
             return DoctorFinding::ok(format!("volume {}: availability", volume.0), "not recorded")
                 .fail(

@@ -20,7 +20,7 @@ use crate::fault_injector::FaultInjector;
 use crate::local_cluster::layout::{ClientPorts, ClusterLayout, RequestedLogin};
 use crate::local_cluster::readiness::{self, ShareLogin};
 use crate::local_cluster::stop_signals::StopSignals;
-use crate::local_cluster::supervisor::{self, ClusterSupervisor};
+use crate::local_cluster::supervisor::{self, ClusterSupervisor, RestartPolicy};
 use crate::local_cluster::{FAILED_STARTS_MAX, SHUTDOWN_TIMEOUT, ports};
 use crate::node_control::Error;
 
@@ -51,7 +51,8 @@ impl ScratchCluster {
         let layout = Arc::new(open_layout(nodes).await?);
         let (stop, stopped) = watch::channel(false);
         let (events_tx, events) = mpsc::unbounded_channel();
-        let supervisor = ClusterSupervisor::start(&layout, true, &events_tx, &stopped);
+        let supervisor =
+            ClusterSupervisor::start(&layout, RestartPolicy::Always, &events_tx, &stopped);
         let login = ShareLogin {
             share: SHARE.to_owned(),
             user: USER.to_owned(),
@@ -62,9 +63,10 @@ impl ScratchCluster {
         let root = layout.volume();
         let directory = String::new();
         let location = ShareLocation { volume: 1, owner_template: root.clone(), root, directory };
+        let timed_fencing = false;
         Ok(ScratchCluster {
             layout,
-            share: TestShare::new(Arc::clone(&cluster), location, false),
+            share: TestShare::new(Arc::clone(&cluster), location, timed_fencing),
             cluster,
             supervisor: Mutex::new(Some(supervisor)),
             events: Mutex::new(Some(events)),
@@ -141,8 +143,9 @@ async fn open_layout(nodes: u8) -> anyhow::Result<ClusterLayout> {
             continue;
         }
         let client_ports = ClientPorts { smb: port, witness: None, endpoint_mapper: false };
+        let tls = false;
         // Another cluster may take the port at the same time.
-        match ClusterLayout::open(None, Some(nodes), client_ports, false, FenceSettings::default())
+        match ClusterLayout::open(None, Some(nodes), client_ports, tls, FenceSettings::default())
             .await
         {
             Ok(layout) => return Ok(layout),

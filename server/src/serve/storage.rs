@@ -66,6 +66,13 @@ impl<E: Into<anyhow::Error>> From<E> for VolumeError {
     }
 }
 
+/// What happens to a volume id that the replicated state has already.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ExistingId {
+    Keep,
+    Replace,
+}
+
 /// Opens, verifies and monitors the configured volumes.
 pub struct VolumeManager {
     config: NodeConfig,
@@ -128,8 +135,8 @@ impl VolumeManager {
     /// volume, which can only be verified against the replicated state.
     async fn open_if_known(&self, id: VolumeId) -> anyhow::Result<Option<LocalVolume>> {
         let Some(path) = self.config.volumes.get(&id) else { return Ok(None) };
-        let notes = self.notes(id, path);
-        if run_blocking(move || notes.recognise()).await? == VolumeRecognition::New {
+        let records = self.records(id, path);
+        if run_blocking(move || records.recognise()).await? == VolumeRecognition::New {
             return Ok(None);
         }
         let volume =
@@ -262,43 +269,46 @@ impl VolumeManager {
         else {
             return Ok(());
         };
-        let notes = self.notes(id, path);
+        let records = self.records(id, path);
         let mut waited = false;
         let mut created_id = None;
         loop {
             let root = path.clone();
             let found = run_blocking(move || VolumeIdFile::read(&root));
             let found = found.await?;
-            let is_ours =
-                |mark: &&VolumeIdFile| mark.cluster == self.cluster_id && mark.volume == id;
+            let is_ours = |id_file: &&VolumeIdFile| {
+                id_file.cluster == self.cluster_id && id_file.volume == id
+            };
             let recorded_id = cluster.state().volume_guid(id);
             let own_file = found.as_ref().filter(is_ours);
             match (recorded_id, own_file) {
-                (_, Some(mark)) if mark.adopted => {
-                    self.record_volume_id(cluster, mark, true).await?;
-                    let mut mark = mark.clone();
+                (_, Some(id_file)) if id_file.adopted => {
+                    self.record_volume_id(cluster, id_file, ExistingId::Replace).await?;
+                    let mut id_file = id_file.clone();
                     let path = path.clone();
-                    mark.adopted = false;
-                    run_blocking(move || mark.replace(&path)).await?;
+                    id_file.adopted = false;
+                    run_blocking(move || id_file.replace(&path)).await?;
                 }
-                (Some(recorded_id), Some(mark)) if mark.random_id == recorded_id => {
-                    notes.accept(recorded_id)?;
-                    return self.ensure_same_file_identity(id, mark);
+                (Some(recorded_id), Some(id_file)) if id_file.random_id == recorded_id => {
+                    records.accept(recorded_id)?;
+                    return self.ensure_same_file_identity(id, id_file);
                 }
                 (None, _) if !waited => {
                     waited = true;
                     self.wait_for_peer_id_file(cluster, id, path).await;
                 }
-                (None, Some(mark)) => self.record_volume_id(cluster, mark, false).await?,
+                (None, Some(id_file)) => {
+                    self.record_volume_id(cluster, id_file, ExistingId::Keep).await?
+                }
                 (None, None) if found.is_none() => {
                     let create_root = path.clone();
-                    let mark = random_id();
+                    let new_id = random_id();
                     let cluster_id = self.cluster_id;
-                    let create = move || VolumeIdFile::create(&create_root, cluster_id, id, mark);
-                    created_id = run_blocking(create).await?.then_some(mark);
+                    let create = move || VolumeIdFile::create(&create_root, cluster_id, id, new_id);
+                    created_id = run_blocking(create).await?.then_some(new_id);
                 }
                 (Some(recorded_id), None)
-                    if found.is_none() && notes.has_accepted(recorded_id)? =>
+                    if found.is_none() && records.has_accepted(recorded_id)? =>
                 {
                     warn!(volume = id.0, path = %path.display(), "the volume has lost its mark");
                     return Ok(());
@@ -306,12 +316,12 @@ impl VolumeManager {
                 (_, own_file) => {
                     // An id file that this node has just created is removed: the other nodes have
                     // other storage.
-                    let own_file = own_file.map(|mark| mark.random_id);
-                    let remaining_id = own_file.filter(|_| created_id != own_file);
-                    if remaining_id != own_file {
+                    let found_id = own_file.map(|id_file| id_file.random_id);
+                    let remaining_id = found_id.filter(|_| created_id != found_id);
+                    if remaining_id != found_id {
                         VolumeIdFile::remove(path)?;
                     }
-                    notes.refuse(remaining_id)?;
+                    records.refuse(remaining_id)?;
                     return Err(VolumeError::RestartRequired(
                         id,
                         "is not this cluster's volume: is it mounted?",
@@ -338,14 +348,16 @@ impl VolumeManager {
         let _ = timeout(PEER_ID_FILE_TIMEOUT, recorded).await;
     }
 
+    /// Submits the id in a volume id file to the log, and retries until the outcome is known.
     async fn record_volume_id(
         &self,
         cluster: &dyn Cluster,
-        guid: &VolumeIdFile,
-        replace: bool,
+        id_file: &VolumeIdFile,
+        existing: ExistingId,
     ) -> Result<(), VolumeError> {
-        let volume = guid.volume;
-        let guid = guid.random_id;
+        let volume = id_file.volume;
+        let guid = id_file.random_id;
+        let replace = existing == ExistingId::Replace;
         loop {
             match cluster.submit(Command::RecordVolumeGuid { volume, guid, replace }).await {
                 // If another node was faster, its id in the state is authoritative.
@@ -408,18 +420,18 @@ impl VolumeManager {
     }
 
     async fn open_at(&self, id: VolumeId, path: &Path) -> anyhow::Result<LocalVolume> {
-        let notes = self.notes(id, path);
+        let records = self.records(id, path);
         let snapshots = self.config.snapshots.get(&id).cloned();
         let path = path.to_owned();
         run_blocking(move || {
             let volume = LocalVolume::with_snapshots(&path, id, snapshots)?;
-            notes.record_root()?;
+            records.record_root()?;
             anyhow::Ok(volume)
         })
         .await
     }
 
-    fn notes(&self, id: VolumeId, path: &Path) -> VolumeRecords {
+    fn records(&self, id: VolumeId, path: &Path) -> VolumeRecords {
         VolumeRecords::of(&self.config.data_directory, self.cluster_id, id, path)
     }
 }

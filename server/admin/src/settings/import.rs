@@ -32,6 +32,21 @@ struct ImportStep {
     needs_users: bool,
 }
 
+/// How an item of the cluster compares with its section in the file.
+#[derive(Clone, Copy)]
+enum ExistingItem {
+    Absent,
+    Equal,
+    Different,
+}
+
+impl ExistingItem {
+    fn compare<T>(item: Option<T>, is_equal: impl FnOnce(T) -> bool) -> ExistingItem {
+        let Some(item) = item else { return ExistingItem::Absent };
+        if is_equal(item) { ExistingItem::Equal } else { ExistingItem::Different }
+    }
+}
+
 /// What an import does.
 pub struct ImportPlan {
     steps: Vec<ImportStep>,
@@ -68,11 +83,11 @@ impl ImportPlan {
         state: &ClusterState,
         replace: bool,
     ) -> (ImportPlan, SettingsProblems) {
-        let kind = |existing: Option<bool>| match existing {
-            None => Kind::Adds,
-            Some(true) => Kind::Same,
-            Some(false) if replace => Kind::Replaces,
-            Some(false) => Kind::Differs,
+        let kind = |existing: ExistingItem| match existing {
+            ExistingItem::Absent => Kind::Adds,
+            ExistingItem::Equal => Kind::Same,
+            ExistingItem::Different if replace => Kind::Replaces,
+            ExistingItem::Different => Kind::Differs,
         };
         let accounts = AccountIndex::new(file, state);
         let mut drafts = vec![Ok(cluster_step(file, state, kind))];
@@ -82,10 +97,10 @@ impl ImportPlan {
         drafts.extend(file.groups.iter().map(|group| group_step(group, state, &accounts, kind)));
         drafts.extend(domain_step(file, state, kind).transpose());
         for address in file.addresses.iter().map(|section| section.address) {
-            let is_known = state.addresses().get(address).is_some();
+            let existing = ExistingItem::compare(state.addresses().get(address), |_| true);
             let commands = vec![Command::AddAddress { address }];
             let subject = format!("address {address}");
-            drafts.push(Ok(ImportStep::new(subject, kind(is_known.then_some(true)), commands)));
+            drafts.push(Ok(ImportStep::new(subject, kind(existing), commands)));
         }
         let mut steps = Vec::new();
         let mut problems = SettingsProblems::default();
@@ -129,16 +144,16 @@ impl ImportStep {
 fn cluster_step(
     file: &SettingsFile,
     state: &ClusterState,
-    kind: impl Fn(Option<bool>) -> Kind,
+    kind: impl Fn(ExistingItem) -> Kind,
 ) -> ImportStep {
     let section = file.cluster();
     let required = section.encryption_required;
     let accept_unencrypted = section.accept_unencrypted;
     let current = (state.cluster().is_some_and(|it| it.encrypt_data), !state.rejects_unencrypted());
     let existing = match current {
-        _ if current == (required, accept_unencrypted) => Some(true),
-        (false, false) => None,
-        _ => Some(false),
+        _ if current == (required, accept_unencrypted) => ExistingItem::Equal,
+        (false, false) => ExistingItem::Absent,
+        _ => ExistingItem::Different,
     };
     let commands = vec![Command::SetEncryption { required, accept_unencrypted }];
     ImportStep::new("encryption of sessions".to_owned(), kind(existing), commands)
@@ -148,14 +163,15 @@ fn cluster_step(
 fn audit_step(
     file: &SettingsFile,
     state: &ClusterState,
-    kind: impl Fn(Option<bool>) -> Kind,
+    kind: impl Fn(ExistingItem) -> Kind,
 ) -> Result<Option<ImportStep>, Status> {
     let kinds = file.cluster().audit()?;
     let current = state.cluster().map_or(0, |cluster| cluster.audit);
     if (kinds, current) == (0, 0) {
         return Ok(None);
     }
-    let existing = (current != 0).then_some(current == kinds);
+    let existing =
+        ExistingItem::compare((current != 0).then_some(current), |current| current == kinds);
     let commands = vec![Command::SetAudit { share: None, kinds }];
     Ok(Some(ImportStep::new("audit log of the cluster".to_owned(), kind(existing), commands)))
 }
@@ -163,7 +179,7 @@ fn audit_step(
 fn share_step(
     share: &ShareSection,
     state: &ClusterState,
-    kind: impl Fn(Option<bool>) -> Kind,
+    kind: impl Fn(ExistingItem) -> Kind,
 ) -> Result<ImportStep, Status> {
     let settings = share.settings();
     let entries = share.access();
@@ -175,7 +191,7 @@ fn share_step(
     let audit =
         share.audit().map_err(|reason| Status::invalid_argument(format!("{subject}: {reason}")))?;
     let existing = state.share_by_name(&name);
-    let is_same = existing.map(|existing| {
+    let comparison = ExistingItem::compare(existing, |existing| {
         existing.settings == settings && existing.access == entries && existing.audit == audit
     });
     let replace = existing.is_some();
@@ -185,21 +201,21 @@ fn share_step(
         true => Command::PutShare { settings, replace },
         false => Command::ImportShare { settings, entries, audit, replace },
     };
-    Ok(ImportStep::new(subject, kind(is_same), vec![command]))
+    Ok(ImportStep::new(subject, kind(comparison), vec![command]))
 }
 
 /// None if the file has no domain.
 fn domain_step(
     file: &SettingsFile,
     state: &ClusterState,
-    kind: impl Fn(Option<bool>) -> Kind,
+    kind: impl Fn(ExistingItem) -> Kind,
 ) -> Result<Option<ImportStep>, Status> {
     let Some(section) = &file.domain else { return Ok(None) };
     let subject = format!("membership in {}", section.realm);
     let settings = section.settings();
     let settings =
         settings.map_err(|reason| Status::invalid_argument(format!("{subject}: {reason}")))?;
-    let existing = state.domain().map(|existing| *existing == settings);
+    let existing = ExistingItem::compare(state.domain(), |existing| *existing == settings);
     let commands = vec![Command::SetDomain { settings: Some(settings) }];
     Ok(Some(ImportStep::new(subject, kind(existing), commands)))
 }
@@ -208,7 +224,7 @@ fn group_step(
     group: &GroupSection,
     state: &ClusterState,
     accounts: &AccountIndex<'_>,
-    kind: impl Fn(Option<bool>) -> Kind,
+    kind: impl Fn(ExistingItem) -> Kind,
 ) -> Result<ImportStep, Status> {
     let cluster_id = state.cluster().map(|cluster| cluster.cluster_id).unwrap_or_default();
     let existing = state.group_by_name(&group.name);
@@ -218,8 +234,9 @@ fn group_step(
     let requested = folded(&group.members);
     let members = existing.and_then(|existing| accounts.members.get(&existing.rid));
     let members = members.map(|names| folded(names)).unwrap_or_default();
-    let is_same = existing
-        .map(|existing| sid_of_group(cluster_id, existing) == group.sid && members == requested);
+    let comparison = ExistingItem::compare(existing, |existing| {
+        sid_of_group(cluster_id, existing) == group.sid && members == requested
+    });
     let name = group.name.clone();
     let mut commands = vec![Command::ImportGroup { name: name.clone(), sid: group.sid.clone() }];
     let names = |names: &[&FoldedName]| names.iter().map(|name| name.as_str().to_owned()).collect();
@@ -233,7 +250,7 @@ fn group_step(
         let added = Vec::new();
         commands.push(Command::ChangeMembers { group, added, removed: names(removed) });
     }
-    let step = ImportStep::new(format!("group \"{name}\""), kind(is_same), commands);
+    let step = ImportStep::new(format!("group \"{name}\""), kind(comparison), commands);
     let is_missing = |name: &&String| {
         state.user_by_name(name).is_none()
             && !accounts.users_in_file.contains(&FoldedName::new(name))
@@ -253,7 +270,7 @@ fn user_step(
     user: &UserSection,
     state: &ClusterState,
     accounts: &AccountIndex<'_>,
-    kind: impl Fn(Option<bool>) -> Kind,
+    kind: impl Fn(ExistingItem) -> Kind,
 ) -> Result<ImportStep, Status> {
     let subject = format!("user \"{}\"", user.name);
     let invalid = |reason: String| Status::invalid_argument(format!("{subject}: {reason}"));
@@ -268,15 +285,15 @@ fn user_step(
             user.sid, other.settings.name
         )));
     }
-    let existing = existing.map(|existing| {
+    let replace = existing.is_some();
+    let comparison = ExistingItem::compare(existing, |existing| {
         let mut current = existing.settings.clone();
         current.sid = Some(sid_of_user(cluster_id, existing));
         let groups = groups_in_settings(cluster_id, existing);
         let as_exported = UserSettings { groups, ..current.clone() };
         current == settings || as_exported == settings
     });
-    let replace = existing.is_some();
-    Ok(ImportStep::new(subject, kind(existing), vec![Command::PutUser { settings, replace }]))
+    Ok(ImportStep::new(subject, kind(comparison), vec![Command::PutUser { settings, replace }]))
 }
 
 /// A copy of the state, on which commands are tried.

@@ -27,7 +27,9 @@ use crate::child_nodes::ChildNodes;
 use crate::fault_injector::FaultInjector;
 use crate::local_cluster::layout::{ClientPorts, ClusterLayout, RequestedLogin};
 use crate::local_cluster::stop_signals::StopSignals;
-use crate::local_cluster::supervisor::{ClusterSupervisor, NodeProcesses, SupervisorEvent};
+use crate::local_cluster::supervisor::{
+    ClusterSupervisor, NodeProcesses, RestartPolicy, SupervisorEvent,
+};
 use crate::local_cluster::{FAILED_STARTS_MAX, SHUTDOWN_TIMEOUT};
 use crate::timeline::{RoundTimeline, TimelineEvent as Happened};
 use page::DevPage;
@@ -154,7 +156,8 @@ async fn run_cluster(arguments: DevArguments) -> CommandResult {
     let mut stop_signals = StopSignals::listen()?;
     let (stop_tx, stop) = watch::channel(false);
     let (events_tx, events) = mpsc::unbounded_channel();
-    let supervisor = ClusterSupervisor::start(&layout, !arguments.no_respawn, &events_tx, &stop);
+    let restart = if arguments.no_respawn { RestartPolicy::Never } else { RestartPolicy::Always };
+    let supervisor = ClusterSupervisor::start(&layout, restart, &events_tx, &stop);
     drop(events_tx);
 
     let result = {

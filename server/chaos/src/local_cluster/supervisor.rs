@@ -50,6 +50,13 @@ impl SupervisorEvent {
     }
 }
 
+/// Whether a node that exits is started again.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum RestartPolicy {
+    Always,
+    Never,
+}
+
 /// The running processes of the nodes.
 pub type NodeProcesses = Arc<Mutex<BTreeMap<NodeId, Arc<ProcessHandle>>>>;
 
@@ -63,7 +70,7 @@ impl ClusterSupervisor {
     /// Starts every node. Each is stopped when `stop` becomes true, or when this process exits.
     pub fn start(
         layout: &ClusterLayout,
-        respawn: bool,
+        restart: RestartPolicy,
         events: &mpsc::UnboundedSender<SupervisorEvent>,
         stop: &watch::Receiver<bool>,
     ) -> ClusterSupervisor {
@@ -74,7 +81,7 @@ impl ClusterSupervisor {
                 node,
                 config_path: layout.config_path(node),
                 log_path: layout.log_path(node),
-                respawn,
+                restart,
                 events: events.clone(),
                 stop: stop.clone(),
                 processes: Arc::clone(&processes),
@@ -98,7 +105,7 @@ struct NodeSupervisor {
     node: NodeId,
     config_path: PathBuf,
     log_path: PathBuf,
-    respawn: bool,
+    restart: RestartPolicy,
     events: mpsc::UnboundedSender<SupervisorEvent>,
     stop: watch::Receiver<bool>,
     processes: NodeProcesses,
@@ -115,14 +122,14 @@ impl NodeSupervisor {
                     if HostClock.boot() - started >= STABLE_RUN_TIME {
                         back_off = BACK_OFF_MIN;
                     }
-                    let restart_delay = self.respawn.then_some(back_off);
+                    let restart_delay = (self.restart == RestartPolicy::Always).then_some(back_off);
                     SupervisorEvent::Exited { node: self.node, pid, status, restart_delay }
                 }
                 Err(error) => {
                     SupervisorEvent::StartFailed { node: self.node, reason: error.to_string() }
                 }
             };
-            if self.events.send(event).is_err() || !self.respawn {
+            if self.events.send(event).is_err() || self.restart == RestartPolicy::Never {
                 return;
             }
             let waited = timeout(back_off, stop_requested(&mut self.stop)).await;
