@@ -249,7 +249,6 @@ fn certificates_json(node_certificates: &[CertificateInfo], trusted: &[Certifica
 
 fn certificate_json(certificate: &CertificateInfo) -> Value {
     let micros = |time: std::time::Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
-    let names = certificate.dns_names.iter().map(|name| name.as_str().into()).collect();
     json!({
         "serial": certificate.serial,
         "names": certificate.names,
