@@ -28,39 +28,39 @@ use super::token;
 /// Introduction of `holdfast cluster certificates --help`.
 pub const LONG_ABOUT: &str = "Create and replace the certificates with which nodes authenticate each other.\n\n\
     Nodes on different hosts communicate over TLS 1.3. Each node has a certificate with its number and the cluster's \
-    id, issued by the cluster's authority. Without certificates, nodes communicate in plain text, and only over \
+    id, issued by the cluster's certificate authority (CA). Without certificates, nodes communicate in plain text, and only over \
     loopback.\n\n\
-    The authority is a folder with a private key. Everybody who has the key can create nodes. Keep the folder where \
+    The CA is a directory with a private key, which can issue node certificates. Keep the directory where \
     you administer the cluster, with a backup, and not on a node.\n\n\
-    The configuration file of a node names the folder of its certificates:\n  \
+    The configuration file of a node names the directory of its certificates:\n  \
     [cluster]\n  certificates = \"/etc/holdfast/certificates\"\n\n\
-    This folder contains two files:\n  \
+    This directory contains two files:\n  \
     node.pem         private key and certificate of the node (mode 0600)\n  \
-    authorities.pem  the authorities that the node trusts\n\n\
+    authorities.pem  the CAs that the node trusts\n\n\
     A running node reads replaced files within 5 s, or at once on SIGHUP, and logs it. It ignores files that it \
-    cannot use. Open connections continue as long as a trusted authority has issued the other node's certificate.";
+    cannot use. Open connections continue as long as a trusted CA has issued the other node's certificate.";
 
 /// Examples at the end of `holdfast cluster certificates --help`.
 pub const EXAMPLES: &str = "New cluster, with the configuration files of all nodes on this host:\n  \
     holdfast cluster init --config node1.toml --authority AUTHORITY\n  \
     holdfast cluster init --config node2.toml --authority AUTHORITY\n\n\
-    A node on another host: issue its certificate, and copy the folder there:\n  \
+    A node on another host: issue its certificate, and copy the directory there:\n  \
     holdfast cluster certificates issue --authority AUTHORITY --node 2 --out node2\n  \
     scp -pr node2 root@host2:/etc/holdfast/certificates\n\n\
-    Or use a token. Node 1 must run, and the authority must be on its host:\n  \
+    Or use a token. Node 1 must run, and the CA must be on its host:\n  \
     holdfast cluster certificates token --authority AUTHORITY --node 2 --config node1.toml\n  \
     holdfast cluster init --config node2.toml --token    # on the new node's host; asks for the token\n\n\
     To add a node to an existing cluster, also pass --join to `holdfast cluster init`.\n\n\
     To renew a certificate, issue it again and replace the node's files. `holdfast status` shows when it expires.\n\n\
-    To replace the authority while the cluster runs:\n  \
+    To replace the CA while the cluster runs:\n  \
     1. holdfast cluster certificates rotate --authority AUTHORITY\n  \
-    2. Copy AUTHORITY/trusted.pem to every node as its authorities.pem. The nodes then trust both authorities.\n  \
+    2. Copy AUTHORITY/trusted.pem to every node as its authorities.pem. The nodes then trust both CAs.\n  \
     3. Issue a new certificate for every node, and replace its files.\n  \
     4. holdfast cluster certificates rotate --authority AUTHORITY --finish\n  \
-    5. Copy AUTHORITY/trusted.pem to every node again. The nodes then trust only the new authority, and disconnect \
+    5. Copy AUTHORITY/trusted.pem to every node again. The nodes then trust only the new CA, and disconnect \
     nodes without a new certificate.\n\
     Finish each step on every node before you begin the next one. `holdfast cluster certificates trust` does steps 2 \
-    and 5 for folders on this host.";
+    and 5 for directories on this host.";
 
 /// Commands for certificates.
 #[derive(Subcommand)]
@@ -141,7 +141,7 @@ pub fn run(command: CertificatesCommand) -> CommandResult {
             let id = cluster_id.unwrap_or_else(|| new_cluster_id(&HostRandom));
             CertificateAuthority::create(&authority, id, good_for.days, &HostClock)?;
             print_success(format_args!(
-                "Authority of cluster {id}: {}. Its key makes nodes: keep it off them.",
+                "CA of cluster {id}: {}. Keep it off the nodes: its key can issue node certificates.",
                 authority.display()
             ))
         }
@@ -174,13 +174,13 @@ fn rotate(directory: &Path, finish: bool, days: u32) -> CommandResult {
     if finish {
         authority.finish_rotation()?;
         return print_success(format_args!(
-            "The new authority alone is to be trusted: {} to every node, as its authorities.pem",
+            "Only the new CA is trusted now. Copy {} to every node, as its authorities.pem",
             authority.trust_bundle_path().display()
         ));
     }
     let new = authority.begin_rotation(days, &HostClock)?;
     print_success(format_args!(
-        "A new authority issues from now on. Before it does: {0} to every node, as its \
+        "A new CA issues certificates from now on. First copy {0} to every node, as its \
          authorities.pem. Then `holdfast cluster certificates issue` for each, and once all have \
          theirs, `holdfast cluster certificates rotate --authority {1} --finish`",
         new.trust_bundle_path().display(),
@@ -195,7 +195,7 @@ fn print_status(config: &ConfigFileArgument, dir: Option<PathBuf>, json: bool) -
         (Some(NodeConfig { certificates: Some(path), .. }), None) => path.clone(),
         _ => {
             bail!(
-                "the settings name no certificates: the nodes talk in plain text, over \
+                "the configuration names no certificates: the nodes talk in plain text, over \
                         loopback alone"
             );
         }
@@ -216,7 +216,7 @@ fn print_status(config: &ConfigFileArgument, dir: Option<PathBuf>, json: bool) -
         bail!("\"{name}\" is not the name of a node");
     };
     if let Some(config) = config.filter(|config| config.id != node) {
-        bail!("the settings are node {}'s", config.id.0);
+        bail!("the configuration is node {}'s", config.id.0);
     }
     directory.credentials(cluster_id, node)?;
     Ok(())
@@ -285,7 +285,7 @@ pub fn issuer_for_init(
     match (&config.certificates, authority) {
         (None, None) => Ok(None),
         (None, Some(_)) => Err(anyhow!(
-            "the settings name no folder for certificates: add certificates = \
+            "the configuration names no directory for certificates: add certificates = \
                                 \"/etc/holdfast/certificates\" to [cluster], or leave --authority \
                                 out"
         )),
@@ -298,7 +298,7 @@ pub fn issuer_for_init(
         (Some(directory), None) => {
             let Some(id) = cluster_id else {
                 bail!(
-                    "the settings name certificates: say --authority with the folder of the \
+                    "the configuration names certificates: pass --authority with the directory of the \
                             cluster's authority, which is made if there is none; --token; or, where the \
                             node's certificate was issued elsewhere, --cluster-id"
                 );
@@ -306,8 +306,8 @@ pub fn issuer_for_init(
             let directory = CertificateDirectory::at(directory);
             if !fs::exists(directory.identity_path()).unwrap_or(false) {
                 bail!(
-                    "{}: there is no certificate yet. Where the authority is, run `holdfast cluster \
-                     certificates issue --node {}` and bring its folder here; or say --authority",
+                    "{}: there is no certificate yet. On the host of the CA, run `holdfast cluster \
+                     certificates issue --node {}` and bring its directory here; or pass --authority",
                     directory.identity_path().display(),
                     config.id.0
                 );

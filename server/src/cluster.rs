@@ -31,10 +31,10 @@ pub enum ClusterCommand {
             Run this once for each node, with its configuration file. For the first node of a new cluster, leave out \
             --cluster-id: the command prints the id of the new cluster. Pass this id for every other node. Then start \
             the nodes with `holdfast serve`. The data directory must be empty, or not exist.\n\n\
-            All nodes of a new cluster must list the same [[cluster.peer]] entries. The cluster begins with these \
+            All nodes of a new cluster must list the same [[cluster.peer]] entries. The cluster is bootstrapped with these \
             nodes.\n\n\
             If the configuration files name certificates, use --authority instead of --cluster-id. The first command \
-            creates the authority, which also stores the cluster's id. See `holdfast cluster certificates --help`.\n\n\
+            creates the CA, which also stores the cluster's id. See `holdfast cluster certificates --help`.\n\n\
             To add a node to an existing cluster, use --join. Its configuration file must list the node itself as \
             [[cluster.peer]], and need not list the others. See `holdfast node add --help`.",
         after_help = "Three nodes:\n  \
@@ -97,11 +97,11 @@ pub enum ClusterCommand {
     Recover(RecoverArguments),
     /// Take over a volume that has no volume id file, or that of another cluster
     #[command(
-        long_about = "Take over a volume that has no mark, or the mark of another cluster.\n\n\
-            The file .holdfast/volume marks each volume of a cluster. A node that does not find the mark of its \
+        long_about = "Take over a volume that has no volume id file, or that of another cluster.\n\n\
+            The volume id file .holdfast/volume identifies each volume. A node that does not find that of its \
             cluster serves nothing, because the storage may not be mounted. `holdfast status` names the volume. Run \
             this command on the waiting node. It shows what the node has found, and asks. Then it writes a new \
-            mark, and every node that finds the mark continues.\n\n\
+            id file, and every node that finds it continues.\n\n\
             Check first that the right storage is mounted. If you take over an empty mount point, clients see no \
             files.\n\n\
             DANGER: if the volume belongs to another cluster, make sure that no node of that cluster runs, or ever \
@@ -166,9 +166,9 @@ async fn adopt_volume(volume: u64, is_confirmed: bool, node: NodeSelector) -> Co
         );
     };
     let prompt = format!(
-        "This gives volume {volume} a new mark, for the cluster of node {}.\n\n\
+        "This gives volume {volume} a new volume id file, for the cluster of node {}.\n\n\
          What the node has found: {}\n\
-         What stops: every node that knows the volume by another mark, of this cluster or of another one.\n\n\
+         What stops: every node that knows the volume by another id, of this cluster or of another one.\n\n\
          Is the right storage mounted, and are all nodes of any other cluster on it switched off? If one of them \
          still serves clients, files are destroyed.",
         status.node, missing.why
@@ -232,7 +232,7 @@ async fn init(
         println!("The cluster begins with {}", describe_initial_members(&config));
     }
     if !options.join && cluster_id.is_none() && config.peers.len() > 1 {
-        println!("For each of the others, with its own settings file:");
+        println!("For each of the others, with its own configuration file:");
         println!("  {}", init_command_for_peers(id, &name, authority.as_deref()));
     }
     println!("Then: holdfast serve --config {}", file.display());
@@ -271,7 +271,7 @@ fn existing_cluster_argument(
     }
     let ca_exists =
         authority.is_some_and(|directory| CertificateAuthority::open(directory).is_ok());
-    ca_exists.then_some("an authority that is there already")
+    ca_exists.then_some("an existing CA")
 }
 
 /// Refuses to bootstrap a second cluster by mistake. A single node has a quorum by itself, and
@@ -279,10 +279,10 @@ fn existing_cluster_argument(
 fn ensure_no_second_cluster(config: &NodeConfig, argument: Option<&str>) -> anyhow::Result<()> {
     match argument {
         Some(argument) if config.peers.len() == 1 => Err(anyhow!(
-            "{argument} means a cluster of other nodes, and the settings name node {} alone, which would \
-             begin a second one on the same storage. If the cluster is there already, add --join; if \
-             it is still to begin, list all of its nodes as [[cluster.peer]]. A cluster of this node \
-             alone begins with an id, or an authority, of its own",
+            "{argument} means a cluster of other nodes, and the configuration lists node {} alone, which would \
+             bootstrap a second one on the same storage. If the cluster is there already, add --join; if \
+             it is not bootstrapped yet, list all of its nodes as [[cluster.peer]]. A cluster of this node \
+             alone needs its own id or CA",
             config.id.0
         )),
         _ => Ok(()),
@@ -373,7 +373,7 @@ mod tests {
         let second = write_config(&scratch, "second", certificates);
         let refused =
             try_init(&second, None, Some(&authority), false).await.unwrap_err().to_string();
-        assert!(refused.starts_with("an authority that is there already"), "{refused}");
+        assert!(refused.starts_with("an existing CA"), "{refused}");
         try_init(&second, None, Some(&authority), true).await.unwrap();
     }
 

@@ -42,7 +42,7 @@ const EXAMPLE_CONFIG: &str = r#"A configuration file:
   certificates = "/etc/holdfast/certificates"
                                    # needed unless all nodes use loopback; see
                                    # `holdfast cluster certificates --help`
-  delegation = true                # default: the node decides without the others
+  delegation = true                # default: the node decides without the log
                                    # in directories that only its clients use;
                                    # see docs/guarantees.md
 
@@ -59,7 +59,7 @@ const EXAMPLE_CONFIG: &str = r#"A configuration file:
                                    # optional: snapshots of the volume on the
                                    # same mount, with their time (UTC). Clients
                                    # see them as previous versions. The first
-                                   # folder is hidden; keep nothing else in it
+                                   # directory is hidden; keep nothing else in it
 
   [volume.fence]                   # optional: used for this volume instead of
   command = ["/usr/local/sbin/cut-off-nfs"]      # [fence]; same settings
@@ -99,7 +99,7 @@ const EXAMPLE_CONFIG: &str = r#"A configuration file:
   [addresses]                      # optional: for `holdfast address`
   interface = "eth0"               # needs CAP_NET_ADMIN and CAP_NET_RAW
 
-  [witness]                        # optional: tells Windows clients at once that
+  [witness]                        # optional: notifies Windows clients at once that
   listen = "0.0.0.0:14452"         # another node was lost
   endpoint_mapper_port = 135       # default. 0: none. Clients ask there for the
                                    # other port
@@ -189,7 +189,7 @@ fn missing_on_this_host(config: &NodeConfig) -> Vec<String> {
     let mut missing = Vec::new();
     for (id, path) in config.volumes.iter().filter(|(_, path)| !path.is_dir()) {
         missing.push(format!(
-            "volume {}: there is no folder {} on this host. Mount the storage there, or correct volume.path",
+            "volume {}: there is no directory {} on this host. Mount the storage there, or correct volume.path",
             id.0,
             path.display()
         ));
@@ -269,7 +269,7 @@ mod tests {
         let warnings = missing("127.0.0.1:1");
         assert_eq!(warnings.len(), 3, "{warnings:#?}");
         assert!(
-            warnings[0].starts_with("volume 2: there is no folder /nowhere/v"),
+            warnings[0].starts_with("volume 2: there is no directory /nowhere/v"),
             "{warnings:#?}"
         );
         assert!(

@@ -5,7 +5,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 /// The rule for files without an access control list.
-const UNIX_PERMISSIONS_RULE: &str = "Files and folders that keep no access control list are judged by owner, mode and POSIX ACL. For \
+const UNIX_PERMISSIONS_RULE: &str = "Files and directories that keep no access control list are judged by owner, mode and POSIX ACL. For \
     that, a user of the cluster counts as the user of the same name on the node's host";
 
 /// Returns the rule. If the directory lies on this host and is restricted, this also names who may

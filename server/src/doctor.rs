@@ -33,7 +33,7 @@ pub const LONG_ABOUT: &str = "Test clocks, disks, the network, and whether nodes
     long a sync takes, and whether it is too fast to be true), and each volume.\n\n\
     With a running node, it also measures the connections to all other nodes. Each other node then tests every volume \
     together with this one: what one node creates, writes, renames, removes or locks, the other must see at once. The \
-    test uses a hidden folder of the volume (.holdfast-doctor), which is empty afterwards. Clients can go on working. \
+    test uses a hidden directory of the volume (.holdfast-doctor), which is empty afterwards. Clients can go on working. \
     The test takes as long as the storage needs; every 5 s, its progress goes to standard error.\n\n\
     Run this on every host, because each has its own disks and clock.";
 

@@ -18,7 +18,7 @@ use super::listing::{ListFormat, TableColumns};
 #[derive(Subcommand)]
 pub enum FileCommand {
     /// List files and directories that clients have open
-    #[command(long_about = "List files and folders that clients have open, on all nodes.\n\n\
+    #[command(long_about = "List files and directories that clients have open, on all nodes.\n\n\
         Each line shows, in this order:\n  \
         - the number of the open file, for `holdfast file close`\n  \
         - the node that serves it, or how long it still waits for a client that lost its connection\n  \

@@ -81,7 +81,7 @@ enum TopLevelCommand {
         SIGTERM ends the node in order, and other nodes continue at once with what it served. A node that the \
         others have fenced ends itself with SIGKILL. Run it under a supervisor that always starts it again \
         (systemd: Restart=always, RestartSec=0.1, StartLimitIntervalSec=0). As a systemd service with Type=notify, \
-        it ends with 3 if the cluster refuses the node for good, because it was removed or lost its data \
+        it exits with 3 if the cluster refuses the node for good, because it was removed or lost its data \
         (RestartPreventExitStatus=3).\n\n\
         The log goes to standard error. The environment variable HOLDFAST_LOG sets its level, for example info, \
         debug or holdfast_server=trace.")]

@@ -17,7 +17,7 @@ use tokio::time::sleep;
 
 use super::serve::log_to_stderr;
 
-pub const LONG_ABOUT: &str = "Mount volumes anew after this host was fenced.\n\n\
+pub const LONG_ABOUT: &str = "Remount volumes after this host was fenced.\n\n\
     Runs as root beside `holdfast serve`; the package starts it as holdfast-mount.service. It serves the volumes with \
     [fence.cephfs] or an unfence_command, and exits at once if there are none.\n\n\
     When the node asks for it, the helper unmounts the volume, runs the unfence_command if there is one, and \

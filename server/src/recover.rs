@@ -28,7 +28,7 @@ pub const LONG_ABOUT: &str = "Continue with one node after most nodes are lost f
     Run this on the host of a surviving node, while that node does not run. If several nodes survive, choose the one \
     whose log ends last: the command shows that before it asks. The node becomes the only member of its cluster. \
     Users, shares, settings and the persistent handles in its log are kept. The other nodes are removed for good, and \
-    new marks keep them away from the volumes. Then start the node, and add new ones with `holdfast node add`.\n\n\
+    new volume id files keep them away from the volumes. Then start the node, and add new ones with `holdfast node add`.\n\n\
     DANGER: switch the hosts of all other nodes off first. If one of them still serves clients, files are destroyed.";
 
 /// The surviving node.
@@ -114,7 +114,7 @@ fn read_volume_id_files(
         };
         let id_file = found.filter(is_ours).ok_or_else(|| {
             anyhow!(
-                "{} is not volume {} of this cluster, whose mark is {}: is it mounted?",
+                "{} is not volume {} of this cluster, whose id is {}: is it mounted?",
                 path.display(),
                 volume.0,
                 Guid::to_string(&recorded)

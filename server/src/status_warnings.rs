@@ -39,7 +39,7 @@ fn format_quorum(status: &pb::StatusReply) -> String {
         status.nodes.iter().filter(votes).filter(|node| !is_unreachable(node.id)).count();
     let mut text = format!(
         "QUORUM    {reachable} of {voters} voting nodes are reached, {} are needed. Start the others, each \
-         with the folder that it had, or mend the network; then this node goes on by itself\n",
+         with the data directory that it had, or fix the network; then this node goes on by itself\n",
         voters / 2 + 1
     );
     for unreached in &status.unreached {

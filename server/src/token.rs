@@ -50,7 +50,7 @@ pub fn create(arguments: TokenArguments) -> CommandResult {
     let authority = CertificateAuthority::open(&arguments.authority)?;
     let config = arguments.config.load()?;
     let Some(certificates) = &config.certificates else {
-        bail!("the node's settings name no certificates: it hands none out");
+        bail!("the node's configuration names no certificates, so it cannot serve tokens");
     };
     // Otherwise the new node would get a certificate that this cluster does not accept.
     CertificateDirectory::at(certificates).credentials(authority.cluster_id(), config.id)?;
@@ -78,13 +78,13 @@ pub fn create(arguments: TokenArguments) -> CommandResult {
 pub async fn fetch_certificate(config: &NodeConfig) -> anyhow::Result<Guid> {
     let Some(directory) = config.certificates.as_ref().map(CertificateDirectory::at) else {
         bail!(
-            "the settings name no folder for certificates: add certificates = \
+            "the configuration names no directory for certificates: add certificates = \
                     \"/etc/holdfast/certificates\" to [cluster]"
         );
     };
     if fs::exists(directory.identity_path())? {
         bail!(
-            "{}: there is a certificate already; say --cluster-id in place of --token",
+            "{}: there is a certificate already; pass --cluster-id in place of --token",
             directory.identity_path().display()
         );
     }
@@ -111,7 +111,7 @@ pub async fn fetch_certificate(config: &NodeConfig) -> anyhow::Result<Guid> {
             Ok(cluster_id)
         }
         _ => Err(anyhow!(
-            "the token is for {name}, and the settings are node {}'s; have another one made",
+            "the token is for {name}, and the configuration is node {}'s; have another one made",
             config.id.0
         )),
     }

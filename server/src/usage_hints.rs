@@ -180,7 +180,7 @@ fn hint_for_positional(path: &[&str], rejected: &str) -> Option<String> {
             format!("name the configuration file with --config {rejected}")
         }
         (["share", "add"], _) => {
-            format!("name the folder within the volume with --path {rejected}")
+            format!("name the directory within the volume with --path {rejected}")
         }
         (["address", "add"], _) => ADDRESS_INTERFACE_HINT.to_owned(),
         (["group", "add" | "remove"], _) => GROUP_MEMBERS_HINT.to_owned(),

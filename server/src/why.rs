@@ -11,8 +11,8 @@ use serde_json::{Value, json};
 use super::file_paths;
 use super::listing::{ListFormat, TableColumns};
 
-pub const LONG_ABOUT: &str = "Tell what a user may do with a file or folder, and which rule decides that.\n\n\
-    The rules are the rights to the share, folders on the way, the attribute READONLY, and the access control list of \
+pub const LONG_ABOUT: &str = "Explain what a user may do with a file or directory, and which rule decides that.\n\n\
+    The rules are the rights to the share, directories on the way, the attribute READONLY, and the access control list of \
     the file, or its owner, mode and POSIX ACL.";
 
 /// Whom and what to explain.

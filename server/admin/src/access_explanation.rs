@@ -210,7 +210,7 @@ fn decide_by_file(
     let decision =
         |allowed, rule, reason: String| AccessDecision { allowed, rule, entry: 0, reason };
     if let Some(directory) = &file.blocking_directory {
-        let directory = if directory.is_empty() { "the share's own folder" } else { directory };
+        let directory = if directory.is_empty() { "the share's own directory" } else { directory };
         let reason = format!("the user may not pass through \"{directory}\"");
         return Ok(decision(false, "folder", reason));
     }
@@ -227,7 +227,7 @@ fn decide_by_file(
         let parent = file.security.parent.as_ref().map(|parent| read(Some(parent))).transpose()?;
         let deletes = AccessMask::DELETE_CHILD;
         if parent.is_some_and(|parent| access::granted_access(&parent, token).contains(deletes)) {
-            let reason = "the user may delete everything in the folder".to_owned();
+            let reason = "the user may delete everything in the directory".to_owned();
             return Ok(decision(true, "folder", reason));
         }
     }

@@ -296,7 +296,10 @@ mod tests {
         let pinned =
             pb::FenceNodeRequest { incarnation: before.incarnation, ..fence_node(2, true) };
         let again = fence(&cluster, &log, &pinned).unwrap();
-        assert!(again.ended && again.detail.contains("joined again"), "the new life is let be");
+        assert!(
+            again.ended && again.detail.contains("joined again"),
+            "the new incarnation is not fenced"
+        );
     }
 
     #[tokio::test]

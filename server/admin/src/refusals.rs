@@ -34,7 +34,7 @@ pub(super) fn refusal_status(refusal: CommandRefusal, subject: &str) -> Status {
 pub(super) fn share_removal_status(refusal: CommandRefusal, name: &str) -> Status {
     match refusal {
         CommandRefusal::InUse => Status::failed_precondition(format!(
-            "share \"{name}\" is in use: `holdfast file list {name}` tells who has what open there, and \
+            "share \"{name}\" is in use: `holdfast file list {name}` shows who has what open there, and \
              `holdfast file close NUMBER` closes it"
         )),
         other => refusal_status(other, &format!("share \"{name}\"")),

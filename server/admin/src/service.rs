@@ -225,7 +225,7 @@ impl AdminService {
         let volume = VolumeId(share.volume);
         if self.volumes.is_empty() {
             return Err(Status::failed_precondition(
-                "this node is an arbiter and has no volumes, so it cannot tell whether the folder is there: ask \
+                "this node is an arbiter and has no volumes, so it cannot tell whether the directory is there: ask \
                  another one",
             ));
         }

@@ -28,12 +28,12 @@ pub(super) async fn ensure_share_directory_exists(
         Ok(_) => Ok(()),
         Err(VfsError::PathNotFound | VfsError::NotFound | VfsError::NotADirectory) => {
             Err(Status::failed_precondition(format!(
-                "there is no folder \"{path}\" in volume {id}. --path is the way from the root of the volume, not \
-                 from that of this host, and in the right case. Make the folder first"
+                "there is no directory \"{path}\" in volume {id}. --path is relative to the root of the volume, not \
+                 to that of this host, and is case-sensitive. Create the directory first"
             )))
         }
         Err(error) => Err(Status::failed_precondition(format!(
-            "the folder \"{path}\" of volume {id} cannot be opened: {error}"
+            "the directory \"{path}\" of volume {id} cannot be opened: {error}"
         ))),
     }
 }
@@ -72,7 +72,7 @@ mod tests {
         }
         let host = scratch.path().join("projects").display().to_string();
         for missing in ["nowhere", "Projects", "file", host.as_str()] {
-            assert!(error_for(1, missing).await.contains("there is no folder"), "{missing}");
+            assert!(error_for(1, missing).await.contains("there is no directory"), "{missing}");
         }
         assert!(error_for(2, "projects").await.contains("no volume 2"));
     }

@@ -33,11 +33,11 @@ use progress::ProgressLine;
 
 pub const LONG_ABOUT: &str = "Measure how fast a share is, on this cluster or any other SMB 3 server.\n\n\
     Clients in this program log on, work on the share at the same time, and measure rates and latencies. They work in \
-    a new folder of the share, holdfast-bench-..., which is deleted in the end, also after Ctrl-C. Clients of the \
+    a new directory of the share, holdfast-bench-..., which is deleted in the end, also after Ctrl-C. Clients of the \
     share notice the load.\n\n\
     The password is asked for, or read as one line from standard input. There is no option for it, because every user \
     of this host could read it there.\n\n\
-    Run this on a client, not on a node: it needs processor time, too. To compare two servers, use the same client \
+    Run this on a client, not on a node: it needs CPU time, too. To compare two servers, use the same client \
     and options.";
 
 pub const AFTER_HELP: &str = "Exit status:\n  \
@@ -243,10 +243,10 @@ fn describe_create_error(bench: &BenchContext, error: &RequestError) -> String {
     let LogonSettings { user, share, .. } = &*bench.account;
     match error.status() {
         Some(NtStatus::ACCESS_DENIED | NtStatus::MEDIA_WRITE_PROTECTED) => format!(
-            "\"{user}\" may not create a folder in the share \"{share}\", or the share is read-only; \
+            "\"{user}\" may not create a directory in the share \"{share}\", or the share is read-only; \
              name a share or a user with write access"
         ),
-        _ => format!("no folder can be created in the share \"{share}\": {error}"),
+        _ => format!("no directory can be created in the share \"{share}\": {error}"),
     }
 }
 
@@ -272,7 +272,7 @@ async fn ensure_same_files(bench: &BenchContext) -> anyhow::Result<()> {
 async fn clean_up(bench: &BenchContext, first: Arc<BenchClient>) -> anyhow::Result<()> {
     let work = remove_directory(bench, first);
     let result = tokio::select! {
-        result = bench.progress.show_during(&bench.directory.name, "deleting the folder", work) => result,
+        result = bench.progress.show_during(&bench.directory.name, "deleting the directory", work) => result,
         () = async {
             // People often press Ctrl-C several times. That must not leave the directory behind.
             sleep(UNINTERRUPTIBLE_CLEANUP).await;
@@ -281,7 +281,7 @@ async fn clean_up(bench: &BenchContext, first: Arc<BenchClient>) -> anyhow::Resu
     };
     result.map_err(|error| {
         anyhow!(
-            "the folder \"{}\" remains in the share \"{}\" ({error}); delete it",
+            "the directory \"{}\" remains in the share \"{}\" ({error}); delete it",
             bench.directory.name,
             bench.account.share
         )

@@ -27,7 +27,7 @@ pub fn format_header(bench: &BenchContext, logon: &ShareSession) -> String {
         true => "continuously available",
         false => "not continuously available",
     };
-    let directories = if bench.directory.per_client { " with a folder each" } else { "" };
+    let directories = if bench.directory.per_client { " with a directory each" } else { "" };
     format!(
         "Server    {}\nProtocol  SMB {}, {protection}\nShare     {}, {kind}\n\
          Load      {} clients{directories}, {} s for each measurement\n\

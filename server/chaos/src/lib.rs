@@ -65,7 +65,7 @@ use timeline::RoundTimeline;
 
 pub const LONG_ABOUT: &str = "Test whether a program survives a failover of its file server.\n\n\
     This starts a cluster on this machine and runs your command again and again. In each round something breaks while \
-    the command works: a node crashes, a connection is reset, a response is lost. The command survives if it ends with \
+    the command works: a node crashes, a connection is reset, a response is lost. The command survives if it exits with \
     status 0 and the files of the share are those of a round without faults.\n\n\
     The command finds the cluster in its environment (HOLDFAST_ADDRESS, HOLDFAST_PORT, HOLDFAST_SHARE, HOLDFAST_USER, \
     HOLDFAST_PASSWORD, HOLDFAST_ROUND) and in the places {address}, {port}, {share}, {user}, {password} and {round} of \
@@ -76,7 +76,7 @@ pub const LONG_ABOUT: &str = "Test whether a program survives a failover of its 
     configuration file:\n  \
     [testing]\n  \
     allow_faults = true\n\
-    Other clients of that cluster notice the faults of nodes, too. A share, a user and a folder of their own, which the \
+    Other clients of that cluster notice the faults of nodes, too. A share, a user and a directory of their own, which the \
     command gets, are removed in the end.";
 
 pub const AFTER_HELP: &str = "Exit status:\n  \

@@ -70,7 +70,7 @@ impl RemoteNodes {
         let admin =
             timeout(FAULT_TIMEOUT, readiness::connect_to_node_with_leader(&directories)).await;
         let mut admin =
-            admin.map_err(|_| anyhow!("the node that passes requests on does not answer"))?;
+            admin.map_err(|_| anyhow!("the node that forwards requests does not answer"))?;
         let lasts_millis = duration.as_millis().try_into().unwrap_or(u64::MAX);
         let request = pb::BeginFaultRequest { node: node.0, fault: kind.into(), lasts_millis };
         match admin.inject_fault(request).await {

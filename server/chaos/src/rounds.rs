@@ -149,7 +149,7 @@ impl RoundRunner {
                 },
             });
         }
-        baseline.ok_or_else(|| anyhow!("no rehearsal"))
+        baseline.ok_or_else(|| anyhow!("no baseline run"))
     }
 
     /// Runs the command with these faults.

@@ -172,7 +172,7 @@ impl TestCluster for RunningCluster {
     fn ensure_target_exists(&self, target: FaultTarget) -> anyhow::Result<()> {
         match target {
             FaultTarget::Node(node) if !self.cluster.nodes.addresses().contains_key(&node) => {
-                Err(anyhow!("the plan strikes node {}, which does not serve clients now", node.0))
+                Err(anyhow!("the plan targets node {}, which does not serve clients now", node.0))
             }
             _ => Ok(()),
         }
@@ -272,7 +272,7 @@ fn format_title(
     };
     format!(
         "faults will strike {targets} of cluster {}{spared}\n\
-         the share and the user {name}, and the folder {}, are removed in the end\n\
+         the share and the user {name}, and the directory {}, are removed in the end\n\
          running the command without faults ...",
         status.cluster_name,
         directory.display()

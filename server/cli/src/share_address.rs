@@ -50,7 +50,7 @@ impl ShareAddress {
             return Err(usage());
         }
         if share.contains('/') {
-            bail!("name the share alone, without a folder in it");
+            bail!("name the share alone, without a directory in it");
         }
         let servers = servers.split(',').map(parse_server).collect::<Result<_, _>>()?;
         Ok(ShareAddress { servers, share: share.to_owned() })
@@ -136,7 +136,7 @@ mod tests {
             ShareAddress::parse("//files/projects/plans")
                 .unwrap_err()
                 .to_string()
-                .contains("without a folder")
+                .contains("without a directory")
         );
     }
 

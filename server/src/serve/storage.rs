@@ -180,7 +180,7 @@ impl VolumeManager {
             match self.verify_volume(cluster, *id).await {
                 // The volume is served without an id file, which `watch` creates later.
                 Err(VolumeError::Failed(error)) if cluster.state().volume_guid(*id).is_none() => {
-                    warn!(volume = id.0, %error, "the volume cannot be marked now");
+                    warn!(volume = id.0, %error, "the volume id file cannot be created now");
                 }
                 result => result?,
             }
@@ -222,7 +222,7 @@ impl VolumeManager {
                         cluster.state().volume_guid(*id).map(|recorded_id| (*id, recorded_id)),
                     ),
                     Err(VolumeError::Failed(error)) => {
-                        warn!(volume = id.0, %error, "the mark of the volume cannot be checked");
+                        warn!(volume = id.0, %error, "the volume id file cannot be checked");
                         // An idle node may notice in no other way that the storage has evicted it.
                         if !self.is_mount_dead(*id, ProbeDepth::Write).await {
                             sleep(VOLUME_CHECK_INTERVAL * CHECKS_PER_READ).await;
@@ -310,7 +310,7 @@ impl VolumeManager {
                 (Some(recorded_id), None)
                     if found.is_none() && records.has_accepted(recorded_id)? =>
                 {
-                    warn!(volume = id.0, path = %path.display(), "the volume has lost its mark");
+                    warn!(volume = id.0, path = %path.display(), "the volume has lost its id file");
                     return Ok(());
                 }
                 (_, own_file) => {
@@ -363,7 +363,7 @@ impl VolumeManager {
                 // If another node was faster, its id in the state is authoritative.
                 Ok(Outcome::Done | Outcome::Refused(CommandRefusal::Exists)) => return Ok(()),
                 Err(SubmitError::Unknown) => sleep(VOLUME_CHECK_INTERVAL).await,
-                other => Err(anyhow!("the cluster does not keep its mark: {other:?}"))?,
+                other => Err(anyhow!("the cluster did not record the volume's id: {other:?}"))?,
             }
         }
     }

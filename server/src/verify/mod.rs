@@ -28,10 +28,10 @@ use tokio::time::{Instant, sleep};
 
 use report::VerifySummary;
 
-pub const LONG_ABOUT: &str = "Test whether a server gives the answers of one correct SMB server, on this cluster or any \
+pub const LONG_ABOUT: &str = "Test whether a server gives the responses of one correct SMB server, on this cluster or any \
     other SMB 3 server.\n\n\
     Several clients play random histories of opens, writes, locks, renames, lease breaks and reconnects, through all \
-    servers that you name. A model of [MS-FSA] and [MS-SMB2] judges each answer. A wrong one is shrunk to a short \
+    servers that you name. A model of [MS-FSA] and [MS-SMB2] judges each response. A wrong one is shrunk to a short \
     dialogue, which --dialogue plays again. Features that the server lacks are named and left out.\n\n\
     The clients work in a new directory of the share, holdfast-verify-..., which is deleted in the end, also after \
     Ctrl-C. The password is asked for, or read as one line from standard input.";

@@ -5,7 +5,7 @@ use crate::support::{TestHost, assert_failure, assert_success, wait_until};
 #[test]
 fn the_volume_of_another_cluster_is_adopted_only_after_confirmation() {
     let first = TestHost::serving();
-    wait_until("the volume is marked", || first.path("volume/.holdfast/volume").exists());
+    wait_until("the volume has an id file", || first.path("volume/.holdfast/volume").exists());
     let id_file = || first.read("volume/.holdfast/volume");
     let before = id_file();
     assert_failure(first.run("cluster adopt-volume 1 --yes"), "is this cluster's volume");

@@ -36,10 +36,10 @@ use page::DevPage;
 
 /// Introduction of `holdfast dev --help`.
 pub const LONG_ABOUT: &str = "Start a whole cluster on this machine, to try things out.\n\n\
-    Three nodes, each a process of its own, serve one share over one folder. Node 1 listens on \
+    Three nodes, each a process of its own, serve one share over one directory. Node 1 listens on \
     127.0.0.1, node 2 on 127.0.0.2, and so on, all on one port. Kill one, freeze one, and watch \
     what was open through it go on through another. A node that ends is started again.\n\n\
-    With --tls the nodes talk to each other as those of different hosts do; the cluster's authority \
+    With --tls the nodes talk to each other as those of different hosts do; the cluster's CA \
     is then DIR/authority, and node 1's certificates are DIR/certificates/node1.\n\n\
     Ctrl-C ends all nodes. Without --dir everything is then gone; with it, the same cluster is \
     there the next time.";

@@ -132,7 +132,7 @@ impl ClusterLayout {
         };
         if let Some(nodes) = nodes.filter(|nodes| *nodes != state.nodes) {
             bail!(
-                "{}: the cluster in this folder has {} nodes, not {nodes}; leave --nodes out, or \
+                "{}: the cluster in this directory has {} nodes, not {nodes}; leave --nodes out, or \
                  take another --dir",
                 root.display(),
                 state.nodes
@@ -140,7 +140,7 @@ impl ClusterLayout {
         }
         if tls && !state.tls {
             bail!(
-                "{}: the cluster in this folder was begun without --tls; leave it out, or take \
+                "{}: the cluster in this directory was created without --tls; leave it out, or take \
                  another --dir",
                 root.display()
             );
@@ -300,7 +300,7 @@ fn take_lock(root: &Path) -> anyhow::Result<File> {
     match flock(&file, FlockOperation::NonBlockingLockExclusive) {
         Ok(()) => Ok(file),
         Err(rustix::io::Errno::WOULDBLOCK) => {
-            Err(anyhow!("{}: another `holdfast dev` runs in this folder", root.display()))
+            Err(anyhow!("{}: another `holdfast dev` runs in this directory", root.display()))
         }
         Err(error) => Err(with_path(&path)(error.into())),
     }
@@ -310,7 +310,7 @@ fn ensure_empty(root: &Path) -> anyhow::Result<()> {
     for entry in fs::read_dir(root).map_err(with_path(root))? {
         if entry.map_err(with_path(root))?.file_name() != "dev.lock" {
             bail!(
-                "{}: the folder holds something, and no whole dev cluster; take an empty one",
+                "{}: the directory holds something, and no whole dev cluster; take an empty one",
                 root.display()
             );
         }
