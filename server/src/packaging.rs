@@ -27,7 +27,8 @@ pub struct CompletionsArguments {
 #[derive(Args)]
 pub struct ManPagesArguments {
     /// Directory for the pages. It is created if it does not exist
-    folder: PathBuf,
+    #[arg(value_name = "FOLDER")]
+    directory: PathBuf,
 }
 
 /// Prints the script for a shell.
@@ -38,7 +39,7 @@ pub fn print_completions(arguments: &CompletionsArguments, mut program: Command)
 
 /// Writes a manual page for each command.
 pub fn write_man_pages(arguments: &ManPagesArguments, program: Command) -> CommandResult {
-    let directory = &arguments.folder;
+    let directory = &arguments.directory;
     fs::create_dir_all(directory)
         .and_then(|()| clap_mangen::generate_to(program, directory))
         .map_err(|error| anyhow!("{}: {error}", directory.display()))
@@ -57,7 +58,7 @@ mod tests {
         let scratch = TempDir::new().unwrap();
         let directory = scratch.path().join("man1");
         let program = CommandLine::command;
-        write_man_pages(&ManPagesArguments { folder: directory.clone() }, program()).unwrap();
+        write_man_pages(&ManPagesArguments { directory: directory.clone() }, program()).unwrap();
         for command in program().get_subcommands().filter(|command| !command.is_hide_set()) {
             let page = directory.join(format!("holdfast-{}.1", command.get_name()));
             assert!(page.exists(), "{}", page.display());

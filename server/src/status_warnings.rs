@@ -166,11 +166,11 @@ mod tests {
     #[test]
     fn certificates_are_reported_before_they_expire() {
         let now = Duration::from_secs(1_800_000_000);
-        let output = |node_days: u64, authority_days: u64| {
+        let output = |node_days: u64, ca_days: u64| {
             let micros = |days: u64| (now.as_secs() + days * SECONDS_PER_DAY) * 1_000_000;
             let status = pb::StatusReply {
                 certificate_until_micros: micros(node_days),
-                authority_until_micros: micros(authority_days),
+                authority_until_micros: micros(ca_days),
                 ..pb::StatusReply::default()
             };
             format_certificate_expiry(&status, now)

@@ -64,9 +64,9 @@ impl PreJoinState {
 ///
 /// # Errors
 /// The node is shutting down.
-pub(super) async fn read(membership: &JoinedNode) -> Result<StateView, Status> {
-    let cluster = &membership.cluster;
-    let clock = &membership.node.clock;
+pub(super) async fn read(joined: &JoinedNode) -> Result<StateView, Status> {
+    let cluster = &joined.cluster;
+    let clock = &joined.node.clock;
     let limit =
         if cluster.node_lease().is_connected() { READ_INDEX_TIMEOUT } else { ELECTION_TIMEOUT };
     let is_current = match timeout(limit, cluster.read_index()).await {

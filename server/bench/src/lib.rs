@@ -90,8 +90,8 @@ pub struct BenchArguments {
     #[arg(long, value_name = "NAME", value_enum, value_delimiter = ',')]
     only: Vec<Measurement>,
     /// Give each client a directory of its own, as with home directories
-    #[arg(long)]
-    folder_per_client: bool,
+    #[arg(long = "folder-per-client")]
+    directory_per_client: bool,
     /// Encrypt, even if neither server nor share requires it
     #[arg(long)]
     encrypt: bool,
@@ -165,7 +165,7 @@ async fn measure(
     let bench = BenchContext {
         servers: target.servers,
         account: Arc::new(account),
-        directory: WorkDirectory::with_random_name(arguments.folder_per_client),
+        directory: WorkDirectory::with_random_name(arguments.directory_per_client),
         client_count: arguments.clients as usize,
         duration: arguments.seconds,
         io_size: arguments.size.min(server.max_read).min(server.max_write),

@@ -107,7 +107,7 @@ impl ChaosPlan {
     ) -> Vec<ScheduledFault> {
         let planned = self.faults.iter().enumerate();
         let due = planned.filter(|(_, planned)| round.is_multiple_of(planned.every));
-        let strikes = due.filter_map(|(index, planned)| {
+        let faults = due.filter_map(|(index, planned)| {
             let mut random = SeededRandom::from_seeds(&[seed, u64::from(round), 2, index as u64]);
             let drawn = || {
                 draw_trigger_point(planned.template.fault, messages, &mut random)
@@ -116,7 +116,7 @@ impl ChaosPlan {
             let trigger = planned.trigger.or_else(drawn)?;
             Some(ScheduledFault { trigger, ..planned.template })
         });
-        strikes.collect()
+        faults.collect()
     }
 }
 
@@ -186,9 +186,9 @@ impl PlanSource<'_> {
                 "at" => trigger = Some(FaultTrigger::After(self.parse_time(value)?)),
                 "on" => {
                     let text = value.get_ref().as_str().unwrap_or_default();
-                    let moment =
+                    let point =
                         text.parse().map_err(|error| self.error_at(&value.span(), error))?;
-                    trigger = Some(FaultTrigger::OnMessage(moment));
+                    trigger = Some(FaultTrigger::OnMessage(point));
                 }
                 name => {
                     let fault = Fault::from_name(name).map_err(|_| {
@@ -283,12 +283,12 @@ mod tests {
             (MessageKind::Request(Opcode::CREATE), 2),
             (MessageKind::Request(Opcode::WRITE), 3),
         ]);
-        let strikes = |round| {
-            let strikes = plan.faults_for_round(round, 7, &messages);
-            strikes.into_iter().map(|strike| strike.fault).collect::<Vec<_>>()
+        let faults = |round| {
+            let faults = plan.faults_for_round(round, 7, &messages);
+            faults.into_iter().map(|scheduled| scheduled.fault).collect::<Vec<_>>()
         };
-        assert_eq!(strikes(1), [Fault::Crash]);
-        assert_eq!(strikes(12), [Fault::Crash, Fault::ResponseLost, Fault::Freeze]);
+        assert_eq!(faults(1), [Fault::Crash]);
+        assert_eq!(faults(12), [Fault::Crash, Fault::ResponseLost, Fault::Freeze]);
         let frozen = plan.faults_for_round(4, 7, &messages)[1];
         assert_eq!((frozen.target, frozen.duration), (FaultTarget::Leader, Duration::from_secs(4)));
         assert_eq!(plan.faults_for_round(3, 7, &messages), plan.faults_for_round(3, 7, &messages));

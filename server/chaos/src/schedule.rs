@@ -102,15 +102,15 @@ mod tests {
 
     #[test]
     fn equal_seeds_give_equal_faults_and_each_fault_has_its_turn() {
-        let strikes = |seed| {
+        let faults = |seed| {
             let (schedule, inapplicable) = FaultSchedule::new(seed, &all(), messages());
             assert!(inapplicable.is_empty());
             (1..=32).map(|round| schedule.fault_for_round(round).unwrap()).collect::<Vec<_>>()
         };
-        assert_eq!(strikes(7), strikes(7));
-        assert_ne!(strikes(7), strikes(8));
-        for turn in strikes(7).chunks(Fault::ALL.len()) {
-            let mut faults: Vec<Fault> = turn.iter().map(|strike| strike.fault).collect();
+        assert_eq!(faults(7), faults(7));
+        assert_ne!(faults(7), faults(8));
+        for turn in faults(7).chunks(Fault::ALL.len()) {
+            let mut faults: Vec<Fault> = turn.iter().map(|scheduled| scheduled.fault).collect();
             faults.sort();
             assert_eq!(faults, Fault::ALL);
         }
@@ -120,10 +120,10 @@ mod tests {
     fn faults_begin_with_requests_that_the_command_makes() {
         let (schedule, _) = FaultSchedule::new(1, &all(), messages());
         for round in 1..200 {
-            let strike = schedule.fault_for_round(round).unwrap();
-            let FaultTrigger::OnMessage(point) = strike.trigger else { panic!("{strike}") };
-            assert!(strike.fault.can_trigger_on(point.message), "{strike}");
-            assert!((1..=messages()[&point.message]).contains(&point.number), "{strike}");
+            let scheduled = schedule.fault_for_round(round).unwrap();
+            let FaultTrigger::OnMessage(point) = scheduled.trigger else { panic!("{scheduled}") };
+            assert!(scheduled.fault.can_trigger_on(point.message), "{scheduled}");
+            assert!((1..=messages()[&point.message]).contains(&point.number), "{scheduled}");
         }
         let reads = MessageCounts::from([(MessageKind::Request(Opcode::READ), 1)]);
         let (_, inapplicable) = FaultSchedule::new(1, &all(), reads);

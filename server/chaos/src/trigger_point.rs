@@ -90,8 +90,8 @@ mod tests {
     #[test]
     fn moments_are_read_as_they_are_written() {
         for message in all_kinds() {
-            let moment = TriggerPoint { message, number: 12 };
-            assert_eq!(moment.to_string().parse::<TriggerPoint>().unwrap(), moment);
+            let point = TriggerPoint { message, number: 12 };
+            assert_eq!(point.to_string().parse::<TriggerPoint>().unwrap(), point);
         }
         let first = TriggerPoint { message: MessageKind::Request(Opcode::SET_INFO), number: 1 };
         assert_eq!("set_info".parse::<TriggerPoint>().unwrap(), first);

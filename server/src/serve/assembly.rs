@@ -86,18 +86,10 @@ pub async fn run(
     let cluster_config = cluster_config(config, resources, security, snapshots);
     let joined_slot = Arc::<OnceLock<JoinedNode>>::default();
     let stop = OnceSignal::default();
-    let pre_join = PreJoinState {
-        view: view.clone(),
-        last_log_write: resources.data_directory.log_modified_at(),
-    };
-    let admin = admin_service(
-        config,
-        &joined_slot,
-        fence_log.clone(),
-        waits_to_be_added,
-        &storage,
-        pre_join,
-    );
+    let last_log_write = resources.data_directory.log_modified_at();
+    let pre_join = PreJoinState { view: view.clone(), last_log_write };
+    let admin =
+        admin_service(config, &joined_slot, &fence_log, waits_to_be_added, &storage, pre_join);
     monitoring::spawn(config.metrics.as_ref(), &admin);
     let cluster_runtime = Arc::default();
     notifier.start(&admin, &cluster_runtime);
@@ -130,20 +122,14 @@ pub async fn run(
     };
     if joined.raft_node.is_arbiter() {
         joined.build_node(VolumeMap::new());
-        return run_arbiter(&joined.raft_node, shutdown_requested, admin)
-            .await
-            .map(|()| ShutdownReason::Requested);
+        run_arbiter(&joined.raft_node, shutdown_requested, admin).await?;
+        return Ok(ShutdownReason::Requested);
     }
-    let verified = tokio::select! {
-        biased;
-        () = &mut shutdown_requested => Ok(None),
-        ended = &mut admin => Err(VolumeError::Failed(admin_exit_error(ended))),
-        verified = storage.volumes.verify_and_open(&*joined.raft_node) => verified.map(Some),
-    };
-    let volumes = match verified {
-        Ok(Some(volumes)) => volumes,
-        ended => return leave_before_serving(&joined.raft_node, ended).await,
-    };
+    let volumes =
+        match joined.open_volumes(&storage, shutdown_requested.as_mut(), admin.as_mut()).await {
+            Ok(Some(volumes)) => volumes,
+            ended => return leave_before_serving(&joined.raft_node, ended).await,
+        };
     let node = joined.build_node(volumes);
     let feeder = joined.start_watchdogs(&node).await?;
     let _keeper = start_domain_keeper(&node, &resources.data_directory);
@@ -158,7 +144,7 @@ pub async fn run(
 fn admin_service(
     config: &NodeConfig,
     joined_slot: &Arc<OnceLock<JoinedNode>>,
-    fence_log: Arc<FenceHistory>,
+    fence_log: &Arc<FenceHistory>,
     waits_to_be_added: bool,
     storage: &Arc<StorageReadmission>,
     pre_join: PreJoinState,
@@ -166,6 +152,7 @@ fn admin_service(
     let volumes = config.volumes.keys().copied().collect();
     let joined_slot = joined_slot.clone();
     let storage = storage.clone();
+    let fence_log = fence_log.clone();
     let service = AdminService::new(
         config.id,
         joined_slot,
@@ -222,8 +209,8 @@ impl ClientServices {
         node: &Arc<Node>,
         incarnation: ServingIncarnation,
     ) -> ClientServices {
-        let begin = |settings| WitnessService::start(node.clone(), &settings);
-        ClientServices { incarnation, witness: config.witness.map(begin) }
+        let start_witness = |settings| WitnessService::start(node.clone(), &settings);
+        ClientServices { incarnation, witness: config.witness.map(start_witness) }
     }
 }
 
@@ -242,6 +229,21 @@ struct JoinedProcess<'a> {
 }
 
 impl JoinedProcess<'_> {
+    /// Verifies and opens the volumes. None if a shutdown is requested first.
+    async fn open_volumes(
+        &self,
+        storage: &StorageReadmission,
+        shutdown_requested: Pin<&mut impl Future<Output = ()>>,
+        admin: Pin<&mut impl Future<Output = Result<(), ServeError>>>,
+    ) -> Result<Option<VolumeMap>, VolumeError> {
+        tokio::select! {
+            biased;
+            () = shutdown_requested => Ok(None),
+            ended = admin => Err(VolumeError::Failed(admin_exit_error(ended))),
+            verified = storage.volumes.verify_and_open(&*self.raft_node) => verified.map(Some),
+        }
+    }
+
     /// Builds the node over these volumes, and publishes it to the admin service.
     fn build_node(&self, volumes: VolumeMap) -> Arc<Node> {
         let clock = self.clock.clone();
@@ -269,9 +271,14 @@ impl JoinedProcess<'_> {
             self.fence_log.clone(),
         );
         node.set_problem_reporter(report);
-        let clock = (self.clock.clone(), self.credentials.clone());
-        let membership = joined_node(self.config, &self.raft_node, &node, clock);
-        assert!(self.joined_slot.set(membership).is_ok(), "a process joins once");
+        let joined = joined_node(
+            self.config,
+            &self.raft_node,
+            &node,
+            self.clock.clone(),
+            self.credentials.clone(),
+        );
+        assert!(self.joined_slot.set(joined).is_ok(), "a process joins once");
         node
     }
 
@@ -378,7 +385,8 @@ fn joined_node(
     config: &NodeConfig,
     raft_node: &Arc<raft::ClusterMember>,
     node: &Arc<Node>,
-    (clock, credentials): (Arc<dyn Clock>, Option<Arc<PeerCredentials>>),
+    clock: Arc<dyn Clock>,
+    credentials: Option<Arc<PeerCredentials>>,
 ) -> JoinedNode {
     let path_limits = PathLimits {
         heartbeat: config.timers.heartbeat,
@@ -422,7 +430,7 @@ async fn run_arbiter(
         biased;
         () = shutdown_requested => Ok(()),
         halted = raft_node.halted() => bail!("this node cannot go on: {halted}"),
-        result = raft_node.wait_rejected() => Err(anyhow!("the cluster refuses this node: {result}")),
+        reason = raft_node.wait_rejected() => Err(anyhow!("the cluster refuses this node: {reason}")),
         ended = admin => Err(admin_exit_error(ended)),
     };
     if timeout(LEAVE_TIMEOUT, raft_node.leave()).await.is_err() {

@@ -79,7 +79,7 @@ mod tests {
     const TOKEN: &str = "0123456789abcdef";
     const HOST_NAME: &str = "127.0.0.1:4000";
 
-    fn asked(
+    fn post(
         method: &str,
         path: &str,
         host: &str,
@@ -94,7 +94,7 @@ mod tests {
 
     #[test]
     fn the_page_can_be_read_by_those_who_know_its_address() {
-        let read = |path: &str, host| asked("GET", path, host, None);
+        let read = |path: &str, host| post("GET", path, host, None);
         assert_eq!(read("/0123456789abcdef/", HOST_NAME), Ok(PageRequest::Page));
         assert_eq!(read("/0123456789abcdef/now", "localhost:4000"), Ok(PageRequest::Sections));
         for path in ["/", "/now", "//now", "/0123456789abcde/now", "/0123456789abcdef"] {
@@ -109,7 +109,7 @@ mod tests {
     fn only_the_page_itself_changes_anything() {
         let path = "/0123456789abcdef/faults/crash?node=2";
         let injection = PageRequest::InjectFault(Fault::Crash, FaultTarget::Node(NodeId(2)));
-        assert_eq!(asked("POST", path, HOST_NAME, Some("http://127.0.0.1:4000")), Ok(injection));
+        assert_eq!(post("POST", path, HOST_NAME, Some("http://127.0.0.1:4000")), Ok(injection));
         for origin in [
             None,
             Some("null"),
@@ -117,15 +117,15 @@ mod tests {
             Some("http://127.0.0.1:8080"),
             Some("http://localhost:4000"),
         ] {
-            assert_eq!(asked("POST", path, HOST_NAME, origin), Err(403), "{origin:?}");
+            assert_eq!(post("POST", path, HOST_NAME, origin), Err(403), "{origin:?}");
         }
         for method in ["GET", "HEAD", "PUT", "OPTIONS"] {
-            assert!(asked(method, path, HOST_NAME, Some("http://127.0.0.1:4000")).is_err());
+            assert!(post(method, path, HOST_NAME, Some("http://127.0.0.1:4000")).is_err());
         }
-        let asked = |path| asked("POST", path, HOST_NAME, Some("http://127.0.0.1:4000"));
-        assert_eq!(asked("/0123456789abcdef/heal"), Ok(PageRequest::Heal));
-        assert_eq!(asked("/0123456789abcdef/faults/crash?node=x"), Err(400));
-        assert_eq!(asked("/0123456789abcdef/faults/earthquake"), Err(400));
-        assert_eq!(asked("/x/heal"), Err(404));
+        let post = |path| post("POST", path, HOST_NAME, Some("http://127.0.0.1:4000"));
+        assert_eq!(post("/0123456789abcdef/heal"), Ok(PageRequest::Heal));
+        assert_eq!(post("/0123456789abcdef/faults/crash?node=x"), Err(400));
+        assert_eq!(post("/0123456789abcdef/faults/earthquake"), Err(400));
+        assert_eq!(post("/x/heal"), Err(404));
     }
 }

@@ -187,11 +187,11 @@ mod tests {
 
     /// A run with one failed round, whose strings need escaping in every format.
     fn report() -> ChaosReport {
-        let moment = "write:2".parse().unwrap();
-        let scheduled = ScheduledFault::new(Fault::Crash, FaultTrigger::OnMessage(moment));
+        let point = "write:2".parse().unwrap();
+        let scheduled = ScheduledFault::new(Fault::Crash, FaultTrigger::OnMessage(point));
         let injected = TimelineEvent::FaultInjected {
             fault: scheduled.fault,
-            point: Some(moment),
+            point: Some(point),
             node: NodeId(1),
         };
         let entry = |millis, event| TimelineEntry { at: Duration::from_millis(millis), event };

@@ -114,7 +114,7 @@ impl TestNode {
         let opened: Arc<dyn Vfs> = Arc::new(LocalVolume::open(&volume, VolumeId(1)).unwrap());
         let (node, cluster) = node(BTreeMap::from([(VolumeId(1), opened)]));
         let second = Duration::from_secs(1);
-        let membership = Arc::<OnceLock<JoinedNode>>::default();
+        let joined_slot = Arc::<OnceLock<JoinedNode>>::default();
         let joined = JoinedNode {
             cluster: cluster.clone(),
             view: Arc::new(LeaderView),
@@ -122,10 +122,10 @@ impl TestNode {
             path_limits: PathLimits { heartbeat: second, election: second, lease: second },
             log_latencies: LogLatencies::default(),
         };
-        assert!(membership.set(joined).is_ok());
+        assert!(joined_slot.set(joined).is_ok());
         let service = AdminService::new(
             NodeId(1),
-            membership,
+            joined_slot,
             Arc::<FenceHistory>::default(),
             BTreeSet::from([VolumeId(1)]),
             false,
