@@ -2,6 +2,8 @@
 
 #![allow(clippy::disallowed_methods, reason = "it waits for real processes")]
 
+mod common;
+
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
@@ -11,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 
-const PROGRAM: &str = env!("CARGO_BIN_EXE_holdfast");
+use common::{PROGRAM, holdfast};
 
 struct TestDirectory(TempDir);
 
@@ -36,10 +38,6 @@ impl TestDirectory {
         fs::write(&file, text).unwrap();
         file
     }
-}
-
-fn holdfast(arguments: &[&str]) -> Output {
-    Command::new(PROGRAM).args(arguments).stdin(Stdio::null()).output().unwrap()
 }
 
 #[track_caller]

@@ -3,15 +3,17 @@
 
 #![allow(clippy::disallowed_methods, reason = "it waits for real processes")]
 
+mod common;
+
 use std::fs::{self, File};
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 
-const PROGRAM: &str = env!("CARGO_BIN_EXE_holdfast");
+use common::{PROGRAM, holdfast};
 
 /// A directory with the configuration files of two nodes, on unused ports.
 struct TestDirectory {
@@ -42,10 +44,6 @@ impl TestDirectory {
         fs::write(&file, text).unwrap();
         file
     }
-}
-
-fn holdfast(arguments: &[&str]) -> Output {
-    Command::new(PROGRAM).args(arguments).stdin(Stdio::null()).output().unwrap()
 }
 
 /// Creates the data directory of a node, and returns the cluster's id.
