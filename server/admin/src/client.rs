@@ -15,7 +15,6 @@ use tonic::{Code, Status};
 use super::pb;
 use super::pb::admin_client::AdminClient as Stub;
 use super::socket::{AdminSocket, MESSAGE_BYTES_MAX};
-use crate::state_view::format_age;
 
 /// Longer than the node itself waits for a quorum.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(30);

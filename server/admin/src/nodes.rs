@@ -93,7 +93,10 @@ pub(super) async fn confirm_fenced(cluster: &dyn Cluster, node: NodeId) -> Resul
     }
     let incarnation = record.node_incarnation(node);
     let proof = FenceProof::Command { exit_status: 0 };
-    tracing::warn!(node_incarnation = ?incarnation, "an administrator says that this node can touch no storage any more");
+    tracing::warn!(
+        ?incarnation,
+        "an administrator says that this node can touch no storage any more"
+    );
     match cluster.submit(Command::FenceNode { incarnation, proof, volumes: Vec::new() }).await {
         Ok(Outcome::Done) => Ok(()),
         Ok(other) => Err(Status::aborted(format!("the cluster did not take it: {other:?}"))),

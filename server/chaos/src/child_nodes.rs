@@ -19,7 +19,7 @@ use super::timeline::TimelineEvent;
 use crate::local_cluster::layout::ClusterLayout;
 use crate::local_cluster::readiness::{self, ShareLogin};
 use crate::local_cluster::supervisor::NodeProcesses;
-use crate::node_control::{Error, NodeControl};
+use crate::node_control::NodeControl;
 
 /// Timeout for a node to exit after a signal.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(10);

@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::fault::Fault;
 use super::timeline::TimelineEvent;
 use crate::local_cluster::readiness::{self, ShareLogin};
-use crate::node_control::{Error, NodeControl};
+use crate::node_control::NodeControl;
 use crate::scheduled_fault::{FaultTarget, ScheduledFault};
 
 /// Timeout for a node to be drained, and for files to be closed.

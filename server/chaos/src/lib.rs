@@ -44,7 +44,6 @@ use holdfast_cluster::ports::RandomSource as _;
 use holdfast_host::config::NODES_MAX;
 use holdfast_host::data_directory::DataDirectory;
 use holdfast_host::random::HostRandom;
-use node_control::Error;
 use scheduled_fault::ScheduledFault;
 use tokio::time::Instant;
 

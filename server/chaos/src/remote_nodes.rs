@@ -21,7 +21,7 @@ use tokio::time::{sleep, timeout};
 use super::fault::Fault;
 use super::timeline::{RoundTimeline, TimelineEvent};
 use crate::local_cluster::readiness::{self, ShareLogin};
-use crate::node_control::{Error, NodeControl};
+use crate::node_control::NodeControl;
 
 /// Timeout for a fault to take effect, and for a node to exit.
 const FAULT_TIMEOUT: Duration = Duration::from_secs(10);

@@ -26,7 +26,7 @@ use super::timeline::RoundTimeline;
 use crate::fault_injector::FaultInjector;
 use crate::local_cluster::readiness::{self, ShareLogin};
 use crate::local_cluster::stop_signals::StopSignals;
-use crate::node_control::{Error, NodeControl};
+use crate::node_control::NodeControl;
 use crate::scheduled_fault::FaultTarget;
 
 #[cfg(test)]

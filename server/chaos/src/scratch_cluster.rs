@@ -4,6 +4,7 @@
 use std::fs;
 use std::sync::Arc;
 
+use anyhow::{anyhow, bail};
 use async_trait::async_trait;
 use holdfast_cluster::ports::RandomSource as _;
 use holdfast_host::config::FenceSettings;
@@ -22,7 +23,6 @@ use crate::local_cluster::readiness::{self, ShareLogin};
 use crate::local_cluster::stop_signals::StopSignals;
 use crate::local_cluster::supervisor::{self, ClusterSupervisor, RestartPolicy};
 use crate::local_cluster::{FAILED_STARTS_MAX, SHUTDOWN_TIMEOUT, ports};
-use crate::node_control::Error;
 
 const SHARE: &str = "demo";
 const USER: &str = "demo";
@@ -116,7 +116,7 @@ impl TestCluster for ScratchCluster {
         };
         tokio::select! {
             ready = ready => ready?,
-            () = failing => return Err(start_failure_message(layout).into()),
+            () = failing => bail!(start_failure_message(layout)),
         }
         tokio::spawn(record_exits(events, Arc::clone(&self.timeline)));
         Ok(())
@@ -152,7 +152,7 @@ async fn open_layout(nodes: u8) -> anyhow::Result<ClusterLayout> {
             Err(error) => last_error = Some(error),
         }
     }
-    Err(last_error.unwrap_or_else(|| "no port is free for the nodes".into()))
+    Err(last_error.unwrap_or_else(|| anyhow!("no port is free for the nodes")))
 }
 
 fn start_failure_message(layout: &ClusterLayout) -> String {

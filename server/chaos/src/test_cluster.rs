@@ -8,7 +8,6 @@ use super::fault::Fault;
 use super::test_share::TestShare;
 use crate::fault_injector::FaultInjector;
 use crate::local_cluster::stop_signals::StopSignals;
-use crate::node_control::Error;
 use crate::scheduled_fault::FaultTarget;
 
 /// A fault that cannot happen, and why.

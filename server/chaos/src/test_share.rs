@@ -15,7 +15,6 @@ use holdfast_proto::types::AccessMask;
 use tokio::time::{Instant, sleep};
 
 use crate::fault_injector::FaultInjector;
-use crate::node_control::Error;
 
 /// Timeout for the share to get a new directory.
 const RESET_TIMEOUT: Duration = Duration::from_secs(60);

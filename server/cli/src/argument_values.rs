@@ -39,7 +39,7 @@ pub fn parse_node_id(text: &str) -> anyhow::Result<u64> {
 pub fn parse_new_node_id(text: &str) -> anyhow::Result<u64> {
     parse_node_id(text).ok().filter(|number| (1..=u64::from(u16::MAX)).contains(number)).ok_or_else(
         || {
-            format!(
+            anyhow!(
                 "write a number from 1 to {}: node.id in the node's configuration file",
                 u16::MAX
             )

@@ -13,7 +13,7 @@ use tokio::time::sleep;
 const GRACE_PERIOD: Duration = Duration::from_secs(5);
 
 /// Counts requests to stop. Clones share the count.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub struct StopToken(Arc<watch::Sender<u32>>);
 
 impl StopToken {
@@ -35,7 +35,7 @@ impl StopToken {
 
     /// Creates a token that only [`StopToken::request`] triggers.
     pub fn new() -> StopToken {
-        StopToken(Arc::new(watch::Sender::new(0)))
+        StopToken::default()
     }
 
     pub fn request(&self) {
