@@ -8,7 +8,7 @@ use holdfast_cluster::command::Command;
 use holdfast_cluster::handle::Cluster;
 use holdfast_cluster::peer::{PeerReply, PeerRequest};
 use holdfast_cluster::state::{AddressDestination, ClusterState, FloatingAddress};
-use holdfast_node::doctor::peer_requests;
+use holdfast_node::doctor::peer_requests::{self, AddressCheck};
 use holdfast_proto::types::NodeId;
 use tonic::Status;
 
@@ -75,27 +75,25 @@ pub(super) async fn probe_for_conflicts(
         let request = PeerRequest::Examine(peer_requests::check_address_request(address));
         let verdict =
             match cluster.request_peer(incarnation.node, request, CONFLICT_PROBE_TIMEOUT).await {
-                Ok(PeerReply::Examined(reply)) => peer_requests::decode_address_objection(&reply),
+                Ok(PeerReply::Examined(reply)) => peer_requests::decode_address_check(&reply),
                 Ok(_) => None,
-                Err(error) => Some(Err(error.to_string())),
+                Err(error) => Some(AddressCheck::Failed(error.to_string())),
             };
-        (
-            incarnation.node,
-            verdict.unwrap_or_else(|| Err("its program is too old to ask".to_owned())),
-        )
+        let too_old = || AddressCheck::Failed("its program is too old to ask".to_owned());
+        (incarnation.node, verdict.unwrap_or_else(too_old))
     });
     let mut probe_errors = Vec::new();
     let mut has_verdict = false;
     for (NodeId(node), verdict) in join_all(probes).await {
         match verdict {
-            Ok(None) => has_verdict = true,
-            Ok(Some(objection)) => {
+            AddressCheck::Usable => has_verdict = true,
+            AddressCheck::Conflict(objection) => {
                 return Err(Status::failed_precondition(format!(
                     "{address} cannot be a floating address on node {node}: {objection}. Choose another one, \
                      or add it all the same with --force"
                 )));
             }
-            Err(reason) => probe_errors.push(format!("node {node}: {reason}")),
+            AddressCheck::Failed(reason) => probe_errors.push(format!("node {node}: {reason}")),
         }
     }
     match has_verdict {

@@ -96,7 +96,8 @@ pub(super) async fn examine_volume(
     volume: VolumeId,
 ) -> Result<pb::Findings, Status> {
     let examination = coherence::examine_detached(Arc::clone(node), volume).await;
-    let examination = examination.map_err(Status::failed_precondition)?;
+    let examination =
+        examination.map_err(|error| Status::failed_precondition(error.to_string()))?;
     let mut findings = coherence::evaluate(&examination);
     findings.push(record_fitness(node, volume, &coherence::fitness(&examination)).await);
     Ok(findings_to_proto(findings))

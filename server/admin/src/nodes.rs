@@ -180,7 +180,7 @@ pub(super) async fn query_serving(
 ) -> (NodeId, Option<Serving>) {
     let request = PeerRequest::Examine(peer_requests::serving_request());
     match cluster.request_peer(node, request, SERVING_REPORT_TIMEOUT).await {
-        Ok(PeerReply::Examined(reply)) => (node, peer_requests::serving(&reply)),
+        Ok(PeerReply::Examined(reply)) => (node, peer_requests::decode_serving(&reply)),
         Ok(_) | Err(_) => (node, None),
     }
 }

@@ -34,7 +34,9 @@ pub(super) async fn collect_client_reports(cluster: &dyn Cluster) -> ClientRepor
     let requests = live.into_iter().map(async |node| {
         let request = PeerRequest::Examine(peer_requests::list_clients_request());
         let reply = match cluster.request_peer(node, request, LIST_TIMEOUT).await {
-            Ok(PeerReply::Examined(reply)) => peer_requests::clients(&reply).unwrap_or_default(),
+            Ok(PeerReply::Examined(reply)) => {
+                peer_requests::decode_clients(&reply).unwrap_or_default()
+            }
             Ok(_) | Err(_) => Default::default(),
         };
         (node, reply)
