@@ -251,7 +251,7 @@ fn certificate_json(certificate: &CertificateInfo) -> Value {
     let micros = |time: std::time::Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
     json!({
         "serial": certificate.serial,
-        "names": certificate.names,
+        "names": certificate.dns_names,
         "valid_from": micros(certificate.not_before),
         "valid_until": micros(certificate.not_after),
     })

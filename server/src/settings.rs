@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use anyhow::anyhow;
 use clap::Args;
 use holdfast_admin::pb;
 use holdfast_admin::pb::import_step::Kind;
@@ -82,8 +83,8 @@ pub async fn import(arguments: ImportSettingsArguments) -> CommandResult {
     print_success(format_args!("{changes} changes are made."))
 }
 
-fn error_in_file(file: &Path, error: impl std::fmt::Display) -> String {
-    format!("{}: {error}", file.display())
+fn error_in_file(file: &Path, error: impl std::fmt::Display) -> anyhow::Error {
+    anyhow!("{}: {error}", file.display())
 }
 
 fn is_change(step: &pb::ImportStep) -> bool {

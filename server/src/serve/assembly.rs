@@ -104,15 +104,14 @@ pub async fn run(
         ended = &mut admin => return Err(admin_exit_error(ended)),
         started = cluster_thread.start_node(cluster_config, ports, view) => started?,
     };
-    let raft_node = started.node;
-    tracing::info!(incarnation = raft_node.incarnation().number.0, "joined");
+    tracing::info!(incarnation = started.node.incarnation().number.0, "joined");
     // The join has proven that this node's earlier incarnations have ended, so no other node needs
     // their lock files.
     resources.incarnation_lock.remove_earlier_locks(&resources.data_directory)?;
 
     let joined = JoinedProcess {
         config,
-        raft_node,
+        raft_node: started.node,
         clock,
         random,
         credentials,

@@ -280,16 +280,16 @@ impl ProxyConnection {
         let mut state = self.state.lock();
         match scheduled.fault {
             Fault::ResponseLost => {
-                drop(state.response_actions.insert(header.message_id, ResponseAction::Lose))
+                state.response_actions.insert(header.message_id, ResponseAction::Lose);
             }
             Fault::Cut => {
-                drop(state.response_actions.insert(header.message_id, ResponseAction::Cut))
+                state.response_actions.insert(header.message_id, ResponseAction::Cut);
             }
             Fault::BreakLate => {
                 state.response_actions.insert(header.message_id, ResponseAction::Delay(until));
             }
             Fault::BreakTwice => {
-                drop(state.response_actions.insert(header.message_id, ResponseAction::Repeat))
+                state.response_actions.insert(header.message_id, ResponseAction::Repeat);
             }
             Fault::Silence => state.silent_until = Some(until),
             Fault::Slow => state.slow_until = Some(until),
