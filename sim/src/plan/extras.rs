@@ -8,11 +8,11 @@ use holdfast_cluster::gap::Gap;
 use holdfast_cluster::planted::PlantedBug;
 use serde::{Deserialize, Serialize};
 
+use super::step_kinds::single_kind_remainder;
 use super::{
     Fault, GapFreeze, Plan, ReplyFault, ReplyFaultEffect, SINGLE_KIND_MODULUS, SimFencingMode,
     TargetNode, serde_formats,
 };
-use crate::recorder::hash_of_bytes;
 
 /// In runs that last as long as this, clients work slowly, because such a run costs as much as ten others.
 pub(super) const LONG_RUN: Duration = Duration::from_secs(60);
@@ -666,7 +666,7 @@ impl Plan {
 /// A fault that comes with one kind of reply.
 pub(super) fn after(kind: &str, skip: u32, effect: ReplyFaultEffect, lasts: Duration) -> Fault {
     let modulus = SINGLE_KIND_MODULUS;
-    let remainder = (hash_of_bytes(kind.as_bytes()) % u64::from(modulus)) as u32;
+    let remainder = single_kind_remainder(kind);
     Fault::AfterReply(ReplyFault { remainder, modulus, skip, effect, lasts, cut_clients: false })
 }
 

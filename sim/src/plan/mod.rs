@@ -13,6 +13,7 @@ mod histories;
 mod serde_formats;
 mod shrinking;
 mod situations;
+pub mod step_kinds;
 mod stops;
 mod storage_losses;
 mod storage_trouble;

@@ -10,17 +10,17 @@ use holdfast_cluster::gap::Gap;
 use holdfast_host::config::NodeTimers as Elections;
 
 use super::extras::{LONG_RUN, after, draw_millis};
+use super::step_kinds::single_kind_remainder;
 use super::{
     ClientRole, Fault, GapFreeze, Plan, ReplyFault, ReplyFaultEffect, SINGLE_KIND_MODULUS,
     SimFencingMode,
 };
-use crate::recorder::hash_of_bytes;
 
 /// Replies with which the steps end that create, move or remove a name, and moments before such a step is recorded.
 const NAME_CHANGE_STEPS: [&str; 7] = [
-    "PutInPlace",
+    "PublishStaged",
     "SyncDir",
-    "ClearMark",
+    "ClearMarker",
     "Remove",
     "Rename",
     "submits_GrantCreate",
@@ -313,7 +313,7 @@ impl Plan {
     /// Makes each second step of one kind slow from the beginning to the end of the run.
     fn slow_step_throughout(&mut self, kind: &str, by: Duration) {
         let modulus = SINGLE_KIND_MODULUS;
-        let remainder = (hash_of_bytes(kind.as_bytes()) % u64::from(modulus)) as u32;
+        let remainder = single_kind_remainder(kind);
         let slow = Fault::SlowKinds { remainder, modulus, by, lasts: self.faulty };
         self.faults.push((SITUATION_START, slow));
     }

@@ -24,6 +24,7 @@ use tokio::time::sleep;
 
 use super::{SimWorld, reply_faults};
 use crate::event::SimTime;
+use crate::plan::step_kinds::{AFTER_DECISION, BEFORE_SUBMIT};
 
 /// A mark is rare until it was reached this often in the run.
 const RARE_HITS_MAX: u64 = 3;
@@ -206,7 +207,7 @@ struct BeforeSubmit<'a>(&'a Command);
 
 impl fmt::Debug for BeforeSubmit<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "submits_{:?}", self.0)
+        write!(f, "{BEFORE_SUBMIT}{:?}", self.0)
     }
 }
 
@@ -215,7 +216,7 @@ struct AfterDecision(String);
 
 impl fmt::Debug for AfterDecision {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "decided_{}", self.0)
+        write!(f, "{AFTER_DECISION}{}", self.0)
     }
 }
 

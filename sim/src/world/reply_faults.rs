@@ -15,8 +15,8 @@ use tokio::time::sleep;
 
 use super::SimWorld;
 use crate::event::SimTime;
+use crate::plan::step_kinds::kind_number;
 use crate::plan::{ReplyFault, ReplyFaultEffect, SINGLE_KIND_MODULUS};
-use crate::recorder::hash_of_bytes;
 
 /// Steps that are slow for a while, by the numbers of their kinds.
 #[derive(Clone, Copy)]
@@ -60,7 +60,7 @@ impl ReplyFaultInjector {
             return None;
         }
         let kind = first_word(reply);
-        let number = hash_of_bytes(kind.as_bytes());
+        let number = kind_number(&kind);
         let matches = |fault: &ReplyFault| is_selected(number, (fault.remainder, fault.modulus));
         let at = armed.iter().position(matches)?;
         if armed[at].skip > 0 {
@@ -78,7 +78,7 @@ impl ReplyFaultInjector {
         if slow.is_empty() {
             return Duration::ZERO;
         }
-        let number = hash_of_bytes(first_word(step).as_bytes());
+        let number = kind_number(&first_word(step));
         let matches =
             |slow: &&KindSlowdown| slow.kinds.1 >= modulus_min && is_selected(number, slow.kinds);
         let Some(slow) = slow.iter().find(matches) else {
@@ -271,7 +271,7 @@ mod tests {
         }
         let faults = ReplyFaultInjector::new(1);
         faults.arm(ReplyFault {
-            remainder: (hash_of_bytes(b"Done") % 1_000) as u32,
+            remainder: (kind_number("Done") % 1_000) as u32,
             modulus: 1_000,
             skip: 1,
             effect: ReplyFaultEffect::Delay,
