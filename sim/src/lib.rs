@@ -13,6 +13,7 @@ pub mod checkers;
 pub mod diagnosis;
 pub mod event;
 pub mod plan;
+pub mod random_stream;
 pub mod recorder;
 pub mod report;
 

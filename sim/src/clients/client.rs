@@ -20,6 +20,7 @@ use super::logon::{ClientSession, SimLogon};
 use super::{ClientContext, OTHER_USER, SMB_PORT, USER, client_random, random_guid};
 use crate::event::{ClientEvent, SimClientId, SimHandleId};
 use crate::plan::ClientRole;
+use crate::random_stream::RandomStream;
 use crate::world::address::node_ip;
 use holdfast_proto::msg::Envelope;
 
@@ -60,7 +61,8 @@ impl SimClient {
         activity: Arc<Mutex<String>>,
     ) -> SimClient {
         let mut random = client_random(context.plan.seed, id);
-        let extra_random = client_random(context.plan.seed ^ 0x1a7e, id);
+        let extra_random =
+            client_random(RandomStream::ClientOptions.derive_seed(context.plan.seed), id);
         let client_guid = random_guid(&mut random);
         let leases = LeaseCache::new(context.plan.is_linux(id.0), context.plan.extras.restless);
         let preferred_node = 1 + random.below(context.plan.nodes);

@@ -13,6 +13,7 @@ use super::{
     Fault, GapFreeze, Plan, ReplyFault, ReplyFaultEffect, SINGLE_KIND_MODULUS, SimFencingMode,
     TargetNode, serde_formats,
 };
+use crate::random_stream::RandomStream;
 
 /// In runs that last as long as this, clients work slowly, because such a run costs as much as ten others.
 pub(super) const LONG_RUN: Duration = Duration::from_secs(60);
@@ -164,7 +165,7 @@ impl Plan {
         planted: Option<PlantedBug>,
         has_situations: bool,
     ) {
-        let mut random = SimRandom::new(self.seed ^ 0x0e87_4a50);
+        let mut random = self.stream(RandomStream::Options);
         let random = &mut random;
         match planted {
             Some(bug) => self.extras = PlanOptions::required_by(bug),
@@ -174,13 +175,13 @@ impl Plan {
                 }
                 self.extras = PlanOptions::draw(random, self.fencing);
                 // Each has random numbers of its own, so that older parts do not change.
-                if SimRandom::new(self.seed ^ 0x9a44_e150).percent(35) {
+                if self.stream(RandomStream::NameConflicts).percent(35) {
                     self.extras.further.extend([ClientRole::Quarrels; 3]);
                 }
-                self.extras.linux = SimRandom::new(self.seed ^ 0x71_9085).percent(10);
-                self.extras.write_back = SimRandom::new(self.seed ^ 0x3e_17eb).percent(20);
-                self.extras.crowds = SimRandom::new(self.seed ^ 0xc2_0fd5).percent(25);
-                self.extras.restless = SimRandom::new(self.seed ^ 0x2e57_1e8c).percent(50);
+                self.extras.linux = self.stream(RandomStream::LinuxClients).percent(10);
+                self.extras.write_back = self.stream(RandomStream::WriteBack).percent(20);
+                self.extras.crowds = self.stream(RandomStream::HotFiles).percent(25);
+                self.extras.restless = self.stream(RandomStream::AggressiveClients).percent(50);
                 if self.extras.write_back && self.extras.restless {
                     // Only the sole user of a file may write to its cache alone, until another client comes.
                     let workload = &mut self.workload;
@@ -189,7 +190,7 @@ impl Plan {
                     workload.lease_percent = workload.lease_percent.max(90);
                     workload.write_lease_percent = workload.write_lease_percent.max(80);
                 }
-                let fails = SimRandom::new(self.seed ^ 0xfe_4ce8).percent(30);
+                let fails = self.stream(RandomStream::FenceFailures).percent(30);
                 if fails && self.fencing == SimFencingMode::Storage {
                     self.extras.fences_fail_percent = 50;
                 }
@@ -203,12 +204,12 @@ impl Plan {
         self.extras.links = planted.is_none()
             && self.extras.further.contains(&ClientRole::Names)
             && !self.has_updates()
-            && SimRandom::new(self.seed ^ 0x11_7245).percent(60);
+            && self.stream(RandomStream::HardLinks).percent(60);
         self.extras.renames_in_use = planted.is_none()
             && self.extras.further.contains(&ClientRole::Names)
             && !self.has_updates()
-            && SimRandom::new(self.seed ^ 0x01d_4a3e).percent(40);
-        let mut delegation = SimRandom::new(self.seed ^ 0xde_1e6a);
+            && self.stream(RandomStream::RenamesInUse).percent(40);
+        let mut delegation = self.stream(RandomStream::Delegation);
         if planted.is_none() && delegation.percent(60) {
             let draw_millis = [10, 100, 2_000][delegation.below(3) as usize];
             self.extras.delegation = Some(Duration::from_millis(draw_millis));
@@ -232,7 +233,7 @@ impl Plan {
             self.add_storage_path_losses();
             self.add_graceful_stops();
             self.try_directory_restore_run();
-            if !self.extras.is_plain() && SimRandom::new(self.seed ^ 0x0097_0be5).percent(30) {
+            if !self.extras.is_plain() && self.stream(RandomStream::Prober).percent(30) {
                 self.extras.further.push(ClientRole::Probes);
             }
         }
@@ -305,7 +306,7 @@ impl Plan {
 
     /// In some runs all nodes are updated, in random order. Uses random numbers of its own.
     fn draw_updates(&self, planted: Option<PlantedBug>) -> Vec<(Duration, Fault)> {
-        let random = &mut SimRandom::new(self.seed ^ 0x04bd_a7e5);
+        let random = &mut self.stream(RandomStream::Updates);
         let is_enabled = match planted {
             Some(bug) => bug == PlantedBug::NewCommandsAtOnce,
             None => random.percent(12),
@@ -320,7 +321,7 @@ impl Plan {
 
     /// In some runs machines are virtual and are paused. Uses random numbers of its own.
     fn draw_pauses(&self) -> Vec<(Duration, Fault)> {
-        let random = &mut SimRandom::new(self.seed ^ 0x0a_55ed);
+        let random = &mut self.stream(RandomStream::Pauses);
         // Machines either have a counter that continues during a pause, or everything in them stands still.
         let is_enabled =
             random.percent(20) && self.fencing != SimFencingMode::Time && !self.extras.guests;
@@ -335,7 +336,7 @@ impl Plan {
     /// In some runs there is time between steps that usually follow each other at once. A node stops at rare
     /// situations, applies the log late, or is slow with some of its tasks. Uses random numbers of its own.
     fn draw_delays(&self) -> Vec<(Duration, Fault)> {
-        let random = &mut SimRandom::new(self.seed ^ 0x00de_1a75);
+        let random = &mut self.stream(RandomStream::Delays);
         let stops = random.percent(35) && self.fencing != SimFencingMode::Time;
         let count = if stops { 2 + random.below(8) } else { 0 };
         let mut faults = self.scatter_faults(random, count, |random| Fault::FreezeAtMark {
@@ -363,7 +364,7 @@ impl Plan {
 
     /// In some runs, faults come with replies of any kind. Uses random numbers of its own.
     fn draw_reply_faults(&self) -> Vec<(Duration, Fault)> {
-        let random = &mut SimRandom::new(self.seed ^ 0x00a4_5e3d);
+        let random = &mut self.stream(RandomStream::ReplyFaults);
         let is_enabled = random.percent(45) && self.fencing != SimFencingMode::Time;
         let count = if is_enabled { 3 + random.below(12) } else { 0 };
         self.scatter_faults(random, count, |random| {
@@ -389,7 +390,7 @@ impl Plan {
     /// Syncs of files that exist already are so much more frequent that power cuts at random hit nothing else. Uses random
     /// numbers of its own.
     pub(super) fn add_power_cuts_at_syncs(&mut self, percent: u32) {
-        let random = &mut SimRandom::new(self.seed ^ 0x0015_4ab5);
+        let random = &mut self.stream(RandomStream::PowerCutsAtSyncs);
         let count = if random.percent(percent) { 1 + random.below(4) } else { 0 };
         let mut faults = self.scatter_faults(random, count, |random| {
             let kind = [SYNCS_NEW_FILE, SYNCS_NAMES][random.below(2) as usize];
@@ -408,7 +409,7 @@ impl Plan {
 
     /// Nodes wait after lease breaks were recorded as sent. Uses random numbers of its own.
     pub(super) fn add_delays_after_breaks(&mut self) {
-        let random = &mut SimRandom::new(self.seed ^ 0x00b4_ea57);
+        let random = &mut self.stream(RandomStream::DelaysAfterBreaks);
         let faults = self.scatter_faults(random, 6, |random| {
             let skip = random.below(3) as u32;
             let lasts = draw_millis(random, 1_000, 6_000);
@@ -420,7 +421,7 @@ impl Plan {
     /// In some runs, some kinds of steps are slow for a while, so that others overtake them. Uses random numbers of its
     /// own.
     fn draw_slow_kinds(&self) -> Vec<(Duration, Fault)> {
-        let random = &mut SimRandom::new(self.seed ^ 0x0051_0a1c);
+        let random = &mut self.stream(RandomStream::SlowKinds);
         let count = if random.percent(40) { 2 + random.below(6) } else { 0 };
         self.scatter_faults(random, count, |random| {
             let modulus = [4, 8, 16][random.below(3) as usize];
@@ -435,7 +436,7 @@ impl Plan {
     /// In some runs, replies between nodes get lost for a while, so that requests are made again that were carried out. Uses
     /// random numbers of its own.
     fn draw_reply_losses(&self) -> Vec<(Duration, Fault)> {
-        let random = &mut SimRandom::new(self.seed ^ 0x0010_55e5);
+        let random = &mut self.stream(RandomStream::ReplyLosses);
         let count = if random.percent(30) { 1 + random.below(4) } else { 0 };
         self.scatter_faults(random, count, |random| {
             let one_in = [2, 4, 12][random.below(3) as usize];
@@ -454,7 +455,7 @@ impl Plan {
     /// it later. In others a node is frozen while it releases an open, but so briefly that it is only asked
     /// again. Uses random numbers of its own.
     fn draw_stalled_requests(&self) -> Vec<(Duration, Fault)> {
-        let random = &mut SimRandom::new(self.seed ^ 0x511e_9ce5);
+        let random = &mut self.stream(RandomStream::StalledRequests);
         let mut faults = Vec::new();
         let first = Duration::from_millis(2_500);
         let lasts = draw_millis(random, 10_200, 13_000);
@@ -477,7 +478,7 @@ impl Plan {
     /// finds mistakes in the order of two steps: between crashes, clients do little else than reconnect. Uses random
     /// numbers of its own. Returns whether this is such a run.
     fn try_delay_only_run(&mut self) -> bool {
-        let random = &mut SimRandom::new(self.seed ^ 0x00ca_1b00);
+        let random = &mut self.stream(RandomStream::DelayOnlyRun);
         if !random.percent(35) {
             return false;
         }
@@ -503,7 +504,8 @@ impl Plan {
         workload.files = 1 + random.below(2) as u32;
         workload.blocks = 1 + random.below(2) as u32;
         self.extras.crowds |= random.percent(40);
-        let random = &mut SimRandom::new(self.seed ^ 0x00de_460f);
+        let random = &mut self.stream(RandomStream::DelayOnlyWorkload);
+        let workload = &mut self.workload;
         if self.faulty < LONG_RUN && random.percent(60) {
             workload.lease_percent = workload.lease_percent.max(80);
             workload.think = draw_millis(random, 1, 9);
@@ -514,7 +516,7 @@ impl Plan {
 
     /// In some runs, leadership moves from node to node while everything works. Uses random numbers of its own.
     fn draw_handovers(&self) -> Vec<(Duration, Fault)> {
-        let random = &mut SimRandom::new(self.seed ^ 0x004a_4d00);
+        let random = &mut self.stream(RandomStream::Handovers);
         let count = if random.percent(30) { 4 + random.below(16) } else { 0 };
         self.scatter_faults(random, count, |_| Fault::HandsOver { node: TargetNode::Leader })
     }
@@ -523,14 +525,14 @@ impl Plan {
     /// it. That finds mistakes about the moment at which its rights end. Uses random numbers of its own. Returns whether
     /// this is such a run.
     fn try_frequent_fencing_run(&mut self) -> bool {
-        let random = &mut SimRandom::new(self.seed ^ 0x0010_57ee);
+        let random = &mut self.stream(RandomStream::FrequentFencingRun);
         let percent = if self.fencing == SimFencingMode::Time { 60 } else { 25 };
         if self.faulty >= LONG_RUN || !random.percent(percent) {
             return false;
         }
         let is_loss = |fault: &Fault| matches!(fault, Fault::Isolate { .. } | Fault::Crash { .. });
         self.faults.retain(|(_, fault)| !is_loss(fault) && !fault.loses_log());
-        let grants = &mut SimRandom::new(self.seed ^ 0x001a_579a);
+        let grants = &mut self.stream(RandomStream::CutOffAtRenewal);
         let mut at = Duration::from_millis(2_000 + random.below(500));
         while at + Duration::from_secs(2) < self.faulty {
             let lasts = draw_millis(random, 1_800, 3_500);
@@ -566,7 +568,7 @@ impl Plan {
     /// that the storage refuses what it sends afterwards. Nodes have no other trouble there: a node that crashes sends
     /// nothing. Uses random numbers of its own. Returns whether this is such a run.
     fn try_zombie_write_run(&mut self) -> bool {
-        let random = &mut SimRandom::new(self.seed ^ 0x002b_4ed5);
+        let random = &mut self.stream(RandomStream::ZombieWriteRun);
         if self.fencing != SimFencingMode::Storage || self.faulty >= LONG_RUN || !random.percent(30)
         {
             return false;
@@ -589,7 +591,7 @@ impl Plan {
     /// other nodes must know what that node had acknowledged, and a lost leader may have been the only one that did.
     /// Uses random numbers of its own.
     fn try_directory_restore_run(&mut self) {
-        let random = &mut SimRandom::new(self.seed ^ 0x00ba_c0b1);
+        let random = &mut self.stream(RandomStream::DirectoryRestoreRun);
         if !random.percent(2) || self.has_updates() {
             return;
         }
@@ -605,7 +607,7 @@ impl Plan {
     /// If one machine replaces another, the leader is usually frozen while both sets of voters decide. Uses
     /// random numbers of its own.
     fn draw_joint_consensus_freezes(&self) -> Vec<(Duration, Fault)> {
-        let random = &mut SimRandom::new(self.seed ^ 0x0010_1127);
+        let random = &mut self.stream(RandomStream::JointConsensusFreezes);
         let is_enabled = self.faults.iter().any(|(_, fault)| fault.loses_log())
             && self.fencing != SimFencingMode::Time
             && random.percent(70);

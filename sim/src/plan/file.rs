@@ -13,6 +13,7 @@ use toml::de::{DeTable, DeValue, Error, ValueDeserializer};
 
 use super::faults::Fault;
 use super::{Plan, SimFencingMode, serde_formats};
+use crate::random_stream::RandomStream;
 
 /// A short scenario, shown in the help as an example.
 pub const EXAMPLE: &str = include_str!("example.toml");
@@ -138,7 +139,7 @@ impl PlanFile {
         // For a single node, some kinds of faults are never drawn.
         let nodes = if is_node_count_given { plan.nodes } else { plan.nodes.max(3) };
         let plan = &Plan { nodes, ..plan.clone() };
-        let mut random = SimRandom::new(plan.seed ^ 0x00fa_0175);
+        let mut random = plan.stream(RandomStream::PartialFaults);
         let hint = "write a list of faults, each like { at = \"3s\", crash = { node = 2 } }";
         let format_error =
             |at: usize| format!("{}:{}: faults: {hint}", self.name, self.line_number(at));

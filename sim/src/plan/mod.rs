@@ -28,6 +28,8 @@ use holdfast_host::config::NodeTimers as Elections;
 use holdfast_proto::types::VolumeId;
 use serde::{Deserialize, Serialize};
 
+use crate::random_stream::RandomStream;
+
 pub use extras::{ClientRole, PlanOptions};
 pub use faults::{Fault, GapFreeze, ReplyFault, ReplyFaultEffect, SINGLE_KIND_MODULUS, TargetNode};
 pub use shrinking::SettingOverride;
@@ -204,10 +206,11 @@ impl Plan {
     }
 
     fn draw(seed: u64, planted: Option<PlantedBug>, has_situations: bool) -> Plan {
-        let mut random = SimRandom::new(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ 0x5eed);
+        let mut random = RandomStream::Base.generator(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15));
         let random = &mut random;
         // They cost as much as ten others.
-        let allows_long_run = planted.is_some() || SimRandom::new(seed ^ 0x10_4600).percent(30);
+        let allows_long_run =
+            planted.is_some() || RandomStream::LongRun.generator(seed).percent(30);
         let default_timers = random.below(10) == 9 && allows_long_run;
         let nodes = if random.percent(90) { 3 } else { 1 };
         let clients = 3 + random.below(5) as u8;
@@ -273,7 +276,7 @@ impl Plan {
     /// Adds settings that were introduced later. They have random numbers of their own, so that other runs do
     /// not change.
     fn draw_fencing_and_timing(&mut self, planted: Option<PlantedBug>) {
-        let mut random = SimRandom::new(self.seed ^ 0x0002_f01d);
+        let mut random = self.stream(RandomStream::Fencing);
         let has_second_volume =
             random.percent(40) || planted == Some(PlantedBug::ProofForAnotherVolume);
         let fence_duration = Duration::from_millis(random.below(4_000));
@@ -283,11 +286,11 @@ impl Plan {
             self.use_timed_fencing();
         }
         if planted.is_none() {
-            self.elections = elections(&mut SimRandom::new(self.seed ^ 0x00e1_ec70));
-            self.workload.in_a_row = 1 + SimRandom::new(self.seed ^ 0x1a_2040).below(12) as u32;
-            let rest = SimRandom::new(self.seed ^ 0x0c_a1f0).below(4);
+            self.elections = elections(&mut self.stream(RandomStream::Elections));
+            self.workload.in_a_row = 1 + self.stream(RandomStream::BlocksInARow).below(12) as u32;
+            let rest = self.stream(RandomStream::LongRunSlowdown).below(4);
             self.workload.unhurried = [6, 20, 40, 60][rest as usize];
-            let random = &mut SimRandom::new(self.seed ^ 0x51_0fe7);
+            let random = &mut self.stream(RandomStream::SlowNetwork);
             if random.percent(15) {
                 // Everything that takes several messages takes long, so that more happens meanwhile.
                 let min = Duration::from_millis(1 + random.below(8));
@@ -316,6 +319,11 @@ impl Plan {
             _ => false,
         };
         self.faults.retain(|(_, fault)| !freezes_node(fault));
+    }
+
+    /// A generator at the start of one of this plan's streams.
+    fn stream(&self, stream: RandomStream) -> SimRandom {
+        stream.generator(self.seed)
     }
 
     /// Ids of all volumes.

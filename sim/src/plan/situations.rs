@@ -15,6 +15,7 @@ use super::{
     ClientRole, Fault, GapFreeze, Plan, ReplyFault, ReplyFaultEffect, SINGLE_KIND_MODULUS,
     SimFencingMode,
 };
+use crate::random_stream::RandomStream;
 
 /// Replies with which the steps end that create, move or remove a name, and moments before such a step is recorded.
 const NAME_CHANGE_STEPS: [&str; 7] = [
@@ -33,7 +34,7 @@ const SITUATION_START: Duration = Duration::from_secs(2);
 impl Plan {
     /// Adds a situation to a run in which no node is lost.
     pub(super) fn add_quiet_situation(&mut self) {
-        let random = &mut SimRandom::new(self.seed ^ 0x0051_70a7);
+        let random = &mut self.stream(RandomStream::QuietSituation);
         if self.faulty >= LONG_RUN {
             return;
         }
@@ -48,7 +49,7 @@ impl Plan {
 
     /// Adds a situation to an ordinary run.
     pub(super) fn add_situation(&mut self) {
-        let random = &mut SimRandom::new(self.seed ^ 0x0051_70a8);
+        let random = &mut self.stream(RandomStream::Situation);
         if self.faulty >= LONG_RUN || self.has_updates() {
             return;
         }
@@ -262,7 +263,7 @@ impl Plan {
     /// Varies runs in which nodes are lost often: leaders are elected as soon as an administrator may have it, file
     /// descriptors are opened for nearly each operation, and there is a second volume with a fence of its own.
     pub(super) fn vary_frequent_fencing_run(&mut self) {
-        let random = &mut SimRandom::new(self.seed ^ 0x0051_70a9);
+        let random = &mut self.stream(RandomStream::FrequentFencingVariant);
         if random.percent(60) {
             let [heartbeat, election_min, election_max] = [40, 120, 140].map(Duration::from_millis);
             self.elections =

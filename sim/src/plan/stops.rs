@@ -2,16 +2,15 @@
 
 use std::time::Duration;
 
-use holdfast_cluster::disk::sim::SimRandom;
-
 use super::extras::{LONG_RUN, draw_millis};
 use super::{Fault, Plan, SimFencingMode};
+use crate::random_stream::RandomStream;
 
 impl Plan {
     /// In some runs, one node after the other is stopped in order and starts again. Often some storage operations take
     /// longer than a node waits for them before it ends. Uses random numbers of its own.
     pub(super) fn add_graceful_stops(&mut self) {
-        let random = &mut SimRandom::new(self.seed ^ 0x0057_0bed);
+        let random = &mut self.stream(RandomStream::GracefulStops);
         if self.faulty >= LONG_RUN || !random.percent(15) {
             return;
         }

@@ -1,15 +1,14 @@
 //! Runs in which nodes lose the path to their storage for a while.
 
-use holdfast_cluster::disk::sim::SimRandom;
-
 use super::extras::{LONG_RUN, draw_millis};
 use super::{ClientRole, Fault, Plan};
+use crate::random_stream::RandomStream;
 
 impl Plan {
     /// In some runs, a node or all nodes do not reach a volume for a while. Often clients change names meanwhile: such a
     /// step must be repeated until the storage says what has become of it. Uses random numbers of its own.
     pub(super) fn add_storage_path_losses(&mut self) {
-        let random = &mut SimRandom::new(self.seed ^ 0x0070_4a6e);
+        let random = &mut self.stream(RandomStream::StoragePathLosses);
         if self.faulty >= LONG_RUN || !random.percent(15) {
             return;
         }

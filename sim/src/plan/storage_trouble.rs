@@ -6,6 +6,7 @@ use holdfast_cluster::disk::sim::SimRandom;
 
 use super::extras::{LONG_RUN, draw_millis};
 use super::{Fault, Plan, SimFencingMode};
+use crate::random_stream::RandomStream;
 
 /// When a stall begins at the earliest. Clients have their opens by then.
 const FIRST_STALL: Duration = Duration::from_millis(2_500);
@@ -13,7 +14,7 @@ const FIRST_STALL: Duration = Duration::from_millis(2_500);
 impl Plan {
     /// Chooses the kind of storage and its faults. Uses random numbers of its own.
     pub(super) fn add_storage_faults(&mut self) {
-        let random = &mut SimRandom::new(self.seed ^ 0x00ce_9f50);
+        let random = &mut self.stream(RandomStream::StorageFaults);
         // Where time alone fences, the storage must be fast.
         if self.nodes == 1 || self.fencing == SimFencingMode::Time {
             return;

@@ -5,6 +5,7 @@ use toml::{Table, Value};
 
 use super::faults::FaultProfile;
 use super::{Fault, Plan, SimFencingMode};
+use crate::random_stream::RandomStream;
 
 /// Number of seeds that together contain every kind of fault.
 const TEMPLATE_SEEDS: u64 = 1_000;
@@ -48,7 +49,7 @@ impl Plan {
         if shape(self) == shape(drawn) {
             self.faults = drawn.faults.clone();
         } else {
-            let mut random = SimRandom::new(self.seed ^ 0x05ce_a210);
+            let mut random = self.stream(RandomStream::RedrawnFaults);
             let profile = FaultProfile::draw(&mut random, self.planted);
             self.faults = profile.schedule(&mut random, self);
         }
@@ -66,7 +67,7 @@ impl Plan {
 
     /// Gives every node a clock.
     pub(super) fn resize_clock_skews(&mut self) {
-        let mut random = SimRandom::new(self.seed ^ 0xc10c);
+        let mut random = self.stream(RandomStream::ClockSkews);
         self.skew.resize_with(self.nodes as usize, || random.below(8_000) as i64 - 4_000);
     }
 

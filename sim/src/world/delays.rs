@@ -25,6 +25,7 @@ use tokio::time::sleep;
 use super::{SimWorld, reply_faults};
 use crate::event::SimTime;
 use crate::plan::step_kinds::{AFTER_DECISION, BEFORE_SUBMIT};
+use crate::random_stream::RandomStream;
 
 /// A mark is rare until it was reached this often in the run.
 const RARE_HITS_MAX: u64 = 3;
@@ -91,7 +92,7 @@ impl DelayInjector {
     pub fn new(seed: u64) -> DelayInjector {
         DelayInjector {
             state: Mutex::default(),
-            random: Mutex::new(SimRandom::new(seed ^ 0x00de_1a15)),
+            random: Mutex::new(RandomStream::TaskDelays.generator(seed)),
         }
     }
 

@@ -17,6 +17,7 @@ use parking_lot::Mutex;
 use super::clock::SimClock;
 use super::{SimWorld, address, node};
 use crate::plan::Plan;
+use crate::random_stream::RandomStream;
 
 /// An incarnation, with the parts of its process that the world may read.
 #[derive(Clone)]
@@ -86,7 +87,7 @@ impl SimMachine {
                 plan.skew.get(number as usize - 1).copied().unwrap_or(0),
             ),
             log_disk: SimDisk::new(seed, plan.log_disk.clone()),
-            kv_disk: SimDisk::new(seed ^ 0xd15c, fast_latency),
+            kv_disk: SimDisk::new(RandomStream::KeyValueDisk.derive_seed(seed), fast_latency),
             // Machines that the cluster does not have at first are started only as replacements.
             state: Mutex::new(MachineState {
                 retired: number > plan.nodes,

@@ -37,6 +37,7 @@ use tokio::time::sleep;
 
 use crate::event::{SimEvent, SimTime};
 use crate::plan::Plan;
+use crate::random_stream::RandomStream;
 use crate::shared_recorder::SharedRecorder;
 pub use delays::DelayInjector;
 use disks::DiskFaultKind;
@@ -102,7 +103,7 @@ impl SimWorld {
                 storage_stalls: StorageStalls::default(),
                 active_disk_faults: Mutex::default(),
                 supervisor,
-                random: Mutex::new(SimRandom::new(plan.seed ^ 0xfa17)),
+                random: Mutex::new(RandomStream::World.generator(plan.seed)),
                 plan,
                 recorder,
                 handle,

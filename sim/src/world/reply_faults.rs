@@ -17,6 +17,7 @@ use super::SimWorld;
 use crate::event::SimTime;
 use crate::plan::step_kinds::kind_number;
 use crate::plan::{ReplyFault, ReplyFaultEffect, SINGLE_KIND_MODULUS};
+use crate::random_stream::RandomStream;
 
 /// Steps that are slow for a while, by the numbers of their kinds.
 #[derive(Clone, Copy)]
@@ -38,7 +39,7 @@ pub struct ReplyFaultInjector {
 
 impl ReplyFaultInjector {
     pub fn new(seed: u64) -> ReplyFaultInjector {
-        let random = Mutex::new(SimRandom::new(seed ^ 0x510a_41d5));
+        let random = Mutex::new(RandomStream::ReplyDelays.generator(seed));
         let (armed, slowdowns, losses) = Default::default();
         ReplyFaultInjector { armed, slowdowns, losses, random }
     }

@@ -9,7 +9,6 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use holdfast_cluster::command::NodeIncarnation;
-use holdfast_cluster::disk::sim::SimRandom;
 use holdfast_cluster::gap::Gap;
 use holdfast_cluster::sometimes;
 use holdfast_proto::types::{FileTime, NodeId, OpenId, VolumeId};
@@ -28,6 +27,7 @@ use super::storage_paths::StoragePaths;
 use super::{SimWorld, address, reply_faults};
 use crate::event::{RecordedStorageOp, SimEvent, StorageIssuer};
 use crate::plan::Plan;
+use crate::random_stream::RandomStream;
 use crate::shared_recorder::SharedRecorder;
 
 /// Capacity of a volume in bytes.
@@ -69,7 +69,7 @@ pub fn create(
         )
     });
     let (queued, service) = QueuedEnvironment::new(clock, Arc::new(|_| None));
-    let mut random = SimRandom::new(plan.seed ^ 0x5702_a6e0 ^ (id.0 - 1));
+    let mut random = RandomStream::StorageLatency.generator(plan.seed ^ (id.0 - 1));
     let (min, max) = plan.storage;
     let slow_one_in = plan.slow_storage_one_in;
     let slow = plan.slow_storage;

@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use tokio::time::sleep;
 
 use super::SimWorld;
+use crate::random_stream::RandomStream;
 
 /// The loss of a path to a volume.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -35,7 +36,7 @@ pub struct StoragePaths {
 
 impl StoragePaths {
     pub fn new(seed: u64) -> StoragePaths {
-        let random = Mutex::new(SimRandom::new(seed ^ 0x70a7_4105));
+        let random = Mutex::new(RandomStream::StoragePaths.generator(seed));
         StoragePaths { losses: Mutex::default(), lost_replies: Mutex::default(), random }
     }
 
