@@ -525,10 +525,6 @@ impl FaultProfile {
             hit
         })?;
         let node = |random: &mut SimRandom| 1 + random.below(plan.nodes);
-        let target = |random: &mut SimRandom| match random.percent(40) {
-            true => TargetNode::Leader,
-            false => TargetNode::Node(1 + random.below(plan.nodes)),
-        };
         let lasts = Duration::from_millis(match random.below(3) {
             0 => 100 + random.below(900),
             _ => 500 + random.below(4_500),
@@ -544,7 +540,7 @@ impl FaultProfile {
                 Fault::PartNodes { a, b, one_way: random.percent(35), lasts }
             }
             1 => Fault::Isolate {
-                node: target(random),
+                node: plan.draw_target(random),
                 with_clients: random.percent(50),
                 one_way: random.percent(25),
                 lasts,
@@ -555,14 +551,14 @@ impl FaultProfile {
                 one_way: random.percent(35),
                 lasts,
             },
-            3 => Fault::Freeze { node: target(random), lasts },
+            3 => Fault::Freeze { node: plan.draw_target(random), lasts },
             4 => Fault::FreezeAtGap(GapFreeze {
                 gap: self.enabled_gaps[random.below(self.enabled_gaps.len() as u64) as usize],
                 skip: random.below(12) as u32,
                 lasts: Duration::from_millis(1_200 + random.below(3_800)),
                 cut_clients: random.percent(50) || self.gaps_cut_clients,
             }),
-            5 => Fault::Crash { node: target(random), power: random.percent(50), down },
+            5 => Fault::Crash { node: plan.draw_target(random), power: random.percent(50), down },
             6 => Fault::Crash {
                 node: TargetNode::Leader,
                 power: true,

@@ -5,18 +5,21 @@
 //! therefore have only freezes, others only power cuts. A run has a phase with faults, and then a phase without
 //! them, in which everything must continue.
 
+mod disk_faults;
 pub mod display;
-mod extras;
+mod drawing;
 mod faults;
 pub mod file;
+mod focused_runs;
 mod histories;
+mod maintenance;
+mod options;
 mod serde_formats;
 mod shrinking;
 mod situations;
 pub mod step_kinds;
-mod stops;
-mod storage_losses;
-mod storage_trouble;
+mod storage_faults;
+mod timing_faults;
 mod validation;
 
 use std::time::Duration;
@@ -30,9 +33,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::random_stream::RandomStream;
 
-pub use extras::{ClientRole, PlanOptions};
 pub use faults::{Fault, GapFreeze, ReplyFault, ReplyFaultEffect, SINGLE_KIND_MODULUS, TargetNode};
+pub use options::{ClientRole, PlanOptions};
 pub use shrinking::SettingOverride;
+
+/// In runs whose fault phase is as long as this, clients work slowly, because such a run costs as much as ten others.
+const LONG_RUN: Duration = Duration::from_secs(60);
 
 /// Planted bugs that show only where nodes decide alone.
 const DELEGATION_BUGS: [PlantedBug; 12] = [
@@ -273,8 +279,47 @@ impl Plan {
         plan
     }
 
-    /// Adds settings that were introduced later. They have random numbers of their own, so that other runs do
-    /// not change.
+    /// Adds the options, and the faults that the profile does not draw. The order matters: later steps depend on earlier
+    /// ones, and focused runs remove faults.
+    fn add_options_and_faults(&mut self, planted: Option<PlantedBug>, has_situations: bool) {
+        let random = &mut self.stream(RandomStream::Options);
+        self.draw_options(random, planted);
+        self.faults.extend(self.draw_disk_and_clock_faults(random, planted));
+        self.faults.extend(self.draw_updates(planted));
+        if planted.is_none() {
+            self.draw_name_options();
+            self.draw_delegation();
+            if self.nodes > 1 {
+                self.add_cluster_faults(has_situations);
+                self.draw_prober();
+            }
+        }
+        self.faults.sort_by_key(|(at, _)| *at);
+    }
+
+    /// Adds the faults that only runs with several nodes have.
+    fn add_cluster_faults(&mut self, has_situations: bool) {
+        self.faults.extend(self.draw_pauses());
+        self.faults.extend(self.draw_delays());
+        self.faults.extend(self.draw_reply_faults());
+        self.add_power_cuts_at_syncs(22);
+        self.faults.extend(self.draw_stalled_requests());
+        self.faults.extend(self.draw_joint_consensus_freezes());
+        self.faults.extend(self.draw_handovers());
+        match self.try_delay_only_run() {
+            true if has_situations => self.add_quiet_situation(),
+            false if self.try_zombie_write_run() || self.try_frequent_fencing_run() => {}
+            false if has_situations => self.add_situation(),
+            _ => {}
+        }
+        self.faults.extend(self.draw_slow_kinds());
+        self.faults.extend(self.draw_reply_losses());
+        self.add_storage_path_losses();
+        self.add_graceful_stops();
+        self.try_directory_restore_run();
+    }
+
+    /// Draws a second volume or timed fencing, the timing of elections, and the pace of the clients and the network.
     fn draw_fencing_and_timing(&mut self, planted: Option<PlantedBug>) {
         let mut random = self.stream(RandomStream::Fencing);
         let has_second_volume =

@@ -9,11 +9,12 @@ use holdfast_cluster::disk::sim::SimRandom;
 use holdfast_cluster::gap::Gap;
 use holdfast_host::config::NodeTimers as Elections;
 
-use super::extras::{LONG_RUN, after, draw_millis};
+use super::drawing::draw_millis;
 use super::step_kinds::single_kind_remainder;
+use super::timing_faults::fault_after_reply;
 use super::{
-    ClientRole, Fault, GapFreeze, Plan, ReplyFault, ReplyFaultEffect, SINGLE_KIND_MODULUS,
-    SimFencingMode,
+    ClientRole, Fault, GapFreeze, LONG_RUN, Plan, ReplyFault, ReplyFaultEffect,
+    SINGLE_KIND_MODULUS, SimFencingMode,
 };
 use crate::random_stream::RandomStream;
 
@@ -138,7 +139,7 @@ impl Plan {
                 5..7 => (ReplyFaultEffect::PowerLoss, draw_millis(random, 20, 2_000)),
                 _ => (ReplyFaultEffect::Freeze, draw_millis(random, 2_500, 5_000)),
             };
-            after(kind, random.below(4) as u32, effect, lasts)
+            fault_after_reply(kind, random.below(4) as u32, effect, lasts)
         });
         self.faults.extend(faults);
         let count = 1 + random.below(3);
