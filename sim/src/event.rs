@@ -36,7 +36,7 @@ pub struct BlockAddress {
 /// Sender of a storage operation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct StorageIssuer {
-    pub life: NodeIncarnation,
+    pub incarnation: NodeIncarnation,
     /// Volume on which the operation was requested.
     pub volume: VolumeId,
     /// Id and generation of the open, if there is one.
@@ -72,27 +72,27 @@ pub enum RecordedStorageOp {
         streams_in_use: Vec<FileKey>,
     },
     /// A file was created under this name.
-    Named {
+    Create {
         file: Option<FileKey>,
         dir: FileKey,
         name: String,
     },
     /// A file was renamed or moved.
-    Moved {
+    Rename {
         file: FileKey,
         from: (FileKey, String),
         to: (FileKey, String),
     },
     /// A name was removed.
-    Removed {
+    Remove {
         file: FileKey,
         dir: FileKey,
         name: String,
     },
     /// Any other operation that changes something.
-    Change,
+    OtherChange,
     /// Any other operation.
-    Look,
+    Lookup,
 }
 
 impl RecordedStorageOp {
@@ -123,15 +123,15 @@ pub enum BreakOutcome {
     Acknowledged,
     /// The lease was withdrawn before it was known everywhere.
     Withdrawn,
-    /// The time for an acknowledgement was over. `told`: how long before, in replicated time, its client was
-    /// sent the break. `enough`: how long the client may take. `away`: the client was not connected.
-    InTime {
-        told: Option<Duration>,
-        enough: Duration,
-        away: bool,
+    /// The time for an acknowledgement was over. `since_notified`: how long before, in replicated time, its client was
+    /// sent the break. `timeout`: how long the client may take. `was_disconnected`: the client was not connected.
+    TimedOut {
+        since_notified: Option<Duration>,
+        timeout: Duration,
+        was_disconnected: bool,
     },
     /// Something else ended the break.
-    Otherwise,
+    Other,
 }
 
 /// A step of a client, or something that it observed.
@@ -147,7 +147,7 @@ pub enum ClientEvent {
     NotCreated {
         handle: SimHandleId,
         file: String,
-        answer: String,
+        response: String,
     },
     /// The client got a handle. `timeout`: how long the handle was promised to outlive its connection, if at
     /// all.
@@ -160,7 +160,7 @@ pub enum ClientEvent {
     },
     /// The server answered a request on the handle in a way that proves that the open exists. The request was
     /// sent at `sent`.
-    Confirmed {
+    HandleConfirmed {
         handle: SimHandleId,
         sent: SimTime,
     },
@@ -175,10 +175,10 @@ pub enum ClientEvent {
     },
     /// The server answered that the open does not exist. `confirmed`: when the last request was sent that
     /// proved that it did.
-    Lost {
+    HandleLost {
         handle: SimHandleId,
         confirmed: SimTime,
-        answer: String,
+        response: String,
     },
     /// A CLOSE is sent.
     CloseInvoked {
@@ -204,13 +204,13 @@ pub enum ClientEvent {
         cached: bool,
     },
     /// The client opened a file without sharing it.
-    OpenedAlone {
+    OpenedUnshared {
         handle: SimHandleId,
         file: String,
         invoked: SimTime,
     },
     /// The client was given another client's open.
-    Stolen {
+    ForeignOpenReclaimed {
         open: OpenId,
         file: String,
     },
@@ -222,7 +222,7 @@ pub enum ClientEvent {
     /// The server answered that the path was created or removed.
     NameChanged {
         path: String,
-        there: bool,
+        exists: bool,
     },
     /// All paths in a directory, whose own path ends with a separator. `invoked`: as in
     /// [`ClientEvent::ReadReturned`].
@@ -233,12 +233,12 @@ pub enum ClientEvent {
         cached: bool,
     },
     /// A watch was notified of new paths, in this order.
-    WatchTold {
+    WatchNotified {
         handle: SimHandleId,
         appeared: Vec<String>,
     },
     /// A watch on a directory begins, or has missed changes. Its client must then list the directory.
-    WatchBegins {
+    WatchStarted {
         handle: SimHandleId,
         dir: String,
     },
@@ -267,7 +267,7 @@ pub enum ClientEvent {
         block: BlockAddress,
     },
     /// The server refused a request on the handle, which was sent at `sent`, because of a lock of another open.
-    KeptOut {
+    LockConflict {
         handle: SimHandleId,
         block: BlockAddress,
         sent: SimTime,
@@ -278,7 +278,7 @@ pub enum ClientEvent {
         block: BlockAddress,
     },
     /// The client received the state and epoch of a lease.
-    LeaseSeen {
+    LeaseGranted {
         key: LeaseKey,
         state: LeaseState,
         epoch: u16,
@@ -295,24 +295,24 @@ pub enum ClientEvent {
         epoch: u16,
     },
     /// The client received a lease break notification, which it will process later.
-    BreakPutOff {
+    BreakDeferred {
         key: LeaseKey,
         to: LeaseState,
         epoch: u16,
     },
     /// The client acknowledges a break. It may keep less than the break allows.
-    Acknowledging {
+    AcknowledgementSent {
         key: LeaseKey,
         to: LeaseState,
         epoch: u16,
     },
     /// The server accepted the acknowledgement of a lease break.
-    BreakEnded {
+    AcknowledgementAccepted {
         key: LeaseKey,
         epoch: u16,
     },
     /// The client wrote a block only to its own cache. Its lease lets no other client read the file.
-    KeptBack {
+    WriteBuffered {
         handle: SimHandleId,
         key: LeaseKey,
         block: BlockAddress,
@@ -322,80 +322,80 @@ pub enum ClientEvent {
         key: LeaseKey,
     },
     /// The client received a message with a wrong signature, order or content.
-    BadAnswer {
-        what: String,
+    BadResponse {
+        description: String,
     },
     /// The client has ended. `finished`: it completed everything that it had to do in the last phase.
     Done {
         finished: bool,
-        why: String,
+        reason: String,
     },
 }
 
 /// Something that happened.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum SimEvent {
-    /// A node passed an operation to the storage. `lease_held`: its node lease held at that moment. `excused`:
+    /// A node passed an operation to the storage. `lease_held`: its node lease held at that moment. `was_frozen`:
     /// the node had been frozen between its check and this call.
-    Submitted {
+    StorageSubmitted {
         number: u64,
-        by: StorageIssuer,
+        issuer: StorageIssuer,
         op: RecordedStorageOp,
         lease_held: bool,
-        excused: bool,
+        was_frozen: bool,
     },
     /// The storage carried an operation out, successfully if `ok`.
-    Applied {
+    StorageApplied {
         number: u64,
-        by: StorageIssuer,
+        issuer: StorageIssuer,
         op: RecordedStorageOp,
         ok: bool,
     },
     /// The storage will never carry an operation out.
-    Dropped {
+    StorageDropped {
         number: u64,
-        by: StorageIssuer,
-        why: &'static str,
+        issuer: StorageIssuer,
+        reason: &'static str,
     },
     /// A replica applied a log entry. `content`: hash of the entry. `state`: hash of the state after it.
-    /// `broken`: an invariant of the state that does not hold.
+    /// `broken_invariant`: an invariant of the state that does not hold.
     EntryApplied {
         node: NodeId,
         index: u64,
         term: u64,
         content: u64,
         state: u64,
-        broken: Option<String>,
+        broken_invariant: Option<String>,
     },
     /// The storage lost power: unsynced changes may be gone.
     StoragePowerCut,
     /// A node is fenced or ends itself, in a run in which only the whole storage stalls.
-    LostDuringStall {
+    NodeLostDuringStall {
         node: NodeId,
-        how: &'static str,
+        cause: &'static str,
     },
-    /// According to the log, an incarnation can do nothing any more. `may_answer`: it was fenced while its own
+    /// According to the log, an incarnation can do nothing any more. `may_respond`: it was fenced while its own
     /// node lease still allowed it to answer. `unproven`: volumes on which it had no opens, so that no proof
     /// was needed.
-    LifeEnded {
-        life: NodeIncarnation,
+    IncarnationEnded {
+        incarnation: NodeIncarnation,
         index: u64,
-        may_answer: bool,
+        may_respond: bool,
         unproven: BTreeSet<VolumeId>,
     },
     /// According to the log, an incarnation that has not ended can no longer use a volume.
-    VolumeGivenUp {
-        life: NodeIncarnation,
+    VolumeFenced {
+        incarnation: NodeIncarnation,
         volume: VolumeId,
         index: u64,
-        may_answer: bool,
+        may_respond: bool,
     },
     /// A node passes a successful response about an open's data to the network.
-    Replied {
-        life: NodeIncarnation,
+    ResponseSent {
+        incarnation: NodeIncarnation,
         lease_held: bool,
         fenced: bool,
-        excused: bool,
+        was_frozen: bool,
     },
     /// According to the log, these opens are not served in these generations any more.
     OpensEnded {
@@ -410,9 +410,9 @@ pub enum SimEvent {
         keys: Vec<LeaseName>,
     },
     /// An open moved from one incarnation to another although the log does not say that the first gave it up.
-    TakenFromTheLiving {
+    OpenTakenWithoutFence {
         open: OpenId,
-        life: NodeIncarnation,
+        incarnation: NodeIncarnation,
     },
     /// According to the log, a node begins or ceases to serve a session.
     SessionServed {
@@ -420,17 +420,17 @@ pub enum SimEvent {
         served: bool,
     },
     /// An entry carries a command out that an earlier entry had refused. Both were submitted as one.
-    CarriedOutAfterRefusal {
+    AppliedAfterRefusal {
         index: u64,
         command: String,
     },
     /// The log says that a deletion or rename has ended. `done`: the storage has carried it out.
-    StepEnded {
+    DutyEnded {
         step: RecordedStorageOp,
         done: bool,
     },
     /// A new open was created.
-    OpenMade {
+    OpenCreated {
         open: OpenId,
     },
     /// A lease break ended. `persistent`: one of the lease's opens is persistent.
@@ -438,30 +438,30 @@ pub enum SimEvent {
         key: LeaseName,
         epoch: u16,
         persistent: bool,
-        how: BreakOutcome,
+        outcome: BreakOutcome,
     },
     /// Replicated time has reached this value.
-    TimePassed {
+    LogTimeAdvanced {
         log: Duration,
     },
     /// An incarnation got a new node lease after the storage had begun to refuse it.
-    HeardWhileCutOff {
-        life: NodeIncarnation,
+    LeaseRenewedAfterFence {
+        incarnation: NodeIncarnation,
     },
     /// A node opened its log and found its last vote and its last entry there.
     LogOpened {
         node: NodeId,
-        voted_in: Option<u64>,
+        vote_term: Option<u64>,
         last: Option<u64>,
     },
-    /// A node found its log damaged. `spoilt`: its disk had lost something that was saved.
+    /// A node found its log damaged. `has_lost_data`: its disk had lost something that was saved.
     LogDamaged {
         node: NodeId,
-        spoilt: bool,
-        why: String,
+        has_lost_data: bool,
+        reason: String,
     },
     /// A node halts because it cannot read a committed entry.
-    Unreadable {
+    EntryUnreadable {
         node: NodeId,
         index: u64,
     },
@@ -487,10 +487,10 @@ pub enum SimEvent {
         event: ClientEvent,
     },
     /// All faults are over.
-    Healed,
+    FaultsEnded,
     /// Long after that something is not as it should be.
-    Unsettled {
-        what: String,
+    NotRecovered {
+        description: String,
     },
     /// The reference model has accepted a history with so many responses.
     HistoryPassed {
@@ -502,6 +502,6 @@ pub enum SimEvent {
     },
     /// A fault began or ended.
     Fault {
-        what: String,
+        description: String,
     },
 }

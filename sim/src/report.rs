@@ -70,12 +70,16 @@ impl RunCounters {
         match event {
             SimEvent::Client { event, .. } => self.count_client_event(event),
             SimEvent::EntryApplied { .. } => self.add("entries_applied", 1),
-            SimEvent::LifeEnded { .. } => self.add("lives_ended", 1),
-            SimEvent::VolumeGivenUp { .. } => self.add("volumes_given_up", 1),
-            SimEvent::Replied { .. } => self.add("replies_guarded", 1),
-            SimEvent::Dropped { why, .. } => self.add(&format!("storage_dropped_{why}"), 1),
-            SimEvent::Applied { .. } => self.add("storage_applied", 1),
-            SimEvent::Submitted { lease_held: false, .. } => self.add("submitted_after_freeze", 1),
+            SimEvent::IncarnationEnded { .. } => self.add("lives_ended", 1),
+            SimEvent::VolumeFenced { .. } => self.add("volumes_given_up", 1),
+            SimEvent::ResponseSent { .. } => self.add("replies_guarded", 1),
+            SimEvent::StorageDropped { reason, .. } => {
+                self.add(&format!("storage_dropped_{reason}"), 1)
+            }
+            SimEvent::StorageApplied { .. } => self.add("storage_applied", 1),
+            SimEvent::StorageSubmitted { lease_held: false, .. } => {
+                self.add("submitted_after_freeze", 1)
+            }
             SimEvent::BreakEnded { .. } => self.add("breaks_ended", 1),
             SimEvent::HistoryPassed { operations } => {
                 self.add("histories_passed", 1);
@@ -91,7 +95,7 @@ impl RunCounters {
             ClientEvent::Reclaimed { elsewhere: true, .. } => "reclaims_elsewhere",
             ClientEvent::Reclaimed { .. } => "reclaims_same_node",
             ClientEvent::Replayed { .. } => "creates_replayed",
-            ClientEvent::Lost { .. } => "handles_expired",
+            ClientEvent::HandleLost { .. } => "handles_expired",
             ClientEvent::WriteEnded { end: ClientWriteOutcome::Acknowledged, .. } => {
                 "writes_acknowledged"
             }
@@ -100,13 +104,13 @@ impl RunCounters {
             ClientEvent::ReadReturned { .. } => "reads",
             ClientEvent::Locked { .. } => "locks",
             ClientEvent::BreakReceived { .. } => "breaks_received",
-            ClientEvent::KeptBack { .. } => "writes_kept_back",
-            ClientEvent::BreakEnded { .. } => "breaks_acknowledged",
-            ClientEvent::OpenedAlone { .. } => "opened_alone",
+            ClientEvent::WriteBuffered { .. } => "writes_kept_back",
+            ClientEvent::AcknowledgementAccepted { .. } => "breaks_acknowledged",
+            ClientEvent::OpenedUnshared { .. } => "opened_alone",
             ClientEvent::NameChanged { .. } => "names_changed",
             ClientEvent::Listed { cached: true, .. } => "listings_cached",
             ClientEvent::Listed { .. } => "listings",
-            ClientEvent::WatchTold { .. } => "watches_told",
+            ClientEvent::WatchNotified { .. } => "watches_told",
             ClientEvent::CloseInvoked { .. } => "closes",
             _ => return,
         };

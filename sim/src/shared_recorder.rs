@@ -48,8 +48,8 @@ impl SharedRecorder {
         self.record(SimEvent::Client { client, event });
     }
 
-    pub fn record_fault(&self, what: String) {
-        self.record(SimEvent::Fault { what });
+    pub fn record_fault(&self, description: String) {
+        self.record(SimEvent::Fault { description });
     }
 
     pub fn count(&self, name: &str, count: u64) {

@@ -58,14 +58,14 @@ pub fn main() -> ExitCode {
 }
 
 fn arguments() -> Option<WorkerArguments> {
-    let mut words = std::env::args().skip(1);
-    words.next().filter(|word| word == "worker")?;
+    let mut remaining = std::env::args().skip(1);
+    remaining.next().filter(|argument| argument == "worker")?;
     let mut arguments = WorkerArguments::default();
-    while let Some(word) = words.next() {
-        match word.as_str() {
+    while let Some(argument) = remaining.next() {
+        match argument.as_str() {
             "--trace" => arguments.trace = true,
             "--account" => arguments.print_diagnosis = true,
-            "--html" => arguments.html = Some(words.next()?.into()),
+            "--html" => arguments.html = Some(remaining.next()?.into()),
             _ => return None,
         }
     }
@@ -103,7 +103,7 @@ fn run(plan: Plan, arguments: &WorkerArguments) -> Result<(RunReport, u8), Strin
     let mut config = madsim::Config::default();
     config.net.send_latency = plan.network.0..plan.network.1;
     let mut runtime = Runtime::with_seed_and_config(seed, config);
-    runtime.set_time_limit(plan.faulty + plan.calm + Duration::from_secs(60));
+    runtime.set_time_limit(plan.fault_phase + plan.recovery_timeout + Duration::from_secs(60));
     let panic_message = capture_panic_message();
     let shared = recorder.clone();
     let result = catch_unwind(AssertUnwindSafe(|| {
@@ -118,8 +118,8 @@ fn run(plan: Plan, arguments: &WorkerArguments) -> Result<(RunReport, u8), Strin
     }
     recorder.with(|recorder| {
         let crash = panic_message.lock().take().filter(|_| result.is_err());
-        if let Ok(result) = result {
-            recorder.finish(result);
+        if let Ok(ended_at) = result {
+            recorder.finish(ended_at);
         }
         let (violation, code) = match (crash, recorder.violation()) {
             (Some(panic), _) => (format!("crash: {panic}"), exit::CRASH),
@@ -139,12 +139,12 @@ fn run(plan: Plan, arguments: &WorkerArguments) -> Result<(RunReport, u8), Strin
             violation,
         };
         if let Some(diagnosis) = recorder.diagnosis.take() {
-            let story = diagnosis.into_report(&report);
+            let explanation = diagnosis.into_report(&report);
             if arguments.print_diagnosis {
-                print!("{}", story.to_text());
+                print!("{}", explanation.to_text());
             }
             if let Some(path) = &arguments.html {
-                std::fs::write(path, story.to_html())
+                std::fs::write(path, explanation.to_html())
                     .map_err(|error| format!("{}: {error}", path.display()))?;
             }
         }
@@ -171,9 +171,9 @@ fn cpu_time() -> Duration {
 }
 
 fn coverage_counters() -> RunCounters {
-    let mut coverage_counters = RunCounters::default();
+    let mut counters = RunCounters::default();
     for (name, count) in holdfast_cluster::coverage::hit_counts() {
-        coverage_counters.add(name, count);
+        counters.add(name, count);
     }
-    coverage_counters
+    counters
 }

@@ -37,11 +37,15 @@ impl Checker for BreakTimeoutChecker {
     }
 
     fn observe(&mut self, _at: SimTime, event: &SimEvent) -> Result<(), String> {
-        if let SimEvent::Client { event: ClientEvent::BreakEnded { key, epoch }, .. } = event {
+        if let SimEvent::Client {
+            event: ClientEvent::AcknowledgementAccepted { key, epoch }, ..
+        } = event
+        {
             self.acknowledged.insert((*key).into(), *epoch);
             return self.check_single_outcome((*key).into(), *epoch);
         }
-        if let SimEvent::Client { event: ClientEvent::LeaseSeen { key, epoch, .. }, .. } = event {
+        if let SimEvent::Client { event: ClientEvent::LeaseGranted { key, epoch, .. }, .. } = event
+        {
             // The key of a lease that has ended may be used again. The epochs then begin anew.
             let name = LeaseName::Key(*key);
             if self.timed_out.get(&name).max(self.acknowledged.get(&name)) > Some(epoch) {
@@ -50,23 +54,27 @@ impl Checker for BreakTimeoutChecker {
             }
             return Ok(());
         }
-        let SimEvent::BreakEnded { key, epoch, persistent, how } = event else { return Ok(()) };
-        match how {
+        let SimEvent::BreakEnded { key, epoch, persistent, outcome } = event else { return Ok(()) };
+        match outcome {
             BreakOutcome::Acknowledged | BreakOutcome::Withdrawn => Ok(()),
-            BreakOutcome::InTime { away: true, .. } if *persistent => {
+            BreakOutcome::TimedOut { was_disconnected: true, .. } if *persistent => {
                 Err(format!("the break of {key:?} timed out while its client was away"))
             }
-            BreakOutcome::InTime { told, enough, .. } if told.is_none_or(|told| told < *enough) => {
-                Err(format!("the break of {key:?} timed out {told:?} after its client was told"))
+            BreakOutcome::TimedOut { since_notified, timeout, .. }
+                if since_notified.is_none_or(|since_notified| since_notified < *timeout) =>
+            {
+                Err(format!(
+                    "the break of {key:?} timed out {since_notified:?} after its client was told"
+                ))
             }
-            BreakOutcome::InTime { .. } => {
+            BreakOutcome::TimedOut { .. } => {
                 self.timed_out.insert(*key, *epoch);
                 self.check_single_outcome(*key, *epoch)
             }
-            BreakOutcome::Otherwise if *persistent => {
+            BreakOutcome::Other if *persistent => {
                 Err(format!("the break of {key:?} ended without its client"))
             }
-            BreakOutcome::Otherwise => Ok(()),
+            BreakOutcome::Other => Ok(()),
         }
     }
 }
@@ -80,37 +88,44 @@ mod tests {
 
     #[test]
     fn breaks_that_end_too_early_without_an_acknowledgement_are_detected() {
-        let run = |persistent, how| {
+        let run = |persistent, outcome| {
             let key = LeaseName::Key(Guid([1; 16]));
-            let event = SimEvent::BreakEnded { key, epoch: 2, persistent, how };
+            let event = SimEvent::BreakEnded { key, epoch: 2, persistent, outcome };
             check_events(&mut BreakTimeoutChecker::default(), &[(1, event)])
         };
-        let in_time = |told: Option<u64>, away| BreakOutcome::InTime {
-            told: told.map(ms),
-            enough: ms(500),
-            away,
-        };
+        let timed_out_after =
+            |since_notified: Option<u64>, was_disconnected| BreakOutcome::TimedOut {
+                since_notified: since_notified.map(ms),
+                timeout: ms(500),
+                was_disconnected,
+            };
         assert!(run(true, BreakOutcome::Acknowledged).is_ok());
-        assert!(run(true, BreakOutcome::Otherwise).is_err());
-        assert!(run(false, BreakOutcome::Otherwise).is_ok(), "nothing was promised");
-        assert!(run(true, in_time(Some(500), false)).is_ok());
-        assert!(run(true, in_time(Some(900), true)).is_err());
-        assert!(run(true, in_time(Some(400), false)).is_err());
-        assert!(run(true, in_time(None, false)).is_err());
+        assert!(run(true, BreakOutcome::Other).is_err());
+        assert!(run(false, BreakOutcome::Other).is_ok(), "nothing was promised");
+        assert!(run(true, timed_out_after(Some(500), false)).is_ok());
+        assert!(run(true, timed_out_after(Some(900), true)).is_err());
+        assert!(run(true, timed_out_after(Some(400), false)).is_err());
+        assert!(run(true, timed_out_after(None, false)).is_err());
     }
 
     #[test]
     fn a_break_that_times_out_despite_its_acknowledgement_is_detected() {
         let key = Guid([1; 16]);
-        let how = BreakOutcome::InTime { told: Some(ms(900)), enough: ms(500), away: false };
-        let timed_out = SimEvent::BreakEnded { key: key.into(), epoch: 2, persistent: true, how };
-        let acknowledged = |epoch| client(1, ClientEvent::BreakEnded { key, epoch });
+        let outcome = BreakOutcome::TimedOut {
+            since_notified: Some(ms(900)),
+            timeout: ms(500),
+            was_disconnected: false,
+        };
+        let timed_out =
+            SimEvent::BreakEnded { key: key.into(), epoch: 2, persistent: true, outcome };
+        let acknowledged = |epoch| client(1, ClientEvent::AcknowledgementAccepted { key, epoch });
         let run =
             |events: &[(u64, SimEvent)]| check_events(&mut BreakTimeoutChecker::default(), events);
         assert!(run(&[(1, acknowledged(1)), (2, timed_out.clone())]).is_ok(), "another break");
         assert!(run(&[(1, acknowledged(2)), (2, timed_out.clone())]).is_err());
         assert!(run(&[(1, timed_out.clone()), (2, acknowledged(2))]).is_err());
-        let seen = |epoch| client(1, ClientEvent::LeaseSeen { key, state: LeaseState::RH, epoch });
+        let seen =
+            |epoch| client(1, ClientEvent::LeaseGranted { key, state: LeaseState::RH, epoch });
         let again = |epoch| run(&[(1, timed_out.clone()), (2, seen(epoch)), (3, acknowledged(2))]);
         assert!(again(1).is_ok(), "a new lease has the key");
         assert!(again(2).is_err());

@@ -90,7 +90,7 @@ impl CacheCoherenceChecker {
 
     /// Called when a break has ended without the client's acknowledgement. The lease has lost everything, and the client
     /// learns that from the answer to its late acknowledgement.
-    fn timed_out_epochs(&mut self, key: LeaseKey, epoch: u16) {
+    fn on_break_timed_out(&mut self, key: LeaseKey, epoch: u16) {
         self.timed_out_epochs.insert(key, epoch);
         if let Some(cache) = self.leases.get_mut(&key) {
             cache.caching_since = None;
@@ -99,35 +99,35 @@ impl CacheCoherenceChecker {
     }
 
     /// Called when a change was answered.
-    fn on_change_acknowledged(&mut self, at: SimTime, change: &PendingChange, what: &str) {
+    fn on_change_acknowledged(&mut self, at: SimTime, change: &PendingChange, description: &str) {
         for (file, key) in self.handles.values().filter(|(file, _)| *file == change.file) {
             if let Some(cache) = self.leases.get_mut(key)
                 && cache.client != change.client
                 && cache.caching_since.is_some_and(|since| since < change.effective_at)
             {
-                let what = || (at, format!("{what} {file} by {:?}", change.client));
-                cache.missed_change.get_or_insert_with(what);
+                let description = || (at, format!("{description} {file} by {:?}", change.client));
+                cache.missed_change.get_or_insert_with(description);
             }
         }
     }
 
     /// Called when the storage has carried something out.
-    fn on_storage_applied(&mut self, at: SimTime, by: &StorageIssuer, op: &RecordedStorageOp) {
+    fn on_storage_applied(&mut self, at: SimTime, issuer: &StorageIssuer, op: &RecordedStorageOp) {
         let mut mark_name_applied = |name: &str| {
             let matches = |path: &str| path.rsplit_once('\\').is_some_and(|(_, last)| last == name);
             let matching = self.pending_name_changes.iter_mut().filter(|(path, _)| matches(path));
             matching.for_each(|(_, (change, _))| change.effective_at = at);
         };
         match op {
-            RecordedStorageOp::Named { name, .. } | RecordedStorageOp::Removed { name, .. } => {
+            RecordedStorageOp::Create { name, .. } | RecordedStorageOp::Remove { name, .. } => {
                 mark_name_applied(name)
             }
-            RecordedStorageOp::Moved { from, to, .. } => {
+            RecordedStorageOp::Rename { from, to, .. } => {
                 mark_name_applied(&from.1);
                 mark_name_applied(&to.1);
             }
             RecordedStorageOp::Write { offset, .. } => {
-                let handle = by.open.and_then(|(open, _)| self.opens.get(&open));
+                let handle = issuer.open.and_then(|(open, _)| self.opens.get(&open));
                 let matches = |writer: &SimHandleId, index: u32| {
                     Some(writer) == handle && u64::from(index) * BLOCK_SIZE == *offset
                 };
@@ -145,8 +145,8 @@ impl CacheCoherenceChecker {
         let Some((_, key)) = self.handles.get(&handle) else { return Ok(()) };
         let Some(cache) = self.leases.get_mut(key) else { return Ok(()) };
         match cache.missed_change.take_if(|(at, _)| *at < sent) {
-            Some((at, what)) => Err(format!(
-                "{:?} may cache under the lease {key} since {:?}, and was not notified of {what}, \
+            Some((at, description)) => Err(format!(
+                "{:?} may cache under the lease {key} since {:?}, and was not notified of {description}, \
                  which was answered at {at:?}",
                 cache.client,
                 cache.caching_since.unwrap_or_default()
@@ -177,10 +177,10 @@ impl CacheCoherenceChecker {
                     (PendingChange { client, file, effective_at: at }, *appears),
                 );
             }
-            ClientEvent::NameChanged { path, there } => {
+            ClientEvent::NameChanged { path, exists } => {
                 // A change that the server has refused leaves the name as it was.
                 let changed =
-                    self.pending_name_changes.remove(path).filter(|(_, appears)| appears == there);
+                    self.pending_name_changes.remove(path).filter(|(_, appears)| appears == exists);
                 if let Some((change, _)) = changed {
                     self.on_change_acknowledged(at, &change, "a change of names in");
                 }
@@ -198,28 +198,28 @@ impl Checker for CacheCoherenceChecker {
     fn observe(&mut self, at: SimTime, event: &SimEvent) -> Result<(), String> {
         let (client, event) = match event {
             SimEvent::Client { client, event } => (client, event),
-            SimEvent::Applied { by, op, ok: true, .. } => {
-                self.on_storage_applied(at, by, op);
+            SimEvent::StorageApplied { issuer, op, ok: true, .. } => {
+                self.on_storage_applied(at, issuer, op);
                 return Ok(());
             }
             SimEvent::BreakEnded {
                 key: LeaseName::Key(key),
                 epoch,
-                how: BreakOutcome::InTime { .. },
+                outcome: BreakOutcome::TimedOut { .. },
                 ..
             } => {
-                self.timed_out_epochs(*key, *epoch);
+                self.on_break_timed_out(*key, *epoch);
                 return Ok(());
             }
             _ => return Ok(()),
         };
         match event {
-            ClientEvent::LeaseSeen { key, state, epoch } => {
+            ClientEvent::LeaseGranted { key, state, epoch } => {
                 self.on_lease_granted(at, *client, *key, (*state, *epoch));
             }
             ClientEvent::BreakReceived { key, to, epoch, .. }
-            | ClientEvent::BreakPutOff { key, to, epoch }
-            | ClientEvent::Acknowledging { key, to, epoch } => {
+            | ClientEvent::BreakDeferred { key, to, epoch }
+            | ClientEvent::AcknowledgementSent { key, to, epoch } => {
                 self.on_break_notification(*client, *key, (*to, *epoch));
             }
             ClientEvent::LeaseGone { key } => {
@@ -232,10 +232,10 @@ impl Checker for CacheCoherenceChecker {
                     self.handles.insert(*handle, (file.clone(), *lease));
                 }
             }
-            ClientEvent::CloseInvoked { handle } | ClientEvent::Lost { handle, .. } => {
+            ClientEvent::CloseInvoked { handle } | ClientEvent::HandleLost { handle, .. } => {
                 self.handles.remove(handle);
             }
-            ClientEvent::Confirmed { handle, sent } => {
+            ClientEvent::HandleConfirmed { handle, sent } => {
                 return self.on_handle_confirmed(*handle, *sent);
             }
             event => self.on_client_change(at, *client, event),
@@ -254,7 +254,7 @@ mod tests {
     const KEY: LeaseKey = Guid([1; 16]);
 
     fn seen(epoch: u16) -> SimEvent {
-        client(2, ClientEvent::LeaseSeen { key: KEY, state: LeaseState::RH, epoch })
+        client(2, ClientEvent::LeaseGranted { key: KEY, state: LeaseState::RH, epoch })
     }
 
     fn opened(file: &str) -> SimEvent {
@@ -278,7 +278,7 @@ mod tests {
     }
 
     fn confirmed(sent: u64) -> SimEvent {
-        client(2, ClientEvent::Confirmed { handle: SimHandleId(5), sent: ms(sent) })
+        client(2, ClientEvent::HandleConfirmed { handle: SimHandleId(5), sent: ms(sent) })
     }
 
     fn run(events: &[(u64, SimEvent)]) -> Result<(), String> {
@@ -291,16 +291,20 @@ mod tests {
             [(from, write_invoked(1, 1, 7)), (to, write_ended(1, ClientWriteOutcome::Acknowledged))]
         };
         let lease = [(1, seen(1)), (2, opened("f"))];
-        let verdict = |between: &[(u64, SimEvent)], sent| {
+        let result_of = |between: &[(u64, SimEvent)], sent| {
             let before = [&lease[..], &write(3, 6), between].concat();
             run(&[&before[..], &[(sent + 1, confirmed(sent))]].concat())
         };
-        assert!(verdict(&[], 7).is_err());
-        assert!(verdict(&[], 5).is_ok(), "the notification may be under way");
-        assert!(verdict(&[(7, broken(2))], 8).is_ok());
-        let how = BreakOutcome::InTime { told: Some(ms(900)), enough: ms(500), away: false };
-        let late = SimEvent::BreakEnded { key: KEY.into(), epoch: 2, persistent: true, how };
-        assert!(verdict(&[(7, late.clone())], 8).is_ok(), "a break was not acknowledged in time");
+        assert!(result_of(&[], 7).is_err());
+        assert!(result_of(&[], 5).is_ok(), "the notification may be under way");
+        assert!(result_of(&[(7, broken(2))], 8).is_ok());
+        let outcome = BreakOutcome::TimedOut {
+            since_notified: Some(ms(900)),
+            timeout: ms(500),
+            was_disconnected: false,
+        };
+        let late = SimEvent::BreakEnded { key: KEY.into(), epoch: 2, persistent: true, outcome };
+        assert!(result_of(&[(7, late.clone())], 8).is_ok(), "a break was not acknowledged in time");
         let granted_after_timeout = |epoch| {
             let granted = [(1, late.clone()), (2, seen(epoch)), (2, opened("f"))];
             run(&[&granted[..], &write(5, 6), &[(9, confirmed(8))]].concat())
@@ -311,28 +315,31 @@ mod tests {
         let late = [&lease[..], &[(3, broken(2)), (4, seen(1))], &write(5, 6)].concat();
         assert!(run(&[&late[..], &[(9, confirmed(8))]].concat()).is_ok());
         // Whether the lease was given before the write took effect, only the storage shows.
-        let verdict = |applied: &[(u64, SimEvent)]| {
+        let result_of = |applied: &[(u64, SimEvent)]| {
             let writer = client(1, opened_by_writer());
             let [invoked, ends] = write(2, 6);
             let before =
                 [&[(1, writer), invoked, (3, seen(1)), (4, opened("f"))], applied].concat();
             run(&[&before[..], &[ends, (9, confirmed(8))]].concat())
         };
-        assert!(verdict(&[]).is_ok());
+        assert!(result_of(&[]).is_ok());
         let number = 1;
         let op = write_op(0);
         assert!(
-            verdict(&[(5, SimEvent::Applied { number, by: by(1, 1, 9, 1), op, ok: true })])
-                .is_err()
+            result_of(&[(
+                5,
+                SimEvent::StorageApplied { number, issuer: issued_by(1, 1, 9, 1), op, ok: true }
+            )])
+            .is_err()
         );
     }
 
     #[test]
     fn a_client_that_is_not_notified_of_a_new_name_is_detected() {
-        let verdict = |there| {
+        let result_of = |exists| {
             let path = "d\\a".to_owned();
             let changing = ClientEvent::NameChanging { path: path.clone(), appears: true };
-            let changed = ClientEvent::NameChanged { path, there };
+            let changed = ClientEvent::NameChanged { path, exists };
             run(&[
                 (1, seen(1)),
                 (2, opened("d")),
@@ -341,7 +348,7 @@ mod tests {
                 (6, confirmed(5)),
             ])
         };
-        assert!(verdict(true).is_err());
-        assert!(verdict(false).is_ok(), "nothing has changed");
+        assert!(result_of(true).is_err());
+        assert!(result_of(false).is_ok(), "nothing has changed");
     }
 }

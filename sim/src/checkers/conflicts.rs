@@ -103,7 +103,7 @@ impl Checker for FalseConflictChecker {
                             && !lock.has_unknown_predecessor
                     });
                 }
-                ClientEvent::KeptOut { handle, block, sent } => {
+                ClientEvent::LockConflict { handle, block, sent } => {
                     return self.check_conflict_is_justified(*handle, block, *sent);
                 }
                 _ => {}
@@ -124,24 +124,24 @@ mod tests {
         let lock = |handle| {
             client(1, ClientEvent::LockInvoked { handle: SimHandleId(handle), block: block(0) })
         };
-        let kept_out = |sent| {
+        let conflict = |sent| {
             let handle = SimHandleId(2);
             let sent = ms(sent);
-            client(2, ClientEvent::KeptOut { handle, block: block(0), sent })
+            client(2, ClientEvent::LockConflict { handle, block: block(0), sent })
         };
         let unlocked =
             client(1, ClientEvent::NotLocked { handle: SimHandleId(1), block: block(0) });
         let gone = SimEvent::OpensGone { opens: vec![OpenId(9)] };
-        let verdict =
+        let result_of =
             |events: &[(u64, SimEvent)]| check_events(&mut FalseConflictChecker::default(), events);
-        assert!(verdict(&[(1, lock(1)), (9, kept_out(5))]).is_ok());
-        assert!(verdict(&[(9, kept_out(5))]).is_err());
-        assert!(verdict(&[(1, lock(2)), (9, kept_out(5))]).is_err(), "its own lock is no reason");
-        assert!(verdict(&[(1, lock(2)), (2, lock(2)), (9, kept_out(5))]).is_ok());
+        assert!(result_of(&[(1, lock(1)), (9, conflict(5))]).is_ok());
+        assert!(result_of(&[(9, conflict(5))]).is_err());
+        assert!(result_of(&[(1, lock(2)), (9, conflict(5))]).is_err(), "its own lock is no reason");
+        assert!(result_of(&[(1, lock(2)), (2, lock(2)), (9, conflict(5))]).is_ok());
         for end in [unlocked, gone] {
             let prefix = [(1, opened(1, 1, 9, None)), (2, lock(1)), (6, end)];
-            assert!(verdict(&[&prefix[..], &[(9, kept_out(5))]].concat()).is_ok());
-            assert!(verdict(&[&prefix[..], &[(9, kept_out(7))]].concat()).is_err());
+            assert!(result_of(&[&prefix[..], &[(9, conflict(5))]].concat()).is_ok());
+            assert!(result_of(&[&prefix[..], &[(9, conflict(7))]].concat()).is_err());
         }
     }
 }

@@ -11,14 +11,18 @@ use crate::event::{ClientEvent, RecordedStorageOp, SimEvent, SimTime};
 #[derive(Default)]
 pub struct CreateOnceChecker {
     /// Names that were created and not removed since, with their directories and files.
-    named: BTreeMap<DirectoryEntryName, Option<FileKey>>,
+    names: BTreeMap<DirectoryEntryName, Option<FileKey>>,
 }
 
 type DirectoryEntryName = (FileKey, String);
 
 impl CreateOnceChecker {
-    fn named(&mut self, file: Option<FileKey>, name: DirectoryEntryName) -> Result<(), String> {
-        match self.named.insert(name.clone(), file) {
+    fn on_created(
+        &mut self,
+        file: Option<FileKey>,
+        name: DirectoryEntryName,
+    ) -> Result<(), String> {
+        match self.names.insert(name.clone(), file) {
             Some(_) => Err(format!("{} was put in place twice", name.1)),
             None => Ok(()),
         }
@@ -26,17 +30,17 @@ impl CreateOnceChecker {
 
     fn on_renamed(&mut self, file: FileKey, from: &DirectoryEntryName, to: &DirectoryEntryName) {
         // The file may have its new name already. Its old name may then belong to another file.
-        if self.named.get(to) == Some(&Some(file)) {
+        if self.names.get(to) == Some(&Some(file)) {
             return;
         }
-        self.named.remove(from);
-        self.named.insert(to.clone(), Some(file));
+        self.names.remove(from);
+        self.names.insert(to.clone(), Some(file));
     }
 
     /// Removes the streams of a file that was overwritten, except for those in use.
     fn on_overwritten(&mut self, file: FileKey, streams_in_use: &[FileKey]) {
         let stays = |stream: Option<FileKey>| stream.is_some_and(|s| streams_in_use.contains(&s));
-        self.named.retain(|(dir, _), stream| *dir != file || stays(*stream));
+        self.names.retain(|(dir, _), stream| *dir != file || stays(*stream));
     }
 }
 
@@ -49,21 +53,21 @@ impl Checker for CreateOnceChecker {
         match event {
             SimEvent::Client {
                 client,
-                event: ClientEvent::NotCreated { handle, file, answer },
+                event: ClientEvent::NotCreated { handle, file, response },
             } => Err(format!(
                 "{handle:?} of {client:?} was to create {file}, which nobody else uses, and got \
-                 {answer}"
+                 {response}"
             )),
-            SimEvent::Applied { op, ok: true, .. } => match op {
-                RecordedStorageOp::Named { file, dir, name } => {
-                    self.named(*file, (*dir, name.clone()))
+            SimEvent::StorageApplied { op, ok: true, .. } => match op {
+                RecordedStorageOp::Create { file, dir, name } => {
+                    self.on_created(*file, (*dir, name.clone()))
                 }
-                RecordedStorageOp::Moved { file, from, to } => {
+                RecordedStorageOp::Rename { file, from, to } => {
                     self.on_renamed(*file, from, to);
                     Ok(())
                 }
-                RecordedStorageOp::Removed { dir, name, .. } => {
-                    self.named.remove(&(*dir, name.clone()));
+                RecordedStorageOp::Remove { dir, name, .. } => {
+                    self.names.remove(&(*dir, name.clone()));
                     Ok(())
                 }
                 RecordedStorageOp::Overwrite { file, streams_in_use } => {
@@ -74,7 +78,7 @@ impl Checker for CreateOnceChecker {
             },
             // An unsynced name may be gone and must then be created again.
             SimEvent::StoragePowerCut => {
-                self.named.clear();
+                self.names.clear();
                 Ok(())
             }
             _ => Ok(()),
@@ -90,24 +94,24 @@ mod tests {
 
     #[test]
     fn a_create_that_collides_with_its_own_file_is_detected() {
-        let answer = "OBJECT_NAME_COLLISION".to_owned();
+        let response = "OBJECT_NAME_COLLISION".to_owned();
         let file = "new-1".to_owned();
-        let event = client(1, ClientEvent::NotCreated { handle: SimHandleId(1), file, answer });
+        let event = client(1, ClientEvent::NotCreated { handle: SimHandleId(1), file, response });
         assert!(check_events(&mut CreateOnceChecker::default(), &[(1, event)]).is_err());
     }
 
     fn applied(op: RecordedStorageOp) -> (u64, SimEvent) {
-        (1, SimEvent::Applied { number: 1, by: by(1, 1, 1, 1), op, ok: true })
+        (1, SimEvent::StorageApplied { number: 1, issuer: issued_by(1, 1, 1, 1), op, ok: true })
     }
 
     fn named(name: &str) -> (u64, SimEvent) {
-        applied(RecordedStorageOp::Named { file: None, dir: file(9), name: name.to_owned() })
+        applied(RecordedStorageOp::Create { file: None, dir: file(9), name: name.to_owned() })
     }
 
     #[test]
     fn a_second_file_with_the_same_name_is_detected() {
         let removed =
-            RecordedStorageOp::Removed { file: file(1), dir: file(9), name: "a".to_owned() };
+            RecordedStorageOp::Remove { file: file(1), dir: file(9), name: "a".to_owned() };
         let again = [named("a"), applied(removed), named("a")];
         assert!(check_events(&mut CreateOnceChecker::default(), &again).is_ok());
         assert!(
@@ -119,7 +123,7 @@ mod tests {
     fn a_rename_frees_only_the_old_name_of_its_file() {
         let entry = |name: &str| (file(9), name.to_owned());
         let moved = |from, to| {
-            applied(RecordedStorageOp::Moved { file: file(1), from: entry(from), to: entry(to) })
+            applied(RecordedStorageOp::Rename { file: file(1), from: entry(from), to: entry(to) })
         };
         let judge = |events: &[_]| check_events(&mut CreateOnceChecker::default(), events);
         assert!(judge(&[named("a"), named("b"), moved("a", "c"), named("a")]).is_ok());

@@ -22,10 +22,12 @@ impl Checker for EndedOpenChecker {
     fn observe(&mut self, _at: SimTime, event: &SimEvent) -> Result<(), String> {
         match event {
             SimEvent::OpensEnded { opens } => self.ended_opens.extend(opens),
-            SimEvent::Applied { number, by, op, .. } if *op != RecordedStorageOp::Look => {
-                if let Some(open) = by.open.filter(|open| self.ended_opens.contains(open)) {
+            SimEvent::StorageApplied { number, issuer, op, .. }
+                if *op != RecordedStorageOp::Lookup =>
+            {
+                if let Some(open) = issuer.open.filter(|open| self.ended_opens.contains(open)) {
                     return Err(format!(
-                        "operation {number} of {by:?} ({op:?}) was applied when {open:?} had ended"
+                        "operation {number} of {issuer:?} ({op:?}) was applied when {open:?} had ended"
                     ));
                 }
             }
@@ -42,9 +44,9 @@ mod tests {
 
     #[test]
     fn storage_calls_after_the_end_of_an_open_are_detected() {
-        let applied = |generation| SimEvent::Applied {
+        let applied = |generation| SimEvent::StorageApplied {
             number: 1,
-            by: by(1, 1, 5, generation),
+            issuer: issued_by(1, 1, 5, generation),
             op: write_op(0),
             ok: true,
         };

@@ -37,7 +37,7 @@ impl Checker for LeaseEpochChecker {
         }
         let SimEvent::Client { event, .. } = event else { return Ok(()) };
         let (key, epoch, is_break) = match event {
-            ClientEvent::LeaseSeen { key, epoch, .. } => {
+            ClientEvent::LeaseGranted { key, epoch, .. } => {
                 self.granted.insert(*key);
                 (key, *epoch, false)
             }
@@ -73,7 +73,7 @@ mod tests {
         let seen = |epoch| {
             let key = Guid([1; 16]);
             let state = LeaseState::RH;
-            client(1, ClientEvent::LeaseSeen { key, state, epoch })
+            client(1, ClientEvent::LeaseGranted { key, state, epoch })
         };
         assert!(
             check_events(&mut LeaseEpochChecker::default(), &[(1, seen(2)), (2, seen(3))]).is_ok()

@@ -18,15 +18,19 @@ pub struct FencedNodeChecker {
 }
 
 impl FencedNodeChecker {
-    fn is_fenced(&self, by: &StorageIssuer) -> bool {
-        self.ended.contains_key(&by.life) || self.fenced_volumes.contains(&(by.life, by.volume))
+    fn is_fenced(&self, issuer: &StorageIssuer) -> bool {
+        self.ended.contains_key(&issuer.incarnation)
+            || self.fenced_volumes.contains(&(issuer.incarnation, issuer.volume))
     }
 
     /// An incarnation is not cut off from volumes on which it had no opens. Operations that only read may still
     /// end there: they change nothing, and no client gets their result.
-    fn may_still_read(&self, by: &StorageIssuer) -> bool {
-        by.open.is_none()
-            && self.ended.get(&by.life).is_some_and(|unproven| unproven.contains(&by.volume))
+    fn may_still_read(&self, issuer: &StorageIssuer) -> bool {
+        issuer.open.is_none()
+            && self
+                .ended
+                .get(&issuer.incarnation)
+                .is_some_and(|unproven| unproven.contains(&issuer.volume))
     }
 }
 
@@ -37,33 +41,39 @@ impl Checker for FencedNodeChecker {
 
     fn observe(&mut self, _at: SimTime, event: &SimEvent) -> Result<(), String> {
         match event {
-            SimEvent::LifeEnded { life, may_answer, unproven, .. } => {
-                self.ended.insert(*life, unproven.clone());
-                match may_answer {
-                    true => Err(format!("{life:?} has ended, and its node lease lets it answer")),
+            SimEvent::IncarnationEnded { incarnation, may_respond, unproven, .. } => {
+                self.ended.insert(*incarnation, unproven.clone());
+                match may_respond {
+                    true => {
+                        Err(format!("{incarnation:?} has ended, and its node lease lets it answer"))
+                    }
                     false => Ok(()),
                 }
             }
-            SimEvent::HeardWhileCutOff { life } => {
-                Err(format!("{life:?} got a node lease when its storage refused it"))
+            SimEvent::LeaseRenewedAfterFence { incarnation } => {
+                Err(format!("{incarnation:?} got a node lease when its storage refused it"))
             }
-            SimEvent::VolumeGivenUp { life, volume, may_answer, .. } => {
-                self.fenced_volumes.insert((*life, *volume));
-                match may_answer {
-                    true => Err(format!("{life:?} is doomed, and its node lease lets it answer")),
+            SimEvent::VolumeFenced { incarnation, volume, may_respond, .. } => {
+                self.fenced_volumes.insert((*incarnation, *volume));
+                match may_respond {
+                    true => {
+                        Err(format!("{incarnation:?} is doomed, and its node lease lets it answer"))
+                    }
                     false => Ok(()),
                 }
             }
-            SimEvent::Replied { life, excused: false, .. } if self.ended.contains_key(life) => {
-                Err(format!("{life:?} answered with success after its end"))
+            SimEvent::ResponseSent { incarnation, was_frozen: false, .. }
+                if self.ended.contains_key(incarnation) =>
+            {
+                Err(format!("{incarnation:?} answered with success after its end"))
             }
-            SimEvent::Applied { by, op: RecordedStorageOp::Look, .. }
-                if self.may_still_read(by) =>
+            SimEvent::StorageApplied { issuer, op: RecordedStorageOp::Lookup, .. }
+                if self.may_still_read(issuer) =>
             {
                 Ok(())
             }
-            SimEvent::Applied { number, by, op, .. } if self.is_fenced(by) => {
-                Err(format!("operation {number} of {by:?} ({op:?}) came after its end"))
+            SimEvent::StorageApplied { number, issuer, op, .. } if self.is_fenced(issuer) => {
+                Err(format!("operation {number} of {issuer:?} ({op:?}) came after its end"))
             }
             _ => Ok(()),
         }
@@ -75,18 +85,23 @@ mod tests {
     use super::super::testing::*;
     use super::*;
 
-    fn ended(may_answer: bool) -> SimEvent {
+    fn ended(may_respond: bool) -> SimEvent {
         let unproven = BTreeSet::from([VolumeId(2)]);
-        SimEvent::LifeEnded { life: life(1, 4), index: 9, may_answer, unproven }
+        SimEvent::IncarnationEnded {
+            incarnation: node_incarnation(1, 4),
+            index: 9,
+            may_respond,
+            unproven,
+        }
     }
 
     #[test]
     fn storage_calls_of_a_fenced_node_are_detected() {
         let mut checker = FencedNodeChecker::default();
         let ended = ended(false);
-        let applied = |life| SimEvent::Applied {
+        let applied = |incarnation| SimEvent::StorageApplied {
             number: 1,
-            by: by(1, life, 5, 1),
+            issuer: issued_by(1, incarnation, 5, 1),
             op: write_op(0),
             ok: true,
         };
@@ -97,33 +112,40 @@ mod tests {
     #[test]
     fn a_late_read_is_allowed_only_on_volumes_that_needed_no_fence() {
         let late = |volume, op| {
-            let by = StorageIssuer { volume: VolumeId(volume), open: None, ..by(1, 4, 5, 1) };
-            let applied = SimEvent::Applied { number: 1, by, op, ok: true };
+            let issuer =
+                StorageIssuer { volume: VolumeId(volume), open: None, ..issuer(1, 4, 5, 1) };
+            let applied = SimEvent::StorageApplied { number: 1, issuer, op, ok: true };
             check_events(&mut FencedNodeChecker::default(), &[(1, ended(false)), (2, applied)])
         };
-        assert!(late(2, RecordedStorageOp::Look).is_ok());
-        assert!(late(1, RecordedStorageOp::Look).is_err());
+        assert!(late(2, RecordedStorageOp::Lookup).is_ok());
+        assert!(late(1, RecordedStorageOp::Lookup).is_err());
         assert!(late(2, write_op(0)).is_err());
     }
 
     #[test]
     fn a_node_can_be_fenced_from_one_volume_before_the_others() {
-        let given_up = |volume| SimEvent::VolumeGivenUp {
-            life: life(1, 4),
+        let volume_fenced = |volume| SimEvent::VolumeFenced {
+            incarnation: node_incarnation(1, 4),
             volume: VolumeId(volume),
             index: 9,
-            may_answer: false,
+            may_respond: false,
         };
-        let applied =
-            SimEvent::Applied { number: 1, by: by(1, 4, 5, 1), op: write_op(0), ok: true };
+        let applied = SimEvent::StorageApplied {
+            number: 1,
+            issuer: issued_by(1, 4, 5, 1),
+            op: write_op(0),
+            ok: true,
+        };
         let mut checker = FencedNodeChecker::default();
-        assert!(check_events(&mut checker, &[(1, given_up(2)), (2, applied.clone())]).is_ok());
-        assert!(check_events(&mut checker, &[(3, given_up(1)), (4, applied)]).is_err());
+        assert!(check_events(&mut checker, &[(1, volume_fenced(2)), (2, applied.clone())]).is_ok());
+        assert!(check_events(&mut checker, &[(3, volume_fenced(1)), (4, applied)]).is_err());
     }
 
     #[test]
     fn fenced_nodes_that_may_still_answer_are_detected() {
-        for event in [ended(true), SimEvent::HeardWhileCutOff { life: life(1, 4) }] {
+        for event in
+            [ended(true), SimEvent::LeaseRenewedAfterFence { incarnation: node_incarnation(1, 4) }]
+        {
             assert!(check_events(&mut FencedNodeChecker::default(), &[(1, event)]).is_err());
         }
     }

@@ -21,7 +21,7 @@ impl Checker for UniqueOpenIdChecker {
     }
 
     fn observe(&mut self, _at: SimTime, event: &SimEvent) -> Result<(), String> {
-        let SimEvent::OpenMade { open } = event else { return Ok(()) };
+        let SimEvent::OpenCreated { open } = event else { return Ok(()) };
         match self.used.insert(*open) {
             true => Ok(()),
             false => Err(format!("a new open has the id {open}, which another one had before")),
@@ -36,7 +36,7 @@ mod tests {
 
     #[test]
     fn a_reused_open_id_is_detected() {
-        let created = |open| SimEvent::OpenMade { open: OpenId(open) };
+        let created = |open| SimEvent::OpenCreated { open: OpenId(open) };
         assert!(
             check_events(&mut UniqueOpenIdChecker::default(), &[(1, created(3)), (2, created(1))])
                 .is_ok()

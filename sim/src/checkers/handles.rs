@@ -30,7 +30,7 @@ impl Checker for HandleDurabilityChecker {
             ClientEvent::CloseInvoked { handle } => {
                 self.granted_timeouts.remove(handle);
             }
-            ClientEvent::Lost { handle, confirmed, answer } => {
+            ClientEvent::HandleLost { handle, confirmed, response } => {
                 let Some(granted_timeout) = self.granted_timeouts.remove(handle) else {
                     return Ok(());
                 };
@@ -39,7 +39,7 @@ impl Checker for HandleDurabilityChecker {
                     < granted_timeout - granted_timeout * CLOCK_SKEW_PER_MILLE / 1000
                 {
                     return Err(format!(
-                        "{handle:?} of {client:?} is gone ({answer}) after {disconnected_for:?} without its \
+                        "{handle:?} of {client:?} is gone ({response}) after {disconnected_for:?} without its \
                          client; {granted_timeout:?} were promised"
                     ));
                 }
@@ -56,8 +56,11 @@ mod tests {
     use super::*;
 
     fn lost(confirmed: u64) -> SimEvent {
-        let answer = "OBJECT_NAME_NOT_FOUND".to_owned();
-        client(1, ClientEvent::Lost { handle: SimHandleId(1), confirmed: ms(confirmed), answer })
+        let response = "OBJECT_NAME_NOT_FOUND".to_owned();
+        client(
+            1,
+            ClientEvent::HandleLost { handle: SimHandleId(1), confirmed: ms(confirmed), response },
+        )
     }
 
     #[test]

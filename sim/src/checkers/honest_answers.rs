@@ -12,8 +12,8 @@ impl Checker for ValidResponseChecker {
 
     fn observe(&mut self, _at: SimTime, event: &SimEvent) -> Result<(), String> {
         match event {
-            SimEvent::Client { client, event: ClientEvent::BadAnswer { what } } => {
-                Err(format!("{client:?}: {what}"))
+            SimEvent::Client { client, event: ClientEvent::BadResponse { description } } => {
+                Err(format!("{client:?}: {description}"))
             }
             _ => Ok(()),
         }
@@ -27,7 +27,8 @@ mod tests {
 
     #[test]
     fn a_wrong_response_is_detected() {
-        let event = client(1, ClientEvent::BadAnswer { what: "wrong signature".to_owned() });
+        let event =
+            client(1, ClientEvent::BadResponse { description: "wrong signature".to_owned() });
         assert!(check_events(&mut ValidResponseChecker, &[(1, event)]).is_err());
     }
 }

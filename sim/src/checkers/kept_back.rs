@@ -55,18 +55,20 @@ impl WriteBackChecker {
             ClientEvent::Opened { handle, open, .. } => {
                 self.opens.insert(*open, *handle);
             }
-            ClientEvent::KeptBack { handle, key, block } => {
+            ClientEvent::WriteBuffered { handle, key, block } => {
                 let dirty = DirtyBlockOwner { handle: *handle, key: *key, since: at };
                 self.dirty_blocks.entry(block.clone()).or_insert(dirty);
             }
             ClientEvent::WrittenBack { key } | ClientEvent::LeaseGone { key } => {
                 self.forget_where(|dirty| dirty.key == *key);
             }
-            ClientEvent::Lost { handle, .. } => self.forget_where(|dirty| dirty.handle == *handle),
+            ClientEvent::HandleLost { handle, .. } => {
+                self.forget_where(|dirty| dirty.handle == *handle)
+            }
             ClientEvent::ReadReturned { handle, block, invoked, .. } => {
                 return self.check_access(*handle, block, *invoked);
             }
-            ClientEvent::KeptOut { handle, block, .. }
+            ClientEvent::LockConflict { handle, block, .. }
                 if self.dirty_blocks.get(block).is_some_and(|dirty| dirty.handle == *handle) =>
             {
                 return Err(format!("a lock keeps {handle:?} from writing {block:?} back"));
@@ -97,8 +99,8 @@ impl Checker for WriteBackChecker {
     fn observe(&mut self, at: SimTime, event: &SimEvent) -> Result<(), String> {
         match event {
             SimEvent::Client { event, .. } => return self.on_client_event(at, event),
-            SimEvent::BreakEnded { key: LeaseName::Key(key), how, .. }
-                if *how != BreakOutcome::Acknowledged =>
+            SimEvent::BreakEnded { key: LeaseName::Key(key), outcome, .. }
+                if *outcome != BreakOutcome::Acknowledged =>
             {
                 self.forget_where(|dirty| dirty.key == *key);
             }
@@ -135,7 +137,8 @@ mod tests {
             let cached = false;
             client(2, ClientEvent::ReadReturned { handle, block, stamp, invoked, cached })
         };
-        let dirty = ClientEvent::KeptBack { handle: SimHandleId(2), key, block: block.clone() };
+        let dirty =
+            ClientEvent::WriteBuffered { handle: SimHandleId(2), key, block: block.clone() };
         let dirty = (3, client(1, dirty));
         let run =
             |events: &[(u64, SimEvent)]| check_events(&mut WriteBackChecker::default(), events);
@@ -143,10 +146,14 @@ mod tests {
         assert!(run(&[dirty.clone(), (5, read(4))]).is_err());
         let written = (4, client(1, ClientEvent::WrittenBack { key }));
         assert!(run(&[dirty.clone(), written, (6, read(5))]).is_ok());
-        let how = BreakOutcome::InTime { told: Some(ms(900)), enough: ms(500), away: false };
-        let ended = SimEvent::BreakEnded { key: key.into(), epoch: 2, persistent: true, how };
+        let outcome = BreakOutcome::TimedOut {
+            since_notified: Some(ms(900)),
+            timeout: ms(500),
+            was_disconnected: false,
+        };
+        let ended = SimEvent::BreakEnded { key: key.into(), epoch: 2, persistent: true, outcome };
         assert!(run(&[dirty.clone(), (4, ended.clone()), (6, read(5))]).is_ok());
-        let refused = ClientEvent::KeptOut { handle: SimHandleId(2), block, sent: ms(5) };
+        let refused = ClientEvent::LockConflict { handle: SimHandleId(2), block, sent: ms(5) };
         let refused = (6, client(1, refused));
         assert!(run(&[dirty.clone(), refused.clone()]).is_err());
         assert!(run(&[dirty, (4, ended), refused]).is_ok());

@@ -26,16 +26,16 @@ pub struct LogDurabilityChecker {
 }
 
 impl DurabilityReports {
-    fn on_log_opened(&mut self, voted_in: Option<u64>, last: Option<u64>) {
+    fn on_log_opened(&mut self, vote_term: Option<u64>, last: Option<u64>) {
         let vote = self.vote_term;
         let entry = self.last_index;
         self.dropped = None;
-        if vote > voted_in {
-            let what = format!("its vote in term {vote:?} and found one in {voted_in:?}");
-            self.lost = Some((what, last));
+        if vote > vote_term {
+            let description = format!("its vote in term {vote:?} and found one in {vote_term:?}");
+            self.lost = Some((description, last));
         } else if entry > last {
-            let what = format!("entry {entry:?} and found {last:?} to be the last");
-            self.lost = Some((what, last));
+            let description = format!("entry {entry:?} and found {last:?} to be the last");
+            self.lost = Some((description, last));
         }
     }
 
@@ -46,7 +46,7 @@ impl DurabilityReports {
         }
     }
 
-    fn dropped(&mut self, first: u64, term: u64) {
+    fn on_entries_dropped(&mut self, first: u64, term: u64) {
         self.last_index = self.last_index.min(first.checked_sub(1));
         self.dropped = Some((first, term));
     }
@@ -59,11 +59,11 @@ impl Checker for LogDurabilityChecker {
 
     fn observe(&mut self, _at: SimTime, event: &SimEvent) -> Result<(), String> {
         match event {
-            SimEvent::LogOpened { node, voted_in, last } => {
-                self.reports.entry(*node).or_default().on_log_opened(*voted_in, *last);
+            SimEvent::LogOpened { node, vote_term, last } => {
+                self.reports.entry(*node).or_default().on_log_opened(*vote_term, *last);
             }
-            SimEvent::LogDamaged { node, spoilt: false, why } => {
-                return Err(format!("nothing happened to the disk of node {node}, but {why}"));
+            SimEvent::LogDamaged { node, has_lost_data: false, reason } => {
+                return Err(format!("nothing happened to the disk of node {node}, but {reason}"));
             }
             SimEvent::VoteSaved { node, term } => {
                 self.reports.entry(*node).or_default().vote_term = Some(*term);
@@ -72,7 +72,7 @@ impl Checker for LogDurabilityChecker {
                 self.reports.entry(*node).or_default().on_entries_saved(*term, *last);
             }
             SimEvent::EntriesDropped { node, first, term } => {
-                self.reports.entry(*node).or_default().dropped(*first, *term);
+                self.reports.entry(*node).or_default().on_entries_dropped(*first, *term);
             }
             SimEvent::EntryApplied { node, index, .. } => {
                 // What it had when it began it may apply by itself.
@@ -96,8 +96,8 @@ mod tests {
 
     const NODE: NodeId = NodeId(2);
 
-    fn opened(voted_in: u64, last: u64) -> SimEvent {
-        SimEvent::LogOpened { node: NODE, voted_in: Some(voted_in), last: Some(last) }
+    fn opened(vote_term: u64, last: u64) -> SimEvent {
+        SimEvent::LogOpened { node: NODE, vote_term: Some(vote_term), last: Some(last) }
     }
 
     fn takes_part() -> SimEvent {
@@ -106,10 +106,10 @@ mod tests {
         let term = 1;
         let content = 1;
         let state = 1;
-        SimEvent::EntryApplied { node, index, term, content, state, broken: None }
+        SimEvent::EntryApplied { node, index, term, content, state, broken_invariant: None }
     }
 
-    fn verdict(events: Vec<SimEvent>) -> Result<(), String> {
+    fn result_of(events: Vec<SimEvent>) -> Result<(), String> {
         let events: Vec<_> = (1..).zip(events).collect();
         check_events(&mut LogDurabilityChecker::default(), &events)
     }
@@ -117,27 +117,30 @@ mod tests {
     #[test]
     fn a_lost_entry_is_detected() {
         let saved = |term, last| SimEvent::EntriesSaved { node: NODE, term, last };
-        assert!(verdict(vec![saved(1, 8), opened(1, 8), takes_part()]).is_ok());
-        assert!(verdict(vec![saved(1, 8), opened(1, 7)]).is_ok(), "it takes no part");
-        assert!(verdict(vec![saved(1, 8), opened(1, 7), takes_part()]).is_err());
+        assert!(result_of(vec![saved(1, 8), opened(1, 8), takes_part()]).is_ok());
+        assert!(result_of(vec![saved(1, 8), opened(1, 7)]).is_ok(), "it takes no part");
+        assert!(result_of(vec![saved(1, 8), opened(1, 7), takes_part()]).is_err());
         let dropped = SimEvent::EntriesDropped { node: NODE, first: 6, term: 1 };
         let events = vec![saved(1, 7), dropped, saved(1, 8), opened(2, 5), takes_part()];
-        assert!(verdict(events).is_ok(), "they had been given up");
+        assert!(result_of(events).is_ok(), "they had been given up");
     }
 
     #[test]
     fn log_damage_without_a_fault_is_detected() {
-        let damaged =
-            |spoilt| SimEvent::LogDamaged { node: NODE, spoilt, why: "damaged".to_owned() };
-        assert!(verdict(vec![damaged(true)]).is_ok());
-        assert!(verdict(vec![damaged(false)]).is_err());
+        let damaged = |has_lost_data| SimEvent::LogDamaged {
+            node: NODE,
+            has_lost_data,
+            reason: "damaged".to_owned(),
+        };
+        assert!(result_of(vec![damaged(true)]).is_ok());
+        assert!(result_of(vec![damaged(false)]).is_err());
     }
 
     #[test]
     fn a_lost_vote_is_detected() {
         let saved = || SimEvent::VoteSaved { node: NODE, term: 3 };
-        assert!(verdict(vec![saved(), opened(3, 7), takes_part()]).is_ok());
-        assert!(verdict(vec![saved(), opened(4, 7), takes_part()]).is_ok());
-        assert!(verdict(vec![saved(), opened(2, 7), takes_part()]).is_err());
+        assert!(result_of(vec![saved(), opened(3, 7), takes_part()]).is_ok());
+        assert!(result_of(vec![saved(), opened(4, 7), takes_part()]).is_ok());
+        assert!(result_of(vec![saved(), opened(2, 7), takes_part()]).is_err());
     }
 }

@@ -13,11 +13,15 @@ impl Checker for StorageLeaseChecker {
 
     fn observe(&mut self, _at: SimTime, event: &SimEvent) -> Result<(), String> {
         match event {
-            SimEvent::Submitted { number, by, op, lease_held: false, excused: false }
-                if op.changes_data() && by.open.is_some() =>
-            {
-                Err(format!("operation {number} of {by:?} ({op:?}) was sent without a node lease"))
-            }
+            SimEvent::StorageSubmitted {
+                number,
+                issuer,
+                op,
+                lease_held: false,
+                was_frozen: false,
+            } if op.changes_data() && issuer.open.is_some() => Err(format!(
+                "operation {number} of {issuer:?} ({op:?}) was sent without a node lease"
+            )),
             _ => Ok(()),
         }
     }
@@ -30,12 +34,12 @@ mod tests {
 
     #[test]
     fn a_storage_call_without_a_node_lease_is_detected() {
-        let submitted = |lease_held, excused| SimEvent::Submitted {
+        let submitted = |lease_held, was_frozen| SimEvent::StorageSubmitted {
             number: 1,
-            by: by(1, 1, 1, 1),
+            issuer: issued_by(1, 1, 1, 1),
             op: write_op(0),
             lease_held,
-            excused,
+            was_frozen,
         };
         let events = [(1, submitted(true, false)), (2, submitted(false, true))];
         assert!(check_events(&mut StorageLeaseChecker, &events).is_ok());

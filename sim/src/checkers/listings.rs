@@ -28,18 +28,18 @@ impl Checker for ListingChecker {
             ClientEvent::NameChanging { path, .. } => {
                 self.path_states.insert(path.clone(), None);
             }
-            ClientEvent::NameChanged { path, there } => {
-                self.path_states.insert(path.clone(), Some((*there, at)));
+            ClientEvent::NameChanged { path, exists } => {
+                self.path_states.insert(path.clone(), Some((*exists, at)));
             }
             ClientEvent::Listed { dir, paths, invoked, cached } => {
                 let in_directory =
                     self.path_states.iter().filter(|(path, _)| path.starts_with(dir));
                 for (path, state) in in_directory {
-                    if let Some((there, since)) = state
+                    if let Some((exists, since)) = state
                         && since < invoked
-                        && paths.contains(path) != *there
+                        && paths.contains(path) != *exists
                     {
-                        let actual = if *there { "is there" } else { "is gone" };
+                        let actual = if *exists { "is there" } else { "is gone" };
                         return Err(format!(
                             "{path} {actual} since {since:?}, and the listing that {client:?} asked for \
                              at {invoked:?} (cached: {cached}) says otherwise"
@@ -67,20 +67,20 @@ mod tests {
         client(2, ClientEvent::Listed { dir, paths, invoked, cached: false })
     }
 
-    fn changed(path: &str, there: bool) -> SimEvent {
-        client(1, ClientEvent::NameChanged { path: path.to_owned(), there })
+    fn changed(path: &str, exists: bool) -> SimEvent {
+        client(1, ClientEvent::NameChanged { path: path.to_owned(), exists })
     }
 
     #[test]
     fn missing_and_removed_names_in_a_listing_are_detected() {
-        let verdict = |last| {
+        let result_of = |last| {
             let events = [(1, changed("d\\a", true)), (2, changed("d\\b", false)), (9, last)];
             check_events(&mut ListingChecker::default(), &events)
         };
-        assert!(verdict(listed(&["d\\a", "d\\of-others"], 5)).is_ok());
-        assert!(verdict(listed(&[], 5)).is_err());
-        assert!(verdict(listed(&[], 1)).is_ok(), "it was made meanwhile");
-        assert!(verdict(listed(&["d\\a", "d\\b"], 5)).is_err());
+        assert!(result_of(listed(&["d\\a", "d\\of-others"], 5)).is_ok());
+        assert!(result_of(listed(&[], 5)).is_err());
+        assert!(result_of(listed(&[], 1)).is_ok(), "it was made meanwhile");
+        assert!(result_of(listed(&["d\\a", "d\\b"], 5)).is_err());
     }
 
     #[test]

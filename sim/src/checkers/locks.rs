@@ -84,10 +84,11 @@ impl LockExclusionChecker {
     fn on_handle_confirmed(&mut self, handle: SimHandleId, sent: SimTime) -> Result<(), String> {
         for (block, locks) in &mut self.locks {
             for lock in locks.iter_mut().filter(|lock| lock.handle == handle) {
-                if let Some((at, what)) = lock.possible_violations.iter().find(|(at, _)| *at < sent)
+                if let Some((at, description)) =
+                    lock.possible_violations.iter().find(|(at, _)| *at < sent)
                 {
                     return Err(format!(
-                        "{handle:?} holds {block:?} since {:?}, and at {at:?} {what}",
+                        "{handle:?} holds {block:?} since {:?}, and at {at:?} {description}",
                         lock.since
                     ));
                 }
@@ -110,13 +111,13 @@ impl Checker for LockExclusionChecker {
 
     fn observe(&mut self, at: SimTime, event: &SimEvent) -> Result<(), String> {
         match event {
-            SimEvent::Applied {
-                by,
+            SimEvent::StorageApplied {
+                issuer,
                 op: RecordedStorageOp::Write { offset, length, .. },
                 ok: true,
                 ..
             } => {
-                if let Some((open, _)) = by.open {
+                if let Some((open, _)) = issuer.open {
                     self.on_write_applied(at, open, *offset, *length);
                 }
             }
@@ -134,10 +135,10 @@ impl Checker for LockExclusionChecker {
                     let locks = self.locks.entry(block.clone()).or_default();
                     locks.retain(|lock| lock.handle != *handle);
                 }
-                ClientEvent::CloseInvoked { handle } | ClientEvent::Lost { handle, .. } => {
+                ClientEvent::CloseInvoked { handle } | ClientEvent::HandleLost { handle, .. } => {
                     self.on_handle_closed(*handle);
                 }
-                ClientEvent::Confirmed { handle, sent } => {
+                ClientEvent::HandleConfirmed { handle, sent } => {
                     return self.on_handle_confirmed(*handle, *sent);
                 }
                 _ => {}
@@ -160,7 +161,7 @@ mod tests {
     }
 
     fn confirmed(handle: u64, sent: u64) -> SimEvent {
-        client(1, ClientEvent::Confirmed { handle: SimHandleId(handle), sent: ms(sent) })
+        client(1, ClientEvent::HandleConfirmed { handle: SimHandleId(handle), sent: ms(sent) })
     }
 
     #[test]
@@ -176,20 +177,24 @@ mod tests {
 
     #[test]
     fn a_read_of_what_another_client_has_locked_is_detected() {
-        let verdict = |holder, invoked| {
+        let result_of = |holder, invoked| {
             let events =
                 [(2, locked(holder, 1, 1)), (5, read(2, 0, invoked)), (9, confirmed(1, 8))];
             check_events(&mut LockExclusionChecker::default(), &events)
         };
-        assert!(verdict(1, 3).is_err());
-        assert!(verdict(1, 1).is_ok(), "the read may have come before the lock");
-        assert!(verdict(2, 3).is_ok(), "the reader has the lock");
+        assert!(result_of(1, 3).is_err());
+        assert!(result_of(1, 1).is_ok(), "the read may have come before the lock");
+        assert!(result_of(2, 3).is_ok(), "the reader has the lock");
     }
 
     #[test]
     fn a_write_into_the_lock_of_another_client_is_detected() {
-        let written =
-            SimEvent::Applied { number: 1, by: by(2, 1, 20, 1), op: write_op(100), ok: true };
+        let written = SimEvent::StorageApplied {
+            number: 1,
+            issuer: issued_by(2, 1, 20, 1),
+            op: write_op(100),
+            ok: true,
+        };
         let events =
             [(1, opened(2, 2, 20, None)), (2, locked(1, 1, 1)), (5, written), (9, confirmed(1, 8))];
         assert!(check_events(&mut LockExclusionChecker::default(), &events).is_err());

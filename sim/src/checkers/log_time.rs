@@ -26,7 +26,7 @@ impl Checker for LogTimeChecker {
     }
 
     fn observe(&mut self, at: SimTime, event: &SimEvent) -> Result<(), String> {
-        let SimEvent::TimePassed { log } = event else { return Ok(()) };
+        let SimEvent::LogTimeAdvanced { log } = event else { return Ok(()) };
         if *log < self.last_log_time {
             return Err(format!(
                 "replicated time went back from {:?} to {log:?}",
@@ -61,18 +61,18 @@ mod tests {
 
     #[test]
     fn replicated_time_that_is_fast_or_goes_back_is_detected() {
-        let passed = |log| SimEvent::TimePassed { log: ms(log) };
-        let verdict =
+        let passed = |log| SimEvent::LogTimeAdvanced { log: ms(log) };
+        let result_of =
             |events: &[(u64, SimEvent)]| check_events(&mut LogTimeChecker::default(), events);
-        assert!(verdict(&[(1000, passed(10)), (9000, passed(7000))]).is_ok());
-        assert!(verdict(&[(1000, passed(10)), (9000, passed(9000))]).is_err());
-        assert!(verdict(&[(1000, passed(10)), (9000, passed(9))]).is_err());
+        assert!(result_of(&[(1000, passed(10)), (9000, passed(7000))]).is_ok());
+        assert!(result_of(&[(1000, passed(10)), (9000, passed(9000))]).is_err());
+        assert!(result_of(&[(1000, passed(10)), (9000, passed(9))]).is_err());
         // The first comparison was late.
         assert!(
-            verdict(&[(9000, passed(10)), (9002, passed(1200)), (19002, passed(11200))]).is_ok()
+            result_of(&[(9000, passed(10)), (9002, passed(1200)), (19002, passed(11200))]).is_ok()
         );
         assert!(
-            verdict(&[(9000, passed(10)), (9002, passed(1200)), (19002, passed(12200))]).is_err()
+            result_of(&[(9000, passed(10)), (9002, passed(1200)), (19002, passed(12200))]).is_err()
         );
     }
 }

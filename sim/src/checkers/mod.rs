@@ -53,14 +53,14 @@ pub struct CheckerViolation {
     /// The checker that found the violation.
     pub checker: &'static str,
     /// Description of the violation.
-    pub what: String,
+    pub description: String,
     /// True if something did not continue, rather than a promise being broken.
     pub is_liveness: bool,
 }
 
 impl fmt::Display for CheckerViolation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.checker, self.what)
+        write!(f, "{}: {}", self.checker, self.description)
     }
 }
 
@@ -145,9 +145,9 @@ impl CheckerSet {
     ) -> Result<(), CheckerViolation> {
         for checker in &mut self.0 {
             let checker = checker.as_mut();
-            check(checker).map_err(|what| CheckerViolation {
+            check(checker).map_err(|description| CheckerViolation {
                 checker: checker.name(),
-                what,
+                description,
                 is_liveness: checker.is_liveness(),
             })?;
         }

@@ -27,7 +27,7 @@ impl Checker for ProgressChecker {
     fn observe(&mut self, _at: SimTime, event: &SimEvent) -> Result<(), String> {
         let (client, event) = match event {
             SimEvent::Client { client, event } => (client, event),
-            SimEvent::Unsettled { what } => return Err(what.clone()),
+            SimEvent::NotRecovered { description } => return Err(description.clone()),
             SimEvent::HistoryPassed { .. } => {
                 self.histories += 1;
                 return Ok(());
@@ -37,8 +37,8 @@ impl Checker for ProgressChecker {
         match event {
             ClientEvent::Opened { .. } => self.opens += 1,
             ClientEvent::WriteEnded { .. } => self.writes += 1,
-            ClientEvent::Done { finished, why } => {
-                self.client_results.insert(*client, (*finished, why.clone()));
+            ClientEvent::Done { finished, reason } => {
+                self.client_results.insert(*client, (*finished, reason.clone()));
             }
             _ => {}
         }
@@ -47,8 +47,8 @@ impl Checker for ProgressChecker {
 
     fn finish(&mut self, at: SimTime) -> Result<(), String> {
         let stuck = self.client_results.iter().find(|(_, (finished, _))| !finished);
-        if let Some((client, (_, why))) = stuck {
-            return Err(format!("{client:?} had not finished {at:?} into the run: {why}"));
+        if let Some((client, (_, reason))) = stuck {
+            return Err(format!("{client:?} had not finished {at:?} into the run: {reason}"));
         }
         let has_worked = !self.client_results.is_empty() && self.opens > 0 && self.writes > 0;
         if !has_worked && self.histories == 0 {
@@ -70,19 +70,19 @@ mod tests {
 
     #[test]
     fn a_node_that_does_not_return_is_detected() {
-        let event = SimEvent::Unsettled { what: "node 2 is not back".to_owned() };
-        let verdict = check_events(
+        let event = SimEvent::NotRecovered { description: "node 2 is not back".to_owned() };
+        let result = check_events(
             &mut ProgressChecker::default(),
-            &[(1, SimEvent::Healed), (40_000, event)],
+            &[(1, SimEvent::FaultsEnded), (40_000, event)],
         );
-        assert_eq!(verdict, Err("node 2 is not back".to_owned()));
+        assert_eq!(result, Err("node 2 is not back".to_owned()));
     }
 
     #[test]
     fn idle_runs_and_stuck_clients_are_detected() {
         assert!(ProgressChecker::default().finish(ms(1)).is_err());
         let mut checker = ProgressChecker::default();
-        let done = |finished| client(1, ClientEvent::Done { finished, why: "read".to_owned() });
+        let done = |finished| client(1, ClientEvent::Done { finished, reason: "read".to_owned() });
         let events = [
             (1, opened(1, 1, 1, None)),
             (2, write_invoked(1, 1, 1)),

@@ -13,7 +13,7 @@ impl Checker for ReadableLogChecker {
 
     fn observe(&mut self, _at: SimTime, event: &SimEvent) -> Result<(), String> {
         match event {
-            SimEvent::Unreadable { node, index } => {
+            SimEvent::EntryUnreadable { node, index } => {
                 Err(format!("node {node} cannot read entry {index}, which is committed"))
             }
             _ => Ok(()),
@@ -30,7 +30,7 @@ mod tests {
 
     #[test]
     fn an_unreadable_log_entry_is_detected() {
-        let event = SimEvent::Unreadable { node: NodeId(2), index: 7 };
+        let event = SimEvent::EntryUnreadable { node: NodeId(2), index: 7 };
         assert!(check_events(&mut ReadableLogChecker, &[(1, event)]).is_err());
     }
 }

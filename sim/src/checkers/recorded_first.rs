@@ -19,7 +19,7 @@ impl Checker for PersistentOpenLoggedChecker {
 
     fn observe(&mut self, _at: SimTime, event: &SimEvent) -> Result<(), String> {
         match event {
-            SimEvent::OpenMade { open } => drop(self.recorded.insert(*open)),
+            SimEvent::OpenCreated { open } => drop(self.recorded.insert(*open)),
             SimEvent::Client {
                 client,
                 event: ClientEvent::Opened { open, timeout: Some(_), .. },
@@ -41,7 +41,7 @@ mod tests {
     fn a_persistent_open_that_is_not_in_the_log_is_detected() {
         let run = |open, timeout| {
             let events =
-                [(1, SimEvent::OpenMade { open: OpenId(9) }), (2, opened(1, 1, open, timeout))];
+                [(1, SimEvent::OpenCreated { open: OpenId(9) }), (2, opened(1, 1, open, timeout))];
             check_events(&mut PersistentOpenLoggedChecker::default(), &events)
         };
         assert!(run(9, Some(1000)).is_ok());

@@ -17,15 +17,15 @@ impl Checker for DutyOutcomeChecker {
 
     fn observe(&mut self, _at: SimTime, event: &SimEvent) -> Result<(), String> {
         match event {
-            SimEvent::Applied { op, ok: true, .. }
+            SimEvent::StorageApplied { op, ok: true, .. }
                 if matches!(
                     op,
-                    RecordedStorageOp::Moved { .. } | RecordedStorageOp::Removed { .. }
+                    RecordedStorageOp::Rename { .. } | RecordedStorageOp::Remove { .. }
                 ) =>
             {
                 self.applied_steps.push(op.clone());
             }
-            SimEvent::StepEnded { step, done } => {
+            SimEvent::DutyEnded { step, done } => {
                 let before = self.applied_steps.len();
                 self.applied_steps.retain(|op| op != step);
                 if !done && self.applied_steps.len() < before {
@@ -47,10 +47,14 @@ mod tests {
 
     #[test]
     fn a_step_that_was_carried_out_and_counts_as_failed_is_detected() {
-        let step = RecordedStorageOp::Removed { file: file(1), dir: file(9), name: "a".to_owned() };
-        let applied =
-            |ok| SimEvent::Applied { number: 1, by: by(1, 1, 1, 1), op: step.clone(), ok };
-        let ended = |done| SimEvent::StepEnded { step: step.clone(), done };
+        let step = RecordedStorageOp::Remove { file: file(1), dir: file(9), name: "a".to_owned() };
+        let applied = |ok| SimEvent::StorageApplied {
+            number: 1,
+            issuer: issued_by(1, 1, 1, 1),
+            op: step.clone(),
+            ok,
+        };
+        let ended = |done| SimEvent::DutyEnded { step: step.clone(), done };
         let judge = |ok, done| {
             check_events(&mut DutyOutcomeChecker::default(), &[(1, applied(ok)), (2, ended(done))])
         };

@@ -26,11 +26,12 @@ impl Checker for ReplicaAgreementChecker {
     }
 
     fn observe(&mut self, _at: SimTime, event: &SimEvent) -> Result<(), String> {
-        let SimEvent::EntryApplied { node, index, term, content, state, broken } = event else {
+        let SimEvent::EntryApplied { node, index, term, content, state, broken_invariant } = event
+        else {
             return Ok(());
         };
-        if let Some(broken) = broken {
-            return Err(format!("after entry {index}, on {node}: {broken}"));
+        if let Some(broken_invariant) = broken_invariant {
+            return Err(format!("after entry {index}, on {node}: {broken_invariant}"));
         }
         let expected = self.first_applies.entry(*index).or_insert(FirstApply {
             node: *node,
@@ -60,7 +61,14 @@ mod tests {
     use super::*;
 
     fn applied(node: u64, index: u64, term: u64, content: u64, state: u64) -> SimEvent {
-        SimEvent::EntryApplied { node: NodeId(node), index, term, content, state, broken: None }
+        SimEvent::EntryApplied {
+            node: NodeId(node),
+            index,
+            term,
+            content,
+            state,
+            broken_invariant: None,
+        }
     }
 
     #[test]
@@ -77,8 +85,8 @@ mod tests {
     fn a_broken_invariant_is_detected() {
         let mut checker = ReplicaAgreementChecker::default();
         let mut event = applied(1, 1, 1, 1, 1);
-        let SimEvent::EntryApplied { broken, .. } = &mut event else { unreachable!() };
-        *broken = Some("two leases cache writes".to_owned());
+        let SimEvent::EntryApplied { broken_invariant, .. } = &mut event else { unreachable!() };
+        *broken_invariant = Some("two leases cache writes".to_owned());
         assert!(check_events(&mut checker, &[(1, event)]).is_err());
     }
 }

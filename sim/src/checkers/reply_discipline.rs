@@ -13,11 +13,11 @@ impl Checker for ResponseLeaseChecker {
 
     fn observe(&mut self, _at: SimTime, event: &SimEvent) -> Result<(), String> {
         match event {
-            SimEvent::Replied { life, lease_held, fenced, excused: false }
+            SimEvent::ResponseSent { incarnation, lease_held, fenced, was_frozen: false }
                 if !*lease_held || *fenced =>
             {
-                let why = if *fenced { "knows that it is fenced" } else { "has no node lease" };
-                Err(format!("{life:?} answered with success although it {why}"))
+                let reason = if *fenced { "knows that it is fenced" } else { "has no node lease" };
+                Err(format!("{incarnation:?} answered with success although it {reason}"))
             }
             _ => Ok(()),
         }
@@ -31,11 +31,11 @@ mod tests {
 
     #[test]
     fn responses_without_a_node_lease_are_detected() {
-        let replied = |lease_held, fenced| SimEvent::Replied {
-            life: life(1, 1),
+        let replied = |lease_held, fenced| SimEvent::ResponseSent {
+            incarnation: node_incarnation(1, 1),
             lease_held,
             fenced,
-            excused: false,
+            was_frozen: false,
         };
         assert!(check_events(&mut ResponseLeaseChecker, &[(1, replied(true, false))]).is_ok());
         assert!(check_events(&mut ResponseLeaseChecker, &[(1, replied(false, false))]).is_err());

@@ -12,9 +12,10 @@ impl Checker for ReclaimOwnerChecker {
 
     fn observe(&mut self, _at: SimTime, event: &SimEvent) -> Result<(), String> {
         match event {
-            SimEvent::Client { client, event: ClientEvent::Stolen { open, file } } => {
-                Err(format!("{client:?} was given open {open} of {file}, which is another's"))
-            }
+            SimEvent::Client {
+                client,
+                event: ClientEvent::ForeignOpenReclaimed { open, file },
+            } => Err(format!("{client:?} was given open {open} of {file}, which is another's")),
             _ => Ok(()),
         }
     }
@@ -29,7 +30,7 @@ mod tests {
 
     #[test]
     fn an_open_taken_by_another_client_is_detected() {
-        let event = ClientEvent::Stolen { open: OpenId(1), file: "f".to_owned() };
+        let event = ClientEvent::ForeignOpenReclaimed { open: OpenId(1), file: "f".to_owned() };
         assert!(check_events(&mut ReclaimOwnerChecker, &[(1, client(1, event))]).is_err());
     }
 }

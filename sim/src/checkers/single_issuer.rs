@@ -19,12 +19,12 @@ impl Checker for SingleIssuerChecker {
     }
 
     fn observe(&mut self, _at: SimTime, event: &SimEvent) -> Result<(), String> {
-        let SimEvent::Applied { number, by, op, .. } = event else { return Ok(()) };
-        let Some((open, generation)) = by.open else { return Ok(()) };
+        let SimEvent::StorageApplied { number, issuer, op, .. } = event else { return Ok(()) };
+        let Some((open, generation)) = issuer.open else { return Ok(()) };
         let newest = self.newest_generations.entry(open).or_insert(generation);
         if generation < *newest {
             return Err(format!(
-                "operation {number} of {by:?} ({op:?}) was applied after one of generation {newest}"
+                "operation {number} of {issuer:?} ({op:?}) was applied after one of generation {newest}"
             ));
         }
         *newest = generation;
@@ -38,7 +38,12 @@ mod tests {
     use super::*;
 
     fn applied(node: u64, generation: u64) -> SimEvent {
-        SimEvent::Applied { number: 1, by: by(node, 1, 5, generation), op: write_op(0), ok: true }
+        SimEvent::StorageApplied {
+            number: 1,
+            issuer: issued_by(node, 1, 5, generation),
+            op: write_op(0),
+            ok: true,
+        }
     }
 
     #[test]

@@ -12,8 +12,8 @@ impl Checker for StorageStallChecker {
 
     fn observe(&mut self, _at: SimTime, event: &SimEvent) -> Result<(), String> {
         match event {
-            SimEvent::LostDuringStall { node, how } => {
-                Err(format!("node {} {how}, although only the storage has stalled", node.0))
+            SimEvent::NodeLostDuringStall { node, cause } => {
+                Err(format!("node {} {cause}, although only the storage has stalled", node.0))
             }
             _ => Ok(()),
         }
@@ -29,7 +29,7 @@ mod tests {
 
     #[test]
     fn a_fence_during_a_stall_is_detected() {
-        let event = SimEvent::LostDuringStall { node: NodeId(2), how: "is fenced" };
+        let event = SimEvent::NodeLostDuringStall { node: NodeId(2), cause: "is fenced" };
         assert!(check_events(&mut StorageStallChecker, &[(1, event)]).is_err());
     }
 }

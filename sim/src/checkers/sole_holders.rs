@@ -42,13 +42,13 @@ impl Checker for ExclusiveOpenChecker {
     fn observe(&mut self, at: SimTime, event: &SimEvent) -> Result<(), String> {
         let SimEvent::Client { event, .. } = event else { return Ok(()) };
         match event {
-            ClientEvent::OpenedAlone { handle, file, invoked } => {
+            ClientEvent::OpenedUnshared { handle, file, invoked } => {
                 self.on_opened(at, *handle, file, *invoked);
             }
-            ClientEvent::CloseInvoked { handle } | ClientEvent::Lost { handle, .. } => {
+            ClientEvent::CloseInvoked { handle } | ClientEvent::HandleLost { handle, .. } => {
                 self.on_handle_closed(*handle);
             }
-            ClientEvent::Confirmed { handle, sent } => {
+            ClientEvent::HandleConfirmed { handle, sent } => {
                 let successor = self.successors.get(handle).filter(|(_, since)| since < sent);
                 if let Some((successor, since)) = successor {
                     return Err(format!(
@@ -72,22 +72,22 @@ mod tests {
         let handle = SimHandleId(handle);
         let file = "f".to_owned();
         let invoked = ms(invoked);
-        client(handle.0 as u8, ClientEvent::OpenedAlone { handle, file, invoked })
+        client(handle.0 as u8, ClientEvent::OpenedUnshared { handle, file, invoked })
     }
 
     fn confirmed(handle: u64, sent: u64) -> SimEvent {
-        client(1, ClientEvent::Confirmed { handle: SimHandleId(handle), sent: ms(sent) })
+        client(1, ClientEvent::HandleConfirmed { handle: SimHandleId(handle), sent: ms(sent) })
     }
 
     #[test]
     fn a_second_holder_of_an_unshared_file_is_detected() {
         let two = [(2, opened_exclusively(1, 1)), (6, opened_exclusively(2, 5))];
-        let verdict = |last: SimEvent| {
+        let result_of = |last: SimEvent| {
             let events = [two[0].clone(), two[1].clone(), (9, last)];
             check_events(&mut ExclusiveOpenChecker::default(), &events)
         };
-        assert!(verdict(confirmed(2, 8)).is_ok());
-        assert!(verdict(confirmed(1, 5)).is_ok(), "it was asked before");
-        assert!(verdict(confirmed(1, 8)).is_err());
+        assert!(result_of(confirmed(2, 8)).is_ok());
+        assert!(result_of(confirmed(1, 5)).is_ok(), "it was asked before");
+        assert!(result_of(confirmed(1, 8)).is_err());
     }
 }

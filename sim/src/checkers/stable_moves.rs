@@ -15,11 +15,11 @@ pub struct SyncBeforeReleaseChecker {
 }
 
 impl SyncBeforeReleaseChecker {
-    fn check_use(&self, by: &StorageIssuer) -> Result<(), String> {
-        match by.open.and_then(|(open, _)| self.unsynced.get_key_value(&open)) {
-            Some((open, (writer, _))) if writer.life != by.life => Err(format!(
+    fn check_use(&self, issuer: &StorageIssuer) -> Result<(), String> {
+        match issuer.open.and_then(|(open, _)| self.unsynced.get_key_value(&open)) {
+            Some((open, (writer, _))) if writer.incarnation != issuer.incarnation => Err(format!(
                 "{:?} uses open {open} although {:?} has not synced its writes",
-                by.life, writer.life
+                issuer.incarnation, writer.incarnation
             )),
             _ => Ok(()),
         }
@@ -33,26 +33,33 @@ impl Checker for SyncBeforeReleaseChecker {
 
     fn observe(&mut self, _at: SimTime, event: &SimEvent) -> Result<(), String> {
         match event {
-            SimEvent::Submitted { by, .. } => return self.check_use(by),
-            SimEvent::Applied {
-                by,
+            SimEvent::StorageSubmitted { issuer, .. } => return self.check_use(issuer),
+            SimEvent::StorageApplied {
+                issuer,
                 op: RecordedStorageOp::Write { file, stable: false, .. },
                 ok: true,
                 ..
             } => {
-                self.unsynced.extend(by.open.map(|(open, _)| (open, (*by, *file))));
+                self.unsynced.extend(issuer.open.map(|(open, _)| (open, (*issuer, *file))));
             }
-            SimEvent::Applied { by, op: RecordedStorageOp::Sync { file }, ok: true, .. } => {
-                self.unsynced
-                    .retain(|_, (writer, written)| writer.life != by.life || written != file);
+            SimEvent::StorageApplied {
+                issuer,
+                op: RecordedStorageOp::Sync { file },
+                ok: true,
+                ..
+            } => {
+                self.unsynced.retain(|_, (writer, written)| {
+                    writer.incarnation != issuer.incarnation || written != file
+                });
             }
             // Unsynced data may be lost with its node.
-            SimEvent::LifeEnded { life, .. } => {
-                self.unsynced.retain(|_, (writer, _)| writer.life != *life);
+            SimEvent::IncarnationEnded { incarnation, .. } => {
+                self.unsynced.retain(|_, (writer, _)| writer.incarnation != *incarnation);
             }
-            SimEvent::VolumeGivenUp { life, volume, .. } => {
-                self.unsynced
-                    .retain(|_, (writer, _)| (writer.life, writer.volume) != (*life, *volume));
+            SimEvent::VolumeFenced { incarnation, volume, .. } => {
+                self.unsynced.retain(|_, (writer, _)| {
+                    (writer.incarnation, writer.volume) != (*incarnation, *volume)
+                });
             }
             _ => {}
         }
@@ -67,21 +74,31 @@ mod tests {
 
     #[test]
     fn an_open_that_moves_with_unsynced_writes_is_detected() {
-        let applied =
-            |node, op| SimEvent::Applied { number: 1, by: by(node, 1, 7, 1), op, ok: true };
-        let verdict = |stable, synced_by| {
+        let applied = |node, op| SimEvent::StorageApplied {
+            number: 1,
+            issuer: issued_by(node, 1, 7, 1),
+            op,
+            ok: true,
+        };
+        let result_of = |stable, synced_by| {
             let write = RecordedStorageOp::Write { file: file(1), offset: 0, length: 512, stable };
-            let by = by(2, 1, 7, 2);
-            let op = RecordedStorageOp::Look;
-            let used = SimEvent::Submitted { number: 3, by, op, lease_held: true, excused: false };
+            let issuer = issued_by(2, 1, 7, 2);
+            let op = RecordedStorageOp::Lookup;
+            let used = SimEvent::StorageSubmitted {
+                number: 3,
+                issuer,
+                op,
+                lease_held: true,
+                was_frozen: false,
+            };
             let sync = applied(synced_by, RecordedStorageOp::Sync { file: file(1) });
             check_events(
                 &mut SyncBeforeReleaseChecker::default(),
                 &[(1, applied(1, write)), (2, sync), (3, used)],
             )
         };
-        assert!(verdict(false, 3).is_err());
-        assert!(verdict(false, 1).is_ok());
-        assert!(verdict(true, 3).is_ok());
+        assert!(result_of(false, 3).is_err());
+        assert!(result_of(false, 1).is_ok());
+        assert!(result_of(true, 3).is_ok());
     }
 }

@@ -26,7 +26,7 @@ impl Checker for RecoveryTimeChecker {
 
     fn observe(&mut self, at: SimTime, event: &SimEvent) -> Result<(), String> {
         match event {
-            SimEvent::Healed => self.healed_at = Some(at),
+            SimEvent::FaultsEnded => self.healed_at = Some(at),
             SimEvent::Client { client, event: ClientEvent::Done { finished: true, .. } } => {
                 let elapsed = self.healed_at.map(|healed_at| at - healed_at).unwrap_or_default();
                 if elapsed > FINISH_TIME_MAX {
@@ -46,14 +46,14 @@ mod tests {
 
     #[test]
     fn a_client_that_waits_for_a_timeout_is_detected() {
-        let done = client(1, ClientEvent::Done { finished: true, why: String::new() });
-        let verdict = |at| {
+        let done = client(1, ClientEvent::Done { finished: true, reason: String::new() });
+        let result_of = |at| {
             check_events(
                 &mut RecoveryTimeChecker::default(),
-                &[(1_000, SimEvent::Healed), (at, done.clone())],
+                &[(1_000, SimEvent::FaultsEnded), (at, done.clone())],
             )
         };
-        assert!(verdict(9_000).is_ok());
-        assert!(verdict(37_000).is_err());
+        assert!(result_of(9_000).is_ok());
+        assert!(result_of(37_000).is_err());
     }
 }

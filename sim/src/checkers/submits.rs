@@ -13,7 +13,7 @@ impl Checker for ResubmissionChecker {
 
     fn observe(&mut self, _at: SimTime, event: &SimEvent) -> Result<(), String> {
         match event {
-            SimEvent::CarriedOutAfterRefusal { index, command } => {
+            SimEvent::AppliedAfterRefusal { index, command } => {
                 Err(format!("entry {index} carries out {command}, which had been refused before"))
             }
             _ => Ok(()),
@@ -28,7 +28,7 @@ mod tests {
 
     #[test]
     fn a_refused_command_that_is_carried_out_later_is_detected() {
-        let event = SimEvent::CarriedOutAfterRefusal { index: 7, command: "Lock".to_owned() };
+        let event = SimEvent::AppliedAfterRefusal { index: 7, command: "Lock".to_owned() };
         assert!(check_events(&mut ResubmissionChecker, &[(1, event)]).is_err());
     }
 }

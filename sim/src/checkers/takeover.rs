@@ -13,9 +13,9 @@ impl Checker for TakeoverChecker {
 
     fn observe(&mut self, _at: SimTime, event: &SimEvent) -> Result<(), String> {
         match event {
-            SimEvent::TakenFromTheLiving { open, life } => {
-                Err(format!("open {open} was taken from {life:?}, which has not given it up"))
-            }
+            SimEvent::OpenTakenWithoutFence { open, incarnation } => Err(format!(
+                "open {open} was taken from {incarnation:?}, which has not given it up"
+            )),
             _ => Ok(()),
         }
     }
@@ -30,7 +30,10 @@ mod tests {
 
     #[test]
     fn a_takeover_without_a_proof_is_detected() {
-        let event = SimEvent::TakenFromTheLiving { open: OpenId(3), life: life(1, 1) };
+        let event = SimEvent::OpenTakenWithoutFence {
+            open: OpenId(3),
+            incarnation: node_incarnation(1, 1),
+        };
         assert!(check_events(&mut TakeoverChecker, &[(1, event)]).is_err());
     }
 }

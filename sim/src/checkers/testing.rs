@@ -15,13 +15,13 @@ pub fn ms(millis: u64) -> SimTime {
     Duration::from_millis(millis)
 }
 
-pub fn life(node: u64, incarnation: u64) -> NodeIncarnation {
+pub fn node_incarnation(node: u64, incarnation: u64) -> NodeIncarnation {
     NodeIncarnation { node: NodeId(node), number: Incarnation(incarnation) }
 }
 
-pub fn by(node: u64, incarnation: u64, open: u64, generation: u64) -> StorageIssuer {
+pub fn issued_by(node: u64, incarnation: u64, open: u64, generation: u64) -> StorageIssuer {
     let open = Some((OpenId(open), generation));
-    StorageIssuer { life: life(node, incarnation), volume: VolumeId(1), open }
+    StorageIssuer { incarnation: node_incarnation(node, incarnation), volume: VolumeId(1), open }
 }
 
 pub fn file(number: u128) -> FileKey {

@@ -64,13 +64,13 @@ impl Checker for ChangeNotifyChecker {
                 let creation = NameCreation { invoked_at: at, acknowledged_at: None };
                 self.creations.entry(path.clone()).or_default().push(creation);
             }
-            ClientEvent::NameChanged { path, there: true } => {
+            ClientEvent::NameChanged { path, exists: true } => {
                 if let Some(creation) = self.creations.get_mut(path).and_then(|all| all.last_mut())
                 {
                     creation.acknowledged_at = Some(at);
                 }
             }
-            ClientEvent::WatchBegins { handle, dir } => {
+            ClientEvent::WatchStarted { handle, dir } => {
                 let watch = DirectoryWatch {
                     dir: dir.clone(),
                     since: at,
@@ -78,12 +78,12 @@ impl Checker for ChangeNotifyChecker {
                 };
                 self.watches.insert(*handle, watch);
             }
-            ClientEvent::WatchTold { handle, appeared } => {
+            ClientEvent::WatchNotified { handle, appeared } => {
                 for path in appeared {
                     self.check_notification(*handle, path)?;
                 }
             }
-            ClientEvent::Lost { handle, .. } | ClientEvent::CloseInvoked { handle } => {
+            ClientEvent::HandleLost { handle, .. } | ClientEvent::CloseInvoked { handle } => {
                 self.watches.remove(handle);
             }
             _ => {}
@@ -106,19 +106,19 @@ mod tests {
     }
 
     fn created(name: &str) -> SimEvent {
-        client(1, ClientEvent::NameChanged { path: path(name), there: true })
+        client(1, ClientEvent::NameChanged { path: path(name), exists: true })
     }
 
     fn notified(names: &[&str]) -> SimEvent {
         let appeared = names.iter().map(|name| path(name)).collect();
-        client(2, ClientEvent::WatchTold { handle: SimHandleId(7), appeared })
+        client(2, ClientEvent::WatchNotified { handle: SimHandleId(7), appeared })
     }
 
     #[test]
     fn a_missing_change_notification_is_detected() {
-        let verdict = |last| {
+        let result_of = |last| {
             let started =
-                ClientEvent::WatchBegins { handle: SimHandleId(7), dir: "d\\".to_owned() };
+                ClientEvent::WatchStarted { handle: SimHandleId(7), dir: "d\\".to_owned() };
             let events = [
                 (1, creation("old")),
                 (2, created("old")),
@@ -130,9 +130,9 @@ mod tests {
             ];
             check_events(&mut ChangeNotifyChecker::default(), &events)
         };
-        assert!(verdict(notified(&["a", "b"])).is_ok());
-        assert!(verdict(notified(&["a"])).is_ok());
-        assert!(verdict(notified(&["b"])).is_err());
-        assert!(verdict(notified(&["b", "a"])).is_err(), "in the order of the log");
+        assert!(result_of(notified(&["a", "b"])).is_ok());
+        assert!(result_of(notified(&["a"])).is_ok());
+        assert!(result_of(notified(&["b"])).is_err());
+        assert!(result_of(notified(&["b", "a"])).is_err(), "in the order of the log");
     }
 }

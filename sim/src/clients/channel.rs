@@ -62,9 +62,9 @@ impl ClientChannel {
         if response.is_err() && !self.is_closed() {
             let opcode = request.opcode();
             let waited = started_at.elapsed();
-            let what =
+            let description =
                 format!("{opcode:?} is not answered for {waited:?} although all nodes are well");
-            self.connection.record(ClientEvent::BadAnswer { what });
+            self.connection.record(ClientEvent::BadResponse { description });
         }
         response
     }
@@ -84,9 +84,9 @@ impl ClientChannel {
         &self,
         file_id: FileId,
         flags: LockFlags,
-        pending: Duration,
+        after_interim: Duration,
     ) -> Result<NtStatus, NoResponse> {
-        Ok(self.request(lock_request(file_id, flags), pending).await?.0)
+        Ok(self.request(lock_request(file_id, flags), after_interim).await?.0)
     }
 
     pub(super) async fn close(&self, file_id: FileId) -> Result<NtStatus, NoResponse> {
@@ -135,7 +135,7 @@ impl SimClient {
             share: identity.share,
             user: USER,
             segment_seed: None,
-            timeout: self.context.plan.workload.patience,
+            timeout: self.context.plan.workload.response_timeout,
         };
         let address = SocketAddr::new(node_ip(node), SMB_PORT);
         let session =

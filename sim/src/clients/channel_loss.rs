@@ -38,8 +38,10 @@ impl SimClient {
             let close_after = Duration::from_micros(self.extra_random.below(3_000));
             match lose_channel(&mut channel, &second, file, close_after).await {
                 Ok(None) => {}
-                Ok(Some(what)) => {
-                    self.record(ClientEvent::BadAnswer { what: format!("{name}: {what}") });
+                Ok(Some(description)) => {
+                    self.record(ClientEvent::BadResponse {
+                        description: format!("{name}: {description}"),
+                    });
                     break;
                 }
                 Err(NoResponse) => break,
@@ -79,8 +81,8 @@ async fn lose_channel(
         match response? {
             NtStatus::SUCCESS => {}
             status => {
-                let what = format!("a WRITE after a lost channel is answered by {status}");
-                return Ok(Some(what));
+                let description = format!("a WRITE after a lost channel is answered by {status}");
+                return Ok(Some(description));
             }
         }
     }

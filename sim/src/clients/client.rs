@@ -64,7 +64,8 @@ impl SimClient {
         let extra_random =
             client_random(RandomStream::ClientOptions.derive_seed(context.plan.seed), id);
         let client_guid = random_guid(&mut random);
-        let leases = LeaseCache::new(context.plan.is_linux(id.0), context.plan.extras.restless);
+        let leases =
+            LeaseCache::new(context.plan.is_linux(id.0), context.plan.options.aggressive_clients);
         let preferred_node = 1 + random.below(context.plan.nodes);
         SimClient {
             id,
@@ -95,8 +96,9 @@ impl SimClient {
     pub(super) async fn think(&self, time: Duration) {
         self.set_activity("thinking");
         let plan = &self.context.plan;
-        let factor = if plan.faulty > SHORT_RUN_MAX { plan.workload.unhurried } else { 1 };
-        if !plan.extras.crowds {
+        let factor =
+            if plan.fault_phase > SHORT_RUN_MAX { plan.workload.long_run_slowdown } else { 1 };
+        if !plan.options.hot_files {
             return sleep(time * factor).await;
         }
         // A crowd on a file ends the pause at once.
@@ -106,9 +108,9 @@ impl SimClient {
     pub(super) fn timeouts(&self) -> ResponseTimeouts {
         let plan = &self.context.plan;
         ResponseTimeouts {
-            response: plan.workload.patience,
+            response: plan.workload.response_timeout,
             after_interim: Duration::from_millis(plan.timers.contender_wait_millis)
-                + plan.workload.patience,
+                + plan.workload.response_timeout,
             cancel_on_timeout: false,
         }
     }
@@ -128,12 +130,12 @@ impl SimClient {
 
     /// Leaves the node like a host that fails. In some runs not even the connection is closed.
     pub(super) fn leave_abruptly(&mut self) {
-        if self.context.plan.extras.half_open
+        if self.context.plan.options.half_open
             && self.extra_random.percent(60)
             && let Some(session) = &self.session
         {
             sometimes!("connection_stays_half_open");
-            session.connection.abandon();
+            session.connection.leave_half_open();
         }
         self.drop_connection();
     }
@@ -181,16 +183,16 @@ impl SimClient {
             bind_to: None,
             share: super::share_of(self.context.volume_of(self.id)),
             user: match self.context.plan.role_of(self.id.0) {
-                Some(ClientRole::Steals) => OTHER_USER,
+                Some(ClientRole::ForeignReclaimer) => OTHER_USER,
                 _ => USER,
             },
             segment_seed: self
                 .context
                 .plan
-                .extras
+                .options
                 .torn_frames
                 .then(|| self.extra_random.next_u64()),
-            timeout: self.context.plan.workload.patience,
+            timeout: self.context.plan.workload.response_timeout,
         };
         let result = logon.run(node, address, &mut self.random, &mut created_session).await;
         let previous = self.previous_session;
@@ -249,7 +251,7 @@ impl SimClient {
     /// True while an operation begun at `started_at` is worth repeating.
     pub(super) fn may_retry(&self, started_at: Instant) -> bool {
         let retry_limit = Duration::from_millis(self.context.plan.timers.contender_wait_millis)
-            + self.context.plan.workload.patience * 6;
+            + self.context.plan.workload.response_timeout * 6;
         started_at.elapsed() < retry_limit
     }
 
@@ -271,15 +273,15 @@ impl SimClient {
     }
 
     /// Handles the server's answer that a handle does not exist.
-    pub(super) fn on_handle_lost(&mut self, id: SimHandleId, response: NtStatus) {
+    pub(super) fn on_handle_lost(&mut self, id: SimHandleId, status: NtStatus) {
         if let Some(handle) = self.handles.get(&id) {
             // If the response to a CLOSE was lost, the missing handle is no violation.
             if !handle.is_closing && handle.file_id.is_some() {
                 let confirmed = handle.confirmed_at;
-                self.record(ClientEvent::Lost {
+                self.record(ClientEvent::HandleLost {
                     handle: id,
                     confirmed,
-                    answer: response.to_string(),
+                    response: status.to_string(),
                 });
             }
         }
@@ -291,6 +293,6 @@ impl SimClient {
         if let Some(handle) = self.handles.get_mut(&id) {
             handle.confirmed_at = sent;
         }
-        self.record(ClientEvent::Confirmed { handle: id, sent });
+        self.record(ClientEvent::HandleConfirmed { handle: id, sent });
     }
 }

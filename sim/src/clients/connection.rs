@@ -131,7 +131,7 @@ impl SimConnection {
     }
 
     /// When the connection is closed later, the server gets no notice.
-    pub fn abandon(&self) {
+    pub fn leave_half_open(&self) {
         self.0.abandoned.store(true, Ordering::Relaxed);
     }
 
@@ -211,8 +211,8 @@ impl SmbConnection for SimConnection {
         self.0.state.lock().background_envelope.tree = tree;
     }
 
-    fn report_violation(&self, what: String) {
-        self.0.report_bad_response(what);
+    fn report_violation(&self, description: String) {
+        self.0.report_bad_response(description);
     }
 }
 
@@ -236,8 +236,8 @@ impl SharedConnection {
         }
     }
 
-    fn report_bad_response(&self, what: String) {
-        self.recorder.record_client_event(self.client, ClientEvent::BadAnswer { what });
+    fn report_bad_response(&self, description: String) {
+        self.recorder.record_client_event(self.client, ClientEvent::BadResponse { description });
     }
 
     async fn send_all(
@@ -376,8 +376,10 @@ impl SharedConnection {
         }
         match acknowledged.filter(|_| !interim) {
             Some((key, epoch)) if header.status.is_success() => {
-                self.recorder
-                    .record_client_event(self.client, ClientEvent::BreakEnded { key, epoch });
+                self.recorder.record_client_event(
+                    self.client,
+                    ClientEvent::AcknowledgementAccepted { key, epoch },
+                );
             }
             Some((key, _)) => self.leases.lock().on_acknowledgement_refused(key),
             None => {}
@@ -432,7 +434,8 @@ impl SharedConnection {
         drop(leases);
         let to = notification.new_lease_state;
         let epoch = notification.new_epoch;
-        self.recorder.record_client_event(self.client, ClientEvent::BreakPutOff { key, to, epoch });
+        self.recorder
+            .record_client_event(self.client, ClientEvent::BreakDeferred { key, to, epoch });
         // A number that differs between breaks, but not between two runs of a plan.
         let number = u64::from(notification.new_epoch) * 7 + self.state.lock().next_id * 13;
         let delay = number % delay_max;
@@ -463,8 +466,10 @@ impl SharedConnection {
         }
         let key = notification.lease_key;
         let epoch = notification.new_epoch;
-        self.recorder
-            .record_client_event(self.client, ClientEvent::Acknowledging { key, to: state, epoch });
+        self.recorder.record_client_event(
+            self.client,
+            ClientEvent::AcknowledgementSent { key, to: state, epoch },
+        );
         let acknowledgement = OplockBreakAcknowledgment::Lease(LeaseBreak {
             flags: 0,
             lease_key: key,

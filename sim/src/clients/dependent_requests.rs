@@ -23,7 +23,7 @@ impl SimClient {
         let Some(channel) = self.current_channel() else { return };
         match self.run_dependent_requests(&channel).await {
             Ok(Ok(())) => {}
-            Ok(Err(what)) => self.record(ClientEvent::BadAnswer { what }),
+            Ok(Err(description)) => self.record(ClientEvent::BadResponse { description }),
             // The node may have been fenced during the faults, and learn that only now.
             Err(NoResponse) => self.drop_connection(),
         }

@@ -17,14 +17,14 @@ impl SimClient {
             self.ensure_connected().await;
             self.set_activity("stealing");
             let volume = self.context.volume_of(self.id);
-            if let Some(open) = self.context.published_opens(volume, &mut self.extra_random) {
+            if let Some(open) = self.context.random_published_open(volume, &mut self.extra_random) {
                 let lease = open.lease.map(|key| (key, LeaseState::RH, 1));
                 let result =
                     self.request(reconnect_request(&open, lease), false, self.timeouts()).await;
                 if let Ok((NtStatus::SUCCESS, Response::Create(_))) = result {
                     let id = OpenId(open.file_id.persistent);
                     let file = open.file;
-                    self.record(ClientEvent::Stolen { open: id, file });
+                    self.record(ClientEvent::ForeignOpenReclaimed { open: id, file });
                 }
             }
             let think = Duration::from_millis(5 + self.extra_random.below(60));

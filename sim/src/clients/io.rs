@@ -108,8 +108,8 @@ impl SimClient {
                     // The status is temporary: the write may still take effect.
                     sent_before = true;
                     if !status.is_not_now() {
-                        let what = format!("a WRITE is answered by {status}");
-                        self.record(ClientEvent::BadAnswer { what });
+                        let description = format!("a WRITE is answered by {status}");
+                        self.record(ClientEvent::BadResponse { description });
                     }
                     // A repeated write needs a higher ChannelSequence, and therefore a new connection.
                     self.drop_connection();
@@ -128,7 +128,7 @@ impl SimClient {
     /// Reports a request that was refused because of another client's lock.
     fn record_lock_conflict(&self, id: SimHandleId, index: u32, sent: SimTime) {
         if let Some(handle) = self.handles.get(&id) {
-            self.record(ClientEvent::KeptOut { handle: id, block: handle.block(index), sent });
+            self.record(ClientEvent::LockConflict { handle: id, block: handle.block(index), sent });
         }
     }
 
@@ -168,8 +168,8 @@ impl SimClient {
                 Ok((status, _)) if is_open_gone(status) => return self.on_handle_lost(id, status),
                 Ok((status, _)) => {
                     if !status.is_not_now() {
-                        let what = format!("a READ is answered by {status}");
-                        self.record(ClientEvent::BadAnswer { what });
+                        let description = format!("a READ is answered by {status}");
+                        self.record(ClientEvent::BadResponse { description });
                     }
                     None
                 }
@@ -273,7 +273,7 @@ impl SimClient {
                 locks: vec![element],
             };
             let default_timeouts = self.timeouts();
-            let after_interim = match self.context.plan.extras.impatient {
+            let after_interim = match self.context.plan.options.cancels_lock_waits {
                 true => Duration::from_millis(self.extra_random.below(60)),
                 false => default_timeouts.response,
             };
@@ -296,8 +296,9 @@ impl SimClient {
                 Ok((status, _)) if status.is_not_now() => {}
                 // The client held the lock when it sent the request. Even a repeated request must succeed.
                 Ok((NtStatus::RANGE_NOT_LOCKED, _)) if action == LockAction::Unlock => {
-                    let what = format!("a lock of {block:?} is gone before it was given back");
-                    return self.record(ClientEvent::BadAnswer { what });
+                    let description =
+                        format!("a lock of {block:?} is gone before it was given back");
+                    return self.record(ClientEvent::BadResponse { description });
                 }
                 // The request was refused or cancelled. Its outcome is known.
                 Ok((status, _)) => {

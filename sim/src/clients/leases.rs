@@ -163,7 +163,7 @@ impl LeaseCache {
         let epoch = context.v2.map_or(0, |v2| v2.epoch);
         let key = context.lease_key;
         let state = context.lease_state;
-        record(ClientEvent::LeaseSeen { key, state, epoch });
+        record(ClientEvent::LeaseGranted { key, state, epoch });
         if linux {
             return lease.on_granted_to_linux(context.flags, state, epoch);
         }

@@ -17,20 +17,20 @@ impl SimClient {
                 self.run_workload().await;
                 self.write_after_faults().await;
             }
-            Some(ClientRole::Names) => self.run_name_changer().await,
-            Some(ClientRole::Watches) => self.run_watcher().await,
-            Some(ClientRole::Shows) => self.run_directory_poller().await,
-            Some(ClientRole::Steals) => self.run_foreign_reclaimer().await,
-            Some(ClientRole::Moves) => self.run_app_instance_mover().await,
-            Some(ClientRole::Quarrels) => self.run_name_conflicts().await,
-            Some(ClientRole::Reads) => self.run_reader().await,
-            Some(ClientRole::Probes) => self.run_prober().await,
+            Some(ClientRole::NameChanger) => self.run_name_changer().await,
+            Some(ClientRole::Watcher) => self.run_watcher().await,
+            Some(ClientRole::DirectoryPoller) => self.run_directory_poller().await,
+            Some(ClientRole::ForeignReclaimer) => self.run_foreign_reclaimer().await,
+            Some(ClientRole::AppInstanceMover) => self.run_app_instance_mover().await,
+            Some(ClientRole::NameContender) => self.run_name_conflicts().await,
+            Some(ClientRole::Reader) => self.run_reader().await,
+            Some(ClientRole::Prober) => self.run_prober().await,
         }
         self.move_to_next_node().await;
         self.read_everything().await;
         self.close_everything().await;
         self.set_activity("done");
-        self.record(ClientEvent::Done { finished: true, why: String::new() });
+        self.record(ClientEvent::Done { finished: true, reason: String::new() });
         if role.is_none() {
             self.run_final_checks().await;
         }

@@ -81,8 +81,8 @@ impl SimClient {
                 }
                 Ok((status, _)) if is_open_gone(status) => return self.on_handle_lost(id, status),
                 Ok((status, _)) if !status.is_not_now() => {
-                    let what = format!("a listing is answered by {status}");
-                    return self.record(ClientEvent::BadAnswer { what });
+                    let description = format!("a listing is answered by {status}");
+                    return self.record(ClientEvent::BadResponse { description });
                 }
                 Ok(_) | Err(_) => {}
             }
@@ -124,7 +124,7 @@ impl SimClient {
         let lease = self.handles.get(&id).and_then(|handle| handle.lease);
         let has_lease =
             lease.is_none_or(|key| self.leases.lock().state(key).contains(LeaseState::READ));
-        if has_lease || !self.context.plan.extras.restless {
+        if has_lease || !self.context.plan.options.aggressive_clients {
             return Some(id);
         }
         self.close(id).await;
@@ -134,7 +134,8 @@ impl SimClient {
     /// The lease of this client on the directory of a file. The client names it when it opens the file, so that its
     /// own changes do not end it.
     pub(super) fn directory_lease(&self, file: &str) -> Option<LeaseKey> {
-        let (dir, _) = file.rsplit_once('\\').filter(|_| self.context.plan.extras.restless)?;
+        let (dir, _) =
+            file.rsplit_once('\\').filter(|_| self.context.plan.options.aggressive_clients)?;
         self.handles.values().find(|handle| handle.file == dir)?.lease
     }
 
@@ -146,8 +147,8 @@ impl SimClient {
                 Some(real.map(|name| format!("{dir}{name}")).collect())
             }
             Err(error) => {
-                let what = format!("a listing that is none: {error}");
-                self.record(ClientEvent::BadAnswer { what });
+                let description = format!("a listing that is none: {error}");
+                self.record(ClientEvent::BadResponse { description });
                 None
             }
         }

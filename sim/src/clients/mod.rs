@@ -149,7 +149,7 @@ impl ClientContext {
         let now = self.recorder.now();
         let is_too_soon =
             hot_file.as_ref().is_some_and(|(_, _, since)| now < *since + HOT_FILE_INTERVAL);
-        if self.plan.extras.crowds
+        if self.plan.options.hot_files
             && !is_too_soon
             && !self.have_faults_ended()
             && file.starts_with(SHARED_FILE_PREFIX)
@@ -176,7 +176,11 @@ impl ClientContext {
     }
 
     /// A random open on the volume, from those that were remembered.
-    fn published_opens(&self, volume: VolumeId, random: &mut SimRandom) -> Option<ReclaimInfo> {
+    fn random_published_open(
+        &self,
+        volume: VolumeId,
+        random: &mut SimRandom,
+    ) -> Option<ReclaimInfo> {
         let published = self.published_opens.lock();
         let candidates: Vec<&ReclaimInfo> =
             published.iter().filter(|open| open.volume == volume).collect();

@@ -62,9 +62,9 @@ impl SimClient {
         while !self.context.have_faults_ended() && !self.context.recorder.has_violation() {
             self.ensure_connected().await;
             self.set_activity("quarrelling");
-            let session = self.session.as_ref().map(|link| link.session);
+            let session = self.session.as_ref().map(|current| current.session);
             let lost =
-                opens.extract_if(.., |opens| Some(opens.session) != session).collect::<Vec<_>>();
+                opens.extract_if(.., |open| Some(open.session) != session).collect::<Vec<_>>();
             if let Some(lease) = lost.iter().find_map(|lost| lost.open.lease) {
                 // Acknowledges a break, as if the client had received it from the node that it lost.
                 self.acknowledge_unrequested(lease).await;
@@ -90,8 +90,8 @@ impl SimClient {
             let think = Duration::from_millis(self.extra_random.below(60));
             self.think(think).await;
         }
-        for chosen in opens {
-            self.close_open(chosen).await;
+        for open in opens {
+            self.close_open(open).await;
         }
     }
 
@@ -125,7 +125,7 @@ impl SimClient {
                 self.request(request.clone(), false, timeouts).await.ok()
             }
         };
-        let session = self.session.as_ref().map(|link| link.session);
+        let session = self.session.as_ref().map(|current| current.session);
         let Some((NtStatus::SUCCESS, Response::Create(response))) = result else {
             self.forget_lease(lease);
             return None;
@@ -152,10 +152,10 @@ impl SimClient {
         &mut self,
         request: &CreateRequest,
     ) -> Option<(NtStatus, Response)> {
-        if self.context.plan.extras.half_open
-            && let Some(link) = &self.session
+        if self.context.plan.options.half_open
+            && let Some(current) = &self.session
         {
-            link.connection.abandon();
+            current.connection.leave_half_open();
         }
         let after_interim = Duration::from_millis(self.extra_random.below(60));
         let timeouts =
@@ -189,7 +189,7 @@ impl SimClient {
         let replaces = !directory && self.extra_random.percent(25);
         let persistent = self.extra_random.percent(50);
         let volatile =
-            self.context.plan.extras.delegation.is_some() && self.extra_random.percent(50);
+            self.context.plan.options.delegation.is_some() && self.extra_random.percent(50);
         CreateRequest {
             requested_oplock_level: match lease {
                 Some(_) => OplockLevel::LEASE,
@@ -255,11 +255,11 @@ impl SimClient {
         &mut self,
         request: &(impl Into<Request> + Clone),
     ) -> Option<(NtStatus, Response)> {
-        let link = self.session.as_ref()?;
+        let current = self.session.as_ref()?;
         let request: Request = request.clone().into();
         let envelope = |replay: bool| Envelope {
-            session: link.session,
-            tree: link.tree,
+            session: current.session,
+            tree: current.tree,
             channel_sequence: self.channel_sequence.wrapping_add(u16::from(replay)),
             replay,
         };
@@ -271,10 +271,10 @@ impl SimClient {
         };
         let second = async {
             sleep(delay).await;
-            link.connection.request(&request, envelope(true), timeouts).await
+            current.connection.request(&request, envelope(true), timeouts).await
         };
         let (first, second) =
-            tokio::join!(link.connection.request(&request, envelope(false), timeouts), second);
+            tokio::join!(current.connection.request(&request, envelope(false), timeouts), second);
         self.channel_sequence = self.channel_sequence.wrapping_add(1);
         let responses = [first, second].into_iter().flatten();
         responses.min_by_key(|(status, _)| *status != NtStatus::SUCCESS)
@@ -341,10 +341,10 @@ impl SimClient {
         Some(SessionOpen { session, open: ReclaimInfo { file_id: response.file_id, ..open } })
     }
 
-    async fn close_open(&mut self, held: SessionOpen) {
-        let request = CloseRequest { file_id: held.open.file_id, ..CloseRequest::default() };
+    async fn close_open(&mut self, owned: SessionOpen) {
+        let request = CloseRequest { file_id: owned.open.file_id, ..CloseRequest::default() };
         let _ = self.request(request, false, self.capped_timeouts()).await;
-        self.forget_lease(held.open.lease);
+        self.forget_lease(owned.open.lease);
     }
 
     fn forget_lease(&self, lease: Option<LeaseKey>) {

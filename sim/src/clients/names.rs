@@ -43,14 +43,14 @@ impl SimClient {
                 _ => {
                     self.change_random_name(&dir, &mut names).await;
                     // The server does not notify a client of its own changes.
-                    cache = cache.filter(|_| !self.context.plan.extras.restless);
+                    cache = cache.filter(|_| !self.context.plan.options.aggressive_clients);
                 }
             }
             if self.extra_random.percent(4) {
                 self.switch_node();
             }
             let think = Duration::from_millis(self.extra_random.below(80));
-            match self.context.plan.extras.restless && cache.is_some() {
+            match self.context.plan.options.aggressive_clients && cache.is_some() {
                 true => self.poll_directory(&dir, &mut cache, think).await,
                 false => self.think(think).await,
             }
@@ -70,16 +70,17 @@ impl SimClient {
             names.push(TrackedName { path, exists: false });
         }
         let mut name = names.swap_remove(self.extra_random.below(NAMES_PER_CLIENT as u64) as usize);
-        if name.exists && self.context.plan.extras.renames_in_use && self.extra_random.percent(40) {
+        if name.exists && self.context.plan.options.renames_in_use && self.extra_random.percent(40)
+        {
             let free = names.extract_if(.., |other| !other.exists).collect();
             names.extend(self.rename_in_use(name, free).await);
-            return names.retain(|name| name.exists || !self.context.plan.extras.new_names);
+            return names.retain(|name| name.exists || !self.context.plan.options.new_names);
         }
         let free = names.iter().position(|other| !other.exists);
         let exists = match (name.exists, free) {
             (false, _) => self.create_random_file(&name.path).await,
             (true, Some(free))
-                if self.context.plan.extras.links && self.extra_random.percent(30) =>
+                if self.context.plan.options.links && self.extra_random.percent(30) =>
             {
                 let to = names.swap_remove(free);
                 let (still_exists, linked) = self.link_and_remove(&name.path, &to.path).await;
@@ -95,7 +96,7 @@ impl SimClient {
             (true, _) => self.remove(&name.path).await,
         };
         // A name that is used once tells which of its creations a notification is about.
-        let is_retired = exists == Some(false) && self.context.plan.extras.new_names;
+        let is_retired = exists == Some(false) && self.context.plan.options.new_names;
         if let Some(exists) = exists.filter(|_| !is_retired) {
             name.exists = exists;
             names.push(name);
@@ -108,7 +109,7 @@ impl SimClient {
 
     /// Records that the server has confirmed the change. Returns `exists`.
     pub(super) fn record_name_changed(&self, path: &str, exists: bool) -> Option<bool> {
-        self.record(ClientEvent::NameChanged { path: path.to_owned(), there: exists });
+        self.record(ClientEvent::NameChanged { path: path.to_owned(), exists });
         (self.context.on_name_changed)();
         Some(exists)
     }
@@ -128,7 +129,7 @@ impl SimClient {
         let handle = self.open(path.to_owned(), spec).await?;
         if !delete_on_close {
             self.record_name_changed(path, true);
-            if self.context.plan.extras.restless && self.extra_random.percent(50) {
+            if self.context.plan.options.aggressive_clients && self.extra_random.percent(50) {
                 // As long as the file is open, no other notification makes up for one about its name.
                 let stays_open = Duration::from_millis(self.extra_random.below(60));
                 self.think(stays_open).await;

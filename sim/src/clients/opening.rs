@@ -28,7 +28,7 @@ impl SimClient {
         // An application's open is closed when the application moves. The client gets no notice that its lease
         // has ended with it.
         let lease = lease.filter(|_| spec.application.is_none());
-        let volatile = self.context.plan.extras.delegation.is_some()
+        let volatile = self.context.plan.options.delegation.is_some()
             && spec.application.is_none()
             && self.extra_random.percent(70);
         let spec = OpenSpec { volatile, ..spec };
@@ -131,8 +131,10 @@ impl SimClient {
                     }
                     if status == NtStatus::SHARING_VIOLATION && !spec.unshared {
                         // Every client that uses such files shares them with all others.
-                        let what = "a CREATE that shares all is refused for its share mode";
-                        self.record(ClientEvent::BadAnswer { what: what.to_owned() });
+                        let description = "a CREATE that shares all is refused for its share mode";
+                        self.record(ClientEvent::BadResponse {
+                            description: description.to_owned(),
+                        });
                     }
                     if exclusive && status == NtStatus::OBJECT_NAME_COLLISION {
                         // Without a CreateGuid, the server cannot know that the first sending made the file.
@@ -170,15 +172,15 @@ impl SimClient {
                 < handle_timeout * 98 / 100
         {
             let file = handle.file.clone();
-            self.record(ClientEvent::NotCreated { handle: id, file, answer: response });
+            self.record(ClientEvent::NotCreated { handle: id, file, response });
         }
     }
 
     /// Reports a missing file. Files that are opened this way exist, and only this client removes them.
     fn report_not_found(&self, id: SimHandleId) {
         if let Some(handle) = self.handles.get(&id) {
-            let what = format!("{} is there, and is not found", handle.file);
-            self.record(ClientEvent::BadAnswer { what });
+            let description = format!("{} is there, and is not found", handle.file);
+            self.record(ClientEvent::BadResponse { description });
         }
     }
 
@@ -253,7 +255,7 @@ impl SimClient {
         let open = OpenId(response.file_id.persistent);
         self.record(ClientEvent::Opened { handle: id, open, file: file.clone(), timeout, lease });
         if spec.unshared {
-            self.record(ClientEvent::OpenedAlone { handle: id, file, invoked });
+            self.record(ClientEvent::OpenedUnshared { handle: id, file, invoked });
         }
         if replayed {
             self.record(ClientEvent::Replayed { handle: id });

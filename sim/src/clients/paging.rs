@@ -38,8 +38,9 @@ impl SimClient {
             let listed = self.list_in_pages(id).await;
             let missing = listed.map(|listed| names.difference(&listed).cloned().collect());
             if let Some(missing) = missing.filter(|missing: &Vec<String>| !missing.is_empty()) {
-                let what = format!("a listing through several nodes lacks {}", missing.join(", "));
-                self.record(ClientEvent::BadAnswer { what });
+                let description =
+                    format!("a listing through several nodes lacks {}", missing.join(", "));
+                self.record(ClientEvent::BadResponse { description });
             }
         }
         self.close(id).await;
@@ -92,8 +93,8 @@ impl SimClient {
                     return None;
                 }
                 Ok((status, _)) => {
-                    let what = format!("a part of a listing is answered by {status}");
-                    self.record(ClientEvent::BadAnswer { what });
+                    let description = format!("a part of a listing is answered by {status}");
+                    self.record(ClientEvent::BadResponse { description });
                     return None;
                 }
                 Err(NoResponse) => {}

@@ -74,8 +74,8 @@ impl SimClient {
                 (status, _) if status.is_not_now() => return Err(NoResponse),
                 (status, _) => {
                     if !is_open_gone(status) {
-                        let what = format!("a handle is not given back: {status}");
-                        self.record(ClientEvent::BadAnswer { what });
+                        let description = format!("a handle is not given back: {status}");
+                        self.record(ClientEvent::BadResponse { description });
                     }
                     self.on_handle_lost(id, status);
                     return Ok(());

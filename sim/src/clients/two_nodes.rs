@@ -32,8 +32,8 @@ impl SimClient {
         let Some(other) = self.channel_to_another_node().await else { return };
         let result = self.share_files_across_nodes(&channel, &other).await;
         other.connection.close();
-        if let Ok(Err(what)) = result {
-            self.record(ClientEvent::BadAnswer { what });
+        if let Ok(Err(description)) = result {
+            self.record(ClientEvent::BadResponse { description });
         }
     }
 
@@ -47,9 +47,10 @@ impl SimClient {
         channel: &ClientChannel,
         other: &ClientChannel,
     ) -> CheckResult {
-        let [locked, leased] = ["locked", "leased"].map(|what| format!("{what}-{}", self.id.0));
+        let [locked, leased] =
+            ["locked", "leased"].map(|description| format!("{description}-{}", self.id.0));
         let [other_opens_after, cancel_after] =
-            [150, 250].map(|most| Duration::from_millis(self.extra_random.below(most)));
+            [150, 250].map(|max| Duration::from_millis(self.extra_random.below(max)));
         let name = create_delegatable_file(channel, &locked).await?;
         let locks =
             test_lock_cancellation(channel, other, &name, other_opens_after, cancel_after).await?;

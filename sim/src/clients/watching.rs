@@ -39,8 +39,8 @@ impl SimClient {
         while !self.context.have_faults_ended() && !self.context.recorder.has_violation() {
             match self.directory_handle(&dir).await {
                 Some(id) => {
-                    let pending = Duration::from_millis(50 + self.extra_random.below(1_200));
-                    self.request_changes(&dir, id, &mut watched, pending).await;
+                    let after_interim = Duration::from_millis(50 + self.extra_random.below(1_200));
+                    self.request_changes(&dir, id, &mut watched, after_interim).await;
                 }
                 None => self.pause_before_retry().await,
             }
@@ -73,10 +73,10 @@ impl SimClient {
                     // Earlier changes are reported first.
                     WatchResult::Changes(_) => {}
                     WatchResult::NoChange => {
-                        let what = format!(
+                        let description = format!(
                             "a watch is told nothing of {path} for {NOTIFICATION_TIMEOUT:?}"
                         );
-                        return self.record(ClientEvent::BadAnswer { what });
+                        return self.record(ClientEvent::BadResponse { description });
                     }
                     WatchResult::Inconclusive => break,
                 }
@@ -126,8 +126,8 @@ impl SimClient {
             Ok((status, _)) if status.is_not_now() => self.pause_before_retry().await,
             Ok((NtStatus::NOTIFY_CLEANUP, _)) | Err(_) => return WatchResult::Inconclusive,
             Ok((status, _)) => {
-                let what = format!("a watch is answered by {status}");
-                self.record(ClientEvent::BadAnswer { what });
+                let description = format!("a watch is answered by {status}");
+                self.record(ClientEvent::BadResponse { description });
                 return WatchResult::Inconclusive;
             }
         }
@@ -137,7 +137,7 @@ impl SimClient {
 
     fn start_watch(&self, dir: &str, id: SimHandleId, watched: &mut Option<SimHandleId>) {
         *watched = Some(id);
-        self.record(ClientEvent::WatchBegins { handle: id, dir: dir.to_owned() });
+        self.record(ClientEvent::WatchStarted { handle: id, dir: dir.to_owned() });
     }
 
     fn on_changes(
@@ -149,8 +149,8 @@ impl SimClient {
         let changes = match decode_changes(&response.output) {
             Ok(changes) => changes,
             Err(error) => {
-                let what = format!("changes that are none: {error}");
-                self.record(ClientEvent::BadAnswer { what });
+                let description = format!("changes that are none: {error}");
+                self.record(ClientEvent::BadResponse { description });
                 return WatchResult::Inconclusive;
             }
         };
@@ -158,7 +158,7 @@ impl SimClient {
         let appeared = changes.into_iter().filter(|change| appears.contains(&change.action));
         let appeared: Vec<String> =
             appeared.map(|change| format!("{dir}{}", change.name)).collect();
-        self.record(ClientEvent::WatchTold { handle: id, appeared: appeared.clone() });
+        self.record(ClientEvent::WatchNotified { handle: id, appeared: appeared.clone() });
         WatchResult::Changes(appeared)
     }
 }

@@ -26,7 +26,7 @@ impl SimClient {
                 self.reopen_under_same_lease().await;
             }
             self.use_hot_file().await;
-            let longest = self.context.plan.workload.think.as_micros() as u64;
+            let longest = self.context.plan.workload.think_time.as_micros() as u64;
             let think = Duration::from_micros(self.random.below(longest.max(1)));
             self.think(think).await;
         }
@@ -42,7 +42,7 @@ impl SimClient {
             workload.lock,
             workload.close,
             workload.create,
-            workload.wander,
+            workload.switch_node,
         ];
         let mut ticket = self.random.below(u64::from(weights.iter().sum::<u32>())) as u32;
         let mut choice = weights.len();
@@ -73,7 +73,7 @@ impl SimClient {
             5 => self.create_own_file().await,
             _ => {
                 self.switch_node();
-                if self.context.plan.extras.restless && self.extra_random.percent(40) {
+                if self.context.plan.options.aggressive_clients && self.extra_random.percent(40) {
                     // The client is back on a node, and leaves before all others know of it.
                     self.ensure_connected().await;
                     self.switch_node();
@@ -180,7 +180,7 @@ impl SimClient {
         let held = self.handles.get(&handle).is_some_and(|handle| handle.locks.contains(&block));
         let action = match held {
             true => LockAction::Unlock,
-            false if self.context.plan.extras.impatient => {
+            false if self.context.plan.options.cancels_lock_waits => {
                 LockAction::Lock { wait: self.extra_random.percent(70) }
             }
             false => LockAction::Lock { wait: self.random.percent(30) },

@@ -23,7 +23,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(1);
 impl SimClient {
     /// Sometimes writes a block only to the cache. Returns false if the server must get it.
     pub(super) fn try_buffer_write(&mut self, id: SimHandleId, index: u32) -> bool {
-        if !self.context.plan.extras.write_back
+        if !self.context.plan.options.write_back
             || self.context.have_faults_ended()
             || self.leases.lock().is_linux()
             || !self.extra_random.percent(60)
@@ -42,7 +42,7 @@ impl SimClient {
             DirtyBlock { handle: id, file_id, block: block.clone(), op, stamp, was_sent: false };
         let is_buffered = self.leases.lock().buffer_write(key, dirty);
         if is_buffered {
-            self.record(ClientEvent::KeptBack { handle: id, key, block });
+            self.record(ClientEvent::WriteBuffered { handle: id, key, block });
         }
         is_buffered
     }
@@ -127,13 +127,13 @@ impl SimConnection {
                 ClientWriteOutcome::Acknowledged
             }
             Ok((NtStatus::FILE_LOCK_CONFLICT, _)) => {
-                self.record(ClientEvent::KeptOut { handle, block: dirty.block, sent });
+                self.record(ClientEvent::LockConflict { handle, block: dirty.block, sent });
                 ClientWriteOutcome::Settled
             }
             Ok((status, _)) if is_open_gone(status) => ClientWriteOutcome::Settled,
             Ok((status, _)) if !status.is_not_now() && !status.is_session_gone() => {
-                let what = format!("what was kept back is refused: {status}");
-                self.record(ClientEvent::BadAnswer { what });
+                let description = format!("what was kept back is refused: {status}");
+                self.record(ClientEvent::BadResponse { description });
                 ClientWriteOutcome::Settled
             }
             _ => {

@@ -35,26 +35,26 @@ plan, for \"run --plan FILE --seed 7\" or \"sweep --plan FILE\":
 #[command(name = "holdfast-sim", version, after_help = EXIT_STATUS_HELP, after_long_help = PLAN_HELP)]
 pub struct SimArguments {
     #[command(subcommand)]
-    pub what: SimCommand,
+    pub command: SimCommand,
 }
 
 #[derive(Subcommand)]
 pub enum SimCommand {
     /// Run many seeds, one process each. Without --plan, some of them are then run with --histories
-    Sweep(Sweep),
+    Sweep(SweepArgs),
     /// Run one seed, or one plan
-    Run(Run),
+    Run(RunArgs),
     /// Run a recorded plan again, and compare the traces
-    Replay(Replay),
+    Replay(ReplayArgs),
     /// Find the smallest plan that still fails in the same way
-    Shrink(Shrink),
+    Shrink(ShrinkArgs),
     /// Tell what led to a broken promise, or what a sweep came to
-    Report(Report),
+    Report(ReportArgs),
     /// Show that each planted bug is found
-    Planted(Planted),
+    Planted(PlantedArgs),
     /// Print a plan
     #[command(visible_alias = "scenario")]
-    Plan(Plan),
+    Plan(PlanArgs),
 }
 
 /// What plans are made from, beside the seed.
@@ -67,7 +67,7 @@ pub struct PlanSourceArgs {
     #[arg(long, conflicts_with = "file")]
     pub histories: bool,
     /// With this bug planted
-    #[arg(long, value_name = "BUG", value_parser = bug)]
+    #[arg(long, value_name = "BUG", value_parser = parse_bug)]
     pub planted: Option<PlantedBug>,
 }
 
@@ -82,7 +82,7 @@ pub struct SinglePlanArgs {
 }
 
 #[derive(Args, Clone)]
-pub struct Sweep {
+pub struct SweepArgs {
     /// How many seeds
     #[arg(long, default_value_t = 500)]
     pub seeds: u64,
@@ -111,9 +111,9 @@ pub struct Sweep {
 }
 
 #[derive(Args)]
-pub struct Run {
+pub struct RunArgs {
     #[command(flatten)]
-    pub one: SinglePlanArgs,
+    pub plan: SinglePlanArgs,
     /// Print every event
     #[arg(long)]
     pub trace: bool,
@@ -129,15 +129,15 @@ pub struct Run {
 }
 
 #[derive(Args)]
-pub struct Replay {
+pub struct ReplayArgs {
     /// A plan with what came of it, as "run --record", "sweep --keep" and "shrink" write it
     pub file: PathBuf,
 }
 
 #[derive(Args)]
-pub struct Shrink {
+pub struct ShrinkArgs {
     #[command(flatten)]
-    pub one: SinglePlanArgs,
+    pub plan: SinglePlanArgs,
     /// How many runs at a time
     #[arg(long, default_value_t = 2)]
     pub jobs: usize,
@@ -150,7 +150,7 @@ pub struct Shrink {
 }
 
 #[derive(Args)]
-pub struct Report {
+pub struct ReportArgs {
     /// The seed; a plan file may say it, too
     #[arg(long, required_unless_present_any = ["file", "results"])]
     pub seed: Option<u64>,
@@ -165,12 +165,12 @@ pub struct Report {
 }
 
 #[derive(Args)]
-pub struct Planted {
+pub struct PlantedArgs {
     /// Begin with the recorded seeds, and look at few further ones
     #[arg(long)]
     pub recorded: bool,
     /// Only this bug
-    #[arg(long, value_parser = bug)]
+    #[arg(long, value_parser = parse_bug)]
     pub bug: Option<PlantedBug>,
     /// Give up after so many seeds
     #[arg(long, default_value_t = 500)]
@@ -181,15 +181,15 @@ pub struct Planted {
 }
 
 #[derive(Args)]
-pub struct Plan {
+pub struct PlanArgs {
     #[command(flatten)]
-    pub one: SinglePlanArgs,
+    pub plan: SinglePlanArgs,
     /// As a file for --plan
     #[arg(long)]
     pub toml: bool,
 }
 
-fn bug(name: &str) -> Result<PlantedBug, String> {
+fn parse_bug(name: &str) -> Result<PlantedBug, String> {
     PlantedBug::from_name(name).ok_or_else(|| {
         let names: Vec<&str> = PlantedBug::ALL.into_iter().map(PlantedBug::name).collect();
         format!("no such bug; there are {}", names.join(", "))

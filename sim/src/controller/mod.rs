@@ -32,7 +32,7 @@ use arguments::{SimArguments, SimCommand};
 pub fn main() -> ExitCode {
     let arguments = SimArguments::parse();
     exit_on_broken_pipe();
-    let result = match arguments.what {
+    let result = match arguments.command {
         SimCommand::Sweep(sweep) => sweep::run(&sweep),
         SimCommand::Run(run) => run::run(&run),
         SimCommand::Replay(replay) => run::replay(&replay),

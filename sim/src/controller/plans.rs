@@ -85,8 +85,8 @@ pub fn single_plan(arguments: &SinglePlanArgs) -> Result<Plan, String> {
 }
 
 /// The command `plan`.
-pub fn print(arguments: &arguments::Plan) -> Result<u8, Box<dyn Error>> {
-    let plan = single_plan(&arguments.one)?;
+pub fn print(arguments: &arguments::PlanArgs) -> Result<u8, Box<dyn Error>> {
+    let plan = single_plan(&arguments.plan)?;
     match arguments.toml {
         true => print!("{}", plan.to_toml()),
         false => print!("{plan}"),

@@ -8,7 +8,7 @@ use std::time::Instant;
 use holdfast_cluster::planted::PlantedBug;
 use parking_lot::Mutex;
 
-use super::arguments::Planted;
+use super::arguments::PlantedArgs;
 use super::plans::PlanSource;
 use super::sweep::first_failure;
 use super::worker_process::{WorkerProgram, format_seconds};
@@ -21,7 +21,7 @@ const RECORDED_SEEDS_FILE: &str = "planted_seeds.txt";
 /// that it no longer shows the bug.
 const RECORDED_SEARCH_LIMIT: u64 = 60;
 
-pub fn run(arguments: &Planted) -> Result<u8, Box<dyn Error>> {
+pub fn run(arguments: &PlantedArgs) -> Result<u8, Box<dyn Error>> {
     let worker = WorkerProgram::build()?;
     let is_selected = |bug: &PlantedBug| arguments.bug.is_none_or(|only| only == *bug);
     let bugs: Vec<PlantedBug> = PlantedBug::ALL.into_iter().filter(is_selected).collect();

@@ -29,7 +29,7 @@ pub fn run(worker: &WorkerProgram, plan: &Plan) -> Result<u8, Box<dyn Error>> {
         .output();
     std::fs::remove_file(&data)?;
     let output = String::from_utf8(output?.stdout)?;
-    let functions: Vec<(f64, &str)> = output.lines().filter_map(function).collect();
+    let functions: Vec<(f64, &str)> = output.lines().filter_map(parse_function_line).collect();
     let mut packages = BTreeMap::<&str, f64>::new();
     for (percent, name) in &functions {
         *packages.entry(package_of(name)).or_default() += percent;
@@ -49,7 +49,7 @@ pub fn run(worker: &WorkerProgram, plan: &Plan) -> Result<u8, Box<dyn Error>> {
 }
 
 /// Reads a line such as "  6.91%  [.] <openraft::Vote as Clone>::clone".
-fn function(line: &str) -> Option<(f64, &str)> {
+fn parse_function_line(line: &str) -> Option<(f64, &str)> {
     let (percent, rest) = line.trim().split_once('%')?;
     let (_, name) = rest.split_once("] ")?;
     Some((percent.trim().parse().ok()?, name.trim()))
@@ -62,10 +62,8 @@ fn package_of(function: &str) -> &str {
         .iter()
         .fold(name, |name, word| name.strip_prefix(word).unwrap_or(name));
     match name.split_once("::") {
-        Some((package_of, _))
-            if package_of.bytes().all(|b| b == b'_' || b.is_ascii_alphanumeric()) =>
-        {
-            package_of
+        Some((package, _)) if package.bytes().all(|b| b == b'_' || b.is_ascii_alphanumeric()) => {
+            package
         }
         _ => "the system",
     }
@@ -78,9 +76,9 @@ mod tests {
     #[test]
     fn a_function_counts_for_its_package() {
         let line = "     6.91%  [.] <openraft::vote::Vote as core::clone::Clone>::clone";
-        let (percent, name) = function(line).expect("a function");
+        let (percent, name) = parse_function_line(line).expect("a function");
         assert_eq!((percent, package_of(name)), (6.91, "openraft"));
         assert_eq!(package_of("malloc"), "the system");
-        assert!(function("# Samples: 1K of event 'cycles'").is_none());
+        assert!(parse_function_line("# Samples: 1K of event 'cycles'").is_none());
     }
 }

@@ -10,7 +10,7 @@ use super::results;
 use super::worker_process::WorkerProgram;
 use crate::report::{RunCounters, RunReport, exit};
 
-pub fn run(arguments: &arguments::Report) -> Result<u8, Box<dyn Error>> {
+pub fn run(arguments: &arguments::ReportArgs) -> Result<u8, Box<dyn Error>> {
     if let Some(path) = &arguments.results {
         return summarize_sweep(path);
     }

@@ -131,7 +131,7 @@ mod tests {
         RunReport { seed, violation: violation.to_owned(), ..RunReport::default() }
     }
 
-    fn maker(program: &str, plans: &str) -> ResultOrigin {
+    fn result_origin(program: &str, plans: &str) -> ResultOrigin {
         ResultOrigin { program: program.to_owned(), plans: plans.to_owned() }
     }
 
@@ -143,9 +143,10 @@ mod tests {
     fn only_results_of_the_same_program_and_plans_count() {
         let path = std::env::temp_dir().join(format!("holdfast-makers-{}", std::process::id()));
         std::fs::write(&path, format!("{}\n", report(1, "").to_line())).expect("written");
-        let origins = [maker("old", "p"), maker("new", "p"), maker("new", "q")];
-        for (seed, maker) in (2..).zip(&origins) {
-            let mut results = ResultsFile::open(&path, maker.clone()).expect("readable");
+        let origins =
+            [result_origin("old", "p"), result_origin("new", "p"), result_origin("new", "q")];
+        for (seed, origin) in (2..).zip(&origins) {
+            let mut results = ResultsFile::open(&path, origin.clone()).expect("readable");
             results.add(&report(seed, ""));
         }
         let seeds = |any_build| {
@@ -164,14 +165,14 @@ mod tests {
         let directory =
             std::env::temp_dir().join(format!("holdfast-results-{}", std::process::id()));
         let path = directory.join("results");
-        let maker = maker("w", "p");
-        ResultsFile::open(&path, maker.clone()).expect("its folder is made");
+        let origin = result_origin("w", "p");
+        ResultsFile::open(&path, origin.clone()).expect("its folder is made");
         let torn = report(2, "locks: two hold it").to_line();
         // Without its end, the line would report no violation.
         let torn = &torn[..torn.len() - "locks: two hold it".len()];
         std::fs::write(&path, format!("{}\n{torn}", report(1, "").to_line())).expect("written");
         assert_eq!(read_all(&path).len(), 1);
-        let mut results = ResultsFile::open(&path, maker).expect("readable");
+        let mut results = ResultsFile::open(&path, origin).expect("readable");
         results.add(&report(3, ""));
         results.add(&report(1, "locks: two hold it"));
         let known = read_all(&path);
@@ -184,7 +185,7 @@ mod tests {
     fn results_that_cannot_be_written_are_written_later() {
         let path = std::env::temp_dir().join(format!("holdfast-room-{}", std::process::id()));
         std::fs::create_dir_all(&path).expect("a folder, where no file can be written");
-        let origin = maker("w", "p");
+        let origin = result_origin("w", "p");
         let mut results =
             ResultsFile { path: path.clone(), origin, torn: false, unwritten: Vec::new() };
         results.add(&report(1, ""));

@@ -2,14 +2,14 @@
 
 use std::error::Error;
 
-use super::arguments::{Replay, Run};
+use super::arguments::{ReplayArgs, RunArgs};
 use super::worker_process::WorkerProgram;
 use super::{plans, profile, recording, summary};
 use crate::plan::file::PlanFile;
 use crate::report::exit;
 
-pub fn run(arguments: &Run) -> Result<u8, Box<dyn Error>> {
-    let plan = plans::single_plan(&arguments.one)?;
+pub fn run(arguments: &RunArgs) -> Result<u8, Box<dyn Error>> {
+    let plan = plans::single_plan(&arguments.plan)?;
     let worker = WorkerProgram::build()?;
     if arguments.json {
         let outcome = worker.run(&plan, &[]);
@@ -34,7 +34,7 @@ pub fn run(arguments: &Run) -> Result<u8, Box<dyn Error>> {
 }
 
 /// Runs a recorded plan in a new process. The trace must be the recorded one.
-pub fn replay(arguments: &Replay) -> Result<u8, Box<dyn Error>> {
+pub fn replay(arguments: &ReplayArgs) -> Result<u8, Box<dyn Error>> {
     let file = PlanFile::read(&arguments.file)?;
     let name = arguments.file.display();
     let Some(recorded) = file.recorded()? else {

@@ -7,7 +7,7 @@ use std::error::Error;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use super::arguments::Shrink;
+use super::arguments::ShrinkArgs;
 use super::worker_process::{WorkerOutcome, WorkerProgram, format_seconds};
 use super::{plans, recording};
 use crate::plan::Plan;
@@ -28,8 +28,8 @@ struct PlanShrinker {
     outcome: WorkerOutcome,
 }
 
-pub fn run(arguments: &Shrink) -> Result<u8, Box<dyn Error>> {
-    let plan = plans::single_plan(&arguments.one)?;
+pub fn run(arguments: &ShrinkArgs) -> Result<u8, Box<dyn Error>> {
+    let plan = plans::single_plan(&arguments.plan)?;
     let worker = WorkerProgram::build()?;
     let outcome = worker.run(&plan, &[]);
     println!("{}: {}", outcome.kind(), outcome.report.violation);
@@ -71,7 +71,7 @@ impl PlanShrinker {
 
     fn shorten(&mut self) -> Result<(), Box<dyn Error>> {
         loop {
-            let whole = self.plan.faulty;
+            let whole = self.plan.fault_phase;
             let shorter =
                 [whole / 2, whole * 3 / 4].into_iter().filter(|end| *end >= FAULT_PHASE_MIN);
             let plans: Vec<Plan> = shorter.map(|end| self.plan.truncated_at(end)).collect();
@@ -160,7 +160,7 @@ impl PlanShrinker {
             self.plan.clients,
             self.plan.nodes,
             self.plan.overrides().len(),
-            format_seconds(self.plan.faulty)
+            format_seconds(self.plan.fault_phase)
         );
     }
 

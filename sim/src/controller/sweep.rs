@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
-use super::arguments::Sweep;
+use super::arguments::SweepArgs;
 use super::plans::PlanSource;
 use super::results::{self, ResultOrigin, ResultsFile};
 use super::worker_process::{WorkerOutcome, WorkerProgram, format_seconds};
@@ -75,7 +75,7 @@ impl SeedRun {
     }
 }
 
-pub fn run(arguments: &Sweep) -> Result<u8, Box<dyn Error>> {
+pub fn run(arguments: &SweepArgs) -> Result<u8, Box<dyn Error>> {
     let code = sweep(arguments)?;
     if arguments.source.file.is_some() || arguments.source.histories {
         return Ok(code);
@@ -90,7 +90,7 @@ pub fn run(arguments: &Sweep) -> Result<u8, Box<dyn Error>> {
     Ok(code.max(sweep(&with_histories)?))
 }
 
-fn sweep(arguments: &Sweep) -> Result<u8, Box<dyn Error>> {
+fn sweep(arguments: &SweepArgs) -> Result<u8, Box<dyn Error>> {
     let plans = PlanSource::new(&arguments.source)?;
     // Mistakes in the plan file are reported before anything is built.
     plans.plan(Some(arguments.from))?;
@@ -98,9 +98,9 @@ fn sweep(arguments: &Sweep) -> Result<u8, Box<dyn Error>> {
     let seeds = arguments.from..arguments.from + arguments.seeds;
     let (mut known, mut results) = match &arguments.resume {
         Some(path) => {
-            let maker = ResultOrigin { program: worker.hash()?.to_owned(), plans: plans.hash() };
-            let known = results::read(path, |by| maker.accepts(by, arguments.any_build))?;
-            (known, Some(ResultsFile::open(path, maker)?))
+            let origin = ResultOrigin { program: worker.hash()?.to_owned(), plans: plans.hash() };
+            let known = results::read(path, |other| origin.accepts(other, arguments.any_build))?;
+            (known, Some(ResultsFile::open(path, origin)?))
         }
         None => (BTreeMap::new(), None),
     };

@@ -80,7 +80,7 @@ impl DiagnosisCollector {
         };
         let faults =
             self.narrations.iter().filter(|(_, narration)| narration.actor == EventActor::Fault);
-        let faults = faults.map(|(at, narration)| (*at, narration.what.clone())).collect();
+        let faults = faults.map(|(at, narration)| (*at, narration.description.clone())).collect();
         let is_relevant = |at: SimTime, narration: &EventDescription| {
             let is_late = at + RELEVANT_WINDOW >= end;
             (is_late && narration.concerns(subject.as_ref()))
@@ -93,14 +93,14 @@ impl DiagnosisCollector {
             .map(|(at, narration)| DiagnosisLine {
                 at: *at,
                 actor: narration.actor,
-                what: narration.what.clone(),
+                description: narration.description.clone(),
             })
             .collect();
         if let Some(narration) = subject.as_ref().filter(|narration| narration.is_detail) {
             lines.push(DiagnosisLine {
                 at: end,
                 actor: narration.actor,
-                what: narration.what.clone(),
+                description: narration.description.clone(),
             });
         }
         let omitted_lines = lines.len().saturating_sub(LINES_MAX);

@@ -18,7 +18,7 @@ const FINAL_CHECK_CLIENT: SimClientId = SimClientId(u8::MAX);
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct EventDescription {
     pub actor: EventActor,
-    pub what: String,
+    pub description: String,
     pub file: Option<String>,
     /// None if the event concerns the whole file or no file.
     pub block: Option<u32>,
@@ -31,10 +31,10 @@ pub struct EventDescription {
 }
 
 impl EventDescription {
-    fn new(actor: EventActor, what: String) -> EventDescription {
+    fn new(actor: EventActor, description: String) -> EventDescription {
         EventDescription {
             actor,
-            what,
+            description,
             file: None,
             block: None,
             stamp: None,
@@ -43,8 +43,8 @@ impl EventDescription {
         }
     }
 
-    fn detail(actor: EventActor, what: String) -> EventDescription {
-        EventDescription { is_detail: true, ..EventDescription::new(actor, what) }
+    fn detail(actor: EventActor, description: String) -> EventDescription {
+        EventDescription { is_detail: true, ..EventDescription::new(actor, description) }
     }
 
     /// True if the event may explain what happened to `subject`.
@@ -94,79 +94,100 @@ impl EventNarrator {
     pub fn describe(&mut self, event: &SimEvent) -> EventDescription {
         match event {
             SimEvent::Client { client, event } => self.describe_client_event(*client, event),
-            SimEvent::Submitted { number, by, op, lease_held, .. } => {
-                let (actor, file, block) = self.locate_operation(by, op);
+            SimEvent::StorageSubmitted { number, issuer, op, lease_held, .. } => {
+                let (actor, file, block) = self.locate_operation(issuer, op);
                 if op.changes_data() {
                     self.pending_operations.insert(*number, (file.clone(), block));
                 }
-                let what = format!("sends {} to the storage", describe_operation(op, &file, block));
+                let description =
+                    format!("sends {} to the storage", describe_operation(op, &file, block));
                 match lease_held {
-                    true => {
-                        EventDescription { file, block, ..EventDescription::detail(actor, what) }
-                    }
+                    true => EventDescription {
+                        file,
+                        block,
+                        ..EventDescription::detail(actor, description)
+                    },
                     false => {
-                        let what = format!("{what}, and has no node lease");
-                        EventDescription { file, block, ..EventDescription::new(actor, what) }
+                        let description = format!("{description}, and has no node lease");
+                        EventDescription {
+                            file,
+                            block,
+                            ..EventDescription::new(actor, description)
+                        }
                     }
                 }
             }
-            SimEvent::Applied { number, by, op, ok } => {
+            SimEvent::StorageApplied { number, issuer, op, ok } => {
                 self.pending_operations.remove(number);
-                let (actor, file, block) = self.locate_operation(by, op);
+                let (actor, file, block) = self.locate_operation(issuer, op);
                 let end = if *ok { "takes effect" } else { "fails" };
-                let generation =
-                    by.open.map(|(open, generation)| format!(" ({open}, generation {generation})"));
-                let what = format!(
+                let generation = issuer
+                    .open
+                    .map(|(open, generation)| format!(" ({open}, generation {generation})"));
+                let description = format!(
                     "{} {end} on the storage{}",
                     describe_operation(op, &file, block),
                     generation.unwrap_or_default()
                 );
                 let is_detail = is_routine(op);
-                EventDescription { file, block, is_detail, ..EventDescription::new(actor, what) }
+                EventDescription {
+                    file,
+                    block,
+                    is_detail,
+                    ..EventDescription::new(actor, description)
+                }
             }
-            SimEvent::Dropped { number, by, why } => {
+            SimEvent::StorageDropped { number, issuer, reason } => {
                 let known = self.pending_operations.remove(number);
                 let is_detail = known.is_none();
                 let (file, block) = known.unwrap_or_default();
-                let what = format!(
+                let description = format!(
                     "what it sent to the storage never takes effect: {}",
-                    why.replace('_', " ")
+                    reason.replace('_', " ")
                 );
                 EventDescription {
                     file,
                     block,
                     is_detail,
-                    ..EventDescription::new(EventActor::Node(by.life.node.0), what)
+                    ..EventDescription::new(
+                        EventActor::Node(issuer.incarnation.node.0),
+                        description,
+                    )
                 }
             }
             SimEvent::StoragePowerCut => {
-                let what = "loses power, and what was not made stable may be gone".to_owned();
+                let description =
+                    "loses power, and what was not made stable may be gone".to_owned();
                 EventDescription {
                     affects_all_files: true,
-                    ..EventDescription::new(EventActor::Storage, what)
+                    ..EventDescription::new(EventActor::Storage, description)
                 }
             }
-            SimEvent::LifeEnded { life, index, .. } => {
-                let what = format!("its life {} has ended, as entry {index} says", life.number);
+            SimEvent::IncarnationEnded { incarnation, index, .. } => {
+                let description =
+                    format!("its life {} has ended, as entry {index} says", incarnation.number);
                 EventDescription {
                     affects_all_files: true,
-                    ..EventDescription::new(EventActor::Node(life.node.0), what)
+                    ..EventDescription::new(EventActor::Node(incarnation.node.0), description)
                 }
             }
-            SimEvent::VolumeGivenUp { life, volume, index, .. } => {
-                let what = format!("can do no more to {volume}, as entry {index} says");
+            SimEvent::VolumeFenced { incarnation, volume, index, .. } => {
+                let description = format!("can do no more to {volume}, as entry {index} says");
                 EventDescription {
                     affects_all_files: true,
-                    ..EventDescription::new(EventActor::Node(life.node.0), what)
+                    ..EventDescription::new(EventActor::Node(incarnation.node.0), description)
                 }
             }
-            SimEvent::Replied { life, lease_held, fenced, .. } => {
+            SimEvent::ResponseSent { incarnation, lease_held, fenced, .. } => {
                 let lease = if *lease_held { "with" } else { "without" };
                 let fenced_note = if *fenced { ", and knows that it is fenced" } else { "" };
-                let what = format!("answers with success, {lease} a node lease{fenced_note}");
-                EventDescription::detail(EventActor::Node(life.node.0), what)
+                let description =
+                    format!("answers with success, {lease} a node lease{fenced_note}");
+                EventDescription::detail(EventActor::Node(incarnation.node.0), description)
             }
-            SimEvent::Fault { what } => EventDescription::new(EventActor::Fault, what.clone()),
+            SimEvent::Fault { description } => {
+                EventDescription::new(EventActor::Fault, description.clone())
+            }
             other => EventDescription::detail(EventActor::Cluster, format!("{other:?}")),
         }
     }
@@ -174,21 +195,23 @@ impl EventNarrator {
     /// The node that sent a storage operation, with its file and block.
     fn locate_operation(
         &self,
-        by: &StorageIssuer,
+        issuer: &StorageIssuer,
         op: &RecordedStorageOp,
     ) -> (EventActor, Option<String>, Option<u32>) {
-        let handle = by.open.and_then(|(open, _)| self.opens.get(&open));
+        let handle = issuer.open.and_then(|(open, _)| self.opens.get(&open));
         let file = handle.and_then(|handle| self.files.get(handle)).cloned();
         match op {
-            RecordedStorageOp::Read { offset, .. } | RecordedStorageOp::Write { offset, .. } => {
-                (EventActor::Node(by.life.node.0), file, Some((offset / BLOCK_SIZE) as u32))
+            RecordedStorageOp::Read { offset, .. } | RecordedStorageOp::Write { offset, .. } => (
+                EventActor::Node(issuer.incarnation.node.0),
+                file,
+                Some((offset / BLOCK_SIZE) as u32),
+            ),
+            RecordedStorageOp::Create { name, .. }
+            | RecordedStorageOp::Rename { to: (_, name), .. }
+            | RecordedStorageOp::Remove { name, .. } => {
+                (EventActor::Node(issuer.incarnation.node.0), Some(name.clone()), None)
             }
-            RecordedStorageOp::Named { name, .. }
-            | RecordedStorageOp::Moved { to: (_, name), .. }
-            | RecordedStorageOp::Removed { name, .. } => {
-                (EventActor::Node(by.life.node.0), Some(name.clone()), None)
-            }
-            _ => (EventActor::Node(by.life.node.0), file, None),
+            _ => (EventActor::Node(issuer.incarnation.node.0), file, None),
         }
     }
 
@@ -204,26 +227,26 @@ impl EventNarrator {
             EventActor::Client(client.0)
         };
         let file = |handle: &SimHandleId| self.files.get(handle).cloned().unwrap_or_default();
-        let on_file = |file: &str, what: String| EventDescription {
+        let on_file = |file: &str, description: String| EventDescription {
             file: Some(file.to_owned()),
-            ..EventDescription::new(actor, what)
+            ..EventDescription::new(actor, description)
         };
         let on_block =
-            |block: &BlockAddress, stamp: Option<Stamp>, what: String| EventDescription {
+            |block: &BlockAddress, stamp: Option<Stamp>, description: String| EventDescription {
                 file: Some(block.file.clone()),
                 block: Some(block.index),
                 stamp,
-                ..EventDescription::new(actor, what)
+                ..EventDescription::new(actor, description)
             };
         match event {
             ClientEvent::CreateInvoked { handle, file, exclusive } => {
                 self.files.insert(*handle, file.clone());
                 self.last_created_file.insert(client, file.clone());
-                let what = if *exclusive { "creates" } else { "opens" };
-                on_file(file, format!("{what} {file}"))
+                let description = if *exclusive { "creates" } else { "opens" };
+                on_file(file, format!("{description} {file}"))
             }
-            ClientEvent::NotCreated { file, answer, .. } => {
-                on_file(file, format!("hears {answer} for {file}, which nobody else uses"))
+            ClientEvent::NotCreated { file, response, .. } => {
+                on_file(file, format!("hears {response} for {file}, which nobody else uses"))
             }
             ClientEvent::Opened { handle, open, file, timeout, .. } => {
                 self.opens.insert(*open, *handle);
@@ -233,11 +256,12 @@ impl EventNarrator {
                 };
                 on_file(file, format!("has {file} open: {open}, {durability}"))
             }
-            ClientEvent::Confirmed { handle, sent } => {
+            ClientEvent::HandleConfirmed { handle, sent } => {
                 let file = file(handle);
                 let sent = sent.as_secs_f64();
-                let what = format!("is answered on {file}, which it asked for at {sent:.3} s");
-                EventDescription { is_detail: true, ..on_file(&file, what) }
+                let description =
+                    format!("is answered on {file}, which it asked for at {sent:.3} s");
+                EventDescription { is_detail: true, ..on_file(&file, description) }
             }
             ClientEvent::Reclaimed { handle, elsewhere } => {
                 let place = if *elsewhere { "another node" } else { "the same node" };
@@ -248,13 +272,13 @@ impl EventNarrator {
                 let file = file(handle);
                 on_file(&file, format!("had asked for {file} more than once"))
             }
-            ClientEvent::Lost { handle, confirmed, answer } => {
+            ClientEvent::HandleLost { handle, confirmed, response } => {
                 let file = file(handle);
                 let confirmed_seconds = confirmed.as_secs_f64();
-                let what = format!(
-                    "hears {answer}: {file} is not open any more; it was at {confirmed_seconds:.3} s"
+                let description = format!(
+                    "hears {response}: {file} is not open any more; it was at {confirmed_seconds:.3} s"
                 );
-                on_file(&file, what)
+                on_file(&file, description)
             }
             ClientEvent::CloseInvoked { handle } => {
                 let file = file(handle);
@@ -277,14 +301,15 @@ impl EventNarrator {
                     ClientWriteOutcome::Refused => "is refused",
                     ClientWriteOutcome::Settled => "has taken effect by now or never will",
                 };
-                let what = format!("hears that {} {end}, in {}", stamp.0, describe_block(&block));
-                on_block(&block, Some(stamp), what)
+                let description =
+                    format!("hears that {} {end}, in {}", stamp.0, describe_block(&block));
+                on_block(&block, Some(stamp), description)
             }
             ClientEvent::ReadReturned { block, stamp, cached, .. } => {
                 let verb = if client == FINAL_CHECK_CLIENT { "holds" } else { "reads" };
                 let how = if *cached { ", as it remembers it" } else { "" };
-                let what = format!("{verb} {} in {}{how}", stamp.0, describe_block(block));
-                on_block(block, Some(*stamp), what)
+                let description = format!("{verb} {} in {}{how}", stamp.0, describe_block(block));
+                on_block(block, Some(*stamp), description)
             }
             ClientEvent::TornBlock { block } => on_block(
                 block,
@@ -297,26 +322,27 @@ impl EventNarrator {
             ClientEvent::UnlockInvoked { block, .. } => {
                 on_block(block, None, format!("unlocks {}", describe_block(block)))
             }
-            ClientEvent::LeaseSeen { key, state, epoch } => {
+            ClientEvent::LeaseGranted { key, state, epoch } => {
                 let newest = self.last_created_file.get(&client).cloned().unwrap_or_default();
                 let file = self.leases.entry(*key).or_insert(newest).clone();
-                let what = format!("may cache {} of {file} (epoch {epoch})", lease_letters(*state));
-                EventDescription { file: Some(file), ..EventDescription::new(actor, what) }
+                let description =
+                    format!("may cache {} of {file} (epoch {epoch})", lease_letters(*state));
+                EventDescription { file: Some(file), ..EventDescription::new(actor, description) }
             }
             ClientEvent::BreakReceived { key, from, to, epoch } => {
                 let file = self.leases.get(key).cloned().unwrap_or_default();
                 let from = lease_letters(*from);
                 let to = lease_letters(*to);
-                let what = format!(
+                let description = format!(
                     "may cache only {to} of {file} from now on, not {from} (epoch {epoch})"
                 );
-                EventDescription { file: Some(file), ..EventDescription::new(actor, what) }
+                EventDescription { file: Some(file), ..EventDescription::new(actor, description) }
             }
-            ClientEvent::BadAnswer { what } => {
-                EventDescription::new(actor, format!("got a wrong answer: {what}"))
+            ClientEvent::BadResponse { description } => {
+                EventDescription::new(actor, format!("got a wrong answer: {description}"))
             }
-            ClientEvent::Done { finished: false, why } => {
-                EventDescription::new(actor, format!("has not come to its end: {why}"))
+            ClientEvent::Done { finished: false, reason } => {
+                EventDescription::new(actor, format!("has not come to its end: {reason}"))
             }
             other => EventDescription::detail(actor, format!("{other:?}")),
         }
@@ -329,33 +355,33 @@ fn describe_block(block: &BlockAddress) -> String {
 
 /// True for storage operations that change no data and no name.
 fn is_routine(op: &RecordedStorageOp) -> bool {
-    use RecordedStorageOp::{Change, Look, Read, Sync};
-    matches!(op, Look | Read { .. } | Sync { .. } | Change)
+    use RecordedStorageOp::{Lookup, OtherChange, Read, Sync};
+    matches!(op, Lookup | Read { .. } | Sync { .. } | OtherChange)
 }
 
 /// Description of a storage operation.
 fn describe_operation(op: &RecordedStorageOp, file: &Option<String>, block: Option<u32>) -> String {
-    let what = match op {
+    let description = match op {
         RecordedStorageOp::Read { .. } => "a read of",
         RecordedStorageOp::Write { .. } => "a write to",
         RecordedStorageOp::Resize { .. } => "a new size for",
         RecordedStorageOp::Overwrite { .. } => "an overwrite of",
-        RecordedStorageOp::Named { .. } | RecordedStorageOp::Moved { .. } => "the name",
-        RecordedStorageOp::Removed { .. } => "the removal of",
+        RecordedStorageOp::Create { .. } | RecordedStorageOp::Rename { .. } => "the name",
+        RecordedStorageOp::Remove { .. } => "the removal of",
         RecordedStorageOp::Sync { .. } => "a sync of",
-        RecordedStorageOp::Change => "a change of",
+        RecordedStorageOp::OtherChange => "a change of",
         _ => "a look at",
     };
     let block = block.map(|block| format!("block {block} of ")).unwrap_or_default();
-    format!("{what} {block}{}", file.as_deref().unwrap_or("some file"))
+    format!("{description} {block}{}", file.as_deref().unwrap_or("some file"))
 }
 
 /// A lease state as the letters R, W and H.
 fn lease_letters(state: LeaseState) -> String {
     let all = [(LeaseState::READ, 'R'), (LeaseState::WRITE, 'W'), (LeaseState::HANDLE, 'H')];
-    let lease_letters: String =
+    let letters: String =
         all.into_iter().filter(|(bit, _)| state.contains(*bit)).map(|(_, letter)| letter).collect();
-    if lease_letters.is_empty() { "nothing".to_owned() } else { lease_letters }
+    if letters.is_empty() { "nothing".to_owned() } else { letters }
 }
 
 #[cfg(test)]
@@ -375,12 +401,16 @@ mod tests {
         narrator.describe(&opened(1, 7, 33, Some(1_000)));
         narrator.describe(&write_invoked(5, 7, 140));
         let ended = narrator.describe(&write_ended(5, ClientWriteOutcome::Acknowledged));
-        assert_eq!(ended.what, "hears that 140 is written, in block 0 of f");
-        let applied =
-            SimEvent::Applied { number: 1, by: by(2, 4, 33, 9), op: write_op(512), ok: true };
+        assert_eq!(ended.description, "hears that 140 is written, in block 0 of f");
+        let applied = SimEvent::StorageApplied {
+            number: 1,
+            issuer: issued_by(2, 4, 33, 9),
+            op: write_op(512),
+            ok: true,
+        };
         let applied = narrator.describe(&applied);
         assert_eq!((applied.actor, applied.block), (EventActor::Node(2), Some(1)));
-        assert!(applied.what.starts_with("a write to block 1 of f takes effect"));
+        assert!(applied.description.starts_with("a write to block 1 of f takes effect"));
         assert!(!applied.concerns(Some(&ended)), "that was another block");
         assert!(ended.is_mentioned("held Stamp(12), although Stamp(140) was sent", Some(&ended)));
         assert!(!ended.is_mentioned("held Stamp(12)", Some(&ended)));

@@ -28,7 +28,7 @@ impl DiagnosisReport {
     /// The diagnosis as an HTML page.
     pub fn to_html(&self) -> String {
         let headline = escaped(&self.headline());
-        let circumstances = escaped(&self.run_summary());
+        let run_summary = escaped(&self.run_summary());
         let (title, details) = headline.split_once(": ").unwrap_or((&headline, ""));
         let mut page = format!(
             r#"<!doctype html>
@@ -43,7 +43,7 @@ impl DiagnosisReport {
 <body>
 {PATTERNS}<h1>{title}</h1>
 <p class="what">{details}</p>
-<p>{circumstances}</p>
+<p>{run_summary}</p>
 "#,
             self.plan.seed
         );
@@ -58,9 +58,9 @@ impl DiagnosisReport {
         page += "<h2>What happened</h2>\n<table>\n";
         for line in &self.lines {
             let at = line.at.as_secs_f64();
-            let what = escaped(&line.what);
+            let description = escaped(&line.description);
             // Writing to a string cannot fail.
-            let _ = writeln!(page, "<tr><td>{at:.3} s<td>{}<td>{what}", line.actor);
+            let _ = writeln!(page, "<tr><td>{at:.3} s<td>{}<td>{description}", line.actor);
         }
         page += "</table>\n";
         if self.omitted_lines > 0 {
@@ -85,14 +85,14 @@ const PATTERNS: &str = r#"<svg width="0" height="0" aria-hidden="true" style="po
 "#;
 
 fn legend() -> String {
-    let entry = |(class, what): &(&str, &str)| {
+    let entry = |(class, description): &(&str, &str)| {
         let lane = r#"<rect class="lane n1" width="26" height="14"/>"#;
         let shape = match *class {
             "leads" => format!(r#"{lane}<line class="leads" x1="0" x2="26" y1="14" y2="14"/>"#),
             "down" => r#"<rect class="down" x="1" y="1" width="24" height="12"/>"#.to_owned(),
             class => format!(r#"{lane}<rect class="{class}" width="26" height="14"/>"#),
         };
-        format!(r#"<span><svg class="key" viewBox="0 0 26 16">{shape}</svg> {what}</span>"#)
+        format!(r#"<span><svg class="key" viewBox="0 0 26 16">{shape}</svg> {description}</span>"#)
     };
     let entries: Vec<String> = LEGEND.iter().map(entry).collect();
     format!(

@@ -113,9 +113,9 @@ impl DiagnosisReport {
         let within = (axis.from, axis.to);
         let conditions = spans(&self.views, within, |view| Some(view.nodes.get(node)?.condition));
         for span in conditions {
-            let what = span.value.name();
+            let description = span.value.name();
             if span.value != NodeCondition::Down {
-                axis.draw_span(svg, 1 + node, &span, &format!("lane n{}", node + 1), what);
+                axis.draw_span(svg, 1 + node, &span, &format!("lane n{}", node + 1), description);
             }
             let overlay = match span.value {
                 NodeCondition::Up => continue,
@@ -124,7 +124,7 @@ impl DiagnosisReport {
                 NodeCondition::Fenced => "fenced",
                 NodeCondition::CutOff => "cut",
             };
-            axis.draw_span(svg, 1 + node, &span, overlay, what);
+            axis.draw_span(svg, 1 + node, &span, overlay, description);
         }
         let leads = spans(&self.views, within, |view| {
             let node = view.nodes.get(node)?;
@@ -164,7 +164,7 @@ impl DiagnosisReport {
     /// Draws the faults, the reported events and the end.
     fn draw_markers(&self, axis: &TimeAxis, svg: &mut String, bottom: f64) {
         let is_shown = |at: SimTime| axis.from <= at && at <= axis.to;
-        for (at, what) in self.faults.iter().filter(|(at, _)| is_shown(*at)) {
+        for (at, description) in self.faults.iter().filter(|(at, _)| is_shown(*at)) {
             let x = axis.x(*at);
             let y = TOP_MARGIN + 4.0;
             let _ = writeln!(
@@ -172,7 +172,7 @@ impl DiagnosisReport {
                 r#"<path class="fault" d="M{x:.1} {:.1}l-5 -10h10z"><title>{:.3} s: {}</title></path>"#,
                 y + 10.0,
                 at.as_secs_f64(),
-                escaped(what)
+                escaped(description)
             );
         }
         let (nodes, _) = self.lane_counts();
@@ -189,7 +189,7 @@ impl DiagnosisReport {
                 TOP_MARGIN + LANE_PITCH * row as f64 + LANE_HEIGHT / 2.0,
                 line.at.as_secs_f64(),
                 line.actor,
-                escaped(&line.what)
+                escaped(&line.description)
             );
         }
         if !self.report.violation.is_empty() && is_shown(self.end) {

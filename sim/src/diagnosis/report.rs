@@ -10,7 +10,7 @@ use crate::report::RunReport;
 pub struct DiagnosisLine {
     pub at: SimTime,
     pub actor: EventActor,
-    pub what: String,
+    pub description: String,
 }
 
 /// Component that an event belongs to.

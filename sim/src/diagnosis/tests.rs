@@ -18,7 +18,7 @@ fn sample_report() -> DiagnosisReport {
         DiagnosisCollector::new(Plan { nodes: 2, clients: 1, ..Plan::from_seed(1, None) });
     diagnosis.record_view(ms(500), view(NodeCondition::Up, 1));
     diagnosis.record_view(ms(9_000), view(NodeCondition::Frozen, 0));
-    let fault = |what: &str| SimEvent::Fault { what: what.to_owned() };
+    let fault = |description: &str| SimEvent::Fault { description: description.to_owned() };
     let events = [
         (600, write_invoked(1, 7, 11)),
         (700, write_ended(1, ClientWriteOutcome::Acknowledged)),
@@ -31,7 +31,10 @@ fn sample_report() -> DiagnosisReport {
             9_100,
             client(
                 1,
-                crate::event::ClientEvent::Confirmed { handle: SimHandleId(7), sent: ms(9_050) },
+                crate::event::ClientEvent::HandleConfirmed {
+                    handle: SimHandleId(7),
+                    sent: ms(9_050),
+                },
             ),
         ),
         (9_500, read(8, 11, 9_400)),
@@ -46,7 +49,8 @@ fn sample_report() -> DiagnosisReport {
 
 #[test]
 fn only_events_related_to_the_violation_are_reported() {
-    let lines: Vec<String> = sample_report().lines.into_iter().map(|line| line.what).collect();
+    let lines: Vec<String> =
+        sample_report().lines.into_iter().map(|line| line.description).collect();
     assert_eq!(
         lines,
         [

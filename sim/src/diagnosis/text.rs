@@ -17,7 +17,7 @@ impl DiagnosisReport {
             let at = line.at.as_secs_f64();
             let actor = line.actor.to_string();
             // Writing to a string cannot fail.
-            let _ = writeln!(text, "{marker}{at:>9.3} s  {actor:<9}  {}", line.what);
+            let _ = writeln!(text, "{marker}{at:>9.3} s  {actor:<9}  {}", line.description);
         }
         if self.omitted_lines > 0 {
             let _ = writeln!(

@@ -78,7 +78,7 @@ impl Plan {
             after: Duration::from_micros(random.below(5_000)),
             down: draw_millis(random, 20, 800),
         }));
-        self.extras.short_segments |= !faults.is_empty();
+        self.options.short_segments |= !faults.is_empty();
         self.faults.extend(faults);
     }
 }

@@ -16,9 +16,9 @@ impl fmt::Display for Plan {
             f,
             "Seed {}: {nodes} and {} clients. Things go wrong for {}; then everything has {} to finish.",
             self.seed,
-            usize::from(self.clients) + self.extras.further.len(),
-            time(self.faulty),
-            time(self.calm)
+            usize::from(self.clients) + self.options.roles.len(),
+            time(self.fault_phase),
+            time(self.recovery_timeout)
         )?;
         if self.histories {
             writeln!(f, "Each client plays histories, which the reference model judges.")?;
@@ -31,7 +31,7 @@ impl fmt::Display for Plan {
             SimFencingMode::Storage => "refused by the storage",
             SimFencingMode::Time => "given up when its lease is over",
         };
-        writeln!(f, "A lost node is {fencing}, which takes {}.", time(self.fence_takes))?;
+        writeln!(f, "A lost node is {fencing}, which takes {}.", time(self.fence_duration))?;
         writeln!(
             f,
             "Packets take {} to {}, the storage takes {} to {}, and one in {} times {}.",
@@ -42,7 +42,7 @@ impl fmt::Display for Plan {
             self.slow_storage_one_in,
             time(self.slow_storage)
         )?;
-        let options = describe_options(&self.extras);
+        let options = describe_options(&self.options);
         if !options.is_empty() {
             writeln!(f, "Also: {}.", options.join("; "))?;
         }
@@ -57,43 +57,43 @@ impl fmt::Display for Plan {
 }
 
 /// What is special about a run.
-fn describe_options(extras: &PlanOptions) -> Vec<String> {
+fn describe_options(options: &PlanOptions) -> Vec<String> {
     let mut descriptions = Vec::new();
-    for (role, what) in [
-        (ClientRole::Names, "create, rename and remove files"),
-        (ClientRole::Watches, "watch directories"),
-        (ClientRole::Shows, "show directories"),
-        (ClientRole::Steals, "try to reclaim files of others"),
-        (ClientRole::Moves, "move applications between clients"),
-        (ClientRole::Quarrels, "change the same names as others"),
-        (ClientRole::Reads, "read one file again and again"),
-        (ClientRole::Probes, "test what one node knows of changes through another"),
+    for (role, description) in [
+        (ClientRole::NameChanger, "create, rename and remove files"),
+        (ClientRole::Watcher, "watch directories"),
+        (ClientRole::DirectoryPoller, "show directories"),
+        (ClientRole::ForeignReclaimer, "try to reclaim files of others"),
+        (ClientRole::AppInstanceMover, "move applications between clients"),
+        (ClientRole::NameContender, "change the same names as others"),
+        (ClientRole::Reader, "read one file again and again"),
+        (ClientRole::Prober, "test what one node knows of changes through another"),
     ] {
-        if extras.further.contains(&role) {
-            descriptions.push(format!("some clients {what}"));
+        if options.roles.contains(&role) {
+            descriptions.push(format!("some clients {description}"));
         }
     }
-    for (is_on, what) in [
-        (extras.torn_frames, "frames arrive in pieces"),
-        (extras.half_open, "some clients leave without a word"),
-        (extras.guests, "the nodes are virtual machines"),
-        (extras.linux, "every second client behaves like Linux"),
-        (extras.write_back, "clients write late what they cache"),
-        (extras.crowds, "clients use the same file at the same time"),
-        (extras.links, "files have second names"),
-        (extras.restless, "clients hurry back to nodes that they have left"),
-        (extras.short_segments, "the files of the log are short"),
-        (extras.impatient, "clients give up soon when they wait for a lock"),
-        (extras.new_names, "removed names are not used again"),
-        (extras.renames_in_use, "files are renamed while they are in use"),
-        (extras.host_caches, "each host has a cache of the storage"),
-        (extras.remount_takes.is_some(), "a fence ends the mount of its node"),
-        (extras.delegation.is_some(), "nodes decide alone where no other node works"),
+    for (is_on, description) in [
+        (options.torn_frames, "frames arrive in pieces"),
+        (options.half_open, "some clients leave without a word"),
+        (options.virtual_machines, "the nodes are virtual machines"),
+        (options.linux, "every second client behaves like Linux"),
+        (options.write_back, "clients write late what they cache"),
+        (options.hot_files, "clients use the same file at the same time"),
+        (options.links, "files have second names"),
+        (options.aggressive_clients, "clients hurry back to nodes that they have left"),
+        (options.short_segments, "the files of the log are short"),
+        (options.cancels_lock_waits, "clients give up soon when they wait for a lock"),
+        (options.new_names, "removed names are not used again"),
+        (options.renames_in_use, "files are renamed while they are in use"),
+        (options.host_caches, "each host has a cache of the storage"),
+        (options.remount_delay.is_some(), "a fence ends the mount of its node"),
+        (options.delegation.is_some(), "nodes decide alone where no other node works"),
     ] {
-        descriptions.extend(is_on.then(|| what.to_owned()));
+        descriptions.extend(is_on.then(|| description.to_owned()));
     }
-    if extras.fences_fail_percent > 0 {
-        descriptions.push(format!("{} % of all fences fail at first", extras.fences_fail_percent));
+    if options.fences_fail_percent > 0 {
+        descriptions.push(format!("{} % of all fences fail at first", options.fences_fail_percent));
     }
     descriptions
 }
@@ -239,14 +239,14 @@ impl Fault {
 }
 
 fn fmt_reply_fault(f: &mut fmt::Formatter<'_>, fault: &ReplyFault) -> fmt::Result {
-    let what = match fault.effect {
+    let description = match fault.effect {
         ReplyFaultEffect::Delay => "a task goes on late",
         ReplyFaultEffect::Freeze => "a node stands still",
         ReplyFaultEffect::Crash => "a node crashes",
         ReplyFaultEffect::PowerLoss => "a host loses power",
         ReplyFaultEffect::CutOff => "a node is cut off from the others",
     };
-    write!(f, "{what} just after it has got a reply, for {}", time(fault.lasts))
+    write!(f, "{description} just after it has got a reply, for {}", time(fault.lasts))
 }
 
 #[cfg(test)]

@@ -22,7 +22,8 @@ impl Plan {
         make: impl Fn(&mut SimRandom) -> Fault,
     ) -> Vec<(Duration, Fault)> {
         let from = Duration::from_millis(2_500);
-        let span = self.faulty.saturating_sub(from + Duration::from_secs(2)).as_millis() as u64;
+        let span =
+            self.fault_phase.saturating_sub(from + Duration::from_secs(2)).as_millis() as u64;
         let one = |_| (from + Duration::from_millis(random.below(span)), make(random));
         (0..count).map(one).collect()
     }

@@ -489,7 +489,7 @@ impl FaultProfile {
         let mut faults = Vec::new();
         // The cluster and the clients start without faults.
         let mut at = Duration::from_millis(1_500 + random.below(1_500));
-        let end = plan.faulty.saturating_sub(Duration::from_secs(1));
+        let end = plan.fault_phase.saturating_sub(Duration::from_secs(1));
         while at < end && faults.len() < 120 {
             if let Some(fault) = self.draw_fault(random, plan) {
                 faults.push((at, fault));

@@ -87,7 +87,7 @@ impl PlanFile {
         let mut plan: Plan = self.deserialize(Spanned::new(0..0, DeValue::Table(all)))?;
         let is_given = |key: &str| given.contains_key(key);
         if plan.fencing != SimFencingMode::Storage && !is_given("second_fence_takes") {
-            plan.second_fence_takes = None;
+            plan.second_fence_duration = None;
         }
         match faults {
             None => plan.draw_faults(&drawn),
@@ -103,8 +103,8 @@ impl PlanFile {
                 }
             }
         }
-        if let Some((key, what)) = plan.find_invalid_setting() {
-            return Err(format!("{}{key}: {what}", self.key_location(key)));
+        if let Some((key, description)) = plan.find_invalid_setting() {
+            return Err(format!("{}{key}: {description}", self.key_location(key)));
         }
         plan.resize_clock_skews();
         Ok(plan)
@@ -245,7 +245,7 @@ fn overlay<'t>(drawn: &mut DeTable<'t>, given: &DeTable<'t>) {
 /// effect.
 fn draw_fault_time(random: &mut SimRandom, plan: &Plan) -> Duration {
     let first = Duration::from_millis(1_500);
-    let last = plan.faulty.saturating_sub(Duration::from_secs(1));
+    let last = plan.fault_phase.saturating_sub(Duration::from_secs(1));
     first + Duration::from_millis(random.below(last.saturating_sub(first).as_millis() as u64))
 }
 
@@ -308,7 +308,7 @@ mod tests {
         for seed in 0..100 {
             assert_eq!(plan("", seed), Ok(Plan::from_seed(seed, None)));
             let five = plan("nodes = 5\n[workload]\nfiles = 7", seed).expect("a plan");
-            assert_eq!((five.nodes, five.skew.len(), five.workload.files), (5, 5, 7));
+            assert_eq!((five.nodes, five.clock_skew_ppm.len(), five.workload.files), (5, 5, 7));
             assert_eq!(five.workload.write, Plan::from_seed(seed, None).workload.write);
         }
     }

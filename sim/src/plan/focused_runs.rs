@@ -39,12 +39,12 @@ impl Plan {
         workload.close = 5 + random.below(25) as u32;
         workload.files = 1 + random.below(2) as u32;
         workload.blocks = 1 + random.below(2) as u32;
-        self.extras.crowds |= random.percent(40);
+        self.options.hot_files |= random.percent(40);
         let random = &mut self.stream(RandomStream::DelayOnlyWorkload);
         let workload = &mut self.workload;
-        if self.faulty < LONG_RUN && random.percent(60) {
+        if self.fault_phase < LONG_RUN && random.percent(60) {
             workload.lease_percent = workload.lease_percent.max(80);
-            workload.think = draw_millis(random, 1, 9);
+            workload.think_time = draw_millis(random, 1, 9);
             workload.in_a_row = 1 + random.below(3) as u32;
         }
         true
@@ -56,14 +56,14 @@ impl Plan {
     pub(super) fn try_frequent_fencing_run(&mut self) -> bool {
         let random = &mut self.stream(RandomStream::FrequentFencingRun);
         let percent = if self.fencing == SimFencingMode::Time { 60 } else { 25 };
-        if self.faulty >= LONG_RUN || !random.percent(percent) {
+        if self.fault_phase >= LONG_RUN || !random.percent(percent) {
             return false;
         }
         let is_loss = |fault: &Fault| matches!(fault, Fault::Isolate { .. } | Fault::Crash { .. });
         self.faults.retain(|(_, fault)| !is_loss(fault) && !fault.loses_log());
         let grants = &mut self.stream(RandomStream::CutOffAtRenewal);
         let mut at = Duration::from_millis(2_000 + random.below(500));
-        while at + Duration::from_secs(2) < self.faulty {
+        while at + Duration::from_secs(2) < self.fault_phase {
             let lasts = draw_millis(random, 1_800, 3_500);
             let node = self.draw_target(random);
             let with_clients = random.percent(75);
@@ -78,7 +78,7 @@ impl Plan {
             ));
             at += lasts + draw_millis(random, 300, 1_200);
         }
-        self.fence_takes = self.fence_takes.min(Duration::from_millis(random.below(50)));
+        self.fence_duration = self.fence_duration.min(Duration::from_millis(random.below(50)));
         self.slow_storage_one_in = self.slow_storage_one_in.min(8);
         // A client of such a node waits as soon as it needs the log. So it does little but read and write what no other
         // client caches.
@@ -86,9 +86,9 @@ impl Plan {
         workload.lock = 0;
         workload.create = 0;
         workload.close = 0;
-        workload.wander = 0;
+        workload.switch_node = 0;
         workload.lease_percent = 5;
-        workload.think = draw_millis(random, 1, 12);
+        workload.think_time = draw_millis(random, 1, 12);
         self.vary_frequent_fencing_run();
         true
     }
@@ -98,13 +98,15 @@ impl Plan {
     /// nothing. Uses random numbers of its own. Returns whether this is such a run.
     pub(super) fn try_zombie_write_run(&mut self) -> bool {
         let random = &mut self.stream(RandomStream::ZombieWriteRun);
-        if self.fencing != SimFencingMode::Storage || self.faulty >= LONG_RUN || !random.percent(30)
+        if self.fencing != SimFencingMode::Storage
+            || self.fault_phase >= LONG_RUN
+            || !random.percent(30)
         {
             return false;
         }
         self.faults.retain(|(_, fault)| matches!(fault, Fault::PartClient { .. }));
         let mut at = Duration::from_millis(2_000 + random.below(500));
-        while at + Duration::from_secs(2) < self.faulty {
+        while at + Duration::from_secs(2) < self.fault_phase {
             let skip = random.below(4) as u32;
             let lasts = draw_millis(random, 3_000, 5_000);
             let cut_clients = random.percent(50);
@@ -112,7 +114,7 @@ impl Plan {
             self.faults.push((at, Fault::FreezeAtGap(freeze)));
             at += lasts + draw_millis(random, 300, 1_200);
         }
-        self.fence_takes = self.fence_takes.min(Duration::from_millis(random.below(50)));
+        self.fence_duration = self.fence_duration.min(Duration::from_millis(random.below(50)));
         true
     }
 
@@ -127,7 +129,8 @@ impl Plan {
         let node = 1 + random.below(self.nodes);
         let after = draw_millis(random, 1_500, 4_000);
         let first = Duration::from_millis(2_500);
-        let span = self.faulty.saturating_sub(first + after + Duration::from_secs(1)).as_millis();
+        let span =
+            self.fault_phase.saturating_sub(first + after + Duration::from_secs(1)).as_millis();
         let at = first + Duration::from_millis(random.below(1 + span as u64));
         self.faults.retain(|(_, fault)| matches!(fault, Fault::PartClient { .. }));
         self.faults.push((at, Fault::FolderRestored { node, after }));

@@ -27,13 +27,13 @@ impl Plan {
             durable_millis: TIMEOUT_MILLIS,
             durable_max_millis: TIMEOUT_MILLIS,
         };
-        self.faulty = self.faulty.min(PLAY_DURATION);
+        self.fault_phase = self.fault_phase.min(PLAY_DURATION);
         // Leaves time to shrink a violation.
-        self.calm = Duration::from_secs(3_600);
+        self.recovery_timeout = Duration::from_secs(3_600);
         self.slow_storage = self.slow_storage.min(Duration::from_millis(100));
-        self.extras.further.clear();
+        self.options.roles.clear();
         let is_healthy = self.seed.is_multiple_of(HEALTHY_ONE_IN);
-        let end = self.faulty;
+        let end = self.fault_phase;
         // The first version of the state machine has neither hard links nor today's renames.
         self.faults.retain(|(at, fault)| {
             !is_healthy && *at < end && !matches!(fault, Fault::Update { .. })
@@ -68,6 +68,6 @@ mod tests {
     #[test]
     fn a_file_can_switch_delegation_on_for_histories() {
         let plan = plan("histories = true\n[extras]\ndelegation = \"10ms\"", 1);
-        assert_eq!(plan.extras.delegation, Some(Duration::from_millis(10)));
+        assert_eq!(plan.options.delegation, Some(Duration::from_millis(10)));
     }
 }

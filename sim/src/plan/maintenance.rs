@@ -41,7 +41,7 @@ impl Plan {
     /// longer than a node waits for them before it ends. Uses random numbers of its own.
     pub(super) fn add_graceful_stops(&mut self) {
         let random = &mut self.stream(RandomStream::GracefulStops);
-        if self.faulty >= LONG_RUN || !random.percent(15) {
+        if self.fault_phase >= LONG_RUN || !random.percent(15) {
             return;
         }
         // Where time alone fences, the storage must be fast.
@@ -50,7 +50,7 @@ impl Plan {
             self.slow_storage_one_in = 8 + random.below(40);
         }
         let mut at = Duration::from_millis(2_000 + random.below(1_500));
-        while at + Duration::from_secs(2) < self.faulty {
+        while at + Duration::from_secs(2) < self.fault_phase {
             let node = self.draw_target(random);
             let down = draw_millis(random, 20, 1_500);
             self.faults.push((at, Fault::Stop { node, down }));

@@ -102,10 +102,11 @@ pub struct ClientWorkload {
     pub close: u32,
     pub create: u32,
     /// Leave the node and continue through another one.
-    pub wander: u32,
+    #[serde(rename = "wander")]
+    pub switch_node: u32,
     /// Longest pause between two operations.
-    #[serde(with = "serde_formats::time")]
-    pub think: Duration,
+    #[serde(rename = "think", with = "serde_formats::time")]
+    pub think_time: Duration,
     /// Files that all clients share.
     pub files: u32,
     /// Blocks per file.
@@ -113,14 +114,15 @@ pub struct ClientWorkload {
     /// Most blocks that a client reads or writes without a pause.
     pub in_a_row: u32,
     /// Factor for all pauses in runs of several minutes, which test long timeouts.
-    pub unhurried: u32,
+    #[serde(rename = "unhurried")]
+    pub long_run_slowdown: u32,
     /// How many of a hundred opens ask for a lease.
     pub lease_percent: u32,
     /// How many of a hundred leases ask for WRITE, too.
     pub write_lease_percent: u32,
     /// How long a client waits for a response before it closes the connection.
-    #[serde(with = "serde_formats::time")]
-    pub patience: Duration,
+    #[serde(rename = "patience", with = "serde_formats::time")]
+    pub response_timeout: Duration,
 }
 
 /// The plan of a run. [`file`](self::file) writes and reads it.
@@ -144,11 +146,11 @@ pub struct Plan {
     /// Timeout that clients request for their handles, in milliseconds.
     pub handle_timeout_millis: u32,
     /// Duration of the phase with faults.
-    #[serde(with = "serde_formats::time")]
-    pub faulty: Duration,
+    #[serde(rename = "faulty", with = "serde_formats::time")]
+    pub fault_phase: Duration,
     /// Time limit for everything to finish after that.
-    #[serde(with = "serde_formats::time")]
-    pub calm: Duration,
+    #[serde(rename = "calm", with = "serde_formats::time")]
+    pub recovery_timeout: Duration,
     /// Shortest and longest delay of a packet.
     #[serde(with = "serde_formats::times")]
     pub network: (Duration, Duration),
@@ -162,16 +164,17 @@ pub struct Plan {
     #[serde(with = "serde_formats::time")]
     pub slow_storage: Duration,
     /// How much faster than the world's clock each node's clock runs, in millionths.
-    pub skew: Vec<i64>,
+    #[serde(rename = "skew")]
+    pub clock_skew_ppm: Vec<i64>,
     pub snapshot_every: u64,
     pub snapshot_keep: u64,
     pub fencing: SimFencingMode,
     /// How long fencing takes.
-    #[serde(with = "serde_formats::time")]
-    pub fence_takes: Duration,
+    #[serde(rename = "fence_takes", with = "serde_formats::time")]
+    pub fence_duration: Duration,
     /// How long the fencer of the second volume takes, if there is a second volume.
-    #[serde(with = "serde_formats::time_or_none")]
-    pub second_fence_takes: Option<Duration>,
+    #[serde(rename = "second_fence_takes", with = "serde_formats::time_or_none")]
+    pub second_fence_duration: Option<Duration>,
     /// Faults with their times. Files have a special form for them.
     #[serde(skip_serializing, default)]
     pub faults: Vec<(Duration, Fault)>,
@@ -179,7 +182,8 @@ pub struct Plan {
     /// Limit of file descriptors for the opens of each node.
     #[serde(with = "serde_formats::count_or_unlimited")]
     pub descriptors: usize,
-    pub extras: PlanOptions,
+    #[serde(rename = "extras")]
+    pub options: PlanOptions,
 }
 
 impl Plan {
@@ -191,10 +195,10 @@ impl Plan {
         let needs_delegation = planted.is_some_and(|bug| DELEGATION_BUGS.contains(&bug));
         let mut plan = Plan { planted, ..Plan::draw(seed, biasing_bug, !needs_delegation) };
         if needs_delegation || planted == Some(PlantedBug::DeletionEndsLaterEverywhere) {
-            plan.extras.delegation = Some(Duration::from_millis(10));
+            plan.options.delegation = Some(Duration::from_millis(10));
         }
         if planted.is_some_and(|bug| PROBED_BUGS.contains(&bug)) {
-            plan.extras.further.push(ClientRole::Probes);
+            plan.options.roles.push(ClientRole::Prober);
         }
         if planted.is_some_and(|bug| SEGMENT_BUGS.contains(&bug)) {
             // A restored directory is noticed only if the other nodes keep running.
@@ -220,12 +224,12 @@ impl Plan {
         let default_timers = random.below(10) == 9 && allows_long_run;
         let nodes = if random.percent(90) { 3 } else { 1 };
         let clients = 3 + random.below(5) as u8;
-        let timers = if default_timers { ClusterTimers::default() } else { timers(random) };
-        let faulty = match default_timers {
+        let timers = if default_timers { ClusterTimers::default() } else { draw_timers(random) };
+        let fault_phase = match default_timers {
             true => Duration::from_secs(360),
             false => Duration::from_millis(8_000 + random.below(12_000)),
         };
-        let calm = Duration::from_secs(40);
+        let recovery_timeout = Duration::from_secs(40);
         let profile = faults::FaultProfile::draw(random, planted);
         let handle_timeout_millis = timers.persistent_millis as u32;
         let mut plan = Plan {
@@ -237,14 +241,14 @@ impl Plan {
             timers,
             elections: Elections::default(),
             handle_timeout_millis,
-            faulty,
-            calm,
-            network: network(random),
-            log_disk: log_disk(random, profile.slow_log_disks),
-            storage: storage(random),
+            fault_phase,
+            recovery_timeout,
+            network: draw_network_latency(random),
+            log_disk: draw_log_disk_latency(random, profile.slow_log_disks),
+            storage: draw_storage_latency(random),
             slow_storage_one_in: 1 << (3 + random.below(6)),
             slow_storage: Duration::from_millis(10 + random.below(400)),
-            skew: (0..nodes).map(|_| random.below(8_000) as i64 - 4_000).collect(),
+            clock_skew_ppm: (0..nodes).map(|_| random.below(8_000) as i64 - 4_000).collect(),
             snapshot_every: [50, 200, 1_000, 20_000][random.below(4) as usize],
             snapshot_keep: random.below(40),
             fencing: if random.percent(50) {
@@ -252,14 +256,14 @@ impl Plan {
             } else {
                 SimFencingMode::Storage
             },
-            fence_takes: Duration::ZERO,
-            second_fence_takes: None,
+            fence_duration: Duration::ZERO,
+            second_fence_duration: None,
             faults: Vec::new(),
-            workload: workload(random),
+            workload: draw_workload(random),
             descriptors: usize::MAX,
-            extras: PlanOptions::default(),
+            options: PlanOptions::default(),
         };
-        plan.fence_takes = fence_takes(random, profile.slow_fencer);
+        plan.fence_duration = draw_fence_duration(random, profile.slow_fencer);
         if profile.slow_storage {
             plan.slow_storage_one_in = plan.slow_storage_one_in.min(16);
             plan.slow_storage *= 8;
@@ -326,15 +330,15 @@ impl Plan {
             random.percent(40) || planted == Some(PlantedBug::ProofForAnotherVolume);
         let fence_duration = Duration::from_millis(random.below(4_000));
         if has_second_volume && self.fencing == SimFencingMode::Storage {
-            self.second_fence_takes = Some(fence_duration);
+            self.second_fence_duration = Some(fence_duration);
         } else if random.percent(15) && planted.is_none() {
             self.use_timed_fencing();
         }
         if planted.is_none() {
-            self.elections = elections(&mut self.stream(RandomStream::Elections));
+            self.elections = draw_elections(&mut self.stream(RandomStream::Elections));
             self.workload.in_a_row = 1 + self.stream(RandomStream::BlocksInARow).below(12) as u32;
             let rest = self.stream(RandomStream::LongRunSlowdown).below(4);
-            self.workload.unhurried = [6, 20, 40, 60][rest as usize];
+            self.workload.long_run_slowdown = [6, 20, 40, 60][rest as usize];
             let random = &mut self.stream(RandomStream::SlowNetwork);
             if random.percent(15) {
                 // Everything that takes several messages takes long, so that more happens meanwhile.
@@ -373,13 +377,13 @@ impl Plan {
 
     /// Ids of all volumes.
     pub fn volumes(&self) -> impl Iterator<Item = VolumeId> + use<> {
-        (1..=if self.second_fence_takes.is_some() { 2 } else { 1 }).map(VolumeId)
+        (1..=if self.second_fence_duration.is_some() { 2 } else { 1 }).map(VolumeId)
     }
 }
 
 /// Draws each timer from half a second to five seconds. A waiting request waits at least as long as an
 /// acknowledgement may take. Persistent handles usually outlive a takeover.
-fn timers(random: &mut SimRandom) -> ClusterTimers {
+fn draw_timers(random: &mut SimRandom) -> ClusterTimers {
     let mut draw = |min: u64, max: u64| min + random.below(max - min + 1);
     let break_ack_millis = draw(500, 5_000);
     let break_ack_persistent_millis = draw(500, 5_000);
@@ -400,7 +404,7 @@ fn timers(random: &mut SimRandom) -> ClusterTimers {
 
 /// Draws the timing of Raft from what an administrator may set. Two lost heartbeats cause no election, and node
 /// leases outlast an election.
-fn elections(random: &mut SimRandom) -> Elections {
+fn draw_elections(random: &mut SimRandom) -> Elections {
     if random.percent(30) {
         return Elections::default();
     }
@@ -415,12 +419,12 @@ fn elections(random: &mut SimRandom) -> Elections {
 
 /// Draws how long fencing takes. A signal is immediate, a fence command may take seconds. Until then the node
 /// is only suspected.
-fn fence_takes(random: &mut SimRandom, slow: bool) -> Duration {
+fn draw_fence_duration(random: &mut SimRandom, slow: bool) -> Duration {
     let instant = random.percent(50) && !slow;
     Duration::from_millis(if instant { random.below(20) } else { random.below(2_500) })
 }
 
-fn network(random: &mut SimRandom) -> (Duration, Duration) {
+fn draw_network_latency(random: &mut SimRandom) -> (Duration, Duration) {
     let min = Duration::from_micros(50 + random.below(1_000));
     let max = match random.below(4) {
         0 => Duration::from_millis(8),
@@ -430,17 +434,17 @@ fn network(random: &mut SimRandom) -> (Duration, Duration) {
     (min, max.max(min * 2))
 }
 
-fn log_disk(random: &mut SimRandom, slow: bool) -> SimLatency {
+fn draw_log_disk_latency(random: &mut SimRandom, slow: bool) -> SimLatency {
     let slow_percent = if slow { 60 } else { [0, 10, 25][random.below(3) as usize] };
     SimLatency { slow_percent, ..SimLatency::default() }
 }
 
-fn storage(random: &mut SimRandom) -> (Duration, Duration) {
+fn draw_storage_latency(random: &mut SimRandom) -> (Duration, Duration) {
     let min = Duration::from_micros(100 + random.below(1_900));
     (min, min + Duration::from_millis(random.below(12)))
 }
 
-fn workload(random: &mut SimRandom) -> ClientWorkload {
+fn draw_workload(random: &mut SimRandom) -> ClientWorkload {
     let mut draw = |min: u64, max: u64| (min + random.below(max - min + 1)) as u32;
     ClientWorkload {
         open: draw(5, 15),
@@ -449,15 +453,15 @@ fn workload(random: &mut SimRandom) -> ClientWorkload {
         lock: draw(0, 15),
         close: draw(1, 6),
         create: draw(1, 8),
-        wander: draw(0, 3),
-        think: Duration::from_millis(u64::from(draw(1, 50))),
+        switch_node: draw(0, 3),
+        think_time: Duration::from_millis(u64::from(draw(1, 50))),
         files: draw(1, 3),
         blocks: draw(1, 4),
         in_a_row: 1,
-        unhurried: 6,
+        long_run_slowdown: 6,
         lease_percent: draw(40, 100),
         write_lease_percent: draw(0, 60),
-        patience: Duration::from_millis(u64::from(draw(1_500, 6_000))),
+        response_timeout: Duration::from_millis(u64::from(draw(1_500, 6_000))),
     }
 }
 
@@ -485,7 +489,7 @@ mod tests {
         let long = plans.iter().filter(|plan| plan.timers == ClusterTimers::default()).count();
         assert!((5..=25).contains(&long), "{long} of 400");
         for plan in plans {
-            let whole = plan.faulty + plan.calm;
+            let whole = plan.fault_phase + plan.recovery_timeout;
             let default_timers = plan.timers == ClusterTimers::default();
             assert_eq!(default_timers, whole == Duration::from_secs(400));
             if !default_timers {

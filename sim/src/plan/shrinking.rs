@@ -24,7 +24,7 @@ impl Plan {
     /// The plan with its faulty phase ending at `end`, without later faults.
     pub fn truncated_at(&self, end: Duration) -> Plan {
         let mut plan = self.clone();
-        plan.faulty = plan.faulty.min(end);
+        plan.fault_phase = plan.fault_phase.min(end);
         plan.faults.retain(|(at, _)| *at <= end);
         plan
     }
@@ -143,14 +143,14 @@ mod tests {
             );
             let one = plan.with_one_node();
             assert!(
-                one.skew.len() == 1
+                one.clock_skew_ppm.len() == 1
                     && one
                         .faults
                         .iter()
                         .all(|(_, fault)| fault.required_nodes_and_clients().0 <= 1)
             );
-            let half = plan.truncated_at(plan.faulty / 2);
-            assert!(half.faults.iter().all(|(at, _)| *at <= half.faulty));
+            let half = plan.truncated_at(plan.fault_phase / 2);
+            assert!(half.faults.iter().all(|(at, _)| *at <= half.fault_phase));
         }
     }
 }

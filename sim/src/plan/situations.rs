@@ -36,7 +36,7 @@ impl Plan {
     /// Adds a situation to a run in which no node is lost.
     pub(super) fn add_quiet_situation(&mut self) {
         let random = &mut self.stream(RandomStream::QuietSituation);
-        if self.faulty >= LONG_RUN {
+        if self.fault_phase >= LONG_RUN {
             return;
         }
         match random.below(24) {
@@ -51,7 +51,7 @@ impl Plan {
     /// Adds a situation to an ordinary run.
     pub(super) fn add_situation(&mut self) {
         let random = &mut self.stream(RandomStream::Situation);
-        if self.faulty >= LONG_RUN || self.has_updates() {
+        if self.fault_phase >= LONG_RUN || self.has_updates() {
             return;
         }
         // Few runs have a node that loses its log. They keep their faults.
@@ -67,23 +67,24 @@ impl Plan {
 
     /// Clients lock a few blocks all the time, and often give up waiting just when they get the lock.
     fn cancel_lock_waits(&mut self, random: &mut SimRandom) {
-        self.extras.impatient = true;
+        self.options.cancels_lock_waits = true;
         let workload = &mut self.workload;
         workload.lock = 40 + random.below(60) as u32;
         workload.files = 1;
         workload.blocks = 1 + random.below(2) as u32;
-        workload.think = draw_millis(random, 1, 12);
+        workload.think_time = draw_millis(random, 1, 12);
         // Commands whose replies are lost are submitted again. By then, the lock may be free.
-        self.faults.push((SITUATION_START, Fault::LosesReplies { one_in: 2, lasts: self.faulty }));
+        self.faults
+            .push((SITUATION_START, Fault::LosesReplies { one_in: 2, lasts: self.fault_phase }));
     }
 
     /// Clients leave a node without a word as soon as they have logged on, and come to nodes that do not know of that
     /// yet.
     fn switch_nodes_rapidly(&mut self, random: &mut SimRandom) {
-        self.extras.restless = true;
-        self.extras.half_open = true;
-        self.workload.wander = 10 + random.below(20) as u32;
-        self.workload.think = draw_millis(random, 1, 12);
+        self.options.aggressive_clients = true;
+        self.options.half_open = true;
+        self.workload.switch_node = 10 + random.below(20) as u32;
+        self.workload.think_time = draw_millis(random, 1, 12);
     }
 
     /// Notifications of lease breaks take long, and are recorded late. Clients have leases that break in two steps.
@@ -97,14 +98,14 @@ impl Plan {
             self.slow_step_throughout(kind, draw_millis(random, min, max));
         }
         // Several clients want a file at the same time, or write what they have cached when one comes.
-        self.extras.crowds |= is_crowded;
-        self.extras.write_back |= !is_crowded;
+        self.options.hot_files |= is_crowded;
+        self.options.write_back |= !is_crowded;
         // Only the sole user of a file gets a lease with WRITE.
         let workload = &mut self.workload;
         workload.lease_percent = 100;
         workload.write_lease_percent = 90;
         workload.files = 3 + random.below(3) as u32;
-        workload.think = draw_millis(random, 1, 6);
+        workload.think_time = draw_millis(random, 1, 6);
         workload.open = 40;
         workload.write = 50;
         workload.close = 40;
@@ -114,12 +115,12 @@ impl Plan {
     /// notified late.
     fn change_listed_directory(&mut self, random: &mut SimRandom) {
         self.ensure_roles(&[
-            ClientRole::Names,
-            ClientRole::Names,
-            ClientRole::Shows,
-            ClientRole::Shows,
+            ClientRole::NameChanger,
+            ClientRole::NameChanger,
+            ClientRole::DirectoryPoller,
+            ClientRole::DirectoryPoller,
         ]);
-        self.extras.restless = true;
+        self.options.aggressive_clients = true;
         self.workload.lease_percent = 100;
         self.slow_step_throughout("DecisionToStorage", draw_millis(random, 10, 80));
         if random.percent(60) {
@@ -129,7 +130,7 @@ impl Plan {
 
     /// Nodes end or stand still, or everything loses power, while names are created, moved and removed.
     fn interrupt_name_changes(&mut self, random: &mut SimRandom) {
-        self.ensure_roles(&[ClientRole::Names; 3]);
+        self.ensure_roles(&[ClientRole::NameChanger; 3]);
         // Where time alone fences, no task may stop between a check and its step.
         let count = if self.fencing == SimFencingMode::Time { 0 } else { 4 + random.below(4) };
         let faults = self.scatter_faults(random, count, |random| {
@@ -156,20 +157,20 @@ impl Plan {
     /// starts again.
     fn force_snapshot_catch_up(&mut self, random: &mut SimRandom) {
         self.ensure_roles(&[
-            ClientRole::Names,
-            ClientRole::Names,
-            ClientRole::Names,
-            ClientRole::Watches,
-            ClientRole::Watches,
+            ClientRole::NameChanger,
+            ClientRole::NameChanger,
+            ClientRole::NameChanger,
+            ClientRole::Watcher,
+            ClientRole::Watcher,
         ]);
-        self.extras.new_names = true;
-        self.extras.short_segments = true;
+        self.options.new_names = true;
+        self.options.short_segments = true;
         self.snapshot_every = 50;
         self.snapshot_keep = 0;
-        self.workload.think = draw_millis(random, 1, 9);
+        self.workload.think_time = draw_millis(random, 1, 9);
         self.faults.retain(|(_, fault)| matches!(fault, Fault::PartClient { .. }));
         let mut at = Duration::from_millis(2_000 + random.below(500));
-        while at + Duration::from_secs(2) < self.faulty {
+        while at + Duration::from_secs(2) < self.fault_phase {
             let lasts = draw_millis(random, 500, 1_350);
             let node = self.draw_target(random);
             let isolation = Fault::Isolate { node, with_clients: true, one_way: false, lasts };
@@ -198,8 +199,8 @@ impl Plan {
         workload.lock = 40;
         workload.write = 60;
         workload.read = 20;
-        workload.think = draw_millis(random, 1, 9);
-        self.fence_takes = draw_millis(random, 2_500, 4_000);
+        workload.think_time = draw_millis(random, 1, 9);
+        self.fence_duration = draw_millis(random, 2_500, 4_000);
         self.faults.clear();
         let count = 4 + random.below(4);
         let stops = self.scatter_faults(random, count, |random| {
@@ -213,14 +214,14 @@ impl Plan {
         });
         self.faults.extend(stops);
         let cut = Fault::PowerCut { down: draw_millis(random, 20, 800) };
-        self.faults.push((self.faulty.saturating_sub(Duration::from_millis(100)), cut));
+        self.faults.push((self.fault_phase.saturating_sub(Duration::from_millis(100)), cut));
     }
 
     /// Some clients only read a file, and get a new lease after each break. The others write it, on average once in
     /// `write_interval`.
     fn mix_writers_and_readers(&mut self, write_interval: Duration) {
-        self.ensure_roles(&[ClientRole::Reads; 3]);
-        self.extras.crowds = false;
+        self.ensure_roles(&[ClientRole::Reader; 3]);
+        self.options.hot_files = false;
         let workload = &mut self.workload;
         workload.files = 1;
         workload.blocks = 1;
@@ -230,11 +231,11 @@ impl Plan {
         workload.open = 1;
         workload.close = 0;
         workload.create = 0;
-        workload.wander = 2;
+        workload.switch_node = 2;
         workload.write = 20;
         workload.read = 0;
         workload.lock = 0;
-        workload.think = write_interval * 2 * u32::from(self.clients);
+        workload.think_time = write_interval * 2 * u32::from(self.clients);
     }
 
     /// Nodes are cut off together with their readers, and answer them until their node leases end. They are suspected
@@ -243,7 +244,7 @@ impl Plan {
         self.mix_writers_and_readers(draw_millis(random, 200, 500));
         self.faults.clear();
         let mut at = SITUATION_START + draw_millis(random, 0, 500);
-        while at + Duration::from_secs(2) < self.faulty {
+        while at + Duration::from_secs(2) < self.fault_phase {
             let node = self.draw_target(random);
             let lasts = draw_millis(random, 1_000, 1_600);
             self.faults
@@ -287,8 +288,8 @@ impl Plan {
     /// Lost nodes come back while they are being cut off from their storage, which fails for one volume and takes long for
     /// another one.
     fn make_fences_fail(&mut self, random: &mut SimRandom) {
-        self.second_fence_takes = Some(draw_millis(random, 1_500, 4_000));
-        self.extras.fences_fail_percent = 90;
+        self.second_fence_duration = Some(draw_millis(random, 1_500, 4_000));
+        self.options.fences_fail_percent = 90;
         for (_, fault) in &mut self.faults {
             match fault {
                 Fault::Isolate { lasts, .. }
@@ -306,8 +307,8 @@ impl Plan {
     pub(super) fn ensure_roles(&mut self, roles: &[ClientRole]) {
         for role in roles {
             let count = |all: &[ClientRole]| all.iter().filter(|other| *other == role).count();
-            if count(&self.extras.further) < count(roles) {
-                self.extras.further.push(*role);
+            if count(&self.options.roles) < count(roles) {
+                self.options.roles.push(*role);
             }
         }
     }
@@ -316,7 +317,7 @@ impl Plan {
     fn slow_step_throughout(&mut self, kind: &str, by: Duration) {
         let modulus = SINGLE_KIND_MODULUS;
         let remainder = single_kind_remainder(kind);
-        let slow = Fault::SlowKinds { remainder, modulus, by, lasts: self.faulty };
+        let slow = Fault::SlowKinds { remainder, modulus, by, lasts: self.fault_phase };
         self.faults.push((SITUATION_START, slow));
     }
 }

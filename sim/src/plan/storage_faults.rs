@@ -20,13 +20,13 @@ impl Plan {
         if self.nodes == 1 || self.fencing == SimFencingMode::Time {
             return;
         }
-        self.extras.host_caches = random.percent(60) && self.fencing == SimFencingMode::Storage;
-        if self.extras.host_caches && random.percent(70) {
-            self.extras.remount_takes = Some(draw_millis(random, 50, 3_000));
+        self.options.host_caches = random.percent(60) && self.fencing == SimFencingMode::Storage;
+        if self.options.host_caches && random.percent(70) {
+            self.options.remount_delay = Some(draw_millis(random, 50, 3_000));
         }
         let must_keep_faults =
             self.has_updates() || self.faults.iter().any(|(_, fault)| fault.loses_log());
-        if self.faulty >= LONG_RUN || must_keep_faults {
+        if self.fault_phase >= LONG_RUN || must_keep_faults {
             return;
         }
         match random.below(100) {
@@ -40,7 +40,7 @@ impl Plan {
                 self.faults.extend(stalls);
             }
             25..30 => self.stall_one_host(random),
-            30..70 if self.extras.host_caches => {
+            30..70 if self.options.host_caches => {
                 let count = 1 + random.below(4);
                 let volumes = self.volumes().count() as u64;
                 let deaths = self.scatter_faults(random, count, |random| Fault::MountDies {
@@ -58,11 +58,11 @@ impl Plan {
     /// step must be repeated until the storage says what has become of it. Uses random numbers of its own.
     pub(super) fn add_storage_path_losses(&mut self) {
         let random = &mut self.stream(RandomStream::StoragePathLosses);
-        if self.faulty >= LONG_RUN || !random.percent(15) {
+        if self.fault_phase >= LONG_RUN || !random.percent(15) {
             return;
         }
         if random.percent(70) {
-            self.ensure_roles(&[ClientRole::Names; 3]);
+            self.ensure_roles(&[ClientRole::NameChanger; 3]);
         }
         let volumes = self.volumes().count() as u64;
         let count = 2 + random.below(6);
@@ -85,7 +85,7 @@ impl Plan {
         let lasts = draw_millis(random, 6_000, longest);
         let at = FIRST_STALL + draw_millis(random, 0, 2_000);
         self.faults = vec![(at, Fault::StorageStalls { node: None, lasts })];
-        self.faulty = at + lasts + Duration::from_secs(3);
+        self.fault_phase = at + lasts + Duration::from_secs(3);
         self.log_disk.slow_percent = 0;
         self.workload.files = 1;
         self.workload.lock = self.workload.lock.max(10);
@@ -98,17 +98,17 @@ impl Plan {
         let lasts = draw_millis(random, 12_000, 30_000);
         self.faults
             .push((at, Fault::StorageStalls { node: Some(self.draw_target(random)), lasts }));
-        self.faulty = self.faulty.max(at + lasts);
+        self.fault_phase = self.fault_phase.max(at + lasts);
     }
 
     /// True if each host has a cache of its own. Nodes that fence each other by a signal share one host.
     pub fn has_host_caches(&self) -> bool {
-        self.extras.host_caches && self.fencing == SimFencingMode::Storage
+        self.options.host_caches && self.fencing == SimFencingMode::Storage
     }
 
     /// True if a fence ends one mount, and its host returns by itself, as with the built-in fence for CephFS.
     pub fn evicts_mounts(&self) -> bool {
-        self.extras.remount_takes.is_some() && self.fencing == SimFencingMode::Storage
+        self.options.remount_delay.is_some() && self.fencing == SimFencingMode::Storage
     }
 
     /// True if the only faults are stalls of the whole storage, against which no fence helps.

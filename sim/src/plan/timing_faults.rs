@@ -16,8 +16,9 @@ impl Plan {
     pub(super) fn draw_pauses(&self) -> Vec<(Duration, Fault)> {
         let random = &mut self.stream(RandomStream::Pauses);
         // Machines either have a counter that continues during a pause, or everything in them stands still.
-        let is_enabled =
-            random.percent(20) && self.fencing != SimFencingMode::Time && !self.extras.guests;
+        let is_enabled = random.percent(20)
+            && self.fencing != SimFencingMode::Time
+            && !self.options.virtual_machines;
         let count = if is_enabled { 1 + random.below(4) } else { 0 };
         self.scatter_faults(random, count, |random| {
             let node = self.draw_target(random);
@@ -124,7 +125,7 @@ impl Plan {
         let mut faults = Vec::new();
         let first = Duration::from_millis(2_500);
         let lasts = draw_millis(random, 10_200, 13_000);
-        if let Some(span) = self.faulty.checked_sub(first + lasts)
+        if let Some(span) = self.fault_phase.checked_sub(first + lasts)
             && random.percent(12)
         {
             let at = first + Duration::from_millis(random.below(1 + span.as_millis() as u64));

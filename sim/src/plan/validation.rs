@@ -45,7 +45,7 @@ impl Plan {
 
     /// The faults of the seed, or others if the file has changed the size of the cluster or of the run.
     pub(super) fn draw_faults(&mut self, drawn: &Plan) {
-        let shape = |plan: &Plan| (plan.nodes, plan.clients, plan.faulty);
+        let shape = |plan: &Plan| (plan.nodes, plan.clients, plan.fault_phase);
         if shape(self) == shape(drawn) {
             self.faults = drawn.faults.clone();
         } else {
@@ -68,7 +68,7 @@ impl Plan {
     /// Gives every node a clock.
     pub(super) fn resize_clock_skews(&mut self) {
         let mut random = self.stream(RandomStream::ClockSkews);
-        self.skew.resize_with(self.nodes as usize, || random.below(8_000) as i64 - 4_000);
+        self.clock_skew_ppm.resize_with(self.nodes as usize, || random.below(8_000) as i64 - 4_000);
     }
 
     /// A setting that makes the plan impossible, and the reason.
@@ -81,13 +81,13 @@ impl Plan {
             workload.lock,
             workload.close,
             workload.create,
-            workload.wander,
+            workload.switch_node,
         ];
         let weights: u64 = weights.into_iter().map(u64::from).sum();
         let (node, client) = self.required_nodes_and_clients();
         let lost = self.faults.iter().filter(|(_, fault)| fault.loses_log()).count();
-        if let Some((key, what)) = self.elections.conflicts().into_iter().next() {
-            return Some(("elections", format!("{key}: {what}")));
+        if let Some((key, description)) = self.elections.conflicts().into_iter().next() {
+            return Some(("elections", format!("{key}: {description}")));
         }
         let conflicts = [
             ("nodes", !(1..=9).contains(&self.nodes), "a cluster has 1 to 9".to_owned()),
@@ -110,7 +110,7 @@ impl Plan {
             ),
             (
                 "workload.unhurried",
-                !(1..=1_000).contains(&workload.unhurried),
+                !(1..=1_000).contains(&workload.long_run_slowdown),
                 "1 to 1000".to_owned(),
             ),
             (
@@ -120,6 +120,6 @@ impl Plan {
             ),
         ];
         let found = conflicts.into_iter().find(|(_, is_wrong, _)| *is_wrong);
-        found.map(|(key, _, what)| (key, what))
+        found.map(|(key, _, description)| (key, description))
     }
 }

@@ -11,8 +11,8 @@ use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
 use super::initial_setup::set_up;
-use super::upgrade_probe::spawn;
-use super::{final_checks, histories, view_recorder};
+
+use super::{final_checks, histories, upgrade_probe, view_recorder};
 use crate::clients::{ClientContext, SimClient};
 use crate::event::{BlockAddress, ClientEvent, SimClientId, SimHandleId, Stamp};
 use crate::faults::{PowerCutTrigger, SimFaultInjector};
@@ -35,7 +35,7 @@ pub async fn run(plan: Plan, recorder: Arc<SharedRecorder>) {
     let power_cut_trigger = Arc::new(PowerCutTrigger::new());
     let context = client_context(&world, &power_cut_trigger);
     view_recorder::install(&world, &context);
-    spawn(&world);
+    upgrade_probe::spawn(&world);
     let (clients, tasks) = start_clients(&world, &context);
     let faults = Arc::new(SimFaultInjector {
         world: world.clone(),
@@ -52,7 +52,7 @@ pub async fn run(plan: Plan, recorder: Arc<SharedRecorder>) {
     }));
     tokio::spawn(faults.clone().run());
 
-    while recorder.now() < plan.faulty && !recorder.has_violation() {
+    while recorder.now() < plan.fault_phase && !recorder.has_violation() {
         sleep(POLL_INTERVAL).await;
     }
     context.faults_ended.store(true, Ordering::Relaxed);
@@ -73,7 +73,7 @@ pub async fn run(plan: Plan, recorder: Arc<SharedRecorder>) {
 /// A client's task, with its current step.
 struct ClientTask {
     client: SimClientId,
-    step: Arc<Mutex<String>>,
+    activity: Arc<Mutex<String>>,
     join_handle: madsim::task::JoinHandle<()>,
 }
 
@@ -112,18 +112,18 @@ fn start_clients(
             .ip(client_ip(number))
             .build();
         let client = SimClientId(number);
-        let step = Arc::<Mutex<String>>::default();
+        let activity = Arc::<Mutex<String>>::default();
         let join_handle = match world.plan.histories {
             true => sim.spawn(histories::play(
                 client,
                 context.clone(),
-                step.clone(),
+                activity.clone(),
                 Arc::clone(&is_violated),
             )),
-            false => sim.spawn(SimClient::new(client, context.clone(), step.clone()).run()),
+            false => sim.spawn(SimClient::new(client, context.clone(), activity.clone()).run()),
         };
         nodes.push(sim.id());
-        tasks.push(ClientTask { client, step, join_handle });
+        tasks.push(ClientTask { client, activity, join_handle });
     }
     (nodes, tasks)
 }
@@ -131,7 +131,7 @@ fn start_clients(
 /// Waits until all clients have ended, and then checks what is left.
 async fn finish(world: &Arc<SimWorld>, context: &Arc<ClientContext>, tasks: Vec<ClientTask>) {
     let recorder = &world.recorder;
-    let deadline = recorder.now() + context.plan.calm;
+    let deadline = recorder.now() + context.plan.recovery_timeout;
     while recorder.now() < deadline && !recorder.has_violation() {
         if tasks.iter().all(|task| task.join_handle.is_finished()) {
             break;
@@ -140,8 +140,9 @@ async fn finish(world: &Arc<SimWorld>, context: &Arc<ClientContext>, tasks: Vec<
     }
     for task in &tasks {
         if !task.join_handle.is_finished() {
-            let why = format!("still {}", task.step.lock());
-            recorder.record_client_event(task.client, ClientEvent::Done { finished: false, why });
+            let reason = format!("still {}", task.activity.lock());
+            recorder
+                .record_client_event(task.client, ClientEvent::Done { finished: false, reason });
         }
     }
     if !recorder.has_violation() {

@@ -41,8 +41,8 @@ pub async fn wait_until_settled(world: &SimWorld) {
     }
     let unrecovered =
         unrecovered.into_iter().map(|machine| format!("node {} is not back", machine.number));
-    for what in unrecovered.chain(leftover) {
-        world.recorder.record(SimEvent::Unsettled { what });
+    for description in unrecovered.chain(leftover) {
+        world.recorder.record(SimEvent::NotRecovered { description });
     }
 }
 
@@ -54,7 +54,7 @@ fn is_replaced(machine: &SimMachine) -> bool {
 /// True if the node may serve and has applied all entries that the others had.
 fn is_caught_up(machine: &SimMachine, newest: u64) -> bool {
     machine.running().is_some_and(|running| {
-        machine.lease_status(running.life) == Some((true, false))
+        machine.lease_status(running.incarnation) == Some((true, false))
             && running.raft_node.applied_index() >= newest
     })
 }
@@ -64,9 +64,11 @@ fn has_storage(world: &SimWorld, machine: &SimMachine) -> bool {
     machine.running().is_some_and(|running| {
         let state = running.raft_node.state();
         let has_dead_mount =
-            world.plan.volumes().any(|volume| world.mounts.is_dead(running.life, volume));
+            world.plan.volumes().any(|volume| world.mounts.is_dead(running.incarnation, volume));
         !has_dead_mount
-            && state.node(running.life.node).is_some_and(|record| record.volume_troubles.is_empty())
+            && state
+                .node(running.incarnation.node)
+                .is_some_and(|record| record.volume_troubles.is_empty())
     })
 }
 
@@ -75,7 +77,7 @@ fn has_storage(world: &SimWorld, machine: &SimMachine) -> bool {
 fn releases_state_in_time(plan: &Plan) -> bool {
     let timers = plan.timers;
     let break_timeout_millis = timers.break_ack_millis.max(timers.break_ack_persistent_millis);
-    !plan.extras.half_open && Duration::from_millis(break_timeout_millis) * 3 < SETTLE_TIMEOUT
+    !plan.options.half_open && Duration::from_millis(break_timeout_millis) * 3 < SETTLE_TIMEOUT
 }
 
 /// A session or open that is still served according to the log, although its client is gone.
@@ -88,7 +90,7 @@ fn find_leftover(world: &SimWorld) -> Option<String> {
     if let Some((id, session)) = state.sessions().next() {
         return Some(format!("session {id} at {:?} has outlived its client", session.incarnation));
     }
-    let (open, (life, _)) =
+    let (open, (incarnation, _)) =
         state.opens().find_map(|(_, open)| Some((open.id, open.bound_to()?)))?;
-    Some(format!("open {open} at {life:?} has outlived its client"))
+    Some(format!("open {open} at {incarnation:?} has outlived its client"))
 }

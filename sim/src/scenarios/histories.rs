@@ -29,15 +29,15 @@ const SHRINK_ATTEMPTS: usize = 80;
 pub async fn play(
     host: SimClientId,
     context: Arc<ClientContext>,
-    step: Arc<Mutex<String>>,
+    activity: Arc<Mutex<String>>,
     is_violated: Arc<AtomicBool>,
 ) {
-    *step.lock() = "playing a history".to_owned();
+    *activity.lock() = "playing a history".to_owned();
     // A host does not report a regular end, which would be timed. Each history limits its own waits.
     if let Err(error) = play_all(host, &context, &is_violated).await {
         context.recorder.record_client_event(
             host,
-            ClientEvent::Done { finished: false, why: error.to_string() },
+            ClientEvent::Done { finished: false, reason: error.to_string() },
         );
     }
 }
@@ -54,7 +54,7 @@ async fn play_all(
         volatile_writes: plan.has_host_caches() && !plan.faults.is_empty(),
         ..ModelTolerances::of_holdfast()
     };
-    if plan.extras.delegation.is_none() {
+    if plan.options.delegation.is_none() {
         tolerances.deviations.remove(&Deviation::DeletionLostWithNode);
     }
     let campaign = HistoryCampaign::new(target(plan), tolerances, format!("host{}", host.0));
@@ -121,7 +121,7 @@ fn target(plan: &Plan) -> TargetServer {
             response: if plan.faults.is_empty() {
                 Duration::from_secs(5)
             } else {
-                plan.workload.patience
+                plan.workload.response_timeout
             },
             history: Duration::from_secs(100),
         },

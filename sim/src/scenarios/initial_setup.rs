@@ -44,9 +44,9 @@ pub async fn set_up(world: &Arc<SimWorld>) {
         replace: false,
     };
     let other_user =
-        world.plan.extras.further.contains(&ClientRole::Steals).then(|| user(OTHER_USER));
+        world.plan.options.roles.contains(&ClientRole::ForeignReclaimer).then(|| user(OTHER_USER));
     let needs_ordinary =
-        world.plan.histories || world.plan.extras.further.contains(&ClientRole::Probes);
+        world.plan.histories || world.plan.options.roles.contains(&ClientRole::Prober);
     let ordinary =
         world.plan.volumes().filter(|_| needs_ordinary).map(|volume| share(volume, false));
     let shares = world.plan.volumes().map(|volume| share(volume, true)).chain(ordinary);

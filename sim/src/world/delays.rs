@@ -167,8 +167,8 @@ impl SimWorld {
     /// For a while, one in so many steps of a node's tasks takes up to `by` longer.
     pub fn slow_down(&self, node: u64, one_in: u32, by: Duration, lasts: Duration) {
         let until = self.recorder.now() + lasts;
-        let what = format!("one in {one_in} steps of node {node} takes up to {by:?} longer");
-        self.recorder.record_fault(format!("{what} for {lasts:?}"));
+        let description = format!("one in {one_in} steps of node {node} takes up to {by:?} longer");
+        self.recorder.record_fault(format!("{description} for {lasts:?}"));
         self.delays.slow_down(node, until, one_in, by);
     }
 }
@@ -312,8 +312,8 @@ impl<C: Cluster> Cluster for DelayedCluster<C> {
         reply
     }
 
-    fn report_stuck(&self, life: NodeIncarnation) {
-        self.inner.report_stuck(life);
+    fn report_stuck(&self, incarnation: NodeIncarnation) {
+        self.inner.report_stuck(incarnation);
     }
 
     async fn transfer_leadership(&self) {

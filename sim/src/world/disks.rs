@@ -91,7 +91,8 @@ impl SimWorld {
         let backup = self.machine(number).back_up();
         self.run_after(after, move |world| {
             let machine = world.machine(number);
-            if world.recorder.now() >= world.plan.faulty || !machine.kill(&world.handle, false) {
+            if world.recorder.now() >= world.plan.fault_phase || !machine.kill(&world.handle, false)
+            {
                 return;
             }
             machine.clock.resume();

@@ -31,15 +31,15 @@ impl SimFencer {
 
 #[async_trait]
 impl Fencer for SimFencer {
-    fn prepare(&self, _life: NodeIncarnation, _identity: &NodeIdentity) {}
+    fn prepare(&self, _incarnation: NodeIncarnation, _identity: &NodeIdentity) {}
 
-    async fn wait_for_exit(&self, life: NodeIncarnation, _identity: &NodeIdentity) {
+    async fn wait_for_exit(&self, incarnation: NodeIncarnation, _identity: &NodeIdentity) {
         loop {
             {
                 let Some(world) = self.world.upgrade() else { return };
                 // Only a fencer on the same host notices the end of a process.
                 let can_observe_exit = world.plan.fencing == SimFencingMode::Kill;
-                if can_observe_exit && !world.machine(life.node.0).is_running(life) {
+                if can_observe_exit && !world.machine(incarnation.node.0).is_running(incarnation) {
                     return;
                 }
             }
@@ -67,61 +67,65 @@ impl Fencer for SimFencer {
 
     async fn fence(
         &self,
-        life: NodeIncarnation,
+        incarnation: NodeIncarnation,
         identity: &NodeIdentity,
         volumes: &[VolumeId],
     ) -> Result<FenceProof, FenceError> {
-        let gone = || FenceError::Unsupported(life, "the world is gone".to_owned());
+        let gone = || FenceError::Unsupported(incarnation, "the world is gone".to_owned());
         let world = self.world.upgrade().ok_or_else(gone)?;
         world.recorder.count("fences", 1);
-        world.record_node_loss(life.node.0, "is fenced");
+        world.record_node_loss(incarnation.node.0, "is fenced");
         let second_volume_duration =
-            world.plan.second_fence_takes.filter(|_| volumes == [VolumeId(2)]);
-        sleep(second_volume_duration.unwrap_or(world.plan.fence_takes)).await;
+            world.plan.second_fence_duration.filter(|_| volumes == [VolumeId(2)]);
+        sleep(second_volume_duration.unwrap_or(world.plan.fence_duration)).await;
         // Random numbers are drawn only where they are needed, so that other runs stay the same.
         // The slow command of a second volume succeeds, while that of the first one fails at once.
         let fail_percent = match second_volume_duration {
             Some(_) => 0,
-            None => u64::from(world.plan.extras.fences_fail_percent),
+            None => u64::from(world.plan.options.fences_fail_percent),
         };
         if fail_percent > 0
-            && world.recorder.now() < world.plan.faulty
+            && world.recorder.now() < world.plan.fault_phase
             && world.random_below(100) < fail_percent
         {
-            world.recorder.record_fault(format!("{life:?} cannot be cut off from {volumes:?}"));
+            world
+                .recorder
+                .record_fault(format!("{incarnation:?} cannot be cut off from {volumes:?}"));
             world.recorder.count("fences_failed", 1);
-            return Err(FenceError::NoProof(life, "the command has failed".to_owned()));
+            return Err(FenceError::NoProof(incarnation, "the command has failed".to_owned()));
         }
         match world.plan.fencing {
             SimFencingMode::Storage => {
-                world.machine(life.node.0).record_storage_fence(life);
+                world.machine(incarnation.node.0).record_storage_fence(incarnation);
                 let is_requested = |id: &VolumeId| volumes.is_empty() || volumes.contains(id);
                 for storage in world.storages.iter().filter(|storage| is_requested(&storage.id)) {
-                    let has_mount = !world.mounts.is_dead(life, storage.id);
-                    if has_mount && !storage.control.is_fenced(life.node, life.number) {
-                        match world.plan.extras.remount_takes {
-                            Some(lasts) => world.kill_mount(life.node.0, storage.id, lasts),
-                            None => world.evict_host(life.node.0, storage),
+                    let has_mount = !world.mounts.is_dead(incarnation, storage.id);
+                    if has_mount && !storage.control.is_fenced(incarnation.node, incarnation.number)
+                    {
+                        match world.plan.options.remount_delay {
+                            Some(lasts) => world.kill_mount(incarnation.node.0, storage.id, lasts),
+                            None => world.evict_host(incarnation.node.0, storage),
                         }
                     }
-                    storage.control.fence(life.node, life.number);
+                    storage.control.fence(incarnation.node, incarnation.number);
                     let volume = storage.id.0;
-                    world
-                        .recorder
-                        .record_fault(format!("volume {volume} refuses {life:?} from now on"));
+                    world.recorder.record_fault(format!(
+                        "volume {volume} refuses {incarnation:?} from now on"
+                    ));
                 }
                 Ok(FenceProof::Command { exit_status: 0 })
             }
-            SimFencingMode::Time => {
-                Err(FenceError::Unsupported(life, "nothing can cut a node off here".to_owned()))
-            }
+            SimFencingMode::Time => Err(FenceError::Unsupported(
+                incarnation,
+                "nothing can cut a node off here".to_owned(),
+            )),
             SimFencingMode::Kill => {
-                if world.machine(life.node.0).is_running(life) {
-                    world.recorder.record_fault(format!("{life:?} is killed by a fencer"));
+                if world.machine(incarnation.node.0).is_running(incarnation) {
+                    world.recorder.record_fault(format!("{incarnation:?} is killed by a fencer"));
                     world.recorder.count("killed_by_fencer", 1);
-                    world.crash(life.node.0, false, RESTART_DELAY);
+                    world.crash(incarnation.node.0, false, RESTART_DELAY);
                 }
-                while !world.is_drained(life) {
+                while !world.is_drained(incarnation) {
                     sleep(Duration::from_millis(1)).await;
                 }
                 Ok(FenceProof::ProcessEnded { pid: identity.pid, lock_dropped: true })

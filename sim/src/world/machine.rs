@@ -22,7 +22,7 @@ use crate::random_stream::RandomStream;
 /// An incarnation, with the parts of its process that the world may read.
 #[derive(Clone)]
 pub struct RunningIncarnation {
-    pub life: NodeIncarnation,
+    pub incarnation: NodeIncarnation,
     pub raft_node: Arc<raft::ClusterMember>,
     pub lease: Arc<NodeLease>,
 }
@@ -84,7 +84,7 @@ impl SimMachine {
             id: sim.id(),
             clock: SimClock::new(
                 Duration::from_secs(1_000 * number),
-                plan.skew.get(number as usize - 1).copied().unwrap_or(0),
+                plan.clock_skew_ppm.get(number as usize - 1).copied().unwrap_or(0),
             ),
             log_disk: SimDisk::new(seed, plan.log_disk.clone()),
             kv_disk: SimDisk::new(RandomStream::KeyValueDisk.derive_seed(seed), fast_latency),
@@ -225,11 +225,11 @@ impl SimMachine {
 
     /// Records that the process has joined.
     pub fn record_join(&self, raft_node: Arc<raft::ClusterMember>) {
-        let life = raft_node.incarnation();
+        let incarnation = raft_node.incarnation();
         let lease = raft_node.node_lease().clone();
         let mut state = self.state.lock();
-        state.last_incarnation = Some(life);
-        state.running = Some(RunningIncarnation { life, raft_node, lease });
+        state.last_incarnation = Some(incarnation);
+        state.running = Some(RunningIncarnation { incarnation, raft_node, lease });
     }
 
     pub fn running(&self) -> Option<RunningIncarnation> {
@@ -242,39 +242,42 @@ impl SimMachine {
     }
 
     pub fn raft_node(&self) -> Option<Arc<raft::ClusterMember>> {
-        self.running().map(|life| life.raft_node)
+        self.running().map(|running| running.raft_node)
     }
 
     /// True if the process of that incarnation runs or is frozen. Other nodes may learn of a join before the
     /// process itself.
-    pub fn is_running(&self, life: NodeIncarnation) -> bool {
+    pub fn is_running(&self, incarnation: NodeIncarnation) -> bool {
         let state = self.state.lock();
         match &state.running {
-            Some(current) => current.life == life,
-            None => state.up && state.last_incarnation.is_none_or(|last| last.number < life.number),
+            Some(current) => current.incarnation == incarnation,
+            None => {
+                state.up
+                    && state.last_incarnation.is_none_or(|last| last.number < incarnation.number)
+            }
         }
     }
 
     /// For an incarnation: whether its node lease holds now by this machine's clock, and whether the node knows
     /// that it is fenced.
-    pub fn lease_status(&self, life: NodeIncarnation) -> Option<(bool, bool)> {
-        let current = self.running().filter(|current| current.life == life)?;
+    pub fn lease_status(&self, incarnation: NodeIncarnation) -> Option<(bool, bool)> {
+        let current = self.running().filter(|current| current.incarnation == incarnation)?;
         Some((current.lease.is_valid_at(self.clock.peek()), current.lease.is_fenced()))
     }
 
     /// Records that the storage refuses an incarnation from now on.
-    pub fn record_storage_fence(&self, life: NodeIncarnation) {
+    pub fn record_storage_fence(&self, incarnation: NodeIncarnation) {
         let mut state = self.state.lock();
-        if state.storage_fence.is_none_or(|(fenced, _)| fenced != life) {
-            state.storage_fence = Some((life, self.clock.peek()));
+        if state.storage_fence.is_none_or(|(fenced, _)| fenced != incarnation) {
+            state.storage_fence = Some((incarnation, self.clock.peek()));
         }
     }
 
     /// True if the storage refuses the present process.
     pub fn is_fenced_by_storage(&self) -> bool {
         let state = self.state.lock();
-        let current = state.running.as_ref().map(|current| current.life);
-        current.is_some() && state.storage_fence.map(|(life, _)| life) == current
+        let current = state.running.as_ref().map(|current| current.incarnation);
+        current.is_some() && state.storage_fence.map(|(incarnation, _)| incarnation) == current
     }
 
     /// The present incarnation, if it has a node lease that it requested after its storage had begun to refuse
@@ -283,7 +286,8 @@ impl SimMachine {
         let state = self.state.lock();
         let current = state.running.as_ref()?;
         let (cut_off, at) = state.storage_fence?;
-        let is_renewed = current.life == cut_off && current.lease.deadline() > at + NODE_LEASE;
+        let is_renewed =
+            current.incarnation == cut_off && current.lease.deadline() > at + NODE_LEASE;
         is_renewed.then_some(cut_off)
     }
 

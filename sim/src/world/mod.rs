@@ -154,9 +154,9 @@ impl SimWorld {
     }
 
     /// Records that the cluster gives up a node's process, if no fault of the plan is a reason for that.
-    fn record_node_loss(&self, number: u64, how: &'static str) {
+    fn record_node_loss(&self, number: u64, cause: &'static str) {
         if self.plan.only_stalls_storage() {
-            self.recorder.record(SimEvent::LostDuringStall { node: NodeId(number), how });
+            self.recorder.record(SimEvent::NodeLostDuringStall { node: NodeId(number), cause });
         }
     }
 
@@ -249,7 +249,7 @@ impl SimWorld {
                 gaps.into_iter()
                     .for_each(|gap| self.freezer.record_resumed_at_gap(number, gap, now));
             }
-            if self.plan.extras.guests {
+            if self.plan.options.virtual_machines {
                 self.machine(number).clock.add_stopped_time(now - since);
             }
             self.handle.resume(self.machine(number).id());
@@ -275,7 +275,7 @@ impl SimWorld {
                 sleep(Duration::from_millis(5)).await;
             }
         }
-        self.recorder.record(SimEvent::Healed);
+        self.recorder.record(SimEvent::FaultsEnded);
     }
 
     /// Runs a task outside all machines, so that it does not end with any of them.
@@ -298,8 +298,9 @@ impl SimWorld {
     }
 
     /// True if no operation of an incarnation is under way to the storage, and none can follow.
-    fn is_drained(&self, life: NodeIncarnation) -> bool {
-        let in_flight = |storage: &SimStorage| storage.control.in_flight(life.node, life.number);
+    fn is_drained(&self, incarnation: NodeIncarnation) -> bool {
+        let in_flight =
+            |storage: &SimStorage| storage.control.in_flight(incarnation.node, incarnation.number);
         self.storages.iter().all(|storage| in_flight(storage) == 0)
     }
 

@@ -41,9 +41,10 @@ impl MountTable {
     }
 
     /// True if the mount through which an incarnation uses a volume has died.
-    pub fn is_dead(&self, life: NodeIncarnation, volume: VolumeId) -> bool {
-        let used = self.by_incarnation.lock().get(&(life, volume)).copied();
-        let current = self.by_host.lock().get(&(life.node.0, volume)).map(|it| it.generation);
+    pub fn is_dead(&self, incarnation: NodeIncarnation, volume: VolumeId) -> bool {
+        let used = self.by_incarnation.lock().get(&(incarnation, volume)).copied();
+        let current =
+            self.by_host.lock().get(&(incarnation.node.0, volume)).map(|it| it.generation);
         used != current && used.is_some()
     }
 }
@@ -67,11 +68,11 @@ impl SimWorld {
     }
 
     /// Binds an incarnation that has just joined to the mounts of its process.
-    pub(super) fn bind_mounts(&self, life: NodeIncarnation) {
+    pub(super) fn bind_mounts(&self, incarnation: NodeIncarnation) {
         let mut mounts = self.mounts.by_host.lock();
         for volume in self.plan.volumes() {
-            let opened = mounts.entry((life.node.0, volume)).or_default().opened_generation;
-            self.mounts.by_incarnation.lock().insert((life, volume), opened);
+            let opened = mounts.entry((incarnation.node.0, volume)).or_default().opened_generation;
+            self.mounts.by_incarnation.lock().insert((incarnation, volume), opened);
         }
     }
 }

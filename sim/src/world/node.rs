@@ -44,7 +44,7 @@ pub async fn create_data_directories(world: &SimWorld) {
 /// Creates a node's data directory like `holdfast cluster init`, with `--join` if `joins`.
 pub async fn create_data_directory(world: &SimWorld, number: u64, joins: bool) {
     let member_count = if joins { number } else { world.plan.nodes };
-    let founding = BootstrapConfig {
+    let bootstrap = BootstrapConfig {
         arbiters: BTreeSet::new(),
         cluster_id: Guid([0xc1; 16]),
         server_guid: Guid([0x5e; 16]),
@@ -57,8 +57,8 @@ pub async fn create_data_directory(world: &SimWorld, number: u64, joins: bool) {
     let kv = Arc::new(kv);
     let node = NodeId(number);
     let created = match joins {
-        true => DataDirectoryRecord::create_for_join(kv, log_disk, node, &founding).await,
-        false => DataDirectoryRecord::create(kv, log_disk, node, &founding).await,
+        true => DataDirectoryRecord::create_for_join(kv, log_disk, node, &bootstrap).await,
+        false => DataDirectoryRecord::create(kv, log_disk, node, &bootstrap).await,
     };
     created.expect("a new folder");
 }
@@ -150,7 +150,7 @@ async fn serve(world: &Arc<SimWorld>, number: u64, boot: u64) -> Result<String, 
 
 fn snapshots(plan: &Plan) -> SnapshotConfig {
     let defaults = SnapshotConfig::default();
-    let segment_bytes = match plan.extras.short_segments {
+    let segment_bytes = match plan.options.short_segments {
         true => defaults.segment_bytes / 4,
         false => defaults.segment_bytes,
     };
@@ -188,6 +188,6 @@ fn config(world: &SimWorld, number: u64, boot: u64) -> MemberConfig {
         security: PeerSecurity::Simulated,
         timing: world.plan.elections.into(),
         snapshots: snapshots(&world.plan),
-        delegation_backoff: world.plan.extras.delegation,
+        delegation_backoff: world.plan.options.delegation,
     }
 }

@@ -48,8 +48,9 @@ impl ObserverState {
         if *outcome != Outcome::Done || !self.recorded.insert(entry.submit) {
             return None;
         }
-        let is_served =
-            |(life, session)| state.session(session).is_some_and(|it| it.incarnation == life);
+        let is_served = |(incarnation, session)| {
+            state.session(session).is_some_and(|it| it.incarnation == incarnation)
+        };
         let mut opens = files.iter().flat_map(|file| file.state.opens());
         let lost = opens
             .find(|open| open.bound_to().is_some_and(is_served) && state.open(open.id).is_none())?;
@@ -74,14 +75,13 @@ impl ObserverState {
             return None;
         }
         let is_repeat = self.refused.contains(submit);
-        is_repeat
-            .then(|| SimEvent::CarriedOutAfterRefusal { index, command: format!("{command:?}") })
+        is_repeat.then(|| SimEvent::AppliedAfterRefusal { index, command: format!("{command:?}") })
     }
 }
 
 /// Status of an incarnation according to the log.
 struct IncarnationStatus {
-    life: NodeIncarnation,
+    incarnation: NodeIncarnation,
     ended: bool,
     fenced_volumes: BTreeSet<VolumeId>,
 }
@@ -111,7 +111,7 @@ pub fn install(world: &Arc<SimWorld>) {
                         _ => 0,
                     },
                     // Equal states keep or break their invariants alike. One check per entry is enough.
-                    broken: match is_first_apply && index % CHECK_ONE_IN == 0 {
+                    broken_invariant: match is_first_apply && index % CHECK_ONE_IN == 0 {
                         true => state.check_invariants().err().or(find_duplicate_create(state)),
                         false => None,
                     }
@@ -131,23 +131,20 @@ pub fn install(world: &Arc<SimWorld>) {
             }
             NodeEvent::EntryUnreadable { index } => {
                 let index = *index;
-                world.record_node_event(|node| SimEvent::Unreadable { node, index });
+                world.record_node_event(|node| SimEvent::EntryUnreadable { node, index });
             }
             NodeEvent::LogOpened { vote_term, last } => {
                 let vote_term = *vote_term;
                 let last = *last;
-                world.record_node_event(|node| SimEvent::LogOpened {
-                    node,
-                    voted_in: vote_term,
-                    last,
-                });
+                world.record_node_event(|node| SimEvent::LogOpened { node, vote_term, last });
             }
             NodeEvent::LogDamaged { reason } => {
-                let spoilt = world.current_machine().is_some_and(|machine| machine.has_lost_data());
+                let has_lost_data =
+                    world.current_machine().is_some_and(|machine| machine.has_lost_data());
                 world.record_node_event(|node| SimEvent::LogDamaged {
                     node,
-                    spoilt,
-                    why: reason.clone(),
+                    has_lost_data,
+                    reason: reason.clone(),
                 });
             }
             NodeEvent::VoteSaved { term } => {
@@ -171,16 +168,16 @@ pub fn install(world: &Arc<SimWorld>) {
             NodeEvent::Replied { incarnation } => {
                 let machine = world.machine(incarnation.node.0);
                 let Some((lease_held, fenced)) = machine.lease_status(*incarnation) else { return };
-                let excused = world.freezer.was_just_frozen_at(
+                let was_frozen = world.freezer.was_just_frozen_at(
                     incarnation.node.0,
                     Gap::GateToReply,
                     world.recorder.now(),
                 );
-                world.recorder.record(SimEvent::Replied {
-                    life: *incarnation,
+                world.recorder.record(SimEvent::ResponseSent {
+                    incarnation: *incarnation,
                     lease_held,
                     fenced,
-                    excused,
+                    was_frozen,
                 });
             }
         }
@@ -212,8 +209,8 @@ fn count_breaks(world: &SimWorld, by: NodeId, effects: &[Effect]) {
 /// them.
 fn record_renewals_after_fence(world: &SimWorld) {
     for machine in &world.machines {
-        if let Some(life) = machine.lease_renewed_after_fence() {
-            world.recorder.record(SimEvent::HeardWhileCutOff { life });
+        if let Some(incarnation) = machine.lease_renewed_after_fence() {
+            world.recorder.record(SimEvent::LeaseRenewedAfterFence { incarnation });
         }
     }
 }
@@ -232,9 +229,9 @@ fn record_incarnation_ends(
     index: u64,
     entry: &CommandEntry,
 ) {
-    let is_proven = |life: NodeIncarnation, volume: &VolumeId| match &entry.command {
+    let is_proven = |incarnation: NodeIncarnation, volume: &VolumeId| match &entry.command {
         Command::FenceNode { volumes, .. }
-            if !volumes.is_empty() || entry.submit.node != life.node =>
+            if !volumes.is_empty() || entry.submit.node != incarnation.node =>
         {
             volumes.is_empty() || volumes.contains(volume)
         }
@@ -243,40 +240,51 @@ fn record_incarnation_ends(
             if world.plan.fencing == SimFencingMode::Storage =>
         {
             let mut storages = world.storages.iter().filter(|storage| storage.id == *volume);
-            storages.any(|storage| storage.control.is_fenced(life.node, life.number))
+            storages.any(|storage| storage.control.is_fenced(incarnation.node, incarnation.number))
         }
         _ => true,
     };
-    let status_of = |life: NodeIncarnation| IncarnationStatus {
-        life,
-        ended: state.has_ended(life),
+    let status_of = |incarnation: NodeIncarnation| IncarnationStatus {
+        incarnation,
+        ended: state.has_ended(incarnation),
         fenced_volumes: world
             .plan
             .volumes()
-            .filter(|volume| state.is_fenced_on(life, *volume))
+            .filter(|volume| state.is_fenced_on(incarnation, *volume))
             .collect(),
     };
     let current =
         state.nodes().map(|(node, record)| status_of(record.node_incarnation(node))).collect();
     for before in std::mem::replace(&mut observer.incarnations, current) {
-        let IncarnationStatus { life, ended, fenced_volumes } = status_of(before.life);
-        let lease_status = world.machine(life.node.0).lease_status(life);
+        let IncarnationStatus { incarnation, ended, fenced_volumes } =
+            status_of(before.incarnation);
+        let lease_status = world.machine(incarnation.node.0).lease_status(incarnation);
         let may_respond = lease_status.is_some_and(|(held, is_fenced)| held && !is_fenced);
         if ended && !before.ended {
             // A node that left has sealed its gate and answers nothing more.
-            let fenced = state.node(life.node).is_some_and(|record| {
+            let fenced = state.node(incarnation.node).is_some_and(|record| {
                 matches!(record.status, NodeStatus::Ended(IncarnationEnd::Fenced(_)))
             });
-            let may_answer = fenced && may_respond;
-            let unproven = world.plan.volumes().filter(|volume| !is_proven(life, volume));
+            let may_respond = fenced && may_respond;
+            let unproven = world.plan.volumes().filter(|volume| !is_proven(incarnation, volume));
             let unproven =
                 unproven.filter(|volume| !before.fenced_volumes.contains(volume)).collect();
-            world.recorder.record(SimEvent::LifeEnded { life, index, may_answer, unproven });
+            world.recorder.record(SimEvent::IncarnationEnded {
+                incarnation,
+                index,
+                may_respond,
+                unproven,
+            });
         } else if !ended {
             for volume in fenced_volumes.difference(&before.fenced_volumes) {
                 let volume = *volume;
-                let may_answer = may_respond;
-                world.recorder.record(SimEvent::VolumeGivenUp { life, volume, index, may_answer });
+
+                world.recorder.record(SimEvent::VolumeFenced {
+                    incarnation,
+                    volume,
+                    index,
+                    may_respond,
+                });
             }
         }
     }

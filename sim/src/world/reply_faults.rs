@@ -112,17 +112,17 @@ impl SimWorld {
     /// For a while, each second step of some kinds takes up to `max_delay` longer.
     pub fn slow_kinds(&self, kinds: (u32, u32), max_delay: Duration, lasts: Duration) {
         let (remainder, modulus) = kinds;
-        let what =
+        let description =
             format!("steps of kinds {remainder} of {modulus} take up to {max_delay:?} longer");
-        self.recorder.record_fault(format!("{what} for {lasts:?}"));
+        self.recorder.record_fault(format!("{description} for {lasts:?}"));
         let until = self.recorder.now() + lasts;
         self.reply_faults.slowdowns.lock().push(KindSlowdown { kinds, until, max_delay });
     }
 
     /// For a while, one in so many replies from one node to another is lost.
     pub fn lose_replies(&self, one_in: u32, lasts: Duration) {
-        let what = format!("one in {one_in} replies between nodes is lost for {lasts:?}");
-        self.recorder.record_fault(what);
+        let description = format!("one in {one_in} replies between nodes is lost for {lasts:?}");
+        self.recorder.record_fault(description);
         *self.reply_faults.losses.lock() = Some((self.recorder.now() + lasts, one_in));
     }
 

@@ -28,7 +28,7 @@ impl StateDiff {
         events.extend(self.lease_events(after));
         events.extend(self.duty_event(entry));
         if matches!(entry.command, Command::Tick) {
-            events.push(SimEvent::TimePassed { log: Duration::from_nanos(after.time().0) });
+            events.push(SimEvent::LogTimeAdvanced { log: Duration::from_nanos(after.time().0) });
         }
         self.record_break_notifications(after);
         self.before = after.clone();
@@ -39,18 +39,19 @@ impl StateDiff {
         let mut events = Vec::new();
         let mut ended: Vec<(OpenId, u64)> = Vec::new();
         for (file, open) in self.before.opens() {
-            let Some((life, _)) = open.bound_to() else { continue };
+            let Some((incarnation, _)) = open.bound_to() else { continue };
             let OpenRef { open: id, generation } = open.open_ref();
-            let new_owner = after.open(id).and_then(|open| open.bound_to()).map(|(life, _)| life);
+            let new_owner =
+                after.open(id).and_then(|open| open.bound_to()).map(|(incarnation, _)| incarnation);
             let is_still_served =
-                after.open_by_ref(open.open_ref()).is_some() && new_owner == Some(life);
+                after.open_by_ref(open.open_ref()).is_some() && new_owner == Some(incarnation);
             if !is_still_served {
                 ended.push((id, generation));
             }
-            if new_owner.is_some_and(|new_owner| new_owner != life)
-                && !after.is_fenced_on(life, file.volume)
+            if new_owner.is_some_and(|new_owner| new_owner != incarnation)
+                && !after.is_fenced_on(incarnation, file.volume)
             {
-                events.push(SimEvent::TakenFromTheLiving { open: id, life });
+                events.push(SimEvent::OpenTakenWithoutFence { open: id, incarnation });
             }
         }
         if !ended.is_empty() {
@@ -64,7 +65,7 @@ impl StateDiff {
         }
         let is_new = |open: &OpenId| self.before.open(*open).is_none();
         let created = after.opens().map(|(_, open)| open.id).filter(is_new);
-        events.extend(created.map(|open| SimEvent::OpenMade { open }));
+        events.extend(created.map(|open| SimEvent::OpenCreated { open }));
         events
     }
 
@@ -79,17 +80,17 @@ impl StateDiff {
     fn duty_event(&self, entry: &CommandEntry) -> Option<SimEvent> {
         let Command::EndDuty { duty, done } = &entry.command else { return None };
         let step = match &self.before.duty(*duty)?.duty.kind {
-            DutyKind::Delete { file, location, .. } => RecordedStorageOp::Removed {
+            DutyKind::Delete { file, location, .. } => RecordedStorageOp::Remove {
                 file: *file,
                 dir: location.parent,
                 name: location.name().to_owned(),
             },
             DutyKind::Rename { file, from, to, .. } => {
                 let name = |location: &FileLocation| (location.parent, location.name().to_owned());
-                RecordedStorageOp::Moved { file: *file, from: name(from), to: name(to) }
+                RecordedStorageOp::Rename { file: *file, from: name(from), to: name(to) }
             }
         };
-        Some(SimEvent::StepEnded { step, done: *done })
+        Some(SimEvent::DutyEnded { step, done: *done })
     }
 
     fn session_events(&self, after: &ClusterState) -> Vec<SimEvent> {
@@ -115,10 +116,10 @@ impl StateDiff {
                 let Some((_, now)) = after.lease(id) else { continue };
                 if !is_same_break(lease, now) {
                     let persistent = file.is_lease_persistent(id);
-                    let how = self.break_outcome(id, lease, entry, after);
+                    let outcome = self.break_outcome(id, lease, entry, after);
                     let key = id.key;
                     let epoch = lease.epoch;
-                    events.push(SimEvent::BreakEnded { key, epoch, persistent, how });
+                    events.push(SimEvent::BreakEnded { key, epoch, persistent, outcome });
                 }
             }
         }
@@ -142,13 +143,13 @@ impl StateDiff {
                 let notified =
                     self.break_notified_at.get(&id).filter(|(epoch, _)| *epoch == lease.epoch);
                 let since = |at: LogTime| Duration::from_nanos(after.time().0.saturating_sub(at.0));
-                BreakOutcome::InTime {
-                    told: notified.map(|(_, at)| since(*at)),
-                    enough: time_to_acknowledge(after),
-                    away: !self.before.is_lease_reachable(id),
+                BreakOutcome::TimedOut {
+                    since_notified: notified.map(|(_, at)| since(*at)),
+                    timeout: time_to_acknowledge(after),
+                    was_disconnected: !self.before.is_lease_reachable(id),
                 }
             }
-            _ => BreakOutcome::Otherwise,
+            _ => BreakOutcome::Other,
         }
     }
 

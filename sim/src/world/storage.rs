@@ -120,8 +120,8 @@ struct RecordingQueue {
 
 impl RecordingQueue {
     fn is_mount_dead(&self, submitted: &SubmittedOperation) -> bool {
-        let life = by(self.id, submitted.issuer).life;
-        self.world.upgrade().is_some_and(|world| world.mounts.is_dead(life, self.id))
+        let incarnation = recorded_issuer(self.id, submitted.issuer).incarnation;
+        self.world.upgrade().is_some_and(|world| world.mounts.is_dead(incarnation, self.id))
     }
 
     /// Passes an operation to the storage, after the end of a stall if there is one.
@@ -158,19 +158,25 @@ impl StorageWorld for RecordingQueue {
             self.recorder.count("descriptors_opened_again", 1);
         }
         if let Some(world) = self.world.upgrade().filter(|_| is_recorded(submitted)) {
-            let by = by(self.id, submitted.issuer);
-            let node = by.life.node.0;
-            let rights = match node {
+            let issuer = recorded_issuer(self.id, submitted.issuer);
+            let node = issuer.incarnation.node.0;
+            let lease_status = match node {
                 0 => None,
-                node => world.machine(node).lease_status(by.life),
+                node => world.machine(node).lease_status(issuer.incarnation),
             };
             // A node that has not joined yet has no node lease.
-            let lease_held = rights.is_none_or(|(held, _)| held);
-            let excused =
+            let lease_held = lease_status.is_none_or(|(held, _)| held);
+            let was_frozen =
                 world.freezer.was_just_frozen_at(node, Gap::GateToStorage, self.recorder.now());
             let number = submitted.number;
-            let op = op(&submitted.operation);
-            self.recorder.record(SimEvent::Submitted { number, by, op, lease_held, excused });
+            let op = recorded_op(&submitted.operation);
+            self.recorder.record(SimEvent::StorageSubmitted {
+                number,
+                issuer,
+                op,
+                lease_held,
+                was_frozen,
+            });
         }
         let replied = self.send(submitted, apply);
         let volume = self.id;
@@ -232,16 +238,16 @@ impl StorageObserver for EffectRecorder {
             return;
         }
         let number = submitted.number;
-        let by = by(self.id, submitted.issuer);
-        let op = op(&submitted.operation);
-        self.recorder.record(SimEvent::Applied { number, by, op, ok: result.is_ok() });
+        let issuer = recorded_issuer(self.id, submitted.issuer);
+        let op = recorded_op(&submitted.operation);
+        self.recorder.record(SimEvent::StorageApplied { number, issuer, op, ok: result.is_ok() });
     }
 
-    fn dropped(&self, submitted: &SubmittedOperation, why: DropReason, _at: FileTime) {
+    fn dropped(&self, submitted: &SubmittedOperation, reason: DropReason, _at: FileTime) {
         if !is_recorded(submitted) {
             return;
         }
-        let why = match why {
+        let reason = match reason {
             DropReason::Fenced => {
                 sometimes!("zombie_is_refused_by_the_storage");
                 sometimes!("zombies_change_is_refused", submitted.operation.is_change());
@@ -250,10 +256,10 @@ impl StorageObserver for EffectRecorder {
             DropReason::PowerCut => "power_cut",
             DropReason::Fault => "fault",
         };
-        self.recorder.record(SimEvent::Dropped {
+        self.recorder.record(SimEvent::StorageDropped {
             number: submitted.number,
-            by: by(self.id, submitted.issuer),
-            why,
+            issuer: recorded_issuer(self.id, submitted.issuer),
+            reason,
         });
     }
 }
@@ -263,14 +269,14 @@ fn is_recorded(submitted: &SubmittedOperation) -> bool {
     submitted.operation != StorageOperation::Probe
 }
 
-fn by(volume: VolumeId, issuer: IoIssuer) -> StorageIssuer {
-    let life = NodeIncarnation { node: issuer.node, number: issuer.incarnation };
-    StorageIssuer { life, volume, open: issuer.open }
+fn recorded_issuer(volume: VolumeId, issuer: IoIssuer) -> StorageIssuer {
+    let incarnation = NodeIncarnation { node: issuer.node, number: issuer.incarnation };
+    StorageIssuer { incarnation, volume, open: issuer.open }
 }
 
-fn op(operation: &StorageOperation) -> RecordedStorageOp {
+fn recorded_op(operation: &StorageOperation) -> RecordedStorageOp {
     match operation {
-        StorageOperation::Lookup | StorageOperation::Open { .. } => RecordedStorageOp::Look,
+        StorageOperation::Lookup | StorageOperation::Open { .. } => RecordedStorageOp::Lookup,
         StorageOperation::Read { key, offset, len } => {
             RecordedStorageOp::Read { file: *key, offset: *offset, length: u64::from(*len) }
         }
@@ -286,17 +292,17 @@ fn op(operation: &StorageOperation) -> RecordedStorageOp {
             RecordedStorageOp::Overwrite { file: *key, streams_in_use: streams_in_use.clone() }
         }
         StorageOperation::Create { dir, name } => {
-            RecordedStorageOp::Named { file: None, dir: *dir, name: name.clone() }
+            RecordedStorageOp::Create { file: None, dir: *dir, name: name.clone() }
         }
         StorageOperation::PublishStaged { key, dir, name, .. } => {
-            RecordedStorageOp::Named { file: Some(*key), dir: *dir, name: name.clone() }
+            RecordedStorageOp::Create { file: Some(*key), dir: *dir, name: name.clone() }
         }
         StorageOperation::Rename { key, from, to } => {
-            RecordedStorageOp::Moved { file: *key, from: from.clone(), to: to.clone() }
+            RecordedStorageOp::Rename { file: *key, from: from.clone(), to: to.clone() }
         }
         StorageOperation::Remove { key, dir, name } => {
-            RecordedStorageOp::Removed { file: *key, dir: *dir, name: name.clone() }
+            RecordedStorageOp::Remove { file: *key, dir: *dir, name: name.clone() }
         }
-        _ => RecordedStorageOp::Change,
+        _ => RecordedStorageOp::OtherChange,
     }
 }

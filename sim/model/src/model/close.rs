@@ -17,7 +17,7 @@ impl ModelStep<'_> {
             && self.has_entries(open.stream)
             && self.deviates(Deviation::DoomedFullDirectory)
         {
-            self.mark_deleted(&open, true);
+            self.set_delete_pending_flag(&open, true);
         }
         if self.tolerances.failures
             && !self.sessions[&open.client].continuously_available
@@ -25,7 +25,7 @@ impl ModelStep<'_> {
             && self.deviates(Deviation::DeletionLostWithNode)
         {
             self.open_mut(handle).delete_on_close = false;
-            self.mark_deleted(&open, false);
+            self.set_delete_pending_flag(&open, false);
         }
         self.close(handle);
     }
@@ -49,7 +49,7 @@ impl ModelStep<'_> {
             self.limit_lease(lease, LeaseState::NONE);
         }
         if open.delete_on_close && !self.has_entries(open.stream) {
-            self.mark_deleted(&open, true);
+            self.set_delete_pending_flag(&open, true);
         }
         if self.tree.streams[&open.stream].delete_pending
             && self.opens.values().all(|other| other.stream != open.stream)

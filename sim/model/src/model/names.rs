@@ -41,7 +41,7 @@ impl ModelStep<'_> {
         if let Some(lease) = open.lease {
             self.lease_mut(lease).file_delete_on_close = pending;
         }
-        self.mark_deleted(&open, pending);
+        self.set_delete_pending_flag(&open, pending);
         Ok(())
     }
 
@@ -49,7 +49,7 @@ impl ModelStep<'_> {
         stream.name.is_none() && self.tree.entries(stream.file).next().is_some()
     }
 
-    pub fn mark_deleted(&mut self, open: &Open, pending: bool) {
+    pub fn set_delete_pending_flag(&mut self, open: &Open, pending: bool) {
         match open.stream.name {
             Some(_) => self.tree.stream_mut(open.stream).delete_pending = pending,
             None => self.tree.link_mut(open.link).delete_pending = pending,

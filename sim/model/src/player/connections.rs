@@ -46,8 +46,8 @@ impl ArrivalSender {
 }
 
 impl ConnectionMonitor for ArrivalSender {
-    fn protocol_violation(&self, what: String) {
-        self.push(IncomingItem::BadMessage(what));
+    fn protocol_violation(&self, description: String) {
+        self.push(IncomingItem::BadMessage(description));
     }
 
     fn received_after_close(&self, _bytes: usize) {}
@@ -193,7 +193,9 @@ impl<'a> ClientConnections<'a> {
                 IncomingItem::Closed => return ConnectionEvent::Closed(session.client),
                 // A server may lack the keys for late responses of a session that ends.
                 IncomingItem::BadMessage(_) if !session.is_listening => continue,
-                IncomingItem::BadMessage(what) => return ConnectionEvent::BadMessage(what),
+                IncomingItem::BadMessage(description) => {
+                    return ConnectionEvent::BadMessage(description);
+                }
                 IncomingItem::Message(message) => session.handle_message(message, &mut self.codec),
             };
             match event {

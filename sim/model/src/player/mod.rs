@@ -377,11 +377,11 @@ impl HistoryPlayer<'_> {
             ConnectionEvent::Closed(client) => {
                 self.connections.close(client);
                 self.clients.observe(&HistoryEvent::Disconnected(client));
-                let what = format!("the server has closed the connection of {client}");
-                self.transcript.add_anomaly(SuspectedViolation::Protocol(what));
+                let description = format!("the server has closed the connection of {client}");
+                self.transcript.add_anomaly(SuspectedViolation::Protocol(description));
             }
-            ConnectionEvent::BadMessage(what) => {
-                self.transcript.add_anomaly(SuspectedViolation::Protocol(what));
+            ConnectionEvent::BadMessage(description) => {
+                self.transcript.add_anomaly(SuspectedViolation::Protocol(description));
             }
         }
     }

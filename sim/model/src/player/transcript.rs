@@ -232,8 +232,8 @@ impl DialoguePrinter {
 
     fn anomaly(&mut self, anomaly: &SuspectedViolation, judge: &LinearizabilityJudge) {
         match anomaly {
-            SuspectedViolation::Protocol(what) => {
-                return self.comment(&format!("VIOLATION: {what}"));
+            SuspectedViolation::Protocol(description) => {
+                return self.comment(&format!("VIOLATION: {description}"));
             }
             SuspectedViolation::UnexpectedMessage => {
                 self.comment("VIOLATION: no server may send the last message")

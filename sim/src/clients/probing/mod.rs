@@ -56,8 +56,8 @@ impl SimClient {
     pub(super) async fn run_prober(&mut self) {
         while !self.context.have_faults_ended() && !self.context.recorder.has_violation() {
             self.set_activity("probing");
-            if let Ok(Some(what)) = self.probe().await {
-                self.record(ClientEvent::BadAnswer { what });
+            if let Ok(Some(description)) = self.probe().await {
+                self.record(ClientEvent::BadResponse { description });
             }
             let pause = Duration::from_millis(self.extra_random.below(THINK_MILLIS_MAX));
             // It does not matter whether the pause was cut short.
