@@ -68,12 +68,15 @@ impl fmt::Display for CoverageSummary {
     }
 }
 
-/// Every mark and its place in the sources.
+/// The file and line of each coverage point, by its name.
+pub type CoverageLocations = BTreeMap<String, String>;
+
+/// Finds every coverage point in the sources.
 ///
 /// # Errors
 ///
 /// A source cannot be read, or two marks have the same name.
-pub fn find_coverage_points() -> io::Result<BTreeMap<String, String>> {
+pub fn find_coverage_points() -> io::Result<CoverageLocations> {
     let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let mut paths = Vec::new();
     for directory in SOURCE_DIRECTORIES {

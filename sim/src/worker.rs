@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::{anyhow, bail};
 use holdfast_cluster::planted::PlantedBug;
 use holdfast_input::SizeLimit;
 use madsim::runtime::Runtime;
@@ -72,12 +73,11 @@ fn arguments() -> Option<WorkerArguments> {
     Some(arguments)
 }
 
-fn plan() -> Result<Plan, String> {
-    let text = holdfast_input::read_text(std::io::stdin(), SizeLimit::PLAN)
-        .map_err(|error| error.to_string())?;
+fn plan() -> anyhow::Result<Plan> {
+    let text = holdfast_input::read_text(std::io::stdin(), SizeLimit::PLAN)?;
     let plan = PlanFile::new("the worker's plan", text).plan(None, None)?;
     match plan.planted {
-        Some(bug) if !plant(bug) => Err("this worker was built without planted bugs".to_owned()),
+        Some(bug) if !plant(bug) => bail!("this worker was built without planted bugs"),
         _ => Ok(plan),
     }
 }
@@ -93,7 +93,7 @@ fn plant(_bug: PlantedBug) -> bool {
     false
 }
 
-fn run(plan: Plan, arguments: &WorkerArguments) -> Result<(RunReport, u8), String> {
+fn run(plan: Plan, arguments: &WorkerArguments) -> anyhow::Result<(RunReport, u8)> {
     let seed = plan.seed;
     let mut recorder = EventRecorder::new(arguments.trace);
     if arguments.print_diagnosis || arguments.html.is_some() {
@@ -145,7 +145,7 @@ fn run(plan: Plan, arguments: &WorkerArguments) -> Result<(RunReport, u8), Strin
             }
             if let Some(path) = &arguments.html {
                 std::fs::write(path, explanation.to_html())
-                    .map_err(|error| format!("{}: {error}", path.display()))?;
+                    .map_err(|error| anyhow!("{}: {error}", path.display()))?;
             }
         }
         Ok((report, code))

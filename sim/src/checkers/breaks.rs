@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use holdfast_cluster::command::LeaseName;
 
-use super::Checker;
+use super::{CheckResult, Checker, PropertyViolation};
 use crate::event::{BreakOutcome, ClientEvent, SimEvent, SimTime};
 
 #[derive(Default)]
@@ -20,12 +20,12 @@ pub struct BreakTimeoutChecker {
 impl BreakTimeoutChecker {
     /// A break cannot both time out and be acknowledged: a client whose acknowledgement was accepted keeps the
     /// rest of its lease.
-    fn check_single_outcome(&self, key: LeaseName, epoch: u16) -> Result<(), String> {
+    fn check_single_outcome(&self, key: LeaseName, epoch: u16) -> CheckResult {
         let is_in = |ends: &BTreeMap<LeaseName, u16>| ends.get(&key) == Some(&epoch);
         match is_in(&self.acknowledged) && is_in(&self.timed_out) {
-            true => Err(format!(
+            true => Err(PropertyViolation(format!(
                 "the break of {key:?} to epoch {epoch} timed out, and its acknowledgement was taken"
-            )),
+            ))),
             false => Ok(()),
         }
     }
@@ -36,7 +36,7 @@ impl Checker for BreakTimeoutChecker {
         "breaks"
     }
 
-    fn observe(&mut self, _at: SimTime, event: &SimEvent) -> Result<(), String> {
+    fn observe(&mut self, _at: SimTime, event: &SimEvent) -> CheckResult {
         if let SimEvent::Client {
             event: ClientEvent::AcknowledgementAccepted { key, epoch }, ..
         } = event
@@ -58,21 +58,23 @@ impl Checker for BreakTimeoutChecker {
         match outcome {
             BreakOutcome::Acknowledged | BreakOutcome::Withdrawn => Ok(()),
             BreakOutcome::TimedOut { was_disconnected: true, .. } if *persistent => {
-                Err(format!("the break of {key:?} timed out while its client was away"))
+                Err(PropertyViolation(format!(
+                    "the break of {key:?} timed out while its client was away"
+                )))
             }
             BreakOutcome::TimedOut { since_notified, timeout, .. }
                 if since_notified.is_none_or(|since_notified| since_notified < *timeout) =>
             {
-                Err(format!(
+                Err(PropertyViolation(format!(
                     "the break of {key:?} timed out {since_notified:?} after its client was told"
-                ))
+                )))
             }
             BreakOutcome::TimedOut { .. } => {
                 self.timed_out.insert(*key, *epoch);
                 self.check_single_outcome(*key, *epoch)
             }
             BreakOutcome::Other if *persistent => {
-                Err(format!("the break of {key:?} ended without its client"))
+                Err(PropertyViolation(format!("the break of {key:?} ended without its client")))
             }
             BreakOutcome::Other => Ok(()),
         }

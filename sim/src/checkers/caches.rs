@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use holdfast_cluster::command::LeaseName;
 use holdfast_proto::types::{LeaseKey, LeaseState, OpenId};
 
-use super::{BLOCK_SIZE, Checker};
+use super::{BLOCK_SIZE, CheckResult, Checker, PropertyViolation};
 use crate::event::{
     BreakOutcome, ClientEvent, ClientWriteOutcome, OperationId, RecordedStorageOp, SimClientId,
     SimEvent, SimHandleId, SimTime, StorageIssuer,
@@ -141,16 +141,16 @@ impl CacheCoherenceChecker {
         }
     }
 
-    fn on_handle_confirmed(&mut self, handle: SimHandleId, sent: SimTime) -> Result<(), String> {
+    fn on_handle_confirmed(&mut self, handle: SimHandleId, sent: SimTime) -> CheckResult {
         let Some((_, key)) = self.handles.get(&handle) else { return Ok(()) };
         let Some(cache) = self.leases.get_mut(key) else { return Ok(()) };
         match cache.missed_change.take_if(|(at, _)| *at < sent) {
-            Some((at, description)) => Err(format!(
+            Some((at, description)) => Err(PropertyViolation(format!(
                 "{:?} may cache under the lease {key} since {:?}, and was not notified of {description}, \
                  which was answered at {at:?}",
                 cache.client,
                 cache.caching_since.unwrap_or_default()
-            )),
+            ))),
             None => Ok(()),
         }
     }
@@ -195,7 +195,7 @@ impl Checker for CacheCoherenceChecker {
         "caches"
     }
 
-    fn observe(&mut self, at: SimTime, event: &SimEvent) -> Result<(), String> {
+    fn observe(&mut self, at: SimTime, event: &SimEvent) -> CheckResult {
         let (client, event) = match event {
             SimEvent::Client { client, event } => (client, event),
             SimEvent::StorageApplied { issuer, op, ok: true, .. } => {
@@ -281,7 +281,7 @@ mod tests {
         client(2, ClientEvent::HandleConfirmed { handle: SimHandleId(5), sent: ms(sent) })
     }
 
-    fn run(events: &[(u64, SimEvent)]) -> Result<(), String> {
+    fn run(events: &[(u64, SimEvent)]) -> CheckResult {
         check_events(&mut CacheCoherenceChecker::default(), events)
     }
 

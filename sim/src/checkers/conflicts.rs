@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use holdfast_proto::types::OpenId;
 
-use super::Checker;
+use super::{CheckResult, Checker, PropertyViolation};
 use crate::event::{BlockAddress, ClientEvent, SimEvent, SimHandleId, SimTime};
 
 /// A lock that a handle may hold.
@@ -57,7 +57,7 @@ impl FalseConflictChecker {
         handle: SimHandleId,
         block: &BlockAddress,
         sent: SimTime,
-    ) -> Result<(), String> {
+    ) -> CheckResult {
         let justifies_conflict = |lock: &PossibleLock| {
             (lock.handle != handle || lock.has_unknown_predecessor)
                 && lock.released_at.is_none_or(|released_at| released_at >= sent)
@@ -68,9 +68,9 @@ impl FalseConflictChecker {
             .is_some_and(|possible_locks| possible_locks.iter().any(justifies_conflict))
         {
             true => Ok(()),
-            false => Err(format!(
+            false => Err(PropertyViolation(format!(
                 "{handle:?} was kept out of {block:?}, asked for at {sent:?}, by a lock that nobody has"
-            )),
+            ))),
         }
     }
 }
@@ -80,7 +80,7 @@ impl Checker for FalseConflictChecker {
         "conflicts"
     }
 
-    fn observe(&mut self, at: SimTime, event: &SimEvent) -> Result<(), String> {
+    fn observe(&mut self, at: SimTime, event: &SimEvent) -> CheckResult {
         match event {
             SimEvent::OpensGone { opens } => {
                 let gone: Vec<SimHandleId> =

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use holdfast_proto::types::FileKey;
 
-use super::Checker;
+use super::{CheckResult, Checker, PropertyViolation};
 use crate::event::{ClientEvent, RecordedStorageOp, SimEvent, SimTime};
 
 #[derive(Default)]
@@ -17,13 +17,9 @@ pub struct CreateOnceChecker {
 type DirectoryEntryName = (FileKey, String);
 
 impl CreateOnceChecker {
-    fn on_created(
-        &mut self,
-        file: Option<FileKey>,
-        name: DirectoryEntryName,
-    ) -> Result<(), String> {
+    fn on_created(&mut self, file: Option<FileKey>, name: DirectoryEntryName) -> CheckResult {
         match self.names.insert(name.clone(), file) {
-            Some(_) => Err(format!("{} was put in place twice", name.1)),
+            Some(_) => Err(PropertyViolation(format!("{} was put in place twice", name.1))),
             None => Ok(()),
         }
     }
@@ -49,15 +45,15 @@ impl Checker for CreateOnceChecker {
         "create once"
     }
 
-    fn observe(&mut self, _at: SimTime, event: &SimEvent) -> Result<(), String> {
+    fn observe(&mut self, _at: SimTime, event: &SimEvent) -> CheckResult {
         match event {
             SimEvent::Client {
                 client,
                 event: ClientEvent::NotCreated { handle, file, response },
-            } => Err(format!(
+            } => Err(PropertyViolation(format!(
                 "{handle:?} of {client:?} was to create {file}, which nobody else uses, and got \
                  {response}"
-            )),
+            ))),
             SimEvent::StorageApplied { op, ok: true, .. } => match op {
                 RecordedStorageOp::Create { file, dir, name } => {
                     self.on_created(*file, (*dir, name.clone()))

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use holdfast_proto::types::OpenId;
 
-use super::Checker;
+use super::{CheckResult, Checker, PropertyViolation};
 use crate::event::{RecordedStorageOp, SimEvent, SimTime};
 
 #[derive(Default)]
@@ -19,16 +19,16 @@ impl Checker for EndedOpenChecker {
         "ended silence"
     }
 
-    fn observe(&mut self, _at: SimTime, event: &SimEvent) -> Result<(), String> {
+    fn observe(&mut self, _at: SimTime, event: &SimEvent) -> CheckResult {
         match event {
             SimEvent::OpensEnded { opens } => self.ended_opens.extend(opens),
             SimEvent::StorageApplied { number, issuer, op, .. }
                 if *op != RecordedStorageOp::Lookup =>
             {
                 if let Some(open) = issuer.open.filter(|open| self.ended_opens.contains(open)) {
-                    return Err(format!(
+                    return Err(PropertyViolation(format!(
                         "operation {number} of {issuer:?} ({op:?}) was applied when {open:?} had ended"
-                    ));
+                    )));
                 }
             }
             _ => {}

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_cluster::command::LeaseName;
 use holdfast_proto::types::LeaseKey;
 
-use super::Checker;
+use super::{CheckResult, Checker, PropertyViolation};
 use crate::event::{ClientEvent, SimEvent, SimTime};
 
 #[derive(Default)]
@@ -31,7 +31,7 @@ impl Checker for LeaseEpochChecker {
         "epochs"
     }
 
-    fn observe(&mut self, _at: SimTime, event: &SimEvent) -> Result<(), String> {
+    fn observe(&mut self, _at: SimTime, event: &SimEvent) -> CheckResult {
         if let SimEvent::LeasesGone { keys } = event {
             self.forget_ungranted(keys);
         }
@@ -55,7 +55,9 @@ impl Checker for LeaseEpochChecker {
             return Ok(());
         }
         if epoch < highest {
-            return Err(format!("the lease {key} is told with epoch {epoch} after {highest}"));
+            return Err(PropertyViolation(format!(
+                "the lease {key} is told with epoch {epoch} after {highest}"
+            )));
         }
         self.highest_epochs.insert(*key, (epoch, is_break));
         Ok(())

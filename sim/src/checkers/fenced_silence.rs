@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_cluster::command::NodeIncarnation;
 use holdfast_proto::types::VolumeId;
 
-use super::Checker;
+use super::{CheckResult, Checker, PropertyViolation};
 use crate::event::{RecordedStorageOp, SimEvent, SimTime, StorageIssuer};
 
 #[derive(Default)]
@@ -39,33 +39,35 @@ impl Checker for FencedNodeChecker {
         "fenced silence"
     }
 
-    fn observe(&mut self, _at: SimTime, event: &SimEvent) -> Result<(), String> {
+    fn observe(&mut self, _at: SimTime, event: &SimEvent) -> CheckResult {
         match event {
             SimEvent::IncarnationEnded { incarnation, may_respond, unproven, .. } => {
                 self.ended.insert(*incarnation, unproven.clone());
                 match may_respond {
-                    true => {
-                        Err(format!("{incarnation:?} has ended, and its node lease lets it answer"))
-                    }
+                    true => Err(PropertyViolation(format!(
+                        "{incarnation:?} has ended, and its node lease lets it answer"
+                    ))),
                     false => Ok(()),
                 }
             }
-            SimEvent::LeaseRenewedAfterFence { incarnation } => {
-                Err(format!("{incarnation:?} got a node lease when its storage refused it"))
-            }
+            SimEvent::LeaseRenewedAfterFence { incarnation } => Err(PropertyViolation(format!(
+                "{incarnation:?} got a node lease when its storage refused it"
+            ))),
             SimEvent::VolumeFenced { incarnation, volume, may_respond, .. } => {
                 self.fenced_volumes.insert((*incarnation, *volume));
                 match may_respond {
-                    true => {
-                        Err(format!("{incarnation:?} is doomed, and its node lease lets it answer"))
-                    }
+                    true => Err(PropertyViolation(format!(
+                        "{incarnation:?} is doomed, and its node lease lets it answer"
+                    ))),
                     false => Ok(()),
                 }
             }
             SimEvent::ResponseSent { incarnation, was_frozen: false, .. }
                 if self.ended.contains_key(incarnation) =>
             {
-                Err(format!("{incarnation:?} answered with success after its end"))
+                Err(PropertyViolation(format!(
+                    "{incarnation:?} answered with success after its end"
+                )))
             }
             SimEvent::StorageApplied { issuer, op: RecordedStorageOp::Lookup, .. }
                 if self.may_still_read(issuer) =>
@@ -73,7 +75,9 @@ impl Checker for FencedNodeChecker {
                 Ok(())
             }
             SimEvent::StorageApplied { number, issuer, op, .. } if self.is_fenced(issuer) => {
-                Err(format!("operation {number} of {issuer:?} ({op:?}) came after its end"))
+                Err(PropertyViolation(format!(
+                    "operation {number} of {issuer:?} ({op:?}) came after its end"
+                )))
             }
             _ => Ok(()),
         }

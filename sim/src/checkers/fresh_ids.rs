@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use holdfast_proto::types::OpenId;
 
-use super::Checker;
+use super::{CheckResult, Checker, PropertyViolation};
 use crate::event::{SimEvent, SimTime};
 
 #[derive(Default)]
@@ -20,11 +20,13 @@ impl Checker for UniqueOpenIdChecker {
         "fresh ids"
     }
 
-    fn observe(&mut self, _at: SimTime, event: &SimEvent) -> Result<(), String> {
+    fn observe(&mut self, _at: SimTime, event: &SimEvent) -> CheckResult {
         let SimEvent::OpenCreated { open } = event else { return Ok(()) };
         match self.used.insert(*open) {
             true => Ok(()),
-            false => Err(format!("a new open has the id {open}, which another one had before")),
+            false => Err(PropertyViolation(format!(
+                "a new open has the id {open}, which another one had before"
+            ))),
         }
     }
 }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::Checker;
+use super::{CheckResult, Checker, PropertyViolation};
 use crate::event::{ClientEvent, SimEvent, SimHandleId, SimTime};
 
 /// How much faster than simulated time a node's clock may run, in thousandths. A timeout may end earlier by as
@@ -21,7 +21,7 @@ impl Checker for HandleDurabilityChecker {
         "handles"
     }
 
-    fn observe(&mut self, at: SimTime, event: &SimEvent) -> Result<(), String> {
+    fn observe(&mut self, at: SimTime, event: &SimEvent) -> CheckResult {
         let SimEvent::Client { client, event } = event else { return Ok(()) };
         match event {
             ClientEvent::Opened { handle, timeout: Some(timeout), .. } => {
@@ -38,10 +38,10 @@ impl Checker for HandleDurabilityChecker {
                 if disconnected_for
                     < granted_timeout - granted_timeout * CLOCK_SKEW_PER_MILLE / 1000
                 {
-                    return Err(format!(
+                    return Err(PropertyViolation(format!(
                         "{handle:?} of {client:?} is gone ({response}) after {disconnected_for:?} without its \
                          client; {granted_timeout:?} were promised"
-                    ));
+                    )));
                 }
             }
             _ => {}

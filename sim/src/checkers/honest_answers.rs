@@ -1,6 +1,6 @@
 //! Every message of the server is well formed, signed as negotiated, and belongs to a request.
 
-use super::Checker;
+use super::{CheckResult, Checker, PropertyViolation};
 use crate::event::{ClientEvent, SimEvent, SimTime};
 
 pub struct ValidResponseChecker;
@@ -10,10 +10,10 @@ impl Checker for ValidResponseChecker {
         "honest answers"
     }
 
-    fn observe(&mut self, _at: SimTime, event: &SimEvent) -> Result<(), String> {
+    fn observe(&mut self, _at: SimTime, event: &SimEvent) -> CheckResult {
         match event {
             SimEvent::Client { client, event: ClientEvent::BadResponse { description } } => {
-                Err(format!("{client:?}: {description}"))
+                Err(PropertyViolation(format!("{client:?}: {description}")))
             }
             _ => Ok(()),
         }

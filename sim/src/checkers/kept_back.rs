@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_cluster::command::LeaseName;
 use holdfast_proto::types::{LeaseKey, OpenId};
 
-use super::Checker;
+use super::{CheckResult, Checker, PropertyViolation};
 use crate::event::{
     BlockAddress, BreakOutcome, ClientEvent, ClientWriteOutcome, OperationId, SimEvent,
     SimHandleId, SimTime,
@@ -34,23 +34,23 @@ impl WriteBackChecker {
         handle: SimHandleId,
         block: &BlockAddress,
         invoked: SimTime,
-    ) -> Result<(), String> {
+    ) -> CheckResult {
         let Some(dirty) = self.dirty_blocks.get(block) else { return Ok(()) };
         // No client has handle 0. It stands for the final checks, which read the storage itself.
         if dirty.handle == handle || handle == SimHandleId(0) || invoked < dirty.since {
             return Ok(());
         }
-        Err(format!(
+        Err(PropertyViolation(format!(
             "{handle:?} got at {block:?}, of which {:?} has had newer content under the lease {} since {:?}",
             dirty.handle, dirty.key, dirty.since
-        ))
+        )))
     }
 
     fn forget_where(&mut self, matches: impl Fn(&DirtyBlockOwner) -> bool) {
         self.dirty_blocks.retain(|_, dirty| !matches(dirty));
     }
 
-    fn on_client_event(&mut self, at: SimTime, event: &ClientEvent) -> Result<(), String> {
+    fn on_client_event(&mut self, at: SimTime, event: &ClientEvent) -> CheckResult {
         match event {
             ClientEvent::Opened { handle, open, .. } => {
                 self.opens.insert(*open, *handle);
@@ -71,7 +71,9 @@ impl WriteBackChecker {
             ClientEvent::LockConflict { handle, block, .. }
                 if self.dirty_blocks.get(block).is_some_and(|dirty| dirty.handle == *handle) =>
             {
-                return Err(format!("a lock keeps {handle:?} from writing {block:?} back"));
+                return Err(PropertyViolation(format!(
+                    "a lock keeps {handle:?} from writing {block:?} back"
+                )));
             }
             ClientEvent::WriteInvoked { op, handle, block, .. } => {
                 self.pending_writes.insert(*op, (*handle, block.clone(), at));
@@ -96,7 +98,7 @@ impl Checker for WriteBackChecker {
         "kept back"
     }
 
-    fn observe(&mut self, at: SimTime, event: &SimEvent) -> Result<(), String> {
+    fn observe(&mut self, at: SimTime, event: &SimEvent) -> CheckResult {
         match event {
             SimEvent::Client { event, .. } => return self.on_client_event(at, event),
             SimEvent::BreakEnded { key: LeaseName::Key(key), outcome, .. }

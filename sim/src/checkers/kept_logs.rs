@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use holdfast_proto::types::NodeId;
 
-use super::Checker;
+use super::{CheckResult, Checker, PropertyViolation};
 use crate::event::{SimEvent, SimTime};
 
 #[derive(Default)]
@@ -57,13 +57,15 @@ impl Checker for LogDurabilityChecker {
         "kept logs"
     }
 
-    fn observe(&mut self, _at: SimTime, event: &SimEvent) -> Result<(), String> {
+    fn observe(&mut self, _at: SimTime, event: &SimEvent) -> CheckResult {
         match event {
             SimEvent::LogOpened { node, vote_term, last } => {
                 self.reports.entry(*node).or_default().on_log_opened(*vote_term, *last);
             }
             SimEvent::LogDamaged { node, has_lost_data: false, reason } => {
-                return Err(format!("nothing happened to the disk of node {node}, but {reason}"));
+                return Err(PropertyViolation(format!(
+                    "nothing happened to the disk of node {node}, but {reason}"
+                )));
             }
             SimEvent::VoteSaved { node, term } => {
                 self.reports.entry(*node).or_default().vote_term = Some(*term);
@@ -80,7 +82,9 @@ impl Checker for LogDurabilityChecker {
                     self.reports.get(node).and_then(|it| it.lost.as_ref())
                     && Some(*index) > *last_kept
                 {
-                    return Err(format!("node {node} takes part; it had saved {lost}"));
+                    return Err(PropertyViolation(format!(
+                        "node {node} takes part; it had saved {lost}"
+                    )));
                 }
             }
             _ => {}
@@ -109,7 +113,7 @@ mod tests {
         SimEvent::EntryApplied { node, index, term, content, state, broken_invariant: None }
     }
 
-    fn result_of(events: Vec<SimEvent>) -> Result<(), String> {
+    fn result_of(events: Vec<SimEvent>) -> CheckResult {
         let events: Vec<_> = (1..).zip(events).collect();
         check_events(&mut LogDurabilityChecker::default(), &events)
     }

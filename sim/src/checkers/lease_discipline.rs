@@ -1,7 +1,7 @@
 //! No node sends a change of data to the storage without a valid node lease. The exception is a node that was
 //! frozen between its check and the call: only the fence helps there.
 
-use super::Checker;
+use super::{CheckResult, Checker, PropertyViolation};
 use crate::event::{SimEvent, SimTime};
 
 pub struct StorageLeaseChecker;
@@ -11,7 +11,7 @@ impl Checker for StorageLeaseChecker {
         "lease discipline"
     }
 
-    fn observe(&mut self, _at: SimTime, event: &SimEvent) -> Result<(), String> {
+    fn observe(&mut self, _at: SimTime, event: &SimEvent) -> CheckResult {
         match event {
             SimEvent::StorageSubmitted {
                 number,
@@ -19,9 +19,9 @@ impl Checker for StorageLeaseChecker {
                 op,
                 lease_held: false,
                 was_frozen: false,
-            } if op.changes_data() && issuer.open.is_some() => Err(format!(
+            } if op.changes_data() && issuer.open.is_some() => Err(PropertyViolation(format!(
                 "operation {number} of {issuer:?} ({op:?}) was sent without a node lease"
-            )),
+            ))),
             _ => Ok(()),
         }
     }

@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use super::Checker;
+use super::{CheckResult, Checker, PropertyViolation};
 use crate::event::{ClientEvent, SimEvent, SimTime};
 
 #[derive(Default)]
@@ -22,7 +22,7 @@ impl Checker for ListingChecker {
         "listings"
     }
 
-    fn observe(&mut self, at: SimTime, event: &SimEvent) -> Result<(), String> {
+    fn observe(&mut self, at: SimTime, event: &SimEvent) -> CheckResult {
         let SimEvent::Client { client, event } = event else { return Ok(()) };
         match event {
             ClientEvent::NameChanging { path, .. } => {
@@ -40,10 +40,10 @@ impl Checker for ListingChecker {
                         && paths.contains(path) != *exists
                     {
                         let actual = if *exists { "is there" } else { "is gone" };
-                        return Err(format!(
+                        return Err(PropertyViolation(format!(
                             "{path} {actual} since {since:?}, and the listing that {client:?} asked for \
                              at {invoked:?} (cached: {cached}) says otherwise"
-                        ));
+                        )));
                     }
                 }
             }

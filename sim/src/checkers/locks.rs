@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use holdfast_proto::types::OpenId;
 
-use super::Checker;
+use super::{CheckResult, Checker, PropertyViolation};
 use crate::event::{
     BlockAddress, ClientEvent, RecordedStorageOp, SimClientId, SimEvent, SimHandleId, SimTime,
 };
@@ -81,16 +81,16 @@ impl LockExclusionChecker {
         }
     }
 
-    fn on_handle_confirmed(&mut self, handle: SimHandleId, sent: SimTime) -> Result<(), String> {
+    fn on_handle_confirmed(&mut self, handle: SimHandleId, sent: SimTime) -> CheckResult {
         for (block, locks) in &mut self.locks {
             for lock in locks.iter_mut().filter(|lock| lock.handle == handle) {
                 if let Some((at, description)) =
                     lock.possible_violations.iter().find(|(at, _)| *at < sent)
                 {
-                    return Err(format!(
+                    return Err(PropertyViolation(format!(
                         "{handle:?} holds {block:?} since {:?}, and at {at:?} {description}",
                         lock.since
-                    ));
+                    )));
                 }
             }
         }
@@ -109,7 +109,7 @@ impl Checker for LockExclusionChecker {
         "locks"
     }
 
-    fn observe(&mut self, at: SimTime, event: &SimEvent) -> Result<(), String> {
+    fn observe(&mut self, at: SimTime, event: &SimEvent) -> CheckResult {
         match event {
             SimEvent::StorageApplied {
                 issuer,

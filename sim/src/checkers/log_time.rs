@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::Checker;
+use super::{CheckResult, Checker, PropertyViolation};
 use crate::event::{SimEvent, SimTime};
 
 /// How much faster than simulated time a node's clock may run, in thousandths.
@@ -25,13 +25,13 @@ impl Checker for LogTimeChecker {
         "log time"
     }
 
-    fn observe(&mut self, at: SimTime, event: &SimEvent) -> Result<(), String> {
+    fn observe(&mut self, at: SimTime, event: &SimEvent) -> CheckResult {
         let SimEvent::LogTimeAdvanced { log } = event else { return Ok(()) };
         if *log < self.last_log_time {
-            return Err(format!(
+            return Err(PropertyViolation(format!(
                 "replicated time went back from {:?} to {log:?}",
                 self.last_log_time
-            ));
+            )));
         }
         self.last_log_time = *log;
         let started_at = *self.started_at.get_or_insert(at);
@@ -46,9 +46,10 @@ impl Checker for LogTimeChecker {
         // The entry of the first comparison may have been under way for some time.
         let allowed = elapsed + elapsed * CLOCK_SKEW_PER_MILLE / 1000 + Duration::from_millis(500);
         match *log - baseline_log > allowed {
-            true => {
-                Err(format!("{:?} passed in the log and {elapsed:?} in truth", *log - baseline_log))
-            }
+            true => Err(PropertyViolation(format!(
+                "{:?} passed in the log and {elapsed:?} in truth",
+                *log - baseline_log
+            ))),
             false => Ok(()),
         }
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use holdfast_proto::types::SessionId;
 
-use super::Checker;
+use super::{CheckResult, Checker, PropertyViolation};
 use crate::event::{ClientEvent, SimEvent, SimTime};
 
 #[derive(Default)]
@@ -19,7 +19,7 @@ impl Checker for PreviousSessionChecker {
         "logons"
     }
 
-    fn observe(&mut self, _at: SimTime, event: &SimEvent) -> Result<(), String> {
+    fn observe(&mut self, _at: SimTime, event: &SimEvent) -> CheckResult {
         match event {
             SimEvent::SessionServed { session, served: true } => {
                 self.served.insert(*session);
@@ -30,9 +30,9 @@ impl Checker for PreviousSessionChecker {
             SimEvent::Client { client, event: ClientEvent::LoggedOn { previous } }
                 if self.served.contains(previous) =>
             {
-                return Err(format!(
+                return Err(PropertyViolation(format!(
                     "{client:?} has logged on again, and its previous session {previous} has not ended"
-                ));
+                )));
             }
             _ => {}
         }

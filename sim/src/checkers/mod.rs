@@ -47,7 +47,15 @@ use std::fmt;
 use crate::event::{SimEvent, SimTime};
 pub use locks::BLOCK_SIZE;
 
-/// A promise that was broken.
+/// How a run violates a property, described for the developer who has to find the cause.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct PropertyViolation(pub String);
+
+/// Whether a property still holds.
+pub type CheckResult = Result<(), PropertyViolation>;
+
+/// A violation, together with the checker that found it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CheckerViolation {
     /// The checker that found the violation.
@@ -69,10 +77,10 @@ pub trait Checker: Send {
     fn name(&self) -> &'static str;
 
     /// Processes each event in order. The error describes a violation.
-    fn observe(&mut self, at: SimTime, event: &SimEvent) -> Result<(), String>;
+    fn observe(&mut self, at: SimTime, event: &SimEvent) -> CheckResult;
 
     /// Processes the end of the run.
-    fn finish(&mut self, _at: SimTime) -> Result<(), String> {
+    fn finish(&mut self, _at: SimTime) -> CheckResult {
         Ok(())
     }
 
@@ -141,11 +149,11 @@ impl CheckerSet {
 
     fn run_each(
         &mut self,
-        mut check: impl FnMut(&mut dyn Checker) -> Result<(), String>,
+        mut check: impl FnMut(&mut dyn Checker) -> CheckResult,
     ) -> Result<(), CheckerViolation> {
         for checker in &mut self.0 {
             let checker = checker.as_mut();
-            check(checker).map_err(|description| CheckerViolation {
+            check(checker).map_err(|PropertyViolation(description)| CheckerViolation {
                 checker: checker.name(),
                 description,
                 is_liveness: checker.is_liveness(),

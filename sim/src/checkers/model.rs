@@ -1,6 +1,6 @@
 //! To its clients the cluster is one SMB server: the reference model can produce every history that they observe.
 
-use super::Checker;
+use super::{CheckResult, Checker, PropertyViolation};
 use crate::event::{SimEvent, SimTime};
 
 pub struct ReferenceModelChecker;
@@ -10,10 +10,10 @@ impl Checker for ReferenceModelChecker {
         "model"
     }
 
-    fn observe(&mut self, _at: SimTime, event: &SimEvent) -> Result<(), String> {
+    fn observe(&mut self, _at: SimTime, event: &SimEvent) -> CheckResult {
         match event {
             SimEvent::HistoryViolated { dialogue } => {
-                Err(format!("no SMB server has this dialogue:\n{dialogue}"))
+                Err(PropertyViolation(format!("no SMB server has this dialogue:\n{dialogue}")))
             }
             _ => Ok(()),
         }
@@ -38,6 +38,7 @@ mod tests {
         assert!(
             check_events(&mut ReferenceModelChecker, &[(2, event)])
                 .unwrap_err()
+                .to_string()
                 .ends_with("c0 echo")
         );
     }

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use super::Checker;
+use super::{CheckResult, Checker, PropertyViolation};
 use crate::event::{ClientEvent, SimClientId, SimEvent, SimTime};
 
 #[derive(Default)]
@@ -24,10 +24,12 @@ impl Checker for ProgressChecker {
         true
     }
 
-    fn observe(&mut self, _at: SimTime, event: &SimEvent) -> Result<(), String> {
+    fn observe(&mut self, _at: SimTime, event: &SimEvent) -> CheckResult {
         let (client, event) = match event {
             SimEvent::Client { client, event } => (client, event),
-            SimEvent::NotRecovered { description } => return Err(description.clone()),
+            SimEvent::NotRecovered { description } => {
+                return Err(PropertyViolation(description.clone()));
+            }
             SimEvent::HistoryPassed { .. } => {
                 self.histories += 1;
                 return Ok(());
@@ -45,19 +47,21 @@ impl Checker for ProgressChecker {
         Ok(())
     }
 
-    fn finish(&mut self, at: SimTime) -> Result<(), String> {
+    fn finish(&mut self, at: SimTime) -> CheckResult {
         let stuck = self.client_results.iter().find(|(_, (finished, _))| !finished);
         if let Some((client, (_, reason))) = stuck {
-            return Err(format!("{client:?} had not finished {at:?} into the run: {reason}"));
+            return Err(PropertyViolation(format!(
+                "{client:?} had not finished {at:?} into the run: {reason}"
+            )));
         }
         let has_worked = !self.client_results.is_empty() && self.opens > 0 && self.writes > 0;
         if !has_worked && self.histories == 0 {
-            return Err(format!(
+            return Err(PropertyViolation(format!(
                 "{} clients came to an end, with {} opens and {} writes",
                 self.client_results.len(),
                 self.opens,
                 self.writes
-            ));
+            )));
         }
         Ok(())
     }
@@ -75,7 +79,7 @@ mod tests {
             &mut ProgressChecker::default(),
             &[(1, SimEvent::FaultsEnded), (40_000, event)],
         );
-        assert_eq!(result, Err("node 2 is not back".to_owned()));
+        assert_eq!(result, Err(PropertyViolation("node 2 is not back".to_owned())));
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Every node can read all committed entries. The log contains nothing of a new state machine version before
 //! all nodes support that version.
 
-use super::Checker;
+use super::{CheckResult, Checker, PropertyViolation};
 use crate::event::{SimEvent, SimTime};
 
 pub struct ReadableLogChecker;
@@ -11,11 +11,11 @@ impl Checker for ReadableLogChecker {
         "readable log"
     }
 
-    fn observe(&mut self, _at: SimTime, event: &SimEvent) -> Result<(), String> {
+    fn observe(&mut self, _at: SimTime, event: &SimEvent) -> CheckResult {
         match event {
-            SimEvent::EntryUnreadable { node, index } => {
-                Err(format!("node {node} cannot read entry {index}, which is committed"))
-            }
+            SimEvent::EntryUnreadable { node, index } => Err(PropertyViolation(format!(
+                "node {node} cannot read entry {index}, which is committed"
+            ))),
             _ => Ok(()),
         }
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use holdfast_proto::types::OpenId;
 
-use super::Checker;
+use super::{CheckResult, Checker, PropertyViolation};
 use crate::event::{ClientEvent, SimEvent, SimTime};
 
 #[derive(Default)]
@@ -17,14 +17,16 @@ impl Checker for PersistentOpenLoggedChecker {
         "recorded first"
     }
 
-    fn observe(&mut self, _at: SimTime, event: &SimEvent) -> Result<(), String> {
+    fn observe(&mut self, _at: SimTime, event: &SimEvent) -> CheckResult {
         match event {
             SimEvent::OpenCreated { open } => drop(self.recorded.insert(*open)),
             SimEvent::Client {
                 client,
                 event: ClientEvent::Opened { open, timeout: Some(_), .. },
             } if !self.recorded.contains(open) => {
-                return Err(format!("{client:?} has {open} persistently, which is in no log"));
+                return Err(PropertyViolation(format!(
+                    "{client:?} has {open} persistently, which is in no log"
+                )));
             }
             _ => {}
         }

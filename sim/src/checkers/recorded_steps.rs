@@ -1,7 +1,7 @@
 //! If the log says that a deletion or rename has failed, the storage has not carried it out. The cluster goes on with the
 //! old name otherwise, although the file has lost it.
 
-use super::Checker;
+use super::{CheckResult, Checker, PropertyViolation};
 use crate::event::{RecordedStorageOp, SimEvent, SimTime};
 
 #[derive(Default)]
@@ -15,7 +15,7 @@ impl Checker for DutyOutcomeChecker {
         "recorded steps"
     }
 
-    fn observe(&mut self, _at: SimTime, event: &SimEvent) -> Result<(), String> {
+    fn observe(&mut self, _at: SimTime, event: &SimEvent) -> CheckResult {
         match event {
             SimEvent::StorageApplied { op, ok: true, .. }
                 if matches!(
@@ -29,7 +29,9 @@ impl Checker for DutyOutcomeChecker {
                 let before = self.applied_steps.len();
                 self.applied_steps.retain(|op| op != step);
                 if !done && self.applied_steps.len() < before {
-                    return Err(format!("{step:?} has failed, says the log, but was carried out"));
+                    return Err(PropertyViolation(format!(
+                        "{step:?} has failed, says the log, but was carried out"
+                    )));
                 }
             }
             // An unsynced change may be undone. The step is then repeated, and may fail.

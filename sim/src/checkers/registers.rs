@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use super::Checker;
+use super::{CheckResult, Checker, PropertyViolation};
 use crate::event::{
     BlockAddress, ClientEvent, ClientWriteOutcome, OperationId, SimEvent, SimTime, Stamp,
 };
@@ -40,22 +40,21 @@ impl RegisterChecker {
         write.settled_at = Some(write.settled_at.map_or(at, |earlier| earlier.min(at)));
     }
 
-    fn check_read(
-        &mut self,
-        block: &BlockAddress,
-        stamp: Stamp,
-        invoked: SimTime,
-    ) -> Result<(), String> {
+    fn check_read(&mut self, block: &BlockAddress, stamp: Stamp, invoked: SimTime) -> CheckResult {
         let writes = self.writes.entry(block.clone()).or_default();
         // Time at which the value that was read was in place at the latest.
         let effective_by = if stamp == Stamp(0) {
             Some(SimTime::ZERO)
         } else {
             let Some(write) = writes.iter().find(|write| write.stamp == stamp) else {
-                return Err(format!("{block:?} held {stamp:?}, which nobody wrote"));
+                return Err(PropertyViolation(format!(
+                    "{block:?} held {stamp:?}, which nobody wrote"
+                )));
             };
             if write.refused {
-                return Err(format!("{block:?} held {stamp:?}, a write that was refused"));
+                return Err(PropertyViolation(format!(
+                    "{block:?} held {stamp:?}, a write that was refused"
+                )));
             }
             // A write that was read is not yet settled: until it is answered, its client may send it again.
             write.settled_at
@@ -66,13 +65,13 @@ impl RegisterChecker {
                 && write.acknowledged_at.is_some_and(|acked| acked < invoked)
         });
         match newer {
-            Some(newer) => Err(format!(
+            Some(newer) => Err(PropertyViolation(format!(
                 "{block:?} held {stamp:?}, in place at {effective_by:?}, although {:?} was sent at {:?} \
                  and acknowledged at {:?}, before the read of {invoked:?}",
                 newer.stamp,
                 newer.invoked_at,
                 newer.acknowledged_at.unwrap_or_default()
-            )),
+            ))),
             None => Ok(()),
         }
     }
@@ -83,7 +82,7 @@ impl Checker for RegisterChecker {
         "registers"
     }
 
-    fn observe(&mut self, at: SimTime, event: &SimEvent) -> Result<(), String> {
+    fn observe(&mut self, at: SimTime, event: &SimEvent) -> CheckResult {
         let SimEvent::Client { event, .. } = event else { return Ok(()) };
         match event {
             ClientEvent::WriteInvoked { op, block, stamp, .. } => {
@@ -105,7 +104,7 @@ impl Checker for RegisterChecker {
                 self.check_read(block, *stamp, *invoked)
             }
             ClientEvent::TornBlock { block } => {
-                Err(format!("{block:?} held parts of different writes"))
+                Err(PropertyViolation(format!("{block:?} held parts of different writes")))
             }
             _ => Ok(()),
         }

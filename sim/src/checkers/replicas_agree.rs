@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use holdfast_proto::types::NodeId;
 
-use super::Checker;
+use super::{CheckResult, Checker, PropertyViolation};
 use crate::event::{SimEvent, SimTime};
 
 struct FirstApply {
@@ -25,13 +25,15 @@ impl Checker for ReplicaAgreementChecker {
         "replicas agree"
     }
 
-    fn observe(&mut self, _at: SimTime, event: &SimEvent) -> Result<(), String> {
+    fn observe(&mut self, _at: SimTime, event: &SimEvent) -> CheckResult {
         let SimEvent::EntryApplied { node, index, term, content, state, broken_invariant } = event
         else {
             return Ok(());
         };
         if let Some(broken_invariant) = broken_invariant {
-            return Err(format!("after entry {index}, on {node}: {broken_invariant}"));
+            return Err(PropertyViolation(format!(
+                "after entry {index}, on {node}: {broken_invariant}"
+            )));
         }
         let expected = self.first_applies.entry(*index).or_insert(FirstApply {
             node: *node,
@@ -40,16 +42,16 @@ impl Checker for ReplicaAgreementChecker {
             state_hash: *state,
         });
         if (expected.term, expected.entry_hash) != (*term, *content) {
-            return Err(format!(
+            return Err(PropertyViolation(format!(
                 "entry {index} was of term {} on {} and is another, of term {term}, on {node}",
                 expected.term, expected.node
-            ));
+            )));
         }
         if expected.state_hash != *state {
-            return Err(format!(
+            return Err(PropertyViolation(format!(
                 "after entry {index} the states of {} and {node} differ",
                 expected.node
-            ));
+            )));
         }
         Ok(())
     }

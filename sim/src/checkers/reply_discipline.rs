@@ -1,7 +1,7 @@
 //! A node sends no successful response about an open after its node lease has ended, or once it knows that it
 //! was fenced: the data in it may be stale.
 
-use super::Checker;
+use super::{CheckResult, Checker, PropertyViolation};
 use crate::event::{SimEvent, SimTime};
 
 pub struct ResponseLeaseChecker;
@@ -11,13 +11,15 @@ impl Checker for ResponseLeaseChecker {
         "reply discipline"
     }
 
-    fn observe(&mut self, _at: SimTime, event: &SimEvent) -> Result<(), String> {
+    fn observe(&mut self, _at: SimTime, event: &SimEvent) -> CheckResult {
         match event {
             SimEvent::ResponseSent { incarnation, lease_held, fenced, was_frozen: false }
                 if !*lease_held || *fenced =>
             {
                 let reason = if *fenced { "knows that it is fenced" } else { "has no node lease" };
-                Err(format!("{incarnation:?} answered with success although it {reason}"))
+                Err(PropertyViolation(format!(
+                    "{incarnation:?} answered with success although it {reason}"
+                )))
             }
             _ => Ok(()),
         }

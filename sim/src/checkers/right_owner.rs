@@ -1,6 +1,6 @@
 //! An open is given back only to the client and user that own it, even if others know its ids.
 
-use super::Checker;
+use super::{CheckResult, Checker, PropertyViolation};
 use crate::event::{ClientEvent, SimEvent, SimTime};
 
 pub struct ReclaimOwnerChecker;
@@ -10,12 +10,14 @@ impl Checker for ReclaimOwnerChecker {
         "right owner"
     }
 
-    fn observe(&mut self, _at: SimTime, event: &SimEvent) -> Result<(), String> {
+    fn observe(&mut self, _at: SimTime, event: &SimEvent) -> CheckResult {
         match event {
             SimEvent::Client {
                 client,
                 event: ClientEvent::ForeignOpenReclaimed { open, file },
-            } => Err(format!("{client:?} was given open {open} of {file}, which is another's")),
+            } => Err(PropertyViolation(format!(
+                "{client:?} was given open {open} of {file}, which is another's"
+            ))),
             _ => Ok(()),
         }
     }

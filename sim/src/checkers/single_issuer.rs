@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use holdfast_proto::types::OpenId;
 
-use super::Checker;
+use super::{CheckResult, Checker, PropertyViolation};
 use crate::event::{SimEvent, SimTime};
 
 #[derive(Default)]
@@ -18,14 +18,14 @@ impl Checker for SingleIssuerChecker {
         "single issuer"
     }
 
-    fn observe(&mut self, _at: SimTime, event: &SimEvent) -> Result<(), String> {
+    fn observe(&mut self, _at: SimTime, event: &SimEvent) -> CheckResult {
         let SimEvent::StorageApplied { number, issuer, op, .. } = event else { return Ok(()) };
         let Some((open, generation)) = issuer.open else { return Ok(()) };
         let newest = self.newest_generations.entry(open).or_insert(generation);
         if generation < *newest {
-            return Err(format!(
+            return Err(PropertyViolation(format!(
                 "operation {number} of {issuer:?} ({op:?}) was applied after one of generation {newest}"
-            ));
+            )));
         }
         *newest = generation;
         Ok(())

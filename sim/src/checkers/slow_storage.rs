@@ -1,6 +1,6 @@
 //! Slow storage is not a dead node. While the storage stalls for all nodes, fencing one of them helps nobody, and none may end.
 
-use super::Checker;
+use super::{CheckResult, Checker, PropertyViolation};
 use crate::event::{SimEvent, SimTime};
 
 pub struct StorageStallChecker;
@@ -10,11 +10,12 @@ impl Checker for StorageStallChecker {
         "slow storage"
     }
 
-    fn observe(&mut self, _at: SimTime, event: &SimEvent) -> Result<(), String> {
+    fn observe(&mut self, _at: SimTime, event: &SimEvent) -> CheckResult {
         match event {
-            SimEvent::NodeLostDuringStall { node, cause } => {
-                Err(format!("node {} {cause}, although only the storage has stalled", node.0))
-            }
+            SimEvent::NodeLostDuringStall { node, cause } => Err(PropertyViolation(format!(
+                "node {} {cause}, although only the storage has stalled",
+                node.0
+            ))),
             _ => Ok(()),
         }
     }

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use super::Checker;
+use super::{CheckResult, Checker, PropertyViolation};
 use crate::event::{ClientEvent, SimEvent, SimHandleId, SimTime};
 
 #[derive(Default)]
@@ -39,7 +39,7 @@ impl Checker for ExclusiveOpenChecker {
         "sole holders"
     }
 
-    fn observe(&mut self, at: SimTime, event: &SimEvent) -> Result<(), String> {
+    fn observe(&mut self, at: SimTime, event: &SimEvent) -> CheckResult {
         let SimEvent::Client { event, .. } = event else { return Ok(()) };
         match event {
             ClientEvent::OpenedUnshared { handle, file, invoked } => {
@@ -51,10 +51,10 @@ impl Checker for ExclusiveOpenChecker {
             ClientEvent::HandleConfirmed { handle, sent } => {
                 let successor = self.successors.get(handle).filter(|(_, since)| since < sent);
                 if let Some((successor, since)) = successor {
-                    return Err(format!(
+                    return Err(PropertyViolation(format!(
                         "{handle:?} was answered at {sent:?}, and {successor:?} has the file for \
                          itself since {since:?}"
-                    ));
+                    )));
                 }
             }
             _ => {}

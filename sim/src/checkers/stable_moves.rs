@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use holdfast_proto::types::{FileKey, OpenId};
 
-use super::Checker;
+use super::{CheckResult, Checker, PropertyViolation};
 use crate::event::{RecordedStorageOp, SimEvent, SimTime, StorageIssuer};
 
 #[derive(Default)]
@@ -15,12 +15,14 @@ pub struct SyncBeforeReleaseChecker {
 }
 
 impl SyncBeforeReleaseChecker {
-    fn check_use(&self, issuer: &StorageIssuer) -> Result<(), String> {
+    fn check_use(&self, issuer: &StorageIssuer) -> CheckResult {
         match issuer.open.and_then(|(open, _)| self.unsynced.get_key_value(&open)) {
-            Some((open, (writer, _))) if writer.incarnation != issuer.incarnation => Err(format!(
-                "{:?} uses open {open} although {:?} has not synced its writes",
-                issuer.incarnation, writer.incarnation
-            )),
+            Some((open, (writer, _))) if writer.incarnation != issuer.incarnation => {
+                Err(PropertyViolation(format!(
+                    "{:?} uses open {open} although {:?} has not synced its writes",
+                    issuer.incarnation, writer.incarnation
+                )))
+            }
             _ => Ok(()),
         }
     }
@@ -31,7 +33,7 @@ impl Checker for SyncBeforeReleaseChecker {
         "stable moves"
     }
 
-    fn observe(&mut self, _at: SimTime, event: &SimEvent) -> Result<(), String> {
+    fn observe(&mut self, _at: SimTime, event: &SimEvent) -> CheckResult {
         match event {
             SimEvent::StorageSubmitted { issuer, .. } => return self.check_use(issuer),
             SimEvent::StorageApplied {

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::Checker;
+use super::{CheckResult, Checker, PropertyViolation};
 use crate::event::{ClientEvent, SimEvent, SimTime};
 
 /// How long a client may take to reclaim everything through another node, read it and close it. Shorter than
@@ -24,13 +24,15 @@ impl Checker for RecoveryTimeChecker {
         true
     }
 
-    fn observe(&mut self, at: SimTime, event: &SimEvent) -> Result<(), String> {
+    fn observe(&mut self, at: SimTime, event: &SimEvent) -> CheckResult {
         match event {
             SimEvent::FaultsEnded => self.healed_at = Some(at),
             SimEvent::Client { client, event: ClientEvent::Done { finished: true, .. } } => {
                 let elapsed = self.healed_at.map(|healed_at| at - healed_at).unwrap_or_default();
                 if elapsed > FINISH_TIME_MAX {
-                    return Err(format!("{client:?} took {elapsed:?} to finish"));
+                    return Err(PropertyViolation(format!(
+                        "{client:?} took {elapsed:?} to finish"
+                    )));
                 }
             }
             _ => {}

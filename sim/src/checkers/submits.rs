@@ -1,7 +1,7 @@
 //! A node submits a command again if it does not know whether the first attempt got into the log. What was refused once
 //! is not carried out by such a repeat: the client has been told of the refusal.
 
-use super::Checker;
+use super::{CheckResult, Checker, PropertyViolation};
 use crate::event::{SimEvent, SimTime};
 
 pub struct ResubmissionChecker;
@@ -11,11 +11,11 @@ impl Checker for ResubmissionChecker {
         "submits"
     }
 
-    fn observe(&mut self, _at: SimTime, event: &SimEvent) -> Result<(), String> {
+    fn observe(&mut self, _at: SimTime, event: &SimEvent) -> CheckResult {
         match event {
-            SimEvent::AppliedAfterRefusal { index, command } => {
-                Err(format!("entry {index} carries out {command}, which had been refused before"))
-            }
+            SimEvent::AppliedAfterRefusal { index, command } => Err(PropertyViolation(format!(
+                "entry {index} carries out {command}, which had been refused before"
+            ))),
             _ => Ok(()),
         }
     }

@@ -1,7 +1,7 @@
 //! An open moves by proof. It goes from one incarnation to another only if the log says that the first has
 //! released it, has left, or can no longer use the volume.
 
-use super::Checker;
+use super::{CheckResult, Checker, PropertyViolation};
 use crate::event::{SimEvent, SimTime};
 
 pub struct TakeoverChecker;
@@ -11,10 +11,10 @@ impl Checker for TakeoverChecker {
         "takeover"
     }
 
-    fn observe(&mut self, _at: SimTime, event: &SimEvent) -> Result<(), String> {
+    fn observe(&mut self, _at: SimTime, event: &SimEvent) -> CheckResult {
         match event {
-            SimEvent::OpenTakenWithoutFence { open, incarnation } => Err(format!(
-                "open {open} was taken from {incarnation:?}, which has not given it up"
+            SimEvent::OpenTakenWithoutFence { open, incarnation } => Err(PropertyViolation(
+                format!("open {open} was taken from {incarnation:?}, which has not given it up"),
             )),
             _ => Ok(()),
         }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use holdfast_cluster::command::NodeIncarnation;
 use holdfast_proto::types::{FileKey, Incarnation, NodeId, OpenId, VolumeId};
 
-use super::Checker;
+use super::{CheckResult, Checker};
 use crate::event::{
     BlockAddress, ClientEvent, ClientWriteOutcome, OperationId, RecordedStorageOp, SimClientId,
     SimEvent, SimHandleId, SimTime, Stamp, StorageIssuer,
@@ -83,7 +83,7 @@ pub fn opened(number: u8, handle: u64, open: u64, timeout: Option<u64>) -> SimEv
 }
 
 /// Passes events with their times in milliseconds to a checker. Returns the verdict about the last one.
-pub fn check_events(checker: &mut dyn Checker, events: &[(u64, SimEvent)]) -> Result<(), String> {
+pub fn check_events(checker: &mut dyn Checker, events: &[(u64, SimEvent)]) -> CheckResult {
     let (last, before) = events.split_last().expect("at least one event");
     for (at, event) in before {
         checker.observe(ms(*at), event).expect("what comes before is in order");

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use super::Checker;
+use super::{CheckResult, Checker, PropertyViolation};
 use crate::event::{ClientEvent, SimEvent, SimHandleId, SimTime};
 
 /// The creation of a name: when it was requested, and when it was answered.
@@ -27,7 +27,7 @@ pub struct ChangeNotifyChecker {
 }
 
 impl ChangeNotifyChecker {
-    fn check_notification(&mut self, handle: SimHandleId, path: &str) -> Result<(), String> {
+    fn check_notification(&mut self, handle: SimHandleId, path: &str) -> CheckResult {
         let Some(watch) = self.watches.get_mut(&handle) else { return Ok(()) };
         *watch.notification_counts.entry(path.to_owned()).or_default() += 1;
         // Only for a name that was created once is it certain which creation this is.
@@ -41,11 +41,11 @@ impl ChangeNotifyChecker {
             };
             let before = creations.iter().filter(is_before).count();
             if watch.notification_counts.get(other).copied().unwrap_or(0) < before {
-                return Err(format!(
+                return Err(PropertyViolation(format!(
                     "{handle:?} watches since {:?} and is told of {path}, asked for at {:?}, but was \
                      not of {other}, which had been there before",
                     watch.since, creation.invoked_at
-                ));
+                )));
             }
         }
         Ok(())
@@ -57,7 +57,7 @@ impl Checker for ChangeNotifyChecker {
         "watches"
     }
 
-    fn observe(&mut self, at: SimTime, event: &SimEvent) -> Result<(), String> {
+    fn observe(&mut self, at: SimTime, event: &SimEvent) -> CheckResult {
         let SimEvent::Client { event, .. } = event else { return Ok(()) };
         match event {
             ClientEvent::NameChanging { path, appears: true } => {

@@ -15,6 +15,7 @@ use tokio::time::{Instant, sleep};
 
 use super::channel::{ClientChannel, HEALTHY_TIMEOUT, directory_request, file_request};
 use super::client::SimClient;
+use crate::checkers::{CheckResult, PropertyViolation};
 use crate::event::ClientEvent;
 
 impl SimClient {
@@ -23,7 +24,9 @@ impl SimClient {
         let Some(channel) = self.current_channel() else { return };
         match self.run_dependent_requests(&channel).await {
             Ok(Ok(())) => {}
-            Ok(Err(description)) => self.record(ClientEvent::BadResponse { description }),
+            Ok(Err(PropertyViolation(description))) => {
+                self.record(ClientEvent::BadResponse { description })
+            }
             // The node may have been fenced during the faults, and learn that only now.
             Err(NoResponse) => self.drop_connection(),
         }
@@ -33,15 +36,19 @@ impl SimClient {
     async fn run_dependent_requests(
         &self,
         channel: &ClientChannel,
-    ) -> Result<Result<(), String>, NoResponse> {
+    ) -> Result<CheckResult, NoResponse> {
         let dir = format!("waits-{}", self.id.0);
         let watch_status = watch_and_close(channel, &dir).await?;
         if let Some(status) = watch_status.filter(|status| *status != NtStatus::NOTIFY_CLEANUP) {
-            return Ok(Err(format!("a watch of a closed directory is answered by {status}")));
+            return Ok(Err(PropertyViolation(format!(
+                "a watch of a closed directory is answered by {status}"
+            ))));
         }
         let name = format!("{dir}\\file");
         let Some([first, second]) = self.open_concurrently(channel, &name).await? else {
-            return Ok(Err(format!("a CREATE of {name} is refused that waited for two others")));
+            return Ok(Err(PropertyViolation(format!(
+                "a CREATE of {name} is refused that waited for two others"
+            ))));
         };
         let locked = test_waiting_locks(channel, first, second).await?;
         for file_id in [first, second] {
@@ -100,7 +107,7 @@ async fn test_waiting_locks(
     channel: &ClientChannel,
     first: FileId,
     second: FileId,
-) -> Result<Result<(), String>, NoResponse> {
+) -> Result<CheckResult, NoResponse> {
     let lock = LockFlags::EXCLUSIVE_LOCK;
     let unlock = LockFlags::UNLOCK;
     let held = channel.lock(first, lock, HEALTHY_TIMEOUT).await?;
@@ -115,7 +122,9 @@ async fn test_waiting_locks(
     let summary = statuses.map(|status| status.to_string()).join(", ");
     Ok(match statuses == expected {
         true => Ok(()),
-        false => Err(format!("LOCK, the same with a CANCEL, LOCK, and UNLOCK give {summary}")),
+        false => Err(PropertyViolation(format!(
+            "LOCK, the same with a CANCEL, LOCK, and UNLOCK give {summary}"
+        ))),
     })
 }
 

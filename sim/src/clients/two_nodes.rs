@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep};
 use super::channel::{ClientChannel, HEALTHY_TIMEOUT, directory_request, file_request, with_lease};
 use super::client::SimClient;
 use super::random_guid;
+use crate::checkers::{CheckResult, PropertyViolation};
 use crate::event::ClientEvent;
 
 /// Longest time for an acknowledgement that a client waits for without sending one.
@@ -20,9 +21,6 @@ const BREAK_TIMEOUT_MAX: Duration = Duration::from_millis(1_500);
 
 /// Pause until a node has asked to decide alone in a new directory.
 const DELEGATION_DELAY: Duration = Duration::from_millis(150);
-
-/// What went wrong, unless a connection ended.
-type CheckResult = Result<Result<(), String>, NoResponse>;
 
 impl SimClient {
     /// Uses files through this node and another one, and reports what is not as it should be.
@@ -32,7 +30,7 @@ impl SimClient {
         let Some(other) = self.channel_to_another_node().await else { return };
         let result = self.share_files_across_nodes(&channel, &other).await;
         other.connection.close();
-        if let Ok(Err(description)) = result {
+        if let Ok(Err(PropertyViolation(description))) = result {
             self.record(ClientEvent::BadResponse { description });
         }
     }
@@ -46,9 +44,8 @@ impl SimClient {
         &mut self,
         channel: &ClientChannel,
         other: &ClientChannel,
-    ) -> CheckResult {
-        let [locked, leased] =
-            ["locked", "leased"].map(|description| format!("{description}-{}", self.id.0));
+    ) -> Result<CheckResult, NoResponse> {
+        let [locked, leased] = ["locked", "leased"].map(|prefix| format!("{prefix}-{}", self.id.0));
         let [other_opens_after, cancel_after] =
             [150, 250].map(|max| Duration::from_millis(self.extra_random.below(max)));
         let name = create_delegatable_file(channel, &locked).await?;
@@ -84,11 +81,13 @@ async fn test_lock_cancellation(
     name: &str,
     other_opens_after: Duration,
     cancel_after: Duration,
-) -> CheckResult {
+) -> Result<CheckResult, NoResponse> {
     let (Ok(first), Ok(second)) =
         (channel.open(file_request(name)).await?, channel.open(file_request(name)).await?)
     else {
-        return Ok(Err(format!("{name} is refused to a client that has it alone")));
+        return Ok(Err(PropertyViolation(format!(
+            "{name} is refused to a client that has it alone"
+        ))));
     };
     let remote_open = async {
         sleep(other_opens_after).await;
@@ -98,7 +97,7 @@ async fn test_lock_cancellation(
     let (cancelled, remote_handle) =
         tokio::join!(channel.lock(second, LockFlags::EXCLUSIVE_LOCK, cancel_after), remote_open);
     let Ok(remote_handle) = remote_handle? else {
-        return Ok(Err(format!("{name} is refused to a second node")));
+        return Ok(Err(PropertyViolation(format!("{name} is refused to a second node"))));
     };
     let released = channel.lock(first, LockFlags::UNLOCK, HEALTHY_TIMEOUT).await?;
     let fail_immediately = LockFlags::EXCLUSIVE_LOCK | LockFlags::FAIL_IMMEDIATELY;
@@ -111,7 +110,9 @@ async fn test_lock_cancellation(
     let summary = statuses.map(|status| status.to_string()).join(", ");
     Ok(match statuses == expected {
         true => Ok(()),
-        false => Err(format!("LOCK, one with a CANCEL, UNLOCK, and LOCK elsewhere give {summary}")),
+        false => Err(PropertyViolation(format!(
+            "LOCK, one with a CANCEL, UNLOCK, and LOCK elsewhere give {summary}"
+        ))),
     })
 }
 
@@ -123,10 +124,12 @@ async fn test_break_timeout(
     leased: CreateRequest,
     other_opens_after: Duration,
     break_timeout: Duration,
-) -> CheckResult {
+) -> Result<CheckResult, NoResponse> {
     let name = leased.name.clone();
     let Ok(holder) = channel.open(leased).await? else {
-        return Ok(Err(format!("{name} is refused to a client that has it alone")));
+        return Ok(Err(PropertyViolation(format!(
+            "{name} is refused to a client that has it alone"
+        ))));
     };
     let started_at = Instant::now();
     let remote_open = async {
@@ -144,11 +147,13 @@ async fn test_break_timeout(
         other.close(open).await?;
     }
     Ok(match local.is_some() && remote.is_some() {
-        false => Err(format!("{name} is refused although the time for its lease break is over")),
+        false => Err(PropertyViolation(format!(
+            "{name} is refused although the time for its lease break is over"
+        ))),
         // The clocks of nodes differ by less than a hundredth.
-        true if waited < break_timeout.mul_f64(0.98) => {
-            Err(format!("a lease of {name} ended {waited:?} after it was to be given back"))
-        }
+        true if waited < break_timeout.mul_f64(0.98) => Err(PropertyViolation(format!(
+            "a lease of {name} ended {waited:?} after it was to be given back"
+        ))),
         true => Ok(()),
     })
 }

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use anyhow::anyhow;
 use clap::{Args, Parser, Subcommand};
 use holdfast_cluster::planted::PlantedBug;
 
@@ -189,10 +190,10 @@ pub struct PlanArgs {
     pub toml: bool,
 }
 
-fn parse_bug(name: &str) -> Result<PlantedBug, String> {
+fn parse_bug(name: &str) -> anyhow::Result<PlantedBug> {
     PlantedBug::from_name(name).ok_or_else(|| {
         let names: Vec<&str> = PlantedBug::ALL.into_iter().map(PlantedBug::name).collect();
-        format!("no such bug; there are {}", names.join(", "))
+        anyhow!("no such bug; there are {}", names.join(", "))
     })
 }
 

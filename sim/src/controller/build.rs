@@ -1,26 +1,27 @@
 //! Builds the worker: this package, built for the simulator, in the same target directory.
 
-use std::error::Error;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use anyhow::{anyhow, bail};
+
 /// The target triple of this machine. Cargo gets it explicitly, so that build scripts and macros are not built
 /// for the simulator, and that both builds keep separate artefacts.
-fn host_triple() -> Result<String, Box<dyn Error>> {
+fn host_triple() -> anyhow::Result<String> {
     let rustc = std::env::var_os("RUSTC").unwrap_or_else(|| OsString::from("rustc"));
     let output = Command::new(rustc)
         .arg("-vV")
         .output()
-        .map_err(|error| format!("cannot start rustc: {error}"))?;
+        .map_err(|error| anyhow!("cannot start rustc: {error}"))?;
     let output = String::from_utf8(output.stdout)?;
     let host = output.lines().find_map(|line| line.strip_prefix("host: "));
-    Ok(host.ok_or("rustc -vV names no host")?.to_owned())
+    Ok(host.ok_or_else(|| anyhow!("rustc -vV names no host"))?.to_owned())
 }
 
 /// Builds the worker and returns its path. The worker contains the planted bugs. A plan can switch one of them
 /// on.
-pub fn build_worker() -> Result<PathBuf, Box<dyn Error>> {
+pub fn build_worker() -> anyhow::Result<PathBuf> {
     let manifest_dir = Path::new(env!("CARGO_MANIFEST_DIR"));
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| OsString::from("cargo"));
     let target_dir = target_dir(manifest_dir);
@@ -47,14 +48,14 @@ pub fn build_worker() -> Result<PathBuf, Box<dyn Error>> {
              about five minutes on two cores, once; later only what has changed is built."
         );
     }
-    let status = command.status().map_err(|error| format!("cannot start cargo: {error}"))?;
+    let status = command.status().map_err(|error| anyhow!("cannot start cargo: {error}"))?;
     if !status.success() {
-        return Err("the simulated worker does not build".into());
+        bail!("the simulated worker does not build");
     }
     let built = worker_path.with_file_name("holdfast-sim");
     // Runs under way keep the file from which they were started.
     let temporary = worker_path.with_extension(std::process::id().to_string());
-    std::fs::copy(&built, &temporary).map_err(|error| format!("{}: {error}", built.display()))?;
+    std::fs::copy(&built, &temporary).map_err(|error| anyhow!("{}: {error}", built.display()))?;
     std::fs::rename(&temporary, &worker_path)?;
     Ok(worker_path)
 }

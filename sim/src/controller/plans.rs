@@ -1,7 +1,6 @@
 //! Makes the plans of a command from a seed, a file, or both.
 
-use std::error::Error;
-
+use anyhow::bail;
 use holdfast_cluster::planted::PlantedBug;
 
 use super::arguments::{self, PlanSourceArgs, SinglePlanArgs};
@@ -22,7 +21,7 @@ pub struct PlanSource {
 impl PlanSource {
     /// # Errors
     /// The file cannot be read.
-    pub fn new(source: &PlanSourceArgs) -> Result<PlanSource, String> {
+    pub fn new(source: &PlanSourceArgs) -> anyhow::Result<PlanSource> {
         let mut flags = String::new();
         if let Some(path) = &source.file {
             flags += &format!(" --plan {}", path.display());
@@ -49,11 +48,11 @@ impl PlanSource {
     /// # Errors
     ///
     /// The file contains a mistake, or there is no seed.
-    pub fn plan(&self, seed: Option<u64>) -> Result<Plan, String> {
+    pub fn plan(&self, seed: Option<u64>) -> anyhow::Result<Plan> {
         match (&self.file, seed) {
-            (Some(file), _) => file.plan(seed, self.planted),
+            (Some(file), _) => Ok(file.plan(seed, self.planted)?),
             (None, Some(seed)) => Ok(Plan::from_seed(seed, self.planted)),
-            (None, None) => Err("say the seed with --seed".to_owned()),
+            (None, None) => bail!("give a seed with --seed"),
         }
     }
 
@@ -80,12 +79,12 @@ impl PlanSource {
 /// # Errors
 ///
 /// The plan file contains a mistake, or there is no seed.
-pub fn single_plan(arguments: &SinglePlanArgs) -> Result<Plan, String> {
+pub fn single_plan(arguments: &SinglePlanArgs) -> anyhow::Result<Plan> {
     PlanSource::new(&arguments.source)?.plan(arguments.seed)
 }
 
 /// The command `plan`.
-pub fn print(arguments: &arguments::PlanArgs) -> Result<u8, Box<dyn Error>> {
+pub fn print(arguments: &arguments::PlanArgs) -> anyhow::Result<u8> {
     let plan = single_plan(&arguments.plan)?;
     match arguments.toml {
         true => print!("{}", plan.to_toml()),

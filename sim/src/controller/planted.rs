@@ -1,10 +1,10 @@
 //! The command `planted`: it plants each bug and searches for a seed that shows it.
 
 use std::collections::BTreeMap;
-use std::error::Error;
 use std::path::Path;
 use std::time::Instant;
 
+use anyhow::{anyhow, bail};
 use holdfast_cluster::planted::PlantedBug;
 use parking_lot::Mutex;
 
@@ -21,7 +21,7 @@ const RECORDED_SEEDS_FILE: &str = "planted_seeds.txt";
 /// that it no longer shows the bug.
 const RECORDED_SEARCH_LIMIT: u64 = 60;
 
-pub fn run(arguments: &PlantedArgs) -> Result<u8, Box<dyn Error>> {
+pub fn run(arguments: &PlantedArgs) -> anyhow::Result<u8> {
     let worker = WorkerProgram::build()?;
     let is_selected = |bug: &PlantedBug| arguments.bug.is_none_or(|only| only == *bug);
     let bugs: Vec<PlantedBug> = PlantedBug::ALL.into_iter().filter(is_selected).collect();
@@ -35,11 +35,10 @@ pub fn run(arguments: &PlantedArgs) -> Result<u8, Box<dyn Error>> {
             let mut missed = 0;
             while let Some(bug) = { remaining.lock().next() } {
                 let Some(from) = recorded_seeds.get(bug.name()).copied() else {
-                    return Err(format!("no seed of {} is recorded", bug.name()));
+                    bail!("no seed of {} is recorded", bug.name());
                 };
                 let range = SeedRange { from, limit: RECORDED_SEARCH_LIMIT, jobs: 1 };
-                let found =
-                    search_for_bug(&worker, bug, range).map_err(|error| error.to_string())?;
+                let found = search_for_bug(&worker, bug, range)?;
                 println!("{}", found.text);
                 if let Some(seed) = found.seed.filter(|seed| *seed != from) {
                     println!(
@@ -55,8 +54,8 @@ pub fn run(arguments: &PlantedArgs) -> Result<u8, Box<dyn Error>> {
                 (0..arguments.jobs.max(1)).map(|_| scope.spawn(search)).collect();
             let ended = searches
                 .into_iter()
-                .map(|search| search.join().map_err(|_| "a search panicked")?);
-            ended.sum::<Result<usize, String>>()
+                .map(|search| search.join().map_err(|_| anyhow!("a search panicked"))?);
+            ended.sum::<anyhow::Result<usize>>()
         })?;
     } else {
         for bug in bugs {
@@ -88,7 +87,7 @@ fn search_for_bug(
     worker: &WorkerProgram,
     bug: PlantedBug,
     range: SeedRange,
-) -> Result<SearchResult, Box<dyn Error>> {
+) -> anyhow::Result<SearchResult> {
     let SeedRange { from, limit, jobs } = range;
     let started_at = Instant::now();
     let found = first_failure(worker, &PlanSource::with_bug(bug), from, limit, jobs)?;
@@ -109,15 +108,15 @@ fn search_for_bug(
     Ok(SearchResult { text, seed: Some(seed) })
 }
 
-fn read_recorded_seeds() -> Result<BTreeMap<String, u64>, Box<dyn Error>> {
+fn read_recorded_seeds() -> anyhow::Result<BTreeMap<String, u64>> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(RECORDED_SEEDS_FILE);
     let text =
-        std::fs::read_to_string(&path).map_err(|error| format!("{}: {error}", path.display()))?;
+        std::fs::read_to_string(&path).map_err(|error| anyhow!("{}: {error}", path.display()))?;
     let mut seeds = BTreeMap::new();
     for line in text.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
         let (bug, seed) = line
             .split_once(char::is_whitespace)
-            .ok_or_else(|| format!("{}: \"{line}\" is not a bug and its seed", path.display()))?;
+            .ok_or_else(|| anyhow!("{}: \"{line}\" is not a bug and its seed", path.display()))?;
         seeds.insert(bug.to_owned(), seed.trim().parse()?);
     }
     Ok(seeds)

@@ -3,8 +3,9 @@
 //! Linux's own `perf` looks a thousand times a second at where the worker is.
 
 use std::collections::BTreeMap;
-use std::error::Error;
 use std::process::{Command, Stdio};
+
+use anyhow::bail;
 
 use super::worker_process::WorkerProgram;
 use crate::plan::Plan;
@@ -15,13 +16,13 @@ const PERCENT_MIN: f64 = 1.0;
 const FUNCTIONS_SHOWN: usize = 15;
 
 /// Runs a plan and prints its profile. Returns the exit code.
-pub fn run(worker: &WorkerProgram, plan: &Plan) -> Result<u8, Box<dyn Error>> {
+pub fn run(worker: &WorkerProgram, plan: &Plan) -> anyhow::Result<u8> {
     let data = std::env::temp_dir().join(format!("holdfast-sim-{}.perf", std::process::id()));
     let path = data.display().to_string();
     let record = ["perf", "record", "--quiet", "--freq", "999", "--output", &path, "--"];
     let outcome = worker.run_through(&record.map(str::to_owned), plan);
     if outcome.is_lost {
-        return Err(format!("{}; is Linux's perf installed?", outcome.report.violation).into());
+        bail!("{}; is Linux's perf installed?", outcome.report.violation);
     }
     let output = Command::new("perf")
         .args(["report", "--stdio", "--sort", "symbol", "--input", &path])

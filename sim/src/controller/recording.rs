@@ -1,7 +1,8 @@
 //! Writes a plan to a file, with the result of its run.
 
-use std::error::Error;
 use std::path::Path;
+
+use anyhow::anyhow;
 
 use super::worker_process::WorkerProgram;
 use crate::plan::Plan;
@@ -9,10 +10,7 @@ use crate::plan::file::RecordedResult;
 use crate::report::RunReport;
 
 /// The recorded result of a run.
-pub fn recorded(
-    worker: &WorkerProgram,
-    report: &RunReport,
-) -> Result<RecordedResult, Box<dyn Error>> {
+pub fn recorded(worker: &WorkerProgram, report: &RunReport) -> anyhow::Result<RecordedResult> {
     Ok(RecordedResult {
         trace: format!("{:016x}", report.trace_hash),
         worker: worker.hash()?.to_owned(),
@@ -26,9 +24,9 @@ pub fn write(
     plan: &Plan,
     worker: &WorkerProgram,
     report: &RunReport,
-) -> Result<(), Box<dyn Error>> {
+) -> anyhow::Result<()> {
     let recorded = toml::to_string(&recorded(worker, report)?)?;
     let text = format!("{}\n[recorded]\n{recorded}", plan.to_toml());
-    std::fs::write(path, text).map_err(|error| format!("{}: {error}", path.display()))?;
+    std::fs::write(path, text).map_err(|error| anyhow!("{}: {error}", path.display()))?;
     Ok(())
 }

@@ -1,8 +1,9 @@
 //! The command `report`: it explains how a run came to its end, or sums up a sweep.
 
 use std::collections::BTreeMap;
-use std::error::Error;
 use std::path::Path;
+
+use anyhow::bail;
 
 use super::arguments;
 use super::plans::PlanSource;
@@ -10,7 +11,7 @@ use super::results;
 use super::worker_process::WorkerProgram;
 use crate::report::{RunCounters, RunReport, exit};
 
-pub fn run(arguments: &arguments::ReportArgs) -> Result<u8, Box<dyn Error>> {
+pub fn run(arguments: &arguments::ReportArgs) -> anyhow::Result<u8> {
     if let Some(path) = &arguments.results {
         return summarize_sweep(path);
     }
@@ -22,7 +23,7 @@ pub fn run(arguments: &arguments::ReportArgs) -> Result<u8, Box<dyn Error>> {
     }
     let outcome = worker.run(&plan, &worker_arguments);
     if outcome.is_lost {
-        return Err(outcome.report.violation.into());
+        bail!(outcome.report.violation);
     }
     print!("{}", outcome.output);
     if let Some(path) = &arguments.html {
@@ -31,10 +32,10 @@ pub fn run(arguments: &arguments::ReportArgs) -> Result<u8, Box<dyn Error>> {
     Ok(outcome.code)
 }
 
-fn summarize_sweep(path: &Path) -> Result<u8, Box<dyn Error>> {
+fn summarize_sweep(path: &Path) -> anyhow::Result<u8> {
     let reports = results::read(path, |_| true)?;
     if reports.is_empty() {
-        return Err(format!("{} has no results", path.display()).into());
+        bail!("{} has no results", path.display());
     }
     print!("{}", summary(&reports));
     let all_passed = reports.values().all(|report| report.violation.is_empty());

@@ -6,6 +6,8 @@ use std::fs::OpenOptions;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
+use anyhow::{anyhow, bail};
+
 use crate::report::RunReport;
 
 /// Added to an incomplete line, so that it is not taken for a result.
@@ -54,11 +56,11 @@ pub struct ResultsFile {
 pub fn read(
     path: &Path,
     accepts: impl Fn(Option<&ResultOrigin>) -> bool,
-) -> Result<BTreeMap<u64, RunReport>, String> {
+) -> anyhow::Result<BTreeMap<u64, RunReport>> {
     match std::fs::read_to_string(path) {
         Ok(text) => Ok(parse(&text, accepts)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(BTreeMap::new()),
-        Err(error) => Err(format!("{}: {error}", path.display())),
+        Err(error) => bail!("{}: {error}", path.display()),
     }
 }
 
@@ -85,15 +87,15 @@ impl ResultsFile {
     /// # Errors
     ///
     /// The file exists and cannot be read, or its directory cannot be created.
-    pub fn open(path: &Path, origin: ResultOrigin) -> Result<ResultsFile, String> {
+    pub fn open(path: &Path, origin: ResultOrigin) -> anyhow::Result<ResultsFile> {
         if let Some(directory) = path.parent() {
             std::fs::create_dir_all(directory)
-                .map_err(|error| format!("{}: {error}", directory.display()))?;
+                .map_err(|error| anyhow!("{}: {error}", directory.display()))?;
         }
         let torn = match std::fs::read(path) {
             Ok(bytes) => bytes.last().is_some_and(|last| *last != b'\n'),
             Err(error) if error.kind() == io::ErrorKind::NotFound => false,
-            Err(error) => return Err(format!("{}: {error}", path.display())),
+            Err(error) => bail!("{}: {error}", path.display()),
         };
         Ok(ResultsFile { path: path.to_owned(), origin, torn, unwritten: Vec::new() })
     }

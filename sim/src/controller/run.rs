@@ -1,6 +1,6 @@
 //! The command `run` runs one plan and shows its output. `replay` runs a recorded plan again.
 
-use std::error::Error;
+use anyhow::bail;
 
 use super::arguments::{ReplayArgs, RunArgs};
 use super::worker_process::WorkerProgram;
@@ -8,7 +8,7 @@ use super::{plans, profile, recording, summary};
 use crate::plan::file::PlanFile;
 use crate::report::exit;
 
-pub fn run(arguments: &RunArgs) -> Result<u8, Box<dyn Error>> {
+pub fn run(arguments: &RunArgs) -> anyhow::Result<u8> {
     let plan = plans::single_plan(&arguments.plan)?;
     let worker = WorkerProgram::build()?;
     if arguments.json {
@@ -34,17 +34,17 @@ pub fn run(arguments: &RunArgs) -> Result<u8, Box<dyn Error>> {
 }
 
 /// Runs a recorded plan in a new process. The trace must be the recorded one.
-pub fn replay(arguments: &ReplayArgs) -> Result<u8, Box<dyn Error>> {
+pub fn replay(arguments: &ReplayArgs) -> anyhow::Result<u8> {
     let file = PlanFile::read(&arguments.file)?;
     let name = arguments.file.display();
     let Some(recorded) = file.recorded()? else {
-        return Err(format!("{name} does not say what came of it: \"run --record\" does").into());
+        bail!("{name} does not say what came of it: \"run --record\" does");
     };
     let plan = file.plan(None, None)?;
     let worker = WorkerProgram::build()?;
     let outcome = worker.run(&plan, &[]);
     if outcome.is_lost {
-        return Err(outcome.report.violation.into());
+        bail!(outcome.report.violation);
     }
     let now = recording::recorded(&worker, &outcome.report)?;
     let verdict = |violation: &str| match violation {

@@ -3,7 +3,6 @@
 //! A change of the plan changes all random numbers of its run. Therefore each smaller plan is tried with
 //! several seeds before it counts as one that does not fail.
 
-use std::error::Error;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -28,7 +27,7 @@ struct PlanShrinker {
     outcome: WorkerOutcome,
 }
 
-pub fn run(arguments: &ShrinkArgs) -> Result<u8, Box<dyn Error>> {
+pub fn run(arguments: &ShrinkArgs) -> anyhow::Result<u8> {
     let plan = plans::single_plan(&arguments.plan)?;
     let worker = WorkerProgram::build()?;
     let outcome = worker.run(&plan, &[]);
@@ -54,7 +53,7 @@ pub fn run(arguments: &ShrinkArgs) -> Result<u8, Box<dyn Error>> {
 }
 
 impl PlanShrinker {
-    fn shrink(&mut self) -> Result<(), Box<dyn Error>> {
+    fn shrink(&mut self) -> anyhow::Result<()> {
         // With the same seed, the run is the same up to its end.
         let end = Duration::from_millis(self.outcome.report.simulated_millis).max(FAULT_PHASE_MIN);
         self.adopt_first_failing(&[self.plan.truncated_at(end)])?;
@@ -69,7 +68,7 @@ impl PlanShrinker {
         self.reduce_faults()
     }
 
-    fn shorten(&mut self) -> Result<(), Box<dyn Error>> {
+    fn shorten(&mut self) -> anyhow::Result<()> {
         loop {
             let whole = self.plan.fault_phase;
             let shorter =
@@ -81,7 +80,7 @@ impl PlanShrinker {
         }
     }
 
-    fn reduce_faults(&mut self) -> Result<(), Box<dyn Error>> {
+    fn reduce_faults(&mut self) -> anyhow::Result<()> {
         let faults = self.plan.faults.clone();
         self.reduce(faults, |plan, faults| Plan { faults: faults.to_vec(), ..plan.clone() })
     }
@@ -92,7 +91,7 @@ impl PlanShrinker {
         &mut self,
         mut items: Vec<T>,
         build: impl Fn(&Plan, &[T]) -> Plan,
-    ) -> Result<(), Box<dyn Error>> {
+    ) -> anyhow::Result<()> {
         let mut size = items.len();
         while size > 0 {
             let rests: Vec<Vec<T>> = (0..items.len())
@@ -115,7 +114,7 @@ impl PlanShrinker {
     }
 
     /// Runs the plans. The first one that fails in the same way becomes the smallest plan so far.
-    fn adopt_first_failing(&mut self, plans: &[Plan]) -> Result<Option<usize>, Box<dyn Error>> {
+    fn adopt_first_failing(&mut self, plans: &[Plan]) -> anyhow::Result<Option<usize>> {
         let with_seed = |plan: &Plan, seed_offset: u64| Plan {
             seed: plan.seed.wrapping_add(seed_offset),
             ..plan.clone()
@@ -164,11 +163,11 @@ impl PlanShrinker {
         );
     }
 
-    fn write(&self, path: &Path) -> Result<(), Box<dyn Error>> {
+    fn write(&self, path: &Path) -> anyhow::Result<()> {
         recording::write(path, &self.plan, &self.worker, &self.outcome.report)
     }
 
-    fn print_result(&self) -> Result<u8, Box<dyn Error>> {
+    fn print_result(&self) -> anyhow::Result<u8> {
         self.write(&self.out)?;
         let out = self.out.display();
         println!("\n{}\n\n{}", self.plan, self.outcome.report.violation);

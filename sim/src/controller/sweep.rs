@@ -1,11 +1,12 @@
 //! The command `sweep`: it runs many seeds, each in a process of its own, and some of them twice.
 
 use std::collections::BTreeMap;
-use std::error::Error;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
+
+use anyhow::anyhow;
 
 use super::arguments::SweepArgs;
 use super::plans::PlanSource;
@@ -75,7 +76,7 @@ impl SeedRun {
     }
 }
 
-pub fn run(arguments: &SweepArgs) -> Result<u8, Box<dyn Error>> {
+pub fn run(arguments: &SweepArgs) -> anyhow::Result<u8> {
     let code = sweep(arguments)?;
     if arguments.source.file.is_some() || arguments.source.histories {
         return Ok(code);
@@ -90,7 +91,7 @@ pub fn run(arguments: &SweepArgs) -> Result<u8, Box<dyn Error>> {
     Ok(code.max(sweep(&with_histories)?))
 }
 
-fn sweep(arguments: &SweepArgs) -> Result<u8, Box<dyn Error>> {
+fn sweep(arguments: &SweepArgs) -> anyhow::Result<u8> {
     let plans = PlanSource::new(&arguments.source)?;
     // Mistakes in the plan file are reported before anything is built.
     plans.plan(Some(arguments.from))?;
@@ -147,9 +148,9 @@ fn record_failed_plan(
     directory: &Path,
     worker: &WorkerProgram,
     seed_run: &SeedRun,
-) -> Result<(), Box<dyn Error>> {
+) -> anyhow::Result<()> {
     std::fs::create_dir_all(directory)
-        .map_err(|error| format!("{}: {error}", directory.display()))?;
+        .map_err(|error| anyhow!("{}: {error}", directory.display()))?;
     let path = directory.join(format!("seed-{}.toml", seed_run.plan.seed));
     recording::write(&path, &seed_run.plan, worker, &seed_run.outcome.report)
 }
@@ -161,7 +162,7 @@ fn run_seeds(
     seeds: &[u64],
     (jobs, twice_one_in): (usize, u64),
     mut on_finished: impl FnMut(&SeedRun),
-) -> Result<(), Box<dyn Error>> {
+) -> anyhow::Result<()> {
     let next = AtomicU64::new(0);
     let (results_tx, results_rx) = mpsc::channel();
     std::thread::scope(|scope| {
@@ -286,7 +287,7 @@ pub fn first_failure(
     from: u64,
     limit: u64,
     jobs: usize,
-) -> Result<Option<(Plan, WorkerOutcome)>, Box<dyn Error>> {
+) -> anyhow::Result<Option<(Plan, WorkerOutcome)>> {
     let jobs = jobs.max(1) as u64;
     let mut seed = from;
     while seed < from + limit {

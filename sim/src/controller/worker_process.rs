@@ -1,6 +1,5 @@
 //! Runs a plan in a process of its own, so that no earlier run can affect it.
 
-use std::error::Error;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -55,7 +54,7 @@ pub struct WorkerProgram {
 
 impl WorkerProgram {
     /// Builds the worker.
-    pub fn build() -> Result<WorkerProgram, Box<dyn Error>> {
+    pub fn build() -> anyhow::Result<WorkerProgram> {
         let program = build::build_worker()?;
         let probe = Command::new("setarch").args(["-R", "true"]).stderr(Stdio::null()).status();
         let fixed_addresses = probe.is_ok_and(|status| status.success());

@@ -30,6 +30,21 @@ pub struct RecordedResult {
     pub violation: String,
 }
 
+/// Why a plan file yields no plan.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum PlanError {
+    #[error("{file}: {reason}")]
+    Unreadable { file: String, reason: String },
+    #[error("{file} has no seed: give one with --seed")]
+    MissingSeed { file: String },
+    /// A mistake in the file. The description begins with the key, if that is known.
+    #[error("{file}:{line}: {description}")]
+    Invalid { file: String, line: usize, description: String },
+    /// The TOML text that was generated from the drawn settings cannot be parsed.
+    #[error("{0}")]
+    InvalidDrawnSettings(#[from] Error),
+}
+
 /// A file with a plan or with a part of one.
 #[derive(Clone, Debug)]
 pub struct PlanFile {
@@ -41,10 +56,11 @@ pub struct PlanFile {
 impl PlanFile {
     /// # Errors
     /// The file cannot be read.
-    pub fn read(path: &Path) -> Result<PlanFile, String> {
+    pub fn read(path: &Path) -> Result<PlanFile, PlanError> {
         let name = path.display().to_string();
-        let text = holdfast_input::read_text_file(path, SizeLimit::PLAN)
-            .map_err(|error| format!("{name}: {error}"))?;
+        let text = holdfast_input::read_text_file(path, SizeLimit::PLAN).map_err(|error| {
+            PlanError::Unreadable { file: name.clone(), reason: error.to_string() }
+        })?;
         Ok(PlanFile { name, text })
     }
 
@@ -63,7 +79,7 @@ impl PlanFile {
     /// # Errors
     ///
     /// A mistake in the file, with its line and key; or there is no seed.
-    pub fn plan(&self, seed: Option<u64>, planted: Option<PlantedBug>) -> Result<Plan, String> {
+    pub fn plan(&self, seed: Option<u64>, planted: Option<PlantedBug>) -> Result<Plan, PlanError> {
         let mut given = self.parse()?;
         given.remove("recorded");
         if planted.is_some() {
@@ -74,7 +90,7 @@ impl PlanFile {
         let seed = match (seed, given.remove("seed")) {
             (Some(seed), _) => seed,
             (None, Some(value)) => self.deserialize(value)?,
-            (None, None) => return Err(format!("{} says no seed: say it with --seed", self.name)),
+            (None, None) => return Err(PlanError::MissingSeed { file: self.name.clone() }),
         };
         let faults = given.remove("faults");
         let drawn = match given.get("histories").and_then(|value| value.get_ref().as_bool()) {
@@ -82,7 +98,7 @@ impl PlanFile {
             Some(false) | None => Plan::from_seed(seed, planted),
         };
         let drawn_text = drawn.settings_toml();
-        let mut all = DeTable::parse(&drawn_text).map_err(|error| error.to_string())?.into_inner();
+        let mut all = DeTable::parse(&drawn_text)?.into_inner();
         overlay(&mut all, &given);
         let mut plan: Plan = self.deserialize(Spanned::new(0..0, DeValue::Table(all)))?;
         let is_given = |key: &str| given.contains_key(key);
@@ -104,7 +120,7 @@ impl PlanFile {
             }
         }
         if let Some((key, description)) = plan.find_invalid_setting() {
-            return Err(format!("{}{key}: {description}", self.key_location(key)));
+            return Err(self.invalid_at(self.key_offset(key), format!("{key}: {description}")));
         }
         plan.resize_clock_skews();
         Ok(plan)
@@ -115,18 +131,18 @@ impl PlanFile {
     /// # Errors
     ///
     /// A mistake in the file.
-    pub fn recorded(&self) -> Result<Option<RecordedResult>, String> {
+    pub fn recorded(&self) -> Result<Option<RecordedResult>, PlanError> {
         self.parse()?.remove("recorded").map(|value| self.deserialize(value)).transpose()
     }
 
-    fn parse(&self) -> Result<DeTable<'_>, String> {
+    fn parse(&self) -> Result<DeTable<'_>, PlanError> {
         Ok(DeTable::parse(&self.text).map_err(|error| self.describe_error(&error))?.into_inner())
     }
 
     fn deserialize<'t, T: Deserialize<'t>>(
         &self,
         value: Spanned<DeValue<'t>>,
-    ) -> Result<T, String> {
+    ) -> Result<T, PlanError> {
         T::deserialize(ValueDeserializer::from(value)).map_err(|error| self.describe_error(&error))
     }
 
@@ -135,14 +151,13 @@ impl PlanFile {
         given: Spanned<DeValue<'_>>,
         plan: &Plan,
         is_node_count_given: bool,
-    ) -> Result<Vec<(Duration, Fault)>, String> {
+    ) -> Result<Vec<(Duration, Fault)>, PlanError> {
         // For a single node, some kinds of faults are never drawn.
         let nodes = if is_node_count_given { plan.nodes } else { plan.nodes.max(3) };
         let plan = &Plan { nodes, ..plan.clone() };
         let mut random = plan.stream(RandomStream::PartialFaults);
         let hint = "write a list of faults, each like { at = \"3s\", crash = { node = 2 } }";
-        let format_error =
-            |at: usize| format!("{}:{}: faults: {hint}", self.name, self.line_number(at));
+        let format_error = |at: usize| self.invalid_at(at, format!("faults: {hint}"));
         let at = given.span().start;
         let DeValue::Array(entries) = given.into_inner() else { return Err(format_error(at)) };
         let mut faults = Vec::new();
@@ -165,7 +180,7 @@ impl PlanFile {
                     // Missing settings of the fault come from one that another seed has drawn.
                     let template = plan.find_fault_template(kind.get_ref(), &mut random);
                     let template = template.map_or("{}".to_owned(), |fault| to_inline_toml(&fault));
-                    let mut all = DeValue::parse(&template).map_err(|error| error.to_string())?;
+                    let mut all = DeValue::parse(&template)?;
                     if let DeValue::Table(all) = all.get_mut() {
                         overlay(all, &entry);
                     }
@@ -179,23 +194,25 @@ impl PlanFile {
     }
 
     /// Describes a mistake with its line and key.
-    fn describe_error(&self, error: &Error) -> String {
+    fn describe_error(&self, error: &Error) -> PlanError {
         let at = error.span().map_or(0, |span| span.start);
         let key = self.try_parse().and_then(|table| key_path_at(&table, at));
         let key = key.map(|key| format!("{key}: ")).unwrap_or_default();
-        format!("{}:{}: {key}{}", self.name, self.line_number(at), error.message())
+        self.invalid_at(at, format!("{key}{}", error.message()))
     }
 
     fn try_parse(&self) -> Option<DeTable<'_>> {
         DeTable::parse(&self.text).ok().map(Spanned::into_inner)
     }
 
-    fn line_number(&self, at: usize) -> usize {
-        1 + self.text.bytes().take(at).filter(|byte| *byte == b'\n').count()
+    /// The error for a mistake at a byte offset of the file.
+    fn invalid_at(&self, offset: usize, description: String) -> PlanError {
+        let line = 1 + self.text.bytes().take(offset).filter(|byte| *byte == b'\n').count();
+        PlanError::Invalid { file: self.name.clone(), line, description }
     }
 
-    /// Line of a key, for messages.
-    fn key_location(&self, key: &str) -> String {
+    /// Byte offset of a dotted key, or of its longest prefix that the file has.
+    fn key_offset(&self, key: &str) -> usize {
         let mut at = 0;
         let table = self.try_parse().unwrap_or_default();
         let mut below = Some(&table);
@@ -206,7 +223,7 @@ impl PlanFile {
             at = key.span().start;
             below = value.get_ref().as_table();
         }
-        format!("{}:{}: ", self.name, self.line_number(at))
+        at
     }
 }
 
@@ -287,7 +304,7 @@ mod tests {
     use super::super::TargetNode;
     use super::*;
 
-    fn plan(text: &str, seed: u64) -> Result<Plan, String> {
+    fn plan(text: &str, seed: u64) -> Result<Plan, PlanError> {
         PlanFile::new("plan.toml", text.to_owned()).plan(Some(seed), None)
     }
 
@@ -350,10 +367,10 @@ mod tests {
             ("planted = 'such'", "plan.toml:1: planted: invalid value"),
         ];
         for (text, expected) in cases {
-            let message = plan(text, 1).expect_err(text);
+            let message = plan(text, 1).expect_err(text).to_string();
             assert!(message.starts_with(expected), "{message}");
         }
-        let message = PlanFile::new("plan.toml", String::new()).plan(None, None);
-        assert!(message.is_err_and(|message| message.contains("--seed")));
+        let result = PlanFile::new("plan.toml", String::new()).plan(None, None);
+        assert!(result.is_err_and(|error| error.to_string().contains("--seed")));
     }
 }
