@@ -58,23 +58,10 @@ pub fn format_duration(time: Duration) -> String {
     format!("{time:?}").replace('µ', "u")
 }
 
-/// Parses the times that [`format_duration`] writes, and forms such as "2 min".
+/// Parses what [`format_duration`] writes, and forms such as "2 min". The simulator computes with durations as
+/// 64-bit numbers of nanoseconds, so longer ones are refused.
 pub fn parse_duration(text: &str) -> Option<Duration> {
-    let text = text.trim();
-    let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit() && c != '.')?);
-    let unit: u128 = match unit.trim() {
-        "ns" => 1,
-        "us" | "µs" => 1_000,
-        "ms" => 1_000_000,
-        "s" => 1_000_000_000,
-        "min" => 60_000_000_000,
-        _ => return None,
-    };
-    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
-    let denominator = 10_u128.checked_pow(u32::try_from(fraction.len()).ok()?)?;
-    let nanos = format!("{whole}{fraction}").parse::<u128>().ok()?.checked_mul(unit)?;
-    let exact = nanos.is_multiple_of(denominator);
-    exact.then(|| u64::try_from(nanos / denominator).ok().map(Duration::from_nanos))?
+    holdfast_input::parse_duration(text).filter(|time| u64::try_from(time.as_nanos()).is_ok())
 }
 
 const DURATION_VISITOR: ScalarVisitor<Duration> = ScalarVisitor {
