@@ -207,8 +207,18 @@ impl SimClient {
         }
     }
 
-    /// Sends one request over the present connection.
+    /// Sends a request for the first time, over the current connection.
     pub(super) async fn request(
+        &mut self,
+        request: impl Into<Request>,
+        timeouts: ResponseTimeouts,
+    ) -> Result<(NtStatus, Response), NoResponse> {
+        self.request_or_replay(request, false, timeouts).await
+    }
+
+    /// Sends a request over the current connection, with SMB2_FLAGS_REPLAY_OPERATION if `replay`. Drops the
+    /// connection if no response arrives or the session is gone.
+    pub(super) async fn request_or_replay(
         &mut self,
         request: impl Into<Request>,
         replay: bool,
@@ -237,10 +247,7 @@ impl SimClient {
 
     /// Sends an ECHO. If it succeeds, everything that the server sent before it has been processed.
     pub(super) async fn echo(&mut self) -> bool {
-        matches!(
-            self.request(EchoRequest, false, self.timeouts()).await,
-            Ok((NtStatus::SUCCESS, _))
-        )
+        matches!(self.request(EchoRequest, self.timeouts()).await, Ok((NtStatus::SUCCESS, _)))
     }
 
     pub(super) async fn pause_before_retry(&mut self) {

@@ -19,8 +19,7 @@ impl SimClient {
             let volume = self.context.volume_of(self.id);
             if let Some(open) = self.context.random_published_open(volume, &mut self.extra_random) {
                 let lease = open.lease.map(|key| (key, LeaseState::RH, 1));
-                let result =
-                    self.request(reconnect_request(&open, lease), false, self.timeouts()).await;
+                let result = self.request(reconnect_request(&open, lease), self.timeouts()).await;
                 if let Ok((NtStatus::SUCCESS, Response::Create(_))) = result {
                     let id = OpenId(open.file_id.persistent);
                     let file = open.file;

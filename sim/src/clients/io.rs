@@ -79,7 +79,7 @@ impl SimClient {
             };
             let sent = self.context.recorder.now();
             let cache_version = lease.map(|key| self.leases.lock().cache_version(key));
-            match self.request(request, sent_before, self.timeouts()).await {
+            match self.request_or_replay(request, sent_before, self.timeouts()).await {
                 Err(_) => sent_before = true,
                 Ok((NtStatus::SUCCESS, _)) => {
                     self.end_write(op, ClientWriteOutcome::Acknowledged);
@@ -157,7 +157,7 @@ impl SimClient {
             };
             let invoked = self.context.recorder.now();
             let cache_version = lease.map(|key| self.leases.lock().cache_version(key));
-            let data = match self.request(request, false, self.timeouts()).await {
+            let data = match self.request(request, self.timeouts()).await {
                 Err(_) => None,
                 Ok((NtStatus::SUCCESS, Response::Read(response))) => Some(response.data),
                 Ok((NtStatus::END_OF_FILE, _)) => Some(Bytes::new()),
@@ -280,7 +280,7 @@ impl SimClient {
             let timeouts =
                 ResponseTimeouts { after_interim, cancel_on_timeout: true, ..default_timeouts };
             let sent = self.context.recorder.now();
-            match self.request(request, false, timeouts).await {
+            match self.request(request, timeouts).await {
                 Err(_) => {}
                 Ok((NtStatus::SUCCESS, _)) => {
                     self.confirm_handle(id, sent);
@@ -328,7 +328,7 @@ impl SimClient {
         let mut closed = false;
         while let Some(file_id) = self.attached_file_id(id).await {
             let request = CloseRequest { file_id, ..CloseRequest::default() };
-            match self.request(request, false, self.timeouts()).await {
+            match self.request(request, self.timeouts()).await {
                 Ok((NtStatus::SUCCESS, _)) => {
                     (self.context.on_operation_done)();
                     closed = true;

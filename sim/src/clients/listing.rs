@@ -67,11 +67,16 @@ impl SimClient {
             let invoked = self.context.recorder.now();
             let lease = self.handles.get(&id).and_then(|handle| handle.lease);
             let cache_version = lease.map(|key| (key, self.leases.lock().cache_version(key)));
-            match self.request(request, false, self.timeouts()).await {
+            match self.request(request, self.timeouts()).await {
                 Ok((NtStatus::SUCCESS, Response::QueryDirectory(response))) => {
                     let Some(paths) = self.decode_paths(dir, &response.output) else { return };
                     self.confirm_handle(id, invoked);
-                    self.record_listing(dir, paths.clone(), invoked, false);
+                    self.record(ClientEvent::Listed {
+                        dir: dir.to_owned(),
+                        paths: paths.clone(),
+                        invoked,
+                        cached: false,
+                    });
                     *cache = cache_version.map(|(key, cache_version)| CachedListing {
                         key,
                         cache_version,
@@ -154,10 +159,6 @@ impl SimClient {
         }
     }
 
-    fn record_listing(&self, dir: &str, paths: BTreeSet<String>, invoked: SimTime, cached: bool) {
-        self.record(ClientEvent::Listed { dir: dir.to_owned(), paths, invoked, cached });
-    }
-
     /// Lists the directory from the cache. An ECHO before it makes sure that all earlier lease breaks are
     /// processed.
     async fn list_from_cache(&mut self, dir: &str, cache: &Option<CachedListing>) -> bool {
@@ -166,7 +167,8 @@ impl SimClient {
         if !self.is_cache_valid(cache) || !self.echo().await || !self.is_cache_valid(cache) {
             return false;
         }
-        self.record_listing(dir, cache.paths.clone(), invoked, true);
+        let paths = cache.paths.clone();
+        self.record(ClientEvent::Listed { dir: dir.to_owned(), paths, invoked, cached: true });
         true
     }
 

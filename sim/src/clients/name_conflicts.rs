@@ -122,7 +122,7 @@ impl SimClient {
             1 => self.request_with_failover(&request).await,
             _ => {
                 let timeouts = self.short_timeouts();
-                self.request(request.clone(), false, timeouts).await.ok()
+                self.request(request.clone(), timeouts).await.ok()
             }
         };
         let session = self.session.as_ref().map(|current| current.session);
@@ -160,7 +160,7 @@ impl SimClient {
         let after_interim = Duration::from_millis(self.extra_random.below(60));
         let timeouts =
             ResponseTimeouts { after_interim, cancel_on_timeout: false, ..self.timeouts() };
-        if let Ok(response) = self.request(request.clone(), false, timeouts).await {
+        if let Ok(response) = self.request(request.clone(), timeouts).await {
             return Some(response);
         }
         if self.id.0.is_multiple_of(2) {
@@ -170,7 +170,8 @@ impl SimClient {
         }
         self.ensure_connected().await;
         let timeouts = self.short_timeouts();
-        self.request(request.clone(), true, timeouts).await.ok()
+        let replay = true;
+        self.request_or_replay(request.clone(), replay, timeouts).await.ok()
     }
 
     fn random_create_request(
@@ -307,21 +308,21 @@ impl SimClient {
         let request = set_info(file_id, class, buffer);
         let timeouts = self.short_timeouts();
         // The result does not matter, because other clients change the same names.
-        let _ = self.request(request, false, timeouts).await;
+        let _ = self.request(request, timeouts).await;
     }
 
     async fn lock_first_block(&mut self, file_id: FileId) {
         let element = LockElement { offset: 0, length: 512, flags: LockFlags::EXCLUSIVE_LOCK };
         let request = LockRequest { file_id, locks: vec![element], ..LockRequest::default() };
         let timeouts = self.short_timeouts();
-        let _ = self.request(request, false, timeouts).await;
+        let _ = self.request(request, timeouts).await;
     }
 
     /// Acknowledges a break of the lease, although the server may not have sent one.
     async fn acknowledge_unrequested(&mut self, lease_key: LeaseKey) {
         let acknowledgement = LeaseBreak { flags: 0, lease_key, lease_state: LeaseState::NONE };
         let acknowledgement = OplockBreakAcknowledgment::Lease(acknowledgement);
-        let _ = self.request(acknowledgement, false, self.capped_timeouts()).await;
+        let _ = self.request(acknowledgement, self.capped_timeouts()).await;
     }
 
     /// Reclaims an open that the client left behind. The server may still keep it at another node.
@@ -332,7 +333,7 @@ impl SimClient {
         let request = reconnect_request(&open, lease);
         let result = match lease.is_none() && self.extra_random.percent(50) {
             true => self.request_with_replay(&request).await,
-            false => self.request(request, false, self.capped_timeouts()).await.ok(),
+            false => self.request(request, self.capped_timeouts()).await.ok(),
         };
         let Some((NtStatus::SUCCESS, Response::Create(response))) = result else {
             self.forget_lease(open.lease);
@@ -343,7 +344,7 @@ impl SimClient {
 
     async fn close_open(&mut self, owned: SessionOpen) {
         let request = CloseRequest { file_id: owned.open.file_id, ..CloseRequest::default() };
-        let _ = self.request(request, false, self.capped_timeouts()).await;
+        let _ = self.request(request, self.capped_timeouts()).await;
         self.forget_lease(owned.open.lease);
     }
 

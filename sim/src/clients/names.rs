@@ -26,6 +26,38 @@ pub(super) struct TrackedName {
     pub exists: bool,
 }
 
+/// What a client knows about a name after it has tried to change it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum NameState {
+    Exists,
+    Absent,
+    /// The request may or may not have taken effect.
+    Unknown,
+}
+
+impl NameState {
+    /// The state of the source of a rename whose target is in this state.
+    pub(super) fn opposite(self) -> NameState {
+        match self {
+            NameState::Exists => NameState::Absent,
+            NameState::Absent => NameState::Exists,
+            NameState::Unknown => NameState::Unknown,
+        }
+    }
+}
+
+impl TrackedName {
+    /// The name in its new state. A name in an unknown state cannot be tracked any longer.
+    pub(super) fn with_state(self, state: NameState) -> Option<TrackedName> {
+        (state != NameState::Unknown)
+            .then_some(TrackedName { exists: state == NameState::Exists, ..self })
+    }
+
+    pub(super) fn state(&self) -> NameState {
+        if self.exists { NameState::Exists } else { NameState::Absent }
+    }
+}
+
 impl SimClient {
     /// The directory for names that all clients of a volume share. Its path ends with a separator.
     pub(super) fn names_dir(&self) -> String {
@@ -77,122 +109,144 @@ impl SimClient {
             return names.retain(|name| name.exists || !self.context.plan.options.new_names);
         }
         let free = names.iter().position(|other| !other.exists);
-        let exists = match (name.exists, free) {
+        let state = match (name.exists, free) {
             (false, _) => self.create_random_file(&name.path).await,
             (true, Some(free))
                 if self.context.plan.options.links && self.extra_random.percent(30) =>
             {
                 let to = names.swap_remove(free);
-                let (still_exists, linked) = self.link_and_remove(&name.path, &to.path).await;
-                names.extend(linked.map(|linked| TrackedName { exists: linked, ..to }));
-                still_exists
+                let (source, target) = self.link_and_remove(&name.path, &to.path).await;
+                names.extend(to.with_state(target));
+                source
             }
             (true, Some(free)) if self.extra_random.percent(50) => {
                 let to = names.swap_remove(free);
-                let moved = self.rename(&name.path, &to.path).await;
-                names.extend(moved.map(|moved| TrackedName { exists: moved, ..to }));
-                moved.map(|moved| !moved)
+                let target = self.rename(&name.path, &to.path).await;
+                names.extend(to.with_state(target));
+                target.opposite()
             }
             (true, _) => self.remove(&name.path).await,
         };
         // A name that is used once tells which of its creations a notification is about.
-        let is_retired = exists == Some(false) && self.context.plan.options.new_names;
-        if let Some(exists) = exists.filter(|_| !is_retired) {
-            name.exists = exists;
-            names.push(name);
+        let is_retired = state == NameState::Absent && self.context.plan.options.new_names;
+        if !is_retired {
+            names.extend(name.with_state(state));
         }
     }
 
-    pub(super) fn record_name_changing(&self, path: &str, appears: bool) {
-        self.record(ClientEvent::NameChanging { path: path.to_owned(), appears });
+    /// Records that the name may exist from now on.
+    pub(super) fn record_name_appearing(&self, path: &str) {
+        self.record(ClientEvent::NameChanging { path: path.to_owned(), appears: true });
     }
 
-    /// Records that the server has confirmed the change. Returns `exists`.
-    pub(super) fn record_name_changed(&self, path: &str, exists: bool) -> Option<bool> {
-        self.record(ClientEvent::NameChanged { path: path.to_owned(), exists });
-        (self.context.on_name_changed)();
-        Some(exists)
+    /// Records that the name may be gone from now on.
+    pub(super) fn record_name_disappearing(&self, path: &str) {
+        self.record(ClientEvent::NameChanging { path: path.to_owned(), appears: false });
     }
 
-    /// Creates a file. Half of them are deleted on close. Returns whether the file then exists, if that is
-    /// known.
-    async fn create_random_file(&mut self, path: &str) -> Option<bool> {
-        let delete_on_close = self.extra_random.percent(50);
-        self.create_file(path, delete_on_close).await
-    }
-
-    /// Creates a file, which is deleted on close if `delete_on_close`. Returns whether it then exists, if that is
-    /// known.
-    pub(super) async fn create_file(&mut self, path: &str, delete_on_close: bool) -> Option<bool> {
-        self.record_name_changing(path, true);
-        let spec = OpenSpec { create_new: true, delete_on_close, ..OpenSpec::default() };
-        let handle = self.open(path.to_owned(), spec).await?;
-        if !delete_on_close {
-            self.record_name_changed(path, true);
-            if self.context.plan.options.aggressive_clients && self.extra_random.percent(50) {
-                // As long as the file is open, no other notification makes up for one about its name.
-                let stays_open = Duration::from_millis(self.extra_random.below(60));
-                self.think(stays_open).await;
-            }
-            self.close(handle).await;
-            return Some(true);
+    /// Records the state of a name, if the server has confirmed one.
+    pub(super) fn record_name_state(&self, path: &str, state: NameState) {
+        if state != NameState::Unknown {
+            let exists = state == NameState::Exists;
+            self.record(ClientEvent::NameChanged { path: path.to_owned(), exists });
+            (self.context.on_name_changed)();
         }
-        // The file is deleted with its handle, even if the handle expires.
-        self.record_name_changing(path, false);
-        if self.close(handle).await { self.record_name_changed(path, false) } else { None }
     }
 
-    async fn remove(&mut self, path: &str) -> Option<bool> {
-        self.record_name_changing(path, false);
-        let spec = OpenSpec { delete_on_close: true, ..OpenSpec::default() };
-        let handle = self.open(path.to_owned(), spec).await?;
-        if self.close(handle).await { self.record_name_changed(path, false) } else { None }
+    /// Creates a file. Half of the files are deleted on close.
+    async fn create_random_file(&mut self, path: &str) -> NameState {
+        match self.extra_random.percent(50) {
+            true => self.create_temporary_file(path).await,
+            false => self.create_file(path).await,
+        }
     }
 
-    /// Returns true if the file has the new name, false if it has kept the old one.
-    pub(super) async fn rename(&mut self, from: &str, to: &str) -> Option<bool> {
-        let spec = OpenSpec { for_rename: true, ..OpenSpec::default() };
-        let Some(handle) = self.open(from.to_owned(), spec).await else { return Some(false) };
-        self.record_name_changing(from, false);
-        self.record_name_changing(to, true);
-        let moved = self.set_name(handle, to, FileInformationClass::RENAME).await;
-        if let Some(moved) = moved {
-            self.record_name_changed(from, !moved);
-            self.record_name_changed(to, moved);
+    /// Creates a file and closes it.
+    pub(super) async fn create_file(&mut self, path: &str) -> NameState {
+        self.record_name_appearing(path);
+        let spec = OpenSpec { create_new: true, ..OpenSpec::default() };
+        let Some(handle) = self.open(path.to_owned(), spec).await else {
+            return NameState::Unknown;
+        };
+        self.record_name_state(path, NameState::Exists);
+        if self.context.plan.options.aggressive_clients && self.extra_random.percent(50) {
+            // While the file is open, no notification about its close hides a missing one about its name.
+            let stays_open = Duration::from_millis(self.extra_random.below(60));
+            self.think(stays_open).await;
         }
         self.close(handle).await;
-        moved
+        NameState::Exists
+    }
+
+    /// Creates a file with FILE_DELETE_ON_CLOSE and closes it.
+    async fn create_temporary_file(&mut self, path: &str) -> NameState {
+        self.record_name_appearing(path);
+        let spec = OpenSpec { create_new: true, delete_on_close: true, ..OpenSpec::default() };
+        let Some(handle) = self.open(path.to_owned(), spec).await else {
+            return NameState::Unknown;
+        };
+        // The file is deleted with its handle, even if the handle expires.
+        self.record_name_disappearing(path);
+        self.close_and_delete(handle, path).await
+    }
+
+    async fn remove(&mut self, path: &str) -> NameState {
+        self.record_name_disappearing(path);
+        let spec = OpenSpec { delete_on_close: true, ..OpenSpec::default() };
+        let Some(handle) = self.open(path.to_owned(), spec).await else {
+            return NameState::Unknown;
+        };
+        self.close_and_delete(handle, path).await
+    }
+
+    /// Closes a handle that was opened with FILE_DELETE_ON_CLOSE.
+    async fn close_and_delete(&mut self, handle: SimHandleId, path: &str) -> NameState {
+        let state = if self.close(handle).await { NameState::Absent } else { NameState::Unknown };
+        self.record_name_state(path, state);
+        state
+    }
+
+    /// Renames a file. Returns the state of the new name.
+    pub(super) async fn rename(&mut self, from: &str, to: &str) -> NameState {
+        let spec = OpenSpec { for_rename: true, ..OpenSpec::default() };
+        let Some(handle) = self.open(from.to_owned(), spec).await else { return NameState::Absent };
+        self.record_name_disappearing(from);
+        self.record_name_appearing(to);
+        let target = self.set_name(handle, to, FileInformationClass::RENAME).await;
+        self.record_name_state(from, target.opposite());
+        self.record_name_state(to, target);
+        self.close(handle).await;
+        target
     }
 
     /// Adds a second name to a file, and removes the first one while the file is open through the second.
     /// Returns for each name whether it then exists.
-    async fn link_and_remove(&mut self, from: &str, to: &str) -> (Option<bool>, Option<bool>) {
+    async fn link_and_remove(&mut self, from: &str, to: &str) -> (NameState, NameState) {
         let Some(handle) = self.open(from.to_owned(), OpenSpec::default()).await else {
-            return (Some(true), Some(false));
+            return (NameState::Exists, NameState::Absent);
         };
-        self.record_name_changing(to, true);
-        let linked = self.set_name(handle, to, FileInformationClass::LINK).await;
-        if let Some(linked) = linked {
-            self.record_name_changed(to, linked);
-        }
+        self.record_name_appearing(to);
+        let target = self.set_name(handle, to, FileInformationClass::LINK).await;
+        self.record_name_state(to, target);
         self.close(handle).await;
-        if linked != Some(true) {
-            return (Some(true), linked);
+        if target != NameState::Exists {
+            return (NameState::Exists, target);
         }
         let second_handle = self.open(to.to_owned(), OpenSpec::default()).await;
-        let exists = self.remove(from).await;
+        let source = self.remove(from).await;
         if let Some(second_handle) = second_handle {
             self.close(second_handle).await;
         }
-        (exists, linked)
+        (source, target)
     }
 
+    /// Renames or links an open file, depending on `class`. Returns the state of the name `to`.
     async fn set_name(
         &mut self,
         id: SimHandleId,
         to: &str,
         class: FileInformationClass,
-    ) -> Option<bool> {
+    ) -> NameState {
         self.set_activity("renaming");
         let started_at = Instant::now();
         let mut sent_before = false;
@@ -200,7 +254,7 @@ impl SimClient {
             let name = FileRenameInformation { name: to.to_owned(), ..Default::default() };
             let request = set_info(file_id, class, name.to_bytes());
             let sent = self.context.recorder.now();
-            match self.request(request, sent_before, self.timeouts()).await {
+            match self.request_or_replay(request, sent_before, self.timeouts()).await {
                 Ok((NtStatus::SUCCESS, _)) => {
                     if class == FileInformationClass::RENAME
                         && let Some(handle) = self.handles.get_mut(&id)
@@ -208,15 +262,15 @@ impl SimClient {
                         handle.file = to.to_owned();
                     }
                     self.confirm_handle(id, sent);
-                    return Some(true);
+                    return NameState::Exists;
                 }
                 Ok((status, _)) if is_open_gone(status) => {
                     self.on_handle_lost(id, status);
-                    return None;
+                    return NameState::Unknown;
                 }
                 Ok((status, _)) if !status.is_not_now() => {
                     self.confirm_handle(id, sent);
-                    return (!sent_before).then_some(false);
+                    return if sent_before { NameState::Unknown } else { NameState::Absent };
                 }
                 Ok(_) => {
                     // A repeated request needs a higher ChannelSequence, and therefore a new connection.
@@ -226,11 +280,11 @@ impl SimClient {
                 Err(_) => sent_before = true,
             }
             if !self.may_retry(started_at) {
-                return None;
+                return NameState::Unknown;
             }
             self.pause_before_retry().await;
         }
-        None
+        NameState::Unknown
     }
 }
 

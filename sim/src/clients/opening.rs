@@ -113,7 +113,7 @@ impl SimClient {
             self.ensure_connected().await;
             let Some(request) = self.create_request(id, lease) else { return false };
             let sent = self.context.recorder.now();
-            match self.request(request, sent_before, self.timeouts()).await {
+            match self.request_or_replay(request, sent_before, self.timeouts()).await {
                 Err(_) => sent_before = true,
                 Ok((NtStatus::SUCCESS, Response::Create(response))) => {
                     sometimes!("create_answered_at_its_second_sending", sent_before);

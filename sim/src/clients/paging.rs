@@ -73,7 +73,7 @@ impl SimClient {
                 output_buffer_length: PAGE_BYTES,
                 ..QueryDirectoryRequest::default()
             };
-            match self.request(request, false, self.timeouts()).await {
+            match self.request(request, self.timeouts()).await {
                 Ok((NtStatus::SUCCESS, _))
                     if losses < LOST_RESPONSES_MAX && self.extra_random.percent(40) =>
                 {

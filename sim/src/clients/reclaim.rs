@@ -47,7 +47,7 @@ impl SimClient {
         loop {
             let Some(request) = self.reconnect_request(id) else { return Ok(()) };
             let sent = self.context.recorder.now();
-            match self.request(request, false, self.timeouts()).await? {
+            match self.request(request, self.timeouts()).await? {
                 (NtStatus::SUCCESS, Response::Create(response)) => {
                     let node = self.current_node();
                     let Some(handle) = self.handles.get_mut(&id) else { return Ok(()) };

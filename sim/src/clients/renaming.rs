@@ -12,7 +12,7 @@ use tokio::time::sleep;
 
 use super::client::SimClient;
 use super::handle::OpenSpec;
-use super::names::{TrackedName, set_info};
+use super::names::{NameState, TrackedName, set_info};
 use crate::event::SimHandleId;
 
 impl SimClient {
@@ -52,12 +52,12 @@ impl SimClient {
                 continue;
             };
             match self.rename(&from.path, &to.path).await {
-                Some(moved) => {
-                    from.exists = !moved;
-                    names.push(TrackedName { exists: moved, ..to });
-                }
-                None => {
+                NameState::Unknown => {
                     names.pop();
+                }
+                target => {
+                    from.exists = target == NameState::Absent;
+                    names.extend(to.with_state(target));
                 }
             }
         }
@@ -79,8 +79,8 @@ impl SimClient {
         let spec = OpenSpec { for_rename: true, ..OpenSpec::default() };
         let Some(rename_handle) = self.open(from.path.clone(), spec).await else { return vec![to] };
         let delete_handle = self.open(from.path.clone(), spec).await;
-        self.record_name_changing(&from.path, false);
-        self.record_name_changing(&to.path, true);
+        self.record_name_disappearing(&from.path);
+        self.record_name_appearing(&to.path);
         let results = match delete_handle {
             Some(delete_handle) => {
                 self.rename_and_delete((rename_handle, &to.path), delete_handle).await
@@ -96,7 +96,7 @@ impl SimClient {
         let state = |name: TrackedName, exists| TrackedName { exists, ..name };
         let known = [state(from, !moved && !deleted), state(to, moved && !deleted)];
         for name in &known {
-            self.record_name_changed(&name.path, name.exists);
+            self.record_name_state(&name.path, name.state());
         }
         known.into()
     }

@@ -13,6 +13,7 @@ use holdfast_proto::msg::change_notify::{
 };
 
 use super::client::SimClient;
+use super::names::NameState;
 use super::reclaim::is_open_gone;
 use crate::event::{ClientEvent, SimHandleId};
 
@@ -64,7 +65,7 @@ impl SimClient {
             }
             self.name_counter += 1;
             let path = format!("{dir}n-{}-{}", self.id.0, self.name_counter);
-            if self.create_file(&path, false).await != Some(true) || *watched != Some(id) {
+            if self.create_file(&path).await != NameState::Exists || *watched != Some(id) {
                 continue;
             }
             loop {
@@ -108,7 +109,7 @@ impl SimClient {
         let sent = self.context.recorder.now();
         let is_first_request = *watched != Some(id);
         let mut result = WatchResult::Inconclusive;
-        match self.request(request, false, timeouts).await {
+        match self.request(request, timeouts).await {
             Ok((NtStatus::SUCCESS, Response::ChangeNotify(_))) | Ok((NtStatus::CANCELLED, _))
                 if is_first_request =>
             {

@@ -12,6 +12,7 @@ use tokio::time::sleep;
 
 use crate::clients::ClientContext;
 use crate::plan::{Fault, TargetNode};
+use crate::world::CrashKind;
 use crate::world::SimWorld;
 
 /// Everything that faults act on.
@@ -95,7 +96,8 @@ impl SimFaultInjector {
             Fault::AfterReply(fault) => world.reply_faults.arm(fault),
             Fault::Crash { node, power, down } => {
                 if let Some(node) = self.resolve_target(node).await {
-                    world.crash(node, power, down);
+                    let kind = if power { CrashKind::PowerLoss } else { CrashKind::Process };
+                    world.crash(node, kind, down);
                 }
             }
             Fault::Stop { node, down } => {

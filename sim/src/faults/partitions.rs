@@ -47,7 +47,7 @@ impl SimFaultInjector {
         let links = self
             .clients_of(number)
             .into_iter()
-            .flat_map(|client| links_between(client, id, false))
+            .flat_map(|client| links_both_ways(client, id))
             .collect();
         self.context.disconnect(number);
         self.cut_for(links, lasts);
@@ -89,7 +89,7 @@ impl SimFaultInjector {
             if !with_clients {
                 links.extend(links_between(id, *client, one_way));
             } else if own_clients.contains(client) {
-                links.extend(others.clone().flat_map(|other| links_between(other, *client, false)));
+                links.extend(others.clone().flat_map(|other| links_both_ways(other, *client)));
             }
         }
         links
@@ -103,5 +103,9 @@ impl SimFaultInjector {
 }
 
 fn links_between(a: SimId, b: SimId, one_way: bool) -> Vec<(SimId, SimId)> {
-    if one_way { vec![(a, b)] } else { vec![(a, b), (b, a)] }
+    if one_way { vec![(a, b)] } else { links_both_ways(a, b) }
+}
+
+fn links_both_ways(a: SimId, b: SimId) -> Vec<(SimId, SimId)> {
+    vec![(a, b), (b, a)]
 }

@@ -81,11 +81,11 @@ fn client_context(
     world: &Arc<SimWorld>,
     power_cut_trigger: &Arc<PowerCutTrigger>,
 ) -> Arc<ClientContext> {
-    let power_cut_hook = |names: bool| {
+    let power_cut_hook = |is_name_change: bool| {
         let weak = Arc::downgrade(world);
         let power_cut_trigger = power_cut_trigger.clone();
         Box::new(move || {
-            if let Some(down) = power_cut_trigger.on_response(names)
+            if let Some(down) = power_cut_trigger.on_response(is_name_change)
                 && let Some(world) = weak.upgrade()
             {
                 world.power_cut(down);
@@ -94,7 +94,9 @@ fn client_context(
     };
     let plan = world.plan.clone();
     let recorder = world.recorder.clone();
-    Arc::new(ClientContext::new(plan, recorder, power_cut_hook(false), power_cut_hook(true)))
+    let on_write_acknowledged = power_cut_hook(false);
+    let on_name_changed = power_cut_hook(true);
+    Arc::new(ClientContext::new(plan, recorder, on_write_acknowledged, on_name_changed))
 }
 
 fn start_clients(

@@ -54,7 +54,7 @@ fn is_replaced(machine: &SimMachine) -> bool {
 /// True if the node may serve and has applied all entries that the others had.
 fn is_caught_up(machine: &SimMachine, newest: u64) -> bool {
     machine.running().is_some_and(|running| {
-        machine.lease_status(running.incarnation) == Some((true, false))
+        machine.lease_status(running.incarnation).is_some_and(|lease| lease.permits_responses())
             && running.raft_node.applied_index() >= newest
     })
 }

@@ -7,6 +7,7 @@ use holdfast_cluster::disk::sim::SimOperation;
 use holdfast_proto::types::NodeId;
 use tokio::time::sleep;
 
+use super::machine::CrashKind;
 use super::supervisor::SupervisorTask;
 use super::{SimWorld, node};
 use crate::event::SimEvent;
@@ -44,7 +45,7 @@ impl SimWorld {
         self.recorder.record_fault(format!("a sync of node {number} fails"));
         self.machine(number).log_disk().fail(SimOperation::Sync, 0);
         self.run_after(POWER_CUT_DELAY, move |world| {
-            world.crash(number, true, Duration::from_millis(100))
+            world.crash(number, CrashKind::PowerLoss, Duration::from_millis(100))
         });
     }
 
@@ -61,13 +62,13 @@ impl SimWorld {
         self.recorder.record_fault(format!("byte {at} of {name} of node {number} decays"));
         machine.log_disk().corrupt_byte(&name, at, 1 << self.random_below(8));
         machine.record_data_loss();
-        self.crash(number, false, Duration::from_millis(100));
+        self.crash(number, CrashKind::Process, Duration::from_millis(100));
     }
 
     /// A node loses its data directory, and an administrator creates a new one.
     pub fn lose_data_directory(self: &Arc<Self>, number: u64) {
         let machine = self.machine(number);
-        if !machine.kill(&self.handle, false) {
+        if !machine.kill(&self.handle, CrashKind::Process) {
             return;
         }
         machine.clock.resume();
@@ -77,7 +78,7 @@ impl SimWorld {
         machine.record_data_loss();
         let world = self.clone();
         self.spawn_outside_nodes(async move {
-            node::create_data_directory(&world, number, false).await;
+            node::create_data_directory(&world, number, node::MemberOrigin::Founding).await;
             // The supervisor exists as long as the world.
             let _ = world
                 .supervisor
@@ -91,7 +92,8 @@ impl SimWorld {
         let backup = self.machine(number).back_up();
         self.run_after(after, move |world| {
             let machine = world.machine(number);
-            if world.recorder.now() >= world.plan.fault_phase || !machine.kill(&world.handle, false)
+            if world.recorder.now() >= world.plan.fault_phase
+                || !machine.kill(&world.handle, CrashKind::Process)
             {
                 return;
             }
@@ -119,7 +121,9 @@ impl SimWorld {
         match armed.take() {
             Some((0, down)) => {
                 let world = self.clone();
-                self.spawn_outside_nodes(async move { world.crash(number, true, down) });
+                self.spawn_outside_nodes(
+                    async move { world.crash(number, CrashKind::PowerLoss, down) },
+                );
             }
             Some((skip, down)) => *armed = Some((skip - 1, down)),
             None => {}
@@ -139,7 +143,7 @@ impl SimWorld {
                 let world = self.clone();
                 self.spawn_outside_nodes(async move {
                     sleep(after).await;
-                    world.crash(number, true, down);
+                    world.crash(number, CrashKind::PowerLoss, down);
                 });
             }
             Some((skip, after, down)) => *armed = Some((skip - 1, after, down)),

@@ -12,6 +12,7 @@ use holdfast_proto::types::VolumeId;
 use tokio::time::sleep;
 
 use super::SimWorld;
+use super::machine::CrashKind;
 use crate::plan::SimFencingMode;
 
 /// Interval for checks whether a process has ended.
@@ -123,7 +124,7 @@ impl Fencer for SimFencer {
                 if world.machine(incarnation.node.0).is_running(incarnation) {
                     world.recorder.record_fault(format!("{incarnation:?} is killed by a fencer"));
                     world.recorder.count("killed_by_fencer", 1);
-                    world.crash(incarnation.node.0, false, RESTART_DELAY);
+                    world.crash(incarnation.node.0, CrashKind::Process, RESTART_DELAY);
                 }
                 while !world.is_drained(incarnation) {
                     sleep(Duration::from_millis(1)).await;

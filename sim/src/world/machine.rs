@@ -49,6 +49,31 @@ struct MachineState {
     supported_version: u32,
 }
 
+/// How much of a machine fails in a crash.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum CrashKind {
+    /// The process dies. The operating system keeps data that was written but not synced.
+    Process,
+    /// The host loses power, and with it data that was not synced.
+    PowerLoss,
+}
+
+/// The node lease of an incarnation at this moment.
+#[derive(Clone, Copy)]
+pub struct NodeLeaseStatus {
+    /// True if the lease is valid by the machine's own clock.
+    pub is_valid: bool,
+    /// True if the node knows that it is fenced.
+    pub is_fenced: bool,
+}
+
+impl NodeLeaseStatus {
+    /// True if the lease lets the node respond to clients.
+    pub fn permits_responses(self) -> bool {
+        self.is_valid && !self.is_fenced
+    }
+}
+
 pub struct SimMachine {
     pub number: u64,
     id: SimId,
@@ -200,15 +225,16 @@ impl SimMachine {
         state.stop_signal.is_raised().then_some(state.restart_delay)
     }
 
-    /// Ends the process at once. Returns false if there was none. With `power`, data that the last process left
+    /// Ends the process at once. Returns false if there was none. In a power loss, data that the last process left
     /// unsynced is lost even then.
-    pub fn kill(&self, handle: &Handle, power: bool) -> bool {
+    pub fn kill(&self, handle: &Handle, kind: CrashKind) -> bool {
         let mut state = self.state.lock();
         let was_up = std::mem::take(&mut state.up);
         state.running = None;
         // On a machine without a process, a new data directory may be under way. It must not lose anything,
         // because it is created only once.
-        let loses_unsynced_data = power && (was_up || !(state.has_lost_data || state.retired));
+        let loses_unsynced_data =
+            kind == CrashKind::PowerLoss && (was_up || !(state.has_lost_data || state.retired));
         drop(state);
         if was_up {
             handle.kill(self.id);
@@ -258,11 +284,13 @@ impl SimMachine {
         }
     }
 
-    /// For an incarnation: whether its node lease holds now by this machine's clock, and whether the node knows
-    /// that it is fenced.
-    pub fn lease_status(&self, incarnation: NodeIncarnation) -> Option<(bool, bool)> {
+    /// The node lease of an incarnation. None if the machine does not run that incarnation.
+    pub fn lease_status(&self, incarnation: NodeIncarnation) -> Option<NodeLeaseStatus> {
         let current = self.running().filter(|current| current.incarnation == incarnation)?;
-        Some((current.lease.is_valid_at(self.clock.peek()), current.lease.is_fenced()))
+        Some(NodeLeaseStatus {
+            is_valid: current.lease.is_valid_at(self.clock.peek()),
+            is_fenced: current.lease.is_fenced(),
+        })
     }
 
     /// Records that the storage refuses an incarnation from now on.

@@ -42,7 +42,7 @@ use crate::shared_recorder::SharedRecorder;
 pub use delays::DelayInjector;
 use disks::DiskFaultKind;
 pub use freezer::NodeFreezer;
-pub use machine::SimMachine;
+pub use machine::{CrashKind, SimMachine};
 use mounts::MountTable;
 pub use network::SimNetwork;
 pub use reply_faults::ReplyFaultInjector;
@@ -135,12 +135,13 @@ impl SimWorld {
         self.random.lock().below(bound)
     }
 
-    /// Ends a node's process or, with `power`, cuts the power of its host. It restarts after `down`.
-    pub fn crash(&self, number: u64, power: bool, down: Duration) {
+    /// Kills a node's process or cuts the power of its host. The node restarts after `down`.
+    pub fn crash(&self, number: u64, kind: CrashKind, down: Duration) {
         let machine = self.machine(number);
-        if !machine.kill(&self.handle, power) {
+        if !machine.kill(&self.handle, kind) {
             return;
         }
+        let power = kind == CrashKind::PowerLoss;
         if power {
             self.lose_host_cache(number);
         }
@@ -173,7 +174,7 @@ impl SimWorld {
         self.recorder.record_fault(format!("node {number} is updated"));
         self.recorder.count("updates", 1);
         self.machine(number).set_updated();
-        self.crash(number, false, down);
+        self.crash(number, CrashKind::Process, down);
     }
 
     /// Cuts the power of all nodes and of the storage.
@@ -182,7 +183,7 @@ impl SimWorld {
         self.recorder.count("power_cuts", 1);
         for machine in &self.machines {
             let skew = Duration::from_millis(self.random_below(400));
-            self.crash(machine.number, true, down + skew);
+            self.crash(machine.number, CrashKind::PowerLoss, down + skew);
         }
         let mut random = SimRandom::new(self.random_below(u64::MAX));
         for storage in &self.storages {

@@ -37,13 +37,22 @@ type ProcessError = Box<dyn std::error::Error + Send + Sync>;
 /// Creates the data directory of every node with which the cluster begins.
 pub async fn create_data_directories(world: &SimWorld) {
     for number in 1..=world.plan.nodes {
-        create_data_directory(world, number, false).await;
+        create_data_directory(world, number, MemberOrigin::Founding).await;
     }
 }
 
-/// Creates a node's data directory like `holdfast cluster init`, with `--join` if `joins`.
-pub async fn create_data_directory(world: &SimWorld, number: u64, joins: bool) {
-    let member_count = if joins { number } else { world.plan.nodes };
+/// How a node becomes a member of the cluster.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum MemberOrigin {
+    /// The node is one of those with which the cluster is initialized.
+    Founding,
+    /// The node joins the running cluster, like `holdfast cluster init --join`.
+    Joining,
+}
+
+/// Creates a node's data directory like `holdfast cluster init`.
+pub async fn create_data_directory(world: &SimWorld, number: u64, origin: MemberOrigin) {
+    let member_count = if origin == MemberOrigin::Joining { number } else { world.plan.nodes };
     let bootstrap = BootstrapConfig {
         arbiters: BTreeSet::new(),
         cluster_id: Guid([0xc1; 16]),
@@ -56,9 +65,11 @@ pub async fn create_data_directory(world: &SimWorld, number: u64, joins: bool) {
     let kv = DiskStore::open(kv_disk).await.expect("a new disk opens");
     let kv = Arc::new(kv);
     let node = NodeId(number);
-    let created = match joins {
-        true => DataDirectoryRecord::create_for_join(kv, log_disk, node, &bootstrap).await,
-        false => DataDirectoryRecord::create(kv, log_disk, node, &bootstrap).await,
+    let created = match origin {
+        MemberOrigin::Joining => {
+            DataDirectoryRecord::create_for_join(kv, log_disk, node, &bootstrap).await
+        }
+        MemberOrigin::Founding => DataDirectoryRecord::create(kv, log_disk, node, &bootstrap).await,
     };
     created.expect("a new folder");
 }

@@ -167,7 +167,7 @@ pub fn install(world: &Arc<SimWorld>) {
             }
             NodeEvent::Replied { incarnation } => {
                 let machine = world.machine(incarnation.node.0);
-                let Some((lease_held, fenced)) = machine.lease_status(*incarnation) else { return };
+                let Some(lease) = machine.lease_status(*incarnation) else { return };
                 let was_frozen = world.freezer.was_just_frozen_at(
                     incarnation.node.0,
                     Gap::GateToReply,
@@ -175,8 +175,8 @@ pub fn install(world: &Arc<SimWorld>) {
                 );
                 world.recorder.record(SimEvent::ResponseSent {
                     incarnation: *incarnation,
-                    lease_held,
-                    fenced,
+                    lease_held: lease.is_valid,
+                    fenced: lease.is_fenced,
                     was_frozen,
                 });
             }
@@ -259,7 +259,7 @@ fn record_incarnation_ends(
         let IncarnationStatus { incarnation, ended, fenced_volumes } =
             status_of(before.incarnation);
         let lease_status = world.machine(incarnation.node.0).lease_status(incarnation);
-        let may_respond = lease_status.is_some_and(|(held, is_fenced)| held && !is_fenced);
+        let may_respond = lease_status.is_some_and(|lease| lease.permits_responses());
         if ended && !before.ended {
             // A node that left has sealed its gate and answers nothing more.
             let fenced = state.node(incarnation.node).is_some_and(|record| {

@@ -25,7 +25,7 @@ impl SimWorld {
         }
         let world = self.clone();
         self.spawn_outside_nodes(async move {
-            node::create_data_directory(&world, new, true).await;
+            node::create_data_directory(&world, new, node::MemberOrigin::Joining).await;
             world.machine(new).set_retired(false);
             world.machine(new).start(&world.handle);
             world.change_members(old, new).await;

@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use tokio::time::sleep;
 
 use super::SimWorld;
+use super::machine::CrashKind;
 use crate::event::SimTime;
 use crate::plan::step_kinds::kind_number;
 use crate::plan::{ReplyFault, ReplyFaultEffect, SINGLE_KIND_MODULUS};
@@ -32,16 +33,27 @@ pub struct ReplyFaultInjector {
     armed: Mutex<Vec<ReplyFault>>,
     slowdowns: Mutex<Vec<KindSlowdown>>,
     /// Until when one in so many replies is lost.
-    losses: Mutex<Option<(SimTime, u32)>>,
+    losses: Mutex<Option<ReplyLoss>>,
     /// Drawn from only while steps are slow, or replies are lost.
     random: Mutex<SimRandom>,
+}
+
+/// A period in which one in `one_in` replies of other nodes is lost.
+#[derive(Clone, Copy)]
+struct ReplyLoss {
+    until: SimTime,
+    one_in: u32,
 }
 
 impl ReplyFaultInjector {
     pub fn new(seed: u64) -> ReplyFaultInjector {
         let random = Mutex::new(RandomStream::ReplyDelays.generator(seed));
-        let (armed, slowdowns, losses) = Default::default();
-        ReplyFaultInjector { armed, slowdowns, losses, random }
+        ReplyFaultInjector {
+            armed: Mutex::default(),
+            slowdowns: Mutex::default(),
+            losses: Mutex::default(),
+            random,
+        }
     }
 
     pub fn arm(&self, fault: ReplyFault) {
@@ -96,7 +108,7 @@ impl ReplyFaultInjector {
 /// Loses a reply of another node, if there is anything to wait for.
 fn maybe_lose_reply(world: &SimWorld) -> Option<PauseFuture> {
     let faults = &world.reply_faults;
-    let (until, one_in) = (*faults.losses.lock())?;
+    let ReplyLoss { until, one_in } = (*faults.losses.lock())?;
     let is_lost =
         world.recorder.now() < until && faults.random.lock().below(u64::from(one_in.max(1))) == 0;
     world.recorder.count("replies_lost", u64::from(is_lost));
@@ -123,7 +135,8 @@ impl SimWorld {
     pub fn lose_replies(&self, one_in: u32, lasts: Duration) {
         let description = format!("one in {one_in} replies between nodes is lost for {lasts:?}");
         self.recorder.record_fault(description);
-        *self.reply_faults.losses.lock() = Some((self.recorder.now() + lasts, one_in));
+        *self.reply_faults.losses.lock() =
+            Some(ReplyLoss { until: self.recorder.now() + lasts, one_in });
     }
 
     /// For a while, a node and the other machines do not reach each other.
@@ -195,7 +208,11 @@ pub fn pass(world: &Arc<SimWorld>, moment: &HookPoint<'_>) -> Option<PauseFuture
             world.spawn_outside_nodes(async move {
                 let Some(world) = weak.upgrade() else { return };
                 world.recorder.record_fault(format!("node {number} crashes: {kind}"));
-                world.crash(number, fault.effect == ReplyFaultEffect::PowerLoss, lasts);
+                let kind = match fault.effect {
+                    ReplyFaultEffect::PowerLoss => CrashKind::PowerLoss,
+                    _ => CrashKind::Process,
+                };
+                world.crash(number, kind, lasts);
             });
             Box::pin(std::future::pending())
         }

@@ -165,7 +165,7 @@ impl StorageWorld for RecordingQueue {
                 node => world.machine(node).lease_status(issuer.incarnation),
             };
             // A node that has not joined yet has no node lease.
-            let lease_held = lease_status.is_none_or(|(held, _)| held);
+            let lease_held = lease_status.is_none_or(|lease| lease.is_valid);
             let was_frozen =
                 world.freezer.was_just_frozen_at(node, Gap::GateToStorage, self.recorder.now());
             let number = submitted.number;

@@ -8,6 +8,7 @@ use tokio::sync::mpsc;
 use tokio::time::sleep;
 
 use super::SimWorld;
+use super::machine::CrashKind;
 use crate::event::SimTime;
 use crate::plan::SimFencingMode;
 
@@ -66,7 +67,7 @@ pub async fn run(world: Weak<SimWorld>, mut tasks: mpsc::UnboundedReceiver<Super
                     world.record_node_loss(node, "has ended itself");
                     let down =
                         world.machine(node).requested_restart_delay().unwrap_or(RESTART_DELAY);
-                    world.crash(node, false, down);
+                    world.crash(node, CrashKind::Process, down);
                 }
             }
         }

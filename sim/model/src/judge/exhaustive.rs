@@ -39,7 +39,11 @@ pub(super) fn final_state(
         let model = &node.1;
         let is_possible = |next: &ServerModel| {
             next.outbox().iter().all(|(to, sent)| {
-                is_delivered(*to, sent, &events[index..]).unwrap_or_else(|| next.may_withhold(sent))
+                match find_delivery(*to, sent, &events[index..]) {
+                    MessageDelivery::Consistent => true,
+                    MessageDelivery::Contradicted => false,
+                    MessageDelivery::Unobserved => next.may_withhold(sent),
+                }
             })
         };
         let mut successors = model.successors(tolerances);
@@ -62,28 +66,38 @@ pub(super) fn final_state(
     Err(JudgeRejection::Impossible)
 }
 
-/// True if the client receives this message in one of the events, or leaves its connection before it could. False
-/// if it gets another response instead. None if the events do not tell.
-fn is_delivered(
+/// What the rest of a history shows about a message that the model has sent.
+enum MessageDelivery {
+    /// The client receives the message, or leaves its connection before it could.
+    Consistent,
+    /// The client receives another response to the same request.
+    Contradicted,
+    /// No event decides it.
+    Unobserved,
+}
+
+fn find_delivery(
     client: HistoryClientId,
     sent: &ServerMessage,
     events: &[HistoryEvent],
-) -> Option<bool> {
+) -> MessageDelivery {
     let decide = |event: &HistoryEvent| match (event, sent) {
         (HistoryEvent::Received(to, received), _) if *to == client && sent.admits(received) => {
-            Some(true)
+            Some(MessageDelivery::Consistent)
         }
         (
             HistoryEvent::Received(_, ServerMessage::Response(answered, _)),
             ServerMessage::Response(request, _),
-        ) if answered == request => Some(false),
-        (HistoryEvent::Disconnected(leaving), _) if *leaving == client => Some(true),
+        ) if answered == request => Some(MessageDelivery::Contradicted),
+        (HistoryEvent::Disconnected(leaving), _) if *leaving == client => {
+            Some(MessageDelivery::Consistent)
+        }
         (HistoryEvent::Sent(leaving, _, operation), _)
             if *leaving == client && operation.concerns_session() =>
         {
-            Some(true)
+            Some(MessageDelivery::Consistent)
         }
         _ => None,
     };
-    events.iter().find_map(decide)
+    events.iter().find_map(decide).unwrap_or(MessageDelivery::Unobserved)
 }
