@@ -14,6 +14,9 @@ pub type SimTime = Duration;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct SimClientId(pub u8);
 
+/// The client number of the final checks, which read the storage directly.
+pub const FINAL_CHECK_CLIENT: SimClientId = SimClientId(u8::MAX);
+
 /// Number of a handle at its client. Numbers are never reused, even if an open is created anew.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct SimHandleId(pub u64);
@@ -25,6 +28,20 @@ pub struct OperationId(pub u64);
 /// Value that a write repeats in a whole block, unique for each logical write. 0 means never written.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Stamp(pub u64);
+
+impl Stamp {
+    /// The stamp of a block. None if it holds several stamps. Blocks that were never written hold zeros or are
+    /// beyond the end of the file.
+    pub fn of_block(data: &[u8]) -> Option<Stamp> {
+        let mut words = data.chunks(8).map(|word| {
+            let mut bytes = [0; 8];
+            bytes[..word.len()].copy_from_slice(word);
+            u64::from_le_bytes(bytes)
+        });
+        let first = words.next().unwrap_or(0);
+        words.all(|word| word == first).then_some(Stamp(first))
+    }
+}
 
 /// A block of a file. Clients read and write whole blocks.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]

@@ -26,18 +26,6 @@ pub fn block_filled_with(stamp: Stamp) -> Bytes {
     stamp.0.to_le_bytes().repeat(BLOCK_BYTES as usize / 8).into()
 }
 
-/// The stamp of a block. None if it holds several stamps. Blocks that were never written hold zeros or are
-/// beyond the end of the file.
-fn stamp_of(data: &[u8]) -> Option<Stamp> {
-    let mut words = data.chunks(8).map(|word| {
-        let mut bytes = [0; 8];
-        bytes[..word.len()].copy_from_slice(word);
-        u64::from_le_bytes(bytes)
-    });
-    let first = words.next().unwrap_or(0);
-    words.all(|word| word == first).then_some(Stamp(first))
-}
-
 /// What to do with a lock.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum LockAction {
@@ -197,7 +185,7 @@ impl SimClient {
         invoked: SimTime,
     ) -> Option<Stamp> {
         let block = self.handles.get(&id)?.block(index);
-        let stamp = stamp_of(data);
+        let stamp = Stamp::of_block(data);
         self.record(match stamp {
             Some(stamp) => {
                 ClientEvent::ReadReturned { handle: id, block, stamp, invoked, cached: false }

@@ -7,12 +7,9 @@ use holdfast_proto::types::{LeaseKey, LeaseState, OpenId};
 use super::report::EventActor;
 use crate::checkers::BLOCK_SIZE;
 use crate::event::{
-    BlockAddress, ClientEvent, ClientWriteOutcome, OperationId, RecordedStorageOp, SimClientId,
-    SimEvent, SimHandleId, Stamp, StorageIssuer,
+    BlockAddress, ClientEvent, ClientWriteOutcome, FINAL_CHECK_CLIENT, OperationId,
+    RecordedStorageOp, SimClientId, SimEvent, SimHandleId, Stamp, StorageIssuer,
 };
-
-/// The client number of the scenario's final checks, which read the storage itself.
-const FINAL_CHECK_CLIENT: SimClientId = SimClientId(u8::MAX);
 
 /// The description of one event.
 #[derive(Clone, PartialEq, Eq, Debug)]

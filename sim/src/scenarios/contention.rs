@@ -14,7 +14,9 @@ use super::initial_setup::set_up;
 
 use super::{final_checks, histories, upgrade_probe, view_recorder};
 use crate::clients::{ClientContext, SimClient};
-use crate::event::{BlockAddress, ClientEvent, SimClientId, SimHandleId, Stamp};
+use crate::event::{
+    BlockAddress, ClientEvent, FINAL_CHECK_CLIENT, SimClientId, SimHandleId, Stamp,
+};
 use crate::faults::{PowerCutTrigger, SimFaultInjector};
 use crate::plan::Plan;
 use crate::shared_recorder::SharedRecorder;
@@ -25,8 +27,6 @@ use crate::world::{SimStorage, SimWorld};
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(20);
 /// Interval for checks whether a promise was broken.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// Client number of the final checks, which read the storage itself.
-const FINAL_CHECK_CLIENT: SimClientId = SimClientId(u8::MAX);
 
 /// Runs the plan to its end, or to the first broken promise.
 pub async fn run(plan: Plan, recorder: Arc<SharedRecorder>) {
@@ -169,21 +169,15 @@ fn check_stable_contents(world: &SimWorld, storage: &SimStorage) {
             let start = (index as usize * 512).min(content.len());
             let end = (start + 512).min(content.len());
             let block = BlockAddress { file: file.clone(), index };
-            let mut words = content[start..end].chunks(8).map(|word| {
-                let mut bytes = [0; 8];
-                bytes[..word.len()].copy_from_slice(word);
-                u64::from_le_bytes(bytes)
-            });
-            let first = words.next().unwrap_or(0);
-            let event = match words.all(|word| word == first) {
-                true => ClientEvent::ReadReturned {
+            let event = match Stamp::of_block(&content[start..end]) {
+                Some(stamp) => ClientEvent::ReadReturned {
                     handle: SimHandleId(0),
                     block,
-                    stamp: Stamp(first),
+                    stamp,
                     invoked: now,
                     cached: false,
                 },
-                false => ClientEvent::TornBlock { block },
+                None => ClientEvent::TornBlock { block },
             };
             world.recorder.record_client_event(FINAL_CHECK_CLIENT, event);
         }

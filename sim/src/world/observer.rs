@@ -112,7 +112,11 @@ pub fn install(world: &Arc<SimWorld>) {
                     },
                     // Equal states keep or break their invariants alike. One check per entry is enough.
                     broken_invariant: match is_first_apply && index % CHECK_ONE_IN == 0 {
-                        true => state.check_invariants().err().or(find_duplicate_create(state)),
+                        true => state
+                            .check_invariants()
+                            .err()
+                            .map(|violation| violation.to_string())
+                            .or(find_duplicate_create(state)),
                         false => None,
                     }
                     .or(lost.flatten()),
@@ -129,13 +133,10 @@ pub fn install(world: &Arc<SimWorld>) {
                     }
                 }
             }
-            NodeEvent::EntryUnreadable { index } => {
-                let index = *index;
+            &NodeEvent::EntryUnreadable { index } => {
                 world.record_node_event(|node| SimEvent::EntryUnreadable { node, index });
             }
-            NodeEvent::LogOpened { vote_term, last } => {
-                let vote_term = *vote_term;
-                let last = *last;
+            &NodeEvent::LogOpened { vote_term, last } => {
                 world.record_node_event(|node| SimEvent::LogOpened { node, vote_term, last });
             }
             NodeEvent::LogDamaged { reason } => {
@@ -147,41 +148,32 @@ pub fn install(world: &Arc<SimWorld>) {
                     reason: reason.clone(),
                 });
             }
-            NodeEvent::VoteSaved { term } => {
-                world.record_node_event(|node| SimEvent::VoteSaved { node, term: *term });
+            &NodeEvent::VoteSaved { term } => {
+                world.record_node_event(|node| SimEvent::VoteSaved { node, term });
                 world.on_vote_saved();
             }
-            NodeEvent::EntriesSaved { term, last } => {
-                let term = *term;
-                let last = *last;
+            &NodeEvent::EntriesSaved { term, last } => {
                 world.record_node_event(|node| SimEvent::EntriesSaved { node, term, last });
             }
-            NodeEvent::EntriesDropped { first: is_first_apply, term } => {
-                let is_first_apply = *is_first_apply;
-                let term = *term;
-                world.record_node_event(|node| SimEvent::EntriesDropped {
-                    node,
-                    first: is_first_apply,
-                    term,
-                });
+            &NodeEvent::EntriesDropped { first, term } => {
+                world.record_node_event(|node| SimEvent::EntriesDropped { node, first, term });
             }
-            NodeEvent::Replied { incarnation } => {
-                let machine = world.machine(incarnation.node.0);
-                let Some(lease) = machine.lease_status(*incarnation) else { return };
-                let was_frozen = world.freezer.was_just_frozen_at(
-                    incarnation.node.0,
-                    Gap::GateToReply,
-                    world.recorder.now(),
-                );
-                world.recorder.record(SimEvent::ResponseSent {
-                    incarnation: *incarnation,
-                    lease_held: lease.is_valid,
-                    fenced: lease.is_fenced,
-                    was_frozen,
-                });
-            }
+            &NodeEvent::Replied { incarnation } => record_response(&world, incarnation),
         }
     }));
+}
+
+/// Records that a node has sent a successful response, with the state of its node lease.
+fn record_response(world: &SimWorld, incarnation: NodeIncarnation) {
+    let node = incarnation.node.0;
+    let Some(lease) = world.machine(node).lease_status(incarnation) else { return };
+    let was_frozen = world.freezer.was_just_frozen_at(node, Gap::GateToReply, world.recorder.now());
+    world.recorder.record(SimEvent::ResponseSent {
+        incarnation,
+        lease_held: lease.is_valid,
+        fenced: lease.is_fenced,
+        was_frozen,
+    });
 }
 
 /// Reports two opens that one CREATE created. An open that is not eligible for replay may share its CreateGuid
@@ -198,10 +190,10 @@ fn find_duplicate_create(state: &ClusterState) -> Option<String> {
     })
 }
 
-fn count_breaks(world: &SimWorld, by: NodeId, effects: &[Effect]) {
+fn count_breaks(world: &SimWorld, submitter: NodeId, effects: &[Effect]) {
     let remote_breaks = effects
         .iter()
-        .filter(|effect| matches!(effect, Effect::SendBreak { to, .. } if to.node != by));
+        .filter(|effect| matches!(effect, Effect::SendBreak { to, .. } if to.node != submitter));
     world.recorder.count("breaks_across_nodes", remote_breaks.count() as u64);
 }
 
