@@ -1,6 +1,6 @@
-//! Which coverage marks the runs reached, and which they never did. See [`holdfast_cluster::coverage`].
+//! Which coverage points the runs reached, and which they never did. See [`holdfast_cluster::coverage`].
 //!
-//! The list of all marks comes from the sources. The controller has them, because it builds the worker.
+//! The list of all coverage points comes from the sources. The controller has them, because it builds the worker.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,14 +10,14 @@ use std::path::{Path, PathBuf};
 
 use crate::report::RunCounters;
 
-/// Beginning of a mark in a source file.
+/// Beginning of a coverage point in a source file.
 const MACRO_CALL: &str = concat!("sometimes", "!(");
-/// Directories of the workspace that may contain marks.
+/// Directories of the workspace that may contain coverage points.
 const SOURCE_DIRECTORIES: [&str; 4] = ["cluster/machine/src", "cluster/src", "server", "sim/src"];
-/// How many of the rarest marks are printed.
+/// How many of the rarest coverage points are printed.
 const RAREST_SHOWN: usize = 12;
 
-/// For each mark, in how many runs it was reached and how often in all.
+/// For each coverage point, in how many runs it was reached and how often in all.
 #[derive(Clone, Debug, Default)]
 pub struct CoverageSummary {
     runs: u64,
@@ -25,7 +25,7 @@ pub struct CoverageSummary {
 }
 
 impl CoverageSummary {
-    /// Adds the marks that a run reached.
+    /// Adds the coverage points that a run reached.
     pub fn add(&mut self, run: &RunCounters) {
         self.runs += 1;
         for (name, count) in &run.0 {
@@ -35,12 +35,12 @@ impl CoverageSummary {
         }
     }
 
-    /// Marks that no run reached, with their places.
+    /// Coverage points that no run reached, with their places.
     fn unreached<'a>(&self, all: &'a BTreeMap<String, String>) -> Vec<(&'a String, &'a String)> {
         all.iter().filter(|(name, _)| !self.reached.contains_key(*name)).collect()
     }
 
-    /// The marks that were reached most rarely.
+    /// The coverage points that were reached most rarely.
     fn rarest(&self) -> Vec<(&String, u64, u64)> {
         let mut reached: Vec<_> =
             self.reached.iter().map(|(name, (runs, times))| (name, *runs, *times)).collect();
@@ -75,7 +75,7 @@ pub type CoverageLocations = BTreeMap<String, String>;
 ///
 /// # Errors
 ///
-/// A source cannot be read, or two marks have the same name.
+/// A source cannot be read, or two coverage points have the same name.
 pub fn find_coverage_points() -> io::Result<CoverageLocations> {
     let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let mut paths = Vec::new();
@@ -110,7 +110,8 @@ fn collect_source_files(directory: &Path, found: &mut Vec<PathBuf>) -> io::Resul
     Ok(())
 }
 
-/// Names of the marks in a source file, with their line numbers from 1. A long name is on a line of its own.
+/// Names of the coverage points in a source file, with their line numbers from 1. A long name is on a line of its
+/// own.
 fn points_in_source(text: &str) -> impl Iterator<Item = (&str, usize)> {
     text.match_indices(MACRO_CALL).filter_map(|(at, call)| {
         let line_start = text[..at].rfind('\n').map_or(0, |end| end + 1);

@@ -68,7 +68,7 @@ pub enum RecordedStorageOp {
         offset: u64,
         length: u64,
     },
-    /// `stable`: the data is on the disk when the write is answered.
+    /// `stable`: the data is on the disk when the write is acknowledged.
     Write {
         file: FileKey,
         offset: u64,
@@ -140,8 +140,8 @@ pub enum BreakOutcome {
     Acknowledged,
     /// The lease was withdrawn before it was known everywhere.
     Withdrawn,
-    /// The time for an acknowledgement was over. `since_notified`: how long before, in replicated time, its client was
-    /// sent the break. `timeout`: how long the client may take. `was_disconnected`: the client was not connected.
+    /// The break timed out. `since_notified`: the replicated time since the break was sent to the client. `timeout`:
+    /// how long the client may take. `was_disconnected`: the client was not connected.
     TimedOut {
         since_notified: Option<Duration>,
         timeout: Duration,
@@ -160,7 +160,7 @@ pub enum ClientEvent {
         file: String,
         exclusive: bool,
     },
-    /// The CREATE of a new name that no other client uses did not answer "created".
+    /// The CREATE of a new name that no other client uses did not report FILE_CREATED.
     NotCreated {
         handle: SimHandleId,
         file: String,
@@ -175,8 +175,7 @@ pub enum ClientEvent {
         timeout: Option<Duration>,
         lease: Option<LeaseKey>,
     },
-    /// The server answered a request on the handle in a way that proves that the open exists. The request was
-    /// sent at `sent`.
+    /// A response proves that the open exists. Its request was sent at `sent`.
     HandleConfirmed {
         handle: SimHandleId,
         sent: SimTime,
@@ -190,8 +189,8 @@ pub enum ClientEvent {
     Replayed {
         handle: SimHandleId,
     },
-    /// The server answered that the open does not exist. `confirmed`: when the last request was sent that
-    /// proved that it did.
+    /// The server responded that the open does not exist. `confirmed`: when the last request was sent that proved
+    /// that it did.
     HandleLost {
         handle: SimHandleId,
         confirmed: SimTime,
@@ -236,7 +235,7 @@ pub enum ClientEvent {
         path: String,
         appears: bool,
     },
-    /// The server answered that the path was created or removed.
+    /// The server responded that the path was created or removed.
     NameChanged {
         path: String,
         exists: bool,
@@ -278,7 +277,7 @@ pub enum ClientEvent {
         handle: SimHandleId,
         block: BlockAddress,
     },
-    /// The server answered that the handle does not hold the lock, or not any more.
+    /// The server responded that the handle does not hold the lock, or not any more.
     NotLocked {
         handle: SimHandleId,
         block: BlockAddress,
@@ -386,14 +385,13 @@ pub enum SimEvent {
     },
     /// The storage lost power: unsynced changes may be gone.
     StoragePowerCut,
-    /// A node is fenced or ends itself, in a run in which only the whole storage stalls.
+    /// A node is fenced or exits by itself, in a run in which only the whole storage stalls.
     NodeLostDuringStall {
         node: NodeId,
         cause: &'static str,
     },
-    /// According to the log, an incarnation can do nothing any more. `may_respond`: it was fenced while its own
-    /// node lease still allowed it to answer. `unproven`: volumes on which it had no opens, so that no proof
-    /// was needed.
+    /// The log has ended an incarnation. `may_respond`: it was fenced while its own node lease still allowed it to
+    /// respond. `unproven`: volumes on which it had no opens, so that no proof was needed.
     IncarnationEnded {
         incarnation: NodeIncarnation,
         index: u64,
@@ -436,12 +434,12 @@ pub enum SimEvent {
         session: SessionId,
         served: bool,
     },
-    /// An entry carries a command out that an earlier entry had refused. Both were submitted as one.
+    /// An entry executes a command that an earlier entry had refused. Both entries belong to the same submit.
     AppliedAfterRefusal {
         index: u64,
         command: String,
     },
-    /// The log says that a deletion or rename has ended. `done`: the storage has carried it out.
+    /// The log has ended a duty (a deletion or rename). `done`: the duty is recorded as carried out.
     DutyEnded {
         step: RecordedStorageOp,
         done: bool,
@@ -505,11 +503,11 @@ pub enum SimEvent {
     },
     /// All faults are over.
     FaultsEnded,
-    /// Long after that something is not as it should be.
+    /// Long after the end of the faults, the cluster has still not recovered.
     NotRecovered {
         description: String,
     },
-    /// The reference model has accepted a history with so many responses.
+    /// The reference model has accepted a history with this many responses.
     HistoryPassed {
         operations: u64,
     },

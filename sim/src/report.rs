@@ -10,15 +10,15 @@ pub mod exit {
     pub const OK: u8 = 0;
     /// A panic occurred, or the plan could not be run.
     pub const CRASH: u8 = 101;
-    /// After the faults had ended, something did not continue.
+    /// After the faults had ended, some work did not finish.
     pub const LIVENESS: u8 = 102;
-    /// A promise was broken.
+    /// A property was violated.
     pub const CORRECTNESS: u8 = 103;
 }
 
 /// First word of the report line.
 pub const REPORT_PREFIX: &str = "report";
-/// Prefix of the marks' names in the report line.
+/// Prefix of the coverage points' names in the report line.
 const COVERAGE_PREFIX: &str = "mark:";
 
 /// Counters of the clients' operations that were judged, cached ones included.
@@ -135,12 +135,12 @@ pub struct RunReport {
     pub trace_hash: u64,
     /// Simulated duration of the run, in milliseconds.
     pub simulated_millis: u64,
-    /// Processor time of the run, in milliseconds.
+    /// CPU time of the run, in milliseconds.
     pub cpu_millis: u64,
     pub counters: RunCounters,
-    /// How often the run reached each mark.
+    /// How often the run reached each coverage point.
     pub coverage: RunCounters,
-    /// Empty if all is well. Otherwise the checker and what it found, or "crash" and the panic.
+    /// Empty if there is no violation. Otherwise the checker and what it found, or "crash" and the panic.
     pub violation: String,
 }
 

@@ -56,7 +56,7 @@ impl SharedRecorder {
         self.recorder.lock().counters.add(name, count);
     }
 
-    /// True once a promise was broken. Nothing after that is judged.
+    /// True once a property was violated. Nothing after that is judged.
     pub fn has_violation(&self) -> bool {
         self.recorder.lock().violation().is_some()
     }

@@ -26,7 +26,7 @@ const LOG_VARIABLE: &str = "HOLDFAST_LOG";
 #[derive(Default)]
 struct WorkerArguments {
     trace: bool,
-    /// Print an explanation of how the run came to its end.
+    /// Print an explanation of the outcome of the run.
     print_diagnosis: bool,
     /// Write the explanation to this file as an HTML page.
     html: Option<PathBuf>,
@@ -113,7 +113,7 @@ fn run(plan: Plan, arguments: &WorkerArguments) -> anyhow::Result<(RunReport, u8
         })
     }));
     if result.is_err() {
-        // After a panic, the rest of the world cannot be taken down in order.
+        // After a panic, the rest of the world cannot be shut down safely.
         std::mem::forget(runtime);
     }
     recorder.with(|recorder| {
@@ -164,7 +164,7 @@ fn capture_panic_message() -> Arc<Mutex<Option<String>>> {
     message
 }
 
-/// Real processor time that this process has used.
+/// Real CPU time that this process has used.
 fn cpu_time() -> Duration {
     let used = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
     Duration::new(used.tv_sec as u64, used.tv_nsec as u32)

@@ -107,7 +107,8 @@ impl HistoryCampaign {
         let directory = format!("{}\\{number}", self.directory);
         self.retry_on_nodes(DirectoryAction::Create, &directory, number).await?;
         let outcome = play(history, &self.target, &directory, &self.tolerances).await;
-        // The server may keep opens that their clients cannot reclaim. The directory then goes with that of the campaign.
+        // The server may keep opens that their clients cannot reclaim. The directory then goes with that of the
+        // campaign.
         let _ = self.try_on_node(DirectoryAction::Remove, &directory, number).await;
         Ok(outcome)
     }
@@ -139,7 +140,8 @@ impl HistoryCampaign {
         }
     }
 
-    /// Does a chore through the node `first_node`. It tries the others too if nodes may fail, or if opens must time out.
+    /// Performs an action through the node `first_node`. It tries the others too if nodes may fail, or if opens must
+    /// time out.
     async fn retry_on_nodes(
         &self,
         action: DirectoryAction,

@@ -12,7 +12,7 @@ use crate::path::{ModelPath, NameLetter};
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct HistoryRequestId(pub u32);
 
-/// A value of a reply. The model leaves it open where the specification does.
+/// A value of a response. The model leaves it open where the specification does.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum ModelValue<T> {
     Any,
@@ -90,7 +90,7 @@ pub enum ModelResponse {
 impl ModelResponse {
     pub const SUCCESS: ModelResponse = ModelResponse::Status(NtStatus::SUCCESS);
 
-    /// True if a server may send `observed` where the model has this reply.
+    /// True if a server may send `observed` where the model has this response.
     pub fn admits(&self, observed: &ModelResponse) -> bool {
         match (self, observed) {
             (ModelResponse::Opened(model), ModelResponse::Opened(server)) => {

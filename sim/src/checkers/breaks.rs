@@ -1,6 +1,6 @@
-//! A lease break ends when its client acknowledges it, with the lease, or when its time is over. That time
-//! begins when the break was sent to the client, and stands still while a persistent open waits for its client.
-//! Otherwise a client could come back to a smaller lease than it knows of, and continue with cached data.
+//! A lease break ends when its client acknowledges it, when the lease ends, or when the break times out. The timeout
+//! starts when the break is sent to the client, and is suspended while a persistent open is disconnected. Otherwise
+//! a client could reconnect to a weaker lease than it knows of, and keep using cached data.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,8 @@
-//! Checks that clients are notified before another client's change is answered, if they may cache what it concerns: the
-//! file for every write to it, and the directory for every name that it gets or loses.
+//! A client that may cache a file or directory is sent a lease break before another client's change to it is
+//! acknowledged. Changes are writes to the file, and names that the directory gains or loses.
 //!
-//! What the server sent to a client arrives before its response to a later request. Such a response therefore shows
-//! that a notification was never sent, whether or not the client reads its cache.
+//! Messages on a connection arrive in order. If the response to a later request arrives without a notification
+//! before it, none was sent, whether or not the client ever reads its cache.
 
 use std::collections::BTreeMap;
 
@@ -22,16 +22,16 @@ struct CachingLease {
     caching_since: Option<SimTime>,
     /// The highest epoch of a notification that has ended the caching.
     revoked_epoch: Option<u16>,
-    /// The first change of which the client was not notified when it was answered.
+    /// The first change that was acknowledged without a notification to this client: its time and description.
     missed_change: Option<(SimTime, String)>,
 }
 
-/// A change that is under way.
+/// A change that is in flight.
 struct PendingChange {
     client: SimClientId,
     file: String,
-    /// The storage has carried the change out by then, or had not before: whoever may cache since an earlier time may
-    /// have read what was there before.
+    /// When the storage applied the change, or a lower bound of that time. A client that has been allowed to cache
+    /// since before then may hold stale data.
     effective_at: SimTime,
 }
 
@@ -42,6 +42,7 @@ pub struct CacheCoherenceChecker {
     timed_out_epochs: BTreeMap<LeaseKey, u16>,
     /// File or directory of each handle with a lease.
     handles: BTreeMap<SimHandleId, (String, LeaseKey)>,
+    /// The client's handle for each open id of the server.
     opens: BTreeMap<OpenId, SimHandleId>,
     /// Writes, each with its handle and the number of its block.
     pending_writes: BTreeMap<OperationId, (PendingChange, SimHandleId, u32)>,
@@ -74,7 +75,7 @@ impl CacheCoherenceChecker {
         (remaining, epoch): (LeaseState, u16),
     ) {
         if !remaining.contains(LeaseState::READ) {
-            // The notification may come before the response that tells of the lease.
+            // The notification may come before the response that grants the lease.
             let new = CachingLease {
                 client,
                 caching_since: None,
@@ -88,8 +89,8 @@ impl CacheCoherenceChecker {
         }
     }
 
-    /// Called when a break has ended without the client's acknowledgement. The lease has lost everything, and the client
-    /// learns that from the answer to its late acknowledgement.
+    /// Called when a break has ended without the client's acknowledgement. The lease has lost everything, and the
+    /// client learns that from the response to its late acknowledgement.
     fn on_break_timed_out(&mut self, key: LeaseKey, epoch: u16) {
         self.timed_out_epochs.insert(key, epoch);
         if let Some(cache) = self.leases.get_mut(&key) {
@@ -98,7 +99,7 @@ impl CacheCoherenceChecker {
         }
     }
 
-    /// Called when a change was answered.
+    /// Called when the server has acknowledged a change to the client that made it.
     fn on_change_acknowledged(&mut self, at: SimTime, change: &PendingChange, description: &str) {
         for (file, key) in self.handles.values().filter(|(file, _)| *file == change.file) {
             if let Some(cache) = self.leases.get_mut(key)
@@ -111,7 +112,7 @@ impl CacheCoherenceChecker {
         }
     }
 
-    /// Called when the storage has carried something out.
+    /// Called when the storage has applied an operation.
     fn on_storage_applied(&mut self, at: SimTime, issuer: &StorageIssuer, op: &RecordedStorageOp) {
         let mut mark_name_applied = |name: &str| {
             let matches = |path: &str| path.rsplit_once('\\').is_some_and(|(_, last)| last == name);
@@ -314,7 +315,7 @@ mod tests {
         // The response to a reconnect has the state before the break.
         let late = [&lease[..], &[(3, broken(2)), (4, seen(1))], &write(5, 6)].concat();
         assert!(run(&[&late[..], &[(9, confirmed(8))]].concat()).is_ok());
-        // Whether the lease was given before the write took effect, only the storage shows.
+        // Only the storage's events show whether the lease was granted before the write took effect.
         let result_of = |applied: &[(u64, SimEvent)]| {
             let writer = client(1, opened_by_writer());
             let [invoked, ends] = write(2, 6);

@@ -1,5 +1,5 @@
-//! A client is kept out by a byte-range lock only if there may be such a lock. Once an UNLOCK was answered, or the log
-//! says that the open is gone, no node refuses anything for its locks.
+//! A request fails with a lock conflict only if a conflicting byte-range lock may exist. Once an UNLOCK has
+//! succeeded, or the log has closed the open, no node refuses a request because of that lock.
 
 use std::collections::BTreeMap;
 
@@ -13,13 +13,16 @@ struct PossibleLock {
     handle: SimHandleId,
     /// When it was certain that the handle does not hold the lock any more.
     released_at: Option<SimTime>,
-    /// The outcome of an earlier LOCK of the same handle is unknown, so that the handle may keep itself out.
+    /// The outcome of an earlier LOCK of the same handle is unknown, so that the handle may conflict with its own
+    /// lock.
     has_unknown_predecessor: bool,
 }
 
 #[derive(Default)]
 pub struct FalseConflictChecker {
+    /// For each block, the locks that have been requested on it.
     possible_locks: BTreeMap<BlockAddress, Vec<PossibleLock>>,
+    /// The client's handle for each open id of the server.
     opens: BTreeMap<OpenId, SimHandleId>,
 }
 

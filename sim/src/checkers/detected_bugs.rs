@@ -1,6 +1,7 @@
-//! Which planted bugs show that a checker finds its violations in runs, not only in its own test.
+//! The planted bugs that each checker detects. They show that a checker works in real runs, not only in its unit
+//! test.
 //!
-//! If a bug breaks several promises, the checker that judges first reports it.
+//! If a bug violates several properties, the checker that runs first reports it.
 
 use holdfast_cluster::planted::PlantedBug as Bug;
 
@@ -37,7 +38,7 @@ pub const DETECTED_BUGS: &[(&str, &[Bug])] = &[
         ],
     ),
     ("readable log", &[Bug::NewCommandsAtOnce]),
-    // Which node may use the storage, and which one answers.
+    // Which node may use the storage, and which one may respond.
     ("takeover", &[Bug::ReclaimBeforeFence]),
     ("single issuer", &[Bug::ReclaimBeforeFence]),
     ("ended silence", &[Bug::NoDrainAtRelease, Bug::ApplicationClosedUnasked]),
@@ -59,7 +60,7 @@ pub const DETECTED_BUGS: &[(&str, &[Bug])] = &[
     ),
     ("lease discipline", &[Bug::LeaseCheckedAtEnqueue, Bug::GateNotAskedAfterOpening]),
     ("reply discipline", &[Bug::ReplyAfterLeaseEnd]),
-    // What clients were promised.
+    // Guarantees to clients.
     (
         "registers",
         &[
@@ -140,8 +141,9 @@ pub const DETECTED_BUGS: &[(&str, &[Bug])] = &[
     ("progress", &[Bug::FramePerRead, Bug::NewSegmentWithoutVote, Bug::FenceIsPermanent]),
 ];
 
-/// Checkers that report violations only in their own tests. A bug that would break their promise breaks another
-/// one first. The model judges only runs with histories, for which no planted bug has a recorded seed.
+/// Checkers that report violations only in their unit tests, because every bug that would violate their property
+/// violates another one first. The model checks only runs with histories, for which no planted bug has a recorded
+/// seed.
 pub const UNIT_TESTED_ONLY: &[&str] = &["log time", "fresh ids", "stalls", "slow storage", "model"];
 
 #[cfg(test)]

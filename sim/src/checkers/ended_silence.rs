@@ -11,6 +11,7 @@ use crate::event::{RecordedStorageOp, SimEvent, SimTime};
 
 #[derive(Default)]
 pub struct EndedOpenChecker {
+    /// Opens that the log has ended, each with the generation that ended.
     ended_opens: BTreeSet<(OpenId, u64)>,
 }
 

@@ -1,6 +1,6 @@
-//! A fence is a proof. After the log says that an incarnation has ended, or has given up a volume, the storage
-//! applies none of its operations there, and the incarnation sends no answers from memory. It also gets no node
-//! lease once the storage refuses it.
+//! Fencing is effective. Once the log has ended an incarnation, or has fenced it on a volume, the storage applies
+//! none of its operations there, and an ended incarnation sends no responses from memory. An incarnation also gets
+//! no node lease once the storage refuses it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,6 +14,7 @@ use crate::event::{RecordedStorageOp, SimEvent, SimTime, StorageIssuer};
 pub struct FencedNodeChecker {
     /// Ended incarnations, with the volumes for which no proof was needed.
     ended: BTreeMap<NodeIncarnation, BTreeSet<VolumeId>>,
+    /// Volumes on which an incarnation is fenced although it has not ended yet.
     fenced_volumes: BTreeSet<(NodeIncarnation, VolumeId)>,
 }
 

@@ -1,7 +1,7 @@
-//! No open gets the id of another one, not even of one that was closed long ago. Otherwise a client that
-//! reconnects with an old FileId could get another client's open.
+//! No open gets the id of another one, not even of one that was closed long ago. Otherwise a client that reconnects
+//! with an old FileId could get another client's open.
 //!
-//! Ids do not always rise: a node that decides alone has got its ids in advance.
+//! Ids do not always rise: the holder of a delegation reserves its ids in advance.
 
 use std::collections::BTreeSet;
 

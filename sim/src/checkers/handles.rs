@@ -1,5 +1,5 @@
-//! A durable handle outlives its connection and its node for the promised time. It may be gone only if its
-//! client was away for the whole timeout.
+//! A durable handle outlives its connection and its node for the promised time. It may be gone only if its client
+//! was disconnected for the whole timeout.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,6 +13,7 @@ const CLOCK_SKEW_PER_MILLE: u32 = 10;
 
 #[derive(Default)]
 pub struct HandleDurabilityChecker {
+    /// How long each durable handle must survive without its connection.
     granted_timeouts: BTreeMap<SimHandleId, Duration>,
 }
 

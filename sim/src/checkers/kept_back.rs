@@ -1,5 +1,5 @@
-//! A client with a WRITE lease may write to its own cache alone and must write the data back later. Until then,
-//! no other client reads, writes or locks those bytes: the server must break the lease first. This ends with the lease
+//! A client with a WRITE lease may write only to its own cache, and must write the data back later. Until then, no
+//! other client reads, writes or locks those bytes: the server must break the lease first. This ends with the lease
 //! or the open.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,8 +21,11 @@ struct DirtyBlockOwner {
 
 #[derive(Default)]
 pub struct WriteBackChecker {
+    /// Blocks that are newer in a client's cache than on the server.
     dirty_blocks: BTreeMap<BlockAddress, DirtyBlockOwner>,
+    /// The client's handle for each open id of the server.
     opens: BTreeMap<OpenId, SimHandleId>,
+    /// Writes without a response: their handle, their block, and when they were sent.
     pending_writes: BTreeMap<OperationId, (SimHandleId, BlockAddress, SimTime)>,
 }
 

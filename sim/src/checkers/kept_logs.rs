@@ -1,6 +1,6 @@
-//! Everything that a node's log reported as durable is there when the log is opened again. A node that lost
-//! some of it to a power cut, to decay, or with its directory may vote twice, and a quorum may rest on lost
-//! entries. Such a node must not take part any more.
+//! Everything that a node's log reported as durable is still there when the log is reopened. A node that has lost
+//! some of it (to a power cut, to corruption, or with its data directory) could vote twice, and a quorum could
+//! depend on the lost entries. Such a node must not take part in the cluster any more.
 
 use std::collections::BTreeMap;
 
@@ -11,12 +11,14 @@ use crate::event::{SimEvent, SimTime};
 
 #[derive(Default)]
 struct DurabilityReports {
+    /// Term of the last vote that was reported as durable.
     vote_term: Option<u64>,
+    /// Index of the last entry that was reported as durable.
     last_index: Option<u64>,
     /// Entries from this index on, up to this term, were dropped. The report that some of them are durable may
     /// come later.
     dropped: Option<(u64, u64)>,
-    /// Something that is not there any more, and the last entry that is.
+    /// A description of the durable data that was lost, and the index of the last entry that survived.
     lost: Option<(String, Option<u64>)>,
 }
 
@@ -77,7 +79,7 @@ impl Checker for LogDurabilityChecker {
                 self.reports.entry(*node).or_default().on_entries_dropped(*first, *term);
             }
             SimEvent::EntryApplied { node, index, .. } => {
-                // What it had when it began it may apply by itself.
+                // The node may still apply the entries that it found in its own log.
                 if let Some((lost, last_kept)) =
                     self.reports.get(node).and_then(|it| it.lost.as_ref())
                     && Some(*index) > *last_kept

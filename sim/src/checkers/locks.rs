@@ -1,8 +1,8 @@
-//! Exclusive byte-range locks hold in the whole cluster: while one is held, no other open gets the range,
-//! no write through another open is applied to it, and no other client reads it, not even from its cache.
+//! Exclusive byte-range locks hold in the whole cluster: while one is held, no other open gets the range, no write
+//! through another open is applied to it, and no other client reads it, not even from its cache.
 //!
-//! A lock is certainly held from its response until the last request of its handle that was answered. Whether
-//! it holds longer, only the next response shows. Apparent violations are therefore remembered and judged then.
+//! A lock is certainly held from its response until the last successful request on its handle. Only the next
+//! response shows whether it was held for longer. Apparent violations are therefore remembered and judged then.
 
 use std::collections::BTreeMap;
 
@@ -19,14 +19,17 @@ pub const BLOCK_SIZE: u64 = 512;
 struct GrantedLock {
     client: SimClientId,
     handle: SimHandleId,
+    /// When the client received the grant.
     since: SimTime,
-    /// Contradictions, which are violations if the lock was held at their time.
+    /// Conflicting accesses, which become violations if the lock turns out to have been held at their time.
     possible_violations: Vec<(SimTime, String)>,
 }
 
 #[derive(Default)]
 pub struct LockExclusionChecker {
+    /// The locks that have been granted on each block.
     locks: BTreeMap<BlockAddress, Vec<GrantedLock>>,
+    /// The client's handle and the file for each open id of the server.
     opens: BTreeMap<OpenId, (SimHandleId, String)>,
 }
 

@@ -1,4 +1,4 @@
-//! Replicated time never runs ahead of real time, whichever node leads: a promised time is a minimum.
+//! Replicated time never runs ahead of real time, whichever node leads, so no timeout expires early.
 
 use std::time::Duration;
 
@@ -8,14 +8,14 @@ use crate::event::{SimEvent, SimTime};
 /// How much faster than simulated time a node's clock may run, in thousandths.
 const CLOCK_SKEW_PER_MILLE: u32 = 10;
 
-/// An entry that waited for a disk makes the first comparison of both times late. Within this time, the least
-/// late comparison counts.
+/// The first comparison of replicated and simulated time is off if its entry waited for a disk. During this window,
+/// the comparison with the smallest lag becomes the baseline.
 const CALIBRATION_WINDOW: Duration = Duration::from_millis(500);
 
 #[derive(Default)]
 pub struct LogTimeChecker {
     started_at: Option<SimTime>,
-    /// Replicated and simulated time of the comparison that counts.
+    /// Replicated and simulated time at the baseline comparison.
     baseline: Option<(Duration, SimTime)>,
     last_log_time: Duration,
 }
@@ -43,7 +43,7 @@ impl Checker for LogTimeChecker {
             return Ok(());
         }
         let elapsed = at.saturating_sub(baseline_at);
-        // The entry of the first comparison may have been under way for some time.
+        // The entry of the first comparison may have been in flight for some time.
         let allowed = elapsed + elapsed * CLOCK_SKEW_PER_MILLE / 1000 + Duration::from_millis(500);
         match *log - baseline_log > allowed {
             true => Err(PropertyViolation(format!(

@@ -1,8 +1,8 @@
-//! The promises of Holdfast, one file each. Some checkers look at storage, log and replicas. History checkers
-//! use only what clients did and which responses they got.
+//! The properties that Holdfast guarantees, with one checker per file. Some checkers look at storage, log and
+//! replicas. History checkers use only what clients did and which responses they got.
 //!
-//! Each checker has a test that makes it report a violation. [`proofs`] lists the planted bugs that do so in a
-//! run.
+//! Each checker has a test that makes it report a violation. [`detected_bugs`] lists the planted bugs that do so in
+//! a run.
 
 mod breaks;
 mod caches;
@@ -62,7 +62,7 @@ pub struct CheckerViolation {
     pub checker: &'static str,
     /// Description of the violation.
     pub description: String,
-    /// True if something did not continue, rather than a promise being broken.
+    /// True for a violation of liveness (work did not finish), false for one of safety.
     pub is_liveness: bool,
 }
 
@@ -72,7 +72,7 @@ impl fmt::Display for CheckerViolation {
     }
 }
 
-/// Checks one promise.
+/// Checks one property.
 pub trait Checker: Send {
     fn name(&self) -> &'static str;
 
@@ -84,7 +84,7 @@ pub trait Checker: Send {
         Ok(())
     }
 
-    /// True if the checker tests that work continues, rather than that results are right.
+    /// True if the checker tests liveness (work finishes) and not safety (results are right).
     fn is_liveness(&self) -> bool {
         false
     }
@@ -142,7 +142,7 @@ impl CheckerSet {
         self.run_each(|checker| checker.finish(at))
     }
 
-    /// Names of the checkers, in the order in which they judge.
+    /// Names of the checkers, in the order in which they run.
     pub fn names(&self) -> impl Iterator<Item = &'static str> {
         self.0.iter().map(|checker| checker.name())
     }

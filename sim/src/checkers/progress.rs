@@ -1,6 +1,6 @@
-//! After the faults have ended, everything continues: every client finishes its work, every node comes back,
-//! and what clients leave behind is removed. This checker also catches a cluster that never had a leader, which
-//! breaks no other promise.
+//! Liveness: after the faults have ended, every client finishes its work, every node rejoins, and the state that
+//! clients leave behind is removed. This checker also catches a cluster that never had a leader, which violates no
+//! other property.
 
 use std::collections::BTreeMap;
 
@@ -9,6 +9,7 @@ use crate::event::{ClientEvent, SimClientId, SimEvent, SimTime};
 
 #[derive(Default)]
 pub struct ProgressChecker {
+    /// For each client that has ended: whether it finished its work, and otherwise the reason.
     client_results: BTreeMap<SimClientId, (bool, String)>,
     opens: u64,
     writes: u64,

@@ -1,4 +1,4 @@
-//! A persistent open is in the log before its client gets the response, also where a node decides alone.
+//! A persistent open is in the log before its client gets the response, even under a delegation.
 
 use std::collections::BTreeSet;
 
@@ -9,6 +9,7 @@ use crate::event::{ClientEvent, SimEvent, SimTime};
 
 #[derive(Default)]
 pub struct PersistentOpenLoggedChecker {
+    /// Opens that the log has created.
     recorded: BTreeSet<OpenId>,
 }
 

@@ -1,5 +1,5 @@
-//! If the log says that a deletion or rename has failed, the storage has not carried it out. The cluster goes on with the
-//! old name otherwise, although the file has lost it.
+//! If the log records a duty (a deletion or rename) as failed, the storage has not applied it. Otherwise the cluster
+//! would keep using a name that the file has lost.
 
 use super::{CheckResult, Checker, PropertyViolation};
 use crate::event::{RecordedStorageOp, SimEvent, SimTime};

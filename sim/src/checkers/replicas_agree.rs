@@ -17,6 +17,7 @@ struct FirstApply {
 
 #[derive(Default)]
 pub struct ReplicaAgreementChecker {
+    /// For each log index, what the first node that applied it has seen.
     first_applies: BTreeMap<u64, FirstApply>,
 }
 

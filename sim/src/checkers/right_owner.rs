@@ -1,4 +1,4 @@
-//! An open is given back only to the client and user that own it, even if others know its ids.
+//! Only the client and user that own an open can reclaim it, even if others know its ids.
 
 use super::{CheckResult, Checker, PropertyViolation};
 use crate::event::{ClientEvent, SimEvent, SimTime};

@@ -1,5 +1,5 @@
-//! Once the storage has applied an operation of an open in one generation, it applies none of an earlier
-//! generation. This finds takeovers before the fence, and writes that were under way when their open moved.
+//! Once the storage has applied an operation of an open in one generation, it applies none of an earlier generation.
+//! This finds takeovers before the fence, and writes that were in flight when their open moved.
 
 use std::collections::BTreeMap;
 
@@ -10,6 +10,7 @@ use crate::event::{SimEvent, SimTime};
 
 #[derive(Default)]
 pub struct SingleIssuerChecker {
+    /// For each open, the highest generation of which the storage has applied an operation.
     newest_generations: BTreeMap<OpenId, u64>,
 }
 

@@ -1,4 +1,5 @@
-//! Slow storage is not a dead node. While the storage stalls for all nodes, fencing one of them helps nobody, and none may end.
+//! Slow storage is not a dead node. While the storage stalls for all nodes, fencing one of them helps nobody, and
+//! none may end.
 
 use super::{CheckResult, Checker, PropertyViolation};
 use crate::event::{SimEvent, SimTime};

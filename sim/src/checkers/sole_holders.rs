@@ -1,7 +1,7 @@
-//! A file that was opened without sharing has one holder. Once another client gets the file, the earlier handle
-//! must not work any more. This also holds while the earlier holder's client is away.
+//! A file that was opened without sharing has one holder. Once another client gets the file, the earlier handle must
+//! not work any more. This also holds while the earlier holder's client is disconnected.
 //!
-//! Whether a handle was still held, only its next response shows.
+//! Only the next response on a handle shows whether it was still held.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! A living node gives an open up only after it has synced what was written through it. On a cluster file system, a FLUSH
-//! on the next node would not reach the first node's page cache.
+//! A running node releases an open only after it has synced what was written through it. On a cluster file system, a
+//! FLUSH on the next node would not reach the first node's page cache.
 
 use std::collections::BTreeMap;
 

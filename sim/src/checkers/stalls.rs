@@ -12,6 +12,7 @@ const FINISH_TIME_MAX: Duration = Duration::from_secs(25);
 
 #[derive(Default)]
 pub struct RecoveryTimeChecker {
+    /// When the faults ended.
     healed_at: Option<SimTime>,
 }
 

@@ -1,5 +1,5 @@
-//! A node submits a command again if it does not know whether the first attempt got into the log. What was refused once
-//! is not carried out by such a repeat: the client has been told of the refusal.
+//! A node submits a command again if it does not know whether the first attempt got into the log. What was refused
+//! once is not carried out by such a repeat: the client has already received the refusal.
 
 use super::{CheckResult, Checker, PropertyViolation};
 use crate::event::{SimEvent, SimTime};

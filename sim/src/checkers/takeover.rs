@@ -1,5 +1,5 @@
-//! An open moves by proof. It goes from one incarnation to another only if the log says that the first has
-//! released it, has left, or can no longer use the volume.
+//! An open is taken over only with a proof: it moves to another incarnation only if, according to the log, the first
+//! one has released it, has left, or is fenced on the volume.
 
 use super::{CheckResult, Checker, PropertyViolation};
 use crate::event::{SimEvent, SimTime};

@@ -17,6 +17,7 @@ struct DirectoryWatch {
     dir: String,
     /// The watch is notified of every creation that is requested after this time.
     since: SimTime,
+    /// How often the watch was notified of each path.
     notification_counts: BTreeMap<String, usize>,
 }
 

@@ -1,5 +1,5 @@
-//! Requests of a client that are under way at the same time, over one connection. They are sent after the faults, when all
-//! nodes are well, so that each has a time limit.
+//! Requests of a client that are in flight at the same time, over one connection. They are sent after the faults,
+//! when all nodes are healthy, so that each has a time limit.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ use super::{SMB_PORT, USER, random_guid, share_of};
 use crate::event::ClientEvent;
 use crate::world::address::node_ip;
 
-/// Time limit for each answer. Storage and network may be slow, but they work.
+/// Time limit for each response. Storage and network may be slow, but they work.
 pub(super) const HEALTHY_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The connection of a client, for requests that are sent at the same time.
@@ -98,8 +98,8 @@ impl ClientChannel {
 }
 
 impl SimClient {
-    /// Opens a further connection to a node: a channel of the session that `bind_to` has, or a session of its own. None if
-    /// the node cannot be reached.
+    /// Opens a further connection to a node: a channel of the session that `bind_to` has, or a session of its own.
+    /// None if the node cannot be reached.
     pub(super) async fn open_channel(
         &mut self,
         node: u64,
@@ -145,7 +145,7 @@ impl SimClient {
         Some(ClientChannel { connection: session.connection, envelope })
     }
 
-    /// The present connection. None if there is none.
+    /// The current connection. None if there is none.
     pub(super) fn current_channel(&self) -> Option<ClientChannel> {
         let session = self.session.as_ref()?;
         let envelope = Envelope {

@@ -1,5 +1,5 @@
-//! A client with two connections to one session loses the second one while it writes, and repeats its writes through the
-//! first ([MS-SMB2] 3.3.5.2.10). What it sent before must not reach the file after what it writes then.
+//! A client with two connections to one session loses the second one while it writes, and repeats its writes through
+//! the first ([MS-SMB2] 3.3.5.2.10). What it sent before must not reach the file after what it writes then.
 
 use std::time::Duration;
 
@@ -53,8 +53,8 @@ impl SimClient {
     }
 }
 
-/// Writes through the second channel and closes it, perhaps before the responses. Repeats the writes through the first one,
-/// and then writes other data. Returns what is wrong with the blocks.
+/// Writes through the second channel and closes it, perhaps before the responses. Repeats the writes through the
+/// first one, and then writes other data. Returns what is wrong with the blocks.
 async fn lose_channel(
     channel: &mut ClientChannel,
     second: &ClientChannel,
@@ -105,7 +105,8 @@ async fn lose_channel(
     Ok(None)
 }
 
-/// Repeats a request until the server has ended the first one, and accepts the repetition. Returns the last answer.
+/// Repeats a request until the server has ended the first one, and accepts the repetition. Returns the last
+/// response.
 async fn replay_write(
     channel: &ClientChannel,
     request: WriteRequest,

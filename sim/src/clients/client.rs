@@ -26,7 +26,7 @@ use holdfast_proto::msg::Envelope;
 
 /// Pause before a request is repeated that the server could not serve at that moment.
 const RETRY_PAUSE: Duration = Duration::from_millis(60);
-/// Runs whose faulty phase is no longer than this are short ones.
+/// Runs whose fault phase is no longer than this are short ones.
 const SHORT_RUN_MAX: Duration = Duration::from_secs(60);
 /// Pause between two attempts to reach any node.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(40);
@@ -37,8 +37,8 @@ pub struct SimClient {
     pub(super) client_guid: ClientGuid,
     pub(super) context: Arc<ClientContext>,
     pub(super) random: SimRandom,
-    /// Random numbers for behaviour that was added later. Older behaviour keeps its numbers, and recorded seeds
-    /// keep their runs.
+    /// A second stream of random numbers, for optional behaviour. Drawing from it leaves `random` unchanged, so that
+    /// recorded seeds keep their runs.
     pub(super) extra_random: SimRandom,
     pub(super) session: Option<ClientSession>,
     /// The last session that the server created for this client, sent as PreviousSessionId.
@@ -101,7 +101,7 @@ impl SimClient {
         if !plan.options.hot_files {
             return sleep(time * factor).await;
         }
-        // A crowd on a file ends the pause at once.
+        // The pause ends at once when a file becomes hot, that is, when all clients start to use it.
         let _ = timeout(time * factor, self.context.hot_file_chosen.notified()).await;
     }
 
@@ -271,7 +271,7 @@ impl SimClient {
             let mut leases = self.leases.lock();
             leases.forget(key);
             if self.handles.values().any(|it| it.lease == Some(key)) {
-                // A CREATE that is under way gets a new lease under the old key.
+                // A CREATE that is in flight gets a new lease under the old key.
                 leases.expect_replayed_grant(key);
             }
             drop(leases);
@@ -279,7 +279,7 @@ impl SimClient {
         }
     }
 
-    /// Handles the server's answer that a handle does not exist.
+    /// Handles a response that says that the handle does not exist.
     pub(super) fn on_handle_lost(&mut self, id: SimHandleId, status: NtStatus) {
         if let Some(handle) = self.handles.get(&id) {
             // If the response to a CLOSE was lost, the missing handle is no violation.

@@ -163,7 +163,7 @@ impl SimConnection {
         &self.0.leases
     }
 
-    /// Like [`SmbConnection::send`], but beside the operation that the client itself runs.
+    /// Like [`SmbConnection::request`], but concurrently with the operation that the client itself runs.
     pub async fn request_in_background(
         &self,
         request: impl Into<Request>,
@@ -354,7 +354,7 @@ impl SharedConnection {
         // A logon checks the signatures of its responses itself.
         let is_logon = [Opcode::NEGOTIATE, Opcode::SESSION_SETUP].contains(&header.command);
         let signing = state.signing.clone().filter(|_| !is_logon);
-        // A request that its sender gave up may still be answered. The server is not to blame.
+        // A request that its sender gave up may still be answered. That is no violation.
         let command = state.pending.get(&header.message_id).map(|pending| pending.command);
         let acknowledged =
             state.pending.get(&header.message_id).and_then(|pending| pending.acknowledges);
@@ -477,7 +477,7 @@ impl SharedConnection {
         });
         let mut connection = self.state.lock();
         let id = connection.next_id;
-        // This may exceed the credits, but only by those that responses under way will grant.
+        // This may exceed the credits, but only by those that responses in flight will grant.
         connection.credits = connection.credits.saturating_sub(1);
         connection.next_id += 1;
         let (responses, _) = mpsc::unbounded_channel();

@@ -1,5 +1,5 @@
-//! Requests that wait for other requests of the same client. A client sends them after the faults, when all nodes are
-//! well. Each must be answered soon after what it waits for has happened.
+//! Requests that wait for other requests of the same client. A client sends them after the faults, when all nodes
+//! are healthy. Each must be answered soon after what it waits for has happened.
 
 use std::time::Duration;
 
@@ -32,7 +32,7 @@ impl SimClient {
         }
     }
 
-    /// Works in a directory that no other client uses, so that its node may decide alone there.
+    /// Works in a directory that no other client uses, so that its node may get a delegation.
     async fn run_dependent_requests(
         &self,
         channel: &ClientChannel,
@@ -128,8 +128,8 @@ async fn test_waiting_locks(
     })
 }
 
-/// Closes a directory just after a request for its changes. Returns the answer to that request, or none if there was no
-/// directory.
+/// Closes a directory just after a request for its changes. Returns the response to that request, or none if there
+/// was no directory.
 async fn watch_and_close(
     channel: &ClientChannel,
     name: &str,

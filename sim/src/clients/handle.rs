@@ -64,7 +64,7 @@ impl OpenSpec {
     }
 }
 
-/// A handle, or a CREATE whose answer is not known.
+/// A handle, or a CREATE whose response is not known.
 pub struct ClientHandle {
     pub id: SimHandleId,
     pub file: String,
@@ -75,7 +75,7 @@ pub struct ClientHandle {
     pub created_at: SimTime,
     /// None until the CREATE was answered.
     pub file_id: Option<FileId>,
-    /// True if the handle is bound to the present connection.
+    /// True if the handle is bound to the current connection.
     pub is_attached: bool,
     /// The node through which the handle was last opened or reclaimed.
     pub node: u64,

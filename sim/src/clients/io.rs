@@ -34,7 +34,7 @@ pub enum LockAction {
 }
 
 impl SimClient {
-    /// FileId of the handle on the present connection. None if the handle is gone.
+    /// FileId of the handle on the current connection. None if the handle is gone.
     pub(super) async fn attached_file_id(&mut self, id: SimHandleId) -> Option<FileId> {
         self.ensure_connected().await;
         self.handles.get(&id).filter(|handle| handle.is_attached)?.file_id
@@ -304,8 +304,8 @@ impl SimClient {
         }
     }
 
-    /// Returns true if the server answered that the handle is closed. All consequences of the close have then
-    /// taken effect.
+    /// Returns true if the server responded that the handle is closed. All consequences of the close have then taken
+    /// effect.
     pub(super) async fn close(&mut self, id: SimHandleId) -> bool {
         self.flush(id).await;
         self.set_activity("closing");

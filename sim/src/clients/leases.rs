@@ -140,7 +140,8 @@ impl LeaseCache {
         self.leases.entry(key).or_default().requested_at = Some(Instant::now());
     }
 
-    /// Prepares for a lease that the client has requested on an earlier connection. The server may have granted it then.
+    /// Prepares for a lease that the client has requested on an earlier connection. The server may have granted it
+    /// then.
     pub fn expect_replayed_grant(&mut self, key: LeaseKey) {
         self.leases.entry(key).or_default();
     }
@@ -257,8 +258,8 @@ impl LeaseCache {
 }
 
 impl ClientLease {
-    /// Linux accepts the epoch of every response, and the state unless a break is under way. It keeps its
-    /// cache, unless the epoch shows that it missed a change.
+    /// Linux accepts the epoch of every response, and the state unless a break is in flight. It keeps its cache,
+    /// unless the epoch shows that it missed a change.
     fn on_granted_to_linux(&mut self, flags: LeaseFlags, state: LeaseState, epoch: u16) {
         let before = self.epoch.replace(epoch);
         if flags.contains(LeaseFlags::BREAK_IN_PROGRESS) {

@@ -18,9 +18,9 @@ use crate::event::{ClientEvent, SimHandleId, SimTime};
 /// Output buffer size: enough for all names of a run, and one credit.
 const LISTING_BYTES: u32 = 64 << 10;
 
-/// How often a client that shows a directory lists it.
+/// Interval between two listings of a client that polls a directory.
 const LIST_INTERVAL: Duration = Duration::from_millis(6);
-/// How long a client shows a directory before it checks whether the run is over.
+/// How long a client polls a directory before it checks whether the run is over.
 const POLL_ROUND: Duration = Duration::from_millis(500);
 
 /// A cached listing. It is valid as long as its lease has had no event since.
@@ -98,7 +98,7 @@ impl SimClient {
         }
     }
 
-    /// Shows the directory for names until the faults are over.
+    /// Polls the shared directory of names until the faults are over.
     pub(super) async fn run_directory_poller(&mut self) {
         let dir = self.names_dir();
         let mut cache = None;
@@ -109,7 +109,7 @@ impl SimClient {
         }
     }
 
-    /// Shows the directory for a while: lists it again and again, from the cache as long as that is valid.
+    /// Lists the directory repeatedly for a while, from the cache as long as that is valid.
     pub(super) async fn poll_directory(
         &mut self,
         dir: &str,

@@ -57,8 +57,8 @@ impl RandomSource for KeyRandom<'_> {
 }
 
 impl SimLogon<'_> {
-    /// Logs on at `node` and connects to the share. If the server created a session, `created_session` is its id, even if
-    /// a later step fails.
+    /// Logs on at `node` and connects to the share. If the server created a session, `created_session` is its id,
+    /// even if a later step fails.
     pub async fn run(
         &self,
         node: u64,

@@ -78,7 +78,7 @@ pub struct ClientContext {
     /// Called when a client learns that a name was created, moved or removed.
     pub on_name_changed: Box<dyn Fn() + Send + Sync>,
     next_number: AtomicU64,
-    /// A file with an operation under way, and since when. Other clients may use it at the same time.
+    /// A file with an operation in flight, and since when. Other clients may use it at the same time.
     hot_file: Mutex<Option<(VolumeId, String, SimTime)>>,
     hot_file_chosen: Notify,
     /// The latest opens of all clients, for clients that try to reclaim opens of others.
@@ -87,7 +87,7 @@ pub struct ClientContext {
 
 /// Prefix of the names of files that all clients share.
 const SHARED_FILE_PREFIX: &str = "shared-";
-/// How long a crowd stays on a file, and the pause until the next crowd.
+/// How long a file stays hot, and the pause until the next one may become hot.
 const HOT_FILE_DURATION: Duration = Duration::from_millis(150);
 const HOT_FILE_INTERVAL: Duration = Duration::from_millis(700);
 

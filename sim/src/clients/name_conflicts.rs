@@ -241,7 +241,7 @@ impl SimClient {
         }
     }
 
-    /// A patience that often cancels a waiting request early.
+    /// Timeouts so short that they often cancel a waiting request.
     fn short_timeouts(&mut self) -> ResponseTimeouts {
         let limited = self.capped_timeouts();
         let after_interim = match self.extra_random.percent(30) {

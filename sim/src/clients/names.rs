@@ -101,7 +101,7 @@ impl SimClient {
             let path = format!("{dir}n-{}-{}", self.id.0, self.name_counter);
             names.push(TrackedName { path, exists: false });
         }
-        let mut name = names.swap_remove(self.extra_random.below(NAMES_PER_CLIENT as u64) as usize);
+        let name = names.swap_remove(self.extra_random.below(NAMES_PER_CLIENT as u64) as usize);
         if name.exists && self.context.plan.options.renames_in_use && self.extra_random.percent(40)
         {
             let free = names.extract_if(.., |other| !other.exists).collect();
@@ -127,7 +127,7 @@ impl SimClient {
             }
             (true, _) => self.remove(&name.path).await,
         };
-        // A name that is used once tells which of its creations a notification is about.
+        // If a name is used only once, it is clear which creation a notification refers to.
         let is_retired = state == NameState::Absent && self.context.plan.options.new_names;
         if !is_retired {
             names.extend(name.with_state(state));

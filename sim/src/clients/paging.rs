@@ -1,5 +1,5 @@
-//! A listing in many small parts, through one node after the other. A client that loses a response asks for the same part
-//! again through another node, and must not miss a name.
+//! A listing in many small parts, through one node after the other. A client that loses a response asks for the same
+//! part again through another node, and must not miss a name.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
-//! A client that only reads. It needs no log entry while it has a lease, so that it goes on reading from its cache when
-//! its node is cut off.
+//! A client that only reads. It needs no log entry while it has a lease, so that it keeps reading from its cache
+//! when its node is cut off.
 
 use std::time::Duration;
 

@@ -23,7 +23,7 @@ pub fn is_open_gone(status: NtStatus) -> bool {
 }
 
 impl SimClient {
-    /// Reclaims every handle that is not bound to the present connection. An error means that the connection is
+    /// Reclaims every handle that is not bound to the current connection. An error means that the connection is
     /// useless.
     pub(super) async fn reclaim_all(&mut self) -> Result<(), NoResponse> {
         let detached: Vec<SimHandleId> = self

@@ -69,8 +69,8 @@ impl SimClient {
         names
     }
 
-    /// Renames a file while another handle marks it for deletion. If both succeed, the file must be gone under both names
-    /// when the handles are closed.
+    /// Renames a file while another handle marks it for deletion. If both succeed, the file must be gone under both
+    /// names when the handles are closed.
     async fn rename_while_deleted(
         &mut self,
         from: TrackedName,
@@ -101,7 +101,8 @@ impl SimClient {
         known.into()
     }
 
-    /// Sends both requests within a short time. Returns whether each has succeeded, or none if an answer is missing.
+    /// Sends both requests within a short time. Returns whether each has succeeded, or none if a response is
+    /// missing.
     async fn rename_and_delete(
         &mut self,
         (rename_handle, to): (SimHandleId, &str),

@@ -1,5 +1,5 @@
-//! One client uses a file through two nodes at the same time, after the faults. What a node has under way for the file,
-//! and perhaps decides alone, must go on when the other node comes to it.
+//! One client uses a file through two nodes at the same time, after the faults. The requests that are pending at one
+//! node, perhaps under a delegation, must continue when the other node starts to use the file.
 
 use std::time::Duration;
 
@@ -16,14 +16,14 @@ use super::random_guid;
 use crate::checkers::{CheckResult, PropertyViolation};
 use crate::event::ClientEvent;
 
-/// Longest time for an acknowledgement that a client waits for without sending one.
+/// Longest lease break timeout that this test waits for.
 const BREAK_TIMEOUT_MAX: Duration = Duration::from_millis(1_500);
 
-/// Pause until a node has asked to decide alone in a new directory.
+/// Time for a node to request the delegation of a new directory.
 const DELEGATION_DELAY: Duration = Duration::from_millis(150);
 
 impl SimClient {
-    /// Uses files through this node and another one, and reports what is not as it should be.
+    /// Uses files through this node and another one, and reports wrong responses.
     pub(super) async fn test_two_nodes(&mut self) {
         self.set_activity("using two nodes");
         let Some(channel) = self.current_channel() else { return };
@@ -62,7 +62,8 @@ impl SimClient {
     }
 }
 
-/// Makes a file in a directory of its own. Once the log has both, and nobody uses them, a node may decide alone there.
+/// Creates a file in a directory of its own. Once the log has both and nobody uses them, a node may get a delegation
+/// of the directory.
 async fn create_delegatable_file(channel: &ClientChannel, dir: &str) -> Result<String, NoResponse> {
     let name = format!("{dir}\\file");
     for request in [directory_request(dir), file_request(&name)] {
@@ -116,8 +117,8 @@ async fn test_lock_cancellation(
     })
 }
 
-/// Opens a file through both nodes whose lease is never given back. They get it when the time for that is over, and not
-/// before.
+/// Opens a file through both nodes while its lease holder never acknowledges the break. Both opens must succeed when
+/// the break times out, and not before.
 async fn test_break_timeout(
     channel: &ClientChannel,
     other: &ClientChannel,
@@ -150,7 +151,7 @@ async fn test_break_timeout(
         false => Err(PropertyViolation(format!(
             "{name} is refused although the time for its lease break is over"
         ))),
-        // The clocks of nodes differ by less than a hundredth.
+        // The clocks of nodes differ by less than 1%.
         true if waited < break_timeout.mul_f64(0.98) => Err(PropertyViolation(format!(
             "a lease of {name} ended {waited:?} after it was to be given back"
         ))),
@@ -158,7 +159,7 @@ async fn test_break_timeout(
     })
 }
 
-/// Opens a file, again and again if something else has it for now.
+/// Opens a file, and retries while the status is a temporary one.
 async fn open_with_retries(
     channel: &ClientChannel,
     name: &str,

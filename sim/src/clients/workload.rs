@@ -12,7 +12,7 @@ use holdfast_proto::types::LeaseKey;
 /// Maximum number of handles of a client, with at most one on each file.
 const HANDLES_MAX: usize = 4;
 
-/// One file in four is used only through a named stream. Checkers tell streams apart by their names, too.
+/// One file in four is used only through a named stream. Checkers distinguish streams by their names, too.
 fn file_or_stream(file: String, number: u64) -> String {
     if number % 4 == 1 { format!("{file}:{file}") } else { file }
 }
@@ -149,7 +149,7 @@ impl SimClient {
     }
 
     async fn open_shared_file(&mut self) {
-        // Checkers tell files apart only by their names.
+        // Checkers distinguish files only by their names.
         let volume = self.context.volume_of(self.id).0;
         let number = self.random.below(u64::from(self.context.plan.workload.files));
         let file = file_or_stream(format!("shared-{volume}-{number}"), number);
@@ -159,7 +159,7 @@ impl SimClient {
         }
     }
 
-    /// Creates a file that no other client uses, so that a replayed CREATE can be told from a second one.
+    /// Creates a file that no other client uses, so that a replayed CREATE can be distinguished from a second one.
     async fn create_own_file(&mut self) {
         if self.handles.len() >= HANDLES_MAX {
             return;

@@ -49,7 +49,7 @@ pub enum SimCommand {
     Replay(ReplayArgs),
     /// Find the smallest plan that still fails in the same way
     Shrink(ShrinkArgs),
-    /// Tell what led to a broken promise, or what a sweep came to
+    /// Explain what led to a broken promise, or summarize a sweep
     Report(ReportArgs),
     /// Show that each planted bug is found
     Planted(PlantedArgs),
@@ -58,7 +58,7 @@ pub enum SimCommand {
     Plan(PlanArgs),
 }
 
-/// What plans are made from, beside the seed.
+/// What plans are made from, besides the seed.
 #[derive(Args, Clone)]
 pub struct PlanSourceArgs {
     /// A file with a plan, or with part of one: the rest is drawn from the seed
@@ -67,7 +67,7 @@ pub struct PlanSourceArgs {
     /// Let the clients play random histories, which the reference model judges
     #[arg(long, conflicts_with = "file")]
     pub histories: bool,
-    /// With this bug planted
+    /// Plant this bug
     #[arg(long, value_name = "BUG", value_parser = parse_bug)]
     pub planted: Option<PlantedBug>,
 }
@@ -75,7 +75,7 @@ pub struct PlanSourceArgs {
 /// One plan.
 #[derive(Args, Clone)]
 pub struct SinglePlanArgs {
-    /// The seed; a plan file may say it, too
+    /// The seed; a plan file may also set it
     #[arg(long, required_unless_present = "file")]
     pub seed: Option<u64>,
     #[command(flatten)]
@@ -95,15 +95,13 @@ pub struct SweepArgs {
     /// How many at a time
     #[arg(long, default_value_t = 2)]
     pub jobs: usize,
-    /// Run one seed in so many twice: it has to come to the same. 0: none
+    /// Run one seed in this many twice, and require the same trace; 0 for none
     #[arg(long, value_name = "N", default_value_t = 50)]
     pub twice_one_in: u64,
-    /// Keep results in this file, and skip seeds that went well there already: with the same program and
-    /// the same plans
+    /// Keep results in this file, and skip seeds that have already passed with the same program and the same plans
     #[arg(long, value_name = "FILE")]
     pub resume: Option<PathBuf>,
-    /// Skip those, too, that went well with another build of the program, for a sweep that goes on over
-    /// several of them
+    /// Also skip seeds that have passed with another build of the program, for a sweep that spans several builds
     #[arg(long, requires = "resume")]
     pub any_build: bool,
     /// Record the plan of each seed that fails in this directory, for "replay"
@@ -121,17 +119,17 @@ pub struct RunArgs {
     /// Print the result as a JSON object, for programs
     #[arg(long, conflicts_with_all = ["trace", "profile"])]
     pub json: bool,
-    /// Print what the processor does during the run, by package. Needs Linux's perf
+    /// Print where the run spends its CPU time, by package. Needs Linux's perf
     #[arg(long, conflicts_with_all = ["trace", "record"])]
     pub profile: bool,
-    /// Write the plan to this file, with what came of it, for "replay"
+    /// Write the plan and its result to this file, for "replay"
     #[arg(long, value_name = "FILE")]
     pub record: Option<PathBuf>,
 }
 
 #[derive(Args)]
 pub struct ReplayArgs {
-    /// A plan with what came of it, as "run --record", "sweep --keep" and "shrink" write it
+    /// A plan with its result, as "run --record", "sweep --keep" and "shrink" write it
     pub file: PathBuf,
 }
 
@@ -152,7 +150,7 @@ pub struct ShrinkArgs {
 
 #[derive(Args)]
 pub struct ReportArgs {
-    /// The seed; a plan file may say it, too
+    /// The seed; a plan file may also set it
     #[arg(long, required_unless_present_any = ["file", "results"])]
     pub seed: Option<u64>,
     #[command(flatten)]
@@ -160,20 +158,20 @@ pub struct ReportArgs {
     /// Write a page with a picture of the run to this file
     #[arg(long, value_name = "FILE")]
     pub html: Option<PathBuf>,
-    /// Sum up what "sweep --resume FILE" kept, instead of a run
+    /// Summarize the results that "sweep --resume FILE" kept, instead of a run
     #[arg(long, value_name = "FILE", conflicts_with_all = ["seed", "file", "planted", "html"])]
     pub results: Option<PathBuf>,
 }
 
 #[derive(Args)]
 pub struct PlantedArgs {
-    /// Begin with the recorded seeds, and look at few further ones
+    /// Start at the recorded seeds, and try only a few more
     #[arg(long)]
     pub recorded: bool,
     /// Only this bug
     #[arg(long, value_parser = parse_bug)]
     pub bug: Option<PlantedBug>,
-    /// Give up after so many seeds
+    /// Give up after this many seeds
     #[arg(long, default_value_t = 500)]
     pub limit: u64,
     /// How many at a time
@@ -185,7 +183,7 @@ pub struct PlantedArgs {
 pub struct PlanArgs {
     #[command(flatten)]
     pub plan: SinglePlanArgs,
-    /// As a file for --plan
+    /// Print it as a file for --plan
     #[arg(long)]
     pub toml: bool,
 }

@@ -53,7 +53,7 @@ pub fn build_worker() -> anyhow::Result<PathBuf> {
         bail!("the simulated worker does not build");
     }
     let built = worker_path.with_file_name("holdfast-sim");
-    // Runs under way keep the file from which they were started.
+    // Running workers keep the file from which they were started.
     let temporary = worker_path.with_extension(std::process::id().to_string());
     std::fs::copy(&built, &temporary).map_err(|error| anyhow!("{}: {error}", built.display()))?;
     std::fs::rename(&temporary, &worker_path)?;

@@ -1,4 +1,5 @@
-//! What a sweep must have reached to count. A simulation in which little happens finds nothing.
+//! The minimum activity that a sweep must reach to be meaningful. A simulation in which little happens finds
+//! nothing.
 
 use crate::report::RunCounters;
 

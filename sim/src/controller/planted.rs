@@ -79,7 +79,7 @@ struct SeedRange {
 /// Result of a search.
 struct SearchResult {
     text: String,
-    /// The seed in which the bug, and nothing else, breaks a promise.
+    /// The seed in which the bug, and nothing else, violates a property.
     seed: Option<u64>,
 }
 

@@ -1,6 +1,6 @@
-//! `run --profile`: what the processor does during a run, by package.
+//! `run --profile`: where a run spends its CPU time, by package.
 //!
-//! Linux's own `perf` looks a thousand times a second at where the worker is.
+//! Linux's `perf` samples the worker a thousand times a second.
 
 use std::collections::BTreeMap;
 use std::process::{Command, Stdio};

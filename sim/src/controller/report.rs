@@ -1,4 +1,4 @@
-//! The command `report`: it explains how a run came to its end, or sums up a sweep.
+//! The command `report`: it explains the outcome of a run, or summarizes a sweep.
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -13,7 +13,7 @@ use crate::report::RunReport;
 /// Added to an incomplete line, so that it is not taken for a result.
 const TORN_SUFFIX: &str = " torn\n";
 
-/// Prefix of a line that names its maker. Older lines have none.
+/// Prefix of a line that names its origin. A line may have none.
 const ORIGIN_PREFIX: &str = "by ";
 
 /// Program and plans that made a result. With others, the same seed may have another result.
@@ -26,8 +26,8 @@ pub struct ResultOrigin {
 }
 
 impl ResultOrigin {
-    /// True if a result of `other` also holds for this maker. With `any_build`, results of other builds of the
-    /// program hold, too. A result without a maker counts as one of another build.
+    /// True if a result from `other` is valid for this origin. With `any_build`, results of other builds of the
+    /// program are valid, too. A result without an origin counts as one of another build.
     pub fn accepts(&self, other: Option<&ResultOrigin>, any_build: bool) -> bool {
         match other {
             Some(other) => {
@@ -48,7 +48,7 @@ pub struct ResultsFile {
     unwritten: Vec<String>,
 }
 
-/// The newest result of each seed, from those whose maker `accepts`.
+/// The newest result of each seed, from those whose origin `accepts` returns true for.
 ///
 /// # Errors
 ///

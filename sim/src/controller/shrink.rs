@@ -12,7 +12,7 @@ use super::{plans, recording};
 use crate::plan::Plan;
 use crate::report::exit;
 
-/// Minimum duration of the faulty phase. Shorter runs fail only because nothing has happened.
+/// Minimum duration of the fault phase. Shorter runs fail only because nothing has happened.
 const FAULT_PHASE_MIN: Duration = Duration::from_secs(3);
 
 struct PlanShrinker {

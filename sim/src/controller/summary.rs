@@ -8,7 +8,7 @@ use serde::Serialize;
 use crate::plan::display::time;
 use crate::report::{RunCounters, RunReport};
 
-/// Counters that tell most about a run, with their names for people.
+/// The most informative counters of a run, with their labels.
 const KEY_COUNTERS: [(&str, &str); 5] = [
     ("crashes", "crashes"),
     ("partitions", "partitions"),
@@ -24,7 +24,7 @@ const HISTORY_COUNTERS: [(&str, &str); 3] = [
     ("operations_in_histories", "operations judged"),
 ];
 
-/// The result of a run in a sentence, and what to do next if a promise was broken.
+/// The result of a run in a sentence, and what to do next if a property was violated.
 pub fn text(report: &RunReport) -> String {
     match report.violation.as_str() {
         "" => format!(
@@ -40,7 +40,7 @@ pub fn text(report: &RunReport) -> String {
     }
 }
 
-/// The most telling counters, separated by commas.
+/// The most informative counters, separated by commas.
 pub fn counts(counters: &RunCounters) -> String {
     let (faults, work) = KEY_COUNTERS.split_at(3);
     let work = if counters.get("histories_passed") > 0 { &HISTORY_COUNTERS[..] } else { work };

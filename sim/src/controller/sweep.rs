@@ -20,7 +20,7 @@ use crate::report::{RunCounters, RunReport, exit};
 /// Interval between two lines about the progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
-/// One in so many seeds of a sweep is run with histories, too.
+/// One in this many seeds of a sweep is run with histories, too.
 const HISTORIES_ONE_IN: u64 = 10;
 
 /// Totals of a sweep.
@@ -29,7 +29,7 @@ struct SweepTotals {
     done: u64,
     /// Number of seeds whose results were known before the sweep.
     resumed: u64,
-    /// Processor time of all runs.
+    /// CPU time of all runs.
     cpu: Duration,
     counters: RunCounters,
     coverage: CoverageSummary,
@@ -61,7 +61,7 @@ impl SeedRun {
             .filter(|second_run| !second_run.is_lost && end(second_run) != end(&self.outcome))
     }
 
-    /// The report to keep. A seed whose two runs differ has failed.
+    /// The report to store. A seed whose two runs differ has failed.
     fn report(&self) -> RunReport {
         let mut report = self.outcome.report.clone();
         if let Some(other) = self.differing_second_run() {
@@ -84,7 +84,7 @@ pub fn run(arguments: &SweepArgs) -> anyhow::Result<u8> {
     let mut with_histories = arguments.clone();
     with_histories.source.histories = true;
     with_histories.seeds = arguments.seeds.div_ceil(HISTORIES_ONE_IN);
-    // Results and plans are kept by their seeds, which this part has in common with the first.
+    // Results and plans are stored by seed, and this second sweep uses the same seeds as the first.
     with_histories.resume = None;
     with_histories.keep = arguments.keep.as_ref().map(|directory| directory.join("histories"));
     println!("\nHistories for the reference model:");
@@ -241,7 +241,7 @@ impl SweepTotals {
         );
     }
 
-    /// Prints the result first, and then what it rests on. Returns the exit status.
+    /// Prints the result first, and then the figures behind it. Returns the exit status.
     fn print_summary(&self, worst: u8, missed: &[String], jobs: usize) -> u8 {
         let simulated = format_seconds(self.simulated);
         match self.failed + self.differing {

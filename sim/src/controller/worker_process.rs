@@ -133,7 +133,7 @@ impl WorkerProgram {
         let mut stderr = child.stderr.take().ok_or_else(|| io::Error::other("no pipe"))?;
         let errors = std::thread::spawn(move || {
             let mut text = Vec::new();
-            // If the output cannot be read, the exit code must do.
+            // If the output cannot be read, the exit code has to suffice.
             let _ = stderr.read_to_end(&mut text);
             text
         });

@@ -1,5 +1,5 @@
-//! Explains how a run came to its end: the operations on the file in question, the faults, and the state of
-//! nodes and clients. The result is a text, or a page with a picture.
+//! Explains the outcome of a run: the operations on the file in question, the faults, and the state of nodes and
+//! clients. The result is a text, or a page with a picture.
 //!
 //! A diagnosis is kept only on request. It does not change the run.
 
@@ -33,7 +33,7 @@ pub struct DiagnosisCollector {
     narrations: Vec<(SimTime, EventDescription)>,
     /// States of the world, each with the time at which it began.
     views: Vec<(SimTime, WorldView)>,
-    /// True if the last event broke a promise.
+    /// True if the last event violated a property.
     has_violation: bool,
 }
 
@@ -52,21 +52,21 @@ impl DiagnosisCollector {
 
     /// Adds the next event.
     pub fn observe(&mut self, at: SimTime, event: &SimEvent) {
-        // A detail is reported only if it is the event that breaks a promise.
+        // A detail is reported only if it is the event that violates a property.
         if self.narrations.last().is_some_and(|(_, last)| last.is_detail) {
             self.narrations.pop();
         }
         self.narrations.push((at, self.narrator.describe(event)));
     }
 
-    /// Adds the present state of the world.
+    /// Adds the current state of the world.
     pub fn record_view(&mut self, at: SimTime, view: WorldView) {
         if self.views.last().is_none_or(|(_, last)| *last != view) {
             self.views.push((at, view));
         }
     }
 
-    /// Records that the last event broke a promise.
+    /// Records that the last event violated a property.
     pub fn record_violation(&mut self) {
         self.has_violation = true;
     }

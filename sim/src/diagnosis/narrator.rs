@@ -23,7 +23,7 @@ pub struct EventDescription {
     pub stamp: Option<Stamp>,
     /// True for the end of an incarnation or of its rights. It concerns all files.
     pub affects_all_files: bool,
-    /// True if the event is reported only if it breaks a promise.
+    /// True if the event is reported only if it violates a property.
     pub is_detail: bool,
 }
 
@@ -79,7 +79,7 @@ pub struct EventNarrator {
     files: BTreeMap<SimHandleId, String>,
     opens: BTreeMap<OpenId, SimHandleId>,
     writes: BTreeMap<OperationId, (BlockAddress, Stamp)>,
-    /// Storage operations under way that change data.
+    /// Storage operations in flight that change data.
     pending_operations: BTreeMap<u64, (Option<String>, Option<u32>)>,
     /// The file of each client's last CREATE. A new lease belongs to it.
     last_created_file: BTreeMap<SimClientId, String>,

@@ -1,5 +1,5 @@
-//! Draws a run as SVG: a lane for each node and client, and marks for faults and the end. The colours are
-//! defined by the page around it.
+//! Draws a run as SVG: a lane for each node and client, and markers for faults and the end. The colours are defined
+//! by the page around it.
 
 use std::fmt::Write as _;
 use std::time::Duration;

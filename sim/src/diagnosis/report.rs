@@ -35,11 +35,11 @@ impl std::fmt::Display for EventActor {
     }
 }
 
-/// Describes how a run came to its end.
+/// Describes what led to the outcome of a run.
 pub struct DiagnosisReport {
     pub plan: Plan,
     pub report: RunReport,
-    /// When the promise was broken, or the run ended.
+    /// When the property was violated, or the run ended.
     pub end: SimTime,
     pub lines: Vec<DiagnosisLine>,
     /// Number of lines that were left out.

@@ -29,7 +29,7 @@ pub struct SimFaultInjector {
 pub struct PowerCutTrigger {
     /// Number of responses to skip. Negative if no power cut waits.
     responses_to_skip: AtomicI64,
-    /// True if only answers about names count.
+    /// True if only responses to changes of names count.
     on_name_changes: AtomicBool,
     down_millis: AtomicI64,
 }
@@ -49,8 +49,8 @@ impl PowerCutTrigger {
         self.responses_to_skip.store(-1, Ordering::Relaxed);
     }
 
-    /// Called when a client receives a response, which is about a name if `on_name_changes`. Returns the duration of the power cut
-    /// if it is due now.
+    /// Called when a client receives a response, which is about a name if `on_name_changes`. Returns the duration of
+    /// the power cut if it is due now.
     pub fn on_response(&self, on_name_changes: bool) -> Option<Duration> {
         let responses_to_skip = self.responses_to_skip.load(Ordering::Relaxed);
         if responses_to_skip < 0 || self.on_name_changes.load(Ordering::Relaxed) != on_name_changes

@@ -84,7 +84,7 @@ impl SimFaultInjector {
                     .record_fault(format!("the wall clock of node {node} is set by {seconds} s"));
                 world.machine(node).clock.shift_wall_clock(seconds);
             }
-            // These begin in `begin` and `inject_partition`.
+            // `inject` and `inject_partition` handle these faults.
             Fault::Freeze { .. }
             | Fault::Pause { .. }
             | Fault::FreezeAtGap(_)

@@ -73,7 +73,7 @@ impl SimFaultInjector {
         nodes().flat_map(from).collect()
     }
 
-    /// Paths to cut around a node. Its present clients stay on its side, or are cut off, too.
+    /// Paths to cut around a node. Its current clients stay on its side, or are cut off, too.
     fn links_around_node(
         &self,
         number: u64,

@@ -61,9 +61,9 @@ impl Plan {
         faults
     }
 
-    /// In some runs, hosts lose power while a disk makes a new file or a name durable, or while a part of the log is removed.
-    /// Syncs of files that exist already are so much more frequent that power cuts at random hit nothing else. Uses random
-    /// numbers of its own.
+    /// In some runs, hosts lose power while a disk makes a new file or a name durable, or while a log segment is
+    /// removed. Syncs of existing files are so much more frequent that random power cuts would hardly ever hit these
+    /// moments.
     pub(super) fn add_power_cuts_at_syncs(&mut self, percent: u32) {
         let random = &mut self.stream(RandomStream::PowerCutsAtSyncs);
         let count = if random.percent(percent) { 1 + random.below(4) } else { 0 };

@@ -1,4 +1,4 @@
-//! A plan in sentences, for people. Files have every setting.
+//! A plan in sentences, for humans. Files have every setting.
 
 use std::fmt;
 use std::time::Duration;

@@ -14,7 +14,7 @@ impl Plan {
         }
     }
 
-    /// Makes `count` faults at random times of the faulty phase.
+    /// Makes `count` faults at random times of the fault phase.
     pub(super) fn scatter_faults(
         &self,
         random: &mut SimRandom,

@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{Plan, serde_formats};
 
-/// The modulus with which a fault chooses one kind of step, and hardly ever another one with it.
+/// The modulus with which a fault selects a single kind of step. It is large, so that two kinds hardly ever share a
+/// remainder.
 pub const SINGLE_KIND_MODULUS: u32 = 1 << 16;
 
 /// The node that a fault strikes.
@@ -27,7 +28,7 @@ pub enum TargetNode {
 pub struct GapFreeze {
     #[serde(with = "serde_formats::gap")]
     pub gap: Gap,
-    /// How often the gap is passed before.
+    /// How many passes of the gap to skip first.
     pub skip: u32,
     #[serde(with = "serde_formats::time")]
     pub lasts: Duration,
@@ -47,7 +48,8 @@ pub enum ReplyFaultEffect {
     Crash,
     /// The node's host loses power.
     PowerLoss,
-    /// The node and the others do not reach each other from now on. The task gets the reply after a fifth of that time.
+    /// The node and the others do not reach each other from now on. The task gets the reply after a fifth of the
+    /// fault's duration.
     CutOff,
 }
 
@@ -86,7 +88,7 @@ pub enum Fault {
         #[serde(with = "serde_formats::time")]
         lasts: Duration,
     },
-    /// A node is cut off from the others, with or without its present clients.
+    /// A node is cut off from the others, with or without its current clients.
     Isolate {
         node: TargetNode,
         with_clients: bool,
@@ -109,21 +111,21 @@ pub enum Fault {
     },
     FreezeAtGap(GapFreeze),
     AfterReply(ReplyFault),
-    /// A node's machine is virtual and is paused by its host. The clocks of its kernel stand still, too.
+    /// A node's machine is virtual and is paused by its host. The clocks of its kernel stop, too.
     Pause {
         node: TargetNode,
         #[serde(with = "serde_formats::time")]
         lasts: Duration,
     },
-    /// A node is frozen after it has reached a coverage mark that was rare in this run. It stops when its task
-    /// next yields. `skip`: how many such marks are passed before.
+    /// A node freezes after it has reached a coverage point that is rare in this run, when its task next yields.
+    /// `skip`: how many rare points to pass first.
     FreezeAtMark {
         skip: u32,
         #[serde(with = "serde_formats::time")]
         lasts: Duration,
         cut_clients: bool,
     },
-    /// For a while, a node applies log entries late by this time.
+    /// For a while, a node applies log entries with this delay.
     AppliesLate {
         node: TargetNode,
         #[serde(with = "serde_formats::time")]
@@ -131,7 +133,7 @@ pub enum Fault {
         #[serde(with = "serde_formats::time")]
         lasts: Duration,
     },
-    /// For a while, one in so many steps of a node's tasks takes up to this much longer.
+    /// For a while, one in this many steps of a node's tasks takes up to this much longer.
     SlowTasks {
         node: TargetNode,
         one_in: u32,
@@ -150,20 +152,20 @@ pub enum Fault {
         #[serde(with = "serde_formats::time")]
         lasts: Duration,
     },
-    /// For a while, one in so many replies from one node to another is lost, although the request was carried out.
+    /// For a while, one in this many replies from one node to another is lost, although the request was carried out.
     LosesReplies {
         one_in: u32,
         #[serde(with = "serde_formats::time")]
         lasts: Duration,
     },
-    /// For a while, a node or all nodes do not reach a volume. Their operations get an error that does not say whether the
-    /// storage has carried them out.
+    /// For a while, a node or all nodes do not reach a volume. Their operations get an error that does not say
+    /// whether the storage has carried them out.
     StorageLost {
         #[serde(with = "serde_formats::node_or_all")]
         node: Option<TargetNode>,
         /// Number of the volume, from 1. Without such a volume, nothing happens.
         volume: u64,
-        /// How many of a hundred operations the storage carries out nevertheless.
+        /// Percentage of operations that the storage carries out nevertheless.
         carried_out_percent: u32,
         /// How long an operation waits for its error.
         #[serde(with = "serde_formats::time")]
@@ -171,8 +173,8 @@ pub enum Fault {
         #[serde(with = "serde_formats::time")]
         lasts: Duration,
     },
-    /// For a while, the storage calls of a node or of all nodes hang. Then they are carried out, even if their process has
-    /// ended.
+    /// For a while, the storage calls of a node or of all nodes hang. Then they are carried out, even if their
+    /// process has ended.
     StorageStalls {
         #[serde(with = "serde_formats::node_or_all")]
         node: Option<TargetNode>,
@@ -187,15 +189,15 @@ pub enum Fault {
         #[serde(with = "serde_formats::time")]
         lasts: Duration,
     },
-    /// The process ends. With `power`, its host loses power, and the log disk loses unsynced data.
+    /// The process is killed. With `power`, its host loses power, and the log disk loses unsynced data.
     Crash {
         node: TargetNode,
         power: bool,
         #[serde(with = "serde_formats::time")]
         down: Duration,
     },
-    /// The node's service is stopped: the node drains, leaves the cluster, and its process ends. It starts again after
-    /// this time.
+    /// The node's service is stopped: the node drains, leaves the cluster, and its process exits. It starts again
+    /// after this time.
     Stop {
         node: TargetNode,
         #[serde(with = "serde_formats::time")]
@@ -209,7 +211,7 @@ pub enum Fault {
     /// All nodes and the storage lose power when a client learns that an open, lock or close is done.
     PowerCutAtAnswer {
         skip: u32,
-        /// Only answers about names count that were created, moved or removed.
+        /// Only responses to the creation, rename or removal of a name count.
         #[serde(default)]
         names: bool,
         #[serde(with = "serde_formats::time")]
@@ -221,7 +223,7 @@ pub enum Fault {
         #[serde(with = "serde_formats::time")]
         down: Duration,
     },
-    /// A node's host loses power shortly after the node has begun to remove a part of its log.
+    /// A node's host loses power shortly after the node has begun to remove a segment of its log.
     PowerCutAtRemoval {
         skip: u32,
         #[serde(with = "serde_formats::time")]
@@ -245,7 +247,7 @@ pub enum Fault {
     SyncFails {
         node: TargetNode,
     },
-    /// A bit of an old log entry decays, and the process restarts.
+    /// A bit of an old log entry flips, and the process restarts.
     LogRots {
         node: u64,
     },
@@ -253,8 +255,8 @@ pub enum Fault {
     FolderLost {
         node: u64,
     },
-    /// An administrator restores an older copy of a node's directory. The copy is made when the fault begins, and
-    /// restored after this time.
+    /// An administrator restores an older copy of a node's data directory. The copy is made when the fault begins,
+    /// and restored after this time.
     FolderRestored {
         node: u64,
         #[serde(with = "serde_formats::time")]
@@ -267,7 +269,7 @@ pub enum Fault {
         #[serde(with = "serde_formats::time")]
         down: Duration,
     },
-    /// If the node leads, it hands leadership over to another one, as before an update. Commands that are under way
+    /// If the node leads, it hands leadership over to another one, as before an update. Commands that are in flight
     /// are then submitted again.
     HandsOver {
         node: TargetNode,
@@ -407,7 +409,7 @@ impl FaultProfile {
                 self.slow_log_disks = true;
                 self.mean_interval = Duration::from_millis(700);
             }
-            // The bug shows between suspicion and proof, in operations that the suspected node has under way.
+            // The bug shows between suspicion and proof, in operations that the suspected node has in flight.
             PlantedBug::ReclaimBeforeFence => {
                 self.freeze_at_gap = 8;
                 self.enabled_gaps = vec![Gap::GateToStorage];
@@ -438,7 +440,7 @@ impl FaultProfile {
             PlantedBug::ProofBeforeLeaseEnd | PlantedBug::ProofForAnotherVolume => {
                 self.isolate = 8;
             }
-            // The bugs show in operations that were under way when their node released the open.
+            // The bugs show in operations that were in flight when their node released the open.
             PlantedBug::NoDrainAtRelease | PlantedBug::ApplicationClosedUnasked => {
                 self.freeze_at_gap = 8;
                 self.enabled_gaps = vec![Gap::GateToStorage];

@@ -11,8 +11,8 @@ use crate::random_stream::RandomStream;
 
 impl Plan {
     /// In some runs, nodes are delayed but never lost, and clients open and close a few files all the time. That
-    /// finds mistakes in the order of two steps: between crashes, clients do little else than reconnect. Uses random
-    /// numbers of its own. Returns whether this is such a run.
+    /// finds races between two steps: between crashes, clients do little else than reconnect. Returns whether this
+    /// is such a run.
     pub(super) fn try_delay_only_run(&mut self) -> bool {
         let random = &mut self.stream(RandomStream::DelayOnlyRun);
         if !random.percent(35) {
@@ -50,9 +50,8 @@ impl Plan {
         true
     }
 
-    /// In some runs, one node after the other is cut off for so long that it is fenced, while its clients go on using
-    /// it. That finds mistakes about the moment at which its rights end. Uses random numbers of its own. Returns whether
-    /// this is such a run.
+    /// In some runs, one node after the other is cut off for so long that it is fenced, while its clients keep using
+    /// it. That finds bugs around the expiry of its node lease. Returns whether this is such a run.
     pub(super) fn try_frequent_fencing_run(&mut self) -> bool {
         let random = &mut self.stream(RandomStream::FrequentFencingRun);
         let percent = if self.fencing == SimFencingMode::Time { 60 } else { 25 };
@@ -80,8 +79,8 @@ impl Plan {
         }
         self.fence_duration = self.fence_duration.min(Duration::from_millis(random.below(50)));
         self.slow_storage_one_in = self.slow_storage_one_in.min(8);
-        // A client of such a node waits as soon as it needs the log. So it does little but read and write what no other
-        // client caches.
+        // A client of such a node blocks as soon as it needs the log. The workload therefore mostly reads and writes
+        // files that no other client caches.
         let workload = &mut self.workload;
         workload.lock = 0;
         workload.create = 0;
@@ -94,8 +93,8 @@ impl Plan {
     }
 
     /// In some runs, one node after the other freezes between its gate and the storage until it has been fenced, so
-    /// that the storage refuses what it sends afterwards. Nodes have no other trouble there: a node that crashes sends
-    /// nothing. Uses random numbers of its own. Returns whether this is such a run.
+    /// that the storage refuses what it sends afterwards. Nodes have no other trouble there: a node that crashes
+    /// sends nothing. Returns whether this is such a run.
     pub(super) fn try_zombie_write_run(&mut self) -> bool {
         let random = &mut self.stream(RandomStream::ZombieWriteRun);
         if self.fencing != SimFencingMode::Storage
@@ -118,9 +117,9 @@ impl Plan {
         true
     }
 
-    /// In some runs, an administrator restores an older copy of a node's directory. No other fault hits nodes there: the
-    /// other nodes must know what that node had acknowledged, and a lost leader may have been the only one that did.
-    /// Uses random numbers of its own.
+    /// In some runs, an administrator restores an older copy of a node's data directory. No other fault hits nodes
+    /// there: the other nodes must know what that node had acknowledged, and a lost leader may have been the only
+    /// one that did.
     pub(super) fn try_directory_restore_run(&mut self) {
         let random = &mut self.stream(RandomStream::DirectoryRestoreRun);
         if !random.percent(2) || self.has_updates() {

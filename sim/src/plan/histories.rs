@@ -12,7 +12,7 @@ const PLAY_DURATION: Duration = Duration::from_secs(10);
 const TIMEOUT_MILLIS: u64 = 3_600_000;
 /// Hosts that play histories. Each history has clients of its own.
 const CLIENT_HOSTS: u8 = 2;
-/// One in so many seeds has no faults, so that each answer is judged exactly.
+/// One in this many seeds has no faults, so that each response is judged exactly.
 const HEALTHY_ONE_IN: u64 = 3;
 
 impl Plan {
@@ -34,7 +34,7 @@ impl Plan {
         self.options.roles.clear();
         let is_healthy = self.seed.is_multiple_of(HEALTHY_ONE_IN);
         let end = self.fault_phase;
-        // The first version of the state machine has neither hard links nor today's renames.
+        // The first version of the state machine lacks hard links and the renames that histories use.
         self.faults.retain(|(at, fault)| {
             !is_healthy && *at < end && !matches!(fault, Fault::Update { .. })
         });

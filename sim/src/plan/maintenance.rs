@@ -10,7 +10,7 @@ use super::{Fault, GapFreeze, LONG_RUN, Plan, SimFencingMode, TargetNode};
 use crate::random_stream::RandomStream;
 
 impl Plan {
-    /// In some runs all nodes are updated, in random order. Uses random numbers of its own.
+    /// In some runs all nodes are updated, in random order.
     pub(super) fn draw_updates(&self, planted: Option<PlantedBug>) -> Vec<(Duration, Fault)> {
         let random = &mut self.stream(RandomStream::Updates);
         let is_enabled = match planted {
@@ -37,14 +37,14 @@ impl Plan {
         (1..=self.nodes).any(|node| self.is_updated(node))
     }
 
-    /// In some runs, one node after the other is stopped in order and starts again. Often some storage operations take
-    /// longer than a node waits for them before it ends. Uses random numbers of its own.
+    /// In some runs, one node after the other is stopped gracefully and starts again. Often some storage operations
+    /// take longer than a node waits for them before it exits.
     pub(super) fn add_graceful_stops(&mut self) {
         let random = &mut self.stream(RandomStream::GracefulStops);
         if self.fault_phase >= LONG_RUN || !random.percent(15) {
             return;
         }
-        // Where time alone fences, the storage must be fast.
+        // Timed fencing is safe only with fast storage.
         if random.percent(70) && self.fencing != SimFencingMode::Time {
             self.slow_storage = draw_millis(random, 1_500, 5_000);
             self.slow_storage_one_in = 8 + random.below(40);
@@ -58,15 +58,14 @@ impl Plan {
         }
     }
 
-    /// In some runs, leadership moves from node to node while everything works. Uses random numbers of its own.
+    /// In some runs, leadership moves from node to node while everything works.
     pub(super) fn draw_handovers(&self) -> Vec<(Duration, Fault)> {
         let random = &mut self.stream(RandomStream::Handovers);
         let count = if random.percent(30) { 4 + random.below(16) } else { 0 };
         self.scatter_faults(random, count, |_| Fault::HandsOver { node: TargetNode::Leader })
     }
 
-    /// If one machine replaces another, the leader is usually frozen while both sets of voters decide. Uses
-    /// random numbers of its own.
+    /// If one machine replaces another, the leader is usually frozen during joint consensus.
     pub(super) fn draw_joint_consensus_freezes(&self) -> Vec<(Duration, Fault)> {
         let random = &mut self.stream(RandomStream::JointConsensusFreezes);
         let is_enabled = self.faults.iter().any(|(_, fault)| fault.loses_log())

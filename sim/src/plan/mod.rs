@@ -37,10 +37,11 @@ pub use faults::{Fault, GapFreeze, ReplyFault, ReplyFaultEffect, SINGLE_KIND_MOD
 pub use options::{ClientRole, PlanOptions};
 pub use shrinking::SettingOverride;
 
-/// In runs whose fault phase is as long as this, clients work slowly, because such a run costs as much as ten others.
+/// In runs whose fault phase is at least this long, clients work slowly. Such a run would otherwise take as much CPU
+/// time as ten ordinary ones.
 const LONG_RUN: Duration = Duration::from_secs(60);
 
-/// Planted bugs that show only where nodes decide alone.
+/// Planted bugs that show only under a delegation.
 const DELEGATION_BUGS: [PlantedBug; 12] = [
     PlantedBug::RecordedDuringStep,
     PlantedBug::DelegatedWhileUsed,
@@ -72,7 +73,7 @@ const PROBED_BUGS: [PlantedBug; 12] = [
     PlantedBug::ListingChangedAlone,
 ];
 
-/// Bugs that need a power cut while a part of the log is made or removed, which few ordinary runs have.
+/// Bugs that need a power cut while a segment of the log is made or removed, which few ordinary runs have.
 const SEGMENT_BUGS: [PlantedBug; 2] =
     [PlantedBug::SegmentNamedBeforeSync, PlantedBug::SegmentRemovedBeforePurge];
 
@@ -83,11 +84,11 @@ const STORAGE_BUGS: [PlantedBug; 2] = [PlantedBug::SilentDuringStall, PlantedBug
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SimFencingMode {
-    /// The fencer kills the process and waits until none of its operations is under way, as on one host.
+    /// The fencer kills the process and waits until none of its operations is in flight, as on one host.
     Kill,
     /// The storage refuses the incarnation from then on. Its process continues as a zombie.
     Storage,
-    /// There is no fencer. The end of the node lease must do.
+    /// There is no fencer. The cluster relies on the expiry of the node lease.
     Time,
 }
 
@@ -116,9 +117,9 @@ pub struct ClientWorkload {
     /// Factor for all pauses in runs of several minutes, which test long timeouts.
     #[serde(rename = "unhurried")]
     pub long_run_slowdown: u32,
-    /// How many of a hundred opens ask for a lease.
+    /// Percentage of opens that request a lease.
     pub lease_percent: u32,
-    /// How many of a hundred leases ask for WRITE, too.
+    /// Percentage of requested leases that include WRITE.
     pub write_lease_percent: u32,
     /// How long a client waits for a response before it closes the connection.
     #[serde(rename = "patience", with = "serde_formats::time")]
@@ -159,7 +160,7 @@ pub struct Plan {
     /// Shortest and longest duration of a storage operation.
     #[serde(with = "serde_formats::times")]
     pub storage: (Duration, Duration),
-    /// One in so many storage operations is slow.
+    /// One in this many storage operations is slow.
     pub slow_storage_one_in: u64,
     #[serde(with = "serde_formats::time")]
     pub slow_storage: Duration,
@@ -187,11 +188,11 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// The plan of a seed. A planted bug only changes the probabilities, in favour of runs in which it shows.
-    /// Newer bugs change nothing, because ordinary runs show them often enough.
+    /// The plan of a seed. A planted bug only shifts the probabilities in favour of runs in which it shows. Bugs
+    /// that ordinary runs find often enough do not change the plan.
     pub fn from_seed(seed: u64, planted: Option<PlantedBug>) -> Plan {
         let biasing_bug = planted.filter(|bug| *bug < PlantedBug::PausesUnseen);
-        // Nodes rarely decide alone where clients crowd together, as they do in most situations.
+        // Delegations are rare when clients contend for the same files, as they do in most situations.
         let needs_delegation = planted.is_some_and(|bug| DELEGATION_BUGS.contains(&bug));
         let mut plan = Plan { planted, ..Plan::draw(seed, biasing_bug, !needs_delegation) };
         if needs_delegation || planted == Some(PlantedBug::DeletionEndsLaterEverywhere) {
@@ -201,7 +202,7 @@ impl Plan {
             plan.options.roles.push(ClientRole::Prober);
         }
         if planted.is_some_and(|bug| SEGMENT_BUGS.contains(&bug)) {
-            // A restored directory is noticed only if the other nodes keep running.
+            // A restored data directory is noticed only if the other nodes keep running.
             plan.faults.retain(|(_, fault)| !matches!(fault, Fault::FolderRestored { .. }));
             plan.add_power_cuts_at_syncs(100);
         }
@@ -218,7 +219,7 @@ impl Plan {
     fn draw(seed: u64, planted: Option<PlantedBug>, has_situations: bool) -> Plan {
         let mut random = RandomStream::Base.generator(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15));
         let random = &mut random;
-        // They cost as much as ten others.
+        // A long run takes as much CPU time as ten ordinary ones.
         let allows_long_run =
             planted.is_some() || RandomStream::LongRun.generator(seed).percent(30);
         let default_timers = random.below(10) == 9 && allows_long_run;
@@ -283,8 +284,8 @@ impl Plan {
         plan
     }
 
-    /// Adds the options, and the faults that the profile does not draw. The order matters: later steps depend on earlier
-    /// ones, and focused runs remove faults.
+    /// Adds the options, and the faults that the profile does not draw. The order matters: later steps depend on
+    /// earlier ones, and focused runs remove faults.
     fn add_options_and_faults(&mut self, planted: Option<PlantedBug>, has_situations: bool) {
         let random = &mut self.stream(RandomStream::Options);
         self.draw_options(random, planted);

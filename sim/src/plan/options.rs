@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::{Plan, SimFencingMode, serde_formats};
 use crate::random_stream::RandomStream;
 
-/// Special work of a client.
+/// The special workload of an additional client.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum ClientRole {
     /// Creates, lists, renames and removes names.
@@ -18,7 +18,7 @@ pub enum ClientRole {
     /// Watches a directory.
     #[serde(rename = "watches")]
     Watcher,
-    /// Shows a directory: lists it again and again.
+    /// Polls a directory: lists it repeatedly.
     #[serde(rename = "shows")]
     DirectoryPoller,
     /// Tries to reclaim opens of other clients.
@@ -33,23 +33,23 @@ pub enum ClientRole {
     /// Changes files through one node, and tests at once whether another one knows of that.
     #[serde(rename = "probes")]
     Prober,
-    /// Reads one file again and again, from its cache whenever it may.
+    /// Reads one file repeatedly, from its cache whenever it may.
     #[serde(rename = "reads")]
     Reader,
 }
 
-/// The parts that this module adds to a plan.
+/// The optional features of a plan.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct PlanOptions {
-    /// Work of the clients that follow the ordinary ones.
+    /// Roles of the additional clients, which are numbered after the ordinary ones.
     #[serde(rename = "further")]
     pub roles: Vec<ClientRole>,
     /// Frames of clients arrive split or joined.
     pub torn_frames: bool,
     /// Some clients leave without closing their connections.
     pub half_open: bool,
-    /// Nodes are virtual machines. While they are frozen, their clocks stand still.
+    /// Nodes are virtual machines. While they are frozen, their clocks stop.
     #[serde(rename = "guests")]
     pub virtual_machines: bool,
     /// Every second client behaves like Linux. It keeps one lease per file, however often it opens the file,
@@ -60,25 +60,25 @@ pub struct PlanOptions {
     /// When an operation on a file begins, other clients use the same file.
     #[serde(rename = "crowds")]
     pub hot_files: bool,
-    /// Clients of names give files a second name, and remove the first one while the file is open through the
-    /// second.
+    /// Clients that change names give files a second name, and remove the first one while the file is open through
+    /// the second.
     pub links: bool,
-    /// Clients give the nodes less rest. They leave a node when they have just come back, open a directory anew as soon
-    /// as its lease is lost, and take long to write their caches back.
+    /// Clients put more pressure on the nodes. They leave a node when they have just come back, open a directory
+    /// anew as soon as its lease is lost, and take long to write their caches back.
     #[serde(rename = "restless")]
     pub aggressive_clients: bool,
-    /// How many of a hundred attempts to cut a node off from its storage fail.
+    /// Percentage of attempts to fence a node on its storage that fail.
     pub fences_fail_percent: u32,
-    /// Files of the log are a quarter of their usual size, so that there are more of them.
+    /// Log segments are a quarter of their usual size, so that there are more of them.
     #[serde(default)]
     pub short_segments: bool,
     /// Clients that wait for a lock cancel that after some milliseconds.
     #[serde(rename = "impatient", default)]
     pub cancels_lock_waits: bool,
-    /// Clients of names do not use a name again that they have removed.
+    /// Clients that change names do not use a name again that they have removed.
     #[serde(default)]
     pub new_names: bool,
-    /// Clients of names rename files that are open by an older name, or that are about to be deleted.
+    /// Clients that change names rename files that are open by an older name, or that are about to be deleted.
     #[serde(default)]
     pub renames_in_use: bool,
     /// Each host has a cache of the storage, as with CephFS. Only with `fencing = "storage"`.
@@ -87,14 +87,14 @@ pub struct PlanOptions {
     /// If set, a fence ends the mount of its node, and the host mounts the volume again after that time.
     #[serde(rename = "remount_takes", default, with = "serde_formats::time_or_none")]
     pub remount_delay: Option<Duration>,
-    /// If set, nodes decide alone in directories that no other node uses, and do not ask for a directory again for
-    /// that time after another node needed it. Clients open many files without asking for a handle that survives.
+    /// If set, nodes get delegations of directories that no other node uses. After a recall, a node waits this long
+    /// before it requests the delegation again. Clients open many files without requesting a durable handle.
     #[serde(default, with = "serde_formats::time_or_none")]
     pub delegation: Option<Duration>,
 }
 
 impl PlanOptions {
-    /// True if nothing is added. Delegation and the kind of storage change what a run tests, not how hard it is.
+    /// True if no option is set. Delegation and the kind of storage change what a run tests, not how hard it is.
     fn is_plain(&self) -> bool {
         let rest = PlanOptions {
             delegation: None,
@@ -121,14 +121,14 @@ impl PlanOptions {
             roles,
             torn_frames: random.percent(25),
             half_open: random.percent(25),
-            // If the process is not killed, only its clock can tell it that its lease is over. That clock must
-            // not stand still.
+            // If the process is not killed, only its clock shows it that its node lease has expired. That clock must
+            // not stop.
             virtual_machines: random.percent(25) && fencing == SimFencingMode::Kill,
             ..PlanOptions::default()
         }
     }
 
-    /// The parts without which a planted bug cannot show.
+    /// The options without which a planted bug cannot show.
     fn required_by(bug: PlantedBug) -> PlanOptions {
         let roles = match bug {
             PlantedBug::DeletionByPath
@@ -217,7 +217,7 @@ impl Plan {
         }
     }
 
-    /// Number of clients. Those with special work come last.
+    /// Number of clients. Clients with a role come last.
     pub fn total_clients(&self) -> u8 {
         self.clients + self.options.roles.len() as u8
     }
@@ -227,7 +227,7 @@ impl Plan {
         self.options.linux && client < self.clients && client.is_multiple_of(2)
     }
 
-    /// Special work of a client; none for an ordinary one.
+    /// The role of a client. None for an ordinary client.
     pub fn role_of(&self, client: u8) -> Option<ClientRole> {
         let index = client.checked_sub(self.clients)?;
         self.options.roles.get(usize::from(index)).copied()

@@ -257,7 +257,7 @@ pub mod node_or_all {
     }
 }
 
-/// The fields of [`Timers`] for plan files. The cluster encodes them differently in its log.
+/// The fields of [`ClusterTimers`] for plan files. The cluster encodes them differently in its log.
 #[derive(Serialize, Deserialize)]
 #[serde(remote = "ClusterTimers", deny_unknown_fields)]
 #[allow(dead_code, reason = "it lends its fields' names to the other type")]

@@ -21,7 +21,7 @@ pub struct SettingOverride {
 }
 
 impl Plan {
-    /// The plan with its faulty phase ending at `end`, without later faults.
+    /// The plan with its fault phase ending at `end`, without later faults.
     pub fn truncated_at(&self, end: Duration) -> Plan {
         let mut plan = self.clone();
         plan.fault_phase = plan.fault_phase.min(end);

@@ -1,7 +1,7 @@
-//! Situations that only some runs have, because several settings must come together for them. Each needs few runs: what
-//! can go wrong there shows soon.
+//! Situations: combinations of settings that independent draws would hardly ever produce. Each needs only a few
+//! runs, because its bugs show quickly.
 //!
-//! All of them have random numbers of their own, so that other runs stay the same.
+//! Each situation has its own random stream, so that it does not affect other runs.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ use super::{
 };
 use crate::random_stream::RandomStream;
 
-/// Replies with which the steps end that create, move or remove a name, and moments before such a step is recorded.
+/// The replies that complete a creation, rename or removal, and the moments before such a change is recorded.
 const NAME_CHANGE_STEPS: [&str; 7] = [
     "PublishStaged",
     "SyncDir",
@@ -29,7 +29,7 @@ const NAME_CHANGE_STEPS: [&str; 7] = [
     "submits_EndDuty",
 ];
 
-/// When the troubles begin that last for the whole run.
+/// Start of the faults that last for the whole run.
 const SITUATION_START: Duration = Duration::from_secs(2);
 
 impl Plan {
@@ -78,8 +78,8 @@ impl Plan {
             .push((SITUATION_START, Fault::LosesReplies { one_in: 2, lasts: self.fault_phase }));
     }
 
-    /// Clients leave a node without a word as soon as they have logged on, and come to nodes that do not know of that
-    /// yet.
+    /// Clients leave a node without notice as soon as they have logged on, and connect to nodes that have not
+    /// applied that logon yet.
     fn switch_nodes_rapidly(&mut self, random: &mut SimRandom) {
         self.options.aggressive_clients = true;
         self.options.half_open = true;
@@ -111,8 +111,8 @@ impl Plan {
         workload.close = 40;
     }
 
-    /// Clients show a directory while others change names there. The steps of such a change take long, or clients are
-    /// notified late.
+    /// Clients poll a directory while others change names there. The steps of such a change take long, or clients
+    /// are notified late.
     fn change_listed_directory(&mut self, random: &mut SimRandom) {
         self.ensure_roles(&[
             ClientRole::NameChanger,
@@ -128,10 +128,10 @@ impl Plan {
         }
     }
 
-    /// Nodes end or stand still, or everything loses power, while names are created, moved and removed.
+    /// Nodes crash or freeze, or everything loses power, while names are created, moved and removed.
     fn interrupt_name_changes(&mut self, random: &mut SimRandom) {
         self.ensure_roles(&[ClientRole::NameChanger; 3]);
-        // Where time alone fences, no task may stop between a check and its step.
+        // With timed fencing, no task may be frozen between a check and its action.
         let count = if self.fencing == SimFencingMode::Time { 0 } else { 4 + random.below(4) };
         let faults = self.scatter_faults(random, count, |random| {
             let kind = NAME_CHANGE_STEPS[random.below(NAME_CHANGE_STEPS.len() as u64) as usize];
@@ -152,9 +152,8 @@ impl Plan {
         self.faults.extend(cuts);
     }
 
-    /// Nodes are cut off again and again, but too briefly to be fenced. Snapshots take the place of what they missed
-    /// while clients use them. The log consists of many short files, of which a node finds only the last ones when it
-    /// starts again.
+    /// Nodes are cut off repeatedly, but too briefly to be fenced. They catch up by snapshot while clients use them.
+    /// The log consists of many short files, of which a node finds only the last ones when it starts again.
     fn force_snapshot_catch_up(&mut self, random: &mut SimRandom) {
         self.ensure_roles(&[
             ClientRole::NameChanger,
@@ -186,9 +185,9 @@ impl Plan {
         self.faults.extend(crashes);
     }
 
-    /// Nodes stand still for long with writes on their way to the storage, which accepts them until the slow fence is
-    /// complete. Their clients go to other nodes at once, use the same file there, and cache it. At the end, everything
-    /// loses power.
+    /// Nodes freeze for long with writes on their way to the storage, which accepts them until the slow fence is
+    /// complete. Their clients go to other nodes at once, use the same file there, and cache it. At the end,
+    /// everything loses power.
     fn write_while_cut_off(&mut self, random: &mut SimRandom) {
         let workload = &mut self.workload;
         workload.files = 1;
@@ -238,8 +237,8 @@ impl Plan {
         workload.think_time = write_interval * 2 * u32::from(self.clients);
     }
 
-    /// Nodes are cut off together with their readers, and answer them until their node leases end. They are suspected
-    /// before that, while other nodes write.
+    /// Nodes are cut off together with their readers, and serve them until their node leases expire. They are
+    /// suspected before that, while other nodes write.
     fn isolate_readers(&mut self, random: &mut SimRandom) {
         self.mix_writers_and_readers(draw_millis(random, 200, 500));
         self.faults.clear();
@@ -253,8 +252,8 @@ impl Plan {
         }
     }
 
-    /// Writes go on so long after they have broken leases that readers get new ones meanwhile, and lose them to other
-    /// writes.
+    /// Writes are delayed for so long after their lease breaks that readers get new leases meanwhile, and lose those
+    /// to other writes.
     fn overtake_writes(&mut self, random: &mut SimRandom) {
         self.mix_writers_and_readers(draw_millis(random, 40, 150));
         self.faults.clear();
@@ -262,7 +261,7 @@ impl Plan {
         self.slow_step_throughout("BreakToSocket", draw_millis(random, 100, 400));
     }
 
-    /// Varies runs in which nodes are lost often: leaders are elected as soon as an administrator may have it, file
+    /// Varies runs in which nodes are lost often: leaders are elected as quickly as the configuration allows, file
     /// descriptors are opened for nearly each operation, and there is a second volume with a fence of its own.
     pub(super) fn vary_frequent_fencing_run(&mut self) {
         let random = &mut self.stream(RandomStream::FrequentFencingVariant);
@@ -276,7 +275,7 @@ impl Plan {
             self.workload.files = 3;
         }
         if self.fencing == SimFencingMode::Time {
-            // Many operations are under way when a node lease ends.
+            // Many operations are in flight when a node lease ends.
             self.slow_storage = draw_millis(random, 250, 400);
             self.slow_storage_one_in = 1 + random.below(4);
         }
@@ -285,8 +284,8 @@ impl Plan {
         }
     }
 
-    /// Lost nodes come back while they are being cut off from their storage, which fails for one volume and takes long for
-    /// another one.
+    /// Lost nodes come back while they are being cut off from their storage, which fails for one volume and takes
+    /// long for another one.
     fn make_fences_fail(&mut self, random: &mut SimRandom) {
         self.second_fence_duration = Some(draw_millis(random, 1_500, 4_000));
         self.options.fences_fail_percent = 90;

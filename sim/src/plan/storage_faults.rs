@@ -13,10 +13,10 @@ use crate::random_stream::RandomStream;
 const FIRST_STALL: Duration = Duration::from_millis(2_500);
 
 impl Plan {
-    /// Chooses the kind of storage and its faults. Uses random numbers of its own.
+    /// Chooses the kind of storage and its faults.
     pub(super) fn add_storage_faults(&mut self) {
         let random = &mut self.stream(RandomStream::StorageFaults);
-        // Where time alone fences, the storage must be fast.
+        // Timed fencing is safe only with fast storage.
         if self.nodes == 1 || self.fencing == SimFencingMode::Time {
             return;
         }
@@ -54,8 +54,8 @@ impl Plan {
         }
     }
 
-    /// In some runs, a node or all nodes do not reach a volume for a while. Often clients change names meanwhile: such a
-    /// step must be repeated until the storage says what has become of it. Uses random numbers of its own.
+    /// In some runs, a node or all nodes do not reach a volume for a while. Often clients change names meanwhile:
+    /// such a step must be repeated until the storage reports its outcome.
     pub(super) fn add_storage_path_losses(&mut self) {
         let random = &mut self.stream(RandomStream::StoragePathLosses);
         if self.fault_phase >= LONG_RUN || !random.percent(15) {

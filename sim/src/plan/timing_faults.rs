@@ -12,10 +12,10 @@ use super::{
 use crate::random_stream::RandomStream;
 
 impl Plan {
-    /// In some runs machines are virtual and are paused. Uses random numbers of its own.
+    /// In some runs machines are virtual and are paused.
     pub(super) fn draw_pauses(&self) -> Vec<(Duration, Fault)> {
         let random = &mut self.stream(RandomStream::Pauses);
-        // Machines either have a counter that continues during a pause, or everything in them stands still.
+        // During a pause, either the CPU's counter continues, or every clock of the machine stops.
         let is_enabled = random.percent(20)
             && self.fencing != SimFencingMode::Time
             && !self.options.virtual_machines;
@@ -27,8 +27,8 @@ impl Plan {
         })
     }
 
-    /// In some runs there is time between steps that usually follow each other at once. A node stops at rare
-    /// situations, applies the log late, or is slow with some of its tasks. Uses random numbers of its own.
+    /// In some runs there is time between steps that usually follow each other at once. A node freezes at rare
+    /// coverage points, applies the log late, or is slow with some of its tasks.
     pub(super) fn draw_delays(&self) -> Vec<(Duration, Fault)> {
         let random = &mut self.stream(RandomStream::Delays);
         let stops = random.percent(35) && self.fencing != SimFencingMode::Time;
@@ -56,7 +56,7 @@ impl Plan {
         faults
     }
 
-    /// In some runs, faults come with replies of any kind. Uses random numbers of its own.
+    /// In some runs, faults come with replies of any kind.
     pub(super) fn draw_reply_faults(&self) -> Vec<(Duration, Fault)> {
         let random = &mut self.stream(RandomStream::ReplyFaults);
         let is_enabled = random.percent(45) && self.fencing != SimFencingMode::Time;
@@ -80,7 +80,7 @@ impl Plan {
         })
     }
 
-    /// Nodes wait after lease breaks were recorded as sent. Uses random numbers of its own.
+    /// Nodes wait after lease breaks were recorded as sent.
     pub(super) fn add_delays_after_breaks(&mut self) {
         let random = &mut self.stream(RandomStream::DelaysAfterBreaks);
         let faults = self.scatter_faults(random, 6, |random| {
@@ -91,8 +91,7 @@ impl Plan {
         self.faults.extend(faults);
     }
 
-    /// In some runs, some kinds of steps are slow for a while, so that others overtake them. Uses random numbers of its
-    /// own.
+    /// In some runs, some kinds of steps are slow for a while, so that others overtake them.
     pub(super) fn draw_slow_kinds(&self) -> Vec<(Duration, Fault)> {
         let random = &mut self.stream(RandomStream::SlowKinds);
         let count = if random.percent(40) { 2 + random.below(6) } else { 0 };
@@ -106,8 +105,8 @@ impl Plan {
         })
     }
 
-    /// In some runs, replies between nodes get lost for a while, so that requests are made again that were carried out. Uses
-    /// random numbers of its own.
+    /// In some runs, replies between nodes get lost for a while, so that requests are made again that were carried
+    /// out.
     pub(super) fn draw_reply_losses(&self) -> Vec<(Duration, Fault)> {
         let random = &mut self.stream(RandomStream::ReplyLosses);
         let count = if random.percent(30) { 1 + random.below(4) } else { 0 };
@@ -117,9 +116,8 @@ impl Plan {
         })
     }
 
-    /// In some runs all nodes are separated for longer than a request waits for the log, which may still decide
-    /// it later. In others a node is frozen while it releases an open, but so briefly that it is only asked
-    /// again. Uses random numbers of its own.
+    /// In some runs all nodes are separated for longer than a request waits for the log, which may still decide it
+    /// later. In others a node is frozen while it releases an open, but so briefly that it is only asked again.
     pub(super) fn draw_stalled_requests(&self) -> Vec<(Duration, Fault)> {
         let random = &mut self.stream(RandomStream::StalledRequests);
         let mut faults = Vec::new();

@@ -25,10 +25,10 @@ use crate::world::{SimStorage, SimWorld};
 
 /// Time limit for a cluster without faults to start.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(20);
-/// Interval for checks whether a promise was broken.
+/// Interval for checks whether a property was violated.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Runs the plan to its end, or to the first broken promise.
+/// Runs the plan to its end, or to the first violation.
 pub async fn run(plan: Plan, recorder: Arc<SharedRecorder>) {
     let world = SimWorld::start(plan.clone(), recorder.clone()).await;
     timeout(STARTUP_TIMEOUT, set_up(&world)).await.expect("the cluster comes up");
@@ -94,9 +94,9 @@ fn client_context(
     };
     let plan = world.plan.clone();
     let recorder = world.recorder.clone();
-    let on_write_acknowledged = power_cut_hook(false);
+    let on_operation_done = power_cut_hook(false);
     let on_name_changed = power_cut_hook(true);
-    Arc::new(ClientContext::new(plan, recorder, on_write_acknowledged, on_name_changed))
+    Arc::new(ClientContext::new(plan, recorder, on_operation_done, on_name_changed))
 }
 
 fn start_clients(

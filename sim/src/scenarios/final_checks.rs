@@ -15,16 +15,16 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Interval between two checks.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Waits until everything is in order. What is not in order after the time limit is recorded.
+/// Waits until the cluster has recovered. Records what has not recovered within the time limit.
 pub async fn wait_until_settled(world: &SimWorld) {
     let deadline = world.recorder.now() + SETTLE_TIMEOUT;
     let raft_nodes = world.machines.iter().filter_map(SimMachine::raft_node);
     let newest = raft_nodes.map(|raft_node| raft_node.applied_index()).max().unwrap_or(0);
-    // A node that was in order once is not checked again: its node lease may lapse for a moment because of a
-    // slow disk.
+    // A node that has recovered once is not checked again: its node lease may lapse for a moment because of a slow
+    // disk.
     let mut unrecovered: Vec<&SimMachine> =
         world.machines.iter().filter(|machine| machine.number <= world.plan.nodes).collect();
-    // Something that is left behind. Empty before the first check, none if there is nothing.
+    // A description of leftover state. Empty before the first check, and none if nothing is left.
     let mut leftover = releases_state_in_time(&world.plan).then(String::new);
     loop {
         unrecovered.retain(|machine| {

@@ -67,7 +67,7 @@ async fn play_all(
     }
     campaign.create_directory().await?;
     for number in 0u64.. {
-        // Each host plays at least one history, whatever the faults leave of the time.
+        // Each host plays at least one history, even if the faults have already ended.
         if number > 0 && context.have_faults_ended() || is_violated.load(Ordering::Relaxed) {
             break;
         }

@@ -12,7 +12,7 @@ use crate::world::{SimMachine, SimWorld};
 
 /// Lets the recorder read the state of the world at each event, if there is a diagnosis.
 pub fn install(world: &Arc<SimWorld>, context: &Arc<ClientContext>) {
-    // The world and the surroundings own the recorder. Weak references prevent a cycle.
+    // The world and the client context own the recorder. Weak references prevent a cycle.
     let weak_world = Arc::downgrade(world);
     let weak_context = Arc::downgrade(context);
     world.recorder.record_views(move || {

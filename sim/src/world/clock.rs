@@ -16,9 +16,9 @@ pub struct SimClock {
     initial_time: Duration,
     /// How much faster than the world's time it runs, in millionths.
     skew_ppm: i64,
-    /// How long the clock has stood still in total, in nanoseconds.
+    /// How long the clock has been stopped in total, in nanoseconds.
     stopped_nanos: Arc<AtomicU64>,
-    /// How long the clock has stood still while the processor's counter continued.
+    /// How long the clock has been stopped while the CPU's counter continued.
     paused: Arc<Mutex<PauseState>>,
     /// Pauses that the machine has noticed.
     detected_pauses: Arc<Mutex<PauseDetector>>,
@@ -29,11 +29,11 @@ pub struct SimClock {
 #[derive(Clone, Copy, Default, Debug)]
 struct PauseState {
     completed: Duration,
-    /// When the present pause began, in the world's time.
+    /// When the current pause began, in the world's time.
     started_at: Option<Duration>,
 }
 
-/// Steps of the processor's counter per nanosecond.
+/// Steps of the CPU's counter per nanosecond.
 const COUNTER_TICKS_PER_NANO: u64 = 3;
 
 /// Wall clock time when the world begins: a day in 2026.
@@ -80,7 +80,7 @@ impl SimClock {
         self.wall_offset_seconds.fetch_add(seconds, Ordering::Relaxed);
     }
 
-    /// Reads the clock and the processor's counter. The counter continues while the machine is paused.
+    /// Reads the clock and the CPU's counter. The counter continues while the machine is paused.
     fn sample(&self) -> CounterReading {
         let stopped = Duration::from_nanos(self.stopped_nanos.load(Ordering::Relaxed));
         let ticks = self.skewed(world_time().saturating_sub(stopped)).as_nanos() as u64

@@ -1,5 +1,5 @@
-//! Delays between steps that usually follow each other at once. Nodes apply the log late, some of their tasks
-//! are slow, or they stop where they reach a rare coverage mark.
+//! Delays between steps that usually follow each other at once. Nodes apply the log late, some of their tasks are
+//! slow, or they freeze when they reach a rare coverage point.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -27,10 +27,10 @@ use crate::event::SimTime;
 use crate::plan::step_kinds::{AFTER_DECISION, BEFORE_SUBMIT};
 use crate::random_stream::RandomStream;
 
-/// A mark is rare until it was reached this often in the run.
+/// A coverage point is rare until it was reached this often in the run.
 const RARE_HITS_MAX: u64 = 3;
 
-/// The mark that a node reaches when it removes a part of its log.
+/// The coverage point that a node reaches when it removes a segment of its log.
 const LOG_REMOVAL_POINT: &str = "part_of_the_log_is_removed";
 
 /// Entries that come so soon after a late node has caught up with the log are applied without another delay.
@@ -53,7 +53,7 @@ struct TaskSlowdown {
     max_delay: Duration,
 }
 
-/// A stop at a rare mark.
+/// A freeze at a rare coverage point.
 #[derive(Clone, Copy)]
 struct CoverageFreeze {
     skip: u32,
@@ -78,11 +78,11 @@ struct DelayState {
     apply_lags: BTreeMap<u64, ApplyLag>,
     slowdowns: BTreeMap<u64, TaskSlowdown>,
     armed_freezes: Vec<CoverageFreeze>,
-    /// Nodes that are stopped at a mark. It is unknown between which steps they are.
+    /// Nodes that are frozen at a coverage point. It is unknown between which steps their other tasks are.
     frozen_at_point: BTreeSet<u64>,
 }
 
-/// All present delays. They have random numbers of their own, which are drawn only while there are delays.
+/// All current delays. They have random numbers of their own, which are drawn only while there are delays.
 pub struct DelayInjector {
     state: Mutex<DelayState>,
     random: Mutex<SimRandom>,
@@ -119,7 +119,7 @@ impl DelayInjector {
         *state = DelayState { frozen_at_point, ..DelayState::default() };
     }
 
-    /// Lets a node continue. Returns true if it was stopped at a mark.
+    /// Lets a node continue. Returns true if it was frozen at a coverage point.
     pub fn take_frozen_at_point(&self, node: u64) -> bool {
         self.state.lock().frozen_at_point.remove(&node)
     }
@@ -143,7 +143,8 @@ impl DelayInjector {
         }
     }
 
-    /// The stop that begins at a mark, if there is one. `hits`: how often the mark was reached.
+    /// The freeze that begins at a coverage point, if there is one. `hits`: how often the coverage point was
+    /// reached.
     fn take_due_freeze(&self, hits: u64) -> Option<CoverageFreeze> {
         let mut state = self.state.lock();
         let freeze = state.armed_freezes.first_mut().filter(|_| hits <= RARE_HITS_MAX)?;
@@ -164,7 +165,7 @@ impl SimWorld {
         self.delays.apply_late(node, until, by);
     }
 
-    /// For a while, one in so many steps of a node's tasks takes up to `by` longer.
+    /// For a while, one in this many steps of a node's tasks takes up to a given time longer.
     pub fn slow_down(&self, node: u64, one_in: u32, by: Duration, lasts: Duration) {
         let until = self.recorder.now() + lasts;
         let description = format!("one in {one_in} steps of node {node} takes up to {by:?} longer");
@@ -173,8 +174,8 @@ impl SimWorld {
     }
 }
 
-/// Makes nodes stop at marks. A task that reaches a mark may hold any lock. Therefore the rest runs outside the
-/// node.
+/// Makes nodes freeze at coverage points. A task that reaches a coverage point may hold any lock. Therefore the rest
+/// runs outside the node.
 pub fn install(world: &Arc<SimWorld>) {
     let weak = Arc::downgrade(world);
     coverage::set_hit_observer(Rc::new(move |name, hits| {

@@ -86,8 +86,8 @@ impl SimWorld {
         });
     }
 
-    /// Copies a node's directory now, and restores that copy after a while, as an administrator does who reverts a
-    /// machine to a snapshot.
+    /// Copies a node's data directory now, and restores that copy after a while, as an administrator does who
+    /// reverts a machine to a snapshot.
     pub fn restore_data_directory(self: &Arc<Self>, number: u64, after: Duration) {
         let backup = self.machine(number).back_up();
         self.run_after(after, move |world| {
@@ -102,7 +102,7 @@ impl SimWorld {
             world.recorder.record_fault(format!("node {number} gets its folder of {after:?} ago"));
             machine.restore(backup);
             machine.record_data_loss();
-            // The supervisor lives as long as the world.
+            // The supervisor exists as long as the world.
             let _ = world
                 .supervisor
                 .send(SupervisorTask::Start { node: number, after: Duration::from_millis(100) });
@@ -114,7 +114,7 @@ impl SimWorld {
         *self.power_cut_at_vote.lock() = Some((skip, down));
     }
 
-    /// Called when the node of the present task reports a saved vote.
+    /// Called when the node of the current task reports a saved vote.
     pub(super) fn on_vote_saved(self: &Arc<Self>) {
         let Some(number) = self.current_machine().map(|machine| machine.number) else { return };
         let mut armed = self.power_cut_at_vote.lock();
@@ -130,12 +130,12 @@ impl SimWorld {
         }
     }
 
-    /// Cuts a node's power shortly after it has begun to remove a part of its log.
+    /// Cuts a node's power shortly after it has begun to remove a segment of its log.
     pub fn arm_power_cut_at_removal(&self, skip: u32, after: Duration, down: Duration) {
         *self.power_cut_at_removal.lock() = Some((skip, after, down));
     }
 
-    /// Called when a node removes a part of its log.
+    /// Called when a node removes a segment of its log.
     pub(super) fn on_log_removal(self: &Arc<Self>, number: u64) {
         let mut armed = self.power_cut_at_removal.lock();
         match armed.take() {
@@ -151,7 +151,7 @@ impl SimWorld {
         }
     }
 
-    /// Records an event of the node on which the present task runs.
+    /// Records an event of the node on which the current task runs.
     pub(super) fn record_node_event(&self, event: impl FnOnce(NodeId) -> SimEvent) {
         if let Some(machine) = self.current_machine() {
             self.recorder.record(event(NodeId(machine.number)));

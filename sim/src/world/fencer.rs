@@ -1,4 +1,4 @@
-//! Simulates fencing. The fencer kills a process and waits until none of its operations is under way, as on one
+//! Simulates fencing. The fencer kills a process and waits until none of its operations is in flight, as on one
 //! host. Or it makes the storage refuse the process, which then continues as a zombie.
 
 use std::collections::BTreeSet;

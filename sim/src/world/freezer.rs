@@ -47,7 +47,7 @@ impl FreezerState {
 }
 
 impl NodeFreezer {
-    /// For a cluster with so many nodes.
+    /// For a cluster with this many nodes.
     pub fn new(nodes: u64) -> NodeFreezer {
         let minority = (nodes as usize).saturating_sub(1) / 2;
         NodeFreezer { frozen_max: minority.max(1), state: Mutex::default() }
@@ -55,7 +55,7 @@ impl NodeFreezer {
 
     /// Freezes a node. Returns false if too many others are frozen.
     pub fn try_freeze(&self, node: u64, now: SimTime) -> bool {
-        // A node that stops at a mark may hold this lock already.
+        // A node that freezes at a coverage point may hold this lock already.
         self.state.try_lock().is_some_and(|mut state| state.try_freeze(node, now, self.frozen_max))
     }
 
@@ -106,8 +106,8 @@ impl NodeFreezer {
         }
     }
 
-    /// True if the present act of `node` may have been allowed before the node was frozen at `gap`. A response
-    /// is sent in the same step of its task. An operation may call the storage several times.
+    /// True if the current action of `node` may have passed its check before the node was frozen at `gap`. A
+    /// response is sent in the same step of its task. An operation may call the storage several times.
     pub fn was_just_frozen_at(&self, node: u64, gap: Gap, now: SimTime) -> bool {
         let grace = if gap == Gap::GateToStorage { OPERATION_GRACE } else { Duration::ZERO };
         self.state.lock().resumed_at.get(&(node, gap)).is_some_and(|at| now <= *at + grace)
@@ -146,7 +146,7 @@ pub fn install(world: &Arc<SimWorld>) {
         if let Some(freeze) = world.freezer.on_gap(number, gap, now) {
             freeze_at_gap(&world, number, now, freeze);
             return Some(Box::pin(async move {
-                // From here on nothing of this node runs until it goes on.
+                // From here on, no task of this node runs until it is thawed.
                 tokio::task::yield_now().await;
                 record_resumed(&weak, number, Some(gap));
             }));

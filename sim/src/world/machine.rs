@@ -31,15 +31,15 @@ pub struct RunningIncarnation {
 struct MachineState {
     up: bool,
     boot_count: u64,
-    /// The present incarnation, once its process has joined.
+    /// The current incarnation, once its process has joined.
     running: Option<RunningIncarnation>,
     /// The last incarnation that joined.
     last_incarnation: Option<NodeIncarnation>,
     /// An incarnation that its storage refuses, and since when by this machine's clock.
     storage_fence: Option<(NodeIncarnation, Duration)>,
-    /// Raised when the present process is to end in order.
+    /// Raised when the current process is to stop gracefully.
     stop_signal: Arc<OnceSignal>,
-    /// After which time a process starts again that was asked to end.
+    /// Delay before a process that was asked to stop is started again.
     restart_delay: Duration,
     /// True if saved data of the node is gone from its disk.
     has_lost_data: bool,
@@ -204,7 +204,7 @@ impl SimMachine {
         }
     }
 
-    /// Asks the process to end in order. Returns false if there is none, or if it was asked before.
+    /// Asks the process to stop gracefully. Returns false if there is none, or if it was asked before.
     pub fn request_stop(&self, down: Duration) -> bool {
         let mut state = self.state.lock();
         let is_first_request = state.up && state.stop_signal.raise();
@@ -214,24 +214,24 @@ impl SimMachine {
         is_first_request
     }
 
-    /// The signal that asks the present process to end in order.
+    /// The signal that asks the current process to stop gracefully.
     pub fn stop_signal(&self) -> Arc<OnceSignal> {
         Arc::clone(&self.state.lock().stop_signal)
     }
 
-    /// After which time the process starts again, if it was asked to end.
+    /// Delay before the process is started again, if it was asked to stop.
     pub fn requested_restart_delay(&self) -> Option<Duration> {
         let state = self.state.lock();
         state.stop_signal.is_raised().then_some(state.restart_delay)
     }
 
-    /// Ends the process at once. Returns false if there was none. In a power loss, data that the last process left
-    /// unsynced is lost even then.
+    /// Kills the process. Returns false if there was none. In a power loss, data that the last process left unsynced
+    /// is lost even then.
     pub fn kill(&self, handle: &Handle, kind: CrashKind) -> bool {
         let mut state = self.state.lock();
         let was_up = std::mem::take(&mut state.up);
         state.running = None;
-        // On a machine without a process, a new data directory may be under way. It must not lose anything,
+        // On a machine without a process, a new data directory may be being created. It must not lose anything,
         // because it is created only once.
         let loses_unsynced_data =
             kind == CrashKind::PowerLoss && (was_up || !(state.has_lost_data || state.retired));
@@ -262,7 +262,7 @@ impl SimMachine {
         self.state.lock().running.clone()
     }
 
-    /// The present incarnation or the last one.
+    /// The current incarnation or the last one.
     pub fn last_incarnation(&self) -> Option<NodeIncarnation> {
         self.state.lock().last_incarnation
     }
@@ -301,15 +301,14 @@ impl SimMachine {
         }
     }
 
-    /// True if the storage refuses the present process.
+    /// True if the storage refuses the current process.
     pub fn is_fenced_by_storage(&self) -> bool {
         let state = self.state.lock();
         let current = state.running.as_ref().map(|current| current.incarnation);
         current.is_some() && state.storage_fence.map(|(incarnation, _)| incarnation) == current
     }
 
-    /// The present incarnation, if it has a node lease that it requested after its storage had begun to refuse
-    /// it.
+    /// The current incarnation, if it has a node lease that it requested after its storage had begun to refuse it.
     pub fn lease_renewed_after_fence(&self) -> Option<NodeIncarnation> {
         let state = self.state.lock();
         let current = state.running.as_ref()?;

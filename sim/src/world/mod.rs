@@ -66,10 +66,10 @@ pub struct SimWorld {
     pub mounts: MountTable,
     /// A power cut that waits for a saved vote: how many votes to skip, and how long it lasts.
     power_cut_at_vote: Mutex<Option<(u32, Duration)>>,
-    /// A power cut that waits until a node removes a part of its log: how many times to skip, how long after that, and how
-    /// long the cut lasts.
+    /// A power cut that waits until a node removes a segment of its log: how many times to skip, how long after
+    /// that, and how long the cut lasts.
     power_cut_at_removal: Mutex<Option<(u32, Duration, Duration)>>,
-    /// Present faults of disks, with the number of each kind. The fault ends with the last of them.
+    /// Current faults of disks, with the number of each kind. The fault ends with the last of them.
     active_disk_faults: Mutex<BTreeMap<(u64, DiskFaultKind), u32>>,
     /// Tasks for the supervisor.
     supervisor: mpsc::UnboundedSender<SupervisorTask>,
@@ -125,7 +125,7 @@ impl SimWorld {
         &self.machines[number as usize - 1]
     }
 
-    /// The machine on which the present task runs, if it runs on one.
+    /// The machine on which the current task runs, if it runs on one.
     pub fn current_machine(&self) -> Option<&SimMachine> {
         let id = madsim::plugin::node();
         self.machines.iter().find(|machine| machine.id() == id)
@@ -154,14 +154,14 @@ impl SimWorld {
         let _ = self.supervisor.send(SupervisorTask::Start { node: number, after: down });
     }
 
-    /// Records that the cluster gives up a node's process, if no fault of the plan is a reason for that.
+    /// Records that the cluster has lost a node's process, in plans whose faults do not justify that.
     fn record_node_loss(&self, number: u64, cause: &'static str) {
         if self.plan.only_stalls_storage() {
             self.recorder.record(SimEvent::NodeLostDuringStall { node: NodeId(number), cause });
         }
     }
 
-    /// Asks a node to end in order. It restarts after `down`.
+    /// Asks a node to stop gracefully. It restarts after `down`.
     pub fn stop_gracefully(&self, number: u64, down: Duration) {
         if self.machine(number).request_stop(down) {
             self.recorder.record_fault(format!("node {number} is asked to end in order"));
@@ -192,7 +192,7 @@ impl SimWorld {
         self.recorder.record(SimEvent::StoragePowerCut);
     }
 
-    /// Has a node hand leadership over, if it leads.
+    /// Transfers leadership away from a node, if it is the leader.
     pub fn hand_over(&self, number: u64) {
         if let Some(raft_node) = self.machine(number).raft_node() {
             self.recorder.record_fault(format!("node {number} hands leadership over"));
@@ -245,7 +245,7 @@ impl SimWorld {
         if let Some(since) = self.freezer.unfreeze(number) {
             self.machine(number).clock.resume();
             if self.delays.take_frozen_at_point(number) {
-                // The node may have been frozen just before an act that was already allowed.
+                // The node may have been frozen just before an action that had already passed its check.
                 let gaps = [Gap::GateToStorage, Gap::GateToReply];
                 gaps.into_iter()
                     .for_each(|gap| self.freezer.record_resumed_at_gap(number, gap, now));
@@ -285,7 +285,7 @@ impl SimWorld {
         let _ = self.supervisor.send(SupervisorTask::Spawn(Box::pin(work)));
     }
 
-    /// The present leader, if a node knows one.
+    /// The current leader, if a node knows one.
     pub async fn leader(&self) -> Option<u64> {
         for machine in &self.machines {
             if let Some(raft_node) = machine.raft_node()
@@ -298,7 +298,7 @@ impl SimWorld {
         None
     }
 
-    /// True if no operation of an incarnation is under way to the storage, and none can follow.
+    /// True if no operation of an incarnation is in flight to the storage, and none can follow.
     fn is_drained(&self, incarnation: NodeIncarnation) -> bool {
         let in_flight =
             |storage: &SimStorage| storage.control.in_flight(incarnation.node, incarnation.number);

@@ -79,7 +79,7 @@ pub fn peer_address(node: u64) -> String {
     format!("{}:{PEER_PORT}", node_ip(node))
 }
 
-/// Runs one process until it is killed or ends itself.
+/// Runs one process until it is killed or exits.
 pub async fn run(world: Arc<SimWorld>, number: u64) {
     let boot = world.machine(number).boot_count();
     let reason = match serve(&world, number, boot).await {
@@ -126,7 +126,7 @@ async fn serve(world: &Arc<SimWorld>, number: u64, boot: u64) -> Result<String, 
     let operations = node.gate.operation_count();
     let address = SocketAddr::new(node_ip(number), SMB_PORT);
     let server = ServingIncarnation::start(node.clone(), &peers, started.effects, &[address], None);
-    // The recorded seeds of planted bugs are those of runs without probes.
+    // Probes stay off because they would change the runs of the recorded seeds.
     if world.plan.planted.is_none() {
         tokio::spawn(storage_monitor::run(node.clone()));
     }
@@ -150,7 +150,7 @@ async fn serve(world: &Arc<SimWorld>, number: u64, boot: u64) -> Result<String, 
         () = stop_signal.wait() => true,
         () = node.storage_health.restart_required() => false,
     };
-    // The watchdog is a process of its own, and looks on.
+    // The watchdog is a separate process that only observes.
     tokio::select! {
         biased;
         kill_reason = watchdog_kill => Ok(kill_reason),

@@ -19,9 +19,9 @@ use crate::event::SimEvent;
 use crate::plan::SimFencingMode;
 use crate::recorder::{hash_of_bytes, hash_of_value};
 
-/// States are compared after one entry in so many. States that differ once stay different.
+/// States are compared after one entry in this many. States that differ once stay different.
 const COMPARE_ONE_IN: u64 = 16;
-/// Invariants are checked after one entry in so many.
+/// Invariants are checked after one entry in this many.
 const CHECK_ONE_IN: u64 = 4;
 
 /// Data for checks that run once per entry, on the first node that applies it.
@@ -253,7 +253,7 @@ fn record_incarnation_ends(
         let lease_status = world.machine(incarnation.node.0).lease_status(incarnation);
         let may_respond = lease_status.is_some_and(|lease| lease.permits_responses());
         if ended && !before.ended {
-            // A node that left has sealed its gate and answers nothing more.
+            // A node that left has sealed its gate and sends no more responses.
             let fenced = state.node(incarnation.node).is_some_and(|record| {
                 matches!(record.status, NodeStatus::Ended(IncarnationEnd::Fenced(_)))
             });

@@ -12,7 +12,7 @@ use super::{SimWorld, node};
 
 /// Interval between two requests for the state of the change.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
-/// Time limit for a response. A node that ends does not respond.
+/// Time limit for a reply. A node that exits does not reply.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(6);
 
 impl SimWorld {

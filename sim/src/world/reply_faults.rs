@@ -28,11 +28,11 @@ struct KindSlowdown {
     max_delay: Duration,
 }
 
-/// The faults that wait for their reply, and the kinds of steps that are slow at present.
+/// The faults that wait for their reply, and the kinds of steps that are slow now.
 pub struct ReplyFaultInjector {
     armed: Mutex<Vec<ReplyFault>>,
     slowdowns: Mutex<Vec<KindSlowdown>>,
-    /// Until when one in so many replies is lost.
+    /// Until when one in this many replies is lost.
     losses: Mutex<Option<ReplyLoss>>,
     /// Drawn from only while steps are slow, or replies are lost.
     random: Mutex<SimRandom>,
@@ -83,7 +83,7 @@ impl ReplyFaultInjector {
         Some((armed.remove(at), kind))
     }
 
-    /// How much longer a step takes because its kind is slow at present. Faults with a smaller modulus than `modulus_min`
+    /// How much longer a step takes because its kind is slow now. Faults with a smaller modulus than `modulus_min`
     /// do not count.
     fn delay(&self, step: &dyn Debug, modulus_min: u32, now: SimTime) -> Duration {
         let mut slow = self.slowdowns.lock();
@@ -115,7 +115,7 @@ fn maybe_lose_reply(world: &SimWorld) -> Option<PauseFuture> {
     is_lost.then(|| -> PauseFuture { Box::pin(std::future::ready(())) })
 }
 
-/// True if the number of a kind, divided by the second of `kinds`, leaves the first.
+/// True if `number` is selected by `kinds`, a pair of remainder and modulus.
 fn is_selected(number: u64, kinds: (u32, u32)) -> bool {
     number % u64::from(kinds.1.max(1)) == u64::from(kinds.0)
 }
@@ -131,7 +131,7 @@ impl SimWorld {
         self.reply_faults.slowdowns.lock().push(KindSlowdown { kinds, until, max_delay });
     }
 
-    /// For a while, one in so many replies from one node to another is lost.
+    /// For a while, one in this many replies from one node to another is lost.
     pub fn lose_replies(&self, one_in: u32, lasts: Duration) {
         let description = format!("one in {one_in} replies between nodes is lost for {lasts:?}");
         self.recorder.record_fault(description);
@@ -157,7 +157,7 @@ impl SimWorld {
     }
 }
 
-/// Begins the fault of this moment, if there is one. The task has to wait for what is returned.
+/// Starts the fault that is due at this step, if any. The task must await the returned future.
 pub fn pass(world: &Arc<SimWorld>, moment: &HookPoint<'_>) -> Option<PauseFuture> {
     let number = world.current_machine()?.number;
     let (reply, gap): (&dyn Debug, _) = match moment {

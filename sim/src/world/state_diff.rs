@@ -94,7 +94,7 @@ impl StateDiff {
     }
 
     fn session_events(&self, after: &ClusterState) -> Vec<SimEvent> {
-        // A life that gives its volumes up one after the other serves no new requests.
+        // An incarnation that is partially fenced serves no new requests.
         let served = |state: &ClusterState, session: SessionId| {
             let owner = state.session(session).map(|record| record.incarnation);
             owner.is_some_and(|owner| {
@@ -166,7 +166,7 @@ impl StateDiff {
                 } else if let Some(timer) = break_timer(lease)
                     && !was_notified
                 {
-                    // A node that had decided alone may have notified the client before the log knew the lease.
+                    // The holder of a delegation may have notified the client before the log knew the lease.
                     let earlier = timer
                         .deadline
                         .0

@@ -113,7 +113,7 @@ struct RecordingQueue {
     world: Weak<SimWorld>,
     /// Opens that had a file descriptor, with their generations.
     opened: Mutex<BTreeSet<(OpenId, u64)>>,
-    /// For operations that are not answered yet, by their numbers: the hosts from which they have recalled something.
+    /// For operations that have no reply yet, by their numbers: the hosts from which they have recalled something.
     recalls: Arc<Mutex<BTreeMap<u64, BTreeSet<NodeId>>>>,
     paths: Arc<StoragePaths>,
 }

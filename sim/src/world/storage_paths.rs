@@ -1,5 +1,5 @@
-//! Paths from nodes to a volume that are lost for a while. Operations on such a path time out. Some of them reach the
-//! storage, but no answer comes back.
+//! Paths from nodes to a volume that are lost for a while. Operations on such a path time out. Some of them reach
+//! the storage, but no reply comes back.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use crate::random_stream::RandomStream;
 pub struct PathLoss {
     /// The node that does not reach the volume; `None` for all nodes.
     pub node: Option<u64>,
-    /// How many of a hundred operations the storage carries out nevertheless.
+    /// Percentage of operations that the storage carries out nevertheless.
     pub carried_out_percent: u32,
     /// How long an operation waits for its error.
     pub timeout: Duration,
@@ -26,9 +26,9 @@ pub struct PathLoss {
 
 /// The paths from all nodes to one volume.
 pub struct StoragePaths {
-    /// Present losses, with their numbers.
+    /// Current losses, with their numbers.
     losses: Mutex<Vec<(u64, PathLoss)>>,
-    /// Operations whose answers were lost, until their issuers have the error.
+    /// Operations whose replys were lost, until their issuers have the error.
     lost_replies: Mutex<BTreeSet<u64>>,
     /// Drawn from only while a path is lost.
     random: Mutex<SimRandom>,
@@ -59,14 +59,14 @@ impl StoragePaths {
         loss.is_some_and(|loss| !self.random.lock().percent(loss.carried_out_percent))
     }
 
-    /// Loses the answer of an operation if its path is lost. Returns how long its issuer waits for the error.
+    /// Loses the reply of an operation if its path is lost. Returns how long its issuer waits for the error.
     pub fn maybe_lose_reply(&self, submitted: &SubmittedOperation) -> Option<Duration> {
         let loss = self.active_loss(submitted)?;
         self.lost_replies.lock().insert(submitted.number);
         Some(loss.timeout)
     }
 
-    /// True if the answer of the operation was lost. Forgets the operation.
+    /// True if the reply of the operation was lost. Forgets the operation.
     pub fn take_lost_reply(&self, submitted: &SubmittedOperation) -> bool {
         self.lost_replies.lock().remove(&submitted.number)
     }

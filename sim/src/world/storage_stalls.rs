@@ -1,5 +1,5 @@
-//! Storage calls that hang: because the storage stalls, or because they recall something from the cache of a host that does
-//! not answer.
+//! Storage calls that hang: because the storage stalls, or because they recall something from the cache of a host
+//! that does not answer.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -11,9 +11,9 @@ use tokio::time::sleep;
 use super::SimWorld;
 use crate::event::SimTime;
 
-/// Interval at which a hanging call checks whether it can go on.
+/// Interval at which a hanging call checks whether it can continue.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// How long the storage waits for a host without power before it goes on by itself. CephFS waits for a minute.
+/// How long the storage waits for a host without power before it continues by itself. CephFS waits for a minute.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Default)]
@@ -25,7 +25,7 @@ pub struct StorageStalls {
 }
 
 impl StorageStalls {
-    /// Lets all calls go on.
+    /// Lets all calls continue.
     pub fn clear(&self) {
         self.stalls.lock().clear();
         self.unresponsive_hosts.lock().clear();

@@ -26,7 +26,7 @@ pub enum SupervisorTask {
     },
     /// Any other task.
     Spawn(BoxFuture<'static, ()>),
-    /// Sent when a node has ended itself, for a new process.
+    /// Sent when a node has exited by itself, to start a new process.
     Restart {
         node: u64,
         boot: u64,
@@ -58,7 +58,7 @@ pub async fn run(world: Weak<SimWorld>, mut tasks: mpsc::UnboundedReceiver<Super
             SupervisorTask::Restart { node, boot, reason } => {
                 if world.machine(node).boot_count() == boot {
                     if world.machine(node).has_lost_data() {
-                        // The log of such a node tells its administrator not to start it again.
+                        // The log of such a node says that it must not be started again.
                         world.machine(node).set_retired(true);
                         world.replace_node(node);
                     }

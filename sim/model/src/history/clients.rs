@@ -64,7 +64,7 @@ impl ClientTracker {
     }
 
     /// The request for a command. None if it makes no sense now, and for logons, drops and cancellations. `server`
-    /// supplies the present names of files.
+    /// supplies the current names of files.
     pub fn operation_for(
         &self,
         client: HistoryClientId,
@@ -78,7 +78,7 @@ impl ClientTracker {
         match command {
             ClientCommand::LogOn { .. } | ClientCommand::Drop | ClientCommand::Cancel(_) => None,
             ClientCommand::LogOff => Some(ClientOperation::LogOff),
-            // [MS-SMB2] 3.3.5.8 does not say what becomes of a CREATE that is under way.
+            // [MS-SMB2] 3.3.5.8 does not say what becomes of a CREATE that is in flight.
             ClientCommand::DisconnectTree => {
                 let is_opening = |(sender, operation): &(HistoryClientId, ClientOperation)| {
                     *sender == client

@@ -1,7 +1,7 @@
 //! A history: a script for the clients of one server.
 //!
-//! A script does not depend on the server's answers. A command that makes no sense when its turn comes is skipped, for
-//! example one on a handle whose CREATE has failed. Any part of a history is therefore a history.
+//! A script does not depend on the server's responses. A command that makes no sense when its turn comes is skipped,
+//! for example one on a handle whose CREATE has failed. Any part of a history is therefore a history.
 
 mod clients;
 mod dialogue;

@@ -1,7 +1,7 @@
 //! The exhaustive search for an order of the server's steps that explains a whole sequence of events.
 //!
-//! The search is depth first, and visits each pair of an event and a state only once. Knowing the later events prunes it: the
-//! server cannot have sent a message that no client receives.
+//! The search is depth first, and visits each pair of an event and a state only once. Knowing the later events
+//! prunes it: the server cannot have sent a message that no client receives.
 
 use std::collections::BTreeSet;
 

@@ -1,8 +1,9 @@
 //! Decides whether the model can produce a sequence of events.
 //!
 //! The server takes steps only when a message demands them, because each step that was possible earlier is still
-//! possible then. While a history is played, a [`LinearizabilityJudge`] follows a few likely states. One of them is proof enough that
-//! the events are right. If none is left, [`LinearizabilityJudge::search_exhaustively`] searches all, and only that can find a violation.
+//! possible then. While a history is played, a [`LinearizabilityJudge`] follows a few likely states. One of them is
+//! proof enough that the events are right. If none is left, [`LinearizabilityJudge::search_exhaustively`] searches
+//! all, and only that can find a violation.
 
 mod exhaustive;
 
@@ -67,7 +68,7 @@ impl LinearizabilityJudge {
         Ok(LinearizabilityJudge { tolerances, states })
     }
 
-    /// Takes the next event. False, and nothing changes, if no likely state leads to it.
+    /// Processes the next event. False, and nothing changes, if no likely state leads to it.
     pub fn observe(&mut self, event: &HistoryEvent) -> bool {
         self.advance(|model| state_after(model, event), |model| can_follow(model, event))
     }

@@ -267,8 +267,8 @@ impl ModelStep<'_> {
         Ok(CreateAction::Opened)
     }
 
-    /// A note to [MS-SMB2] 3.3.5.9: where an open on a continuously available share excludes writers, a client that does
-    /// not ask for write access may get the file as it is.
+    /// A note to [MS-SMB2] 3.3.5.9: where an open on a continuously available share excludes writers, a client that
+    /// does not ask for write access may get the file as it is.
     fn opens_instead_of_overwriting(&mut self, mode: ShareMode) -> bool {
         let excludes_writers = |open: &Open| {
             open.stream == mode.stream

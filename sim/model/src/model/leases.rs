@@ -96,7 +96,7 @@ impl ServerModel {
         self.leases.values().any(|lease| lease.breaking.is_some())
     }
 
-    /// Takes everything beyond `limit` from a lease.
+    /// Breaks a lease down to `limit`.
     pub(super) fn limit_lease(&mut self, id: ModelLeaseId, limit: LeaseState) {
         let lease = self.lease_mut(id);
         if let Some(breaking) = &mut lease.breaking {
@@ -209,7 +209,7 @@ impl ServerModel {
 }
 
 impl ModelStep<'_> {
-    /// Takes everything beyond `limit` from the leases of a stream, except `own`.
+    /// Breaks the leases of a stream down to `limit`, except `own`.
     pub fn break_leases(
         &mut self,
         stream: StreamId,
@@ -276,7 +276,7 @@ impl ModelStep<'_> {
         self.break_each(&oplocks, limit, BreakWait::ForAll)
     }
 
-    /// Asks the clients of these opens to close them if they only cache them, and waits for their answers.
+    /// Asks the clients of these opens to close them if they only cache them, and waits for their responses.
     pub fn break_handles(
         &mut self,
         opens: &[HistoryHandleId],

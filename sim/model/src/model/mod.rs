@@ -107,7 +107,7 @@ enum ServerAction {
     Expire(HistoryHandleId),
     /// Lose what an open has written and not flushed.
     LoseWrites(HistoryHandleId),
-    /// Take from a lease what is beyond this state.
+    /// Break a lease down to this state.
     Break(ModelLeaseId, LeaseState),
 }
 
@@ -118,7 +118,7 @@ enum ActionObligation {
 }
 
 impl ServerModel {
-    /// Takes a request, without serving it.
+    /// Accepts a request, without serving it.
     pub fn submit(
         &mut self,
         client: HistoryClientId,
@@ -142,7 +142,7 @@ impl ServerModel {
         );
     }
 
-    /// Takes a CANCEL ([MS-SMB2] 3.3.5.16).
+    /// Accepts a CANCEL ([MS-SMB2] 3.3.5.16).
     pub fn cancel(&mut self, id: HistoryRequestId) {
         if let Some(request) = self.requests.get_mut(&id) {
             request.status = RequestStatus::Cancelled;
@@ -202,8 +202,8 @@ impl ServerModel {
         }
     }
 
-    /// True if the step from this state to `next` has changed nothing that another request could notice, and its request
-    /// could not change anything later either.
+    /// True if the step from this state to `next` has changed nothing that another request could notice, and its
+    /// request could not change anything later either.
     pub fn has_only_observed(&self, next: &ServerModel) -> bool {
         let is_harmless =
             |(id, request): (&HistoryRequestId, &PendingRequest)| match next.requests.get(id) {

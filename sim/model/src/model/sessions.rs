@@ -62,7 +62,7 @@ impl ServerModel {
         }
     }
 
-    /// Takes the end of a client's connection.
+    /// Processes the end of a client's connection.
     pub fn disconnect(&mut self, client: HistoryClientId) {
         let ending = match self.sessions.get(&client).map(|session| session.phase) {
             Some(SessionPhase::SessionEnding(ending))
@@ -131,7 +131,7 @@ impl ServerModel {
             other.lease == open.lease
                 && (other.is_connected || other.durability == ModelDurability::Persistent)
         };
-        // [MS-SMB2] 3.3.4.7: a durable open gives way if its client cannot be told of a break.
+        // [MS-SMB2] 3.3.4.7: a durable open is closed if its client cannot be notified of a break.
         let is_notified = open
             .lease
             .and_then(|id| self.leases[&id].notification)

@@ -180,7 +180,7 @@ impl ModelStep<'_> {
 }
 
 impl ServerModel {
-    /// The present path of an open. None if it is closed, or its file has no name.
+    /// The current path of an open. None if it is closed, or its file has no name.
     pub fn path_of(&self, handle: HistoryHandleId) -> Option<ModelPath> {
         let open = self.opens.get(&handle)?;
         let path = self.tree.path_from(ROOT, &self.tree.links[&open.link])?;

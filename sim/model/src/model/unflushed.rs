@@ -1,5 +1,6 @@
-//! Writes that are only in the cache of a host. [MS-FSA] 2.1.5.7 and [MS-SMB2] 3.3.5.13 make data stable only at a FLUSH or
-//! with write-through. Holdfast also does at a CLOSE, and for every write to a continuously available share.
+//! Writes that are only in the cache of a host. [MS-FSA] 2.1.5.7 and [MS-SMB2] 3.3.5.13 make data stable only at a
+//! FLUSH or with write-through. Holdfast also does at a CLOSE, and for every write to a continuously available
+//! share.
 //!
 //! A client must learn of a loss: an open that has lost writes cannot be reconnected.
 

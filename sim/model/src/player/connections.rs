@@ -72,7 +72,7 @@ struct ClientSession {
 pub(super) struct ClientConnections<'a> {
     target: &'a TargetServer,
     codec: WireCodec,
-    /// The present session of each client, by the number of its connection.
+    /// The current session of each client, by the number of its connection.
     sessions: BTreeMap<u32, ClientSession>,
     /// Connections that clients have left without notice. They stay open until the history ends.
     abandoned: Vec<LoggedOnConnection>,
@@ -129,7 +129,7 @@ impl<'a> ClientConnections<'a> {
         self.sessions.retain(|_, session| session.client != client);
     }
 
-    /// Sends an operation. If that fails, the end of the connection follows as an incident.
+    /// Sends an operation. If that fails, the end of the connection follows as an event.
     pub async fn send(
         &mut self,
         client: HistoryClientId,
@@ -183,7 +183,7 @@ impl<'a> ClientConnections<'a> {
         })
     }
 
-    /// Waits for the next incident on a connection that a client still uses. Nothing is lost if the wait is cancelled.
+    /// Waits for the next event on a connection that a client still uses. Nothing is lost if the wait is cancelled.
     pub async fn next_event(&mut self) -> ConnectionEvent {
         loop {
             let (connection, arrival) =

@@ -253,7 +253,7 @@ impl HistoryPlayer<'_> {
         ));
     }
 
-    /// Takes messages until the server owes none.
+    /// Receives messages until the server owes none.
     async fn settle(&mut self) {
         let limits = self.target.timeouts;
         while !self.is_decided() {
@@ -301,8 +301,8 @@ impl HistoryPlayer<'_> {
         self.next_event_before(started_at + limits.response).await
     }
 
-    /// Decides whether an anomaly is a violation. It may be none: the judge has followed only likely states, messages
-    /// may be under way, and connections may have failed.
+    /// Decides whether a suspected violation is a violation. It may be none: the judge has followed only likely
+    /// states, messages may be in flight, and connections may have failed.
     async fn examine_anomaly(&mut self) {
         let limits = self.target.timeouts;
         let mut review = self.review_when_quiet(limits.grace * 4).await;
@@ -438,7 +438,7 @@ impl HistoryPlayer<'_> {
     }
 }
 
-/// True if a status says that the node cannot serve the client, and not what has become of the request.
+/// True if a status says that the node cannot serve the client, and not the outcome of the request.
 fn is_failure(status: NtStatus) -> bool {
     status.is_session_gone() || status.is_not_now() && status != NtStatus::FILE_NOT_AVAILABLE
 }

@@ -47,7 +47,7 @@ pub(super) fn decode(message: &RawResponse) -> Result<Response, BadMessage> {
 }
 
 impl WireCodec {
-    /// The reply to an operation, from the final responses to its requests.
+    /// The model's response to an operation, from the final responses to its requests.
     pub fn decode_response(
         &mut self,
         client: HistoryClientId,

@@ -54,14 +54,14 @@ pub(super) enum SuspectedViolation {
 enum TranscriptLine {
     Step(HistoryStep),
     Event(HistoryEvent),
-    /// The place of the anomaly.
+    /// The position of the suspected violation.
     SuspectedViolation,
 }
 
 pub(super) struct HistoryTranscript {
     tolerances: ModelTolerances,
     lines: Vec<TranscriptLine>,
-    /// The judge after all events, or after the last one before `anomaly`.
+    /// The judge after all events, or after the last one before the suspected violation.
     pub judge: LinearizabilityJudge,
     anomaly: Option<SuspectedViolation>,
 }
@@ -93,7 +93,7 @@ impl HistoryTranscript {
         }
     }
 
-    /// Keeps the first anomaly, unless a later one is certainly a violation.
+    /// Keeps the first suspected violation, unless a later one is certainly a violation.
     pub fn add_anomaly(&mut self, anomaly: SuspectedViolation) {
         if let (None, _)
         | (
@@ -134,7 +134,8 @@ impl HistoryTranscript {
         }
     }
 
-    /// Judges all events again, assuming that the server has sent everything. If they are right, the anomaly is gone.
+    /// Judges all events again, assuming that the server has sent everything. If they are right, the suspicion is
+    /// gone.
     pub fn review(&mut self, states_max: usize) -> Result<(), JudgeRejection> {
         if matches!(self.anomaly, Some(SuspectedViolation::Protocol(_))) {
             return Err(JudgeRejection::Impossible);
@@ -149,7 +150,7 @@ impl HistoryTranscript {
         Ok(())
     }
 
-    /// The number of responses before any anomaly.
+    /// The number of responses before any suspected violation.
     pub fn judged_operations(&self) -> usize {
         let is_response = |line: &&TranscriptLine| {
             matches!(
@@ -172,7 +173,7 @@ impl HistoryTranscript {
         self.lines.iter().filter_map(event).collect()
     }
 
-    /// The anomaly as a violation, once a review has confirmed it.
+    /// The suspicion as a violation, once a review has confirmed it.
     pub fn violation(&self, block_size: u32) -> Option<HistoryViolation> {
         let anomaly = self.anomaly.as_ref()?;
         let mut printer = DialoguePrinter {

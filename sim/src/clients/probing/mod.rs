@@ -1,8 +1,9 @@
-//! A client with sessions on two nodes. It changes a file of its own through one node, and tests at once whether the other
-//! one knows of that. Each node may decide alone in the file's directory, or may lag behind the log.
+//! A client with sessions on two nodes. It changes a file of its own through one node, and tests at once whether the
+//! other node sees the change. Either node may hold a delegation of the file's directory, or may lag behind the log.
 //!
-//! Most probes use a share that is not continuously available. Only there does a node create and rename files alone, and
-//! record durable opens late. Faults go on meanwhile, so an answer is judged only if the first node has outlived it.
+//! Most probes use a share that is not continuously available. Only there does the holder of a delegation create and
+//! rename files without the log, and record durable opens lazily. Faults continue meanwhile, so a response is
+//! checked only if the first node has outlived it.
 
 mod prober;
 
@@ -26,7 +27,7 @@ use super::{ordinary_share_of, random_guid, share_of};
 use crate::event::{ClientEvent, Stamp};
 use prober::{ProbeInterruption, ProbeSession, existing_file_request};
 
-/// Longest pause in which a node may ask to decide alone, or may record a durable open, in milliseconds.
+/// Longest pause in which a node may request a delegation, or may record a durable open, in milliseconds.
 const IDLE_MILLIS_MAX: u64 = 120;
 /// Longest pause between two probes, in milliseconds.
 const THINK_MILLIS_MAX: u64 = 800;
@@ -86,7 +87,7 @@ impl SimClient {
         let dir = format!("probe-{}-{}", self.id.0, self.name_counter);
         let name = format!("{dir}\\file");
         first.open_and_close(directory_request(&dir)).await?;
-        // A node asks for a directory at its second use.
+        // A node requests the delegation of a directory when it is used for the second time.
         for _ in 0..2 {
             first.open_and_close(file_request(&name)).await?;
         }
@@ -119,8 +120,8 @@ impl SimClient {
         sleep(Duration::from_millis(self.extra_random.below(IDLE_MILLIS_MAX))).await;
     }
 
-    /// Opens a file durably, writes and locks it, loses the connection, and asks the other node for the open. The open and its lock
-    /// are there as long as the first node lives, whether it had recorded them or not.
+    /// Opens a file durably, writes and locks it, loses the connection, and asks the other node for the open. The
+    /// open and its lock must exist as long as the first node runs, whether it had recorded them or not.
     async fn probe_durable_open(
         &mut self,
         probe: TwoNodeProbe,
@@ -142,7 +143,7 @@ impl SimClient {
         let opened = holder.create(durable).await?;
         let file_id = opened.file_id;
         let durability = opened.contexts.durable_v2.ok_or(ProbeInterruption)?;
-        // Zeros, because checkers take other data for a write that they were not told of.
+        // Zeros, because checkers would report any other data as a write that was never recorded.
         holder
             .require_success(WriteRequest {
                 file_id,
@@ -152,7 +153,7 @@ impl SimClient {
             .await?;
         holder.require_success(lock_request(file_id, LockFlags::EXCLUSIVE_LOCK)).await?;
         if self.extra_random.percent(50) {
-            // The connection ends while the file is being renamed, so that no answer is expected.
+            // The connection ends while the file is being renamed, so that no response is expected.
             let to = format!("{}\\renamed", probe.dir);
             let rename = holder.try_set_name(file_id, FileInformationClass::RENAME, &to);
             let _ =
@@ -178,7 +179,7 @@ impl SimClient {
                 Ok(is_lost.then(|| format!("{} is given back without its lock", probe.name)))
             }
             (NtStatus::OBJECT_NAME_NOT_FOUND, _) => {
-                // The clocks of nodes differ by less than a hundredth.
+                // The clocks of nodes differ by less than 1%.
                 let is_in_time = started_at.elapsed()
                     < Duration::from_millis(durability.timeout.into()).mul_f64(0.98);
                 probe.first.open_and_close(existing_file_request(&probe.name)).await?;
@@ -192,7 +193,8 @@ impl SimClient {
 }
 
 impl TwoNodeProbe {
-    /// Marks the file for deletion and takes that back, twice. Its attributes can be read only while there is no mark.
+    /// Sets and clears the file's delete-pending flag, twice. Its attributes can be read only while the flag is
+    /// clear.
     async fn deletion(self) -> ProbeResult {
         let TwoNodeProbe { first, second, name, .. } = self;
         let handle = first
@@ -268,8 +270,8 @@ impl TwoNodeProbe {
         Ok(is_opened.then(|| format!("{name} is opened during a rename although it is not shared")))
     }
 
-    /// Renames the file over another one, which is opened unshared while the rename waits for a cached handle. The rename
-    /// must fail then.
+    /// Renames the file over another one, which is opened unshared while the rename waits for a cached handle. The
+    /// rename must fail then.
     async fn replacement(self, lease_key: LeaseKey, offset: Duration) -> ProbeResult {
         let TwoNodeProbe { first, dir, name, .. } = self;
         let target = format!("{dir}\\target");
@@ -304,8 +306,8 @@ impl TwoNodeProbe {
         Ok(is_unbroken.then(|| format!("the lease of {dir} survives the creation of a file")))
     }
 
-    /// Renames the directory back and forth while the same node opens the file, each time later. A directory with an open
-    /// file does not move.
+    /// Renames the directory back and forth while the same node opens the file, each time later. A directory with an
+    /// open file does not move.
     async fn directory_rename(self, offset: Duration) -> ProbeResult {
         let TwoNodeProbe { first, mut dir, .. } = self;
         let handle = first.open(movable(&dir)).await?;

@@ -1,4 +1,4 @@
-//! A session on one node, during the faults. Any request may stay without a result.
+//! A session on one node, during the faults. Any request may get no response.
 
 use holdfast_client::{NoResponse, ResponseTimeouts, SmbConnection};
 use holdfast_proto::NtStatus;
@@ -42,7 +42,7 @@ impl ProbeSession {
         self.channel.connection.request(&request.into(), self.channel.envelope, self.timeouts).await
     }
 
-    /// Sends a request without whose success the probe cannot go on.
+    /// Sends a request without whose success the probe cannot continue.
     pub async fn require_success(
         &self,
         request: impl Into<Request>,

@@ -246,7 +246,7 @@ impl HistoryGenerator<'_> {
         Some(ClientCommand::Open(handle, request))
     }
 
-    /// A path that a waiting request has examined, and that may be out of date when the request goes on.
+    /// A path that a waiting request has examined, and that may be out of date when the request continues.
     fn contested_path(&mut self) -> Option<ModelPath> {
         let paths = self.clients.requests.values().filter_map(|(_, operation)| match operation {
             ClientOperation::Open(_, request) => Some(request.path.clone()),
