@@ -54,10 +54,18 @@ impl fmt::Display for CoverageSummary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let all = match find_coverage_points() {
             Ok(all) => all,
-            Err(error) => return writeln!(f, "the marks cannot be read off the sources: {error}"),
+            Err(error) => {
+                return writeln!(f, "cannot find the coverage points in the sources: {error}");
+            }
         };
         let unreached = self.unreached(&all);
-        writeln!(f, "{} of {} marks met in {} runs", self.reached.len(), all.len(), self.runs)?;
+        writeln!(
+            f,
+            "{} of {} coverage points reached in {} runs",
+            self.reached.len(),
+            all.len(),
+            self.runs
+        )?;
         for (name, runs, times) in self.rarest() {
             writeln!(f, "  rarely: {name}, {times} times in {runs} runs")?;
         }
@@ -90,7 +98,7 @@ pub fn find_coverage_points() -> io::Result<CoverageLocations> {
             let location = format!("{relative_path}:{line}");
             if let Some(other) = found.insert(name.to_owned(), location.clone()) {
                 return Err(io::Error::other(format!(
-                    "{name} stands at {other} and at {location}"
+                    "{name} is defined at {other} and at {location}"
                 )));
             }
         }
@@ -130,7 +138,7 @@ mod tests {
     #[test]
     fn every_mark_has_a_name_of_its_own() {
         let all = find_coverage_points().expect("readable sources");
-        assert!(all.len() >= 80, "{} marks", all.len());
+        assert!(all.len() >= 80, "{} coverage points", all.len());
         let is_plain = |name: &String| name.bytes().all(|b| b.is_ascii_lowercase() || b == b'_');
         assert!(all.keys().all(is_plain), "{all:?}");
     }

@@ -66,7 +66,7 @@ impl Checker for BreakTimeoutChecker {
                 if since_notified.is_none_or(|since_notified| since_notified < *timeout) =>
             {
                 Err(PropertyViolation(format!(
-                    "the break of {key:?} timed out {since_notified:?} after its client was told"
+                    "the break of {key:?} timed out {since_notified:?} after its client was notified"
                 )))
             }
             BreakOutcome::TimedOut { .. } => {

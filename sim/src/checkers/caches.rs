@@ -148,7 +148,7 @@ impl CacheCoherenceChecker {
         match cache.missed_change.take_if(|(at, _)| *at < sent) {
             Some((at, description)) => Err(PropertyViolation(format!(
                 "{:?} may cache under the lease {key} since {:?}, and was not notified of {description}, \
-                 which was answered at {at:?}",
+                 which was acknowledged at {at:?}",
                 cache.client,
                 cache.caching_since.unwrap_or_default()
             ))),

@@ -72,7 +72,7 @@ impl FalseConflictChecker {
         {
             true => Ok(()),
             false => Err(PropertyViolation(format!(
-                "{handle:?} was kept out of {block:?}, asked for at {sent:?}, by a lock that nobody has"
+                "{handle:?} got a lock conflict on {block:?}, requested at {sent:?}, but nobody holds a lock"
             ))),
         }
     }

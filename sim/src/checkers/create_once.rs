@@ -19,7 +19,7 @@ type DirectoryEntryName = (FileKey, String);
 impl CreateOnceChecker {
     fn on_created(&mut self, file: Option<FileKey>, name: DirectoryEntryName) -> CheckResult {
         match self.names.insert(name.clone(), file) {
-            Some(_) => Err(PropertyViolation(format!("{} was put in place twice", name.1))),
+            Some(_) => Err(PropertyViolation(format!("{} was created twice", name.1))),
             None => Ok(()),
         }
     }

@@ -56,7 +56,7 @@ impl Checker for LeaseEpochChecker {
         }
         if epoch < highest {
             return Err(PropertyViolation(format!(
-                "the lease {key} is told with epoch {epoch} after {highest}"
+                "the lease {key} is sent with epoch {epoch} after {highest}"
             )));
         }
         self.highest_epochs.insert(*key, (epoch, is_break));

@@ -46,7 +46,7 @@ impl Checker for FencedNodeChecker {
                 self.ended.insert(*incarnation, unproven.clone());
                 match may_respond {
                     true => Err(PropertyViolation(format!(
-                        "{incarnation:?} has ended, and its node lease lets it answer"
+                        "{incarnation:?} has ended, and its node lease lets it respond"
                     ))),
                     false => Ok(()),
                 }
@@ -58,7 +58,7 @@ impl Checker for FencedNodeChecker {
                 self.fenced_volumes.insert((*incarnation, *volume));
                 match may_respond {
                     true => Err(PropertyViolation(format!(
-                        "{incarnation:?} is doomed, and its node lease lets it answer"
+                        "{incarnation:?} is fenced on a volume, and its node lease lets it respond"
                     ))),
                     false => Ok(()),
                 }
@@ -67,7 +67,7 @@ impl Checker for FencedNodeChecker {
                 if self.ended.contains_key(incarnation) =>
             {
                 Err(PropertyViolation(format!(
-                    "{incarnation:?} answered with success after its end"
+                    "{incarnation:?} responded with success after its end"
                 )))
             }
             SimEvent::StorageApplied { issuer, op: RecordedStorageOp::Lookup, .. }

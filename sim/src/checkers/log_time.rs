@@ -47,7 +47,7 @@ impl Checker for LogTimeChecker {
         let allowed = elapsed + elapsed * CLOCK_SKEW_PER_MILLE / 1000 + Duration::from_millis(500);
         match *log - baseline_log > allowed {
             true => Err(PropertyViolation(format!(
-                "{:?} passed in the log and {elapsed:?} in truth",
+                "{:?} passed in the log and {elapsed:?} in real time",
                 *log - baseline_log
             ))),
             false => Ok(()),

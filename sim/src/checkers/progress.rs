@@ -58,7 +58,7 @@ impl Checker for ProgressChecker {
         let has_worked = !self.client_results.is_empty() && self.opens > 0 && self.writes > 0;
         if !has_worked && self.histories == 0 {
             return Err(PropertyViolation(format!(
-                "{} clients came to an end, with {} opens and {} writes",
+                "{} clients ended, with {} opens and {} writes",
                 self.client_results.len(),
                 self.opens,
                 self.writes

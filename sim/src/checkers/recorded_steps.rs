@@ -30,7 +30,7 @@ impl Checker for DutyOutcomeChecker {
                 self.applied_steps.retain(|op| op != step);
                 if !done && self.applied_steps.len() < before {
                     return Err(PropertyViolation(format!(
-                        "{step:?} has failed, says the log, but was carried out"
+                        "{step:?} is recorded as failed in the log, but was carried out"
                     )));
                 }
             }

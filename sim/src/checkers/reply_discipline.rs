@@ -18,7 +18,7 @@ impl Checker for ResponseLeaseChecker {
             {
                 let reason = if *fenced { "knows that it is fenced" } else { "has no node lease" };
                 Err(PropertyViolation(format!(
-                    "{incarnation:?} answered with success although it {reason}"
+                    "{incarnation:?} responded with success although it {reason}"
                 )))
             }
             _ => Ok(()),

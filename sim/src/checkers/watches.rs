@@ -43,7 +43,7 @@ impl ChangeNotifyChecker {
             let before = creations.iter().filter(is_before).count();
             if watch.notification_counts.get(other).copied().unwrap_or(0) < before {
                 return Err(PropertyViolation(format!(
-                    "{handle:?} watches since {:?} and is told of {path}, asked for at {:?}, but was \
+                    "{handle:?} watches since {:?} and is notified of {path}, requested at {:?}, but was \
                      not of {other}, which had been there before",
                     watch.since, creation.invoked_at
                 )));

@@ -63,7 +63,7 @@ impl ClientChannel {
             let opcode = request.opcode();
             let waited = started_at.elapsed();
             let description =
-                format!("{opcode:?} is not answered for {waited:?} although all nodes are well");
+                format!("{opcode:?} is not answered for {waited:?} although all nodes are healthy");
             self.connection.record(ClientEvent::BadResponse { description });
         }
         response

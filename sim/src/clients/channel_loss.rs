@@ -81,7 +81,7 @@ async fn lose_channel(
         match response? {
             NtStatus::SUCCESS => {}
             status => {
-                let description = format!("a WRITE after a lost channel is answered by {status}");
+                let description = format!("a WRITE after a lost channel gets the status {status}");
                 return Ok(Some(description));
             }
         }

@@ -41,7 +41,7 @@ impl SimClient {
         let watch_status = watch_and_close(channel, &dir).await?;
         if let Some(status) = watch_status.filter(|status| *status != NtStatus::NOTIFY_CLEANUP) {
             return Ok(Err(PropertyViolation(format!(
-                "a watch of a closed directory is answered by {status}"
+                "a watch of a closed directory gets the status {status}"
             ))));
         }
         let name = format!("{dir}\\file");

@@ -96,7 +96,7 @@ impl SimClient {
                     // The status is temporary: the write may still take effect.
                     sent_before = true;
                     if !status.is_not_now() {
-                        let description = format!("a WRITE is answered by {status}");
+                        let description = format!("a WRITE gets the status {status}");
                         self.record(ClientEvent::BadResponse { description });
                     }
                     // A repeated write needs a higher ChannelSequence, and therefore a new connection.
@@ -156,7 +156,7 @@ impl SimClient {
                 Ok((status, _)) if is_open_gone(status) => return self.on_handle_lost(id, status),
                 Ok((status, _)) => {
                     if !status.is_not_now() {
-                        let description = format!("a READ is answered by {status}");
+                        let description = format!("a READ gets the status {status}");
                         self.record(ClientEvent::BadResponse { description });
                     }
                     None
@@ -284,8 +284,7 @@ impl SimClient {
                 Ok((status, _)) if status.is_not_now() => {}
                 // The client held the lock when it sent the request. Even a repeated request must succeed.
                 Ok((NtStatus::RANGE_NOT_LOCKED, _)) if action == LockAction::Unlock => {
-                    let description =
-                        format!("a lock of {block:?} is gone before it was given back");
+                    let description = format!("a lock of {block:?} is gone before it was unlocked");
                     return self.record(ClientEvent::BadResponse { description });
                 }
                 // The request was refused or cancelled. Its outcome is known.

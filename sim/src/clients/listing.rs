@@ -86,7 +86,7 @@ impl SimClient {
                 }
                 Ok((status, _)) if is_open_gone(status) => return self.on_handle_lost(id, status),
                 Ok((status, _)) if !status.is_not_now() => {
-                    let description = format!("a listing is answered by {status}");
+                    let description = format!("a listing gets the status {status}");
                     return self.record(ClientEvent::BadResponse { description });
                 }
                 Ok(_) | Err(_) => {}

@@ -93,7 +93,7 @@ impl SimClient {
                     return None;
                 }
                 Ok((status, _)) => {
-                    let description = format!("a part of a listing is answered by {status}");
+                    let description = format!("a part of a listing gets the status {status}");
                     self.record(ClientEvent::BadResponse { description });
                     return None;
                 }

@@ -74,7 +74,7 @@ impl SimClient {
                 (status, _) if status.is_not_now() => return Err(NoResponse),
                 (status, _) => {
                     if !is_open_gone(status) {
-                        let description = format!("a handle is not given back: {status}");
+                        let description = format!("a handle cannot be reclaimed: {status}");
                         self.record(ClientEvent::BadResponse { description });
                     }
                     self.on_handle_lost(id, status);

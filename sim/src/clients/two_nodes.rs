@@ -86,9 +86,7 @@ async fn test_lock_cancellation(
     let (Ok(first), Ok(second)) =
         (channel.open(file_request(name)).await?, channel.open(file_request(name)).await?)
     else {
-        return Ok(Err(PropertyViolation(format!(
-            "{name} is refused to a client that has it alone"
-        ))));
+        return Ok(Err(PropertyViolation(format!("{name} is refused to its only user"))));
     };
     let remote_open = async {
         sleep(other_opens_after).await;
@@ -128,9 +126,7 @@ async fn test_break_timeout(
 ) -> Result<CheckResult, NoResponse> {
     let name = leased.name.clone();
     let Ok(holder) = channel.open(leased).await? else {
-        return Ok(Err(PropertyViolation(format!(
-            "{name} is refused to a client that has it alone"
-        ))));
+        return Ok(Err(PropertyViolation(format!("{name} is refused to its only user"))));
     };
     let started_at = Instant::now();
     let remote_open = async {
@@ -153,7 +149,7 @@ async fn test_break_timeout(
         ))),
         // The clocks of nodes differ by less than 1%.
         true if waited < break_timeout.mul_f64(0.98) => Err(PropertyViolation(format!(
-            "a lease of {name} ended {waited:?} after it was to be given back"
+            "a lease of {name} ended {waited:?} after its break began"
         ))),
         true => Ok(()),
     })

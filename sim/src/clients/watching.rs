@@ -75,7 +75,7 @@ impl SimClient {
                     WatchResult::Changes(_) => {}
                     WatchResult::NoChange => {
                         let description = format!(
-                            "a watch is told nothing of {path} for {NOTIFICATION_TIMEOUT:?}"
+                            "a watch is not notified of {path} for {NOTIFICATION_TIMEOUT:?}"
                         );
                         return self.record(ClientEvent::BadResponse { description });
                     }
@@ -127,7 +127,7 @@ impl SimClient {
             Ok((status, _)) if status.is_not_now() => self.pause_before_retry().await,
             Ok((NtStatus::NOTIFY_CLEANUP, _)) | Err(_) => return WatchResult::Inconclusive,
             Ok((status, _)) => {
-                let description = format!("a watch is answered by {status}");
+                let description = format!("a watch gets the status {status}");
                 self.record(ClientEvent::BadResponse { description });
                 return WatchResult::Inconclusive;
             }

@@ -105,7 +105,7 @@ pub struct SweepArgs {
     #[arg(long, requires = "resume")]
     pub any_build: bool,
     /// Record the plan of each seed that fails in this directory, for "replay"
-    #[arg(long, value_name = "FOLDER")]
+    #[arg(long, value_name = "DIRECTORY")]
     pub keep: Option<PathBuf>,
 }
 

@@ -38,7 +38,7 @@ pub fn run(worker: &WorkerProgram, plan: &Plan) -> anyhow::Result<u8> {
     let mut packages: Vec<_> = packages.into_iter().collect();
     packages.sort_by(|(_, a), (_, b)| b.total_cmp(a));
     let cpu_millis = outcome.report.cpu_millis;
-    println!("{cpu_millis} ms of a processor for {} simulated ms", outcome.report.simulated_millis);
+    println!("{cpu_millis} ms of CPU time for {} simulated ms", outcome.report.simulated_millis);
     for (name, percent) in packages.iter().filter(|(_, percent)| *percent >= PERCENT_MIN) {
         println!("{percent:>6.1} %  {name}");
     }

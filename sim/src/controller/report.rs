@@ -66,8 +66,8 @@ fn summary(reports: &BTreeMap<u64, RunReport>) -> String {
     let operations = counters.operations();
     let cpu_seconds = (cpu_millis as f64 / 1000.0).max(0.001);
     text += &format!(
-        "{:.0} simulated seconds, {:.1} for each second of a processor\n\
-         {operations} operations of clients checked, {:.0} in an hour of a processor\n",
+        "{:.0} simulated seconds, {:.1} for each second of CPU time\n\
+         {operations} operations of clients checked, {:.0} in an hour of CPU time\n",
         millis as f64 / 1000.0,
         millis as f64 / 1000.0 / cpu_seconds,
         operations as f64 / cpu_seconds * 3600.0

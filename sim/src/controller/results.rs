@@ -168,7 +168,7 @@ mod tests {
             std::env::temp_dir().join(format!("holdfast-results-{}", std::process::id()));
         let path = directory.join("results");
         let origin = result_origin("w", "p");
-        ResultsFile::open(&path, origin.clone()).expect("its folder is made");
+        ResultsFile::open(&path, origin.clone()).expect("its directory is created");
         let torn = report(2, "locks: two hold it").to_line();
         // Without its end, the line would report no violation.
         let torn = &torn[..torn.len() - "locks: two hold it".len()];
@@ -186,7 +186,7 @@ mod tests {
     #[test]
     fn results_that_cannot_be_written_are_written_later() {
         let path = std::env::temp_dir().join(format!("holdfast-room-{}", std::process::id()));
-        std::fs::create_dir_all(&path).expect("a folder, where no file can be written");
+        std::fs::create_dir_all(&path).expect("a directory, where no file can be written");
         let origin = result_origin("w", "p");
         let mut results =
             ResultsFile { path: path.clone(), origin, torn: false, unwritten: Vec::new() };

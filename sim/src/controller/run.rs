@@ -38,7 +38,7 @@ pub fn replay(arguments: &ReplayArgs) -> anyhow::Result<u8> {
     let file = PlanFile::read(&arguments.file)?;
     let name = arguments.file.display();
     let Some(recorded) = file.recorded()? else {
-        bail!("{name} does not say what came of it: \"run --record\" does");
+        bail!("{name} has no recorded result: \"run --record\" writes one");
     };
     let plan = file.plan(None, None)?;
     let worker = WorkerProgram::build()?;

@@ -66,7 +66,7 @@ impl SeedRun {
         let mut report = self.outcome.report.clone();
         if let Some(other) = self.differing_second_run() {
             report.violation =
-                format!("repeat: it came to {:016x} as well", other.report.trace_hash);
+                format!("repeat: a second run had the trace {:016x}", other.report.trace_hash);
         }
         report
     }
@@ -259,7 +259,7 @@ impl SweepTotals {
         }
         let cpu = self.cpu.as_secs_f64().max(0.001);
         println!(
-            "Speed: {:.0} simulated seconds for one of a processor, {:.1} million checked operations an hour on {jobs}.",
+            "Speed: {:.0} simulated seconds per CPU second, {:.1} million checked operations an hour on {jobs}.",
             self.simulated.as_secs_f64() / cpu,
             self.counters.operations() as f64 / cpu * 3600.0 * jobs as f64 / 1e6
         );

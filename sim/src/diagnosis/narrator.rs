@@ -161,15 +161,17 @@ impl EventNarrator {
                 }
             }
             SimEvent::IncarnationEnded { incarnation, index, .. } => {
-                let description =
-                    format!("its life {} has ended, as entry {index} says", incarnation.number);
+                let description = format!(
+                    "its incarnation {} has ended, as entry {index} says",
+                    incarnation.number
+                );
                 EventDescription {
                     affects_all_files: true,
                     ..EventDescription::new(EventActor::Node(incarnation.node.0), description)
                 }
             }
             SimEvent::VolumeFenced { incarnation, volume, index, .. } => {
-                let description = format!("can do no more to {volume}, as entry {index} says");
+                let description = format!("is fenced on {volume}, as entry {index} says");
                 EventDescription {
                     affects_all_files: true,
                     ..EventDescription::new(EventActor::Node(incarnation.node.0), description)
@@ -179,7 +181,7 @@ impl EventNarrator {
                 let lease = if *lease_held { "with" } else { "without" };
                 let fenced_note = if *fenced { ", and knows that it is fenced" } else { "" };
                 let description =
-                    format!("answers with success, {lease} a node lease{fenced_note}");
+                    format!("responds with success, {lease} a node lease{fenced_note}");
                 EventDescription::detail(EventActor::Node(incarnation.node.0), description)
             }
             SimEvent::Fault { description } => {
@@ -243,7 +245,7 @@ impl EventNarrator {
                 on_file(file, format!("{description} {file}"))
             }
             ClientEvent::NotCreated { file, response, .. } => {
-                on_file(file, format!("hears {response} for {file}, which nobody else uses"))
+                on_file(file, format!("receives {response} for {file}, which nobody else uses"))
             }
             ClientEvent::Opened { handle, open, file, timeout, .. } => {
                 self.opens.insert(*open, *handle);
@@ -257,7 +259,7 @@ impl EventNarrator {
                 let file = file(handle);
                 let sent = sent.as_secs_f64();
                 let description =
-                    format!("is answered on {file}, which it asked for at {sent:.3} s");
+                    format!("gets a response on {file} to a request sent at {sent:.3} s");
                 EventDescription { is_detail: true, ..on_file(&file, description) }
             }
             ClientEvent::Reclaimed { handle, elsewhere } => {
@@ -273,7 +275,7 @@ impl EventNarrator {
                 let file = file(handle);
                 let confirmed_seconds = confirmed.as_secs_f64();
                 let description = format!(
-                    "hears {response}: {file} is not open any more; it was at {confirmed_seconds:.3} s"
+                    "receives {response}: {file} is not open any more; it was at {confirmed_seconds:.3} s"
                 );
                 on_file(&file, description)
             }
@@ -299,7 +301,7 @@ impl EventNarrator {
                     ClientWriteOutcome::Settled => "has taken effect by now or never will",
                 };
                 let description =
-                    format!("hears that {} {end}, in {}", stamp.0, describe_block(&block));
+                    format!("learns that {} {end}, in {}", stamp.0, describe_block(&block));
                 on_block(&block, Some(stamp), description)
             }
             ClientEvent::ReadReturned { block, stamp, cached, .. } => {
@@ -336,10 +338,10 @@ impl EventNarrator {
                 EventDescription { file: Some(file), ..EventDescription::new(actor, description) }
             }
             ClientEvent::BadResponse { description } => {
-                EventDescription::new(actor, format!("got a wrong answer: {description}"))
+                EventDescription::new(actor, format!("got a wrong response: {description}"))
             }
             ClientEvent::Done { finished: false, reason } => {
-                EventDescription::new(actor, format!("has not come to its end: {reason}"))
+                EventDescription::new(actor, format!("has not finished: {reason}"))
             }
             other => EventDescription::detail(actor, format!("{other:?}")),
         }
@@ -398,7 +400,7 @@ mod tests {
         narrator.describe(&opened(1, 7, 33, Some(1_000)));
         narrator.describe(&write_invoked(5, 7, 140));
         let ended = narrator.describe(&write_ended(5, ClientWriteOutcome::Acknowledged));
-        assert_eq!(ended.description, "hears that 140 is written, in block 0 of f");
+        assert_eq!(ended.description, "learns that 140 is written, in block 0 of f");
         let applied = SimEvent::StorageApplied {
             number: 1,
             issuer: issued_by(2, 4, 33, 9),

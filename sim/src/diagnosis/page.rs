@@ -14,7 +14,7 @@ const LEGEND: [(&str, &str); 6] = [
     ("lane n1", "up"),
     ("leads", "believes that it leads"),
     ("cut", "cut off from another node"),
-    ("frozen", "stands still"),
+    ("frozen", "frozen"),
     ("fenced", "fenced"),
     ("down", "no process"),
 ];

@@ -55,9 +55,9 @@ fn only_events_related_to_the_violation_are_reported() {
         lines,
         [
             "writes 11 to block 0 of f",
-            "hears that 11 is written, in block 0 of f",
+            "learns that 11 is written, in block 0 of f",
             "writes 12 to block 0 of f",
-            "hears that 12 is written, in block 0 of f",
+            "learns that 12 is written, in block 0 of f",
             "everything loses power",
             "reads 11 in block 0 of f",
         ]
@@ -69,7 +69,7 @@ fn the_text_marks_the_violation() {
     let text = sample_report().to_text();
     assert!(text.starts_with("registers: it held Stamp(11)"), "{text}");
     assert!(text.contains("!    9.500 s  client 2   reads 11"), "{text}");
-    assert!(text.contains("node 1 standing still; node 2 up, leads; client 0 nowhere"), "{text}");
+    assert!(text.contains("node 1 frozen; node 2 up, leads; client 0 nowhere"), "{text}");
 }
 
 #[test]

@@ -29,7 +29,7 @@ impl NodeCondition {
     pub fn name(self) -> &'static str {
         match self {
             NodeCondition::Down => "down",
-            NodeCondition::Frozen => "standing still",
+            NodeCondition::Frozen => "frozen",
             NodeCondition::Fenced => "fenced",
             NodeCondition::CutOff => "cut off",
             NodeCondition::Up => "up",

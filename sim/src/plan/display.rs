@@ -88,7 +88,10 @@ fn describe_options(options: &PlanOptions) -> Vec<String> {
         (options.renames_in_use, "files are renamed while they are in use"),
         (options.host_caches, "each host has a cache of the storage"),
         (options.remount_delay.is_some(), "a fence ends the mount of its node"),
-        (options.delegation.is_some(), "nodes decide alone where no other node works"),
+        (
+            options.delegation.is_some(),
+            "nodes get delegations of directories that no other node uses",
+        ),
     ] {
         descriptions.extend(is_on.then(|| description.to_owned()));
     }
@@ -136,15 +139,15 @@ impl fmt::Display for Fault {
             Fault::PartClient { client, node, lasts, .. } => {
                 write!(f, "client {client} does not reach node {node} for {}", time(*lasts))
             }
-            Fault::Freeze { node, lasts } => write!(f, "{node} stands still for {}", time(*lasts)),
+            Fault::Freeze { node, lasts } => write!(f, "{node} freezes for {}", time(*lasts)),
             Fault::Pause { node, lasts } => {
-                write!(f, "{node} and its clock stand still for {}", time(*lasts))
+                write!(f, "{node} and its clock are paused for {}", time(*lasts))
             }
             Fault::FreezeAtGap(GapFreeze { lasts, .. }) => {
-                write!(f, "a node stands still between two steps of its work for {}", time(*lasts))
+                write!(f, "a node freezes between two steps of its work for {}", time(*lasts))
             }
             Fault::FreezeAtMark { lasts, .. } => {
-                write!(f, "a node stands still in a rare situation for {}", time(*lasts))
+                write!(f, "a node freezes in a rare situation for {}", time(*lasts))
             }
             Fault::AfterReply(fault) => fmt_reply_fault(f, fault),
             Fault::AppliesLate { node, by, lasts } => {
@@ -200,13 +203,17 @@ impl Fault {
             }
             Fault::Crash { node, down, .. } => write!(f, "{node} crashes for {}", time(*down)),
             Fault::Stop { node, down } => {
-                write!(f, "{node} is stopped in order, and starts again after {}", time(*down))
+                write!(f, "{node} is stopped gracefully, and starts again after {}", time(*down))
             }
             Fault::PowerCut { down } => {
                 write!(f, "all nodes and the storage lose power for {}", time(*down))
             }
             Fault::PowerCutAtAnswer { down, .. } => {
-                write!(f, "everything loses power for {} when a client gets an answer", time(*down))
+                write!(
+                    f,
+                    "everything loses power for {} when a client gets a response",
+                    time(*down)
+                )
             }
             Fault::PowerCutAtVote { down, .. } => {
                 write!(f, "a host loses power for {} just after a vote", time(*down))
@@ -240,8 +247,8 @@ impl Fault {
 
 fn fmt_reply_fault(f: &mut fmt::Formatter<'_>, fault: &ReplyFault) -> fmt::Result {
     let description = match fault.effect {
-        ReplyFaultEffect::Delay => "a task goes on late",
-        ReplyFaultEffect::Freeze => "a node stands still",
+        ReplyFaultEffect::Delay => "a task continues late",
+        ReplyFaultEffect::Freeze => "a node freezes",
         ReplyFaultEffect::Crash => "a node crashes",
         ReplyFaultEffect::PowerLoss => "a host loses power",
         ReplyFaultEffect::CutOff => "a node is cut off from the others",

@@ -194,10 +194,9 @@ pub fn install(world: &Arc<SimWorld>) {
         let weak_world = weak.clone();
         world.spawn_outside_nodes(async move {
             let Some(world) = weak_world.upgrade() else { return };
-            world.recorder.record_fault(format!(
-                "node {number} stands still at {name} for {:?}",
-                freeze.lasts
-            ));
+            world
+                .recorder
+                .record_fault(format!("node {number} freezes at {name} for {:?}", freeze.lasts));
             world.recorder.count("frozen_at_marks", 1);
             world.schedule_thaw(number, since, freeze.lasts, freeze.cut_clients);
         });

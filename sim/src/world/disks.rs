@@ -73,7 +73,7 @@ impl SimWorld {
         }
         machine.clock.resume();
         self.freezer.forget(number);
-        self.recorder.record_fault(format!("node {number} gets a new folder"));
+        self.recorder.record_fault(format!("node {number} gets a new data directory"));
         machine.replace_disks();
         machine.record_data_loss();
         let world = self.clone();
@@ -99,7 +99,9 @@ impl SimWorld {
             }
             machine.clock.resume();
             world.freezer.forget(number);
-            world.recorder.record_fault(format!("node {number} gets its folder of {after:?} ago"));
+            world
+                .recorder
+                .record_fault(format!("node {number} gets its data directory of {after:?} ago"));
             machine.restore(backup);
             machine.record_data_loss();
             // The supervisor exists as long as the world.

@@ -163,7 +163,7 @@ pub fn install(world: &Arc<SimWorld>) {
 
 fn freeze_at_gap(world: &SimWorld, number: u64, since: SimTime, freeze: GapFreeze) {
     let GapFreeze { gap, lasts, cut_clients, .. } = freeze;
-    world.recorder.record_fault(format!("node {number} stands still at {gap:?} for {lasts:?}"));
+    world.recorder.record_fault(format!("node {number} freezes at {gap:?} for {lasts:?}"));
     world.recorder.count("frozen_at_gaps", 1);
     world.handle.pause(world.machine(number).id());
     world.schedule_thaw(number, since, lasts, cut_clients);

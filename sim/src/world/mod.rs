@@ -147,8 +147,9 @@ impl SimWorld {
         }
         machine.clock.resume();
         self.freezer.forget(number);
-        self.recorder
-            .record_fault(format!("node {number} ends, power {power}, back after {down:?}"));
+        self.recorder.record_fault(format!(
+            "node {number} is killed, power loss {power}, back after {down:?}"
+        ));
         self.recorder.count("crashes", 1);
         // The supervisor exists as long as the world.
         let _ = self.supervisor.send(SupervisorTask::Start { node: number, after: down });
@@ -164,7 +165,7 @@ impl SimWorld {
     /// Asks a node to stop gracefully. It restarts after `down`.
     pub fn stop_gracefully(&self, number: u64, down: Duration) {
         if self.machine(number).request_stop(down) {
-            self.recorder.record_fault(format!("node {number} is asked to end in order"));
+            self.recorder.record_fault(format!("node {number} is asked to stop gracefully"));
             self.recorder.count("stops", 1);
         }
     }
@@ -206,7 +207,7 @@ impl SimWorld {
         let machine = self.machine(number);
         let since = self.recorder.now();
         if machine.is_up() && self.freezer.try_freeze(number, since) {
-            self.recorder.record_fault(format!("node {number} stands still for {lasts:?}"));
+            self.recorder.record_fault(format!("node {number} freezes for {lasts:?}"));
             self.recorder.count("freezes", 1);
             self.handle.pause(machine.id());
             let _ =
@@ -254,7 +255,7 @@ impl SimWorld {
                 self.machine(number).clock.add_stopped_time(now - since);
             }
             self.handle.resume(self.machine(number).id());
-            self.recorder.record_fault(format!("node {number} goes on"));
+            self.recorder.record_fault(format!("node {number} is thawed"));
         }
     }
 

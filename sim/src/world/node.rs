@@ -71,7 +71,7 @@ pub async fn create_data_directory(world: &SimWorld, number: u64, origin: Member
         }
         MemberOrigin::Founding => DataDirectoryRecord::create(kv, log_disk, node, &bootstrap).await,
     };
-    created.expect("a new folder");
+    created.expect("a new data directory");
 }
 
 /// Address at which other nodes reach a node.

@@ -190,9 +190,7 @@ pub fn pass(world: &Arc<SimWorld>, moment: &HookPoint<'_>) -> Option<PauseFuture
             if !world.freezer.try_freeze(number, since) {
                 return None;
             }
-            world
-                .recorder
-                .record_fault(format!("node {number} stands still for {lasts:?}: {kind}"));
+            world.recorder.record_fault(format!("node {number} freezes for {lasts:?}: {kind}"));
             world.recorder.count("frozen_after_replies", 1);
             world.handle.pause(world.machine(number).id());
             world.schedule_thaw(number, since, lasts, fault.cut_clients);

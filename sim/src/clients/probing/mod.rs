@@ -176,7 +176,7 @@ impl SimClient {
                     reconnected.request(lock_request(reclaimed.file_id, LockFlags::UNLOCK)).await?;
                 reconnected.close(reclaimed.file_id).await?;
                 let is_lost = unlocked == NtStatus::RANGE_NOT_LOCKED;
-                Ok(is_lost.then(|| format!("{} is given back without its lock", probe.name)))
+                Ok(is_lost.then(|| format!("{} is reclaimed without its lock", probe.name)))
             }
             (NtStatus::OBJECT_NAME_NOT_FOUND, _) => {
                 // The clocks of nodes differ by less than 1%.
@@ -184,7 +184,7 @@ impl SimClient {
                     < Duration::from_millis(durability.timeout.into()).mul_f64(0.98);
                 probe.first.open_and_close(existing_file_request(&probe.name)).await?;
                 Ok(is_in_time.then(|| {
-                    format!("a durable open of {} is lost although its node lives", probe.name)
+                    format!("a durable open of {} is lost although its node is running", probe.name)
                 }))
             }
             _ => Err(ProbeInterruption),
