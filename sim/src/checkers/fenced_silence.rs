@@ -118,7 +118,7 @@ mod tests {
     fn a_late_read_is_allowed_only_on_volumes_that_needed_no_fence() {
         let late = |volume, op| {
             let issuer =
-                StorageIssuer { volume: VolumeId(volume), open: None, ..issuer(1, 4, 5, 1) };
+                StorageIssuer { volume: VolumeId(volume), open: None, ..issued_by(1, 4, 5, 1) };
             let applied = SimEvent::StorageApplied { number: 1, issuer, op, ok: true };
             check_events(&mut FencedNodeChecker::default(), &[(1, ended(false)), (2, applied)])
         };

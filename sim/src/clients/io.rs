@@ -13,7 +13,9 @@ use tokio::time::{Instant, sleep};
 
 use super::client::SimClient;
 use super::reclaim::is_open_gone;
-use crate::event::{ClientEvent, ClientWriteOutcome, OperationId, SimHandleId, SimTime, Stamp};
+use crate::event::{
+    BlockAddress, ClientEvent, ClientWriteOutcome, OperationId, SimHandleId, SimTime, Stamp,
+};
 
 /// The size of a block, in bytes.
 pub const BLOCK_BYTES: u32 = 512;
@@ -31,6 +33,26 @@ pub fn block_filled_with(stamp: Stamp) -> Bytes {
 pub enum LockAction {
     Lock { wait: bool },
     Unlock,
+}
+
+impl LockAction {
+    /// The event that records the first sending of the request.
+    fn invocation(self, handle: SimHandleId, block: BlockAddress) -> ClientEvent {
+        match self {
+            LockAction::Unlock => ClientEvent::UnlockInvoked { handle, block },
+            LockAction::Lock { .. } => ClientEvent::LockInvoked { handle, block },
+        }
+    }
+
+    fn flags(self) -> LockFlags {
+        match self {
+            LockAction::Unlock => LockFlags::UNLOCK,
+            LockAction::Lock { wait: true } => LockFlags::EXCLUSIVE_LOCK,
+            LockAction::Lock { wait: false } => {
+                LockFlags::EXCLUSIVE_LOCK | LockFlags::FAIL_IMMEDIATELY
+            }
+        }
+    }
 }
 
 impl SimClient {
@@ -233,26 +255,14 @@ impl SimClient {
         if action == LockAction::Unlock {
             handle.locks.remove(&index);
         }
-        self.record(match action {
-            LockAction::Unlock => ClientEvent::UnlockInvoked { handle: id, block: block.clone() },
-            LockAction::Lock { .. } => {
-                ClientEvent::LockInvoked { handle: id, block: block.clone() }
-            }
-        });
-        let flags = match action {
-            LockAction::Unlock => LockFlags::UNLOCK,
-            LockAction::Lock { wait: true } => LockFlags::EXCLUSIVE_LOCK,
-            LockAction::Lock { wait: false } => {
-                LockFlags::EXCLUSIVE_LOCK | LockFlags::FAIL_IMMEDIATELY
-            }
-        };
+        self.record(action.invocation(id, block.clone()));
         let started_at = Instant::now();
         let invoked = self.context.recorder.now();
         while let Some(file_id) = self.attached_file_id(id).await {
             let element = LockElement {
                 offset: u64::from(index) * u64::from(BLOCK_BYTES),
                 length: u64::from(BLOCK_BYTES),
-                flags,
+                flags: action.flags(),
             };
             let request = LockRequest {
                 lock_sequence_number: number,

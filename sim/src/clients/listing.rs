@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use super::client::SimClient;
 use super::handle::OpenSpec;
 use super::reclaim::is_open_gone;
-use crate::event::{ClientEvent, SimHandleId, SimTime};
+use crate::event::{ClientEvent, SimHandleId};
 
 /// Output buffer size: enough for all names of a run, and one credit.
 const LISTING_BYTES: u32 = 64 << 10;

@@ -88,7 +88,7 @@ impl SimLogon<'_> {
             previous_session: self.previous_session,
             bind_to_session: self.bind_to.map_or(SessionId(0), |(_, session)| session),
             // Half of the clients support GMAC.
-            prefers_gmac: self.client.0 % 2 == 0,
+            prefers_gmac: self.client.0.is_multiple_of(2),
             time: FileTime(134_000_000_000_000_000 + self.recorder.now().as_nanos() as u64 / 100),
             negotiate_timeout: self.timeout,
             response_timeout: self.timeout,

@@ -44,6 +44,11 @@ impl EventDescription {
         EventDescription { is_detail: true, ..EventDescription::new(actor, description) }
     }
 
+    /// An event that concerns every file.
+    fn for_all_files(actor: EventActor, description: String) -> EventDescription {
+        EventDescription { affects_all_files: true, ..EventDescription::new(actor, description) }
+    }
+
     /// True if the event may explain what happened to `subject`.
     pub fn concerns(&self, subject: Option<&EventDescription>) -> bool {
         if self.actor == EventActor::Fault || self.affects_all_files {
@@ -92,27 +97,7 @@ impl EventNarrator {
         match event {
             SimEvent::Client { client, event } => self.describe_client_event(*client, event),
             SimEvent::StorageSubmitted { number, issuer, op, lease_held, .. } => {
-                let (actor, file, block) = self.locate_operation(issuer, op);
-                if op.changes_data() {
-                    self.pending_operations.insert(*number, (file.clone(), block));
-                }
-                let description =
-                    format!("sends {} to the storage", describe_operation(op, &file, block));
-                match lease_held {
-                    true => EventDescription {
-                        file,
-                        block,
-                        ..EventDescription::detail(actor, description)
-                    },
-                    false => {
-                        let description = format!("{description}, and has no node lease");
-                        EventDescription {
-                            file,
-                            block,
-                            ..EventDescription::new(actor, description)
-                        }
-                    }
-                }
+                self.describe_submission(*number, issuer, op, *lease_held)
             }
             SimEvent::StorageApplied { number, issuer, op, ok } => {
                 self.pending_operations.remove(number);
@@ -135,47 +120,23 @@ impl EventNarrator {
                 }
             }
             SimEvent::StorageDropped { number, issuer, reason } => {
-                let known = self.pending_operations.remove(number);
-                let is_detail = known.is_none();
-                let (file, block) = known.unwrap_or_default();
-                let description = format!(
-                    "what it sent to the storage never takes effect: {}",
-                    reason.replace('_', " ")
-                );
-                EventDescription {
-                    file,
-                    block,
-                    is_detail,
-                    ..EventDescription::new(
-                        EventActor::Node(issuer.incarnation.node.0),
-                        description,
-                    )
-                }
+                self.describe_drop(*number, issuer, reason)
             }
             SimEvent::StoragePowerCut => {
                 let description =
                     "loses power, and what was not made stable may be gone".to_owned();
-                EventDescription {
-                    affects_all_files: true,
-                    ..EventDescription::new(EventActor::Storage, description)
-                }
+                EventDescription::for_all_files(EventActor::Storage, description)
             }
             SimEvent::IncarnationEnded { incarnation, index, .. } => {
                 let description = format!(
                     "its incarnation {} has ended, as entry {index} says",
                     incarnation.number
                 );
-                EventDescription {
-                    affects_all_files: true,
-                    ..EventDescription::new(EventActor::Node(incarnation.node.0), description)
-                }
+                EventDescription::for_all_files(EventActor::Node(incarnation.node.0), description)
             }
             SimEvent::VolumeFenced { incarnation, volume, index, .. } => {
                 let description = format!("is fenced on {volume}, as entry {index} says");
-                EventDescription {
-                    affects_all_files: true,
-                    ..EventDescription::new(EventActor::Node(incarnation.node.0), description)
-                }
+                EventDescription::for_all_files(EventActor::Node(incarnation.node.0), description)
             }
             SimEvent::ResponseSent { incarnation, lease_held, fenced, .. } => {
                 let lease = if *lease_held { "with" } else { "without" };
@@ -188,6 +149,47 @@ impl EventNarrator {
                 EventDescription::new(EventActor::Fault, description.clone())
             }
             other => EventDescription::detail(EventActor::Cluster, format!("{other:?}")),
+        }
+    }
+
+    fn describe_submission(
+        &mut self,
+        number: u64,
+        issuer: &StorageIssuer,
+        op: &RecordedStorageOp,
+        lease_held: bool,
+    ) -> EventDescription {
+        let (actor, file, block) = self.locate_operation(issuer, op);
+        if op.changes_data() {
+            self.pending_operations.insert(number, (file.clone(), block));
+        }
+        let lease_note = if lease_held { "" } else { ", and has no node lease" };
+        let description =
+            format!("sends {} to the storage{lease_note}", describe_operation(op, &file, block));
+        EventDescription {
+            file,
+            block,
+            is_detail: lease_held,
+            ..EventDescription::new(actor, description)
+        }
+    }
+
+    fn describe_drop(
+        &mut self,
+        number: u64,
+        issuer: &StorageIssuer,
+        reason: &str,
+    ) -> EventDescription {
+        let known = self.pending_operations.remove(&number);
+        let is_detail = known.is_none();
+        let (file, block) = known.unwrap_or_default();
+        let description =
+            format!("what it sent to the storage never takes effect: {}", reason.replace('_', " "));
+        EventDescription {
+            file,
+            block,
+            is_detail,
+            ..EventDescription::new(EventActor::Node(issuer.incarnation.node.0), description)
         }
     }
 

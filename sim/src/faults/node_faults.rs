@@ -9,6 +9,7 @@ use crate::plan::Fault;
 use crate::world::PathLoss;
 
 impl SimFaultInjector {
+    /// Injects faults of disks and clocks, updates and leadership transfers. Passes other faults on.
     pub(super) async fn inject_node_fault(self: &Arc<Self>, fault: Fault) {
         let world = &self.world;
         match fault {
@@ -35,6 +36,25 @@ impl SimFaultInjector {
             Fault::FolderLost { node } => world.lose_data_directory(node),
             Fault::FolderRestored { node, after } => world.restore_data_directory(node, after),
             Fault::Update { node, down } => world.update(node, down),
+            Fault::HandsOver { node } => {
+                if let Some(node) = self.resolve_target(node).await {
+                    world.hand_over(node);
+                }
+            }
+            Fault::WallClockJumps { node, seconds } => {
+                world
+                    .recorder
+                    .record_fault(format!("the wall clock of node {node} is set by {seconds} s"));
+                world.machine(node).clock.shift_wall_clock(seconds);
+            }
+            other => self.inject_runtime_fault(other).await,
+        }
+    }
+
+    /// Injects faults of scheduling and of the shared storage.
+    async fn inject_runtime_fault(self: &Arc<Self>, fault: Fault) {
+        let world = &self.world;
+        match fault {
             Fault::FreezeAtMark { skip, lasts, cut_clients } => {
                 world.delays.arm_coverage_freeze(skip, lasts, cut_clients);
             }
@@ -73,19 +93,19 @@ impl SimFaultInjector {
                     world.kill_mount(node, VolumeId(volume), lasts);
                 }
             }
-            Fault::HandsOver { node } => {
-                if let Some(node) = self.resolve_target(node).await {
-                    world.hand_over(node);
-                }
-            }
-            Fault::WallClockJumps { node, seconds } => {
-                world
-                    .recorder
-                    .record_fault(format!("the wall clock of node {node} is set by {seconds} s"));
-                world.machine(node).clock.shift_wall_clock(seconds);
-            }
-            // `inject` and `inject_partition` handle these faults.
-            Fault::Freeze { .. }
+            // `inject`, `inject_partition` and `inject_node_fault` handle these faults.
+            Fault::PowerCutAtVote { .. }
+            | Fault::PowerCutAtRemoval { .. }
+            | Fault::DiskStalls { .. }
+            | Fault::DiskFills { .. }
+            | Fault::SyncFails { .. }
+            | Fault::LogRots { .. }
+            | Fault::FolderLost { .. }
+            | Fault::FolderRestored { .. }
+            | Fault::Update { .. }
+            | Fault::HandsOver { .. }
+            | Fault::WallClockJumps { .. }
+            | Fault::Freeze { .. }
             | Fault::Pause { .. }
             | Fault::FreezeAtGap(_)
             | Fault::AfterReply(_)

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use holdfast_cluster::disk::sim::SimRandom;
 use holdfast_cluster::gap::Gap;
 use holdfast_cluster::planted::PlantedBug;
 

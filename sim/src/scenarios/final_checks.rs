@@ -28,7 +28,9 @@ pub async fn wait_until_settled(world: &SimWorld) {
     let mut leftover = releases_state_in_time(&world.plan).then(String::new);
     loop {
         unrecovered.retain(|machine| {
-            !is_replaced(machine) && !(is_caught_up(machine, newest) && has_storage(world, machine))
+            let has_recovered = is_replaced(machine)
+                || (is_caught_up(machine, newest) && has_storage(world, machine));
+            !has_recovered
         });
         leftover = leftover.and_then(|_| find_leftover(world));
         if (unrecovered.is_empty() && leftover.is_none()) || world.recorder.has_violation() {

@@ -126,7 +126,7 @@ async fn serve(world: &Arc<SimWorld>, number: u64, boot: u64) -> Result<String, 
     let operations = node.gate.operation_count();
     let address = SocketAddr::new(node_ip(number), SMB_PORT);
     let server = ServingIncarnation::start(node.clone(), &peers, started.effects, &[address], None);
-    // Probes stay off because they would change the runs of the recorded seeds.
+    // With a planted bug, storage probes stay off: the recorded seeds are those of runs without them.
     if world.plan.planted.is_none() {
         tokio::spawn(storage_monitor::run(node.clone()));
     }

@@ -112,11 +112,7 @@ pub fn install(world: &Arc<SimWorld>) {
                     },
                     // Equal states keep or break their invariants alike. One check per entry is enough.
                     broken_invariant: match is_first_apply && index % CHECK_ONE_IN == 0 {
-                        true => state
-                            .check_invariants()
-                            .err()
-                            .map(|violation| violation.to_string())
-                            .or(find_duplicate_create(state)),
+                        true => find_broken_invariant(state),
                         false => None,
                     }
                     .or(lost.flatten()),
@@ -174,6 +170,11 @@ fn record_response(world: &SimWorld, incarnation: NodeIncarnation) {
         fenced: lease.is_fenced,
         was_frozen,
     });
+}
+
+fn find_broken_invariant(state: &ClusterState) -> Option<String> {
+    let violation = state.check_invariants().err().map(|violation| violation.to_string());
+    violation.or(find_duplicate_create(state))
 }
 
 /// Reports two opens that one CREATE created. An open that is not eligible for replay may share its CreateGuid

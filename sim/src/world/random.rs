@@ -9,7 +9,7 @@ pub struct NodeRandom(Mutex<SimRandom>);
 impl NodeRandom {
     pub fn new(seed: u64, node: u64, boot: u64) -> NodeRandom {
         let mixed =
-            seed ^ node.wrapping_mul(0x51_7cc1_b727_220a_95) ^ boot.wrapping_mul(0x9e37_79b9);
+            seed ^ node.wrapping_mul(0x517c_c1b7_2722_0a95) ^ boot.wrapping_mul(0x9e37_79b9);
         NodeRandom(Mutex::new(SimRandom::new(mixed)))
     }
 }
