@@ -162,7 +162,7 @@ impl SimClient {
 pub(super) fn file_request(name: &str) -> CreateRequest {
     CreateRequest {
         desired_access: AccessMask::FILE_GENERIC_READ | AccessMask::FILE_GENERIC_WRITE,
-        share_access: ShareAccess(7),
+        share_access: ShareAccess::READ | ShareAccess::WRITE | ShareAccess::DELETE,
         create_disposition: CreateDisposition::OPEN_IF,
         create_options: CreateOptions::NON_DIRECTORY_FILE,
         name: name.to_owned(),
