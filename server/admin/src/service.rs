@@ -3,6 +3,7 @@
 mod auditing;
 mod import;
 mod share_settings;
+mod views;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -11,9 +12,7 @@ use std::sync::{Arc, OnceLock};
 use async_trait::async_trait;
 use holdfast_cluster::command::{Command, ShareSettings};
 use holdfast_cluster::handle::Cluster;
-use holdfast_cluster::members::MemberInfo;
 use holdfast_cluster::outcome::{CommandRefusal, Outcome};
-use holdfast_host::certificates::CertificateExpiry;
 use holdfast_host::fence::FenceHistory;
 use holdfast_node::auth::cluster_sid;
 use holdfast_node::doctor::network::PathLimits;
@@ -26,6 +25,7 @@ use parking_lot::Mutex;
 use tonic::{Code, Request, Response, Status};
 
 use self::share_settings::{share_from_proto, share_to_proto};
+pub use self::views::{AdoptError, NodeView, VolumesView};
 use super::audit::AdminAction;
 use super::monitoring::LogLatencies;
 use super::names::{check_group_name, check_share_name, check_stored_share_name};
@@ -44,52 +44,6 @@ use crate::state_view::{self, PreJoinState, StateView};
 
 /// How long the persistent opens of a share may wait for their clients.
 const CA_TIMEOUT_MILLIS: std::ops::RangeInclusive<u64> = 1_000..=300_000;
-
-/// What the service reports about its own node besides the cluster's state.
-#[async_trait]
-pub trait NodeView: Send + Sync {
-    /// The current leader, as seen by this node.
-    async fn leader(&self) -> Option<NodeId>;
-    /// Current trouble with the node's log, if there is any.
-    fn log_trouble(&self) -> Option<String>;
-    /// Current reason why clients cannot connect, if there is any.
-    fn listen_trouble(&self) -> Option<String>;
-    /// True if the node votes and keeps the log, but serves no clients.
-    fn is_arbiter(&self) -> bool;
-    /// True while the node accepts connections of clients.
-    fn is_serving(&self) -> bool;
-    /// True while an administrator has withdrawn the node from service.
-    fn is_withdrawn(&self) -> bool;
-    /// Without a quorum: the unreachable members, each with the reason. Otherwise empty.
-    async fn unreachable_members(&self) -> Vec<(MemberInfo, String)>;
-    /// When the node's certificates expire; none if it has none.
-    fn certificate_validity(&self) -> Option<CertificateExpiry>;
-}
-
-/// The volumes in the node's configuration.
-#[async_trait]
-pub trait VolumesView: Send + Sync {
-    /// True once all volumes were found.
-    fn are_all_found(&self) -> bool;
-    /// Why each missing volume could not be opened.
-    fn troubles(&self) -> Vec<(VolumeId, String)>;
-    /// Where this node has each volume.
-    fn paths(&self) -> BTreeMap<VolumeId, PathBuf>;
-    /// Writes a new volume id file, which assigns the volume to this cluster.
-    async fn adopt(&self, volume: VolumeId) -> Result<(), AdoptError>;
-}
-
-/// Why a volume was not adopted.
-#[derive(Debug, thiserror::Error)]
-pub enum AdoptError {
-    #[error("the configuration of this node has no volume {}", .0.0)]
-    NotConfigured(VolumeId),
-    #[error("volume {} at {} is this cluster's volume", volume.0, path.display())]
-    AlreadyOwned { volume: VolumeId, path: PathBuf },
-    /// The volume id file could not be written.
-    #[error("{}: {reason}", path.display())]
-    WriteFailed { path: PathBuf, reason: String },
-}
 
 /// What the service needs of a node that has joined its cluster.
 pub struct JoinedNode {

@@ -1,0 +1,55 @@
+//! The traits through which the admin service sees its own node and that node's volumes.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use async_trait::async_trait;
+use holdfast_cluster::members::MemberInfo;
+use holdfast_host::certificates::CertificateExpiry;
+use holdfast_proto::types::{NodeId, VolumeId};
+
+/// What the service reports about its own node besides the cluster's state.
+#[async_trait]
+pub trait NodeView: Send + Sync {
+    /// The current leader, as seen by this node.
+    async fn leader(&self) -> Option<NodeId>;
+    /// Current trouble with the node's log, if there is any.
+    fn log_trouble(&self) -> Option<String>;
+    /// Current reason why clients cannot connect, if there is any.
+    fn listen_trouble(&self) -> Option<String>;
+    /// True if the node votes and keeps the log, but serves no clients.
+    fn is_arbiter(&self) -> bool;
+    /// True while the node accepts connections of clients.
+    fn is_serving(&self) -> bool;
+    /// True while an administrator has withdrawn the node from service.
+    fn is_withdrawn(&self) -> bool;
+    /// Without a quorum: the unreachable members, each with the reason. Otherwise empty.
+    async fn unreachable_members(&self) -> Vec<(MemberInfo, String)>;
+    /// When the node's certificates expire; none if it has none.
+    fn certificate_validity(&self) -> Option<CertificateExpiry>;
+}
+
+/// The volumes in the node's configuration.
+#[async_trait]
+pub trait VolumesView: Send + Sync {
+    /// True once all volumes were found.
+    fn are_all_found(&self) -> bool;
+    /// Why each missing volume could not be opened.
+    fn troubles(&self) -> Vec<(VolumeId, String)>;
+    /// Where this node has each volume.
+    fn paths(&self) -> BTreeMap<VolumeId, PathBuf>;
+    /// Writes a new volume id file, which assigns the volume to this cluster.
+    async fn adopt(&self, volume: VolumeId) -> Result<(), AdoptError>;
+}
+
+/// Why a volume was not adopted.
+#[derive(Debug, thiserror::Error)]
+pub enum AdoptError {
+    #[error("the configuration of this node has no volume {}", .0.0)]
+    NotConfigured(VolumeId),
+    #[error("volume {} at {} is this cluster's volume", volume.0, path.display())]
+    AlreadyOwned { volume: VolumeId, path: PathBuf },
+    /// The volume id file could not be written.
+    #[error("{}: {reason}", path.display())]
+    WriteFailed { path: PathBuf, reason: String },
+}
