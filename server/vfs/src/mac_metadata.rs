@@ -3,6 +3,7 @@
 //! [`apple_double`] describes where Samba stores the metadata. A stream that exists already is not
 //! changed. A file `._name` is removed after all of its content has been converted.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -155,25 +156,39 @@ impl MetadataConverter<'_> {
             )
             .await?;
         }
-        if !metadata.resource_fork.is_empty()
-            && let Some(stream) = self.open_empty_stream(&owner, RESOURCE_FORK_STREAM).await?
-        {
-            let mut offset = metadata.resource_fork.start;
-            while offset < metadata.resource_fork.end {
-                let len = COPY_CHUNK_SIZE.min(metadata.resource_fork.end - offset) as u32;
-                let chunk = file.read_at(offset, len).await?;
-                if chunk.is_empty() {
-                    break;
-                }
-                let stream_offset = offset - metadata.resource_fork.start;
-                offset += chunk.len() as u64;
-                stream.write_at(stream_offset, chunk, true).await?;
-            }
+        if !metadata.resource_fork.is_empty() {
+            self.copy_resource_fork(&*file, metadata.resource_fork, &owner).await?;
         }
         drop(file);
         let sidecar_entry = EntryRef { dir, name: &sidecar.name, key: sidecar.stat.key };
         self.vfs.remove(self.issuer, sidecar_entry).await?;
         Ok(true)
+    }
+
+    /// Copies the bytes `fork` of a sidecar file to the resource fork of `owner`. A stream that holds the beginning of
+    /// these bytes is left from an interrupted run, and is completed. Any other content was written by a client, and stays.
+    async fn copy_resource_fork(
+        &self,
+        sidecar: &dyn VfsFile,
+        fork: Range<u64>,
+        owner: &DirRef,
+    ) -> VfsResult<()> {
+        let stream = self.open_or_create_stream(owner, RESOURCE_FORK_STREAM).await?;
+        let mut offset = fork.start;
+        while offset < fork.end {
+            let len = COPY_CHUNK_SIZE.min(fork.end - offset) as u32;
+            let chunk = sidecar.read_at(offset, len).await?;
+            let stream_offset = offset - fork.start;
+            let existing = stream.read_at(stream_offset, len).await?;
+            if chunk.is_empty() || !chunk.starts_with(&existing) {
+                break;
+            }
+            offset += chunk.len() as u64;
+            if existing.len() < chunk.len() {
+                stream.write_at(stream_offset, chunk, true).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Writes `content` to a stream, unless the stream has content already. Returns true if it was written. Without
@@ -184,28 +199,30 @@ impl MetadataConverter<'_> {
         name: &str,
         content: Bytes,
     ) -> VfsResult<bool> {
+        let existing = self.vfs.lookup(self.issuer, owner, name).await?;
         if !self.convert {
-            return Ok(self.vfs.lookup(self.issuer, owner, name).await?.is_none());
+            return Ok(existing.is_none());
         }
-        let Some(stream) = self.open_empty_stream(owner, name).await? else { return Ok(false) };
-        stream.write_at(0, content, true).await?;
+        if existing.is_some_and(|entry| entry.stat.len > 0) {
+            return Ok(false);
+        }
+        self.open_or_create_stream(owner, name).await?.write_at(0, content, true).await?;
         Ok(true)
     }
 
-    /// Opens a stream for writing, and creates it if it is missing. `None` if the stream has content.
-    async fn open_empty_stream(
+    /// Opens a stream for writing, and creates it if it is missing.
+    async fn open_or_create_stream(
         &self,
         owner: &DirRef,
         name: &str,
-    ) -> VfsResult<Option<Arc<dyn VfsFile>>> {
+    ) -> VfsResult<Arc<dyn VfsFile>> {
         let location = match self.vfs.lookup(self.issuer, owner, name).await? {
-            Some(found) if found.stat.len > 0 => return Ok(None),
             Some(found) => owner.child(&found.name, found.stat.key),
             None => {
                 owner.child(name, self.vfs.create_stream(self.issuer, owner, name, None).await?)
             }
         };
-        self.vfs.open(self.issuer, &location, OpenAccess::READ_WRITE).await.map(Some)
+        self.vfs.open(self.issuer, &location, OpenAccess::READ_WRITE).await
     }
 }
 
@@ -256,5 +273,23 @@ mod tests {
         assert_eq!(streams("forked", keys[1]).await, [own, info, fork, attribute]);
         assert_eq!(fixture.names(&fixture.root).await, ["._plain", "forked", "marked", "plain"]);
         assert_eq!(run_scan(true).await.unwrap().found, 0);
+    }
+
+    #[tokio::test]
+    async fn an_interrupted_copy_of_a_resource_fork_is_completed() {
+        for (before, expected) in [("fo", "fork"), ("own", "own")] {
+            let fixture = TestVolume::new(Arc::new(MemoryVolume::new(VolumeId(7)))).await;
+            let root = &fixture.root;
+            let owner = root.child_dir("f", fixture.create_file(root, "f", "").await);
+            let sidecar = root.child("._f", fixture.create_file(root, "._f", "").await);
+            let double = Bytes::from(apple_double::tests::file());
+            fixture.open(&sidecar).await.write_at(0, double, false).await.unwrap();
+            let key = fixture.vfs.create_stream(ISSUER, &owner, RESOURCE_FORK_STREAM, None).await;
+            let stream = fixture.open(&owner.child(RESOURCE_FORK_STREAM, key.unwrap())).await;
+            stream.write_at(0, Bytes::from(before), false).await.unwrap();
+
+            scan(&*fixture.vfs, ISSUER, root.clone(), true, u64::MAX).await.unwrap();
+            assert_eq!(stream.read_at(0, 100).await.unwrap(), expected);
+        }
     }
 }
