@@ -1,6 +1,6 @@
 //! The storage port: one volume ([`Vfs`]) and one open file or directory ([`VfsFile`]).
 //!
-//! There are two back ends. [`local`] is a POSIX tree, through Linux. [`memory`] serves unit tests and the simulator;
+//! There are two back ends. [`local`] is a POSIX tree, through Linux. `memory`, a feature, serves unit tests and the simulator;
 //! its operations in flight outlive their node. The test suite `conformance` runs against both.
 //!
 //! This layer is independent of requests, create contexts, leases, share modes, statuses and clients. It makes no
@@ -30,6 +30,7 @@ pub mod byte_names;
 mod conformance;
 pub mod local;
 pub mod mac_metadata;
+#[cfg(any(test, feature = "memory"))]
 pub mod memory;
 pub mod mount_table;
 pub mod name_rules;

@@ -32,6 +32,9 @@ const LOCK_RETRY_DELAYS: [Duration; 2] = [Duration::from_millis(1), Duration::fr
 /// Maximum backoff while a lost node may hold the lock.
 const LOST_HOLDER_RETRY_DELAY: Duration = Duration::from_millis(200);
 
+/// Boxed, so that the runtime's task code is compiled once for each type of result instead of once for each caller.
+type BlockingJob<T> = Box<dyn FnOnce() -> VfsResult<T> + Send>;
+
 /// The threads of one volume.
 #[derive(Debug)]
 pub(super) struct BlockingPool {
@@ -65,12 +68,18 @@ impl BlockingPool {
         T: Send + 'static,
         F: FnOnce() -> VfsResult<T> + Send + 'static,
     {
+        self.run_job(Box::new(work)).await
+    }
+
+    async fn run_job<T: Send + 'static>(&self, work: BlockingJob<T>) -> VfsResult<T> {
         // The semaphore is never closed.
         let permit = Arc::clone(&self.calls).acquire_owned().await.ok();
-        match self.mount.get().cloned() {
-            Some(mount) => run_blocking(permit, move || mount.guard(work)).await,
-            None => run_blocking(permit, work).await,
-        }
+        let mount = self.mount.get().cloned();
+        let guarded = move || match mount {
+            Some(mount) => mount.guard(work),
+            None => work(),
+        };
+        run_blocking(permit, guarded).await
     }
 
     /// Sets the source that operations query for the holder of a file's lock. Only the first call has an effect.
