@@ -12,6 +12,8 @@ where
     F: FnOnce() -> T + Send + 'static,
     T: Send + 'static,
 {
+    // Boxed for the reason that `crate::task` gives.
+    let f: Box<dyn FnOnce() -> T + Send> = Box::new(f);
     tokio::task::spawn_blocking(f).await.map_err(io::Error::other)
 }
 

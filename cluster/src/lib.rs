@@ -8,6 +8,7 @@ pub use holdfast_machine::{
     version,
 };
 
+pub mod task;
 mod blocking;
 mod delegation;
 pub mod disk;

@@ -25,6 +25,7 @@ const LAYERS: &[&str] = &[
     "pauses",
     "shared_ticks",
     "signal",
+    "task",
     "members",
     "peer",
     "ports",

@@ -8,6 +8,7 @@ use std::time::Duration;
 use holdfast_proto::types::FileKey;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
+use crate::task;
 use super::machine::{CommandFootprint, CommandRoute};
 use super::recording;
 use crate::command::{Command, FileLocation, NodeIncarnation, SubmitId};
@@ -141,7 +142,7 @@ impl CommandRouter<'_> {
     ) -> Result<(), SubmitError> {
         sometimes!("step_decided_alone_breaks_a_directory_lease");
         let submitter = Arc::clone(self.submitter);
-        let breaking = tokio::spawn(async move {
+        let breaking = task::spawn(async move {
             loop {
                 match submitter.submit(Command::BreakDirectoryLeases { dir }, limit).await {
                     Err(SubmitError::Unknown) => {}
@@ -186,7 +187,7 @@ impl CommandRouter<'_> {
     /// Records delegated files in the log. Runs in its own task, so it continues if the caller is cancelled.
     async fn record_files(&self, files: BTreeSet<FileKey>) -> Result<(), SubmitError> {
         let submitter = Arc::clone(self.submitter);
-        let task = tokio::spawn(async move { recording::record_files(&submitter, files).await });
+        let task = task::spawn(async move { recording::record_files(&submitter, files).await });
         task.await.map_err(|_| SubmitError::Ended)?
     }
 
@@ -242,7 +243,7 @@ impl CommandRouter<'_> {
             .with_delegated(|machine| machine.delegation_to_request(command, now));
         if let Some((dir, location)) = candidate.flatten() {
             let submitter = Arc::clone(self.submitter);
-            tokio::spawn(async move { acquire_delegation(&submitter, dir, location).await });
+            task::spawn(async move { acquire_delegation(&submitter, dir, location).await });
         }
     }
 
@@ -266,7 +267,7 @@ impl CommandRouter<'_> {
         if self.submitter.replica.delegated_satisfies(|machine| machine.start_returning(dir)) {
             let submitter = Arc::clone(self.submitter);
             let returning =
-                tokio::spawn(async move { recording::return_delegation(&submitter, dir).await });
+                task::spawn(async move { recording::return_delegation(&submitter, dir).await });
             return returning.await.map_err(|_| SubmitError::Ended)?;
         }
         while is_delegated() {
@@ -291,18 +292,18 @@ pub async fn run_maintenance(submitter: Arc<CommandSubmitter>) {
             sometimes!("durable_open_is_recorded_late");
             let submitter = Arc::clone(&submitter);
             // Errors are ignored here and below: they mean that this incarnation has ended.
-            tokio::spawn(async move { recording::record_files(&submitter, files).await });
+            task::spawn(async move { recording::record_files(&submitter, files).await });
         }
         let idle = submitter.replica.with_delegated(|machine| machine.start_returning_idle(now));
         for dir in idle.unwrap_or_default() {
             sometimes!("idle_directory_is_returned");
             let submitter = Arc::clone(&submitter);
-            tokio::spawn(async move { recording::return_delegation(&submitter, dir).await });
+            task::spawn(async move { recording::return_delegation(&submitter, dir).await });
         }
         let renewal = submitter.replica.with_delegated(|machine| machine.delegation_to_renew());
         if let Some((dir, location)) = renewal.flatten() {
             let submitter = Arc::clone(&submitter);
-            tokio::spawn(async move { acquire_delegation(&submitter, dir, location).await });
+            task::spawn(async move { acquire_delegation(&submitter, dir, location).await });
         }
     }
 }
@@ -356,7 +357,7 @@ impl Drop for FootprintPin<'_> {
             return;
         }
         let submitter = Arc::clone(self.submitter);
-        tokio::spawn(async move {
+        task::spawn(async move {
             // Wait for a delegation request that is in flight: it may be older than the command.
             drop(submitter.delegation_request_lock.lock().await);
             let directories =

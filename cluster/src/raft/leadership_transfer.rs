@@ -15,6 +15,7 @@ use openraft::errors::Fatal;
 use openraft::raft::{TransferLeaderRequest, VoteRequest};
 use tokio::time::sleep;
 
+use crate::task;
 use super::messages::encode_transfer_request;
 use super::network::{FrameBody, PeerLinks};
 use crate::members::MemberInfo;
@@ -34,7 +35,7 @@ const RESIGNATION_TIMEOUT: Duration = Duration::from_secs(1);
 pub async fn start_transfer(raft: &Raft, successor: NodeId) -> Result<(), Fatal<TypeConfig>> {
     let Ok(term) = raft.as_leader().map(|leader| leader.term()) else { return Ok(()) };
     // The task comes first, because the caller may stop waiting after Raft has taken the request.
-    tokio::spawn(step_down_if_overdue(raft.clone(), term, successor));
+    task::spawn(step_down_if_overdue(raft.clone(), term, successor));
     raft.trigger().transfer_leader(successor).await
 }
 

@@ -10,6 +10,7 @@ use holdfast_proto::types::{FileKey, NodeId};
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::task;
 use super::leadership_transfer;
 use super::log_health::LogHealth;
 use super::network::acceptor::PeerServices;
@@ -151,7 +152,7 @@ impl ClusterMember {
     fn request_fence(&self, incarnation: NodeIncarnation, requester: FenceRequester) {
         let submitter = self.submitter.clone();
         let grantor = self.grantor.clone();
-        tokio::spawn(async move {
+        task::spawn(async move {
             let wire = encode_incarnation(incarnation);
             let ordered = requester == FenceRequester::Administrator;
             let reported = submitter

@@ -3,6 +3,7 @@
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 
+use crate::task;
 use crate::signal::OnceSignal;
 
 /// The tasks that live as long as the node does, and the signal that ends the others.
@@ -17,7 +18,7 @@ impl TaskScope {
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         let mut tasks = self.tasks.lock();
         if !self.is_closed() {
-            tasks.push(tokio::spawn(task));
+            tasks.push(task::spawn(task));
         }
     }
 

@@ -17,6 +17,7 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::task;
 use super::index::LogIndex;
 use super::operation::{self, WalCompletion, WalOperation, WalRequest};
 use super::record::WalRecord;
@@ -75,8 +76,10 @@ fn launch(
     is_blocking: bool,
     flusher: impl Future<Output = ()> + Send + 'static,
 ) -> Result<(), WalError> {
+    // Boxed, so that the flusher is compiled once for both ways to run it.
+    let flusher = futures::FutureExt::boxed(flusher);
     if !is_blocking {
-        tokio::spawn(flusher);
+        task::spawn(flusher);
         return Ok(());
     }
     let runtime = tokio::runtime::Builder::new_current_thread()
@@ -95,7 +98,7 @@ fn launch(
     _is_blocking: bool,
     flusher: impl Future<Output = ()> + Send + 'static,
 ) -> Result<(), WalError> {
-    tokio::spawn(flusher);
+    task::spawn(flusher);
     Ok(())
 }
 

@@ -14,6 +14,7 @@ use openraft::{ChangeMembers, Instant};
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::timeout;
 
+use crate::task;
 use super::plan::{
     MemberChangeError, MembershipAction, MembershipView, added_node, leadership_successors,
 };
@@ -73,7 +74,7 @@ impl MemberChangeExecutor {
             return Some(MemberChangeStatus::InProgress(text.to_owned()));
         };
         let this = self.clone();
-        let task = tokio::spawn(async move {
+        let task = task::spawn(async move {
             let _guard = guard;
             this.execute_step(change).await
         });

@@ -16,6 +16,7 @@ use tokio::time::timeout;
 use tonic::transport::Server;
 use tonic::{Request, Response, Status, Streaming};
 
+use crate::task;
 use super::append_sessions::AppendSessions;
 use super::frame::{FrameBody, from_packet};
 use super::handshake::HandshakeIdentity;
@@ -114,7 +115,7 @@ impl Peer for PeerAcceptor {
         };
         let tasks = self.tasks.clone();
         let inbound = request.into_inner();
-        tokio::spawn(async move {
+        task::spawn(async move {
             tokio::select! {
                 biased;
                 () = tasks.closed() => {}
@@ -281,7 +282,7 @@ impl IncomingStream {
                     peer,
                 };
                 let replies = self.replies.clone();
-                tokio::spawn(async move {
+                task::spawn(async move {
                     match handler.handle(body).await {
                         Ok(reply) => replies.reply(tag, reply),
                         Err(error) => replies.fail(tag, error.to_string()),
@@ -308,7 +309,7 @@ impl IncomingStream {
         let raft = self.raft.clone();
         let log = self.log.clone();
         let replies = self.replies.clone();
-        tokio::spawn(async move {
+        task::spawn(async move {
             match raft.install_full_snapshot(vote, snapshot).await {
                 Ok(response) => {
                     // The leader treats the reply as an acknowledgement of everything in the snapshot. If entries have

@@ -7,6 +7,7 @@ use futures::StreamExt;
 use openraft::raft::AppendEntriesRequest;
 use tokio::sync::mpsc;
 
+use crate::task;
 use super::frame::FrameBody;
 use super::pb;
 use super::reply_sender::ReplySender;
@@ -45,7 +46,7 @@ impl AppendSessions {
             Err(error) => return replies.fail(tag, error.to_string()),
         };
         if session == 0 {
-            tokio::spawn(append_without_session(raft.clone(), tag, request, replies.clone()));
+            task::spawn(append_without_session(raft.clone(), tag, request, replies.clone()));
             return;
         }
         if first {
@@ -54,7 +55,7 @@ impl AppendSessions {
                 self.open.pop_first();
             }
             let (queue, requests) = mpsc::channel(QUEUE_MAX);
-            tokio::spawn(run_session(raft.clone(), requests, replies.clone()));
+            task::spawn(run_session(raft.clone(), requests, replies.clone()));
             self.open.insert(session, queue);
         }
         let is_queued = match self.open.get(&session) {

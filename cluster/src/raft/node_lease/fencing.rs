@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
+use crate::task;
 use crate::command::{Command, FenceProof, NodeIdentity, NodeIncarnation};
 use crate::handle::SubmitError;
 use crate::outcome::Outcome;
@@ -136,7 +137,7 @@ impl FencingService {
             let incarnation_tasks = tasks.entry(incarnation).or_insert_with(|| {
                 self.fencer.prepare(incarnation, identity);
                 let exit_watcher = self.clone().fence_after_exit(incarnation, identity.clone());
-                IncarnationTasks { exit_watcher: tokio::spawn(exit_watcher), fence_task: None }
+                IncarnationTasks { exit_watcher: task::spawn(exit_watcher), fence_task: None }
             });
             let is_idle = incarnation_tasks.fence_task.as_ref().is_none_or(JoinHandle::is_finished);
             if status == (IncarnationStatus::Suspected { fencer: own_id }) && is_idle {
@@ -145,7 +146,7 @@ impl FencingService {
                     identity.clone(),
                     FenceTrigger::NamedAsFencer,
                 );
-                incarnation_tasks.fence_task = Some(tokio::spawn(fence_task));
+                incarnation_tasks.fence_task = Some(task::spawn(fence_task));
             }
         }
     }

@@ -12,6 +12,7 @@ use holdfast_proto::types::NodeId;
 use openraft::ReadPolicy;
 use parking_lot::Mutex;
 
+use crate::task;
 use super::expiry::GrantedLeases;
 use super::fence_requests::{FenceRequests, VoterSummary};
 use super::progress::ApplyRequirement;
@@ -310,7 +311,7 @@ impl LeaseGrantor {
             }
         }
         let grantor = self.clone();
-        tokio::spawn(async move {
+        task::spawn(async move {
             let command = Command::ClearSuspicion { incarnation };
             let outcome = grantor.submitter.submit(command, SUBMIT_TIMEOUT).await;
             tracing::info!(?incarnation, ?outcome, "a suspected node renews its lease again");

@@ -15,6 +15,7 @@ use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
+use crate::task;
 use super::fence_requests::VoterSummary;
 use super::grantor::LeaseGrantor;
 use super::timed_fencing::TimedFencing;
@@ -171,7 +172,7 @@ impl LeaderLoop {
         let submitter = self.submitter.clone();
         let in_flight = self.in_flight.clone();
         let command = self.bootstrap_command.clone();
-        tokio::spawn(async move {
+        task::spawn(async move {
             let outcome = submitter.submit(command, SUBMIT_TIMEOUT).await;
             tracing::info!(?outcome, "bootstrapped the cluster");
             in_flight.bootstrap.store(false, Ordering::Release);
@@ -203,7 +204,7 @@ impl LeaderLoop {
         }
         let submitter = self.submitter.clone();
         let in_flight = self.in_flight.clone();
-        tokio::spawn(async move {
+        task::spawn(async move {
             let outcome =
                 submitter.submit(Command::ActivateVersion { version }, SUBMIT_TIMEOUT).await;
             sometimes!("another_version_begins", matches!(outcome, Ok(Outcome::Done)));
@@ -223,7 +224,7 @@ impl LeaderLoop {
         }
         let submitter = self.submitter.clone();
         let in_flight = self.in_flight.clone();
-        tokio::spawn(async move {
+        task::spawn(async move {
             if let Err(error) = submitter.submit(Command::Tick, SUBMIT_TIMEOUT).await {
                 tracing::debug!(%error, "cannot submit the leader's time to the log");
             }
@@ -308,7 +309,7 @@ impl LeaderLoop {
         sometimes!("second_fencer_is_named", attempt > 0);
         let fencer = fencers[attempt % fencers.len()];
         let submitter = self.submitter.clone();
-        tokio::spawn(async move {
+        task::spawn(async move {
             let command = Command::SuspectNode { incarnation, fencer };
             let outcome = submitter.submit(command, FENCER_TIMEOUT).await;
             tracing::warn!(?incarnation, %fencer, ?outcome, "suspecting a node: it has to be fenced");

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::task;
 use super::grantor::LeaseGrantor;
 use super::timing::{DISCONNECTED_AFTER, LEADER_LEASE_LENGTH, RENEWAL_INTERVAL};
 use crate::command::NodeIncarnation;
@@ -40,7 +41,7 @@ impl LeaseRenewer {
                 renewer.submitter.replica.state().timed_volumes().is_empty(),
             );
             // A slow renewal must not delay the next one. Each lease counts from when its own renewal was sent.
-            tokio::spawn(renewer.clone().renew());
+            task::spawn(renewer.clone().renew());
             shared_ticks::sleep(RENEWAL_INTERVAL).await;
             if renewer.clock.boot() > lease.deadline().max(started_at) + DISCONNECTED_AFTER {
                 lease.set_connected(false);

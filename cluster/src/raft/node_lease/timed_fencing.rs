@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
+use crate::task;
 use crate::command::{Command, FenceProof, NodeIncarnation};
 use crate::raft::submit::submitter::CommandSubmitter;
 use crate::state::ClusterState;
@@ -38,7 +39,7 @@ impl TimedFencing {
         }
         let this = self.clone();
         let submitter = submitter.clone();
-        tokio::spawn(async move {
+        task::spawn(async move {
             let proof = FenceProof::LeaseExpired;
             let volumes = Vec::new();
             let command = Command::FenceNode { incarnation, proof, volumes };

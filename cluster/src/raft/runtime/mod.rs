@@ -23,6 +23,7 @@ use std::time::Duration;
 
 use openraft::{AsyncRuntime, OptionalSend};
 
+use crate::task;
 use crate::blocking::blocking;
 #[cfg(not(madsim))]
 use crate::shared_ticks;
@@ -79,7 +80,7 @@ impl AsyncRuntime for ClusterRuntime {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        tokio::task::spawn(future)
+        task::spawn(future)
     }
 
     #[track_caller]

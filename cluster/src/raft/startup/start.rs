@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use holdfast_proto::types::Guid;
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::sync::{mpsc, oneshot};
@@ -109,7 +110,17 @@ impl ClusterMember {
     ///
     /// # Errors
     /// See [`StartError`].
-    pub async fn start_with_view(
+    pub fn start_with_view(
+        config: MemberConfig,
+        ports: MemberPorts,
+        view: Arc<StartupView>,
+    ) -> BoxFuture<'static, Result<StartedMember, StartError>> {
+        // An `async fn` is compiled in the crate that awaits it. Boxed here, Raft is optimised with this crate, and not
+        // compiled again for each change of the command line.
+        Box::pin(ClusterMember::open_and_join(config, ports, view))
+    }
+
+    async fn open_and_join(
         config: MemberConfig,
         ports: MemberPorts,
         view: Arc<StartupView>,

@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::{sleep, timeout};
 
+use crate::task;
 use crate::command::NodeIncarnation;
 use crate::log_time::LogTime;
 use crate::ports::Clock;
@@ -187,7 +188,7 @@ impl ProposerTask {
         }
         match self.raft.client_write_many(commands).await {
             Ok(results) => {
-                tokio::spawn(async move {
+                task::spawn(async move {
                     send_results(results, result_senders).await;
                     drop(permit);
                 });
@@ -212,7 +213,7 @@ impl ProposerTask {
         let granted_leases = self.granted_leases.clone();
         let replica = self.replica.clone();
         let (sender, result) = oneshot::channel();
-        tokio::spawn(async move {
+        task::spawn(async move {
             let Ok(result) = result.await else { return };
             if may_resume_grants(&replica, incarnation, result).await {
                 granted_leases.record_fence_not_applied(term, incarnation);
@@ -268,7 +269,7 @@ async fn send_results(results: WriteResults, result_senders: Vec<oneshot::Sender
 
 /// Refuses an end that was proposed too early, but only when it would be accepted. Its fencer then submits it again.
 fn reject_after(wait: Duration, proposal: QueuedProposal) {
-    tokio::spawn(async move {
+    task::spawn(async move {
         sleep(wait).await;
         reject(vec![proposal], None);
     });
