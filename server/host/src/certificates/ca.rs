@@ -49,7 +49,7 @@ pub enum CaFileDefect {
     NoKey,
     #[error("it holds no certificate")]
     NoCertificate,
-    #[error("the key comes before the certificate")]
+    #[error("the certificate comes before the key")]
     WrongOrder,
     #[error("its key is of an unknown type")]
     UnknownKeyType,
