@@ -33,7 +33,7 @@ pub enum SnapshotPatternError {
     )]
     Path,
     /// No component contains the time, several do, or year, month or day is missing.
-    #[error("exactly one folder of the path must contain the time: at least %Y, %m and %d")]
+    #[error("exactly one directory of the path must contain the time: at least %Y, %m and %d")]
     Time,
     /// Another letter than those of the time's fields follows a `%`, or a field occurs twice.
     #[error("a time consists of %Y, %m, %d, %H, %M and %S, each at most once")]

@@ -85,7 +85,7 @@ fn a_volume_may_have_snapshots() {
     assert_eq!(config.snapshots[&VolumeId(1)].hidden_directory(), ".snapshots");
     let again = NodeConfig::parse(Path::new("/elsewhere/x.toml"), &config.to_toml()).unwrap();
     assert_eq!(again, config);
-    assert_refused(&with(".snapshots/daily"), "23: volume.snapshots: exactly one folder");
+    assert_refused(&with(".snapshots/daily"), "23: volume.snapshots: exactly one directory");
 }
 
 #[test]
