@@ -13,6 +13,8 @@ use tracing_subscriber::EnvFilter;
 const DEFAULT_LOG_FILTER: &str = "info,openraft=error";
 /// Environment variable with the log levels.
 const LOG_VARIABLE: &str = "HOLDFAST_LOG";
+/// The crates that the log target `holdfast_server` includes, as `holdfast_NAME`.
+const SERVER_CRATES: [&str; 5] = ["admin", "host", "node", "smb", "vfs"];
 
 /// Has the kernel kill this process when its parent exits. Must be called on the main thread, which
 /// lives as long as the process.
@@ -57,7 +59,7 @@ pub fn raise_descriptor_limit() -> usize {
 /// Writes the log to standard error. No log line contains a secret.
 pub fn log_to_stderr() {
     let requested = std::env::var(LOG_VARIABLE).unwrap_or_else(|_| DEFAULT_LOG_FILTER.to_owned());
-    let filter = EnvFilter::try_new(&requested).unwrap_or_else(|error| {
+    let filter = EnvFilter::try_new(expand_server_targets(&requested)).unwrap_or_else(|error| {
         eprintln!("{LOG_VARIABLE}=\"{requested}\": {error}; {DEFAULT_LOG_FILTER} is taken instead");
         EnvFilter::new(DEFAULT_LOG_FILTER)
     });
@@ -69,4 +71,34 @@ pub fn log_to_stderr() {
         .log_internal_errors(false)
         .with_ansi(false)
         .init();
+}
+
+/// Lets the documented target `holdfast_server` stand for all crates of the server, and `holdfast_server::smb` for
+/// `holdfast_smb`.
+fn expand_server_targets(filter: &str) -> String {
+    let mut directives = Vec::new();
+    for directive in filter.split(',') {
+        directives.push(directive.to_owned());
+        let Some(rest) = directive.strip_prefix("holdfast_server") else { continue };
+        match rest.strip_prefix("::") {
+            Some(module) => directives.push(format!("holdfast_{module}")),
+            None => directives.extend(SERVER_CRATES.map(|name| format!("holdfast_{name}{rest}"))),
+        }
+    }
+    directives.join(",")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_log_target_of_the_server_includes_its_crates() {
+        assert_eq!(expand_server_targets(DEFAULT_LOG_FILTER), DEFAULT_LOG_FILTER);
+        let whole = expand_server_targets("info,holdfast_server=debug");
+        assert!(whole.starts_with("info,holdfast_server=debug,holdfast_admin=debug,"), "{whole}");
+        assert!(whole.contains(",holdfast_smb=debug"), "{whole}");
+        let module = expand_server_targets("holdfast_server::smb::dispatch=trace");
+        assert!(module.ends_with(",holdfast_smb::dispatch=trace"), "{module}");
+    }
 }
