@@ -8,7 +8,6 @@ pub use holdfast_machine::{
     version,
 };
 
-pub mod task;
 mod blocking;
 mod delegation;
 pub mod disk;
@@ -24,4 +23,5 @@ pub mod ports;
 pub mod raft;
 pub mod shared_ticks;
 pub mod signal;
+pub mod task;
 pub mod wal;

@@ -28,10 +28,11 @@ pub enum ConfigCommand {
     },
 }
 
-const EXAMPLE_CONFIG: &str = r#"A configuration file:
+pub(crate) const EXAMPLE_CONFIG: &str = r#"A configuration file:
 
   [node]
   id = 1                           # 1 or higher; each node has its own
+  name = "node1"                   # for people; default: "node" and the id
   folder = "/var/lib/holdfast"     # data directory: log, snapshots, locks
 
   [smb]                            # optional
@@ -47,7 +48,7 @@ const EXAMPLE_CONFIG: &str = r#"A configuration file:
                                    # see docs/guarantees.md
 
   [[cluster.peer]]                 # one entry for each node with which the
-  id = 1                           # cluster begins, including this one
+  id = 1                           # cluster is bootstrapped, this one too
   address = "192.0.2.1:14451"
   role = "storage"                 # default. An "arbiter" only votes and keeps
                                    # the log, without [smb] and [[volume]]
@@ -107,6 +108,17 @@ const EXAMPLE_CONFIG: &str = r#"A configuration file:
   [metrics]                        # optional: for Prometheus and load balancers
   listen = "192.0.2.1:9445"
   token = "0123456789abcdef"       # at least 16 characters, sent by Prometheus
+
+  [timers]                         # optional; the same on all nodes. Defaults:
+  heartbeat_ms = 50                # between the leader's heartbeats
+  election_min_ms = 250            # a follower without heartbeats starts an
+  election_max_ms = 500            # election after a time between these two
+  storage_stall_ms = 3000          # a volume is stalled if a probe takes longer
+  storage_failover_ms = 10000      # a stalled node gives its clients up once
+                                   # another one has reached the storage this long
+  storage_call_ms = 180000         # a single storage call is hung after this time
+  peer_silence_ms = 5000           # 2000 to 9000: a node that does not reply for
+                                   # this long is reported to the leader
 
   [testing]                        # optional, for test clusters only
   allow_faults = true              # default: false. Lets `holdfast chaos` crash,

@@ -25,6 +25,8 @@ mod node;
 mod packaging;
 mod progress_poller;
 mod recover;
+#[cfg(test)]
+mod reference;
 pub mod serve;
 mod session;
 mod settings;

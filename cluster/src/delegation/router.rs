@@ -8,7 +8,6 @@ use std::time::Duration;
 use holdfast_proto::types::FileKey;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use crate::task;
 use super::machine::{CommandFootprint, CommandRoute};
 use super::recording;
 use crate::command::{Command, FileLocation, NodeIncarnation, SubmitId};
@@ -21,6 +20,7 @@ use crate::raft::submit::submitter::CommandSubmitter;
 use crate::shared_ticks;
 use crate::sometimes;
 use crate::state::TransientOpen;
+use crate::task;
 
 /// Initial and maximum backoff while a command waits for a file to be recorded in the log, or for a storage step to
 /// end.

@@ -15,13 +15,13 @@ use openraft::errors::Fatal;
 use openraft::raft::{TransferLeaderRequest, VoteRequest};
 use tokio::time::sleep;
 
-use crate::task;
 use super::messages::encode_transfer_request;
 use super::network::{FrameBody, PeerLinks};
 use crate::members::MemberInfo;
 use crate::raft::storage::Raft;
 use crate::raft::type_config::{LogId, NodeId, TypeConfig, Vote};
 use crate::sometimes;
+use crate::task;
 
 /// Number of election time-outs that other nodes have to take over.
 const TRANSFER_ELECTION_TIMEOUTS: u64 = 4;

@@ -10,7 +10,6 @@ use holdfast_proto::types::{FileKey, NodeId};
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::task;
 use super::leadership_transfer;
 use super::log_health::LogHealth;
 use super::network::acceptor::PeerServices;
@@ -42,6 +41,7 @@ use crate::raft::submit::read_batches::ReadIndexBatcher;
 use crate::raft::submit::submitter::{CommandSubmitter, LeaderReply};
 use crate::shared_ticks;
 use crate::state::ClusterState;
+use crate::task;
 
 /// How long a submit or a read index is repeated without a result.
 const SUBMIT_TIMEOUT: Duration = Duration::from_secs(10);

@@ -3,8 +3,8 @@
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 
-use crate::task;
 use crate::signal::OnceSignal;
+use crate::task;
 
 /// The tasks that live as long as the node does, and the signal that ends the others.
 #[derive(Default)]

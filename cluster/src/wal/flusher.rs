@@ -17,7 +17,6 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::task;
 use super::index::LogIndex;
 use super::operation::{self, WalCompletion, WalOperation, WalRequest};
 use super::record::WalRecord;
@@ -28,6 +27,7 @@ use super::{WalConfig, WalError, WalIdentity, recovery};
 use crate::disk::Disk;
 use crate::planted::{self, PlantedBug};
 use crate::sometimes;
+use crate::task;
 
 /// How often a write that found no space is repeated, and a missing reserve is made again.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);

@@ -14,7 +14,6 @@ use openraft::{ChangeMembers, Instant};
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::timeout;
 
-use crate::task;
 use super::plan::{
     MemberChangeError, MembershipAction, MembershipView, added_node, leadership_successors,
 };
@@ -28,6 +27,7 @@ use crate::raft::peers::roster::MemberRoster;
 use crate::raft::submit::submitter::CommandSubmitter;
 use crate::raft::type_config::{PeerNode, TypeConfig};
 use crate::sometimes;
+use crate::task;
 
 /// How long a change of Raft's membership is waited for. After that, the next request shows how far it has come.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);

@@ -16,7 +16,6 @@ use tokio::time::timeout;
 use tonic::transport::Server;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::task;
 use super::append_sessions::AppendSessions;
 use super::frame::{FrameBody, from_packet};
 use super::handshake::HandshakeIdentity;
@@ -40,6 +39,7 @@ use crate::raft::peers::identities::PeerIdentities;
 use crate::raft::peers::log_ends::NodeProcess;
 use crate::raft::storage::Raft;
 use crate::raft::task_scope::TaskScope;
+use crate::task;
 
 /// The services that a node offers its peers, apart from Raft itself.
 #[async_trait]

@@ -7,13 +7,13 @@ use futures::StreamExt;
 use openraft::raft::AppendEntriesRequest;
 use tokio::sync::mpsc;
 
-use crate::task;
 use super::frame::FrameBody;
 use super::pb;
 use super::reply_sender::ReplySender;
 use crate::raft::messages::{decode_append_request, encode_append_reply};
 use crate::raft::storage::Raft;
 use crate::raft::type_config::TypeConfig;
+use crate::task;
 
 /// Sessions that one stream may have open; a leader needs one for each of its terms.
 const SESSIONS_MAX: usize = 16;

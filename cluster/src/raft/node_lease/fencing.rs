@@ -15,7 +15,6 @@ use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
-use crate::task;
 use crate::command::{Command, FenceProof, NodeIdentity, NodeIncarnation};
 use crate::handle::SubmitError;
 use crate::outcome::Outcome;
@@ -26,6 +25,7 @@ use crate::raft::incarnations::IncarnationStatus;
 use crate::raft::submit::submitter::CommandSubmitter;
 use crate::shared_ticks;
 use crate::state::ClusterState;
+use crate::task;
 
 /// How often the state is checked even without a notification.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);

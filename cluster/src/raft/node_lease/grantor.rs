@@ -12,7 +12,6 @@ use holdfast_proto::types::NodeId;
 use openraft::ReadPolicy;
 use parking_lot::Mutex;
 
-use crate::task;
 use super::expiry::GrantedLeases;
 use super::fence_requests::{FenceRequests, VoterSummary};
 use super::progress::ApplyRequirement;
@@ -27,6 +26,7 @@ use crate::raft::network::{FenceRequester, RenewalHealth, RenewalVerdict};
 use crate::raft::submit::submitter::CommandSubmitter;
 use crate::sometimes;
 use crate::state::ClusterState;
+use crate::task;
 
 /// Timeout of the commands that the grantor submits.
 const SUBMIT_TIMEOUT: Duration = Duration::from_secs(5);

@@ -15,7 +15,6 @@ use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
-use crate::task;
 use super::fence_requests::VoterSummary;
 use super::grantor::LeaseGrantor;
 use super::timed_fencing::TimedFencing;
@@ -33,6 +32,7 @@ use crate::raft::submit::submitter::CommandSubmitter;
 use crate::shared_ticks;
 use crate::sometimes;
 use crate::state::{ClusterState, NodeStatus};
+use crate::task;
 
 /// Interval between iterations of the loop.
 const LOOP_INTERVAL: Duration = Duration::from_millis(50);

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::task;
 use super::grantor::LeaseGrantor;
 use super::timing::{DISCONNECTED_AFTER, LEADER_LEASE_LENGTH, RENEWAL_INTERVAL};
 use crate::command::NodeIncarnation;
@@ -17,6 +16,7 @@ use crate::raft::network::{FrameBody, RenewalHealth, RenewalVerdict, encode_inca
 use crate::raft::submit::submitter::{CommandSubmitter, LeaderReply};
 use crate::shared_ticks;
 use crate::sometimes;
+use crate::task;
 
 /// Timeout of one renewal.
 const RENEWAL_TIMEOUT: Duration = Duration::from_millis(700);

@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use crate::task;
 use crate::command::{Command, FenceProof, NodeIncarnation};
 use crate::raft::submit::submitter::CommandSubmitter;
 use crate::state::ClusterState;
+use crate::task;
 
 /// Timeout of one submit, including the wait for the lease. The leader loop submits again afterwards.
 const SUBMIT_TIMEOUT: Duration = Duration::from_secs(5);

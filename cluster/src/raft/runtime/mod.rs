@@ -23,10 +23,10 @@ use std::time::Duration;
 
 use openraft::{AsyncRuntime, OptionalSend};
 
-use crate::task;
 use crate::blocking::blocking;
 #[cfg(not(madsim))]
 use crate::shared_ticks;
+use crate::task;
 
 pub use channels::{TokioMpsc, TokioOneshot};
 pub use instant::ClusterInstant;

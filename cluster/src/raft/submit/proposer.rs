@@ -16,7 +16,6 @@ use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::{sleep, timeout};
 
-use crate::task;
 use crate::command::NodeIncarnation;
 use crate::log_time::LogTime;
 use crate::ports::Clock;
@@ -27,6 +26,7 @@ use crate::raft::replica::LocalReplica;
 use crate::raft::storage::Raft;
 use crate::raft::type_config::{CommandBytes, TypeConfig};
 use crate::state::CommandEntry;
+use crate::task;
 use crate::{encoding, sometimes};
 
 /// Entries proposed at one time.
