@@ -1,6 +1,7 @@
 //! The rules of the repository as tests: forbidden words and imports, the `//!` line and the length of each
 //! file, paths that documents name.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -14,7 +15,7 @@ const NEVER_KNOWS: &[(&str, &[&str], &str)] = &[
     ("proto/src", &["tokio", "std::net::Tcp", "std::fs", "SystemTime"], "wire formats are pure"),
     (
         "server/node/src/framing",
-        &["tokio::", "crate::vfs", "holdfast_cluster::"],
+        &["tokio::", "holdfast_vfs", "holdfast_cluster::"],
         "framing does no I/O",
     ),
     ("server/vfs/src", &["NtStatus", "holdfast_cluster"], "the storage decides nothing"),
@@ -25,42 +26,57 @@ const NEVER_KNOWS: &[(&str, &[&str], &str)] = &[
         "the gate knows no messages",
     ),
     ("server/node/src/access", &["NtStatus"], "access control lists are pure"),
-    (
-        "proto/client",
-        &["holdfast_server", "holdfast_cluster"],
-        "clients must be able to disagree with the server",
-    ),
-    (
-        "sim/model",
-        &["holdfast_server", "holdfast_cluster", "holdfast_machine"],
-        "a mistake that model and server share is invisible",
-    ),
-    ("sim/src/clients", &["holdfast_server"], "clients must be able to disagree with the server"),
-    ("tests/src", &["holdfast_server", "holdfast_cluster"], "runners judge from outside"),
+    ("proto/client", PRODUCT_CRATES, "clients must be able to disagree with the server"),
+    ("sim/model", PRODUCT_CRATES, "a mistake that model and server share is invisible"),
+    ("sim/src/clients", SERVER_CRATES, "clients must be able to disagree with the server"),
+    ("sim/src", COMMAND_LINE_CRATES, "the simulator does not compile the command line"),
+    ("tests/src", PRODUCT_CRATES, "runners judge from outside"),
 ];
 
-/// The parts of `server/src`, from the lowest layer to the highest. A part imports only lower ones.
-const SERVER_LAYERS: &[&str] = &[
-    "limits",
-    "input",
-    "vfs",
-    "access",
-    "auth",
-    "config",
-    "ports",
-    "server_identity",
-    "host",
-    "metrics",
-    "framing",
-    "rpc",
-    "node",
-    "doctor",
-    "admin",
-    "smb",
-    "witness",
-    "tasks",
-    "cli",
+/// The crates of the product, from the highest to the lowest. The next two lists are its beginnings.
+const PRODUCT_CRATES: &[&str] = &[
+    "holdfast_server",
+    "holdfast_chaos",
+    "holdfast_bench",
+    "holdfast_cli",
+    "holdfast_admin",
+    "holdfast_smb",
+    "holdfast_node",
+    "holdfast_host",
+    "holdfast_vfs",
+    "holdfast_input",
+    "holdfast_cluster",
+    "holdfast_machine",
 ];
+const COMMAND_LINE_CRATES: &[&str] = PRODUCT_CRATES.split_at(5).0;
+const SERVER_CRATES: &[&str] = PRODUCT_CRATES.split_at(10).0;
+
+/// The top-level modules of a crate, from the lowest layer to the highest. A module imports from no higher layer.
+/// [`OTHER_MODULES`] stands for the root of the crate and all modules that are not named. Cargo keeps the order of the crates
+/// themselves, and `cluster/tests/layers.rs` that of `cluster/src`.
+const LAYERS: &[(&str, &[&str])] = &[
+    ("server/host/src/", &["config", OTHER_MODULES]),
+    (
+        "server/node/src/",
+        &[
+            "limits",
+            "access",
+            "auth",
+            "ports",
+            "server_identity",
+            "metrics",
+            "framing",
+            "rpc",
+            OTHER_MODULES,
+            "doctor",
+            "tasks",
+            "testing",
+        ],
+    ),
+    ("server/smb/src/", &[OTHER_MODULES, "witness", "address_keeper", "incarnation"]),
+    ("server/chaos/src/", &["local_cluster", OTHER_MODULES, "dev"]),
+];
+const OTHER_MODULES: &str = "*";
 
 /// Prefixes of paths in documents, and the directories that they stand for.
 const DOCUMENT_ROOTS: &[(&str, &str)] = &[
@@ -76,6 +92,9 @@ const NEEDS_CONTEXT: &[&str] =
 
 /// Lines that a source file may have. A longer one usually covers more than one subject.
 const LINES_MAX: usize = 800;
+
+/// Lines that a crate may have. Each change recompiles its whole crate.
+const CRATE_LINES_MAX: usize = 45_000;
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace").to_owned()
@@ -112,6 +131,13 @@ fn code(text: &str) -> impl Iterator<Item = (usize, &str)> {
     text.lines().enumerate().filter(|(_, line)| !line.trim_start().starts_with("//"))
 }
 
+/// Whether `line` contains `word`. The name of a crate must be whole: `holdfast_client` does not contain `holdfast_cli`.
+fn contains_word(line: &str, word: &str) -> bool {
+    line.split(word).skip(1).any(|rest| {
+        !PRODUCT_CRATES.contains(&word) || !rest.starts_with(|c: char| c.is_alphanumeric())
+    })
+}
+
 fn report(rule: &str, broken: &[String]) {
     assert!(broken.is_empty(), "{rule}:\n  {}", broken.join("\n  "));
 }
@@ -135,7 +161,7 @@ fn layers_do_not_use_forbidden_words() {
                 continue;
             }
             for (number, line) in code(&text) {
-                for word in words.iter().filter(|word| line.contains(**word)) {
+                for word in words.iter().filter(|word| contains_word(line, word)) {
                     broken.push(format!("{name}:{}: {word} ({why})", number + 1));
                 }
             }
@@ -154,37 +180,60 @@ fn rules_about_forbidden_words_name_existing_folders() {
     report("folders of NEVER_KNOWS", &gone);
 }
 
-/// Index in `SERVER_LAYERS` of a file below `server/src`, or of a path such as `vfs::local`.
-fn layer(path: &str) -> Option<usize> {
-    let name = path.split(|c: char| !c.is_alphanumeric() && c != '_').next()?;
-    SERVER_LAYERS.iter().position(|layer| *layer == name)
+/// Index in `layers` of a file below a crate's `src`, or of a path such as `auth::keytab`.
+fn layer(layers: &[&str], path: &str) -> Option<usize> {
+    let module = path.trim_start().split(|c: char| !c.is_alphanumeric() && c != '_').next()?;
+    let position = |name: &str| layers.iter().position(|layer| *layer == name);
+    position(module).or_else(|| position(OTHER_MODULES))
+}
+
+/// The paths that follow `crate::` in a line, with those in `crate::{a, b}` one by one.
+fn crate_paths(line: &str) -> impl Iterator<Item = &str> {
+    line.split("crate::").skip(1).flat_map(|path| match path.strip_prefix('{') {
+        Some(list) => list.split(',').collect(),
+        None => vec![path],
+    })
 }
 
 #[test]
-fn the_servers_layers_import_only_lower_ones() {
+fn modules_import_only_lower_layers() {
     let mut broken = Vec::new();
     for (name, text) in all_sources() {
-        let Some(below) = name.strip_prefix("server/src/") else { continue };
-        if below.contains("/tests") || below.contains("/testing/") {
-            continue;
-        }
-        if ["lib.rs", "main.rs"].contains(&below) {
-            continue;
-        }
-        let Some(own) = layer(below) else {
-            broken.push(format!("{name} is in no layer of SERVER_LAYERS"));
-            continue;
-        };
-        let product = text.split("#[cfg(test)]").next().unwrap_or_default();
-        for (number, line) in code(product) {
-            for path in line.split("crate::").skip(1) {
-                if layer(path).is_some_and(|layer| layer > own) {
+        for (directory, layers) in LAYERS {
+            let Some(file) = name.strip_prefix(directory) else { continue };
+            if file.contains("tests") {
+                continue;
+            }
+            let product = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
+            for (number, line) in code(product) {
+                if crate_paths(line).any(|path| layer(layers, path) > layer(layers, file)) {
                     broken.push(format!("{name}:{}: {}", number + 1, line.trim()));
                 }
             }
         }
     }
     report("imports of a higher layer", &broken);
+}
+
+#[test]
+fn every_crate_is_in_the_map_and_within_the_size_limit() {
+    let map = fs::read_to_string(root().join("ARCHITECTURE.md")).expect("a readable document");
+    let mut lines_by_crate = BTreeMap::new();
+    for (name, text) in all_sources() {
+        if let Some((directory, _)) = name.split_once("/src/") {
+            *lines_by_crate.entry(directory.to_owned()).or_insert(0) += text.lines().count();
+        }
+    }
+    let mut broken = Vec::new();
+    for (directory, lines) in lines_by_crate {
+        if !map.contains(&format!("| `{directory}` |")) && directory != "tests/smb_rs" {
+            broken.push(format!("{directory} has no row in ARCHITECTURE.md"));
+        }
+        if lines > CRATE_LINES_MAX {
+            broken.push(format!("{directory}: {lines} lines, {CRATE_LINES_MAX} at most"));
+        }
+    }
+    report("crates", &broken);
 }
 
 /// Expands `a/{b,c}.rs` to `a/b.rs` and `a/c.rs`.
