@@ -16,6 +16,7 @@ use holdfast_cluster::command::{ClientPath, Command};
 use holdfast_cluster::shared_ticks;
 use holdfast_cluster::signal::OnceSignal;
 use holdfast_cluster::state::{AddressDestination, ClusterState};
+use holdfast_cluster::task;
 use holdfast_host::addresses::{ADDRESS_LIFETIME, FloatingAddressPort};
 use holdfast_node::Node;
 use tokio::task::{JoinHandle, yield_now};
@@ -276,7 +277,7 @@ impl AddressKeeper {
             return;
         }
         let node = Arc::clone(&self.node);
-        let task = tokio::spawn(async move {
+        let task = task::spawn(async move {
             // The outcome is read from the state.
             if let Err(error) = node.cluster.submit(command).await {
                 info!(%error, "cannot record the state of a floating address in the cluster");
@@ -301,7 +302,7 @@ impl AddressKeeper {
             let stop = Arc::<OnceSignal>::default();
             let listener =
                 SmbListener::for_floating_address(self.node.clone(), listen_address, stop.clone());
-            tokio::spawn(listener.run_with(bound));
+            task::spawn(listener.run_with(bound));
             stop
         });
         self.held.insert(
@@ -338,7 +339,7 @@ impl AddressKeeper {
             self.drop_address(address, "it moves to another node");
             let clients: Vec<_> =
                 connections.iter().filter_map(|connection| connection.path).collect();
-            self.tickle_tasks.push(tokio::spawn(moved_clients::tickle_once_served(
+            self.tickle_tasks.push(task::spawn(moved_clients::tickle_once_served(
                 Arc::clone(&self.port),
                 clients,
             )));

@@ -10,6 +10,7 @@ use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_cluster::raft::{self, EffectReceiver};
 use holdfast_cluster::signal::OnceSignal;
 use holdfast_cluster::sometimes;
+use holdfast_cluster::task;
 use holdfast_host::addresses::FloatingAddressPort;
 use holdfast_node::tasks::peer_responder::PeerResponder;
 use holdfast_node::tasks::{effects, reconciler};
@@ -46,14 +47,14 @@ impl ServingIncarnation {
         peers.serve(&node);
         // Done before the first effect: effects that were due earlier are only in the state.
         effects::start_due(&node);
-        let effects_task = tokio::spawn(run_effects(Arc::clone(&node), effects));
+        let effects_task = task::spawn(run_effects(Arc::clone(&node), effects));
         let stop = Arc::<OnceSignal>::default();
         for address in addresses {
-            tokio::spawn(SmbListener::new(Arc::clone(&node), *address, Arc::clone(&stop)).run());
+            task::spawn(SmbListener::new(Arc::clone(&node), *address, Arc::clone(&stop)).run());
         }
         if let Some(port) = floating {
             let keeper = AddressKeeper::new(Arc::clone(&node), port, addresses, Arc::clone(&stop));
-            tokio::spawn(keeper.run());
+            task::spawn(keeper.run());
         }
         ServingIncarnation { node, stop, effects_task }
     }

@@ -16,6 +16,7 @@ use std::time::Duration;
 use holdfast_cluster::change::DirectoryChange;
 use holdfast_cluster::command::FileLocation;
 use holdfast_cluster::state::LeaseId;
+use holdfast_cluster::task;
 use holdfast_proto::types::{AccessMask, CompletionFilter, FileKey, VolumeId};
 use holdfast_vfs::{
     DirRef, FileKind, HostChange, HostChangeKind, OpenAccess, Vfs, VfsResult, VolumePath,
@@ -220,7 +221,7 @@ pub fn watch_host_changes(
     start_polling(node, volume);
     let node = Arc::clone(node);
     let volume = Arc::clone(volume);
-    tokio::spawn(async move { start_watches(&node, &*volume, dir, depth).await });
+    task::spawn(async move { start_watches(&node, &*volume, dir, depth).await });
 }
 
 fn directory_of(open: &LocalOpen) -> Option<DirRef> {
@@ -239,7 +240,7 @@ fn start_polling(node: &Arc<Node>, volume: &Arc<dyn Vfs>) {
         node.watches.host_changes.state.lock().echo_filters.entry(volume.volume())
     {
         entry.insert(EchoFilter::new(Instant::now()));
-        tokio::spawn(poll_volume(Arc::downgrade(node), Arc::clone(volume)));
+        task::spawn(poll_volume(Arc::downgrade(node), Arc::clone(volume)));
     }
 }
 

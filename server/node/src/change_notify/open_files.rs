@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use holdfast_cluster::command::{ChangedOpen, OpenRef};
 use holdfast_cluster::state::ClusterState;
+use holdfast_cluster::task;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -62,7 +63,7 @@ impl ReportQueue {
 /// To be called at the end of every request that may change a file, also if it fails.
 pub fn schedule_report(node: &Arc<Node>, open: &Arc<LocalOpen>) {
     if open.descriptor.claim_report() && node.watches.reports.push(open) {
-        tokio::spawn(report_queued(Arc::downgrade(node)));
+        task::spawn(report_queued(Arc::downgrade(node)));
     }
 }
 

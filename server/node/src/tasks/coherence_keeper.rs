@@ -12,6 +12,7 @@ use futures::future::{join, join_all};
 use holdfast_cluster::command::{CoherenceResult, Command};
 use holdfast_cluster::outcome::{CommandRefusal, Outcome};
 use holdfast_cluster::state::{ClusterState, NodeRecord, NodeStatus};
+use holdfast_cluster::task;
 use holdfast_cluster::version;
 use holdfast_proto::types::{NodeId, VolumeId};
 use parking_lot::Mutex;
@@ -50,7 +51,7 @@ fn start_with(node: &Arc<Node>, test: Arc<dyn CoherenceTest>) -> JoinHandle<()> 
             join(keeper.keep_enforcing(), keeper.keep_testing()).await;
         });
     }
-    tokio::spawn(async move {
+    task::spawn(async move {
         join_all(tasks).await;
     })
 }

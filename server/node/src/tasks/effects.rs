@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use holdfast_cluster::effect::{Effect, EffectId};
+use holdfast_cluster::task;
 use tracing::info;
 
 use crate::{Node, duties};
@@ -16,7 +17,7 @@ pub fn start(node: &Arc<Node>, id: EffectId, effect: Effect) {
     match effect {
         Effect::SendBreak { to, notification } if to == incarnation => {
             let node = Arc::clone(node);
-            tokio::spawn(async move { node.break_sender.deliver(&node, notification).await });
+            task::spawn(async move { node.break_sender.deliver(&node, notification).await });
         }
         Effect::RunDuty { to, duty } if to == incarnation.node => {
             info!(
@@ -24,14 +25,14 @@ pub fn start(node: &Arc<Node>, id: EffectId, effect: Effect) {
                 "taking over a storage operation of another node"
             );
             let node = Arc::clone(node);
-            tokio::spawn(async move {
+            task::spawn(async move {
                 // The result is recorded in the log, where waiting requests read it.
                 let _ = duties::run(&node, &duty).await;
             });
         }
         Effect::ResolveIntent { to, intent } if to == incarnation.node => {
             let node = Arc::clone(node);
-            tokio::spawn(async move { duties::resolve_intent(&node, intent).await });
+            task::spawn(async move { duties::resolve_intent(&node, intent).await });
         }
         // The cluster handle processes outcomes of waits, and the Raft layer processes fences and
         // ends of incarnations. The rest is for other nodes.

@@ -9,6 +9,7 @@ use futures::FutureExt;
 use holdfast_cluster::command::{Command, NodeIncarnation, OpenRef, SessionEndReason};
 use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_cluster::sometimes;
+use holdfast_cluster::task;
 use holdfast_proto::types::SessionId;
 use parking_lot::Mutex;
 use tokio::time::timeout;
@@ -180,7 +181,7 @@ async fn handle_close_open(node: &Arc<Node>, open: OpenRef, session: SessionId) 
         return PeerReply::NotNow;
     }
     let open_guard = node.active_work.claim(WorkItem::Open(open)).await;
-    let closing = tokio::spawn({
+    let closing = task::spawn({
         let node = Arc::clone(node);
         async move {
             end_open(&node, node.sessions.get(session).as_deref(), open).await;

@@ -18,6 +18,7 @@ use std::time::Duration;
 use holdfast_cluster::command::{OpenRef, SessionEndReason};
 use holdfast_cluster::sometimes;
 use holdfast_cluster::state::{ClusterState, Intent, Open};
+use holdfast_cluster::task;
 use holdfast_proto::types::SessionId;
 use tracing::{info, warn};
 
@@ -60,7 +61,7 @@ impl WorkReconciler {
             let scans = before.get(&item).map_or(1, |scans| scans + 1);
             if scans >= scans_required {
                 info!(matter = ?item, "finishing an operation that no other task finishes");
-                tokio::spawn(finish(Arc::clone(node), item));
+                task::spawn(finish(Arc::clone(node), item));
             }
             self.scan_counts.insert(item, scans);
         }
@@ -75,7 +76,7 @@ fn end_revoked_sessions(node: &Arc<Node>) {
         if !session.is_closing() && session.is_account_revoked(&state) {
             info!(session = %session.id, user = %session.user, "ending a session: the user may not log on any more");
             let node = Arc::clone(node);
-            tokio::spawn(
+            task::spawn(
                 async move { end_session(&node, &session, SessionEndReason::Closed).await },
             );
         }

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_cluster::command::ClientPath;
+use holdfast_cluster::task;
 use holdfast_host::addresses::FloatingAddressPort;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
@@ -36,7 +37,7 @@ pub async fn tickle_once_served(port: Arc<dyn FloatingAddressPort>, clients: Vec
     }
     tickle(&*port, &clients).await;
     // A node that stops does not wait for that.
-    tokio::spawn(async move {
+    task::spawn(async move {
         sleep(TICKLE_REPEAT_DELAY).await;
         tickle(&*port, &clients).await;
     });

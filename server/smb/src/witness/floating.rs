@@ -6,6 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_cluster::task;
 use holdfast_host::config::WitnessSettings;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
@@ -28,7 +29,7 @@ pub(super) async fn run(service: Arc<WitnessServiceState>, settings: WitnessSett
                 let address = SocketAddr::new(ip, port);
                 listeners.entry(address).or_insert_with(|| {
                     let role = ListenerRole::FloatingAddress;
-                    tokio::spawn(RpcListener { service: Arc::clone(&service), address, role }.run())
+                    task::spawn(RpcListener { service: Arc::clone(&service), address, role }.run())
                 });
             }
         }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_cluster::signal::OnceSignal;
+use holdfast_cluster::task;
 use holdfast_node::Node;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::sleep;
@@ -108,7 +109,7 @@ impl RpcListener {
         let node = Arc::clone(&self.service.node);
         let port = self.service.port;
         let closed = Arc::clone(closed);
-        tokio::spawn(async move {
+        task::spawn(async move {
             let _slot = slot;
             let endpoints =
                 connection::ConnectionEndpoints { client, local: local.ip().to_canonical(), port };

@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_cluster::signal::OnceSignal;
+use holdfast_cluster::task;
 use holdfast_host::config::WitnessSettings;
 use holdfast_node::Node;
 use holdfast_node::limits;
@@ -57,14 +58,14 @@ impl WitnessService {
             connections: Mutex::default(),
         });
         let listen = |address, role| {
-            tokio::spawn(RpcListener { service: Arc::clone(&state), address, role }.run());
+            task::spawn(RpcListener { service: Arc::clone(&state), address, role }.run());
         };
         listen(settings.listen, ListenerRole::Service);
         if let Some(port) = settings.endpoint_mapper_port {
             listen(SocketAddr::new(settings.listen.ip(), port), ListenerRole::EndpointMapper);
         }
-        tokio::spawn(floating::run(Arc::clone(&state), *settings));
-        tokio::spawn(report_exchange::run(Arc::clone(&state)));
+        task::spawn(floating::run(Arc::clone(&state), *settings));
+        task::spawn(report_exchange::run(Arc::clone(&state)));
         WitnessService { state }
     }
 

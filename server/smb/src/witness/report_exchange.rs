@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_cluster::task;
 use holdfast_node::witness::exchange_reports;
 use tokio::time::{Instant, sleep};
 
@@ -25,7 +26,7 @@ pub(super) async fn run(service: Arc<WitnessServiceState>) {
             reported = Some(current);
             next_exchange_at = Instant::now() + EXCHANGE_INTERVAL;
             let node = Arc::clone(node);
-            tokio::spawn(async move { exchange_reports(&node).await });
+            task::spawn(async move { exchange_reports(&node).await });
         }
         sleep(POLL_INTERVAL).await;
     }

@@ -20,6 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_cluster::state::NodeStatus;
+use holdfast_cluster::task;
 use holdfast_cluster::version;
 use holdfast_proto::pb::doctor::MountReport;
 use holdfast_proto::pb::doctor::seen::Kind;
@@ -29,12 +30,11 @@ pub use error::ExaminationError;
 pub use evaluation::{VolumeFitness, evaluate, first_step_error, fitness, remedy};
 pub use side_state::ExaminationSides;
 
-use executor::{NodeStepExecutor, StepError, StepExecutor, TestSide, steps};
-use test_directory::TestDirectory;
-
 use super::peer_requests::ExaminationSide;
 use crate::Node;
+use executor::{NodeStepExecutor, StepError, StepExecutor, TestSide, steps};
 use properties::{CoherenceProperty, PropertyObservation, SidePair};
+use test_directory::TestDirectory;
 
 /// Shortens the test that clients of a new node wait for.
 const SHORT_RACE_DURATION: Duration = Duration::from_secs(2);
@@ -304,6 +304,6 @@ pub async fn examine_detached(
     volume: VolumeId,
 ) -> Result<CoherenceReport, ExaminationError> {
     let examining =
-        tokio::spawn(async move { examine(&node, volume, ExaminationScope::Cluster).await });
+        task::spawn(async move { examine(&node, volume, ExaminationScope::Cluster).await });
     examining.await?
 }
