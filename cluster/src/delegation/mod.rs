@@ -6,6 +6,10 @@
 //!
 //! The replicated state records which incarnation holds which directory ([`crate::state::Delegation`]). The rules and
 //! their reasons are in `docs/design/delegation.md`.
+//!
+//! A *storage step* is work on the storage that a command has begun and a later command ends: an intent (a CREATE that
+//! creates or overwrites a file) or a duty (a rename or a removal). To *record* a file is to move its opens, leases and
+//! locks from the holder's memory into the log.
 
 pub mod machine;
 mod recording;

@@ -117,7 +117,8 @@ fn split_into_entries(files: Vec<RecordedFile>) -> Vec<Vec<RecordedFile>> {
 /// Submits `files` until they are recorded. Meanwhile no command about them is decided.
 ///
 /// A retry after an unknown outcome keeps its submit id: recording a state twice would reopen closed files. A refused
-/// batch is halved until the conflicting file is isolated. Only the last batch carries `returned_dir`.
+/// batch is halved until the conflicting file is isolated. Once conflicts have lasted for [`CONFLICT_TIMEOUT`], such a
+/// file is left out, and its opens are lost. Only the last batch carries `returned_dir`.
 async fn submit_until_recorded(
     submitter: &Arc<CommandSubmitter>,
     files: Vec<RecordedFile>,

@@ -46,6 +46,7 @@ pub struct CommandRouter<'a> {
     /// Sends recalls to other nodes, and reports holders that do not reply.
     pub cluster: &'a dyn Cluster,
     pub submitter: &'a Arc<CommandSubmitter>,
+    /// Lets transient opens that are checked at the same time share one read index of the leader.
     pub read_batcher: &'a ReadIndexBatcher,
 }
 
@@ -93,6 +94,8 @@ impl CommandRouter<'_> {
                     let log_outcome =
                         Box::pin(self.submitter.submit(command.clone(), remaining)).await?;
                     pin.release();
+                    // A reconnect that finds no open may have missed one that another node has not recorded yet. That
+                    // delegation is recalled, too.
                     let blocking_delegation = match log_outcome {
                         Outcome::Refused(CommandRefusal::Delegated) => {
                             self.conflicting_delegation(&command)
@@ -222,6 +225,7 @@ impl CommandRouter<'_> {
             };
             match reply {
                 Ok(PeerReply::Done) => return Ok(()),
+                // The holder is alive, and needs more time.
                 Ok(_) => last_reply_at = Instant::now(),
                 Err(_) if last_reply_at.elapsed() >= HOLDER_SILENCE_MAX => {
                     self.cluster.report_stuck(holder)

@@ -27,6 +27,7 @@ pub(crate) struct WriteSet {
 pub struct DelegatedStep {
     /// The node's delegated state after the command.
     pub state: ClusterState,
+    /// The outcome of the command, and its effects.
     pub result: ApplyResult,
     /// Every file whose state the command has changed.
     pub written_files: BTreeSet<FileKey>,
@@ -47,6 +48,8 @@ impl ClusterState {
         index: u64,
         entry: &CommandEntry,
     ) -> DelegatedStep {
+        // Queries look at a state and at its overlay. Here the roles are reversed: the replicated state is the overlay,
+        // so that the command reads both and writes only the copy.
         let mut state = ClusterState { overlay: Some(Arc::clone(replicated)), ..self.clone() };
         let (result, write_set) =
             StateTransition::new(&mut state, index, entry.submit).run_delegated(&entry.command);

@@ -338,7 +338,8 @@ impl ClusterState {
             .map(|(dir, delegation)| (delegation.holder, dir))
     }
 
-    /// Checks that delegations do not overlap, that their holders are not fenced, and that no other node uses them.
+    /// Checks that holders are not fenced, and that no other node uses their directories. Before version 9, also checks
+    /// that delegated trees do not overlap.
     pub(crate) fn check_delegations(&self) -> Result<(), InvariantViolation> {
         for (dir, delegation) in self.delegations() {
             let holder = delegation.holder;

@@ -7,6 +7,8 @@
 //!
 //! Invariant: a partially fenced incarnation is suspected and has opens only on its unfenced volumes. It keeps storage
 //! steps on fenced volumes only while no other incarnation can take them over.
+//!
+//! A volume is *timed* if all of its shares accept the expiry of a node lease in place of a proof.
 
 use std::collections::BTreeSet;
 

@@ -65,7 +65,8 @@ impl DelegatedMachine {
         (!self.directory_usage.returning.contains(&dir)).then_some(delegation)
     }
 
-    /// Whether `location` is covered by an active delegation of this node.
+    /// Whether `location` is covered by an active delegation of this node. Streams are not, nor locations that are too
+    /// large to be recorded, nor those that were reached through other ancestors than the delegated directory.
     pub(super) fn is_delegated_here(&self, location: &FileLocation) -> bool {
         !location.is_stream()
             && location.approximate_size() <= limits::DELEGATED_LOCATION_BYTES

@@ -10,6 +10,9 @@
 //! - Nothing is decided here about a file once its state was read to be recorded.
 //! - Nothing here waits or has a deadline, and no lease here is being broken.
 //! - Directories, streams, and resilient and persistent opens are never here.
+//!
+//! The command that ends a storage step cannot be discarded. If it leaves a state that only the log may have, the file
+//! is scheduled for recording at once.
 
 mod directories;
 mod footprint;
@@ -47,7 +50,8 @@ pub struct DelegatedMachine {
     delegated: Arc<ClusterState>,
     /// The sequence number of the last command that was routed.
     sequence: u64,
-    /// The exclusive end of the range of ids that came with the newest delegation.
+    /// The exclusive end of the range of ids for opens, intents and duties that came with the newest delegation. The
+    /// log allocates no id in that range.
     ids_end: u64,
     /// Files whose state is being recorded in the log. Commands about them wait.
     recording: BTreeSet<FileKey>,
@@ -56,7 +60,9 @@ pub struct DelegatedMachine {
     /// The footprints of this node's requests that wait in the replicated state. The log retries these requests without
     /// consulting this machine.
     waiting_pins: PinCounts,
+    /// Which directories were used lately, are being returned, or were recalled.
     directory_usage: DirectoryUsage,
+    /// When files with durable opens or pending deletions are due to be recorded in the log.
     recording_schedule: RecordingSchedule,
 }
 

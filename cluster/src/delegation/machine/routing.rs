@@ -151,6 +151,7 @@ impl DelegatedMachine {
     /// Whether this kind of command may be decided under a delegation at all. Covers the guarantees that need the log
     /// but that the resulting state does not show; [`DelegatedStep::needs_log`] covers the others.
     fn is_eligible(&self, command: &Command, footprint: &CommandFootprint) -> bool {
+        // Also true for an open that is not in the delegated state, which only the log can decide about.
         let is_on_available_share = |open| {
             self.delegated.open(open).is_none_or(|open| self.is_continuously_available(open.share))
         };
@@ -222,6 +223,7 @@ impl DelegatedMachine {
                 FootprintResource::CreateGuid(guid) => {
                     replicated.create_guid_uses(*guid).next().is_some()
                 }
+                // Sessions exist only in the log.
                 FootprintResource::Session(_) => true,
             }
     }

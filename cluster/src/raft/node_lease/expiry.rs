@@ -112,6 +112,8 @@ impl GrantedLeases {
     /// Whether the leader of `term` may propose `command` now. Once a fence is admitted, its target gets no further
     /// lease.
     pub fn admit_proposal(&self, term: u64, command: &Command, now: Duration) -> ProposalAdmission {
+        // This proof comes from the successor, which holds the data directory. The log may refuse it for volumes that
+        // require a fence command, but it still shows that the process has exited.
         if let Command::FenceNode { incarnation, proof: FenceProof::Rejoined, .. } = command {
             let mut grants = self.grants.lock();
             grants.advance_to_term(term, now);

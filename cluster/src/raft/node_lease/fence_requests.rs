@@ -54,8 +54,8 @@ impl FenceRequests {
         self.orders.retain(|incarnation, expires_at| now < *expires_at && keep(*incarnation));
     }
 
-    /// Accepts all orders, and as many reports as leave a majority. Returns the incarnations that were not accepted
-    /// before. Other reports are dropped: their nodes may answer again by the time that the majority allows a fence.
+    /// Accepts all orders, and as many reports as leave a majority. Returns the newly accepted incarnations. Other
+    /// reports are dropped: their nodes may reply again by the time that the majority allows a fence.
     pub fn decide(&mut self, voters: impl FnOnce() -> VoterSummary) -> Vec<NodeIncarnation> {
         let mut accepted: BTreeSet<NodeIncarnation> = self.orders.keys().copied().collect();
         if !self.reports.is_empty() {

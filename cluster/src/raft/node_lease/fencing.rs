@@ -40,6 +40,7 @@ const SUBMIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Watches the other incarnations, and fences them.
 pub struct FencingService {
     pub submitter: Arc<CommandSubmitter>,
+    /// Obtains the proofs: kills a process of this host, or runs the configured fence method.
     pub fencer: Arc<dyn Fencer>,
     pub clock: Arc<dyn Clock>,
     tasks: Mutex<BTreeMap<NodeIncarnation, IncarnationTasks>>,
@@ -313,7 +314,8 @@ impl FencingService {
     }
 
     /// Submits a proof until its outcome is known, even if another fencer was named meanwhile. Returns false if the
-    /// proof was refused and fencing must be retried.
+    /// proof was refused and fencing must be retried, and true if it was accepted or this node's own incarnation has
+    /// ended.
     async fn submit_proof(
         &self,
         incarnation: NodeIncarnation,

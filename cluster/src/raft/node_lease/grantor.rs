@@ -179,7 +179,8 @@ impl LeaseGrantor {
         behind
     }
 
-    /// Records that this leader has applied the log up to `applied`.
+    /// Records that this leader has applied the log up to `applied`. A few seconds later, nodes that have applied less
+    /// get no lease.
     pub fn record_applied(&self, now: Duration, applied: u64) {
         self.term_state.lock().apply_requirement.record(now, applied);
     }
@@ -223,7 +224,8 @@ impl LeaseGrantor {
     }
 
     /// Records that this node leads no quorum at `now`. If its own lease has ended, too, the whole network may be down.
-    /// Nodes then come back one by one, as their connections are retried: the longer the outage, the later.
+    /// Nodes then come back one by one, as their connections are retried: the longer the outage, the later. Suspicions
+    /// are therefore suspended for as long again as the lease has been expired, up to [`RECONNECT_GRACE_MAX`].
     pub fn record_no_quorum(&self, now: Duration) {
         let deadline = self.submitter.lease.deadline();
         if !deadline.is_zero() && deadline < now {
@@ -301,6 +303,8 @@ impl LeaseGrantor {
         self.term_state.lock().suspect_at.insert(incarnation, at);
     }
 
+    /// Submits [`Command::ClearSuspicion`] in the background, unless one is in flight or a request to fence
+    /// `incarnation` was accepted.
     fn clear_suspicion(self: &Arc<Self>, incarnation: NodeIncarnation) {
         {
             let mut term_state = self.term_state.lock();

@@ -3,6 +3,8 @@
 //! The leader bootstraps the cluster once, proposes ticks while the state has deadlines, and suspects nodes that do not
 //! renew their leases. A suspicion names a fencer: preferably a live node on the same host, and among equals the leader
 //! itself. If the fencer submits no proof in time, the next one is named.
+//!
+//! A *tick* is a log entry that only advances replicated time, so that deadlines expire while no other entries arrive.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -42,6 +44,7 @@ const QUORUM_CHECK_TIMEOUT: Duration = Duration::from_millis(200);
 const TICK_INTERVAL: Duration = Duration::from_millis(100);
 /// Interval of ticks while the next deadline is too far away for a single entry to reach it.
 const FAR_TICK_INTERVAL: Duration = Duration::from_millis(250);
+/// The most that one entry advances replicated time. A deadline that is further away counts as far.
 const FAR_DEADLINE_MILLIS: u64 = LogTime::STEP_MAX_NANOS / 1_000_000;
 // Must hold even if Raft replies late: time beyond the largest step between two entries is lost.
 const _: () = assert!(
@@ -235,6 +238,7 @@ impl LeaderLoop {
 
     /// The voters, and those of them that a majority can rely on.
     fn voters(&self, state: &ClusterState) -> VoterSummary {
+        // A link has the peer's version only while its stream is up.
         let is_connected = |node: NodeId| {
             let link = self.submitter.links.get(node.0);
             node == self.submitter.node || link.is_some_and(|link| link.machine_version().is_some())
@@ -253,6 +257,8 @@ impl LeaderLoop {
         VoterSummary { total: members.len(), working }
     }
 
+    /// Suspects the incarnations that are overdue or whose fence was requested. For those that are suspected already,
+    /// names the next fencer when it is due, and proposes timed fencing.
     fn check_incarnations(&self, state: &ClusterState, now: Duration) {
         self.grantor.decide_fence_requests(|| self.voters(state));
         for (incarnation, status) in incarnations::all(state) {

@@ -12,7 +12,11 @@
 //! - [`timed_fencing`] fences by lease expiry without a proof, on volumes whose shares allow that.
 //! - [`progress`] determines how far a node must have applied the log to get a lease.
 //!
-//! Suspicions and fences are in the log. Renewals are not. [`timing`] has the durations on which all of this relies.
+//! A *suspicion* is a log entry that denies an incarnation further leases and names its *fencer*: the node that must
+//! prove that the incarnation can write no more. A renewal clears it, unless fencing has begun or was requested.
+//!
+//! Suspicions and fences are in the log. Renewals are not. [`timing`] has the durations on which all of this relies,
+//! except for the length of a follower's lease, [`crate::handle::NODE_LEASE_LENGTH`].
 
 pub mod expiry;
 pub mod fence_requests;

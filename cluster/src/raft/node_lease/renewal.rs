@@ -25,7 +25,10 @@ const RENEWAL_TIMEOUT: Duration = Duration::from_millis(700);
 pub struct LeaseRenewer {
     pub incarnation: NodeIncarnation,
     pub submitter: Arc<CommandSubmitter>,
+    /// Decides the renewals while this node is the leader itself.
     pub grantor: Arc<LeaseGrantor>,
+    /// Whether this node's log disk is fit to lead. Each renewal reports that, so that the leader can choose a
+    /// successor.
     pub log_health: Arc<LogHealth>,
     pub clock: Arc<dyn Clock>,
 }
@@ -37,6 +40,7 @@ impl LeaseRenewer {
         let lease = renewer.submitter.lease.clone();
         let started_at = renewer.clock.boot();
         while !lease.is_fenced() {
+            // With timed volumes, the watchdog must end this process if storage operations outlast the lease.
             lease.set_takeover_needs_proof(
                 renewer.submitter.replica.state().timed_volumes().is_empty(),
             );

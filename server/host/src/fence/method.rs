@@ -53,6 +53,7 @@ pub struct FenceContext {
     pub own_node: NodeId,
     /// The address at which other nodes reach this host.
     pub own_address: IpAddr,
+    /// Identifies this process by its host's boot id, its pid and its start time.
     pub process: ProcessStamp,
     pub cluster_id: Guid,
     /// The only volume that the method concerns. `None`: all volumes without a method of their own.

@@ -54,6 +54,7 @@ pub struct NodeFencer {
 struct VolumeFencer {
     /// `None`: no method is configured.
     method: Option<Arc<dyn MethodFencer>>,
+    /// Whether killing a process of this host is tried first, or the method is always run.
     policy: FencePolicy,
 }
 
@@ -223,6 +224,8 @@ impl Fencer for NodeFencer {
         self.same_host.wait_for_exit(incarnation, identity).await;
     }
 
+    /// The groups that are fenced concurrently: each volume with a method of its own, and all others together. An empty
+    /// group stands for all volumes.
     fn volume_groups(&self, volumes_in_use: &BTreeSet<VolumeId>) -> Vec<Vec<VolumeId>> {
         if self.per_volume.is_empty() {
             return vec![Vec::new()];
@@ -239,11 +242,15 @@ impl Fencer for NodeFencer {
         self.same_host.has_rebooted_since(identity)
     }
 
+    /// True if the fence cannot hit a later incarnation on the same host. Only the eviction of CephFS clients is that
+    /// precise.
     fn spares_successor(&self, identity: &NodeIdentity) -> bool {
         !identity.storage_clients.is_empty()
             && self.volumes.iter().all(|volume| self.cephfs(*volume).is_some())
     }
 
+    /// True if the fence may cut the incarnation off while its process keeps running. The caller must then record the
+    /// attempt in the log first, so that the incarnation gets no further lease.
     fn may_leave_running(&self, identity: &NodeIdentity, volumes: &[VolumeId]) -> bool {
         let fencer =
             self.dedicated_fencer(volumes).map_or(&self.default_fencer, |(_, fencer)| fencer);

@@ -1,6 +1,9 @@
 //! Recovery after a fence: the host regains access to its storage, and gets new mounts, before its node joins again.
 //!
 //! Invariant: recovery starts only after the log has recorded the end of the node's earlier incarnation.
+//!
+//! The node cannot mount, because it does not run as root. It leaves a request file in its data directory for the
+//! *mount helper*, a service with root that replaces the mount.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -15,7 +15,7 @@ use holdfast_cluster::raft::{NODE_LEASE_DRAIN, NODE_LEASE_TIMED};
 #[cfg(not(madsim))]
 pub use thread::{TERMINATION_MESSAGE, start_watchdog, terminate_process};
 
-/// How long storage operations may continue after the node's lease has ended.
+/// How long storage operations may continue after the node's lease has ended, in a cluster with timed volumes.
 pub const DRAIN_TIMEOUT: Duration = NODE_LEASE_DRAIN;
 /// How often the watchdog checks.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(20);

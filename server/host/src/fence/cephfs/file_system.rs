@@ -122,7 +122,8 @@ impl CephFileSystem {
         Ok(map.fsid)
     }
 
-    /// The value of [`StorageClient::file_system`] for clients of this file system.
+    /// `FSID/NAME`, which identifies this file system among those of all Ceph clusters. Nodes record it with their
+    /// clients, as [`StorageClient::file_system`].
     async fn full_name(&self) -> Result<String, FenceMethodError> {
         Ok(format!("{}/{}", self.cluster_id().await?, self.name))
     }

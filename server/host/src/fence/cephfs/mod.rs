@@ -70,7 +70,7 @@ pub struct CephFsFencer {
     mount_calls: BlockingCalls,
     /// The clients that this incarnation has registered as its own.
     own_clients: Mutex<BTreeMap<VolumeId, StorageClient>>,
-    /// The latest incarnation of each other node.
+    /// The latest incarnation of each other node, so that a check can report one that could not be evicted.
     peers: Mutex<BTreeMap<NodeId, NodeIdentity>>,
 }
 
@@ -362,7 +362,8 @@ fn read_mount_identity(path: &Path) -> Result<(String, u64), UnusableMount> {
     Ok((read("ceph.cluster_fsid")?, id))
 }
 
-/// True if a time in RFC 3339 is more than a year after `now`, the time since 1970.
+/// True if a time in RFC 3339 is in the year after next or later, and thus at least a year away. `now` is the time
+/// since 1970.
 fn is_far_in_future(time: &str, now: Duration) -> bool {
     let now =
         DateTime::of(FileTime::from_unix(i64::try_from(now.as_secs()).unwrap_or(i64::MAX), 0));

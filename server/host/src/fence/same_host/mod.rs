@@ -62,7 +62,7 @@ impl SameHostFencer {
         identity.boot_id == self.boot_id
     }
 
-    /// See [`holdfast_cluster::ports::Fencer::has_rebooted_since`].
+    /// True if the incarnation provably ran on this host, and the host has booted since.
     pub fn has_rebooted_since(&self, identity: &NodeIdentity) -> bool {
         !self.is_on_this_host(identity) && evidence::prove_earlier_boot(identity).is_ok()
     }
@@ -197,7 +197,7 @@ fn unix_millis(time: Option<Duration>) -> u64 {
 }
 
 impl SameHostFencer {
-    /// See [`holdfast_cluster::ports::Fencer::prepare`].
+    /// Opens the process and the lock of an incarnation of this host that has joined, before its pid can be reused.
     pub fn prepare(&self, incarnation: NodeIncarnation, identity: &NodeIdentity) {
         if !self.is_on_this_host(identity) {
             return;
@@ -212,7 +212,8 @@ impl SameHostFencer {
         );
     }
 
-    /// See [`holdfast_cluster::ports::Fencer::wait_for_exit`].
+    /// Returns when the incarnation's process has exited or its lock is released. Never returns for a process of
+    /// another host, or for this one.
     pub async fn wait_for_exit(&self, incarnation: NodeIncarnation, identity: &NodeIdentity) {
         if !self.is_on_this_host(identity) || identity.pid == std::process::id() {
             return std::future::pending().await;
