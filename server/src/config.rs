@@ -144,10 +144,10 @@ Environment of the fence command:
   HOLDFAST_BOOT_ID                     boot id of its host (/proc/sys/kernel/random/boot_id)
   HOLDFAST_PID, HOLDFAST_PROCESS_START its process; start in ticks since boot
   HOLDFAST_CLUSTER_ID                  the cluster
-  HOLDFAST_FENCED_BY                   number of the node that runs the command
+  HOLDFAST_FENCED_BY                   id of the node that runs the command
   HOLDFAST_ATTEMPT                     1 for this node's first run against that incarnation
   HOLDFAST_TIMEOUT_SECONDS             time that the command has
-  HOLDFAST_VOLUME                      only for [volume.fence]: number of the volume
+  HOLDFAST_VOLUME                      only for [volume.fence]: id of the volume
   PATH                                 a fixed path; no other variables are set
 
 The unfence command gets HOLDFAST_NODE, HOLDFAST_NODE_NAME and HOLDFAST_PEER_ADDRESS of its own host, HOLDFAST_VOLUME and HOLDFAST_TIMEOUT_SECONDS."#;

@@ -9,7 +9,7 @@ use holdfast_cluster::state::limits as cluster;
 use holdfast_host::config::NODES_MAX;
 use holdfast_node::limits as node;
 
-use crate::{Arguments, config};
+use crate::{CommandLine, config};
 
 const REWRITE_VARIABLE: &str = "REWRITE_GOLDENS";
 const HELP_WIDTH: usize = 110;
@@ -44,7 +44,7 @@ fn write_command(page: &mut String, command: &Command, path: &str) {
 
 #[test]
 fn the_page_of_commands_is_current() {
-    let mut program = Arguments::command().disable_help_subcommand(true);
+    let mut program = CommandLine::command().disable_help_subcommand(true);
     program.build();
     let mut page = "The text of `--help` for every command.\n\n".to_owned();
     write_command(&mut page, &program, "holdfast");

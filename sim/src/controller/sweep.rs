@@ -259,7 +259,7 @@ impl SweepTotals {
         }
         let cpu = self.cpu.as_secs_f64().max(0.001);
         println!(
-            "Speed: {:.0} simulated seconds per CPU second, {:.1} million checked operations an hour on {jobs}.",
+            "Speed: {:.0} simulated seconds per CPU second, {:.1} million checked operations an hour in {jobs} jobs.",
             self.simulated.as_secs_f64() / cpu,
             self.counters.operations() as f64 / cpu * 3600.0 * jobs as f64 / 1e6
         );
@@ -270,7 +270,9 @@ impl SweepTotals {
         for (name, count) in &self.counters.0 {
             println!("  {name:<28} {count}");
         }
-        println!("\nMarks are rare situations. What no run has met is not tested by these seeds.");
+        println!(
+            "\nCoverage points are rare situations. These seeds do not test those that no run reached."
+        );
         print!("{}", self.coverage);
         match worst {
             exit::OK if self.differing > 0 => exit::CORRECTNESS,

@@ -17,8 +17,6 @@ use openraft::{OptionalSend, OptionalSync};
 use parking_lot::{RwLock, RwLockReadGuard};
 use tokio::sync::Notify;
 
-use crate::task;
-
 /// A value that many may watch, with a deterministic order of waking.
 pub struct OrderedWatch;
 
@@ -198,7 +196,7 @@ mod tests {
         for i in 0..40 {
             let mut rx = rx.clone();
             let order = order.clone();
-            tasks.push(task::spawn(async move {
+            tasks.push(tokio::spawn(async move {
                 rx.changed().await.unwrap();
                 order.lock().push(i);
             }));
