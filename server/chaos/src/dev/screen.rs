@@ -15,7 +15,7 @@ use super::takeover::own_pid;
 use crate::local_cluster::layout::{ClusterLayout, node_ip};
 use crate::local_cluster::readiness::ShareLogin;
 use crate::local_cluster::supervisor::SupervisorEvent;
-use crate::shell::shell_quote;
+use crate::shell::{program_name, shell_quote};
 
 /// The text for the moment when every node serves.
 pub fn welcome(
@@ -178,22 +178,5 @@ fn last_log_line(layout: &ClusterLayout, node: NodeId) -> String {
     match text.lines().last() {
         Some(line) => format!("\n  {}: {line}", log.display()),
         None => format!("\n  see {}", log.display()),
-    }
-}
-
-/// The name by which this program was started.
-pub fn program_name() -> String {
-    std::env::args().next().unwrap_or_else(|| "holdfast".to_owned())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn words_are_quoted_for_the_shell() {
-        assert_eq!(shell_quote("//127.0.0.1/demo"), "//127.0.0.1/demo");
-        assert_eq!(shell_quote("demo%pa ss$"), "'demo%pa ss$'");
-        assert_eq!(shell_quote("it's"), r"'it'\''s'");
     }
 }

@@ -18,9 +18,8 @@ use holdfast_cli::CommandResult;
 use super::fault::Fault;
 use super::rounds::{BaselineRun, RoundResult};
 use super::test_cluster::ImpossibleFault;
-use crate::dev::screen::program_name;
 use crate::scheduled_fault::{FaultTarget, FaultTrigger, ScheduledFault};
-use crate::shell::shell_quote;
+use crate::shell::{program_name, shell_quote};
 
 /// The requested output formats.
 #[derive(Args, Clone)]
