@@ -50,7 +50,7 @@ pub struct RenewalHealth {
     pub applied_index: Option<u64>,
 }
 
-/// Who wants a node fenced.
+/// The origin of a request to fence a node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum FenceRequester {
     /// A node that waits for it.

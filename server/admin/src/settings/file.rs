@@ -142,7 +142,7 @@ pub(super) struct ShareSection {
     /// Kinds of events in the audit log.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     audit: Vec<String>,
-    /// Who may use the share. Empty: every user.
+    /// Access list of the share. An empty one admits every user.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     access: Vec<AccessSection>,
 }

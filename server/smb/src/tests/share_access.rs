@@ -1,4 +1,4 @@
-//! Who may use a share ([MS-SMB2] 3.3.5.7, 3.3.5.9), and listings without what the user may not
+//! Share access lists ([MS-SMB2] 3.3.5.7, 3.3.5.9), and listings without what the user may not
 //! read (3.3.5.18).
 
 use std::collections::BTreeMap;
