@@ -9,6 +9,7 @@ pub use holdfast_machine::{
 };
 
 mod blocking;
+pub mod clock;
 mod delegation;
 pub mod disk;
 pub mod durations;

@@ -29,6 +29,7 @@ const LAYERS: &[&str] = &[
     "members",
     "peer",
     "ports",
+    "clock",
     "handle",
     // Local storage.
     "disk",

@@ -10,12 +10,12 @@ use holdfast_cli::CommandResult;
 use holdfast_cli::argument_values::{parse_days, parse_new_node_id};
 use holdfast_cli::json;
 use holdfast_cli::node_selector::{ConfigFileArgument, print_success};
+use holdfast_cluster::clock::HostClock;
 use holdfast_cluster::ports::Clock;
 use holdfast_host::certificates::{
     CA_VALIDITY_DAYS, CertificateAuthority, CertificateDirectory, CertificateInfo,
     NODE_VALIDITY_DAYS, format_date, parse_pem_certificates,
 };
-use holdfast_host::clock::HostClock;
 use holdfast_host::cluster_identity::new_cluster_id;
 use holdfast_host::config::NodeConfig;
 use holdfast_host::random::HostRandom;

@@ -11,7 +11,7 @@ use holdfast_admin::{AdminClient, AdminError, finding_from_wire, pb};
 use holdfast_chaos::dev;
 use holdfast_cli::json;
 use holdfast_cli::node_selector::ConfigFileArgument;
-use holdfast_host::clock::HostClock;
+use holdfast_cluster::clock::HostClock;
 use holdfast_host::config::NodeConfig;
 use holdfast_host::data_directory::DataDirectory;
 use holdfast_node::doctor::{

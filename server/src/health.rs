@@ -7,9 +7,9 @@ use holdfast_admin::pb::node::Standing;
 use holdfast_admin::{AdminClient, pb};
 use holdfast_cli::block_on;
 use holdfast_cli::node_selector::NodeSelector;
+use holdfast_cluster::clock::HostClock;
 use holdfast_cluster::ports::Clock;
 use holdfast_host::certificates::{EXPIRY_WARNING_PERIOD, format_date};
-use holdfast_host::clock::HostClock;
 
 use super::status_warnings::reported_troubles;
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use holdfast_cluster::clock::HostClock;
 use holdfast_cluster::ports::Clock;
-use holdfast_host::clock::HostClock;
 use tokio::time::sleep;
 
 /// How often the state of the operation is requested.

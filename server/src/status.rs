@@ -6,8 +6,8 @@ use holdfast_admin::pb::node::Standing;
 use holdfast_cli::json;
 use holdfast_cli::node_selector::NodeSelector;
 use holdfast_cli::{CommandResult, block_on};
+use holdfast_cluster::clock::HostClock;
 use holdfast_cluster::ports::Clock;
-use holdfast_host::clock::HostClock;
 use holdfast_proto::types::Guid;
 use serde_json::{Value, json};
 

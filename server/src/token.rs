@@ -11,12 +11,12 @@ use clap::Args;
 use holdfast_cli::CommandResult;
 use holdfast_cli::argument_values::{parse_days, parse_hours, parse_new_node_id};
 use holdfast_cli::node_selector::ConfigFileArgument;
+use holdfast_cluster::clock::HostClock;
 use holdfast_cluster::raft::fetch_parcel;
 use holdfast_host::certificates::{
     CertificateAuthority, CertificateDirectory, JoinToken, NODE_VALIDITY_DAYS, ParcelDirectory,
     parse_pem_certificates,
 };
-use holdfast_host::clock::HostClock;
 use holdfast_host::config::NodeConfig;
 use holdfast_host::data_directory::DataDirectory;
 use holdfast_host::random::HostRandom;

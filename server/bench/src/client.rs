@@ -11,8 +11,8 @@ use holdfast_client::connection::{ClientConnection, ConnectionMonitor, LeaseCach
 use holdfast_client::{
     ClientOffer, LogonAttempt, LogonError, LogonStep, ResponseTimeouts, ShareSession, SmbConnection,
 };
+use holdfast_cluster::clock::HostClock;
 use holdfast_cluster::ports::{Clock, RandomSource as _};
-use holdfast_host::clock::HostClock;
 use holdfast_host::random::HostRandom;
 use holdfast_proto::crypto::Cipher;
 use holdfast_proto::msg::create::{LeaseContext, LeaseV2};

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{anyhow, bail};
+use holdfast_cluster::clock::HostClock;
 use holdfast_cluster::ports::Clock;
-use holdfast_host::clock::HostClock;
 
 use super::placeholders::PlaceholderValues;
 use super::program::{self, ProgramResult};

@@ -1,4 +1,4 @@
-//! Everything that a node uses of its machine: clocks, random numbers, processes, its data
+//! Everything that a node uses of its machine: random numbers, processes, its data
 //! directory, certificates, fencing, mounts, the audit log and the network interface of floating addresses.
 
 pub mod addresses;
@@ -6,7 +6,6 @@ pub mod audit;
 pub mod broken_pipe;
 #[cfg(not(madsim))]
 pub mod certificates;
-pub mod clock;
 pub mod cluster_identity;
 pub mod config;
 #[cfg(not(madsim))]

@@ -9,6 +9,7 @@ use anyhow::{anyhow, bail};
 use async_trait::async_trait;
 use holdfast_admin::monitoring::{self, LogLatencies};
 use holdfast_admin::{AdminService, JoinedNode, NodeView, PreJoinState, ServeError};
+use holdfast_cluster::clock::HostClock;
 use holdfast_cluster::handle::Cluster;
 use holdfast_cluster::members::MemberInfo;
 use holdfast_cluster::ports::{Clock, RandomSource};
@@ -21,7 +22,6 @@ use holdfast_host::certificates::{
     CertificateDirectory, CertificateExpiry, EXPIRY_WARNING_PERIOD, ParcelDirectory, format_date,
     reload_on_change,
 };
-use holdfast_host::clock::HostClock;
 use holdfast_host::config::NodeConfig;
 use holdfast_host::data_directory::DataDirectory;
 use holdfast_host::fence::{

@@ -19,11 +19,11 @@ use anyhow::{anyhow, bail};
 use clap::Args;
 use holdfast_cli::CommandResult;
 use holdfast_cli::node_selector::ConfigFileArgument;
+use holdfast_cluster::clock::HostClock;
 use holdfast_cluster::command::NodeIdentity;
 use holdfast_cluster::ports::Clock;
 use holdfast_cluster::raft::{SnapshotConfig, StartError};
 use holdfast_cluster::version;
-use holdfast_host::clock::HostClock;
 use holdfast_host::config::{NodeConfig, WatchdogSettings};
 use holdfast_host::data_directory::{
     DataDirectory, DataDirectoryLock, IncarnationLock, ProcessStamp,

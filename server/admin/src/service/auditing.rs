@@ -2,9 +2,9 @@
 
 use std::path::PathBuf;
 
+use holdfast_cluster::clock::HostClock;
 use holdfast_cluster::ports::Clock;
 use holdfast_host::audit::{self, AuditKind};
-use holdfast_host::clock::HostClock;
 use tonic::{Code, Status};
 
 use super::AdminService;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_admin::{AdminClient, pb};
+use holdfast_cluster::clock::HostClock;
 use holdfast_cluster::ports::Clock;
-use holdfast_host::clock::HostClock;
 use holdfast_host::data_directory::DataDirectory;
 use holdfast_proto::types::NodeId;
 use tokio::time::sleep;

@@ -10,11 +10,11 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use anyhow::{anyhow, bail};
+use holdfast_cluster::clock::HostClock;
 use holdfast_cluster::ports::RandomSource;
 use holdfast_host::certificates::{
     CA_VALIDITY_DAYS, CertificateAuthority, CertificateDirectory, NODE_VALIDITY_DAYS,
 };
-use holdfast_host::clock::HostClock;
 use holdfast_host::cluster_identity::{DEFAULT_NAME, new_cluster_id};
 use holdfast_host::config::{FenceSettings, NodeConfig, NodeTimers, WitnessSettings};
 use holdfast_host::data_directory::{DataDirectory, InitMode, write_atomically};

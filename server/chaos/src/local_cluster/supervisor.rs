@@ -10,8 +10,8 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_cluster::clock::HostClock;
 use holdfast_cluster::ports::Clock;
-use holdfast_host::clock::HostClock;
 use holdfast_host::fence::{ProcessHandle, Signal};
 use holdfast_proto::types::NodeId;
 use parking_lot::Mutex;

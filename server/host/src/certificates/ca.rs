@@ -276,7 +276,7 @@ mod tests {
 
     use super::*;
     use crate::certificates::parse_pem_certificates;
-    use crate::clock::HostClock;
+    use holdfast_cluster::clock::HostClock;
 
     const CLUSTER: Guid = Guid([5; 16]);
 

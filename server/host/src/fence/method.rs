@@ -16,9 +16,9 @@ use super::cephfs::CephFsFencer;
 use super::command::CommandFencer;
 use super::error::FenceMethodError;
 use super::history::FenceHistory;
-use crate::clock::HostClock;
 use crate::config::{FenceMethod, NodeConfig};
 use crate::data_directory::ProcessStamp;
+use holdfast_cluster::clock::HostClock;
 
 /// Carries out one [`FenceMethod`].
 #[async_trait]

@@ -118,7 +118,7 @@ fn evaluate_wall_clock(measurement: &ClockMeasurement) -> DoctorFinding {
 mod tests {
     use std::sync::atomic::{AtomicU64, Ordering};
 
-    use holdfast_host::clock::HostClock;
+    use holdfast_cluster::clock::HostClock;
 
     use super::super::finding::{Severity, worst_severity};
     use super::*;

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fs, io};
 
+use holdfast_cluster::clock::HostClock;
 use holdfast_cluster::disk::{Disk, LocalDisk};
-use holdfast_host::clock::HostClock;
 use holdfast_host::config::NodeConfig;
 use holdfast_host::data_directory::{DataDirectory, is_id_file_missing};
 use holdfast_proto::types::VolumeId;

@@ -7,10 +7,10 @@ use holdfast_proto::types::{Incarnation, NodeId};
 use tempfile::TempDir;
 
 use super::*;
-use crate::clock::HostClock;
 use crate::data_directory::{DataDirectory, IncarnationLock, ProcessStamp};
 use crate::fence::{Signal, boot_id, process_start_time};
 use crate::random::HostRandom;
+use holdfast_cluster::clock::HostClock;
 
 const DATA_DIRECTORY_VARIABLE: &str = "HOLDFAST_TEST_DATA_DIRECTORY";
 

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use holdfast_cluster::ports::Clock;
+use crate::ports::Clock;
 use rustix::time::{ClockId, clock_gettime};
 
 /// Linux's clocks.
@@ -37,7 +37,7 @@ mod guest {
     use std::sync::OnceLock;
     use std::time::Duration;
 
-    use holdfast_cluster::pauses::{CounterReading, PauseDetector};
+    use crate::pauses::{CounterReading, PauseDetector};
     use parking_lot::Mutex;
     use rustix::time::ClockId;
     use tick_counter::x86_64_tick_counter as counter;
