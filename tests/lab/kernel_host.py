@@ -1,0 +1,154 @@
+"""A lab host whose programs run in a user-mode Linux kernel, and so use that kernel's file system clients."""
+
+import contextlib
+import pathlib
+import shlex
+import socket
+import sys
+
+from lab_site import TESTS, LabHost, LabSite
+
+sys.path.insert(0, str(TESTS / "linux_client"))
+
+import remote_command
+from hosts import ROOT, run, unit, until
+from linux_client import LinuxClient
+
+# The data directory is in memory, too: a sync on hostfs would stop the whole kernel until the disk has answered.
+MEMORY = "1536M"
+BOOT_LIMIT = 240
+SMB_PORT = 445
+REMOTE_COMMAND = [sys.executable, remote_command.__file__]
+GUEST_LOG_DIRECTORY = pathlib.Path("/run/logs")
+
+# Runs in the kernel. The root file system is that of the host's namespaces, so that `Host.file` still works.
+BOOT_SCRIPT = """
+set -e
+root=/mnt/root
+mkdir $root {guest_logs}
+mount -t hostfs none $root -o /proc/{init}/root/.
+mount -t hostfs none {guest_logs} -o {logs}
+for directory in /proc /sys /dev /run; do mount --rbind $directory $root$directory; done
+for directory in /tmp /mnt; do mount -t tmpfs tmpfs $root$directory; done
+mount -t tmpfs -o mode=700 tmpfs $root/var/lib/holdfast
+mkdir -p $root{repository}
+mount --bind {repository} $root{repository}
+# A copy, so that the program can be rebuilt while the lab runs.
+cp $root/usr/bin/holdfast /tmp/holdfast
+mount --bind /tmp/holdfast $root/usr/bin/holdfast
+hostname {name}
+ip address flush dev vec0
+ip link set vec0 down
+ip link set vec0 name eth0
+ip link set eth0 up
+ip address add {address}/24 dev eth0
+ip address add 127.0.0.1/8 dev lo
+touch /run/share/booted
+PYTHONDONTWRITEBYTECODE=1 exec chroot $root {remote_command} --listen {address}
+"""
+
+SUPERVISOR_SCRIPT = """
+ulimit -e {nice_limit}
+while true; do
+    setpriv --reuid={user} --regid={user} --init-groups --no-new-privs \
+        --inh-caps={capabilities} --ambient-caps={capabilities} {command}
+    status=$?
+    echo "$(date --utc +%FT%T.%3NZ) lab: the node has exited with $status"
+    [ $status != {final_status} ] || break
+    sleep {restart_delay}
+done
+"""
+
+
+def accepts_connections(address: str, port: int) -> bool:
+    with contextlib.suppress(OSError), socket.create_connection((address, port), timeout=5):
+        return True
+    return False
+
+
+class KernelService:
+    """Runs the node with the user, capabilities and restarts of its unit, but without the unit's watchdog."""
+
+    def __init__(self, host: "KernelHost") -> None:
+        self.host = host
+
+    def start(self) -> None:
+        settings = unit(self.host)
+        capabilities = settings["AmbientCapabilities"].lower().split()
+        script = SUPERVISOR_SCRIPT.format(
+            nice_limit=20 - int(settings["LimitNICE"]),
+            user=settings["User"],
+            capabilities=",".join(name.replace("cap_", "+") for name in capabilities),
+            command=settings["ExecStart"],
+            final_status=settings["RestartPreventExitStatus"],
+            restart_delay=settings["RestartSec"],
+        )
+        self.host.start_daemon("log", "bash", "-c", script)
+
+    def wait(self, limit: float) -> None:
+        until(f"{self.host.name} listens", lambda: accepts_connections(self.host.address, SMB_PORT), limit)
+
+
+class KernelHost(LabHost):
+    """Writes its logs straight to the directory `logs`, if there is one. The faults of `LabHost` do not apply."""
+
+    def __init__(self, site: LabSite, number: int, logs: pathlib.Path | None) -> None:
+        self.logs = logs
+        self.cleanup = contextlib.ExitStack()
+        super().__init__(site, number)
+        site.hosts[number] = self
+        self.boot_kernel()
+
+    def boot_kernel(self) -> None:
+        console = self.create_log("console")
+        script = BOOT_SCRIPT.format(
+            init=self.init,
+            logs=shlex.quote(str(console.parent)),
+            guest_logs=GUEST_LOG_DIRECTORY,
+            repository=shlex.quote(str(ROOT)),
+            name=self.name,
+            address=self.address,
+            remote_command=shlex.join(REMOTE_COMMAND),
+        )
+        kernel = LinuxClient("bash", "-c", script, memory=MEMORY)
+        (kernel.dir / "console").symlink_to(console)
+        self.cleanup.enter_context(kernel)
+
+        def has_booted() -> bool:
+            if kernel.process.poll() is not None:
+                raise AssertionError(f"the kernel of {self.name} has ended: {(kernel.dir / 'output').read_text()}")
+            return (kernel.dir / "booted").exists()
+
+        until(f"the kernel of {self.name} boots", has_booted, BOOT_LIMIT)
+        self.connect_to_switch(kernel)
+        until(f"{self.name} takes commands", lambda: accepts_connections(self.address, remote_command.PORT), BOOT_LIMIT)
+
+    def connect_to_switch(self, kernel: LinuxClient) -> None:
+        """Replaces the link of the host's network namespace by the kernel's, which the kernel must have opened."""
+        run("ip", "-n", "switch", "link", "delete", self.name)
+        run("ip", "link", "set", kernel.tap, "netns", "switch", "name", self.name)
+        # The link now ends with the switch.
+        kernel.tap = None
+        run("ip", "-n", "switch", "link", "set", self.name, "master", "lan", "up")
+
+    def create_log(self, name: str) -> pathlib.Path:
+        """An empty file, named as `LabSite.save_logs` or `LabHost.log_files` expects."""
+        path = self.logs / f"{self.name}-{name}.txt" if self.logs else self.folder / f"{name}.log"
+        path.write_text("")
+        return path
+
+    def inside(self, *words: object) -> list[str]:
+        return [*REMOTE_COMMAND, self.address, *map(str, words)]
+
+    def start_daemon(self, name: str, *command: str) -> None:
+        log = GUEST_LOG_DIRECTORY / self.create_log(pathlib.Path(name).stem).name
+        self.run(f"setsid --fork {shlex.join(command)} </dev/null >>{log} 2>&1")
+
+    def start(self) -> None:
+        self.service = KernelService(self)
+        self.service.start()
+
+    def power_off(self) -> None:
+        self.service = None
+        self.cleanup.close()
+        super().power_off()
