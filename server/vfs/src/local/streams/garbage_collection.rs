@@ -326,10 +326,12 @@ mod tests {
 
     use super::*;
     use crate::conformance::{ISSUER, TestVolume};
+    use crate::local::streams::tests::CHILD_PROCESS_LOCK;
     use crate::local::tests::ScratchDirectory;
 
     #[tokio::test]
     async fn streams_of_files_that_were_deleted_on_the_host_are_collected() {
+        let _guard = CHILD_PROCESS_LOCK.lock().await;
         let scratch = ScratchDirectory::new();
         let volume = LocalVolume::open(scratch.path(), VolumeId(7)).unwrap();
         let fixture = TestVolume::new(Arc::new(volume.clone())).await;

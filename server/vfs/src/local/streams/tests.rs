@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_proto::types::VolumeId;
+use tokio::sync::Mutex;
 
 use super::external::{FINGERPRINT_ATTRIBUTE, stream_directory_path};
 use crate::conformance::{ISSUER, TestVolume, entry_ref};
@@ -51,7 +52,12 @@ async fn write(fixture: &TestVolume, file: &DirRef, byte: u8) {
     assert_eq!(open.read_at(0, 2).await.unwrap()[0], byte);
 }
 
-fn copy(options: &str, from: &Path, to: &Path) {
+/// Held while a child process runs, and by tests that need a file lock to end with its descriptor. Between `fork` and
+/// `exec`, a child has a copy of each descriptor of every test, and so keeps their locks.
+pub(super) static CHILD_PROCESS_LOCK: Mutex<()> = Mutex::const_new(());
+
+async fn copy(options: &str, from: &Path, to: &Path) {
+    let _guard = CHILD_PROCESS_LOCK.lock().await;
     let done = Command::new("cp").arg(options).arg(from).arg(to).status().unwrap();
     assert!(done.success());
 }
@@ -70,31 +76,31 @@ async fn large_streams_survive_a_copy_of_the_volume() {
         FsObject::Open(stream.as_fd()).remove_attribute(FINGERPRINT_ATTRIBUTE).unwrap();
     }
     assert_eq!(streams(&fixture, &old).await, (vec![2000, 100], Some(2)));
-    copy("-a", &scratch.path().join("f"), &scratch.path().join("single"));
+    copy("-a", &scratch.path().join("f"), &scratch.path().join("single")).await;
     let single = found(&fixture, "single").await;
     assert_eq!(streams(&fixture, &single).await, (vec![100], None), "the stream is the original's");
 
     tokio::time::sleep(Duration::from_millis(20)).await;
     let restored = elsewhere.path().join("volume");
-    copy("-a", scratch.path(), &restored);
+    copy("-a", scratch.path(), &restored).await;
     let fixture = open(&restored).await;
     for (name, byte) in [("f", 1), ("old", 2)] {
         let file = found(&fixture, name).await;
         assert_eq!(streams(&fixture, &file).await, (vec![2000, 100], Some(byte)), "{name}");
     }
     // A copy and its original have separate content from now on.
-    copy("-a", &restored.join("f"), &restored.join("twin"));
+    copy("-a", &restored.join("f"), &restored.join("twin")).await;
     let f = found(&fixture, "f").await;
     let twin = found(&fixture, "twin").await;
     write(&fixture, &f, 8).await;
     assert_eq!(streams(&fixture, &twin).await.1, Some(1));
     write(&fixture, &twin, 9).await;
     assert_eq!(streams(&fixture, &f).await, (vec![2000, 100], Some(8)));
-    copy("-a", &restored.join("f"), &restored.join("late"));
+    copy("-a", &restored.join("f"), &restored.join("late")).await;
     assert_eq!(streams(&fixture, &found(&fixture, "late").await).await, (vec![100], None));
     // The content survives another restore.
     let again = elsewhere.path().join("again");
-    copy("-a", &restored, &again);
+    copy("-a", &restored, &again).await;
     let fixture = open(&again).await;
     for (name, byte) in [("f", 8), ("twin", 9), ("old", 2)] {
         assert_eq!(streams(&fixture, &found(&fixture, name).await).await.1, Some(byte), "{name}");
@@ -113,7 +119,7 @@ async fn previous_versions_have_large_streams() {
         let snapshot = scratch.path().join(".snapshots").join(name);
         std::fs::create_dir_all(&snapshot).unwrap();
         for part in parts {
-            copy(options, &scratch.path().join(part), &snapshot);
+            copy(options, &scratch.path().join(part), &snapshot).await;
         }
     }
     let pattern = SnapshotPattern::parse(".snapshots/%Y%m%d").ok();
