@@ -74,7 +74,7 @@ pub struct FileStat {
     pub attributes: FileAttributes,
     /// Reparse tag, if the object is a reparse point.
     pub reparse_tag: ReparseTag,
-    /// NumberOfLinks.
+    /// NumberOfLinks. A directory has one, and a stream those of its file.
     pub links: u32,
 }
 

@@ -156,8 +156,16 @@ impl VolumeState {
     ) -> VfsResult<FileKey> {
         let target = FsObject::Open(fd.as_fd());
         let statx = &target.statx().map_err(os_error("statx"))?;
-        NewObject { fd: fd.as_fd(), statx, kind: params.kind, mode: params.mode, site }
-            .inherit_from(parent);
+        let may_have_acls = self.may_have_posix_acl(statx);
+        NewObject {
+            fd: fd.as_fd(),
+            statx,
+            kind: params.kind,
+            mode: params.mode,
+            site,
+            may_have_acls,
+        }
+        .inherit_from(parent);
         let key = self.key_of_new(&target, statx)?;
         self.store_initial_metadata(fd, statx, params)?;
         Ok(key)

@@ -61,6 +61,8 @@ pub(super) struct NewObject<'a> {
     /// See [`CreateParams::mode`](crate::CreateParams::mode).
     pub mode: Option<u32>,
     pub site: CreationSite<'a>,
+    /// False if the file system is known to have no POSIX ACLs.
+    pub may_have_acls: bool,
 }
 
 /// The group of a new object.
@@ -106,10 +108,7 @@ impl NewObject<'_> {
     }
 
     fn inherit_permissions(&self, parent: ParentDirectory<'_>) -> Result<bool, Errno> {
-        let mut default_acl = match FsObject::Handle(parent.fd).attribute(DEFAULT_ACL_ATTRIBUTE)? {
-            Some(attribute) => Some(posix_acl::decode(&attribute).ok_or(Errno::INVAL)?),
-            None => None,
-        };
+        let mut default_acl = self.default_acl_of(parent.fd)?;
         if matches!(self.site, CreationSite::Parent) && default_acl.is_none() && self.mode.is_none()
         {
             return Ok(false);
@@ -136,6 +135,14 @@ impl NewObject<'_> {
             changed = true;
         }
         Ok(changed)
+    }
+
+    fn default_acl_of(&self, parent: BorrowedFd<'_>) -> Result<Option<Vec<AclEntry>>, Errno> {
+        if !self.may_have_acls {
+            return Ok(None);
+        }
+        let attribute = FsObject::Handle(parent).attribute(DEFAULT_ACL_ATTRIBUTE)?;
+        attribute.map(|attribute| posix_acl::decode(&attribute).ok_or(Errno::INVAL)).transpose()
     }
 
     fn inherit_group(&self, parent: &Statx, object: &Statx) -> Result<GroupInheritance, Errno> {
@@ -178,7 +185,9 @@ impl NewObject<'_> {
             Some(acl) => {
                 target.set_attribute(attribute, &posix_acl::encode(acl), XattrFlags::empty())?;
             }
-            None if target.has_attribute(attribute) => target.remove_attribute(attribute)?,
+            None if self.may_have_acls && target.has_attribute(attribute) => {
+                target.remove_attribute(attribute)?
+            }
             None => return Ok(false),
         }
         Ok(true)

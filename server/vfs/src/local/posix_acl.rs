@@ -1,6 +1,9 @@
 //! Owner, mode and POSIX ACLs as Linux stores them, and the hash that Samba computes from them.
 
+use std::os::fd::BorrowedFd;
+
 use rustix::fs::{FileType, Statx};
+use rustix::io::Errno;
 use sha2::{Digest, Sha256};
 
 use super::errno::os_error;
@@ -15,6 +18,15 @@ pub(super) const DEFAULT_ACL_ATTRIBUTE: &str = "system.posix_acl_default";
 const ACL_VERSION: u32 = 2;
 /// Length of an ACL entry in an extended attribute: tag, permissions, and the id of the user or group.
 const ENTRY_LEN: usize = 8;
+
+/// False if the file system of an open object certainly has no POSIX ACLs.
+pub(super) fn is_supported(object: BorrowedFd<'_>) -> bool {
+    rustix::fs::fgetxattr(object, ACCESS_ACL_ATTRIBUTE, &mut [0u8; 0]) != Err(Errno::OPNOTSUPP)
+}
+
+pub(super) fn has_access_acl(target: &FsObject<'_>) -> VfsResult<bool> {
+    Ok(target.attribute(ACCESS_ACL_ATTRIBUTE).map_err(os_error("read a POSIX ACL"))?.is_some())
+}
 
 /// Everything by which the kernel decides on a user's access to the object.
 pub(super) fn unix_rights(target: &FsObject<'_>, statx: &Statx) -> VfsResult<UnixRights> {

@@ -10,7 +10,7 @@ use rustix::io::Errno;
 use super::errno::os_error;
 use super::fs_object::FsObject;
 use super::metadata::attribute_error;
-use super::posix_acl::{ACCESS_ACL_ATTRIBUTE, samba_hash, unix_rights};
+use super::posix_acl::{samba_hash, unix_rights};
 use crate::VfsResult;
 use crate::unix_rights::{UnixAccount, UnixRights};
 
@@ -75,15 +75,6 @@ impl ObjectSecurity {
             is_stored: stored == StoredDescriptor::Outdated,
         })
     }
-}
-
-/// True if the mode lets every user read a directory and traverse it, and no POSIX ACL restricts that. The directory
-/// then has no [`ObjectSecurity::traverse_descriptor`], whatever descriptor is stored with it. This takes one call
-/// instead of up to four.
-pub(super) fn is_open_to_everybody(dir: &FsObject<'_>, statx: &Statx) -> VfsResult<bool> {
-    const READ_AND_SEARCH: u16 = 0o555;
-    Ok(statx.stx_mode & READ_AND_SEARCH == READ_AND_SEARCH
-        && dir.attribute(ACCESS_ACL_ATTRIBUTE).map_err(os_error("read a POSIX ACL"))?.is_none())
 }
 
 /// The descriptor that is stored with an object.
@@ -312,15 +303,16 @@ mod tests {
 
     #[test]
     fn a_directory_that_is_open_to_everybody_has_no_limit() {
-        use super::super::posix_acl::encode;
+        use super::super::posix_acl::{ACCESS_ACL_ATTRIBUTE, encode};
         use crate::unix_rights::{AclEntry, AclTag};
         let scratch = ScratchDirectory::new();
+        let (volume, _) = scratch.volume_state_with_root();
         let directory = std::fs::File::open(scratch.path()).unwrap();
         let target = FsObject::Open(directory.as_fd());
         let is_open_and_limited = || {
             let statx = target.statx().unwrap();
             let limit = ObjectSecurity::read(&target, &statx).unwrap().traverse_descriptor;
-            (is_open_to_everybody(&target, &statx).unwrap(), limit.is_some())
+            (volume.is_open_to_everybody(&target, &statx).unwrap(), limit.is_some())
         };
         for (mode, expected) in
             [(0o750, (false, true)), (0o705, (false, true)), (0o755, (true, false))]

@@ -106,8 +106,14 @@ impl VolumeState {
             return Err(VfsError::Replaced { expected: staged.key, found: Some(found) });
         }
         let site = CreationSite::Staging(staging);
-        let object =
-            NewObject { fd: fd.as_fd(), statx, kind: staged.kind, mode: staged.mode, site };
+        let object = NewObject {
+            fd: fd.as_fd(),
+            statx,
+            kind: staged.kind,
+            mode: staged.mode,
+            site,
+            may_have_acls: self.may_have_posix_acl(statx),
+        };
         if object.inherit_from(parent)
             && staged.stable
             && self.journaled_device != Some(device_of(statx))

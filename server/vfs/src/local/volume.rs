@@ -26,16 +26,17 @@ use super::hidden_directories::{folds_names, open_staging};
 use super::host_changes::{HostWatches, watch_scope};
 use super::identity::{self, FileIdScheme, RootSubvolume, SNAPSHOT_BIT, has_birth_time};
 use super::in_memory;
-use super::journal::{DeviceNumber, journaled_device};
+use super::journal::{DeviceNumber, device_of, journaled_device};
 use super::listing::WindowBudget;
 use super::metadata::read_ea_size;
 use super::name_cache::NameCache;
 use super::node_staging::OpenStagings;
 use super::open_error::VolumeOpenError;
 use super::pool::BlockingPool;
+use super::posix_acl;
 use super::profile::FileSystemProfile;
 use super::reparse;
-use super::security::{ObjectSecurity, has_stored_descriptor, is_open_to_everybody};
+use super::security::{ObjectSecurity, has_stored_descriptor};
 use super::sparse;
 use super::sync_group::{SyncFailure, SyncGroup};
 use super::thread_role::debug_assert_may_call_storage;
@@ -109,6 +110,8 @@ pub(super) struct VolumeState {
     pub(super) profile: FileSystemProfile,
     /// The device of the root, if it has an ordered journal: new objects on it become stable with their names.
     pub(super) journaled_device: Option<DeviceNumber>,
+    /// The device of the root, if its file system has no POSIX ACLs.
+    device_without_acls: Option<DeviceNumber>,
     /// Every change of a file updates its ctime, so that the attribute caches can be validated by it.
     has_exact_change_time: bool,
     dos_attribute_cache: AttributeCache<DosAttributes>,
@@ -190,6 +193,8 @@ impl VolumeState {
             profile,
             watch_scope: watch_scope(root.as_fd()),
             journaled_device: journaled_device(root.as_fd()),
+            device_without_acls: (!posix_acl::is_supported(staging.as_fd()))
+                .then(|| device_of(&statx)),
             has_exact_change_time,
             dos_attribute_cache: AttributeCache::new(is_multigrain),
             security_cache: AttributeCache::new(is_multigrain),
@@ -334,7 +339,12 @@ impl VolumeState {
             },
             attributes: client_attributes(kind, stored),
             reparse_tag,
-            links: statx.stx_nlink,
+            // POSIX also counts "." and the ".." of each subdirectory.
+            links: if kind == FileKind::Directory {
+                statx.stx_nlink.min(1)
+            } else {
+                statx.stx_nlink
+            },
         }))
     }
 
@@ -383,10 +393,28 @@ impl VolumeState {
         dir: &FsObject<'_>,
         statx: &Statx,
     ) -> VfsResult<Option<Bytes>> {
-        if !self.caches_attributes_of(statx) && is_open_to_everybody(dir, statx)? {
+        if !self.caches_attributes_of(statx) && self.is_open_to_everybody(dir, statx)? {
             return Ok(None);
         }
         Ok(self.security_of(dir, statx)?.traverse_descriptor)
+    }
+
+    /// True if the mode lets every user read a directory and traverse it, and no POSIX ACL restricts that. The directory
+    /// then has no [`ObjectSecurity::traverse_descriptor`], whatever descriptor is stored with it. This takes at most one
+    /// call instead of up to four.
+    pub(super) fn is_open_to_everybody(
+        &self,
+        dir: &FsObject<'_>,
+        statx: &Statx,
+    ) -> VfsResult<bool> {
+        const READ_AND_SEARCH: u16 = 0o555;
+        Ok(statx.stx_mode & READ_AND_SEARCH == READ_AND_SEARCH
+            && !(self.may_have_posix_acl(statx) && posix_acl::has_access_acl(dir)?))
+    }
+
+    /// False if the object's file system is known to have no POSIX ACLs. On FUSE, even asking for one takes a request.
+    pub(super) fn may_have_posix_acl(&self, statx: &Statx) -> bool {
+        self.device_without_acls != Some(device_of(statx))
     }
 
     /// True if a security descriptor is stored with the object whose stat data is `statx`.

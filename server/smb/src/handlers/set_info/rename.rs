@@ -178,7 +178,7 @@ async fn look_up_path(
     rights.check_may_add_entry(open.directory)?;
     let is_own = resolved.leaf.as_ref().is_some_and(|leaf| {
         // Another open may have renamed the file, and this node's replica may not show that yet.
-        let has_one_name = open.directory || leaf.stat.links == 1;
+        let has_one_name = leaf.stat.links == 1;
         let found = locations::child(&resolved.parent, &leaf.name);
         let is_found = |own: &FileLocation| {
             found.parent == own.parent && found.folded_name() == own.folded_name()
