@@ -49,7 +49,9 @@ macro_rules! conformance_suite {
                 overwriting_makes_an_ordinary_file;
             listing: stable_order_and_batches one_name resuming_by_name changes_while_listing
                 restarting_looks_anew;
-            streams: a_stream_is_an_object_of_its_own streams_hold_as_much_as_files
+            streams: a_stream_is_an_object_of_its_own a_directory_and_its_streams_have_one_link
+                zeroing_never_undoes_the_truncation_of_a_stream
+                streams_hold_as_much_as_files
                 a_renamed_stream_keeps_its_key streams_move_and_go_with_their_file
                 streams_are_removed overwriting_takes_streams_that_nobody_has_open
                 marks_tell_who_made_a_stream streams_share_what_is_about_their_file

@@ -49,6 +49,30 @@ pub(crate) async fn a_stream_is_an_object_of_its_own(vfs: Arc<dyn Vfs>) {
     assert_eq!(fixture.names(&fixture.root).await, ["f"]);
 }
 
+pub(crate) async fn a_directory_and_its_streams_have_one_link(vfs: Arc<dyn Vfs>) {
+    let fixture = TestVolume::new(vfs).await;
+    let dir = fixture.create_dir(&fixture.root, "d").await;
+    fixture.create_dir(&dir, "below").await;
+    let stream = fixture.vfs.create_stream(ISSUER, &dir, ":a", None).await.unwrap();
+    for location in [dir.file_ref(), dir.child(":a", stream)] {
+        assert_eq!(fixture.vfs.stat(ISSUER, &location).await.unwrap().links, 1);
+    }
+}
+
+pub(crate) async fn zeroing_never_undoes_the_truncation_of_a_stream(vfs: Arc<dyn Vfs>) {
+    let fixture = TestVolume::new(vfs).await;
+    let (file, stream) = with_stream(&fixture, "0123456789").await;
+    let location = file.child(":a", stream);
+    let zeroed = fixture.open(&location).await;
+    let truncated = fixture.open(&location).await;
+    for len in [10, 5000] {
+        write(&*zeroed, 0, &"x".repeat(len)).await;
+        let (zeroing, truncation) = tokio::join!(zeroed.zero_range(2..8), truncated.set_len(4));
+        assert_eq!((zeroing, truncation), (Ok(()), Ok(())));
+        assert_eq!(fixture.content(&location).await, "xx\0\0");
+    }
+}
+
 pub(crate) async fn streams_hold_as_much_as_files(vfs: Arc<dyn Vfs>) {
     let fixture = TestVolume::new(vfs).await;
     let (file, stream) = with_stream(&fixture, "0123456789").await;

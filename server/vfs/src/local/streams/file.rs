@@ -4,6 +4,7 @@
 //! whole. After any node has moved it to a file of its own, it is accessed by a descriptor of its
 //! own. Properties that a stream shares with its file are accessed by the file's descriptor.
 
+use std::ops::Range;
 use std::os::fd::AsFd;
 use std::sync::{Arc, OnceLock};
 
@@ -19,7 +20,7 @@ use crate::local::open_fd::FdAccess;
 use crate::local::volume::VolumeState;
 use crate::{
     DirEntry, DirListing, FileKind, FileRef, FileStat, OpenAccess, OverwriteParams, SetTimes,
-    StreamInfo, VfsError, VfsFile, VfsResult,
+    StreamInfo, VfsError, VfsFile, VfsResult, zeros,
 };
 
 /// An open stream as the rest of the server uses it.
@@ -257,6 +258,22 @@ impl VfsFile for LocalStream {
 
     async fn set_sparse(&self, sparse: bool) -> VfsResult<()> {
         self.0.file.set_sparse(sparse).await
+    }
+
+    async fn zero_range(&self, range: Range<u64>) -> VfsResult<()> {
+        let requested = range.clone();
+        let edit = move |content: &mut Vec<u8>| {
+            let within = zeros::clamp_to_len(&requested, content.len() as u64);
+            if !within.is_empty() {
+                content[within.start as usize..within.end as usize].fill(0);
+            }
+            Ok(())
+        };
+        // Zeroing needs no room beyond the content.
+        match self.modify(0, edit).await? {
+            Some(external_file) => external_file.zero_range(range).await,
+            None => Ok(()),
+        }
     }
 
     async fn overwrite(&self, params: &OverwriteParams) -> VfsResult<()> {
