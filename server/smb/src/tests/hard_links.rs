@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use holdfast_node::Node;
 use holdfast_node::testing;
 use holdfast_proto::NtStatus;
@@ -16,13 +18,18 @@ use holdfast_proto::msg::create::{
     DurableHandleFlags, DurableHandleReconnectV2, DurableHandleRequestV2,
 };
 use holdfast_proto::msg::{
-    CreateContexts, CreateRequest, FileId, ReadRequest, Response, WriteRequest,
+    CreateContexts, CreateRequest, FileId, ReadRequest, Response, SetInfoRequest, WriteRequest,
 };
 use holdfast_proto::types::{
-    AccessMask, CreateDisposition, CreateOptions, Guid, ShareAccess, VolumeId,
+    AccessMask, CreateDisposition, CreateOptions, FileTime, Guid, ShareAccess, VolumeId,
 };
 use holdfast_vfs::Vfs;
-use holdfast_vfs::memory::{MemoryVolume, StorageControl};
+use holdfast_vfs::memory::{
+    ApplyFn, ImmediateEnvironment, MemoryVolume, StorageControl, StorageEnvironment,
+    StorageOperation, SubmittedOperation,
+};
+use tokio::sync::Notify;
+use tokio::time::sleep;
 
 use crate::tests::helpers::{
     SHARE_ALL, close, encoded, open_file, open_request, query_file_info, rename_request,
@@ -56,6 +63,11 @@ async fn read(client: &mut WireClient, file_id: FileId) -> Bytes {
         client.call(ReadRequest { file_id, length: 99, ..Default::default() }).await;
     let Response::Read(read) = read else { panic!("{:?}", header.status) };
     read.data
+}
+
+fn link_request(file_id: FileId, name: &str, replace_if_exists: bool) -> SetInfoRequest {
+    let link = FileLinkInformation { replace_if_exists, root_directory: 0, name: name.to_owned() };
+    set_info_request(file_id, Class::LINK, encoded(&link))
 }
 
 async fn rename_over(client: &mut WireClient, from: &str, to: &str) -> NtStatus {
@@ -168,11 +180,7 @@ async fn deleting_one_name_of_a_file_leaves_the_other() {
     let mut client = WireClient::on_share(&node, "data").await;
     write_file(&mut client, "downloaded", "film").await;
     let file_id = open_file(&mut client, "downloaded").await;
-    let link = |name: &str, replace_if_exists| {
-        let name = name.to_owned();
-        let link = FileLinkInformation { replace_if_exists, root_directory: 0, name };
-        set_info_request(file_id, Class::LINK, encoded(&link))
-    };
+    let link = |name, replace_if_exists| link_request(file_id, name, replace_if_exists);
     assert_eq!(status_of(&mut client, link("library", false)).await, NtStatus::SUCCESS);
     let taken = status_of(&mut client, link("library", false)).await;
     assert_eq!(taken, NtStatus::OBJECT_NAME_COLLISION);
@@ -218,4 +226,78 @@ async fn a_file_that_is_saved_by_renaming_keeps_its_creation_time() {
     }
     let after: FileBasicInformation = query_file_info(&mut client, new, Class::BASIC).await;
     assert_eq!(after.creation_time, before.creation_time);
+}
+
+/// Storage that applies links and removals at once, and replies to them late.
+#[derive(Default)]
+struct LateReplies {
+    clock: ImmediateEnvironment,
+    name_changed: Notify,
+}
+
+impl StorageEnvironment for LateReplies {
+    fn now(&self) -> FileTime {
+        self.clock.now()
+    }
+
+    fn submit(&self, submitted: &SubmittedOperation, apply: ApplyFn) -> BoxFuture<'static, ()> {
+        apply();
+        let (StorageOperation::Link { .. } | StorageOperation::Remove { .. }) = submitted.operation
+        else {
+            return Box::pin(async {});
+        };
+        self.name_changed.notify_waiters();
+        Box::pin(sleep(Duration::from_millis(100)))
+    }
+}
+
+impl LateReplies {
+    fn with_node() -> (Arc<Node>, Arc<LateReplies>) {
+        let storage = Arc::new(LateReplies::default());
+        let volume: Arc<dyn Vfs> =
+            Arc::new(MemoryVolume::with_environment(VolumeId(1), 1 << 20, storage.clone()));
+        (testing::node(BTreeMap::from([(VolumeId(1), volume)])).0, storage)
+    }
+
+    /// Queries an open as soon as a name changes on the storage.
+    async fn query_during_change(
+        &self,
+        client: &mut WireClient,
+        file_id: FileId,
+    ) -> FileStandardInformation {
+        self.name_changed.notified().await;
+        query_file_info(client, file_id, Class::STANDARD).await
+    }
+}
+
+#[tokio::test]
+async fn the_hidden_link_of_a_file_that_is_being_replaced_is_not_counted() {
+    let (node, storage) = LateReplies::with_node();
+    let mut reader = WireClient::on_share(&node, "data").await;
+    let mut saver = WireClient::on_share(&node, "data").await;
+    let old = open_file(&mut reader, "v").await;
+    let new = open_file(&mut saver, "v.tmp").await;
+    let (standard, status) = tokio::join!(
+        storage.query_during_change(&mut reader, old),
+        status_of(&mut saver, replace_request(new, "v"))
+    );
+    assert_eq!(status, NtStatus::SUCCESS);
+    assert_eq!((standard.number_of_links, standard.delete_pending), (0, true));
+}
+
+#[tokio::test]
+async fn a_link_that_is_being_removed_is_subtracted_once() {
+    let (node, storage) = LateReplies::with_node();
+    let mut reader = WireClient::on_share(&node, "data").await;
+    let mut remover = WireClient::on_share(&node, "data").await;
+    let kept = open_file(&mut reader, "a").await;
+    assert_eq!(status_of(&mut reader, link_request(kept, "b", false)).await, NtStatus::SUCCESS);
+    let removed = open_file(&mut remover, "b").await;
+    let delete = encoded(&FileDispositionInformation { delete_pending: true });
+    let status =
+        status_of(&mut remover, set_info_request(removed, Class::DISPOSITION, delete)).await;
+    assert_eq!(status, NtStatus::SUCCESS);
+    let (standard, ()) =
+        tokio::join!(storage.query_during_change(&mut reader, kept), close(&mut remover, removed));
+    assert_eq!((standard.number_of_links, standard.delete_pending), (1, false));
 }

@@ -36,18 +36,25 @@ pub(super) struct ObservedEntry {
 impl ObservedEntry {
     /// The entry, if the replicated state has not changed since the lookup. The state that allows
     /// the transient open was then in force when the entry was read, so the open is linearized at
-    /// that moment. Otherwise the file may have been delete pending then.
+    /// that moment. Otherwise the file may have been delete pending then. An entry that was read
+    /// during a change of the file's names is not used: its number of links may be wrong.
     fn if_current(&self, ctx: &RequestContext) -> Option<KnownFile> {
-        let is_current = self.state.as_ptr() == Arc::as_ptr(&ctx.node.cluster.state());
+        let state = ctx.node.cluster.state();
+        let is_current = self.state.as_ptr() == Arc::as_ptr(&state)
+            && state.file(self.entry.stat.key).is_none_or(|file| file.duty().is_none());
         is_current.then(|| KnownFile::Entry(self.entry.clone()))
     }
 }
 
 impl ExistingFile {
+    fn has_several_links(&self) -> bool {
+        self.stat.links > 1
+    }
+
     /// The terms of a CREATE that opens or overwrites the file.
     pub fn terms(&self, ctx: &RequestContext, plan: &OpenPlan) -> OpenTerms {
-        let has_several_links = self.stat.kind != FileKind::Directory && self.stat.links > 1;
-        let has_hard_links = has_several_links && ctx.node.cluster.state().version() >= DELEGATION;
+        let has_hard_links =
+            self.has_several_links() && ctx.node.cluster.state().version() >= DELEGATION;
         OpenTerms { has_hard_links, ..terms_for(ctx, plan, self.stat.kind == FileKind::Directory) }
     }
 }
@@ -81,11 +88,14 @@ pub(super) async fn run(
         .filter(|_| ctx.info.open_use != CompoundOpenUse::Other)
         && ctx.node.cluster.allows_transient_open(&command).await?
     {
-        let grant = open.grant(ctx.node.next_volatile_id());
         let known = existing.observed.as_ref().and_then(|observed| observed.if_current(ctx));
-        let options = plan.response_options;
-        return Box::pin(register_open::register_and_respond_with(ctx, grant, options, known))
-            .await;
+        // Only a recorded open shows later which of several names it was opened by.
+        if known.is_some() || !existing.has_several_links() {
+            let grant = open.grant(ctx.node.next_volatile_id());
+            let options = plan.response_options;
+            return Box::pin(register_open::register_and_respond_with(ctx, grant, options, known))
+                .await;
+        }
     }
 
     match submit::submit_create(ctx, plan, command).await? {

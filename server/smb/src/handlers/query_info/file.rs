@@ -1,5 +1,7 @@
 //! Information about a file, by information class.
 
+use holdfast_node::opens::descriptors;
+use holdfast_node::opens::gate::IoKind;
 use holdfast_node::request::{RequestContext, RequestFailure};
 use holdfast_node::session::LocalOpen;
 use holdfast_proto::NtStatus;
@@ -11,6 +13,7 @@ use holdfast_vfs::name_translation;
 use holdfast_vfs::short_names::short_name;
 use holdfast_vfs::{FileStat, StreamInfo, VfsFile, ea_size, is_stream};
 
+use super::link_count::{self, NameStatus};
 use super::{QueryOutput, encode_within_buffer, extended_attributes, serial_number};
 use crate::handlers::create::links;
 use crate::handlers::set_info::open_mode;
@@ -21,34 +24,75 @@ pub fn needs_only_entry(request: &QueryInfoRequest) -> bool {
         && !matches!(Class(request.file_info_class), Class::FULL_EA | Class::STREAM)
 }
 
-pub(super) async fn query(
-    ctx: &RequestContext,
+/// Serves a request for which [`needs_only_entry`] is false.
+pub(super) async fn query_descriptor(
     open: &LocalOpen,
     file: &dyn VfsFile,
     request: &QueryInfoRequest,
 ) -> Result<QueryOutput, RequestFailure> {
     let class = Class(request.file_info_class);
     check_access(class, open)?;
-    let stat = file.stat().await?;
+    match class {
+        Class::FULL_EA => extended_attributes::query(open, file, request).await,
+        _ => encode_within_buffer(&streams(file).await?, request),
+    }
+}
+
+/// The part of a directory entry that queries return.
+struct FileMetadata {
+    stat: FileStat,
+    /// 0 unless the class has it.
+    ea_size: u32,
+}
+
+/// Reads the metadata for `class`. If that has the number of links, no change of the file's names is under way.
+async fn read_metadata(
+    ctx: &RequestContext,
+    open: &LocalOpen,
+    class: Class,
+) -> Result<FileMetadata, RequestFailure> {
+    if let Some(entry) = &open.entry {
+        let stat = descriptors::stat(&ctx.node, open).await?;
+        return Ok(FileMetadata { stat, ea_size: entry.ea_size });
+    }
+    let counts_links = !open.directory && matches!(class, Class::STANDARD | Class::ALL_INFORMATION);
+    let mut earlier_links = None;
+    loop {
+        let file = descriptors::enter(&ctx.node, open, &IoKind::Other).await?;
+        let metadata = read_from_descriptor(&*file, class).await;
+        file.leave().await?;
+        let metadata = metadata?;
+        let links = metadata.stat.links;
+        if !counts_links
+            || NameStatus::of(&ctx.node.cluster.state(), open).confirms(links, earlier_links)
+        {
+            return Ok(metadata);
+        }
+        earlier_links = Some(links);
+        Box::pin(link_count::wait_for_name_change(ctx, open)).await?;
+    }
+}
+
+async fn read_from_descriptor(
+    file: &dyn VfsFile,
+    class: Class,
+) -> Result<FileMetadata, RequestFailure> {
     let ea_size = match class {
-        Class::FULL_EA => return extended_attributes::query(open, file, request).await,
-        Class::STREAM => return encode_within_buffer(&streams(file).await?, request),
         Class::EA | Class::ALL_INFORMATION => read_ea_size(file).await?,
         _ => 0,
     };
-    query_from_entry(ctx, open, stat, ea_size, request).await
+    Ok(FileMetadata { stat: file.stat().await?, ea_size })
 }
 
 /// Serves a request for which [`needs_only_entry`] is true.
-pub(super) async fn query_from_entry(
+pub(super) async fn query_entry(
     ctx: &RequestContext,
     open: &LocalOpen,
-    stat: FileStat,
-    ea_size: u32,
     request: &QueryInfoRequest,
 ) -> Result<QueryOutput, RequestFailure> {
     let class = Class(request.file_info_class);
     check_access(class, open)?;
+    let FileMetadata { stat, ea_size } = read_metadata(ctx, open, class).await?;
     let stat = links::client_stat(&ctx.tree, ctx.node.issuer(), open, stat).await;
     let ea = FileEaInformation { ea_size };
     match class {
@@ -106,19 +150,9 @@ fn basic(stat: &FileStat) -> FileBasicInformation {
 }
 
 fn standard(ctx: &RequestContext, open: &LocalOpen, stat: &FileStat) -> FileStandardInformation {
-    let state = ctx.node.cluster.state();
-    let open_at = state.open_by_ref(open.open_ref);
-    let is_deleted =
-        open_at.is_some_and(|found| state.is_delete_pending_at(open.file, &found.location));
-    // A stream has the links of its file ([MS-FSA] 2.1.5.12.27).
-    let file = open_at
-        .filter(|found| found.location.is_stream())
-        .map_or(open.file, |found| found.location.parent);
-    let deleted = state.file(file).map_or(0, |file| file.delete_pending_name_count());
-    // POSIX also counts "." and the ".." of each subdirectory.
-    let links = if open.directory { 1 } else { stat.links };
-    let number_of_links = links.saturating_sub(deleted);
-    let delete_pending = is_deleted || number_of_links == 0;
+    let names = NameStatus::of(&ctx.node.cluster.state(), open);
+    let number_of_links = stat.links.saturating_sub(names.delete_pending_count);
+    let delete_pending = names.is_delete_pending || number_of_links == 0;
     FileStandardInformation {
         allocation_size: stat.allocated,
         end_of_file: stat.len,

@@ -3,6 +3,7 @@
 mod extended_attributes;
 mod file;
 mod filesystem;
+mod link_count;
 mod security;
 
 use std::sync::Arc;
@@ -34,12 +35,9 @@ pub async fn handle(
     if request.output_buffer_length > limits::MAX_IO_SIZE {
         return Err(NtStatus::INVALID_PARAMETER.into());
     }
-    let result = match open.entry.as_ref().filter(|_| needs_only_entry(&request)) {
-        Some(entry) => {
-            let stat = descriptors::stat(&ctx.node, &open).await?;
-            file::query_from_entry(&ctx, &open, stat, entry.ea_size, &request).await?
-        }
-        None => query_storage(&ctx, &open, &request).await?,
+    let result = match needs_only_entry(&request) {
+        true => file::query_entry(&ctx, &open, &request).await?,
+        false => query_storage(&ctx, &open, &request).await?,
     };
     let response = QueryInfoResponse { output: result.output };
     Ok(HandlerResponse::success(response).with_status(result.status))
@@ -52,7 +50,7 @@ async fn query_storage(
 ) -> Result<QueryOutput, RequestFailure> {
     let file = descriptors::enter(&ctx.node, open, &IoKind::Other).await?;
     let result = match request.info_type {
-        InfoType::FILE => file::query(ctx, open, &*file, request).await,
+        InfoType::FILE => file::query_descriptor(open, &*file, request).await,
         InfoType::FILESYSTEM => filesystem::query(ctx, open, request).await,
         InfoType::SECURITY => security::query(open, &*file, request).await,
         // Quotas are not supported.
