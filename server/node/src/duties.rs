@@ -330,25 +330,39 @@ async fn link_into_hidden_directory(
     }
 }
 
-/// Closes this node's idle descriptors of the open file that a rename replaces, on storage that
-/// would otherwise keep it under a hidden name (the "silly rename" of NFS). The descriptors are
-/// reopened on demand.
-async fn avoid_silly_rename(node: &Node, kind: &DutyKind) {
-    let DutyKind::Rename { replace: Some(file), hidden_location: Some(_), .. } = kind else {
-        return;
-    };
-    if !node.volume(file.volume).is_some_and(|vfs| vfs.has_silly_rename()) {
-        return;
+/// The file that may stay open although a duty removes one of its names.
+async fn open_file_losing_name(node: &Node, vfs: &dyn Vfs, kind: &DutyKind) -> Option<FileKey> {
+    match kind {
+        DutyKind::Delete { file, .. } => Some(*file),
+        DutyKind::Rename { replace: Some(file), hidden_location, .. } => {
+            hidden_location.as_ref().map(|_| *file)
+        }
+        // A rename to another name of the same file only removes the old one. If the lookup fails, so does the step.
+        DutyKind::Rename { file, to, directory: false, link: false, .. } => {
+            let _permit = node.gate.enter_for_lookup().await.ok()?;
+            let dir = locations::parent_dir(to).ok()?;
+            let target = vfs.lookup(node.issuer(), &dir, to.name()).await.ok()??;
+            (target.stat.key == *file).then_some(*file)
+        }
+        DutyKind::Rename { .. } => None,
     }
+}
+
+/// Closes this node's idle descriptors of a file that loses a name, on storage that would otherwise
+/// keep that as a hidden name (the "silly rename" of NFS). The descriptors are reopened on demand.
+async fn avoid_silly_rename(node: &Node, kind: &DutyKind) {
+    let (DutyKind::Delete { file, .. } | DutyKind::Rename { file, .. }) = kind;
+    let Some(vfs) = node.volume(file.volume).filter(|vfs| vfs.has_silly_rename()) else { return };
+    let Some(file) = open_file_losing_name(node, &**vfs, kind).await else { return };
     let state = node.cluster.state();
-    let opens = state.file(*file).into_iter().flat_map(|file| file.opens());
+    let opens = state.file(file).into_iter().flat_map(|file| file.opens());
     let local_opens: Vec<_> = opens
         .filter_map(|open| node.sessions.get(open.bound_to()?.1)?.file_open(open.open_ref()))
         .collect();
     for open in local_opens {
         // The storage step meets the same outage, and waits for its end.
         if let Err(error) = open.descriptor.close_if_idle(&node.gate).await {
-            debug!(%file, %error, "cannot close a file before it is replaced");
+            debug!(%file, %error, "cannot close a file before it loses a name");
         }
     }
 }

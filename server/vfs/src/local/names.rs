@@ -80,6 +80,7 @@ impl VolumeState {
             && self.are_distinct_links(old.as_fd(), &from.name, new.as_fd(), name)?
         {
             // The file has both names: a program gave it two, or an earlier attempt was interrupted.
+            self.avoid_silly_rename(old.as_fd())?;
             let removed = rustix::fs::unlinkat(&old, &*encode_name(&from.name), AtFlags::empty());
             return removed.map_err(os_error("rename")).map(|()| RenameResult::Moved);
         }

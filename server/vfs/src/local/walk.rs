@@ -312,7 +312,11 @@ impl VolumeState {
 
     fn read_entry(&self, target: &FsObject<'_>, name: &str) -> VfsResult<Option<DirEntry>> {
         match target.statx() {
-            Ok(statx) => self.entry_with_ea_size(target, &statx, name),
+            Ok(statx) => match self.entry_with_ea_size(target, &statx, name) {
+                // The name was removed between two calls.
+                Err(VfsError::NotFound) => Ok(None),
+                entry => entry,
+            },
             Err(Errno::NOENT) => Ok(None),
             Err(errno) => Err(os_error("statx")(errno)),
         }
@@ -332,12 +336,12 @@ impl VolumeState {
         match self.ea_size(target, statx) {
             Ok(ea_size) => Ok(Some(DirEntry { ea_size, ..entry })),
             Err(VfsError::AccessDenied) => Ok(Some(entry)),
-            Err(VfsError::NotFound) => Ok(None),
             Err(failure) => Err(failure),
         }
     }
 
-    /// An entry without its [`DirEntry::ea_size`].
+    /// An entry without its [`DirEntry::ea_size`]. If the object is gone, the error is [`VfsError::NotFound`]: its name
+    /// may denote another one by now.
     fn entry_from_stat(
         &self,
         target: &FsObject<'_>,
@@ -347,12 +351,8 @@ impl VolumeState {
         if kind_of(statx).is_none() {
             return Ok(None);
         }
-        match self.key_of(target, statx).and_then(|key| self.stat_of(target, statx, key)) {
-            Ok(stat) => Ok(stat.map(|stat| DirEntry { name: name.to_owned(), stat, ea_size: 0 })),
-            // The object was removed between two calls.
-            Err(VfsError::NotFound) => Ok(None),
-            Err(failure) => Err(failure),
-        }
+        let stat = self.stat_of(target, statx, self.key_of(target, statx)?)?;
+        Ok(stat.map(|stat| DirEntry { name: name.to_owned(), stat, ea_size: 0 }))
     }
 
     /// The key and kind of the object with exactly this name, hidden or not.
