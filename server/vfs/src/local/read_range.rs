@@ -1,7 +1,8 @@
 //! Reads a range of a file without trusting a stale end of file.
 //!
 //! The kernel's CephFS client can end a read at the size that it has cached, although another host has extended the
-//! file. `fstat` fetches the current size. After a short read it takes the place of the read that would return 0.
+//! file. Linux 6.1 can also fail such a read with `ENOENT`. `fstat` fetches the current size. After a short read it takes
+//! the place of the read that would return 0.
 
 use rustix::io::Errno;
 
@@ -16,7 +17,11 @@ pub(super) fn read_range(
     let mut filled = 0;
     let mut size_is_fresh = false;
     while filled < buffer.len() {
-        let count = read(&mut buffer[filled..], offset + filled as u64)?;
+        let position = offset + filled as u64;
+        let count = match read(&mut buffer[filled..], position) {
+            Err(Errno::NOENT) if !size_is_fresh || ends_at(position) => 0,
+            count => count?,
+        };
         filled += count;
         // With a fresh size, an empty read means that the file was truncated meanwhile.
         let is_truncated = count == 0 && size_is_fresh;
@@ -55,6 +60,20 @@ mod tests {
     fn an_end_of_file_from_a_stale_size_is_not_believed() {
         assert_eq!(read_through_cache(110, 100, 100).0, 10);
         assert_eq!(read_through_cache(200, 100, 95).0, 20);
+    }
+
+    #[test]
+    fn enoent_is_believed_only_within_a_fresh_size() {
+        let is_fresh = Cell::new(false);
+        let read = |into: &mut [u8], _| is_fresh.get().then_some(into.len()).ok_or(Errno::NOENT);
+        let ends_at = |_| {
+            is_fresh.set(true);
+            false
+        };
+        assert_eq!(read_range(&mut [0; 20], 2, read, ends_at), Ok(20));
+        let always_missing = |_: &mut [u8], _| Err(Errno::NOENT);
+        assert_eq!(read_range(&mut [0; 20], 2, always_missing, |_| true), Ok(0));
+        assert_eq!(read_range(&mut [0; 20], 2, always_missing, |_| false), Err(Errno::NOENT));
     }
 
     #[test]
