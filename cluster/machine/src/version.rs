@@ -26,7 +26,7 @@ pub const FIRST: u32 = 1;
 ///   that changes on the host break. Renames of directories that move their client's own opens. Delegations of single
 ///   directories.
 /// - 10: the health of each node's storage. Creates that fail without a notification of watching clients. Opens with
-///   DELETE access that wait for the create of a stream.
+///   DELETE access that wait for the create of a stream, and that conflict with its overwrite.
 pub const NEWEST: u32 = 10;
 
 /// The version since which a deletion or rename concerns one name of a file instead of the file.
@@ -58,6 +58,8 @@ pub const VOLUME_HEALTH: u32 = 10;
 pub const UNTOUCHED_CREATES: u32 = 10;
 /// The version since which an open with DELETE access waits for a stream that is being created and does not share it.
 pub(crate) const DELETION_AWAITS_STREAM_INTENTS: u32 = 10;
+/// The version since which overwriting a stream counts as writing against opens of its file with DELETE access.
+pub(crate) const STREAM_OVERWRITE_IS_WRITE: u32 = 10;
 /// The version since which Kerberos keys of users are kept.
 pub(crate) const KERBEROS_KEYS: u32 = 6;
 

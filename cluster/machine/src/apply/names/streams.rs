@@ -6,7 +6,7 @@ use holdfast_proto::types::{AccessMask, ShareAccess};
 use crate::apply::*;
 use crate::command::{FileLocation, OpenTerms};
 use crate::state::{Contender, NameKey, ShareMode, SubtreeItem, is_stat_only};
-use crate::version::DELETION_AWAITS_STREAM_INTENTS;
+use crate::version::{DELETION_AWAITS_STREAM_INTENTS, STREAM_OVERWRITE_IS_WRITE};
 
 impl StateTransition<'_> {
     /// Checks a requested open against the other streams of its file. `None`: nothing prevents it.
@@ -17,7 +17,7 @@ impl StateTransition<'_> {
         file: Option<FileKey>,
     ) -> Option<CommandDecision> {
         if location.is_stream() {
-            return self.refusal_by_base_file(terms, location).map(CommandDecision::from);
+            return self.refusal_by_base_file(terms, location, file).map(CommandDecision::from);
         }
         if !terms.access.contains(AccessMask::DELETE) {
             return None;
@@ -41,7 +41,7 @@ impl StateTransition<'_> {
             SubtreeItem::Open(_) | SubtreeItem::Duty(_) => None,
         });
         intents
-            .find(|intent| !shares_delete(&intent.terms))
+            .find(|intent| !self.shares_delete(&intent.terms, intent.target))
             .map(|intent| NameKey::of(&intent.location))
     }
 
@@ -51,13 +51,24 @@ impl StateTransition<'_> {
         &self,
         terms: &OpenTerms,
         location: &FileLocation,
+        stream: Option<FileKey>,
     ) -> Option<CommandRefusal> {
         let file = self.state.file(location.parent)?;
         if file.is_delete_pending_at(&location.parent_location()) {
             return Some(CommandRefusal::DeletePending);
         }
         let is_deleting = file.opens().any(|open| open.access.contains(AccessMask::DELETE));
-        (is_deleting && !shares_delete(terms)).then_some(CommandRefusal::SharingViolation)
+        (is_deleting && !self.shares_delete(terms, stream))
+            .then_some(CommandRefusal::SharingViolation)
+    }
+
+    /// True if a CREATE of a stream lets others open its file with DELETE access. `stream` is None for a new one.
+    fn shares_delete(&self, terms: &OpenTerms, stream: Option<FileKey>) -> bool {
+        let overwrites = stream.is_some()
+            && terms.disposition.overwrites()
+            && self.state.version() >= STREAM_OVERWRITE_IS_WRITE;
+        let mode = ShareMode::of_contender(terms.access, terms.share_access, overwrites);
+        mode.share.contains(ShareAccess::DELETE) || is_stat_only(mode.access)
     }
 
     /// Checks that the opens of a stream share DELETE with an open that may delete its file. `None`: nothing prevents
@@ -87,9 +98,4 @@ impl StateTransition<'_> {
             .must_wait
             .then_some(CommandDecision::Wait(WaitTarget::File(stream)))
     }
-}
-
-/// True if an open of a stream lets others open its file with DELETE access.
-fn shares_delete(terms: &OpenTerms) -> bool {
-    terms.share_access.contains(ShareAccess::DELETE) || is_stat_only(terms.access)
 }
