@@ -21,7 +21,7 @@ use holdfast_input::SizeLimit;
 use holdfast_model::campaign::HistoryCampaign;
 use holdfast_model::deviation::Deviation;
 use holdfast_model::history::{GenerationMode, History, ServerTopology, generate};
-use holdfast_model::player::{HistoryOutcome, WorkspaceError};
+use holdfast_model::player::{HistoryOutcome, HistoryViolation, WorkspaceError};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
@@ -278,11 +278,28 @@ async fn run_histories(
             &format!("The history of {name} has a wrong answer. Shrinking it; Ctrl-C ends that."),
             stop,
         );
-        tokio::select! {
-            shrunk = campaign.shrink(violation.clone(), SHRINK_ATTEMPTS) => *violation = shrunk,
-            () = stop.requested() => {}
-        }
+        shrink(campaign, violation, stop).await;
     }
     report::print(&tally.format_verdict(&campaign.tolerances), stop);
     Ok(tally)
+}
+
+/// Shrinks a violation until that is done or a stop is requested. On slow storage it takes minutes.
+async fn shrink(campaign: &HistoryCampaign, violation: &mut HistoryViolation, stop: &StopToken) {
+    let started_before = campaign.histories_started();
+    let progress = async {
+        loop {
+            sleep(PROGRESS_INTERVAL).await;
+            let attempt = campaign.histories_started() - started_before;
+            report::print(
+                &format!("Shrinking: attempt {attempt} of at most {SHRINK_ATTEMPTS}."),
+                stop,
+            );
+        }
+    };
+    tokio::select! {
+        () = campaign.shrink(violation, SHRINK_ATTEMPTS) => {}
+        () = progress => {}
+        () = stop.requested() => {}
+    }
 }

@@ -113,8 +113,13 @@ impl HistoryCampaign {
         Ok(outcome)
     }
 
-    /// The shortest violation that is found in `attempts` further histories.
-    pub async fn shrink(&self, violation: HistoryViolation, attempts: usize) -> HistoryViolation {
+    /// The number of histories that were begun, including those of shrinking.
+    pub fn histories_started(&self) -> usize {
+        self.histories_started.load(Ordering::Relaxed)
+    }
+
+    /// Shortens a violation by up to `attempts` further histories. If the future is dropped, the shortest one so far stays.
+    pub async fn shrink(&self, violation: &mut HistoryViolation, attempts: usize) {
         let play = |history| async move {
             match self.play(&history).await {
                 Ok(HistoryOutcome { verdict: HistoryVerdict::Violated(violation), .. }) => {

@@ -6,12 +6,13 @@ use crate::history::{ClientCommand, History, HistoryStep, StepPacing};
 use crate::operation::{CachingRequest, ModelDurability, OpenParameters};
 use crate::player::HistoryViolation;
 
-/// The violation of the shortest history that was found in `attempts` calls of `play`.
+/// Replaces `violation` by those of ever shorter histories, in up to `attempts` calls of `play`. The future may be
+/// dropped at any time.
 pub async fn shrink<F: Future<Output = Option<HistoryViolation>>>(
-    mut violation: HistoryViolation,
+    violation: &mut HistoryViolation,
     mut attempts: usize,
     mut play: impl FnMut(History) -> F,
-) -> HistoryViolation {
+) {
     let mut chunk = violation.history.steps.len().div_ceil(4);
     while chunk > 0 {
         let mut has_shrunk = false;
@@ -26,7 +27,7 @@ pub async fn shrink<F: Future<Output = Option<HistoryViolation>>>(
                 found.history.steps.len() < violation.history.steps.len()
             };
             if let Some(found) = play(shorter).await.filter(is_shorter) {
-                violation = found;
+                *violation = found;
                 has_shrunk = true;
             }
             end = start.min(violation.history.steps.len());
@@ -47,12 +48,11 @@ pub async fn shrink<F: Future<Output = Option<HistoryViolation>>>(
                     found.history.steps.len() <= violation.history.steps.len()
                 };
                 if let Some(found) = play(simpler).await.filter(is_no_longer) {
-                    violation = found;
+                    *violation = found;
                 }
             }
         }
     }
-    violation
 }
 
 const SIMPLIFICATIONS: [fn(&mut ClientCommand, &mut StepPacing); 5] = [

@@ -86,9 +86,10 @@ async fn play_all(
                 println!("# a history is not decided: {reason}");
                 recorder.count("histories_undecided", 1);
             }
-            HistoryVerdict::Violated(violation) => {
+            HistoryVerdict::Violated(mut violation) => {
                 if !is_violated.swap(true, Ordering::Relaxed) {
-                    let dialogue = campaign.shrink(violation, SHRINK_ATTEMPTS).await.dialogue;
+                    campaign.shrink(&mut violation, SHRINK_ATTEMPTS).await;
+                    let dialogue = violation.dialogue;
                     // The report has only one line.
                     print!("{dialogue}");
                     recorder.record(SimEvent::HistoryViolated { dialogue });
