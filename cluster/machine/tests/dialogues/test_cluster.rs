@@ -160,6 +160,10 @@ impl TestCluster {
             (_, true) => CreateOptions::WRITE_THROUGH,
             _ => CreateOptions::NONE,
         };
+        let disposition = match words.has("overwrite") {
+            true => CreateDisposition::OVERWRITE_IF,
+            false => CreateDisposition::OPEN_IF,
+        };
         OpenTerms {
             session,
             client_guid,
@@ -168,7 +172,7 @@ impl TestCluster {
             desired_access_raw: words::access(access),
             access: words::access(access),
             share_access: words::share(share),
-            disposition: CreateDisposition::OPEN_IF,
+            disposition,
             create_options_raw: options,
             create_options: options,
             file_attributes: FileAttributes::NORMAL,
