@@ -3,11 +3,13 @@
 //! The search is depth first, and visits each pair of an event and a state only once. Knowing the later events
 //! prunes it: the server cannot have sent a message that no client receives.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+
+use holdfast_proto::NtStatus;
 
 use super::{JudgeRejection, can_follow, is_quiescent, state_after};
 use crate::deviation::ModelTolerances;
-use crate::event::{HistoryEvent, ServerMessage};
+use crate::event::{HistoryEvent, HistoryRequestId, ModelResponse, ModelValue, ServerMessage};
 use crate::model::ServerModel;
 use crate::operation::HistoryClientId;
 
@@ -17,6 +19,7 @@ pub(super) fn final_state(
     events: &[HistoryEvent],
     states_max: usize,
 ) -> Result<ServerModel, JudgeRejection> {
+    let responses = responses_by_request(events);
     let mut visited = BTreeSet::new();
     let mut stack = vec![(0, ServerModel::default())];
     while let Some((index, model)) = stack.pop() {
@@ -47,7 +50,7 @@ pub(super) fn final_state(
             })
         };
         let mut successors = model.successors(tolerances);
-        successors.retain(is_possible);
+        successors.retain(|next| creates_match(next, &responses) && is_possible(next));
         // A step that only reads loses nothing by being taken now, so the alternatives need not be tried.
         if let Some(position) = successors.iter().position(|next| model.has_only_observed(next)) {
             successors = vec![successors.swap_remove(position)];
@@ -64,6 +67,27 @@ pub(super) fn final_state(
         visited.insert(node);
     }
     Err(JudgeRejection::Impossible)
+}
+
+fn responses_by_request(events: &[HistoryEvent]) -> BTreeMap<HistoryRequestId, &ModelResponse> {
+    let responses = events.iter().filter_map(|event| match event {
+        HistoryEvent::Received(_, ServerMessage::Response(id, response)) => Some((*id, response)),
+        _ => None,
+    });
+    responses.collect()
+}
+
+/// False if a CREATE has done something else than its response will say.
+fn creates_match(
+    model: &ServerModel,
+    responses: &BTreeMap<HistoryRequestId, &ModelResponse>,
+) -> bool {
+    model.performed_creates().all(|(id, action)| match responses.get(&id) {
+        Some(ModelResponse::Opened(grant)) => grant.action == ModelValue::Is(action),
+        // The end of its session may close the open before the response.
+        Some(response) => **response == ModelResponse::Status(NtStatus::FILE_CLOSED),
+        None => true,
+    })
 }
 
 /// What the rest of a history shows about a message that the model has sent.

@@ -48,6 +48,7 @@ impl ModelStep<'_> {
             Some(link) => (link, self.open_existing(&creation, link)?),
             None => (self.create_file(&creation, parent)?, CreateAction::Created),
         };
+        self.end_checks()?;
         let file = self.tree.links[&link].file;
         // A node may fail after it has changed the storage, and before the open exists.
         if self.tolerances.failures
@@ -55,7 +56,6 @@ impl ModelStep<'_> {
             && self.may_be_lost(client)
             && self.either_way()
         {
-            self.end_checks()?;
             // [MS-FSA] 2.1.5.1.1 creates the file before its named stream.
             if existing.is_none() && request.path.stream.is_some() && self.either_way() {
                 self.tree.streams.remove(&StreamId { file, name: request.path.stream.map(fold) });

@@ -98,9 +98,12 @@ impl ServerModel {
 
     /// Breaks a lease down to `limit`.
     pub(super) fn limit_lease(&mut self, id: ModelLeaseId, limit: LeaseState) {
-        let lease = self.lease_mut(id);
-        if let Some(breaking) = &mut lease.breaking {
-            breaking.limit = breaking.limit & limit;
+        let lease = &self.leases[&id];
+        if let Some(breaking) = lease.breaking {
+            if !limit.contains(breaking.limit) {
+                let limit = breaking.limit & limit;
+                self.lease_mut(id).breaking = Some(PendingBreak { limit, ..breaking });
+            }
         } else if !limit.contains(lease.state) {
             let to = reduce(id, lease.state, limit);
             let epoch = lease.epoch + 1;

@@ -5,6 +5,7 @@
 //! outcomes, a step has several successors.
 
 mod close;
+mod copy_on_write;
 mod create;
 mod data;
 mod grants;
@@ -29,6 +30,7 @@ use crate::event::{HistoryRequestId, ModelResponse, ServerMessage};
 use crate::operation::{
     ClientOperation, HistoryClientId, HistoryHandleId, ModelDurability, ModelLeaseId,
 };
+use copy_on_write::CopyOnWrite;
 use leases::Lease;
 use sessions::ModelSession;
 use step::{ModelStep, StepOutcomes};
@@ -39,10 +41,10 @@ use watches::DirectoryWatch;
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub struct ServerModel {
     outbox: Vec<(HistoryClientId, ServerMessage)>,
-    requests: BTreeMap<HistoryRequestId, PendingRequest>,
-    sessions: BTreeMap<HistoryClientId, ModelSession>,
-    leases: BTreeMap<ModelLeaseId, Lease>,
-    opens: BTreeMap<HistoryHandleId, Open>,
+    requests: CopyOnWrite<BTreeMap<HistoryRequestId, PendingRequest>>,
+    sessions: CopyOnWrite<BTreeMap<HistoryClientId, ModelSession>>,
+    leases: CopyOnWrite<BTreeMap<ModelLeaseId, Lease>>,
+    opens: CopyOnWrite<BTreeMap<HistoryHandleId, Open>>,
     tree: FileTree,
 }
 
@@ -200,6 +202,14 @@ impl ServerModel {
             Some(request) => usize::from(request.performed.is_some()),
             None => 2,
         }
+    }
+
+    /// The CREATEs that have made their open and are not answered yet, with what they did to the file.
+    pub fn performed_creates(&self) -> impl Iterator<Item = (HistoryRequestId, CreateAction)> {
+        self.requests.iter().filter_map(|(id, request)| match *request.operation {
+            ClientOperation::Open(..) => Some((*id, self.opens.get(&request.performed?)?.action)),
+            _ => None,
+        })
     }
 
     /// True if the step from this state to `next` has changed nothing that another request could notice, and its

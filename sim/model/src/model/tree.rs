@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use holdfast_proto::NtStatus;
 
 use super::ServerModel;
+use super::copy_on_write::CopyOnWrite;
 use super::locks::RangeLock;
 use super::step::{ModelStep, StepResult, refuse};
 use super::unflushed::UnflushedWrite;
@@ -73,15 +74,18 @@ pub(super) struct DataStream {
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct FileTree {
-    pub files: BTreeMap<FileId, ModelFile>,
-    pub links: BTreeMap<LinkId, FileLink>,
-    pub streams: BTreeMap<StreamId, DataStream>,
+    pub files: CopyOnWrite<BTreeMap<FileId, ModelFile>>,
+    pub links: CopyOnWrite<BTreeMap<LinkId, FileLink>>,
+    pub streams: CopyOnWrite<BTreeMap<StreamId, DataStream>>,
 }
 
 impl Default for FileTree {
     fn default() -> FileTree {
-        let mut tree =
-            FileTree { files: BTreeMap::new(), links: BTreeMap::new(), streams: BTreeMap::new() };
+        let mut tree = FileTree {
+            files: CopyOnWrite::default(),
+            links: CopyOnWrite::default(),
+            streams: CopyOnWrite::default(),
+        };
         tree.add_file(ROOT, ModelFileKind::Directory);
         tree.add_link(ROOT_LINK, ROOT, None, '.');
         tree

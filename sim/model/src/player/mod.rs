@@ -28,7 +28,7 @@ pub use workspace::{DirectorySession, WorkspaceError};
 
 /// States that the exhaustive search may visit: at first, and before a history is given up.
 const QUICK_REVIEW_STATES: usize = 5_000;
-const THOROUGH_REVIEW_STATES: usize = 25_000;
+const THOROUGH_REVIEW_STATES: usize = 100_000;
 /// The pause before a client tries the next node.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
