@@ -7,28 +7,34 @@
 use rustix::io::Errno;
 
 /// Fills `buffer` from `offset` on, and returns the number of bytes, which is smaller only at the end of the file.
-/// `read` works as `pread` does. `ends_at` is true if the file's current size is at most the given offset.
+/// `read` works as `pread` does. `fetch_size` returns the file's current size.
 pub(super) fn read_range(
     buffer: &mut [u8],
     offset: u64,
     mut read: impl FnMut(&mut [u8], u64) -> Result<usize, Errno>,
-    mut ends_at: impl FnMut(u64) -> bool,
+    mut fetch_size: impl FnMut() -> Result<u64, Errno>,
 ) -> Result<usize, Errno> {
+    let count = match read(buffer, offset) {
+        Err(Errno::NOENT) => 0,
+        count => count?,
+    };
+    if count == buffer.len() {
+        return Ok(count);
+    }
+    let available = fetch_size()?.saturating_sub(offset).min(buffer.len() as u64) as usize;
+    if count >= available {
+        return Ok(count);
+    }
+    // The write that has extended the file may also have changed what was read, so the read starts again.
     let mut filled = 0;
-    let mut size_is_fresh = false;
-    while filled < buffer.len() {
+    while filled < available {
         let position = offset + filled as u64;
-        let count = match read(&mut buffer[filled..], position) {
-            Err(Errno::NOENT) if !size_is_fresh || ends_at(position) => 0,
-            count => count?,
-        };
-        filled += count;
-        // With a fresh size, an empty read means that the file was truncated meanwhile.
-        let is_truncated = count == 0 && size_is_fresh;
-        if filled == buffer.len() || is_truncated || ends_at(offset + filled as u64) {
-            break;
+        match read(&mut buffer[filled..], position) {
+            // The file was truncated meanwhile.
+            Ok(0) => break,
+            Err(Errno::NOENT) if fetch_size()? <= position => break,
+            count => filled += count?,
         }
-        size_is_fresh = true;
     }
     Ok(filled)
 }
@@ -48,12 +54,12 @@ mod tests {
             calls.set(calls.get() + 1);
             Ok(into.len().min(cached.get().saturating_sub(at) as usize))
         };
-        let ends_at = |at| {
+        let fetch_size = || {
             calls.set(calls.get() + 1);
             cached.set(size);
-            size <= at
+            Ok(size)
         };
-        (read_range(&mut [0; 20], offset, read, ends_at).unwrap(), calls.get())
+        (read_range(&mut [0; 20], offset, read, fetch_size).unwrap(), calls.get())
     }
 
     #[test]
@@ -63,17 +69,36 @@ mod tests {
     }
 
     #[test]
+    fn a_write_that_extends_the_file_during_a_read_is_returned_whole() {
+        let content = Cell::new(&b"old"[..]);
+        let read = |into: &mut [u8], at: u64| {
+            let rest = &content.replace(b"newer")[at as usize..];
+            into[..rest.len()].copy_from_slice(rest);
+            Ok(rest.len())
+        };
+        let mut buffer = [0; 20];
+        let count = read_range(&mut buffer, 0, read, || Ok(5)).unwrap();
+        assert_eq!(&buffer[..count], b"newer");
+    }
+
+    #[test]
+    fn storage_that_returns_little_at_a_time_fills_the_buffer() {
+        let read = |into: &mut [u8], _| Ok(into.len().min(3));
+        assert_eq!(read_range(&mut [0; 20], 0, read, || Ok(100)), Ok(20));
+    }
+
+    #[test]
     fn enoent_is_believed_only_within_a_fresh_size() {
         let is_fresh = Cell::new(false);
         let read = |into: &mut [u8], _| is_fresh.get().then_some(into.len()).ok_or(Errno::NOENT);
-        let ends_at = |_| {
+        let fetch_size = || {
             is_fresh.set(true);
-            false
+            Ok(100)
         };
-        assert_eq!(read_range(&mut [0; 20], 2, read, ends_at), Ok(20));
+        assert_eq!(read_range(&mut [0; 20], 2, read, fetch_size), Ok(20));
         let always_missing = |_: &mut [u8], _| Err(Errno::NOENT);
-        assert_eq!(read_range(&mut [0; 20], 2, always_missing, |_| true), Ok(0));
-        assert_eq!(read_range(&mut [0; 20], 2, always_missing, |_| false), Err(Errno::NOENT));
+        assert_eq!(read_range(&mut [0; 20], 2, always_missing, || Ok(2)), Ok(0));
+        assert_eq!(read_range(&mut [0; 20], 2, always_missing, || Ok(100)), Err(Errno::NOENT));
     }
 
     #[test]
@@ -85,6 +110,6 @@ mod tests {
 
     #[test]
     fn a_size_that_no_read_confirms_ends_the_read() {
-        assert_eq!(read_range(&mut [0; 20], 0, |_, _| Ok(0), |_| false), Ok(0));
+        assert_eq!(read_range(&mut [0; 20], 0, |_, _| Ok(0), || Ok(100)), Ok(0));
     }
 }
