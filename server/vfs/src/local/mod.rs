@@ -189,11 +189,14 @@ impl LocalVolume {
         }
         let root = root.clone();
         run_on(volume, move |volume| {
-            let parent = match parent {
-                Some(resolved_parent) => resolved_parent,
-                None => volume.resolve_parent(&root, &components)?,
-            };
-            volume.resolve_in(&parent, purpose)
+            // A directory on the path may be removed while it is examined.
+            volume::retry_if_removed(|| {
+                let parent = match parent.take() {
+                    Some(resolved_parent) => resolved_parent,
+                    None => volume.resolve_parent(&root, &components)?,
+                };
+                volume.resolve_in(&parent, purpose)
+            })
         })
         .await
     }
@@ -305,7 +308,8 @@ impl Vfs for LocalVolume {
         let path = &dir.path;
         let dir = dir.clone();
         let name = name.to_owned();
-        self.run_read_only(path, move |volume| volume.lookup(&dir, &name)).await
+        self.run_read_only(path, move |volume| volume.within(&dir, || volume.lookup(&dir, &name)))
+            .await
     }
 
     async fn open(
@@ -350,7 +354,10 @@ impl Vfs for LocalVolume {
         let dir = dir.clone();
         let name = name.to_owned();
         let params = params.clone();
-        self.run(move |volume| volume.create_exclusive(issuer.node, &dir, &name, &params)).await
+        self.run(move |volume| {
+            volume.within(&dir, || volume.create_exclusive(issuer.node, &dir, &name, &params))
+        })
+        .await
     }
 
     async fn create_new(
@@ -364,7 +371,8 @@ impl Vfs for LocalVolume {
         let name = name.to_owned();
         let params = params.clone();
         self.run(move |volume| {
-            let (key, fd) = volume.create_new(issuer.node, &dir, &name, &params)?;
+            let (key, fd) =
+                volume.within(&dir, || volume.create_new(issuer.node, &dir, &name, &params))?;
             if let Some(fd) = &fd {
                 volume.profile.avoid_stale_data(fd.as_fd()).map_err(os_error("open"))?;
             }
@@ -385,7 +393,10 @@ impl Vfs for LocalVolume {
     ) -> VfsResult<FileKey> {
         let file = file.clone();
         let name = name.to_owned();
-        self.run_locking(move |volume| volume.create_stream(&file, &name, marker)).await
+        self.run_locking(move |volume| {
+            volume.within(&file, || volume.create_stream(&file, &name, marker))
+        })
+        .await
     }
 
     async fn stage(
@@ -408,7 +419,10 @@ impl Vfs for LocalVolume {
         let staged = staged.clone();
         let dir = dir.clone();
         let name = name.to_owned();
-        self.run(move |volume| volume.publish_staged(issuer.node, &staged, &dir, &name)).await
+        self.run(move |volume| {
+            volume.within(&dir, || volume.publish_staged(issuer.node, &staged, &dir, &name))
+        })
+        .await
     }
 
     async fn find_marker(
@@ -464,7 +478,10 @@ impl Vfs for LocalVolume {
         let from = OwnedEntryRef::from(from);
         let dir = dir.clone();
         let name = name.to_owned();
-        self.run_locking(move |volume| volume.rename(&from, &dir, &name, mode)).await
+        self.run_locking(move |volume| {
+            volume.within(&dir, || volume.rename(&from, &dir, &name, mode))
+        })
+        .await
     }
 
     async fn link(
@@ -478,7 +495,7 @@ impl Vfs for LocalVolume {
         let from = OwnedEntryRef::from(entry);
         let dir = dir.clone();
         let name = name.to_owned();
-        self.run(move |volume| volume.link(&from, &dir, &name, mode)).await
+        self.run(move |volume| volume.within(&dir, || volume.link(&from, &dir, &name, mode))).await
     }
 
     async fn orphan_directory(&self, _issuer: IoIssuer) -> VfsResult<DirRef> {

@@ -9,11 +9,12 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use holdfast_proto::fsctl::ReparseTag;
 use holdfast_proto::types::{FileAttributes, FileTime, VolumeId};
-use rustix::fs::{FlockOperation, XattrFlags, flock};
+use rustix::fs::{FlockOperation, Mode, XattrFlags, flock};
 use tempfile::TempDir;
 
 use super::LocalVolume;
 use super::dos_attributes::DOS_ATTRIBUTE;
+use super::errno::os_error;
 use super::fs_object::FsObject;
 use super::listing::CACHED_NAMES_HARD_MAX;
 use super::volume::{VolumeState, VolumeView};
@@ -70,6 +71,22 @@ fn volume() -> (Arc<dyn Vfs>, ScratchDirectory) {
 }
 
 conformance_suite!(super::volume());
+
+#[test]
+fn a_directory_that_is_removed_during_a_call_is_not_taken_for_a_missing_name() {
+    let scratch = ScratchDirectory::new();
+    let (volume, root) = scratch.volume_state_with_root();
+    let path = scratch.path().join("d");
+    std::fs::create_dir(&path).unwrap();
+    let dir = root.child_dir("d", volume.lookup(&root, "d").unwrap().unwrap().stat.key);
+    assert_eq!(volume.within::<()>(&dir, || Err(VfsError::NotFound)), Err(VfsError::NotFound));
+    let created = volume.within(&dir, || {
+        let fd = volume.open_dir(&dir)?;
+        std::fs::remove_dir(&path).unwrap();
+        rustix::fs::mkdirat(fd, "e", Mode::RWXU).map_err(os_error("create"))
+    });
+    assert_eq!(created, Err(VfsError::Replaced { expected: dir.key, found: None }));
+}
 
 #[tokio::test]
 async fn agrees_with_the_volume_in_memory() {

@@ -542,6 +542,20 @@ impl VolumeState {
         require_directory(opened).map(|(handle, _)| handle)
     }
 
+    /// Runs a `call` on a name in `dir`. If `dir` is removed during the call, the error is [`VfsError::Replaced`], as if it
+    /// had been removed before. `ENOENT` alone does not say whether the name or its directory is missing.
+    pub(super) fn within<T>(
+        &self,
+        dir: &DirRef,
+        call: impl FnOnce() -> VfsResult<T>,
+    ) -> VfsResult<T> {
+        let result = call();
+        if matches!(result, Err(VfsError::NotFound)) {
+            self.open_handle_with(&dir.file_ref(), StatFields::Identity)?;
+        }
+        result
+    }
+
     /// Opens a directory like [`VolumeState::open_dir`], and returns its [`StatFields::Permissions`], too.
     pub(super) fn open_dir_with_stat(&self, dir: &DirRef) -> VfsResult<(OwnedFd, Statx)> {
         require_directory(self.open_handle_with(&dir.file_ref(), StatFields::Permissions)?)
