@@ -26,7 +26,8 @@ pub const FIRST: u32 = 1;
 ///   that changes on the host break. Renames of directories that move their client's own opens. Delegations of single
 ///   directories.
 /// - 10: the health of each node's storage. Creates that fail without a notification of watching clients. Opens with
-///   DELETE access that wait for the create of a stream, and that conflict with its overwrite.
+///   DELETE access that wait for the create of a stream, and that conflict with its overwrite. Overwrites of a file
+///   that wait for the creates of its streams. Delegations that exclude renames in progress.
 pub const NEWEST: u32 = 10;
 
 /// The version since which a deletion or rename concerns one name of a file instead of the file.
@@ -60,6 +61,10 @@ pub const UNTOUCHED_CREATES: u32 = 10;
 pub(crate) const DELETION_AWAITS_STREAM_INTENTS: u32 = 10;
 /// The version since which overwriting a stream counts as writing against opens of its file with DELETE access.
 pub(crate) const STREAM_OVERWRITE_IS_WRITE: u32 = 10;
+/// The version since which overwriting a file waits for its streams that are being created or overwritten.
+pub(crate) const OVERWRITE_AWAITS_STREAM_INTENTS: u32 = 10;
+/// The version since which a rename that waits or runs cannot bring opens of other nodes into a delegated directory.
+pub(crate) const DELEGATION_EXCLUDES_INCOMING_OPENS: u32 = 10;
 /// The version since which Kerberos keys of users are kept.
 pub(crate) const KERBEROS_KEYS: u32 = 6;
 

@@ -15,7 +15,7 @@ use super::invariants::{InvariantViolation, violation};
 use super::{ClusterState, FileState, NameKey, Open, SubtreeItem, WaitNumber, limits};
 use crate::command::{Command, FileLocation, NodeIncarnation, SubmitId};
 use crate::planted::{self, PlantedBug};
-use crate::version::DELEGATION_BY_DIRECTORY;
+use crate::version::{DELEGATION_BY_DIRECTORY, DELEGATION_EXCLUDES_INCOMING_OPENS};
 
 /// The right of one incarnation to decide about the files of a directory without the log.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -129,12 +129,9 @@ impl ClusterState {
                     let is_ignored = planted::is(PlantedBug::OpenedAloneBeneathRename);
                     self.delegations_in_subtree(file).find(|_| !is_ignored)
                 };
-                // A delegation of the destination, if the rename would move opens of other nodes into it.
-                let receiving_foreign_opens = || {
-                    self.delegations_covering(to, None)
-                        .find(|_| !self.is_used_only_by(submitter, file, |_| true))
-                };
-                conflict_at(to, *replace).or_else(beneath_source).or_else(receiving_foreign_opens)
+                conflict_at(to, *replace)
+                    .or_else(beneath_source)
+                    .or_else(|| self.delegation_receiving_foreign_opens(submitter, file, to))
             }
             Command::WatchTree { open } => {
                 let file = self.file_of_open(open.open)?;
@@ -146,6 +143,16 @@ impl ClusterState {
             }
             _ => None,
         }
+    }
+
+    /// The delegation that covers `to`, if renaming `file` there would move opens of other nodes than `renamer` into it.
+    pub(crate) fn delegation_receiving_foreign_opens(
+        &self,
+        renamer: NodeIncarnation,
+        file: FileKey,
+        to: &FileLocation,
+    ) -> Option<FileKey> {
+        self.delegations_covering(to, None).find(|_| !self.is_used_only_by(renamer, file, |_| true))
     }
 
     /// For a [`Command::ReconnectOpen`]: a directory above its path that is delegated to another incarnation than
@@ -214,6 +221,20 @@ impl ClusterState {
             && !is_watched()
             && (is_only_user() || planted::is(PlantedBug::DelegatedWhileUsed))
             && !self.has_foreign_waiters(candidate, dir)
+            && !self.has_incoming_foreign_opens(candidate, dir)
+    }
+
+    /// True if a storage step in `dir` concerns a file that other nodes than `candidate` have open. If it is a rename,
+    /// their opens arrive in `dir` when it ends.
+    fn has_incoming_foreign_opens(&self, candidate: NodeIncarnation, dir: FileKey) -> bool {
+        let brings_foreign_opens = |item| match item {
+            SubtreeItem::Duty(id) if self.is_directly_in(item, dir) => self
+                .duty(id)
+                .is_some_and(|record| !self.is_used_only_by(candidate, record.file(), |_| true)),
+            _ => false,
+        };
+        self.version() >= DELEGATION_EXCLUDES_INCOMING_OPENS
+            && self.subtree_items(dir).take(limits::DELEGATION_SCAN_ITEMS).any(brings_foreign_opens)
     }
 
     /// True if a rename of the directory, or of one above it, may be waiting. A rename recalls delegations only when it

@@ -210,7 +210,7 @@ impl TestCluster {
             }
             "open" | "create" | "reconnect" | "closeall" => self.session_command(words),
             "sent" | "ack" | "withdraw-lease" => self.lease_command(words),
-            "grant" | "fail" | "made" | "duty" | "cancel" | "host-change" => {
+            "grant" | "fail" | "made" | "duty" | "cancel" | "host-change" | "delegate" => {
                 self.node_command(words)
             }
             _ => self.open_command(words),
@@ -389,6 +389,10 @@ impl TestCluster {
                 location: words::location(words.text("path").unwrap_or("x")),
             },
             "host-change" => Command::BreakDirectoryLeases { dir: Self::file_word(words) },
+            "delegate" => Command::Delegate {
+                dir: Self::file_word(words),
+                location: words::location(words.text("path").expect("path=<directory>")),
+            },
             "fail" => Command::FailCreate {
                 intent: IntentId(words.numbered('i')),
                 untouched: words.has("untouched"),

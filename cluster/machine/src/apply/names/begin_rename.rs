@@ -9,7 +9,7 @@ use crate::outcome::{Duty, DutyKind};
 use crate::state::{
     Contender, FileState, LeaseId, Open, ShareMode, SubtreeItem, excess_path_bytes,
 };
-use crate::version::RENAME_AWAITS_DELETIONS;
+use crate::version::{DELEGATION_EXCLUDES_INCOMING_OPENS, RENAME_AWAITS_DELETIONS};
 
 impl StateTransition<'_> {
     pub(in crate::apply) fn begin_rename(
@@ -37,6 +37,15 @@ impl StateTransition<'_> {
         }
         if let Err(refusal) = self.check_rename(&open_record, file, command) {
             return refusal.into();
+        }
+        // The delegation or the opens have come while the rename waited. Its next submit recalls the delegation.
+        if self.state.version() >= DELEGATION_EXCLUDES_INCOMING_OPENS
+            && self
+                .state
+                .delegation_receiving_foreign_opens(submitter_of(submit_id), file, to)
+                .is_some()
+        {
+            return CommandRefusal::PlaceChanged.into();
         }
         let target = replace.filter(|target| *target != file);
         let replaced_open_file = target.filter(|_| hidden_location.is_some());

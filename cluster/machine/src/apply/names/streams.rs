@@ -5,8 +5,10 @@ use holdfast_proto::types::{AccessMask, ShareAccess};
 
 use crate::apply::*;
 use crate::command::{FileLocation, OpenTerms};
-use crate::state::{Contender, NameKey, ShareMode, SubtreeItem, is_stat_only};
-use crate::version::{DELETION_AWAITS_STREAM_INTENTS, STREAM_OVERWRITE_IS_WRITE};
+use crate::state::{Contender, Intent, NameKey, ShareMode, SubtreeItem, is_stat_only};
+use crate::version::{
+    DELETION_AWAITS_STREAM_INTENTS, OVERWRITE_AWAITS_STREAM_INTENTS, STREAM_OVERWRITE_IS_WRITE,
+};
 
 impl StateTransition<'_> {
     /// Checks a requested open against the other streams of its file. `None`: nothing prevents it.
@@ -19,10 +21,17 @@ impl StateTransition<'_> {
         if location.is_stream() {
             return self.refusal_by_base_file(terms, location, file).map(CommandDecision::from);
         }
+        let file = file?;
+        // An overwrite removes the streams that have no open, which includes those that are about to get one.
+        if terms.disposition.overwrites()
+            && self.state.version() >= OVERWRITE_AWAITS_STREAM_INTENTS
+            && let Some(intent) = self.stream_intents(file).next()
+        {
+            return Some(CommandDecision::Wait(WaitTarget::Name(NameKey::of(&intent.location))));
+        }
         if !terms.access.contains(AccessMask::DELETE) {
             return None;
         }
-        let file = file?;
         if let Some(name) = self.stream_intent_denying_deletion(file) {
             return Some(CommandDecision::Wait(WaitTarget::Name(name)));
         }
@@ -36,13 +45,17 @@ impl StateTransition<'_> {
         if self.state.version() < DELETION_AWAITS_STREAM_INTENTS {
             return None;
         }
-        let mut intents = self.state.streams_in_use(file).filter_map(|item| match item {
-            SubtreeItem::Intent(id) => self.state.intent(id),
-            SubtreeItem::Open(_) | SubtreeItem::Duty(_) => None,
-        });
-        intents
+        self.stream_intents(file)
             .find(|intent| !self.shares_delete(&intent.terms, intent.target))
             .map(|intent| NameKey::of(&intent.location))
+    }
+
+    /// The intents that create or overwrite a named stream of `file`.
+    fn stream_intents(&self, file: FileKey) -> impl Iterator<Item = &Intent> {
+        self.state.streams_in_use(file).filter_map(|item| match item {
+            SubtreeItem::Intent(id) => self.state.intent(id),
+            SubtreeItem::Open(_) | SubtreeItem::Duty(_) => None,
+        })
     }
 
     /// The refusal of a stream because of its file. The file is to be deleted, or an open has DELETE access to it and
