@@ -73,6 +73,12 @@ deviations! {
         "On a share that is not continuously available, an open that is lost with its node may not delete its file.";
     BreakRepeatedAtReclaim, "break-repeated-at-reclaim", "[MS-SMB2] 3.3.5.9.12",
         "A break that is not acknowledged yet is sent again whenever an open of its lease is reconnected.";
+    NoUpgradeDuringNotification, "no-upgrade-during-notification", "[MS-SMB2] 3.3.5.9.11",
+        "A CREATE does not upgrade a lease if it was sent before its client received the last break, even one that needs no acknowledgement.";
+    LateTruncation, "late-truncation", "[MS-FSA] 2.1.5.1.2",
+        "Requests on other opens of a file can take effect between the checks of an overwrite and its truncation.";
+    FileBeforeStream, "file-before-stream", "[MS-FSA] 2.1.5.1.1",
+        "Other requests can take effect between the creation of a file and that of the named stream for which it is created.";
 }
 
 impl Deviation {
@@ -95,6 +101,9 @@ impl Deviation {
         Deviation::DeletionRace,
         Deviation::DeletionLostWithNode,
         Deviation::BreakRepeatedAtReclaim,
+        Deviation::NoUpgradeDuringNotification,
+        Deviation::LateTruncation,
+        Deviation::FileBeforeStream,
     ];
 }
 

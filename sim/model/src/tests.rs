@@ -80,6 +80,13 @@ impl TestDialogue {
         result.is_ok()
     }
 
+    /// True if the events are accepted for Holdfast, but not without this one of its deviations.
+    fn needs(&self, deviation: Deviation) -> bool {
+        let mut tolerances = ModelTolerances::of_holdfast();
+        tolerances.deviations.remove(&deviation);
+        self.is_accepted() && !self.is_accepted_with(tolerances)
+    }
+
     fn is_accepted(&self) -> bool {
         self.is_accepted_with(ModelTolerances::of_holdfast())
     }
@@ -102,6 +109,10 @@ fn opened() -> ModelResponse {
     ModelResponse::Opened(grant(CreateAction::Opened))
 }
 
+fn overwritten() -> ModelResponse {
+    ModelResponse::Opened(grant(CreateAction::Overwritten))
+}
+
 fn created_with(state: LeaseState, durability: ModelDurability) -> ModelResponse {
     let caching =
         CacheGrant { state, epoch: ModelValue::Is(1), is_breaking: ModelValue::Is(false) };
@@ -121,7 +132,7 @@ fn break_of_first_lease(from: LeaseState, to: LeaseState) -> HistoryEvent {
             from,
             to,
             epoch: 2,
-            needs_acknowledgement: true,
+            needs_acknowledgement: from != LeaseState::READ,
         }),
     )
 }
@@ -217,6 +228,19 @@ fn a_rename_that_has_waited_sees_the_opens_that_came_meanwhile() {
 }
 
 #[test]
+fn a_replacing_rename_waits_only_for_a_client_that_is_connected() {
+    let mut dialogue = TestDialogue::new();
+    let lease = created_with(LeaseState::RH, ModelDurability::Persistent);
+    dialogue.exchange("c0 h1 create a access=r share=rwd lease=RH key=1 persistent", lease);
+    dialogue.exchange("c1 h2 create b access=d share=rwd", created());
+    let rename = dialogue.send("c1 h2 rename a replace");
+    dialogue.add(break_of_first_lease(LeaseState::RH, LeaseState::READ));
+    assert!(!dialogue.clone().respond(rename, ModelResponse::SUCCESS).is_accepted());
+    dialogue.add(HistoryEvent::Disconnected(HistoryClientId(0)));
+    assert!(dialogue.respond(rename, ModelResponse::SUCCESS).needs(Deviation::ReplaceOpenFile));
+}
+
+#[test]
 fn an_overwrite_that_has_waited_may_still_overwrite() {
     let mut dialogue = TestDialogue::new();
     let lease = created_with(LeaseState::RWH, ModelDurability::Volatile);
@@ -228,11 +252,76 @@ fn an_overwrite_that_has_waited_may_still_overwrite() {
         .exchange("c0 echo", ModelResponse::SUCCESS)
         .exchange("c0 h1 close", ModelResponse::SUCCESS)
         .respond(open, opened());
-    assert!(
-        dialogue
-            .respond(overwrite, ModelResponse::Opened(grant(CreateAction::Overwritten)))
-            .is_accepted()
-    );
+    assert!(dialogue.respond(overwrite, overwritten()).is_accepted());
+}
+
+#[test]
+fn a_request_may_begin_a_break_before_its_cancel_arrives() {
+    let mut dialogue = TestDialogue::new();
+    let lease = created_with(LeaseState::RWH, ModelDurability::Volatile);
+    dialogue.exchange("c0 h1 create a access=rw share=rwd lease=RWH key=1", lease);
+    let open = dialogue.send("c1 h2 open a access=r share=rwd");
+    dialogue.add(HistoryEvent::Cancelled(HistoryClientId(1), open));
+    dialogue.add(break_of_first_lease(LeaseState::RWH, LeaseState::RH));
+    assert!(!dialogue.is_accepted(), "a cancelled request does not go on waiting");
+    dialogue.exchange("c0 h1 acknowledge", ModelResponse::SUCCESS);
+    assert!(dialogue.respond(open, opened()).is_accepted());
+}
+
+#[test]
+fn a_break_may_be_missing_only_if_a_close_ends_its_lease() {
+    let mut dialogue = TestDialogue::new();
+    let lease = created_with(LeaseState::RH, ModelDurability::Volatile);
+    dialogue.exchange("c0 h1 create a access=d share=rwd lease=RH key=1 delete-on-close", lease);
+    let overwrite = dialogue.send("c1 h2 overwrite a access=w share=rwd");
+    assert!(!dialogue.clone().respond(overwrite, overwritten()).is_accepted());
+    dialogue.exchange("c0 h1 close", ModelResponse::SUCCESS);
+    assert!(dialogue.respond(overwrite, overwritten()).is_accepted());
+}
+
+#[test]
+fn an_upgrade_may_be_withheld_only_while_a_break_is_on_its_way() {
+    let mut dialogue = TestDialogue::new();
+    let lease = created_with(LeaseState::READ, ModelDurability::Volatile);
+    dialogue.exchange("c0 h1 create a access=r share=rwd lease=R key=1", lease);
+    let overwrite = dialogue.send("c1 h2 overwrite a access=w share=rwd");
+    let notification = break_of_first_lease(LeaseState::READ, LeaseState::NONE);
+    let upgrade = "c0 h3 open a access=r share=rwd lease=RH key=1";
+    let caching = CacheGrant {
+        state: LeaseState::NONE,
+        epoch: ModelValue::Is(2),
+        is_breaking: ModelValue::Is(false),
+    };
+    let withheld = ModelResponse::Opened(CreateGrant { caching, ..grant(CreateAction::Opened) });
+
+    let mut afterwards = dialogue.clone();
+    afterwards.add(notification.clone()).respond(overwrite, overwritten());
+    assert!(!afterwards.exchange(upgrade, withheld.clone()).is_accepted());
+
+    let overlapping = dialogue.send(upgrade);
+    dialogue.add(notification).respond(overwrite, overwritten()).respond(overlapping, withheld);
+    assert!(dialogue.needs(Deviation::NoUpgradeDuringNotification));
+}
+
+#[test]
+fn an_overwrite_may_truncate_late_but_before_its_response() {
+    let mut dialogue = TestDialogue::new();
+    dialogue.exchange("c0 h1 create a access=rwd share=rwd", created());
+    dialogue.exchange("c0 h1 write 0..1 7", ModelResponse::SUCCESS);
+    let overwrite = dialogue.send("c1 h2 overwrite a access=w share=rwd");
+    dialogue.exchange("c0 h1 delete", ModelResponse::SUCCESS);
+    dialogue.exchange("c0 h1 read 0..1", ModelResponse::Data(vec![7]));
+    assert!(dialogue.respond(overwrite, overwritten()).needs(Deviation::LateTruncation));
+    assert!(!dialogue.exchange("c0 h1 read 0..1", ModelResponse::Data(vec![7])).is_accepted());
+}
+
+#[test]
+fn a_file_may_be_opened_before_it_has_the_stream_for_which_it_is_created() {
+    let mut dialogue = TestDialogue::new();
+    let stream = dialogue.send("c0 h1 create a:s access=w share=rw");
+    dialogue.exchange("c1 h2 open a access=d share=rwd", opened());
+    assert!(!dialogue.clone().respond(stream, created()).is_accepted());
+    assert!(dialogue.respond(stream, SHARING_VIOLATION).needs(Deviation::FileBeforeStream));
 }
 
 #[test]
@@ -251,6 +340,20 @@ fn a_failure_may_take_a_durable_open_but_no_persistent_one() {
             dialogue.is_accepted_with(with_failures),
             durability == ModelDurability::Durable
         );
+    }
+}
+
+#[test]
+fn a_replay_may_leave_a_second_open_only_if_that_is_for_attributes() {
+    for (access, may_stay) in [("-", true), ("r", false)] {
+        let mut dialogue = TestDialogue::new();
+        dialogue.send(&format!("c0 h1 create a access={access} share=rwd lease=RH key=1 durable"));
+        dialogue.add(HistoryEvent::Disconnected(HistoryClientId(0))).log_on(0);
+        dialogue.exchange("c0 h1 reclaim", ModelResponse::Status(NtStatus::OBJECT_NAME_COLLISION));
+        // The lease key is still taken.
+        let refusal = ModelResponse::Status(NtStatus::INVALID_PARAMETER);
+        dialogue.exchange("c0 h2 create b access=r share=rwd lease=RH key=1", refusal);
+        assert_eq!(dialogue.is_accepted(), may_stay);
     }
 }
 

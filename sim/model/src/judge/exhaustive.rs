@@ -45,7 +45,9 @@ pub(super) fn final_state(
                 match find_delivery(*to, sent, &events[index..]) {
                     MessageDelivery::Consistent => true,
                     MessageDelivery::Contradicted => false,
-                    MessageDelivery::Unobserved => next.may_withhold(sent),
+                    MessageDelivery::Unobserved => {
+                        next.may_withhold(sent) || next.may_discard(sent)
+                    }
                 }
             })
         };

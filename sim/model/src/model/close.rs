@@ -2,14 +2,43 @@
 
 use holdfast_proto::types::LeaseState;
 
+use super::ServerModel;
 use super::step::{ModelStep, StepInterruption, StepResult};
 use super::tree::{FileLink, LastClose, LinkId, StreamId};
 
 use crate::deviation::Deviation;
-use crate::event::{ModelResponse, ServerMessage};
-use crate::operation::{HistoryClientId, HistoryHandleId};
+use crate::event::{HistoryRequestId, ModelResponse, ServerMessage};
+use crate::operation::{ClientOperation, HandleOperation, HistoryClientId, HistoryHandleId};
+
+impl ServerModel {
+    /// True for a break notification whose lease an unanswered CLOSE may end before it is sent.
+    pub fn may_discard(&self, message: &ServerMessage) -> bool {
+        let ServerMessage::BreakNotification(notification) = message else { return false };
+        self.requests.values().any(|request| match &*request.operation {
+            ClientOperation::OnHandle(handle, HandleOperation::Close) => {
+                self.opens.get(handle).is_some_and(|open| open.lease == Some(notification.lease))
+            }
+            _ => false,
+        })
+    }
+}
 
 impl ModelStep<'_> {
+    pub fn serve_close(
+        &mut self,
+        id: HistoryRequestId,
+        handle: HistoryHandleId,
+    ) -> StepResult<ModelResponse> {
+        let open = self.opens[&handle].clone();
+        if self.requests[&id].has_seen_empty_directory {
+            self.set_delete_pending_flag(&open, true);
+        } else if open.delete_on_close {
+            self.pause_after_emptiness_check(id, open.stream)?;
+        }
+        self.close(handle);
+        self.complete_close(handle).or(Err(StepInterruption::Performed(handle)))
+    }
+
     /// Closes an open without a request of its client.
     pub fn force_close(&mut self, handle: HistoryHandleId) {
         let open = self.opens[&handle].clone();

@@ -50,6 +50,14 @@ impl ModelStep<'_> {
         };
         self.end_checks()?;
         let file = self.tree.links[&link].file;
+        let stream = StreamId { file, name: request.path.stream.map(fold) };
+        let is_overwritten = matches!(action, CreateAction::Overwritten | CreateAction::Superseded);
+        let awaits_truncation = is_overwritten
+            && self.opens.values().any(|other| other.stream.file == file)
+            && self.deviates(Deviation::LateTruncation);
+        if is_overwritten && !awaits_truncation {
+            self.truncate(stream, action);
+        }
         // A node may fail after it has changed the storage, and before the open exists.
         if self.tolerances.failures
             && action != CreateAction::Opened
@@ -58,18 +66,25 @@ impl ModelStep<'_> {
         {
             // [MS-FSA] 2.1.5.1.1 creates the file before its named stream.
             if existing.is_none() && request.path.stream.is_some() && self.either_way() {
-                self.tree.streams.remove(&StreamId { file, name: request.path.stream.map(fold) });
+                self.tree.streams.remove(&stream);
             }
             return refuse(NtStatus::CANCELLED);
         }
+        // [MS-SMB2] 3.3.1.12 keeps the parent's key with the lease, so that of an earlier open may stay.
+        let of_same_lease = self.opens.values().find(|open| lease.is_some() && open.lease == lease);
+        let parent_lease = match of_same_lease.map(|open| open.parent_lease) {
+            Some(earlier) if earlier != parent_lease && self.either_way() => earlier,
+            _ => parent_lease,
+        };
         let open = Open {
             client,
             link,
-            stream: StreamId { file, name: request.path.stream.map(fold) },
+            stream,
             access: request.access,
             share: request.share,
             delete_on_close: request.delete_on_close,
             lease: None,
+            awaits_truncation,
             awaited_lease: None,
             parent_lease,
             durability: ModelDurability::Volatile,
@@ -80,13 +95,12 @@ impl ModelStep<'_> {
             is_reclaimed_unwatched: false,
         };
         self.opens.insert(handle, open);
-        let is_overwritten = matches!(action, CreateAction::Overwritten | CreateAction::Superseded);
         if is_overwritten {
             self.record_modification(handle);
         }
         match lease {
             // [MS-SMB2] 3.3.5.9 acquires the lease after the open. Others may write to the emptied file in between.
-            Some(lease) if is_overwritten && self.either_way() => {
+            Some(lease) if awaits_truncation || is_overwritten && self.either_way() => {
                 self.open_mut(handle).awaited_lease = Some(lease)
             }
             Some(lease) => self.grant_caching(handle, lease, request),
@@ -142,6 +156,11 @@ impl ModelStep<'_> {
         let Some(open) = self.opens.get(&handle).cloned() else {
             return refuse(NtStatus::FILE_CLOSED);
         };
+        if open.awaits_truncation {
+            self.open_mut(handle).awaits_truncation = false;
+            self.truncate(open.stream, open.action);
+            return Err(StepInterruption::Waits);
+        }
         if let (
             Some(lease),
             ClientOperation::Open(_, request) | ClientOperation::Replay(_, request),
@@ -193,14 +212,17 @@ impl ModelStep<'_> {
         let Some(name) = request.path.names.last().filter(|_| request.disposition.creates()) else {
             return refuse(NtStatus::OBJECT_NAME_NOT_FOUND);
         };
-        let file = FileId(Some(creation.id));
-        let link = LinkId(Some(creation.id));
+        self.end_checks()?;
+        let (file, link) = self.tree.unused_ids(creation.id);
         self.tree.add_file(file, request.kind);
         self.tree.add_link(link, file, Some(parent), *name);
+        self.report_added(link, creation.parent_lease);
         if request.path.stream.is_some() {
+            if self.deviates(Deviation::FileBeforeStream) {
+                return Err(StepInterruption::Waits);
+            }
             self.add_stream(file, &request.path);
         }
-        self.report_added(link, creation.parent_lease);
         Ok(link)
     }
 
@@ -218,6 +240,9 @@ impl ModelStep<'_> {
         let request = creation.request;
         let file = self.tree.links[&link].file;
         let stream = StreamId { file, name: request.path.stream.map(fold) };
+        if self.opens.values().any(|open| open.stream == stream && open.awaits_truncation) {
+            return Err(StepInterruption::Waits);
+        }
         self.refuse_for_absent_client(|open| open.stream.file == file)?;
         self.refuse_if(self.tree.links[&link].delete_pending, NtStatus::DELETE_PENDING)?;
         let mode = ShareMode { stream, access: request.access, share: request.share };
@@ -294,11 +319,8 @@ impl ModelStep<'_> {
             _ => (CreateAction::Overwritten, AccessMask::WRITE_DATA),
         };
         // Overwriting a file removes its named streams. The specification does not say what becomes of open ones.
-        let is_named_stream =
-            |id: StreamId| stream.name.is_none() && id.file == stream.file && id != stream;
-        let in_use: Vec<StreamId> =
-            self.opens.values().map(|open| open.stream).filter(|id| is_named_stream(*id)).collect();
-        let is_refused = !in_use.is_empty() && self.either_way();
+        let is_refused = self.opens.values().any(|open| open.stream.is_named_stream_of(stream))
+            && self.either_way();
         self.refuse_if(is_refused, NtStatus::SHARING_VIOLATION)?;
         self.break_batch_oplock(stream, LeaseState::NONE)?;
         self.check_sharing(
@@ -306,12 +328,17 @@ impl ModelStep<'_> {
             creation.lease,
         )?;
         self.break_leases(stream, creation.lease, LeaseState::NONE, BreakWait::ForWrite)?;
-        self.tree.streams.retain(|id, _| !is_named_stream(*id) || in_use.contains(id));
+        Ok(action)
+    }
+
+    /// Empties a stream that is overwritten. A file also loses the named streams that are not open.
+    fn truncate(&mut self, stream: StreamId, action: CreateAction) {
+        let in_use: Vec<StreamId> = self.opens.values().map(|open| open.stream).collect();
+        self.tree.streams.retain(|id, _| !id.is_named_stream_of(stream) || in_use.contains(id));
         self.tree.stream_mut(stream).blocks.clear();
         self.tree.stream_mut(stream).unflushed.clear();
         if action == CreateAction::Superseded {
             self.tree.file_mut(stream.file).creation_time = ModelValue::Any;
         }
-        Ok(action)
     }
 }

@@ -4,14 +4,28 @@ use std::collections::BTreeSet;
 
 use holdfast_proto::types::LeaseState;
 
-use super::RequestStatus;
-use super::leases::Lease;
+use super::leases::{BreakDelivery, Lease};
 use super::step::ModelStep;
+use super::{RequestStatus, ServerModel};
 use crate::deviation::Deviation;
-use crate::event::{CacheGrant, ModelValue};
+use crate::event::{CacheGrant, ModelValue, ServerMessage};
 use crate::operation::{
-    CachingRequest, HistoryHandleId, ModelDurability, ModelFileKind, ModelLeaseId, OpenParameters,
+    CachingRequest, ClientOperation, HistoryHandleId, ModelDurability, ModelFileKind, ModelLeaseId,
+    OpenParameters,
 };
+
+impl ServerModel {
+    /// Marks the unanswered CREATEs that ask for a lease whose break has just been received.
+    pub(super) fn mark_overlapping_creates(&mut self, lease: ModelLeaseId) {
+        for request in self.requests.values_mut() {
+            if let ClientOperation::Open(handle, open) | ClientOperation::Replay(handle, open) =
+                &*request.operation
+            {
+                request.overlaps_break |= open.lease_id(request.client, *handle) == Some(lease);
+            }
+        }
+    }
+}
 
 impl ModelStep<'_> {
     /// Grants or upgrades the lease or oplock that a new open asks for.
@@ -37,7 +51,11 @@ impl ModelStep<'_> {
         self.open_mut(handle).lease = Some(id);
         if let Some(lease) = self.leases.get(&id) {
             let is_upgrade = requested.contains(lease.state) && requested != lease.state;
-            if is_upgrade && lease.breaking.is_none() && self.can_cache(handle, id, requested) {
+            if is_upgrade
+                && lease.breaking.is_none()
+                && !self.withholds_upgrade(handle, id)
+                && self.can_cache(handle, id, requested)
+            {
                 let lease = self.lease_mut(id);
                 lease.state = requested;
                 lease.epoch += 1;
@@ -63,6 +81,20 @@ impl ModelStep<'_> {
             self.leases.insert(id, lease);
         }
         self.lease_mut(id).file_delete_on_close |= request.delete_on_close;
+    }
+
+    /// True if the server does not upgrade a lease because the notification of its last break may be on its way.
+    fn withholds_upgrade(&mut self, handle: HistoryHandleId, id: ModelLeaseId) -> bool {
+        let Some((notification, delivery)) = self.leases[&id].notification else { return false };
+        let message = ServerMessage::BreakNotification(notification);
+        let is_on_its_way = delivery != BreakDelivery::Sent
+            || self.outbox.iter().any(|(_, sent)| *sent == message)
+            || self.requests.values().any(|request| {
+                request.overlaps_break && request.operation.handle() == Some(handle)
+            });
+        !notification.needs_acknowledgement
+            && is_on_its_way
+            && self.deviates(Deviation::NoUpgradeDuringNotification)
     }
 
     /// True if the lease of an open can have `state` beside the other opens of its stream.

@@ -61,6 +61,8 @@ struct PendingRequest {
     has_awaited_acknowledgement: bool,
     /// The directory that the request deletes was empty at some time since it was sent.
     has_seen_empty_directory: bool,
+    /// Since this CREATE was sent, its client has received a break of the lease that it asks for.
+    overlaps_break: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -81,6 +83,8 @@ struct Open {
     share: ShareAccess,
     delete_on_close: bool,
     lease: Option<ModelLeaseId>,
+    /// The open has overwritten its stream, which is emptied in a further step.
+    awaits_truncation: bool,
     /// The lease that the open gets in a further step.
     awaited_lease: Option<ModelLeaseId>,
     /// The lease on the file's directory that changes through this open do not break.
@@ -140,6 +144,7 @@ impl ServerModel {
                 queried: None,
                 has_awaited_acknowledgement: false,
                 has_seen_empty_directory: false,
+                overlaps_break: false,
             },
         );
     }
@@ -163,6 +168,9 @@ impl ServerModel {
             (Some(position), _) => {
                 let mut next = self.clone();
                 next.outbox.remove(position);
+                if let ServerMessage::BreakNotification(notification) = observed {
+                    next.mark_overlapping_creates(notification.lease);
+                }
                 Some(next)
             }
             (None, ServerMessage::BreakNotification(notification)) => {
@@ -220,6 +228,7 @@ impl ServerModel {
                 Some(later) => {
                     (later.performed, &later.queried, &later.operation)
                         == (request.performed, &request.queried, &request.operation)
+                        && later.has_seen_empty_directory == request.has_seen_empty_directory
                 }
                 None => request.performed.is_some() || request.operation.is_query(),
             };

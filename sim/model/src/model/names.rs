@@ -26,13 +26,7 @@ impl ModelStep<'_> {
         if pending {
             if !self.requests[&id].has_seen_empty_directory {
                 self.refuse_if(self.has_entries(open.stream), NtStatus::DIRECTORY_NOT_EMPTY)?;
-                if self.tree.kind(open.stream) == ModelFileKind::Directory
-                    && !self.has_entries(open.stream)
-                    && self.deviates(Deviation::DeletionRace)
-                {
-                    self.request_mut(id).has_seen_empty_directory = true;
-                    return Err(StepInterruption::Waits);
-                }
+                self.pause_after_emptiness_check(id, open.stream)?;
             }
             self.break_handles_of_name(&open)?;
         } else if open.stream.name.is_none() && self.tree.links[&open.link].parent.is_none() {
@@ -42,6 +36,22 @@ impl ModelStep<'_> {
             self.lease_mut(lease).file_delete_on_close = pending;
         }
         self.set_delete_pending_flag(&open, pending);
+        Ok(())
+    }
+
+    /// Lets other requests come between the check that a directory is empty and the deletion that relies on it.
+    pub fn pause_after_emptiness_check(
+        &mut self,
+        id: HistoryRequestId,
+        stream: StreamId,
+    ) -> StepResult {
+        if self.tree.kind(stream) == ModelFileKind::Directory
+            && !self.has_entries(stream)
+            && self.deviates(Deviation::DeletionRace)
+        {
+            self.request_mut(id).has_seen_empty_directory = true;
+            return Err(StepInterruption::Waits);
+        }
         Ok(())
     }
 
@@ -67,7 +77,7 @@ impl ModelStep<'_> {
         self.require_live_name(&open)?;
         let (directory, name) = self.open_destination(to)?;
         self.refuse_if(self.tree.find(directory, name).is_some(), NtStatus::OBJECT_NAME_COLLISION)?;
-        let link = LinkId(Some(id));
+        let (_, link) = self.tree.unused_ids(id);
         self.tree.add_link(link, open.stream.file, Some(directory), name);
         self.report_added(link, open.parent_lease);
         Ok(())
@@ -235,6 +245,23 @@ impl ModelStep<'_> {
         self.refuse_if(true, status)
     }
 
+    /// Breaks the cached handles of a file that is replaced. The rename need not wait for a client that is away: its
+    /// open shares deletion, and keeps the old file.
+    fn break_handles_of_replaced(&mut self, opens: &[HistoryHandleId]) -> StepResult {
+        let (absent, present): (Vec<_>, Vec<_>) = opens.iter().partition(|handle| {
+            let open = &self.opens[handle];
+            self.caches_handle(open.lease) && !open.is_connected && self.may_be_lost(open.client)
+        });
+        if absent.is_empty() || self.either_way() {
+            return self.break_handles(opens, None);
+        }
+        for handle in absent {
+            let lease = self.opens[&handle].lease.expect("the handle is cached");
+            self.limit_lease(lease, LeaseState::RW);
+        }
+        self.break_handles(&present, None)
+    }
+
     /// Removes the name that a rename replaces.
     fn replace(&mut self, target: LinkId) -> StepResult {
         let link = self.tree.links[&target];
@@ -251,7 +278,7 @@ impl ModelStep<'_> {
                 self.break_handles(&opens, None)?;
             }
             self.require_closed(&denying, NtStatus::SHARING_VIOLATION)?;
-            self.break_handles(&opens, None)?;
+            self.break_handles_of_replaced(&opens)?;
         } else {
             let stream = StreamId::main(link.file);
             if self.either_way() {

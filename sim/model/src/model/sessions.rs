@@ -113,6 +113,9 @@ impl ServerModel {
         tolerances: &ModelTolerances,
     ) -> Option<(ServerAction, ActionObligation)> {
         let open = &self.opens[&handle];
+        if open.awaits_truncation {
+            return None;
+        }
         if open.is_connected {
             return match self.sessions[&open.client].phase {
                 SessionPhase::Active => None,
@@ -247,10 +250,35 @@ impl ModelStep<'_> {
         handle: HistoryHandleId,
         request: &OpenParameters,
     ) -> StepResult<ModelResponse> {
-        match self.opens.contains_key(&handle) {
-            true => self.reattach(handle),
-            false => self.create(id, client, handle, request),
+        let Some(open) = self.opens.get(&handle) else {
+            return self.create(id, client, handle, request);
+        };
+        // Open.IsReplayEligible: an open for attributes alone need not be found, unless it is persistent.
+        let is_eligible = open.durability == ModelDurability::Persistent || !open.access.is_empty();
+        if is_eligible || self.either_way() {
+            return self.reattach(handle);
         }
+        self.orphan(handle);
+        Err(StepInterruption::Waits)
+    }
+
+    /// Gives a disconnected open a handle that no history uses. It stays until a break or its timeout ends it.
+    fn orphan(&mut self, handle: HistoryHandleId) {
+        let mut orphan = HistoryHandleId(u16::MAX);
+        while self.opens.contains_key(&orphan) {
+            orphan.0 -= 1;
+        }
+        let mut open = self.opens.remove(&handle).expect("the caller has checked the handle");
+        if let Some(oplock) = self.leases.remove(&ModelLeaseId::Oplock(handle)) {
+            open.lease = Some(ModelLeaseId::Oplock(orphan));
+            self.leases.insert(ModelLeaseId::Oplock(orphan), oplock);
+        }
+        for lease in self.leases.values_mut() {
+            if lease.outdated_by.remove(&handle) {
+                lease.outdated_by.insert(orphan);
+            }
+        }
+        self.opens.insert(orphan, open);
     }
 
     fn reattach(&mut self, handle: HistoryHandleId) -> StepResult<ModelResponse> {

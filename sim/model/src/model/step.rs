@@ -51,6 +51,8 @@ pub(super) struct ModelStep<'a> {
     choices_made: usize,
     /// A failed check was passed over, so the request must fail a later one.
     must_fail: bool,
+    /// The step is no outcome if it leaves the model as it is.
+    must_change: bool,
 }
 
 impl Deref for ModelStep<'_> {
@@ -83,6 +85,7 @@ impl ModelStep<'_> {
                 choices,
                 choices_made: 0,
                 must_fail: false,
+                must_change: false,
             };
             match action {
                 ServerAction::Serve(request) => step.serve(request),
@@ -100,7 +103,9 @@ impl ModelStep<'_> {
                         outcomes.changes.push(next);
                     }
                 }
-                Cow::Owned(_) | Cow::Borrowed(_) => outcomes.may_change_nothing = true,
+                Cow::Owned(_) | Cow::Borrowed(_) => {
+                    outcomes.may_change_nothing |= !step.must_change
+                }
             }
             while choices.pop_if(|last| last.taken + 1 == last.alternatives).is_some() {}
             match choices.last_mut() {
@@ -197,15 +202,15 @@ impl ModelStep<'_> {
             Err(StepInterruption::Impossible) => return,
             Err(wait @ (StepInterruption::Waits | StepInterruption::AwaitsAcknowledgement)) => {
                 self.must_fail = false;
-                if !is_cancelled || request.performed.is_some() {
-                    if matches!(wait, StepInterruption::AwaitsAcknowledgement)
-                        && !request.has_awaited_acknowledgement
-                    {
-                        self.request_mut(id).has_awaited_acknowledgement = true;
-                    }
-                    return;
+                // A CANCEL may arrive after its request has begun breaks, but it ends a wait in which nothing happens.
+                self.must_change = is_cancelled && request.performed.is_none();
+                if matches!(wait, StepInterruption::AwaitsAcknowledgement)
+                    && !request.has_awaited_acknowledgement
+                    && !is_cancelled
+                {
+                    self.request_mut(id).has_awaited_acknowledgement = true;
                 }
-                ModelResponse::Status(NtStatus::CANCELLED)
+                return;
             }
         };
         self.requests.remove(&id);
@@ -257,10 +262,7 @@ impl ModelStep<'_> {
             HandleOperation::ListStreams => return Ok(self.list_streams(handle)),
             HandleOperation::List => return self.list(handle),
             HandleOperation::Watch { tree } => return self.watch(handle, *tree),
-            HandleOperation::Close => {
-                self.close(handle);
-                return self.complete_close(handle).or(Err(StepInterruption::Performed(handle)));
-            }
+            HandleOperation::Close => return self.serve_close(id, handle),
             HandleOperation::Write(range, value) => self.write(handle, *range, *value)?,
             HandleOperation::Zero(range) => self.zero(handle, *range)?,
             HandleOperation::Resize(size) => self.resize(handle, usize::from(*size))?,

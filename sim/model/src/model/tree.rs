@@ -13,13 +13,19 @@ use crate::event::{HistoryRequestId, ModelValue};
 use crate::operation::{HistoryHandleId, ModelFileKind, ModelLeaseId};
 use crate::path::{ModelPath, NameLetter, fold};
 
-/// A file is named after the request that created it. The order of concurrent requests then leaves no trace.
+/// Files and links are named after the request that created them. The order of concurrent requests then leaves no trace.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) struct FileId(pub Option<HistoryRequestId>);
+struct ObjectOrigin {
+    request: HistoryRequestId,
+    /// The CREATE of a stream creates another file if the first one is renamed before it has the stream.
+    attempt: u32,
+}
 
-/// A link is named after the request that created it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) struct LinkId(pub Option<HistoryRequestId>);
+pub(super) struct FileId(Option<ObjectOrigin>);
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) struct LinkId(Option<ObjectOrigin>);
 
 pub(super) const ROOT: FileId = FileId(None);
 const ROOT_LINK: LinkId = LinkId(None);
@@ -34,6 +40,11 @@ pub(super) struct StreamId {
 impl StreamId {
     pub fn main(file: FileId) -> StreamId {
         StreamId { file, name: None }
+    }
+
+    /// True if `main` is the content of a file, and this is one of its named streams.
+    pub fn is_named_stream_of(self, main: StreamId) -> bool {
+        self.name.is_some() && main == StreamId::main(self.file)
     }
 }
 
@@ -93,6 +104,15 @@ impl Default for FileTree {
 }
 
 impl FileTree {
+    /// The ids for a file and a link that `request` creates.
+    pub fn unused_ids(&self, request: HistoryRequestId) -> (FileId, LinkId) {
+        let mut origin = ObjectOrigin { request, attempt: 0 };
+        while self.files.contains_key(&FileId(Some(origin))) {
+            origin.attempt += 1;
+        }
+        (FileId(Some(origin)), LinkId(Some(origin)))
+    }
+
     pub fn add_file(&mut self, file: FileId, kind: ModelFileKind) {
         self.files.insert(file, ModelFile { kind, creation_time: ModelValue::Any });
         self.streams.insert(StreamId::main(file), DataStream::default());
