@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use holdfast_cluster::command::{Command, DutyId, FileLocation, IntentId, OpenRef};
 use holdfast_cluster::gap::{self, Gap};
 use holdfast_cluster::outcome::{Duty, DutyKind, Outcome};
@@ -33,7 +34,11 @@ const DELETION_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// that may wait for it. Returns before `EndDuty` commits only if the step has succeeded and
 /// `Cluster::may_respond_before_end_duty` allows it. While the storage is unavailable, the step is
 /// repeated.
-pub async fn run(node: &Arc<Node>, duty: &Duty) -> Result<(), VfsError> {
+pub fn run<'a>(node: &'a Arc<Node>, duty: &'a Duty) -> BoxFuture<'a, Result<(), VfsError>> {
+    Box::pin(run_and_record(node, duty))
+}
+
+async fn run_and_record(node: &Arc<Node>, duty: &Duty) -> Result<(), VfsError> {
     let incarnation = node.cluster.incarnation();
     let work_guard = node.active_work.claim(WorkItem::Duty(duty.id)).await;
     if let (true, DutyKind::Delete { file, location, .. }) =

@@ -5,6 +5,7 @@
 //!
 //! No thread waits for the lock of a file, because any process of the host can hold that lock indefinitely.
 
+use std::any::Any;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -32,8 +33,9 @@ const LOCK_RETRY_DELAYS: [Duration; 2] = [Duration::from_millis(1), Duration::fr
 /// Maximum backoff while a lost node may hold the lock.
 const LOST_HOLDER_RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// Boxed, so that the runtime's task code is compiled once for each type of result instead of once for each caller.
-type BlockingJob<T> = Box<dyn FnOnce() -> VfsResult<T> + Send>;
+/// Job and result are boxed, so that the runtime's task code is compiled once instead of once for each caller.
+type BlockingJob = Box<dyn FnOnce() -> JobResult + Send>;
+type JobResult = VfsResult<Box<dyn Any + Send>>;
 
 /// The threads of one volume.
 #[derive(Debug)]
@@ -68,10 +70,11 @@ impl BlockingPool {
         T: Send + 'static,
         F: FnOnce() -> VfsResult<T> + Send + 'static,
     {
-        self.run_job(Box::new(work)).await
+        let result = self.run_job(Box::new(|| Ok(Box::new(work()?)))).await?;
+        Ok(*result.downcast().expect("the job has boxed a T"))
     }
 
-    async fn run_job<T: Send + 'static>(&self, work: BlockingJob<T>) -> VfsResult<T> {
+    async fn run_job(&self, work: BlockingJob) -> JobResult {
         // The semaphore is never closed.
         let permit = Arc::clone(&self.calls).acquire_owned().await.ok();
         let mount = self.mount.get().cloned();

@@ -19,6 +19,8 @@ mod size;
 
 use std::time::Duration;
 
+use futures::FutureExt;
+use futures::future::BoxFuture;
 use holdfast_proto::pb::doctor::Found;
 use holdfast_proto::pb::doctor::seen::Kind;
 
@@ -156,23 +158,24 @@ impl SidePair<'_> {
 }
 
 /// Examines one property.
-pub async fn examine(
+pub fn examine<'a>(
     property: CoherenceProperty,
-    pair: &SidePair<'_>,
-) -> Result<Vec<PropertyObservation>, StepError> {
+    pair: &'a SidePair<'_>,
+) -> BoxFuture<'a, Result<Vec<PropertyObservation>, StepError>> {
+    // Unboxed, these would become one huge function, which is slow to optimise.
     match property {
-        CoherenceProperty::Creation => creation::examine(pair).await,
-        CoherenceProperty::Exclusive => exclusive::examine(pair).await,
-        CoherenceProperty::Data => data::examine(pair).await,
-        CoherenceProperty::Size => size::examine(pair).await,
-        CoherenceProperty::Append => append::examine(pair).await,
-        CoherenceProperty::Locks => locks::examine(pair).await,
-        CoherenceProperty::Rename => rename::examine(pair).await,
-        CoherenceProperty::Replace => replace::examine(pair).await,
-        CoherenceProperty::Removal => removal::examine(pair).await,
-        CoherenceProperty::Attributes => attributes::examine(pair).await,
-        CoherenceProperty::IntentMarkers => intent_markers::examine(pair).await,
-        CoherenceProperty::Case => case::examine(pair).await,
+        CoherenceProperty::Creation => creation::examine(pair).boxed(),
+        CoherenceProperty::Exclusive => exclusive::examine(pair).boxed(),
+        CoherenceProperty::Data => data::examine(pair).boxed(),
+        CoherenceProperty::Size => size::examine(pair).boxed(),
+        CoherenceProperty::Append => append::examine(pair).boxed(),
+        CoherenceProperty::Locks => locks::examine(pair).boxed(),
+        CoherenceProperty::Rename => rename::examine(pair).boxed(),
+        CoherenceProperty::Replace => replace::examine(pair).boxed(),
+        CoherenceProperty::Removal => removal::examine(pair).boxed(),
+        CoherenceProperty::Attributes => attributes::examine(pair).boxed(),
+        CoherenceProperty::IntentMarkers => intent_markers::examine(pair).boxed(),
+        CoherenceProperty::Case => case::examine(pair).boxed(),
     }
 }
 
