@@ -305,37 +305,41 @@ impl HistoryPlayer<'_> {
     /// states, messages may be in flight, and connections may have failed.
     async fn examine_anomaly(&mut self) {
         let limits = self.target.timeouts;
-        let mut review = self.review_when_quiet(limits.grace * 4).await;
+        let mut review = self.review_when_quiet(limits.grace * 4, QUICK_REVIEW_STATES).await;
         if review.is_err() && self.expects_failures {
             self.find_failed_connections().await;
-            review = self.review_when_quiet(limits.grace * 4).await;
+            review = self.review_when_quiet(limits.grace * 4, QUICK_REVIEW_STATES).await;
         }
         if review.is_err() && self.expects_failures {
             // A node may answer an ECHO although it cannot serve. Only a notification can be missing after this.
             let waiting: BTreeSet<HistoryClientId> =
                 self.clients.requests.values().map(|(client, _)| *client).collect();
             waiting.into_iter().for_each(|client| self.fail_connection(client));
-            review = self.review_when_quiet(limits.grace).await;
+            review = self.review_when_quiet(limits.grace, QUICK_REVIEW_STATES).await;
         }
         let quiet_time = if self.expects_failures { limits.history / 3 } else { limits.response };
-
-        if review == Err(JudgeRejection::Impossible) {
-            review = self.review_when_quiet(quiet_time).await;
-        }
         if review == Err(JudgeRejection::TooManyStates) {
-            review = self.transcript.review(THOROUGH_REVIEW_STATES);
+            review = self.review_when_quiet(limits.response / 10, THOROUGH_REVIEW_STATES).await;
+        }
+        // A message that is only late also makes the events impossible, so no violation is reported without this wait.
+        if review == Err(JudgeRejection::Impossible) {
+            review = self.review_when_quiet(quiet_time, THOROUGH_REVIEW_STATES).await;
         }
         if review == Err(JudgeRejection::TooManyStates) {
             self.undecided_reason = Some(UndecidedReason::TooManyStates);
         }
     }
 
-    async fn review_when_quiet(&mut self, quiet_time: Duration) -> Result<(), JudgeRejection> {
+    async fn review_when_quiet(
+        &mut self,
+        quiet_time: Duration,
+        states_max: usize,
+    ) -> Result<(), JudgeRejection> {
         while let Some(connection_event) = self.next_event_before(Instant::now() + quiet_time).await
         {
             self.handle_event(connection_event);
         }
-        self.transcript.review(QUICK_REVIEW_STATES)
+        self.transcript.review(states_max)
     }
 
     async fn next_event_before(&mut self, end: Instant) -> Option<ConnectionEvent> {
