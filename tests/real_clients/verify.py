@@ -38,7 +38,9 @@ def finish(process, *statuses):
 
 
 def leftovers(cluster):
-    return list((cluster.dir / "cluster" / "volume").rglob("holdfast-verify-*"))
+    # Unlike rglob, os.walk skips a directory that a node moves meanwhile.
+    paths = (pathlib.Path(path) for path, _, _ in os.walk(cluster.dir / "cluster" / "volume"))
+    return [path for path in paths if path.name.startswith("holdfast-verify-")]
 
 
 def saved_dialogues_pass(cluster):
