@@ -70,12 +70,6 @@ impl ModelStep<'_> {
             }
             return refuse(NtStatus::CANCELLED);
         }
-        // [MS-SMB2] 3.3.1.12 keeps the parent's key with the lease, so that of an earlier open may stay.
-        let of_same_lease = self.opens.values().find(|open| lease.is_some() && open.lease == lease);
-        let parent_lease = match of_same_lease.map(|open| open.parent_lease) {
-            Some(earlier) if earlier != parent_lease && self.either_way() => earlier,
-            _ => parent_lease,
-        };
         let open = Open {
             client,
             link,
@@ -86,7 +80,7 @@ impl ModelStep<'_> {
             lease: None,
             awaits_truncation,
             awaited_lease: None,
-            parent_lease,
+            parent_lease: self.parent_lease_of_open(&creation),
             durability: ModelDurability::Volatile,
             is_connected: true,
             action,
@@ -108,6 +102,16 @@ impl ModelStep<'_> {
         }
         self.grant_durability(handle, request);
         Err(StepInterruption::Performed(handle))
+    }
+
+    /// [MS-SMB2] 3.3.1.12 keeps the parent's key with the lease, so that of an earlier open may stay.
+    fn parent_lease_of_open(&mut self, creation: &CreateContext<'_>) -> Option<ModelLeaseId> {
+        let of_same_lease =
+            self.opens.values().find(|open| open.lease.is_some() && open.lease == creation.lease);
+        match of_same_lease.map(|open| open.parent_lease) {
+            Some(earlier) if earlier != creation.parent_lease && self.either_way() => earlier,
+            _ => creation.parent_lease,
+        }
     }
 
     /// A compound of CREATE, QUERY_INFO and CLOSE. Other requests may come between its parts.

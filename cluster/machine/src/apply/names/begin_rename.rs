@@ -38,13 +38,7 @@ impl StateTransition<'_> {
         if let Err(refusal) = self.check_rename(&open_record, file, command) {
             return refusal.into();
         }
-        // The delegation or the opens have come while the rename waited. Its next submit recalls the delegation.
-        if self.state.version() >= DELEGATION_EXCLUDES_INCOMING_OPENS
-            && self
-                .state
-                .delegation_receiving_foreign_opens(submitter_of(submit_id), file, to)
-                .is_some()
-        {
+        if self.needs_late_recall(submitter_of(submit_id), file, to) {
             return CommandRefusal::PlaceChanged.into();
         }
         let target = replace.filter(|target| *target != file);
@@ -94,6 +88,18 @@ impl StateTransition<'_> {
         );
         self.begin_directory_move(&moved_opens);
         CommandDecision::Now(Outcome::DutyStarted { duty })
+    }
+
+    /// True if the rename would move opens of other nodes into a delegation, because either has come while it waited. Only
+    /// a new submit recalls the delegation.
+    fn needs_late_recall(
+        &self,
+        renamer: NodeIncarnation,
+        file: FileKey,
+        to: &FileLocation,
+    ) -> bool {
+        self.state.version() >= DELEGATION_EXCLUDES_INCOMING_OPENS
+            && self.state.delegation_receiving_foreign_opens(renamer, file, to).is_some()
     }
 
     /// Creates the duty that moves the file. A file that is replaced needs a hidden location only if it is open.
