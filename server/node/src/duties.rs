@@ -106,17 +106,20 @@ async fn run_and_record(node: &Arc<Node>, duty: &Duty) -> Result<(), VfsError> {
     result
 }
 
-/// Waits until another request or node has carried out the pending deletion of a name. Gives up
-/// after [`DELETION_TIMEOUT`].
-pub async fn wait_for_deletion(node: &Node, file: FileKey, location: &FileLocation) {
+/// Waits until another request or node has carried out the deletions of a file that are in
+/// progress. Gives up after [`DELETION_TIMEOUT`].
+pub async fn wait_for_deletion(node: &Node, file: FileKey) {
+    let deleted_path =
+        || node.cluster.state().deletion_in_progress(file).map(|location| location.path.clone());
+    let Some(path) = deleted_path() else { return };
+    sometimes!("close_waits_for_another_step_of_its_file");
     let deleted = async {
-        while node.cluster.state().is_being_deleted(file, location) {
-            sometimes!("close_waits_for_another_step_of_its_file");
+        while deleted_path().is_some() {
             tokio::time::sleep(DELETION_POLL_INTERVAL).await;
         }
     };
     if tokio::time::timeout(DELETION_TIMEOUT, deleted).await.is_err() {
-        warn!(path = location.path, "a file was closed before it could be deleted");
+        warn!(path, "a file was closed before it could be deleted");
     }
 }
 

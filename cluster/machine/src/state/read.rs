@@ -391,23 +391,20 @@ impl ClusterState {
         location.ancestors.iter().copied().chain([location.parent]).find(is_moving)
     }
 
-    /// True while a node removes the name at `location` from the storage, or has to finish another step before that.
-    pub fn is_being_deleted(&self, file: FileKey, location: &FileLocation) -> bool {
-        let Some(state) = self.file(file) else { return false };
-        let name = NameKey::of(location);
+    /// A name of the file that a node is removing from the storage, or whose removal waits for another storage step.
+    pub fn deletion_in_progress(&self, file: FileKey) -> Option<&FileLocation> {
+        let state = self.file(file)?;
         let duty = state.duty().and_then(|id| self.duty(id)).map(|record| &record.duty.kind);
-        if let Some(DutyKind::Delete { location, .. }) = duty
-            && NameKey::of(location) == name
-        {
-            return true;
+        if let Some(DutyKind::Delete { location, .. }) = duty {
+            return Some(location);
         }
-        let is_queued =
-            state.queued_deletions.iter().any(|(_, queued)| NameKey::of(queued) == name);
-        is_queued
-            && (duty.is_some()
+        state.queued_deletions.iter().map(|(_, location)| location).find(|location| {
+            duty.is_some()
                 || state.overwriting.is_some()
-                || self.reservation(&name).is_some()
-                || self.moving_directory_above(location).is_some())
+                || self.reservation(&NameKey::of(location)).is_some()
+                || self.moving_directory_above(location).is_some()
+                || self.streams_in_use(file).any(|item| matches!(item, SubtreeItem::Duty(_)))
+        })
     }
 
     /// The path of an open that clients and administrators are shown. A file that lost its name to another file by a

@@ -23,7 +23,9 @@ pub fn query(state: &ClusterState, words: &CommandLine) -> Option<String> {
         "deleting" => {
             let file = words::file(words.numbered('f'));
             let location = words::location(words.text("path")?);
-            list_true_facts(&[("it is being deleted", state.is_being_deleted(file, &location))])
+            let is_being_deleted =
+                state.deletion_in_progress(file).is_some_and(|found| found.path == location.path);
+            list_true_facts(&[("it is being deleted", is_being_deleted)])
         }
         "opens" => format!("{}\n", state.open_count()),
         "settings" => settings::show(state),

@@ -1,6 +1,6 @@
 //! CLOSE ([MS-SMB2] 3.3.5.10).
 
-use holdfast_cluster::command::{Command, FileLocation};
+use holdfast_cluster::command::Command;
 use holdfast_cluster::outcome::{CommandRefusal, Outcome};
 use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_node::active_work::WorkItem;
@@ -57,7 +57,7 @@ pub async fn handle(
         sync_result = syncs::make_stable(&ctx.node, &open).await;
         drop(permit);
     }
-    let (parent, deleted_location) = parent_and_deleted_location(&ctx, &open);
+    let (parent, base_file) = parent_and_base_file(&ctx, &open);
     let unchanged = !open.descriptor.is_listing_stale();
     ctx.node.watches.remove_for_opens(std::slice::from_ref(&open)).await;
     let changed = open.descriptor.take_changes();
@@ -77,7 +77,7 @@ pub async fn handle(
     if let Some(parent) = parent.filter(|_| waits_before_deletion) {
         break_wait::wait_for_directory_breaks(&ctx.node, parent).await;
     }
-    complete_deletion(&ctx, &open, outcome?, deleted_location).await?;
+    complete_deletions(&ctx, &open, outcome?, base_file).await?;
     if ctx.node.cluster.state().delete_pending(open.file) {
         break_wait::wait_for_handle_breaks(&ctx.node, open.file).await;
     }
@@ -90,37 +90,37 @@ pub async fn handle(
 }
 
 /// Carries out the deletion that the log has decided with the close, or waits until another request
-/// or node has. CLOSE does not report whether the name could be removed.
-async fn complete_deletion(
+/// or node has. The close of a stream can delete both the stream and its `base_file`. CLOSE does
+/// not report whether a name could be removed.
+async fn complete_deletions(
     ctx: &RequestContext,
     open: &LocalOpen,
     outcome: Outcome,
-    deleted_location: Option<FileLocation>,
+    base_file: Option<FileKey>,
 ) -> Result<(), RequestFailure> {
-    match (outcome, deleted_location) {
-        (Outcome::Closed { duty: Some(duty) }, _) => {
+    match outcome {
+        Outcome::Closed { duty: Some(duty) } => {
             let _ = duties::run(&ctx.node, &duty).await;
         }
-        (Outcome::Refused(CommandRefusal::StaleOpen), _) => {
-            return Err(NtStatus::FILE_CLOSED.into());
-        }
-        (Outcome::Refused(refusal), _) => return Err(refusal.into()),
-        (_, Some(location)) => duties::wait_for_deletion(&ctx.node, open.file, &location).await,
-        (_, None) => {}
+        Outcome::Refused(CommandRefusal::StaleOpen) => return Err(NtStatus::FILE_CLOSED.into()),
+        Outcome::Refused(refusal) => return Err(refusal.into()),
+        _ => duties::wait_for_deletion(&ctx.node, open.file).await,
+    }
+    if let Some(base_file) = base_file {
+        duties::wait_for_deletion(&ctx.node, base_file).await;
     }
     Ok(())
 }
 
-/// The directory that lists the open's name, and the name if it may be deleted with the open.
-fn parent_and_deleted_location(
+/// The directory that lists the open's name, and the file of which it has opened a named stream.
+fn parent_and_base_file(
     ctx: &RequestContext,
     open: &LocalOpen,
-) -> (Option<FileKey>, Option<FileLocation>) {
+) -> (Option<FileKey>, Option<FileKey>) {
     let state = ctx.node.cluster.state();
     let Some(found) = state.open_by_ref(open.open_ref) else { return (None, None) };
-    let deletes = open.create_options.contains(CreateOptions::DELETE_ON_CLOSE)
-        || state.is_delete_pending_at(open.file, &found.location);
-    (Some(found.location.listing_directory()), deletes.then(|| found.location.clone()))
+    let location = &found.location;
+    (Some(location.listing_directory()), location.is_stream().then_some(location.parent))
 }
 
 async fn sync_through_gate(

@@ -33,7 +33,7 @@ use holdfast_vfs::memory::{
 use tokio::time::sleep;
 
 use crate::tests::helpers::{
-    SHARE_ALL, lock_request, open_file, open_request, rename_request, shared_request, write,
+    SHARE_ALL, close, lock_request, open_file, open_request, rename_request, shared_request, write,
 };
 use crate::wire_client::WireClient;
 
@@ -284,4 +284,19 @@ async fn a_compound_passes_its_open_on_across_interim_responses() {
         receive_success(&mut fixture.client, header).await;
     }
     assert_eq!(fixture.node.cluster.state().open_count(), 1);
+}
+
+#[tokio::test]
+async fn the_close_of_a_deleted_stream_waits_for_the_deletion_of_its_file() {
+    let mut fixture = SlowStorageFixture::new(false).await;
+    let create_options = CreateOptions::DELETE_ON_CLOSE;
+    let file = fixture.open(CreateRequest { create_options, ..shared_request("g") }).await;
+    let stream = fixture.open(CreateRequest { create_options, ..shared_request("g:s") }).await;
+    close(&mut fixture.client, file).await;
+    fixture.slow_down();
+    let header = fixture.client.header(Opcode::CLOSE);
+    let request = CloseRequest { file_id: stream, ..Default::default() };
+    fixture.client.send(vec![(header, request.into())]).await;
+    receive_success(&mut fixture.client, &header).await;
+    assert_eq!(fixture.node.cluster.state().duties().count(), 0);
 }
