@@ -247,7 +247,9 @@ impl VfsFile for LocalFile {
         let cached = (len <= INLINE_READ_MAX).then(|| self.0.read_cached(offset, len));
         match cached.flatten() {
             Some(result) => result,
-            None => self.run(move |opened| opened.read_blocking(offset, len)).await,
+            None => {
+                self.0.await_read(self.run(move |opened| opened.read_blocking(offset, len))).await
+            }
         }
     }
 
@@ -284,9 +286,11 @@ impl VfsFile for LocalFile {
         self.require_writable()?;
         let source = source.backend_handle().and_then(|opened| opened.downcast::<OpenFd>().ok());
         let Some(source) = source else { return Ok(false) };
-        let copy =
-            move |opened: &OpenFd| copying::copy_range(source.fd(), from, opened.fd(), to, len);
-        self.modify_data(copy).await.map(|(copied, _)| copied)
+        let copy = {
+            let source = Arc::clone(&source);
+            move |opened: &OpenFd| copying::copy_range(source.fd(), from, opened.fd(), to, len)
+        };
+        source.await_read(self.modify_data(copy)).await.map(|(copied, _)| copied)
     }
 
     fn backend_handle(&self) -> Option<Arc<dyn Any + Send + Sync>> {

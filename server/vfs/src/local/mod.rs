@@ -9,6 +9,7 @@
 mod allocation_size;
 mod append;
 mod attribute_cache;
+mod capability_wait;
 mod closing;
 mod copying;
 mod create;

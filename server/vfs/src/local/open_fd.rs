@@ -10,7 +10,9 @@ use holdfast_proto::types::FileKey;
 use parking_lot::Mutex;
 use rustix::fs::{FlockOperation, Mode, OFlags, flock};
 use rustix::io::{Errno, ReadWriteFlags};
+use tracing::debug;
 
+use super::capability_wait::with_capability_requests;
 use super::closing::StorageFd;
 use super::errno::os_error;
 use super::fs_object::FsObject;
@@ -114,6 +116,23 @@ impl OpenFd {
     /// True if the file ends at `offset` or before.
     pub(super) fn ends_at(&self, offset: u64) -> bool {
         rustix::fs::fstat(&self.fd).is_ok_and(|stat| stat.st_size as u64 <= offset)
+    }
+
+    /// Waits for a job that reads this file's data. See [`super::capability_wait`].
+    pub(super) async fn await_read<T>(self: &Arc<Self>, read: impl Future<Output = T>) -> T {
+        if !self.volume.profile.is_cephfs() {
+            return read.await;
+        }
+        Box::pin(with_capability_requests(read, || Arc::clone(self).request_capabilities())).await
+    }
+
+    async fn request_capabilities(self: Arc<Self>) {
+        let volume = Arc::clone(&self.volume);
+        let stat = move || rustix::fs::fstat(&self.fd).map(drop).map_err(os_error("stat"));
+        if let Err(error) = volume.pool.run_reserved(stat).await {
+            // The read reports its own result to the client.
+            debug!(%error, "cannot request the capabilities for a read that waits");
+        }
     }
 
     pub(super) fn read_blocking(&self, offset: u64, len: usize) -> VfsResult<Bytes> {

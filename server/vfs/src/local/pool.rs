@@ -24,6 +24,8 @@ pub const BLOCKING_THREADS_MAX: usize = 1 << 14;
 const CALLS_MAX: usize = 256;
 /// Maximum number of syncs of one volume that run at the same time.
 const SYNCS_MAX: usize = 64;
+/// Maximum number of further calls of one volume, which end the waits of others.
+const RESERVED_CALLS_MAX: usize = 16;
 
 /// How long an operation tries to take the lock of a file while no node is lost. Nodes hold the
 /// lock for the time of a write or a sync.
@@ -42,6 +44,7 @@ type JobResult = VfsResult<Box<dyn Any + Send>>;
 pub(super) struct BlockingPool {
     calls: Arc<Semaphore>,
     syncs: Arc<Semaphore>,
+    reserved_calls: Arc<Semaphore>,
     pub(super) lock_timeout: Duration,
     lock_holder_source: OnceLock<Arc<dyn LockHolderSource>>,
     /// Guards every job, once the volume is open.
@@ -50,11 +53,10 @@ pub(super) struct BlockingPool {
 
 impl Default for BlockingPool {
     fn default() -> BlockingPool {
-        let [calls, syncs] =
-            [CALLS_MAX, SYNCS_MAX].map(|permits| Arc::new(Semaphore::new(permits)));
         BlockingPool {
-            calls,
-            syncs,
+            calls: Arc::new(Semaphore::new(CALLS_MAX)),
+            syncs: Arc::new(Semaphore::new(SYNCS_MAX)),
+            reserved_calls: Arc::new(Semaphore::new(RESERVED_CALLS_MAX)),
             lock_timeout: FILE_LOCK_TIMEOUT,
             lock_holder_source: OnceLock::new(),
             mount: OnceLock::new(),
@@ -70,13 +72,22 @@ impl BlockingPool {
         T: Send + 'static,
         F: FnOnce() -> VfsResult<T> + Send + 'static,
     {
-        let result = self.run_job(Box::new(|| Ok(Box::new(work()?)))).await?;
+        let result = self.run_job(&self.calls, Box::new(|| Ok(Box::new(work()?)))).await?;
         Ok(*result.downcast().expect("the job has boxed a T"))
     }
 
-    async fn run_job(&self, work: BlockingJob) -> JobResult {
+    /// Like [`Self::run`], for work that other calls wait for. It gets a thread even if they occupy all others.
+    pub(super) async fn run_reserved<F>(&self, work: F) -> VfsResult<()>
+    where
+        F: FnOnce() -> VfsResult<()> + Send + 'static,
+    {
+        let job = || work().map(|()| Box::new(()) as _);
+        self.run_job(&self.reserved_calls, Box::new(job)).await.map(drop)
+    }
+
+    async fn run_job(&self, threads: &Arc<Semaphore>, work: BlockingJob) -> JobResult {
         // The semaphore is never closed.
-        let permit = Arc::clone(&self.calls).acquire_owned().await.ok();
+        let permit = Arc::clone(threads).acquire_owned().await.ok();
         let mount = self.mount.get().cloned();
         let guarded = move || match mount {
             Some(mount) => mount.guard(work),
@@ -186,6 +197,13 @@ mod tests {
         for sync in syncs {
             assert_eq!(sync.await.expect("a task"), Ok(()));
         }
+    }
+
+    #[tokio::test]
+    async fn reserved_work_runs_while_all_other_threads_are_busy() {
+        let pool = BlockingPool::default();
+        let _busy = pool.calls.acquire_many(CALLS_MAX as u32).await.unwrap();
+        assert_eq!(pool.run_reserved(|| Ok(())).await, Ok(()));
     }
 
     #[tokio::test]
