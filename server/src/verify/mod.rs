@@ -1,5 +1,6 @@
 //! `holdfast verify`: whether a server behaves like one SMB server, judged by the reference model.
 
+mod history_threads;
 mod report;
 mod setup;
 
@@ -21,11 +22,11 @@ use holdfast_input::SizeLimit;
 use holdfast_model::campaign::HistoryCampaign;
 use holdfast_model::deviation::Deviation;
 use holdfast_model::history::{GenerationMode, History, ServerTopology, generate};
-use holdfast_model::player::{HistoryOutcome, HistoryViolation, WorkspaceError};
+use holdfast_model::player::HistoryViolation;
 use parking_lot::Mutex;
-use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
+use history_threads::HistoryThreads;
 use report::VerifySummary;
 
 pub const LONG_ABOUT: &str = "Test whether a server gives the responses of one correct SMB server, on this cluster or any \
@@ -195,10 +196,13 @@ async fn verify(
     };
     let created = campaign.create_directory().await;
     created.map_err(|error| anyhow!("{error}; name a share and a user with write access"))?;
+    let threads = HistoryThreads::default();
     let tally = tokio::select! {
-        tally = run_histories(arguments, &campaign, source, &stop) => tally,
+        tally = run_histories(arguments, &campaign, source, &threads, &stop) => tally,
         () = stop.grace_period_expired() => Err(anyhow!("interrupted")),
     };
+    // An interrupted history keeps its opens, and needs the runtime, until its judge has returned.
+    threads.wait_until_ended().await;
     let removed = tokio::select! {
     removed = campaign.remove_directory() => removed.map_err(anyhow::Error::from),
     () = async { sleep(UNINTERRUPTIBLE_CLEANUP).await; stop.next_request().await } => Err(anyhow!("interrupted")),
@@ -212,31 +216,12 @@ async fn verify(
     tally
 }
 
-/// Plays a history on a blocking thread, until it ends or the future is dropped. Judging it can
-/// take seconds of CPU time, in which the clients of other histories must continue: otherwise the
-/// server's timeouts would expire.
-async fn play_on_own_thread(
-    campaign: Arc<HistoryCampaign>,
-    history: History,
-) -> Result<HistoryOutcome, WorkspaceError> {
-    let (mut sender, outcome) = oneshot::channel();
-    let runtime = tokio::runtime::Handle::current();
-    let play = async move {
-        tokio::select! {
-            // The receiver may be dropped at this moment, too.
-            outcome = campaign.play(&history) => drop(sender.send(outcome)),
-            () = sender.closed() => {}
-        }
-    };
-    tokio::task::spawn_blocking(move || runtime.block_on(play));
-    outcome.await.expect("the judge does not panic")
-}
-
 /// Plays histories until the source is exhausted or one is violated, and prints the result.
 async fn run_histories(
     arguments: &VerifyArguments,
     campaign: &Arc<HistoryCampaign>,
     source: &HistorySource,
+    threads: &HistoryThreads,
     stop: &StopToken,
 ) -> anyhow::Result<VerifySummary> {
     let topology = campaign.probe().await?;
@@ -253,7 +238,7 @@ async fn run_histories(
             && let Some((name, history)) =
                 source.history(next.fetch_add(1, Ordering::Relaxed), &topology)
         {
-            let outcome = play_on_own_thread(Arc::clone(campaign), history).await;
+            let outcome = threads.play(Arc::clone(campaign), history).await;
             if let Some(line) = tally.lock().add(name, outcome) {
                 report::print(&line, stop);
             }
