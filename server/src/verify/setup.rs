@@ -62,7 +62,7 @@ pub async fn prepare_campaign(
     }
     let mut tolerances = ModelTolerances {
         failures: arguments.failures,
-        deviations_are_certain: false,
+        server_is_holdfast: false,
         ..ModelTolerances::of_holdfast()
     };
     tolerances.deviations.extend(&arguments.allow);

@@ -79,6 +79,20 @@ deviations! {
         "Requests on other opens of a file can take effect between the checks of an overwrite and its truncation.";
     FileBeforeStream, "file-before-stream", "[MS-FSA] 2.1.5.1.1",
         "Other requests can take effect between the creation of a file and that of the named stream for which it is created.";
+    LeaseWithoutRead, "lease-without-read", "[MS-FSA] 2.1.5.18",
+        "A lease of a file with byte-range locks is granted without READ, but with its other flags.";
+    UncheckedAttributeLease, "unchecked-attribute-lease", "[MS-FSA] 2.1.5.18.1",
+        "An open for attributes alone gets a lease that conflicts with other opens or leases.";
+    RenameWithoutBreak, "rename-without-break", "[MS-FSA] 2.1.5.15.12",
+        "A rename does not break the handles that others cache.";
+    RenameIgnoresOpens, "rename-ignores-opens", "[MS-FSA] 2.1.5.15.12",
+        "A rename moves a directory with open files, or replaces a file that is open or to be deleted.";
+    RenameCancelsDeletion, "rename-cancels-deletion", "[MS-FSA] 2.1.5.15.12",
+        "A file that is to be deleted is kept if it is renamed.";
+    SameSizeWithoutBreak, "same-size-without-break", "[MS-FSA] 2.1.5.15.5",
+        "Setting the size that a file already has breaks no lease.";
+    UncheckedDeleteAccess, "unchecked-delete-access", "[MS-FSA] 2.1.5.15",
+        "An open without DELETE access can rename its file, or cancel its deletion.";
 }
 
 impl Deviation {
@@ -130,8 +144,9 @@ impl FromStr for Deviation {
 #[derive(Clone, Debug, Default)]
 pub struct ModelTolerances {
     pub deviations: BTreeSet<Deviation>,
-    /// The server is known to have its deviations, so that it must also replace open files, for example.
-    pub deviations_are_certain: bool,
+    /// The server is known to be Holdfast. It must then have its deviations, such as replacing open files, and must not
+    /// use some freedoms of the specification.
+    pub server_is_holdfast: bool,
     /// Nodes and connections may fail during the history.
     pub failures: bool,
     /// A failure may lose writes that were not flushed, on shares that are not continuously available.
@@ -143,7 +158,7 @@ impl ModelTolerances {
     pub fn of_holdfast() -> ModelTolerances {
         ModelTolerances {
             deviations: Deviation::OF_HOLDFAST.iter().copied().collect(),
-            deviations_are_certain: true,
+            server_is_holdfast: true,
             failures: false,
             volatile_writes: false,
         }

@@ -1,5 +1,7 @@
 //! The judge accepts what the specification allows, and nothing else. Histories survive their text.
 
+mod other_servers;
+
 use fastrand::Rng;
 use holdfast_proto::NtStatus;
 use holdfast_proto::types::{CreateAction, LeaseState};

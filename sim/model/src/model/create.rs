@@ -327,10 +327,11 @@ impl ModelStep<'_> {
             && self.either_way();
         self.refuse_if(is_refused, NtStatus::SHARING_VIOLATION)?;
         self.break_batch_oplock(stream, LeaseState::NONE)?;
-        self.check_sharing(
-            ShareMode { access: mode.access | implied_access, ..mode },
-            creation.lease,
-        )?;
+        // [MS-FSA] 2.1.5.1.2.2 compares the granted access, but only if the desired one concerns data.
+        if !(mode.access.is_empty() && self.other_server_may()) {
+            let access = mode.access | implied_access;
+            self.check_sharing(ShareMode { access, ..mode }, creation.lease)?;
+        }
         self.break_leases(stream, creation.lease, LeaseState::NONE, BreakWait::ForWrite)?;
         Ok(action)
     }

@@ -5,6 +5,7 @@ use holdfast_proto::types::AccessMask;
 
 use super::locks::RangeAccess;
 use super::step::{ModelStep, StepResult, refuse};
+use crate::deviation::Deviation;
 use crate::event::{ModelResponse, ModelValue};
 use crate::operation::{BlockRange, HistoryHandleId};
 
@@ -58,7 +59,9 @@ impl ModelStep<'_> {
     /// [MS-FSA] 2.1.5.15.5. Byte-range locks do not matter.
     pub fn resize(&mut self, handle: HistoryHandleId, size: usize) -> StepResult {
         self.require(handle, AccessMask::WRITE_DATA)?;
-        self.break_read_caching(handle)?;
+        if !(self.blocks(handle).len() == size && self.deviates(Deviation::SameSizeWithoutBreak)) {
+            self.break_read_caching(handle)?;
+        }
         self.blocks(handle).resize(size, 0);
         let stream = self.opens[&handle].stream;
         self.tree.stream_mut(stream).unflushed.clear();

@@ -67,12 +67,18 @@ impl ModelStep<'_> {
                 vec![requested, requested & LeaseState::RH, requested & LeaseState::READ];
             states.retain(|state| matches!(id, ModelLeaseId::Key(..)) || *state != LeaseState::RH);
             states.dedup();
+            let is_locked = !self.tree.streams[&open.stream].locks.is_empty();
+            if is_locked && self.deviates(Deviation::LeaseWithoutRead) {
+                states.iter_mut().for_each(|state| *state = state.without(LeaseState::READ));
+            }
             let state = states.into_iter().find(|state| self.can_cache(handle, id, *state));
+            // [MS-SMB2] 3.3.5.9.11 increments the epoch if the object store has granted something.
+            let keeps_epoch = state.is_none() && self.other_server_may();
             let lease = Lease {
                 client: open.client,
                 stream: open.stream,
                 state: state.unwrap_or(LeaseState::NONE),
-                epoch: u16::from(matches!(id, ModelLeaseId::Key(..))),
+                epoch: u16::from(matches!(id, ModelLeaseId::Key(..)) && !keeps_epoch),
                 breaking: None,
                 notification: None,
                 file_delete_on_close: false,
@@ -106,6 +112,11 @@ impl ModelStep<'_> {
         if is_cancelled && self.either_way() || self.deviates(Deviation::WeakerCaching) {
             return false;
         }
+        if self.opens[&handle].access.is_empty()
+            && self.deviates(Deviation::UncheckedAttributeLease)
+        {
+            return true;
+        }
         let stream = self.opens[&handle].stream;
         let is_oplock = |id: &ModelLeaseId| matches!(id, ModelLeaseId::Oplock(_));
         let mut others = self.other_leases(stream, Some(id));
@@ -135,7 +146,8 @@ impl ModelStep<'_> {
         let is_data_locked = content.locks.iter().any(|lock| {
             lock.range.start() < content.blocks.len() && self.opens[&lock.owner].lease != Some(id)
         });
-        !is_data_locked && !((is_breaking || is_locked) && self.either_way())
+        !(is_data_locked && state.contains(LeaseState::READ))
+            && !((is_breaking || is_locked) && self.either_way())
     }
 
     /// [MS-SMB2] 3.3.5.9.10. Only an open whose handle is cached, or that is persistent, is durable.
@@ -149,7 +161,9 @@ impl ModelStep<'_> {
                 || self.either_way());
         let is_durable = request.durability != ModelDurability::Volatile
             && is_file
-            && self.caches_handle(open.lease);
+            && self.caches_handle(open.lease)
+            // The object store need not grant durability. The probe of a server shows only that files get it.
+            && !(open.stream.name.is_some() && self.other_server_may());
         self.open_mut(handle).durability = match (is_persistent, is_durable) {
             (true, _) => ModelDurability::Persistent,
             (false, true) => ModelDurability::Durable,

@@ -21,14 +21,19 @@ impl ModelStep<'_> {
         handle: HistoryHandleId,
         pending: bool,
     ) -> StepResult {
-        self.require(handle, AccessMask::DELETE)?;
+        if pending || !self.deviates(Deviation::UncheckedDeleteAccess) {
+            self.require(handle, AccessMask::DELETE)?;
+        }
         let open = self.opens[&handle].clone();
         if pending {
             if !self.requests[&id].has_seen_empty_directory {
                 self.refuse_if(self.has_entries(open.stream), NtStatus::DIRECTORY_NOT_EMPTY)?;
                 self.pause_after_emptiness_check(id, open.stream)?;
             }
-            self.break_handles_of_name(&open)?;
+            // [MS-FSA] 2.1.4.12 has a break for a deletion, but this section does not ask for it.
+            if !self.other_server_may() {
+                self.break_handles_of_name(&open)?;
+            }
         } else if open.stream.name.is_none() && self.tree.links[&open.link].parent.is_none() {
             return refuse(NtStatus::DELETE_PENDING);
         }
@@ -85,7 +90,9 @@ impl ModelStep<'_> {
 
     /// [MS-FSA] 2.1.5.15.12.
     pub fn rename(&mut self, handle: HistoryHandleId, to: &ModelPath, replace: bool) -> StepResult {
-        self.require(handle, AccessMask::DELETE)?;
+        if !self.deviates(Deviation::UncheckedDeleteAccess) {
+            self.require(handle, AccessMask::DELETE)?;
+        }
         let open = self.opens[&handle].clone();
         let source = self.tree.links[&open.link];
         let is_own_name = self.tree.resolve(&to.names) == Some(open.link)
@@ -106,7 +113,9 @@ impl ModelStep<'_> {
             };
             self.refuse_if(true, status)?;
         }
-        self.break_handles_of_name(&open)?;
+        if !self.deviates(Deviation::RenameWithoutBreak) {
+            self.break_handles_of_name(&open)?;
+        }
         self.require_live_name(&open)?;
         let target = self.tree.find(directory, name).filter(|id| *id != open.link);
         self.require_nothing_open_beneath(source.file, target.is_some())?;
@@ -126,7 +135,9 @@ impl ModelStep<'_> {
         }
         self.end_checks()?;
         self.report_removed(open.link, open.parent_lease);
+        let is_deleted = source.delete_pending && !self.deviates(Deviation::RenameCancelsDeletion);
         let link = self.tree.link_mut(open.link);
+        link.delete_pending = is_deleted;
         link.parent = Some(directory);
         link.name = name;
         // The section reports a name that was replaced as modified, unless its case changes.
@@ -231,7 +242,7 @@ impl ModelStep<'_> {
 
     /// Fails with `status` if there are such opens, after clients have had the chance to close cached handles.
     fn require_closed(&mut self, opens: &[HistoryHandleId], status: NtStatus) -> StepResult {
-        if opens.is_empty() {
+        if opens.is_empty() || self.deviates(Deviation::RenameIgnoresOpens) {
             return Ok(());
         }
         let is_absent = |handle: &HistoryHandleId| !self.opens[handle].is_connected;
@@ -267,7 +278,8 @@ impl ModelStep<'_> {
         let link = self.tree.links[&target];
         let is_directory = self.tree.files[&link.file].kind == ModelFileKind::Directory;
         self.refuse_if(is_directory, NtStatus::ACCESS_DENIED)?;
-        self.refuse_if(link.delete_pending, NtStatus::DELETE_PENDING)?;
+        let is_refused = link.delete_pending && !self.deviates(Deviation::RenameIgnoresOpens);
+        self.refuse_if(is_refused, NtStatus::DELETE_PENDING)?;
         let opens = self.opens_where(|open| open.link == target);
         if self.always_deviates(Deviation::ReplaceOpenFile) {
             self.require_nothing_open_beneath(link.file, true)?;

@@ -129,6 +129,11 @@ impl ModelStep<'_> {
         self.choose(2) == 1
     }
 
+    /// Like [`Self::either_way`], for a freedom that Holdfast does not use. False if the server is known to be Holdfast.
+    pub fn other_server_may(&mut self) -> bool {
+        !self.tolerances.server_is_holdfast && self.either_way()
+    }
+
     /// Both true and false if the deviation is tolerated, otherwise false.
     pub fn deviates(&mut self, deviation: Deviation) -> bool {
         self.tolerances.deviations.contains(&deviation) && self.either_way()
@@ -137,7 +142,7 @@ impl ModelStep<'_> {
     /// Like [`Self::deviates`], for a deviation that a server either has in every case or not at all.
     pub fn always_deviates(&mut self, deviation: Deviation) -> bool {
         self.tolerances.deviations.contains(&deviation)
-            && (self.tolerances.deviations_are_certain || self.either_way())
+            && (self.tolerances.server_is_holdfast || self.either_way())
     }
 
     /// Fails the request with one of these statuses.

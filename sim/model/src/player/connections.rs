@@ -74,7 +74,7 @@ pub(super) struct ClientConnections<'a> {
     codec: WireCodec,
     /// The current session of each client, by the number of its connection.
     sessions: BTreeMap<u32, ClientSession>,
-    /// Connections that clients have left without notice. They stay open until the history ends.
+    /// Connections that clients have left without notice. The server still sees them as open.
     abandoned: Vec<LoggedOnConnection>,
     last_session_ids: BTreeMap<HistoryClientId, SessionId>,
     next_connection: u32,
@@ -123,6 +123,10 @@ impl<'a> ClientConnections<'a> {
             sender.push(IncomingItem::Closed);
         });
         Ok(())
+    }
+
+    pub fn close_abandoned(&mut self) {
+        self.abandoned.clear();
     }
 
     pub fn close(&mut self, client: HistoryClientId) {

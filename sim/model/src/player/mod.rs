@@ -72,6 +72,7 @@ pub async fn play(
     let mut player = HistoryPlayer {
         target,
         expects_failures: tolerances.failures,
+        keeps_abandoned_connections: tolerances.server_is_holdfast,
         connections: ClientConnections::new(target, codec),
         clients: ClientTracker::default(),
         transcript: HistoryTranscript::new(tolerances),
@@ -110,6 +111,8 @@ struct LogonTarget {
 struct HistoryPlayer<'a> {
     target: &'a TargetServer,
     expects_failures: bool,
+    /// [MS-SMB2] 3.3.4.7 lets a server send breaks on a connection whose session was replaced. Holdfast does not.
+    keeps_abandoned_connections: bool,
     connections: ClientConnections<'a>,
     clients: ClientTracker,
     transcript: HistoryTranscript,
@@ -245,6 +248,9 @@ impl HistoryPlayer<'_> {
             }
             logon.node = logon.node.wrapping_add(1);
             sleep(RETRY_PAUSE).await;
+        }
+        if !self.keeps_abandoned_connections {
+            self.connections.close_abandoned();
         }
         self.last_logons.insert(client, logon);
         self.record(HistoryEvent::Received(
