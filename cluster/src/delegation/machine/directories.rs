@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use holdfast_proto::types::FileKey;
+use holdfast_proto::types::{CreateOptions, FileKey};
 
 use super::DelegatedMachine;
 use super::footprint::CommandFootprint;
@@ -88,7 +88,10 @@ impl DelegatedMachine {
         else {
             return None;
         };
-        if location.is_stream() || !self.allows_terms(terms) || terms.durability.survives_node() {
+        let may_bypass_log = self.allows_terms(terms) && !terms.durability.survives_node();
+        // Even a deletion in the log is faster for the holder: see `may_respond_before_end_duty`.
+        let deletes = terms.create_options.contains(CreateOptions::DELETE_ON_CLOSE);
+        if location.is_stream() || !(may_bypass_log || deletes) {
             return None;
         }
         let dir = location.parent;

@@ -449,6 +449,23 @@ fn a_directory_is_asked_for_at_its_second_use_and_returned_when_it_is_idle() {
 }
 
 #[test]
+fn persistent_opens_request_a_directory_only_if_they_delete_their_files() {
+    let mut machine = machine(false);
+    apply_in_log(
+        &mut machine,
+        Command::RecordFiles { files: Vec::new(), returned_directory: Some(DIR) },
+    );
+    let durability = OpenDurability::Persistent { timeout_millis: 60_000 };
+    let keeping = OpenTerms { durability, ..plain_terms(&machine, AccessMask::DELETE) };
+    let deleting = OpenTerms { create_options: CreateOptions::DELETE_ON_CLOSE, ..keeping.clone() };
+    for (terms, is_requested) in [(keeping, false), (deleting, true)] {
+        let open = open_file(terms, FILE);
+        assert_eq!(machine.delegation_to_request(&open, millis(900)), None);
+        assert_eq!(machine.delegation_to_request(&open, millis(950)).is_some(), is_requested);
+    }
+}
+
+#[test]
 fn a_directory_that_was_reached_by_another_path_is_left_to_the_log() {
     let mut machine = machine(false);
     let terms = plain_terms(&machine, AccessMask::READ_DATA);
