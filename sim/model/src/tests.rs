@@ -463,6 +463,56 @@ fn a_line_that_is_no_step_is_refused_with_its_number() {
     }
 }
 
+/// Hands the request of a step to the model, if it has one that makes sense now.
+fn submit_step(
+    model: &mut ServerModel,
+    clients: &mut ClientTracker,
+    step: HistoryStep,
+    id: HistoryRequestId,
+) {
+    let HistoryStep::Act(client, command, _) = step else { return };
+    let operation = match command {
+        ClientCommand::LogOn { .. } => {
+            Some(ClientOperation::LogOn { continuously_available: true })
+        }
+        command => clients.operation_for(client, &command, model),
+    };
+    let Some(operation) = operation else { return };
+    clients.observe(&HistoryEvent::Sent(client, id, operation.clone()));
+    model.submit(client, id, operation);
+}
+
+#[test]
+fn the_search_prunes_no_state_that_leads_to_the_response_of_a_create() {
+    let tolerances = ModelTolerances::of_holdfast();
+    let mut checked_states = 0;
+    for seed in 0..300 {
+        let mut random = Rng::with_seed(seed);
+        let mut model = ServerModel::default();
+        let mut clients = ClientTracker::default();
+        let mut performed = Vec::new();
+        for (step, number) in history_of(seed).steps.into_iter().zip(0..) {
+            submit_step(&mut model, &mut clients, step, HistoryRequestId(number));
+            while random.u8(..4) > 0
+                && let Some(next) = random.choice(model.successors(&tolerances))
+            {
+                model = next;
+                performed.extend(model.performed_creates().map(|create| (create, model.clone())));
+            }
+            for (client, message) in model.take_outbox() {
+                if let ServerMessage::Response(id, ModelResponse::Opened(grant)) = &message {
+                    for ((_, handle), state) in performed.extract_if(.., |((it, _), _)| it == id) {
+                        assert!(state.may_describe_as(handle, grant), "seed {seed}, {handle}");
+                        checked_states += 1;
+                    }
+                }
+                clients.observe(&HistoryEvent::Received(client, message));
+            }
+        }
+    }
+    assert!(checked_states > 1000);
+}
+
 #[test]
 fn the_model_has_an_outcome_for_whatever_a_dialogue_says() {
     let tolerances = ModelTolerances::of_holdfast();
@@ -483,20 +533,7 @@ fn the_model_has_an_outcome_for_whatever_a_dialogue_says() {
         let mut model = ServerModel::default();
         let mut clients = ClientTracker::default();
         for (step, number) in steps.zip(0..) {
-            let HistoryStep::Act(client, command, _) = step else { continue };
-            let operation = match command {
-                ClientCommand::LogOn { .. } => {
-                    Some(ClientOperation::LogOn { continuously_available: true })
-                }
-                command => clients.operation_for(client, &command, &model),
-            };
-            let Some(operation) = operation else { continue };
-            clients.observe(&HistoryEvent::Sent(
-                client,
-                HistoryRequestId(number),
-                operation.clone(),
-            ));
-            model.submit(client, HistoryRequestId(number), operation);
+            submit_step(&mut model, &mut clients, step, HistoryRequestId(number));
             while let Some(outcomes) = model.due_step(&tolerances) {
                 model = random.choice(outcomes).expect("each step has an outcome");
             }

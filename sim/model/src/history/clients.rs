@@ -143,6 +143,16 @@ impl ClientTracker {
             .is_some_and(|lease| self.breaks.contains_key(&lease))
     }
 
+    /// An open whose client can acknowledge a break now.
+    pub fn open_with_break(&self) -> Option<(HistoryClientId, HistoryHandleId)> {
+        let found = self.handles.iter().find(|(id, handle)| {
+            handle.state == HandleState::Open
+                && self.connected.contains(&handle.client)
+                && self.is_breaking(**id)
+        });
+        found.map(|(id, handle)| (handle.client, *id))
+    }
+
     fn on_sent(
         &mut self,
         client: HistoryClientId,

@@ -9,7 +9,7 @@ use holdfast_proto::NtStatus;
 
 use super::{JudgeRejection, can_follow, is_quiescent, state_after};
 use crate::deviation::ModelTolerances;
-use crate::event::{HistoryEvent, HistoryRequestId, ModelResponse, ModelValue, ServerMessage};
+use crate::event::{HistoryEvent, HistoryRequestId, ModelResponse, ServerMessage};
 use crate::model::ServerModel;
 use crate::operation::HistoryClientId;
 
@@ -84,8 +84,8 @@ fn creates_match(
     model: &ServerModel,
     responses: &BTreeMap<HistoryRequestId, &ModelResponse>,
 ) -> bool {
-    model.performed_creates().all(|(id, action)| match responses.get(&id) {
-        Some(ModelResponse::Opened(grant)) => grant.action == ModelValue::Is(action),
+    model.performed_creates().all(|(id, handle)| match responses.get(&id) {
+        Some(ModelResponse::Opened(grant)) => model.may_describe_as(handle, grant),
         // The end of its session may close the open before the response.
         Some(response) => **response == ModelResponse::Status(NtStatus::FILE_CLOSED),
         None => true,

@@ -8,13 +8,39 @@ use super::leases::{BreakDelivery, Lease};
 use super::step::ModelStep;
 use super::{RequestStatus, ServerModel};
 use crate::deviation::Deviation;
-use crate::event::{CacheGrant, ModelValue, ServerMessage};
+use crate::event::{CacheGrant, CreateGrant, ModelValue, ServerMessage};
 use crate::operation::{
     CachingRequest, ClientOperation, HistoryHandleId, ModelDurability, ModelFileKind, ModelLeaseId,
     OpenParameters,
 };
 
 impl ServerModel {
+    /// False if no further step lets the response to the CREATE of an open be `grant`. An epoch never falls, and a
+    /// lease gains a flag only with a new epoch.
+    pub fn may_describe_as(&self, handle: HistoryHandleId, grant: &CreateGrant) -> bool {
+        let open = &self.opens[&handle];
+        if grant.action != ModelValue::Is(open.action) {
+            return false;
+        }
+        let Some(id) = open.lease else { return true };
+        let lease = &self.leases[&id];
+        let has_all_flags = lease.state.contains(grant.caching.state);
+        let (ModelLeaseId::Key(..), ModelValue::Is(epoch)) = (id, grant.caching.epoch) else {
+            return has_all_flags;
+        };
+        if lease.epoch < epoch {
+            true
+        } else if grant.caching.is_breaking == ModelValue::Is(true) {
+            // The response may have the epoch before the break.
+            has_all_flags && lease.epoch - epoch <= 1
+        } else {
+            let may_lose_flags = lease.breaking.is_some();
+            has_all_flags
+                && lease.epoch == epoch
+                && (may_lose_flags || lease.state == grant.caching.state)
+        }
+    }
+
     /// Marks the unanswered CREATEs that ask for a lease whose break has just been received.
     pub(super) fn mark_overlapping_creates(&mut self, lease: ModelLeaseId) {
         for request in self.requests.values_mut() {

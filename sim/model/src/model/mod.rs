@@ -212,10 +212,12 @@ impl ServerModel {
         }
     }
 
-    /// The CREATEs that have made their open and are not answered yet, with what they did to the file.
-    pub fn performed_creates(&self) -> impl Iterator<Item = (HistoryRequestId, CreateAction)> {
+    /// The CREATEs that have made their open and are not answered yet.
+    pub fn performed_creates(&self) -> impl Iterator<Item = (HistoryRequestId, HistoryHandleId)> {
         self.requests.iter().filter_map(|(id, request)| match *request.operation {
-            ClientOperation::Open(..) => Some((*id, self.opens.get(&request.performed?)?.action)),
+            ClientOperation::Open(..) => {
+                Some((*id, request.performed.filter(|handle| self.opens.contains_key(handle))?))
+            }
             _ => None,
         })
     }

@@ -29,6 +29,9 @@ pub use workspace::{DirectorySession, WorkspaceError};
 /// States that the exhaustive search may visit: at first, and before a history is given up.
 const QUICK_REVIEW_STATES: usize = 5_000;
 const THOROUGH_REVIEW_STATES: usize = 100_000;
+/// With this many unanswered requests, clients acknowledge breaks without a step of the history. It can lack those
+/// steps if the server has made other choices than the generator.
+const UNANSWERED_MAX: usize = 6;
 /// The pause before a client tries the next node.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
@@ -81,6 +84,7 @@ pub async fn play(
         failures: 0,
         next_request: 0,
         deadline: Instant::now() + target.timeouts.history,
+        last_event_at: Instant::now(),
         undecided_reason: None,
     };
     for step in &history.steps {
@@ -89,6 +93,7 @@ pub async fn play(
         }
         player.step(step).await;
         player.recover().await;
+        player.limit_waiting_requests().await;
     }
     player.finish().await;
     let verdict = player.verdict(history.block_size);
@@ -122,6 +127,7 @@ struct HistoryPlayer<'a> {
     failures: usize,
     next_request: u32,
     deadline: Instant,
+    last_event_at: Instant,
     undecided_reason: Option<UndecidedReason>,
 }
 
@@ -160,8 +166,23 @@ impl HistoryPlayer<'_> {
         if self.transcript.anomaly().is_some() {
             self.examine_anomaly().await;
         }
-        if Instant::now() > self.deadline {
+        // The time that it takes to confirm a violation does not excuse it.
+        let is_violated = self.transcript.anomaly().is_some();
+        let judged_until = if is_violated { self.last_event_at } else { Instant::now() };
+        if judged_until > self.deadline {
             self.undecided_reason.get_or_insert(UndecidedReason::TooSlow);
+        }
+    }
+
+    /// Acknowledges breaks while too many requests wait: the search grows exponentially with those.
+    async fn limit_waiting_requests(&mut self) {
+        while self.clients.requests.len() >= UNANSWERED_MAX
+            && !self.is_decided()
+            && let Some((client, handle)) = self.clients.open_with_break()
+        {
+            let acknowledge = ClientCommand::Acknowledge { handle, give_up: false };
+            self.step(&HistoryStep::Act(client, acknowledge, StepPacing::Settle)).await;
+            self.recover().await;
         }
     }
 
@@ -230,6 +251,7 @@ impl HistoryPlayer<'_> {
     }
 
     fn record(&mut self, event: HistoryEvent) {
+        self.last_event_at = Instant::now();
         self.clients.observe(&event);
         self.transcript.add_event(event);
     }
