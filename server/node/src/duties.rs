@@ -333,6 +333,8 @@ async fn link_into_hidden_directory(
     match preserved {
         // Files with a quota or subvolume of their own cannot be moved to the hidden directory.
         Err(VfsError::LeavesVolume) => Err(VfsError::Busy),
+        // The name has changed its case since its lookup, so the request has to begin again.
+        Err(VfsError::NotFound) => Err(VfsError::Replaced { expected: file, found: None }),
         Err(error) => Err(error),
         Ok(()) => vfs.sync_dir(node.issuer(), &hidden_dir).await,
     }
