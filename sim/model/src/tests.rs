@@ -410,6 +410,18 @@ fn a_failure_may_lose_an_unflushed_write_only_with_its_open() {
 }
 
 #[test]
+fn a_failure_may_delay_the_removal_of_a_deleted_stream_but_not_undo_it() {
+    let with_failures = || ModelTolerances { failures: true, ..ModelTolerances::of_holdfast() };
+    let mut dialogue = TestDialogue::new();
+    dialogue.exchange("c0 h1 create a:s access=d share=rwd delete-on-close", created()).log_on(0);
+    let pending = ModelResponse::Status(NtStatus::DELETE_PENDING);
+    dialogue.exchange("c1 h2 open a:s access=r share=rwd", pending);
+    assert!(dialogue.is_accepted_with(with_failures()) && !dialogue.is_accepted());
+    dialogue.exchange("c1 h3 open a:s access=r share=rwd", opened());
+    assert!(!dialogue.is_accepted_with(with_failures()));
+}
+
+#[test]
 fn a_deviation_is_tolerated_only_if_it_is_named() {
     let mut dialogue = TestDialogue::new();
     dialogue.exchange("c0 h1 create a access=d share=rwd", created());

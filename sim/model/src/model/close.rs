@@ -11,6 +11,12 @@ use crate::event::{HistoryRequestId, ModelResponse, ServerMessage};
 use crate::operation::{ClientOperation, HandleOperation, HistoryClientId, HistoryHandleId};
 
 impl ServerModel {
+    /// True for a named stream that is deleted and closed.
+    pub(super) fn awaits_removal(&self, stream: StreamId) -> bool {
+        self.tree.streams[&stream].delete_pending
+            && self.opens.values().all(|open| open.stream != stream)
+    }
+
     /// True for a break notification whose lease an unanswered CLOSE may end before it is sent.
     pub fn may_discard(&self, message: &ServerMessage) -> bool {
         let ServerMessage::BreakNotification(notification) = message else { return false };
@@ -56,10 +62,24 @@ impl ModelStep<'_> {
             self.open_mut(handle).delete_on_close = false;
             self.set_delete_pending_flag(&open, false);
         }
-        self.close(handle);
+        // As for a name, other requests may come before the phase that removes a stream. Only a failure shows that.
+        if self.tolerances.failures {
+            self.release(handle);
+        } else {
+            self.close(handle);
+        }
     }
 
     pub fn close(&mut self, handle: HistoryHandleId) {
+        let stream = self.opens[&handle].stream;
+        self.release(handle);
+        if self.awaits_removal(stream) {
+            self.tree.streams.remove(&stream);
+        }
+    }
+
+    /// The phases of a close before the removal of a stream or name.
+    fn release(&mut self, handle: HistoryHandleId) {
         self.flush(handle);
         let open = self.opens.remove(&handle).expect("the caller has checked the handle");
         if let Some(lease) = open.lease
@@ -79,11 +99,6 @@ impl ModelStep<'_> {
         }
         if open.delete_on_close && !self.has_entries(open.stream) {
             self.set_delete_pending_flag(&open, true);
-        }
-        if self.tree.streams[&open.stream].delete_pending
-            && self.opens.values().all(|other| other.stream != open.stream)
-        {
-            self.tree.streams.remove(&open.stream);
         }
         if self.tree.links[&open.link].delete_pending
             && self.opens.values().all(|other| other.link != open.link)

@@ -107,6 +107,7 @@ enum ServerAction {
     Serve(HistoryRequestId),
     /// Remove a name that is deleted and closed.
     Unlink(LinkId),
+    RemoveStream(StreamId),
     /// Close or preserve an open of a session that ends.
     Detach(HistoryHandleId),
     /// Close an open that waits for its client.
@@ -279,10 +280,12 @@ impl ServerModel {
         });
         let closed = self.tree.links.iter().filter(|(_, link)| link.last_close.is_some());
         let unlink = closed.map(|(id, _)| (ServerAction::Unlink(*id), ActionObligation::Must));
+        let deleted = self.tree.streams.keys().filter(|id| self.awaits_removal(**id));
+        let remove = deleted.map(|id| (ServerAction::RemoveStream(*id), ActionObligation::Must));
         let at_risk = self.opens.keys().filter(|handle| self.may_lose_writes(**handle));
         let losses =
             at_risk.map(|handle| (ServerAction::LoseWrites(*handle), ActionObligation::May));
-        serve.chain(unlink).chain(end).chain(optional_breaks).chain(losses).collect()
+        serve.chain(unlink).chain(remove).chain(end).chain(optional_breaks).chain(losses).collect()
     }
 
     fn send(&mut self, client: HistoryClientId, message: ServerMessage) {

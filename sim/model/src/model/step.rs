@@ -90,6 +90,7 @@ impl ModelStep<'_> {
             match action {
                 ServerAction::Serve(request) => step.serve(request),
                 ServerAction::Unlink(link) => step.unlink(link),
+                ServerAction::RemoveStream(stream) => drop(step.tree.streams.remove(&stream)),
                 ServerAction::Detach(handle) => step.detach(handle),
                 ServerAction::Expire(handle) => step.expire(handle),
                 ServerAction::LoseWrites(handle) => step.lose_writes(handle),
