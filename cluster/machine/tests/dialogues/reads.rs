@@ -22,10 +22,8 @@ pub fn query(state: &ClusterState, words: &CommandLine) -> Option<String> {
         "breaks" => breaks(state, words::file(words.numbered('f'))),
         "deleting" => {
             let file = words::file(words.numbered('f'));
-            let location = words::location(words.text("path")?);
-            let is_being_deleted =
-                state.deletion_in_progress(file).is_some_and(|found| found.path == location.path);
-            list_true_facts(&[("it is being deleted", is_being_deleted)])
+            let location = state.deletion_in_progress(file);
+            format!("{}\n", location.map_or("nothing", |location| &location.path))
         }
         "opens" => format!("{}\n", state.open_count()),
         "settings" => settings::show(state),
