@@ -137,7 +137,7 @@ impl OpenFd {
 
     pub(super) fn read_blocking(&self, offset: u64, len: usize) -> VfsResult<Bytes> {
         let mut buffer = ReadBuffer::new(len);
-        let read = |into: &mut [u8], at| retry(|| rustix::io::pread(&self.fd, &mut *into, at));
+        let read = |into: &mut [u8], at| rustix::io::pread(&self.fd, into, at);
         let fetch_size = || retry(|| rustix::fs::fstat(&self.fd)).map(|stat| stat.st_size as u64);
         let filled = read_range(buffer.as_mut_slice(), offset, read, fetch_size);
         let filled = filled.map_err(os_error("read"))?;

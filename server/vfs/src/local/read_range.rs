@@ -1,13 +1,13 @@
 //! Reads a range of a file without trusting a stale end of file.
 //!
 //! The kernel's CephFS client can end a read at the size that it has cached, although another host has extended the
-//! file. Linux 6.1 can also fail such a read with `ENOENT`. `fstat` fetches the current size. After a short read it takes
-//! the place of the read that would return 0.
+//! file. For a read that begins beyond that size, Linux 6.1 returns the negative distance, which looks like an error or a
+//! huge count. `fstat` fetches the current size. After a short read it takes the place of the read that would return 0.
 
 use rustix::io::Errno;
 
 /// Fills `buffer` from `offset` on, and returns the number of bytes, which is smaller only at the end of the file.
-/// `read` works as `pread` does. `fetch_size` returns the file's current size.
+/// `read` works as one `pread` does. `fetch_size` returns the file's current size.
 pub(super) fn read_range(
     buffer: &mut [u8],
     offset: u64,
@@ -15,7 +15,8 @@ pub(super) fn read_range(
     mut fetch_size: impl FnMut() -> Result<u64, Errno>,
 ) -> Result<usize, Errno> {
     let count = match read(buffer, offset) {
-        Err(Errno::NOENT) => 0,
+        Err(Errno::INTR) => 0,
+        result if may_be_distance_to_end(result, offset) => 0,
         count => count?,
     };
     if count == buffer.len() {
@@ -32,11 +33,23 @@ pub(super) fn read_range(
         match read(&mut buffer[filled..], position) {
             // The file was truncated meanwhile.
             Ok(0) => break,
-            Err(Errno::NOENT) if fetch_size()? <= position => break,
+            result if may_be_distance_to_end(result, position) && fetch_size()? <= position => {
+                break;
+            }
+            Err(Errno::INTR) => {}
+            Ok(count) if count > buffer.len() - filled => return Err(Errno::IO),
             count => filled += count?,
         }
     }
     Ok(filled)
+}
+
+/// True if the result of a read at `offset` may be the file's cached size minus that offset.
+fn may_be_distance_to_end(result: Result<usize, Errno>, offset: u64) -> bool {
+    match result {
+        Ok(count) => isize::try_from(count).is_err(),
+        Err(errno) => errno.raw_os_error() as u64 <= offset,
+    }
 }
 
 #[cfg(test)]
@@ -99,6 +112,19 @@ mod tests {
         let always_missing = |_: &mut [u8], _| Err(Errno::NOENT);
         assert_eq!(read_range(&mut [0; 20], 2, always_missing, || Ok(2)), Ok(0));
         assert_eq!(read_range(&mut [0; 20], 2, always_missing, || Ok(100)), Err(Errno::NOENT));
+    }
+
+    #[test]
+    fn a_negative_distance_to_the_cached_size_is_neither_an_error_nor_a_count() {
+        let huge_count = Ok(5000usize.wrapping_neg());
+        for (offset, distance) in [(1, Err(Errno::PERM)), (4, Err(Errno::INTR)), (5000, huge_count)]
+        {
+            assert_eq!(read_range(&mut [0; 20], offset, |_, _| distance, || Ok(0)), Ok(0));
+            let mut results = [distance, Ok(20)].into_iter();
+            let read = |_: &mut [u8], _| results.next().unwrap();
+            assert_eq!(read_range(&mut [0; 20], offset, read, || Ok(9000)), Ok(20));
+        }
+        assert_eq!(read_range(&mut [0; 20], 0, |_, _| Err(Errno::IO), || Ok(0)), Err(Errno::IO));
     }
 
     #[test]
