@@ -65,6 +65,9 @@ pub(crate) const STREAM_OVERWRITE_IS_WRITE: u32 = 10;
 pub(crate) const OVERWRITE_AWAITS_STREAM_INTENTS: u32 = 10;
 /// The version since which a rename that waits or runs cannot bring opens of other nodes into a delegated directory.
 pub(crate) const DELEGATION_EXCLUDES_INCOMING_OPENS: u32 = 10;
+/// The version since which an open is not durable any more once its lease is withdrawn.
+pub(crate) const WITHDRAWAL_ENDS_DURABILITY: u32 = 10;
+
 /// The version since which Kerberos keys of users are kept.
 pub(crate) const KERBEROS_KEYS: u32 = 6;
 

@@ -117,10 +117,14 @@ async fn a_create_cancelled_during_its_barrier_succeeds_without_a_lease() {
     let (node, _cluster) = node();
     let (_other, permit) = with_read_in_flight(&node).await;
     let mut client = WireClient::on_share(&node, "data").await;
-    let (header, response) = cancelled(&mut client, leased()).await;
+    let mut request = leased();
+    request.contexts.durable_request = Some(Default::default());
+    request.contexts.lease.as_mut().unwrap().lease_state = LeaseState::RH;
+    let (header, response) = cancelled(&mut client, request).await;
     let Response::Create(created) = response else { panic!("{:?}", header.status) };
     let granted = created.contexts.lease.map(|lease| lease.lease_state);
     assert!(granted.is_none_or(|state| state == LeaseState::NONE), "{granted:?}");
+    assert_eq!(created.contexts.durable, None, "durability needs HANDLE caching");
     drop(permit);
 }
 

@@ -5,7 +5,9 @@ use holdfast_proto::types::{ClientGuid, LeaseState};
 
 use crate::apply::*;
 use crate::command::LeaseName;
+use crate::command::OpenDurability;
 use crate::state::LeaseId;
+use crate::version::WITHDRAWAL_ENDS_DURABILITY;
 
 impl StateTransition<'_> {
     pub(in crate::apply) fn withdraw_lease(
@@ -32,6 +34,9 @@ impl StateTransition<'_> {
             self.mark_dirty(file);
             return Ok(Outcome::Done);
         }
+        if bits.contains(LeaseState::HANDLE) && self.state.version() >= WITHDRAWAL_ENDS_DURABILITY {
+            self.end_durability(file, id);
+        }
         self.update_lease(file, id, |state| state.withdraw_lease(id, bits));
         // The notification of a running break may have left the client more than remains now.
         let has_unsent_notification =
@@ -41,5 +46,18 @@ impl StateTransition<'_> {
         }
         self.mark_dirty(file);
         Ok(Outcome::Done)
+    }
+
+    /// [MS-SMB2] 3.3.5.9.10: only an open that is granted HANDLE caching is durable.
+    fn end_durability(&mut self, file: FileKey, lease: LeaseId) {
+        let mut opens =
+            self.state.file(file).into_iter().flat_map(|state| state.lease_opens(lease));
+        let durable = opens
+            .find(|open| matches!(open.durability, OpenDurability::Durable { .. }))
+            .map(|open| open.id);
+        drop(opens);
+        if let Some(open) = durable {
+            self.update_open(open, |open| open.durability = OpenDurability::None);
+        }
     }
 }

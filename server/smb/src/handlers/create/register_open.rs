@@ -252,6 +252,9 @@ async fn withdraw_lease(ctx: &RequestContext, grant: &mut OpenGrant) -> Result<(
     let client_guid = ctx.session.client_guid;
     let command = Command::WithdrawLease { client_guid, key, state: LeaseState::RWH };
     ctx.node.cluster.submit(command).await?;
+    if let Some(open) = ctx.node.cluster.state().open_by_ref(grant.open) {
+        grant.durability = open.durability;
+    }
     // Other opens of the lease may still have it, while it is being broken.
     refresh_caching_state(ctx, grant);
     Ok(())
