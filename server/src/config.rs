@@ -109,6 +109,11 @@ pub(crate) const EXAMPLE_CONFIG: &str = r#"A configuration file:
   listen = "192.0.2.1:9445"
   token = "0123456789abcdef"       # at least 16 characters, sent by Prometheus
 
+  [console]                        # optional: the web console
+  listen = "192.0.2.1:9443"
+  certificate = "console.crt"      # PEM files; not needed for a loopback address
+  key = "console.key"
+
   [timers]                         # optional; the same on all nodes. Defaults:
   heartbeat_ms = 50                # between the leader's heartbeats
   election_min_ms = 250            # a follower without heartbeats starts an

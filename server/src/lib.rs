@@ -1,12 +1,15 @@
 //! The command line: one program serves a node and administers a cluster.
 
+mod acl;
 mod address;
 mod announce;
+mod apply;
 mod audit;
 mod certificates;
 mod cluster;
 mod config;
 mod confirmation;
+mod console;
 mod core_dumps;
 mod directory_access;
 mod doctor;
@@ -15,6 +18,7 @@ mod fencing;
 mod file;
 mod file_paths;
 mod file_use;
+mod from_samba;
 mod group;
 mod health;
 mod listing;
@@ -94,6 +98,12 @@ enum TopLevelCommand {
     /// Create a cluster, and change its settings
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
+    /// Make users, groups, shares and addresses match a file
+    #[command(long_about = apply::LONG_ABOUT, after_help = apply::AFTER_HELP)]
+    Apply(apply::ApplyArguments),
+    /// Convert the configuration, users and groups of a Samba server to a file for `holdfast apply`
+    #[command(long_about = from_samba::LONG_ABOUT)]
+    FromSamba(from_samba::FromSambaArguments),
     /// Check configuration files
     #[command(subcommand)]
     Config(config::ConfigCommand),
@@ -121,6 +131,12 @@ enum TopLevelCommand {
     /// Explain which rule allows or denies a user's access to a file
     #[command(long_about = why::LONG_ABOUT)]
     Why(why::AccessWhyArguments),
+    /// Show and change the access control list of a file or directory
+    #[command(subcommand)]
+    Acl(acl::AclCommand),
+    /// Manage tokens for the web console
+    #[command(subcommand, long_about = console::LONG_ABOUT)]
+    Console(console::ConsoleCommand),
     /// Choose what the nodes write to their audit logs
     #[command(subcommand, long_about = audit::LONG_ABOUT)]
     Audit(audit::AuditCommand),
@@ -147,6 +163,9 @@ enum TopLevelCommand {
     /// Stop a process, and continue it after some time
     #[command(hide = true)]
     FreezeProcess(serve::FreezeArguments),
+    /// Listen on the SMB port, and pass the socket to `holdfast chaos` in another network namespace
+    #[command(hide = true)]
+    PassListener { socket: std::path::PathBuf },
     /// Write the manual pages of all commands to a directory
     #[command(hide = true)]
     ManPages(packaging::ManPagesArguments),
@@ -175,6 +194,10 @@ pub fn main() -> ExitCode {
     if !cleans_up {
         exit_on_broken_pipe();
     }
+    run_command(command)
+}
+
+fn run_command(command: TopLevelCommand) -> ExitCode {
     let result = match command {
         TopLevelCommand::Dev(arguments) => holdfast_chaos::dev::run(arguments),
         TopLevelCommand::Chaos(arguments) => holdfast_chaos::run(arguments),
@@ -182,6 +205,11 @@ pub fn main() -> ExitCode {
         TopLevelCommand::MountHelper(arguments) => mount_helper::run(&arguments),
         TopLevelCommand::FreezeProcess(arguments) => serve::freeze_process(&arguments),
         TopLevelCommand::Cluster(command) => cluster::run(command),
+        TopLevelCommand::Apply(arguments) => apply::run(&arguments),
+        TopLevelCommand::FromSamba(arguments) => from_samba::run(&arguments),
+        TopLevelCommand::Acl(command) => acl::run(command),
+        TopLevelCommand::Console(command) => console::run(command),
+        TopLevelCommand::PassListener { socket } => holdfast_chaos::pass_listener(&socket),
         TopLevelCommand::Config(command) => config::run(command),
         TopLevelCommand::User(command) => user::run(command),
         TopLevelCommand::Group(command) => group::run(command),

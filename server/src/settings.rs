@@ -28,6 +28,9 @@ pub const IMPORT_HELP: &str = "Add users, shares, floating addresses and setting
 pub struct ExportSettingsArguments {
     /// File to write. An old one is replaced
     file: PathBuf,
+    /// Leave out passwords and keys, and write the rights to shares with names: a file for version control and `holdfast apply`
+    #[arg(long)]
+    without_secrets: bool,
     #[command(flatten)]
     node: NodeSelector,
 }
@@ -51,7 +54,16 @@ pub struct ImportSettingsArguments {
 }
 
 pub async fn export(arguments: ExportSettingsArguments) -> CommandResult {
-    let ExportSettingsArguments { file, node } = arguments;
+    let ExportSettingsArguments { file, without_secrets, node } = arguments;
+    if without_secrets {
+        let text = node.connect().await?.export_settings_without_secrets().await?;
+        write_atomically(&file, text.as_bytes(), 0o644)
+            .map_err(|error| error_in_file(&file, error))?;
+        return print_success(format_args!(
+            "The settings are in {}, without passwords and keys.",
+            file.display()
+        ));
+    }
     let text = node.connect().await?.export_settings().await?;
     write_atomically(&file, text.as_bytes(), 0o600).map_err(|error| error_in_file(&file, error))?;
     print_success(format_args!("The settings are in {}. Keep the file secret.", file.display()))
@@ -83,20 +95,22 @@ pub async fn import(arguments: ImportSettingsArguments) -> CommandResult {
     print_success(format_args!("{changes} changes are made."))
 }
 
-fn error_in_file(file: &Path, error: impl std::fmt::Display) -> anyhow::Error {
+pub fn error_in_file(file: &Path, error: impl std::fmt::Display) -> anyhow::Error {
     anyhow!("{}: {error}", file.display())
 }
 
-fn is_change(step: &pb::ImportStep) -> bool {
-    matches!(step.kind(), Kind::Adds | Kind::Replaces)
+pub fn is_change(step: &pb::ImportStep) -> bool {
+    matches!(step.kind(), Kind::Adds | Kind::Replaces | Kind::Deletes)
 }
 
-fn format_step(step: &pb::ImportStep) -> String {
+pub fn format_step(step: &pb::ImportStep) -> String {
     let what = &step.what;
     match step.kind() {
         Kind::Adds => format!("add      {what}"),
         Kind::Replaces => format!("change   {what}"),
         Kind::Same => format!("same     {what}"),
+        Kind::Deletes => format!("delete   {what}"),
+        Kind::Unmanaged => format!("keep     {what}: it is not in the file (--delete removes it)"),
         Kind::Differs => {
             format!("keep     {what}: it exists with other settings (--replace changes them)")
         }

@@ -1,11 +1,13 @@
 //! `holdfast share`: manages the shares that clients connect to.
 
 mod host_options;
+mod policy_options;
 
 use std::path::Path;
 
 use anyhow::anyhow;
 use clap::{ArgAction, Args, Subcommand, ValueEnum};
+use holdfast_admin::policy_values::UNENFORCED_LIMIT_WARNING;
 use holdfast_admin::{AdminClient, AdminError, pb};
 use holdfast_cli::argument_values::{parse_ca_timeout, parse_volume_id, parse_yes_or_no};
 use holdfast_cli::node_selector::{NodeSelector, print_success};
@@ -18,6 +20,7 @@ use holdfast_vfs::local::LocalVolume;
 use serde_json::{Value, json};
 
 use self::host_options::ModeOption;
+use self::policy_options::PolicyOptions;
 use super::announce::{self, AnnounceArguments};
 use super::listing::{ListFormat, TableColumns};
 use super::share_access::{
@@ -38,7 +41,8 @@ pub enum ShareCommand {
     #[command(
         aliases = ["change", "modify"],
         long_about = "Change settings of a share. Settings that you do not name stay as they are.\n\n\
-        A change applies to clients that connect to the share from now on; --fencing applies at once. To make all \
+        A change applies to clients that connect to the share from now on; --fencing, --size-limit and the recycle \
+            bin apply at once. To make all \
         clients reconnect, drain and resume the nodes one after the other (`holdfast node drain`, `holdfast node \
         resume`).\n\n\
         The name, volume and path of a share cannot be changed. Add another share instead.",
@@ -88,6 +92,7 @@ pub enum ShareCommand {
 
 /// A new share.
 #[derive(Args)]
+#[command(group(clap::ArgGroup::new("ShareChanges").multiple(true)))]
 pub struct AddShareArguments {
     /// Name of the share
     name: String,
@@ -141,6 +146,8 @@ pub struct AddShareArguments {
     #[arg(long, value_enum, default_value_t = FencingMode::Proof)]
     fencing: FencingMode,
     #[command(flatten)]
+    policy: PolicyOptions,
+    #[command(flatten)]
     node: NodeSelector,
 }
 
@@ -151,6 +158,8 @@ pub struct SetShareArguments {
     name: String,
     #[command(flatten)]
     changes: ShareChanges,
+    #[command(flatten)]
+    policy: PolicyOptions,
     #[command(flatten)]
     node: NodeSelector,
 }
@@ -291,6 +300,7 @@ async fn add(arguments: AddShareArguments) -> CommandResult {
         file_mode: arguments.file_mode.and_then(ModeOption::setting),
         directory_mode: arguments.directory_mode.and_then(ModeOption::setting),
         directory_leases: arguments.directory_leases.unwrap_or_default() as u32,
+        policy: Some(arguments.policy.apply_to(pb::SharePolicy::default())),
     };
     let volume = arguments.node.volumes()?.remove(&VolumeId(share.volume));
     let path = share.path.clone();
@@ -304,12 +314,18 @@ async fn add(arguments: AddShareArguments) -> CommandResult {
         }
         (added, _) => added?,
     }
-    verify_host_options(&mut client, &share).await?;
+    verify_options(&mut client, &share).await?;
     println!("Share \"{}\" is added.", arguments.name);
-    println!(
-        "{}",
-        directory_access::explain(volume.as_deref().map(|volume| volume.join(&path)).as_deref())
-    );
+    if share.policy.is_some_and(|policy| policy.strict_permissions || policy.home_directories) {
+        println!("`holdfast why USER {}` shows what a user may do there.", arguments.name);
+    } else {
+        println!(
+            "{}",
+            directory_access::explain(
+                volume.as_deref().map(|volume| volume.join(&path)).as_deref()
+            )
+        );
+    }
     match volume {
         Some(volume) => explain_mac_metadata(&volume, &path).await,
         None => Ok(()),
@@ -331,29 +347,36 @@ async fn explain_mac_metadata(volume: &Path, path: &str) -> CommandResult {
 }
 
 async fn set(arguments: SetShareArguments) -> CommandResult {
-    let SetShareArguments { name, changes, node } = arguments;
+    let SetShareArguments { name, changes, policy, node } = arguments;
     let mut client = node.connect().await?;
     let requested = FoldedName::new(&name);
     let mut shares = client.shares().await?.into_iter();
     let share = shares.find(|share| FoldedName::new(&share.name) == requested);
     let share = share.ok_or_else(|| anyhow!("there is no share \"{name}\""))?;
-    let share = changes.apply_to(share);
+    let mut share = changes.apply_to(share);
+    share.policy = Some(policy.apply_to(share.policy.unwrap_or_default()));
     client.put_share(pb::Put::Change, share.clone()).await?;
-    verify_host_options(&mut client, &share).await?;
+    verify_options(&mut client, &share).await?;
     print_success(format_args!(
         "Share \"{name}\" is changed, for clients that connect to it from now on."
     ))
 }
 
-/// A node of an earlier release ignores the fields that it does not know, and reports success.
-async fn verify_host_options(client: &mut AdminClient, requested: &pb::Share) -> CommandResult {
-    let options = host_options::describe(requested);
+/// Reports options that have no effect. A node of an earlier release ignores the fields that it does not know, and reports success.
+async fn verify_options(client: &mut AdminClient, requested: &pb::Share) -> CommandResult {
+    let describe =
+        |share| [host_options::describe(share), policy_options::describe(share)].concat();
+    let options = describe(requested);
     if options.is_empty() {
         return Ok(());
     }
     let shares = client.shares().await?;
     let stored = shares.iter().find(|share| share.name == requested.name);
-    if stored.is_some_and(|stored| host_options::describe(stored) == options) {
+    if stored.is_some_and(|stored| describe(stored).len() == options.len()) {
+        let has_limit = requested.policy.as_ref().is_some_and(|policy| policy.size_limit.is_some());
+        if has_limit && !client.share_quota(requested.name.clone()).await?.enforced {
+            eprintln!("holdfast: {UNENFORCED_LIMIT_WARNING}");
+        }
         return Ok(());
     }
     Err(anyhow!(
@@ -396,7 +419,7 @@ fn describe_options(share: &pb::Share) -> Vec<String> {
         (share.timed, format!("fenced by time alone: {TIMED_FENCING_WARNING}")),
     ];
     let enabled = options.into_iter().filter(|(is_on, _)| *is_on).map(|(_, option)| option);
-    enabled.chain(host_options::describe(share)).collect()
+    enabled.chain(host_options::describe(share)).chain(policy_options::describe(share)).collect()
 }
 
 /// A share as JSON. `fencing` is "proof" or "timed", as for `share add`.
@@ -418,6 +441,7 @@ fn share_json(share: &pb::Share) -> Value {
         "file_mode": host_options::format_mode(share.file_mode),
         "directory_mode": host_options::format_mode(share.directory_mode),
         "directory_leases": host_options::directory_leases_name(share),
+        "policy": policy_options::to_json(share),
     })
 }
 
@@ -435,6 +459,7 @@ mod tests {
 
     fn apply_arguments(arguments: &[&str]) -> Option<pb::Share> {
         let before = pb::Share {
+            policy: None,
             name: "data".to_owned(),
             comment: "plans".to_owned(),
             volume: 2,

@@ -34,11 +34,11 @@ pub struct ImportUsersArguments {
 
 /// An account, and its line in the file.
 #[derive(Debug, PartialEq, Eq)]
-struct SambaAccount {
+pub struct SambaAccount {
     line: usize,
-    name: String,
-    nt_hash: [u8; 16],
-    disabled: bool,
+    pub name: String,
+    pub nt_hash: [u8; 16],
+    pub disabled: bool,
 }
 
 /// The accounts of a file, and why others are left out.
@@ -49,7 +49,7 @@ struct ParsedAccounts {
 }
 
 /// A valid line of the file.
-enum AccountLine {
+pub enum AccountLine {
     User(SambaAccount),
     /// An account that is not imported, with the reason.
     Skipped(String),
@@ -122,7 +122,7 @@ fn parse(content: &str) -> anyhow::Result<ParsedAccounts> {
 }
 
 /// Parses `name:uid:LM hash:NT hash:[flags]:LCT-time:`.
-fn parse_account(line: usize, text: &str) -> anyhow::Result<AccountLine> {
+pub fn parse_account(line: usize, text: &str) -> anyhow::Result<AccountLine> {
     let fields: Vec<&str> = text.split(':').collect();
     let [name, _, _, hash, flags, ..] = fields[..] else {
         bail!("there are fewer than five fields");

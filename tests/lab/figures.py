@@ -20,6 +20,8 @@ from cephfs_lab import open_lab
 from devcluster import binary
 from first_day import by, manual, said
 from hosts import until
+from size_limit import LIMIT, check_size_limit
+from smbtools import Smbclient
 from speed import measure_speed
 from writer import PASSWORD, SHARE, USER, Damage, LockingWriter, Writer, serves
 
@@ -45,7 +47,7 @@ HOST_FAULTS = {
     "mount-death": HostFault(lambda _, host: host.signal_program("ceph-fuse", signal.SIGKILL)),
 }
 STALLED_DAEMONS = {"osd-stall": "ceph-osd", "mds-stall": "ceph-mds"}
-EXPERIMENTS = ["manual", *HOST_FAULTS, *STALLED_DAEMONS, "network-outage", "verify", "speed"]
+EXPERIMENTS = ["manual", "size-limit", *HOST_FAULTS, *STALLED_DAEMONS, "network-outage", "verify", "speed"]
 
 
 @dataclasses.dataclass
@@ -153,6 +155,14 @@ def measure_network_outage(lab):
     )
 
 
+def fill_limited_share(lab):
+    first = lab.hosts[0]
+    first.run("install -d -o holdfast -g holdfast /srv/holdfast/limited")
+    first.run(f"holdfast share add limited --path limited --size-limit {LIMIT}")
+    check_size_limit([Smbclient(host.address, 445, USER, PASSWORD, "limited") for host in lab.hosts])
+    return Result("size-limit", "every node shows the limit, and refuses a write beyond it", True)
+
+
 def follow_manual(lab):
     """docs/cephfs.md, Test the failover"""
     first, second, _ = lab.hosts
@@ -183,6 +193,8 @@ def verify(lab, seconds):
 def run_experiment(lab, name, arguments):
     if name == "manual":
         yield from follow_manual(lab)
+    elif name == "size-limit":
+        yield fill_limited_share(lab)
     elif name in HOST_FAULTS:
         # Each fault begins with another host, so that short runs hit all of them.
         first = EXPERIMENTS.index(name) + 1

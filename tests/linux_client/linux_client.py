@@ -89,7 +89,7 @@ def kernel_environment(directory):
     if "amx_tile" not in pathlib.Path("/proc/cpuinfo").read_text():
         return os.environ
     library = directory / "pad_xstate.so"
-    source = pathlib.Path(__file__).with_name("pad_xstate.c")
+    source = ROOT / "server/chaos/src/mount/pad_xstate.c"
     subprocess.run(["cc", "-O2", "-shared", "-fPIC", "-o", library, source, "-ldl"], check=True)
     return os.environ | {"LD_PRELOAD": str(library)}
 

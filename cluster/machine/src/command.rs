@@ -13,6 +13,7 @@ mod nodes;
 mod recorded_file;
 mod settings;
 mod share_host;
+mod share_policy;
 mod volume_trouble;
 
 use core::net::IpAddr;
@@ -30,8 +31,9 @@ pub use lease_name::LeaseName;
 pub use location::FileLocation;
 pub use nodes::{FenceProof, NodeIdentity, StorageClient};
 pub use recorded_file::RecordedFile;
-pub use settings::{ClusterTimers, KerberosKeys, ShareEntry, UserSettings};
+pub use settings::{ClusterTimers, ConsoleToken, KerberosKeys, ShareEntry, UserSettings};
 pub use share_host::{DirectoryLeases, InvalidMode};
+pub use share_policy::{InvalidPolicy, SharePolicy};
 pub use volume_trouble::{VolumeTrouble, VolumeTroubleKind};
 
 /// An open, with the changes made through it that were not reported yet.
@@ -221,6 +223,7 @@ pub struct ShareSettings {
     /// Mode of new directories on the host. `None`: what the parent's default ACL gives, and 0700 without one.
     pub directory_mode: Option<u32>,
     pub directory_leases: DirectoryLeases,
+    pub policy: SharePolicy,
 }
 
 /// What a node asks the cluster to decide.
@@ -287,6 +290,23 @@ pub enum Command {
         replace: bool,
     },
     RemoveShare {
+        name: String,
+    },
+    /// One part of a transaction on users, groups, shares, addresses and cluster settings. The last part carries out all of its
+    /// commands, or none. The first part of another transaction aborts it.
+    ChangeSettings {
+        transaction: u64,
+        /// Counted from 0.
+        part: u32,
+        parts: u32,
+        commands: Vec<Command>,
+        /// The relative identifier that the first new account must get: `commands` may contain the SIDs of new accounts.
+        next_rid: u32,
+    },
+    AddConsoleToken {
+        token: ConsoleToken,
+    },
+    RemoveConsoleToken {
         name: String,
     },
     /// Creates a user or changes it.

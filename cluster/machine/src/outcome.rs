@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use holdfast_proto::types::{
     AccessMask, CreateAction, CreateGuid, CreateOptions, FileKey, Guid, Incarnation, LeaseKey,
-    LeaseState, OpenId, SessionId, ShareAccess, ShareId,
+    LeaseState, OpenId, SessionId, ShareAccess, ShareId, Sid,
 };
 
 use crate::command::{
@@ -173,6 +173,18 @@ pub struct Duty {
     pub id: DutyId,
     pub share: ShareId,
     pub kind: DutyKind,
+    /// Only for a deletion: the file moves to a recycle bin.
+    pub recycle: Option<RecycleRequest>,
+}
+
+/// Whose recycle bin a deleted file moves to. Recorded when the deletion is requested, because another user on another
+/// share may close the last open.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub struct RecycleRequest {
+    pub deleted_by: Sid,
+    pub share: ShareId,
+    /// Path of the directory that contains the recycle bin.
+    pub root: String,
 }
 
 impl Duty {
@@ -186,6 +198,7 @@ impl Duty {
 
     fn approximate_size(&self) -> usize {
         LIST_ITEM_BYTES
+            + self.recycle.as_ref().map_or(0, |recycle| recycle.root.len())
             + self.locations().into_iter().map(FileLocation::approximate_size).sum::<usize>()
     }
 

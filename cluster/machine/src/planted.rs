@@ -136,6 +136,8 @@ pub enum PlantedBug {
     LeaseEndsWithAnyClose,
     /// Clients are notified of a new name in a directory before the file exists, and not again when it does.
     ListingBrokenAtBegin,
+    /// A deleted file is lost if the recycle bin has one of the same name.
+    RecycleBinKeepsOneVersion,
     /// A deletion is answered before it is stable on the storage.
     RemovalNotSynced,
     /// A request that its client cancels is answered as cancelled, although it may have been granted just before.
@@ -208,7 +210,7 @@ pub enum PlantedBug {
 
 impl PlantedBug {
     /// All bugs, in the order of declaration.
-    pub const ALL: [PlantedBug; 95] = [
+    pub const ALL: [PlantedBug; 96] = [
         PlantedBug::AckBeforeSync,
         PlantedBug::ReclaimBeforeFence,
         PlantedBug::LeaseCheckedAtEnqueue,
@@ -270,6 +272,7 @@ impl PlantedBug {
         PlantedBug::OldBreakSentCounts,
         PlantedBug::LeaseEndsWithAnyClose,
         PlantedBug::ListingBrokenAtBegin,
+        PlantedBug::RecycleBinKeepsOneVersion,
         PlantedBug::RemovalNotSynced,
         PlantedBug::CancelAnsweredAtOnce,
         PlantedBug::GateNotAskedAfterOpening,
@@ -371,6 +374,7 @@ impl PlantedBug {
             PlantedBug::OldBreakSentCounts => "old-break-sent-counts",
             PlantedBug::LeaseEndsWithAnyClose => "lease-ends-with-any-close",
             PlantedBug::ListingBrokenAtBegin => "listing-broken-at-begin",
+            PlantedBug::RecycleBinKeepsOneVersion => "recycle-bin-keeps-one-version",
             PlantedBug::RemovalNotSynced => "removal-not-synced",
             PlantedBug::CancelAnsweredAtOnce => "cancel-answered-at-once",
             PlantedBug::GateNotAskedAfterOpening => "gate-not-asked-after-opening",

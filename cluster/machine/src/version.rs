@@ -5,6 +5,7 @@
 //! for it cannot join. Therefore no node receives an entry that it cannot read.
 
 use crate::command::Command;
+use crate::command::SharePolicy;
 use crate::planted::{self, PlantedBug};
 
 /// The version with which every cluster begins.
@@ -27,7 +28,8 @@ pub const FIRST: u32 = 1;
 ///   directories.
 /// - 10: the health of each node's storage. Creates that fail without a notification of watching clients. Opens with
 ///   DELETE access that wait for the create of a stream, and that conflict with its overwrite. Overwrites of a file
-///   that wait for the creates of its streams. Delegations that exclude renames in progress.
+///   that wait for the creates of its streams. Delegations that exclude renames in progress. Share policies,
+///   atomic changes of settings, and console tokens.
 pub const NEWEST: u32 = 10;
 
 /// The version since which a deletion or rename concerns one name of a file instead of the file.
@@ -68,6 +70,15 @@ pub(crate) const DELEGATION_EXCLUDES_INCOMING_OPENS: u32 = 10;
 /// The version since which an open is not durable any more once its lease is withdrawn.
 pub(crate) const WITHDRAWAL_ENDS_DURABILITY: u32 = 10;
 
+/// The version since which shares have policies, settings change atomically, and the console has tokens.
+pub const ADMINISTRATION: u32 = 10;
+
+/// The version since which the open of a stream waits for a rename that replaces its file.
+pub(crate) const STREAM_AWAITS_REPLACEMENT: u32 = 10;
+
+/// The version since which the rename of a directory waits for a create beneath it whose session has ended.
+pub(crate) const RENAME_AWAITS_ABANDONED_CREATES: u32 = 10;
+
 /// The version since which Kerberos keys of users are kept.
 pub(crate) const KERBEROS_KEYS: u32 = 6;
 
@@ -90,6 +101,11 @@ impl Command {
             Command::BeginRename { moves_own_opens: true, .. } => RENAME_MOVES_OWN_OPENS,
             Command::BeginRename { hidden_location: Some(_), .. }
             | Command::BeginRename { link: true, .. } => PER_NAME_DELETION,
+            Command::PutShare { settings, .. } | Command::ImportShare { settings, .. }
+                if settings.policy != SharePolicy::default() =>
+            {
+                ADMINISTRATION
+            }
             Command::PutShare { settings, .. } | Command::ImportShare { settings, .. }
                 if settings.has_host_settings() =>
             {
@@ -120,6 +136,9 @@ impl Command {
             Command::RecordAuthenticator { .. } => REPLAY_CACHE,
             Command::BreakDirectoryLeases { .. } => HOST_ACCESS,
             Command::SetDomain { .. } => DOMAIN,
+            Command::ChangeSettings { .. }
+            | Command::AddConsoleToken { .. }
+            | Command::RemoveConsoleToken { .. } => ADMINISTRATION,
             Command::Delegate { .. } | Command::RecordFiles { .. } | Command::WatchTree { .. } => {
                 DELEGATION
             }

@@ -2,42 +2,10 @@
 
 mod common;
 
-use holdfast_machine::command::{
-    Command, DirectoryLeases, FenceProof, NodeIdentity, ShareSettings,
-};
+use common::replica::TestReplica;
+use holdfast_machine::command::{Command, DirectoryLeases, ShareSettings};
 use holdfast_machine::outcome::{CommandRefusal, Outcome};
-use holdfast_machine::state::ClusterState;
 use holdfast_machine::version::HOST_ACCESS;
-use holdfast_proto::types::NodeId;
-
-use common::{apply_as, bootstrap, through_snapshot};
-
-const NODE: NodeId = NodeId(1);
-
-#[derive(Default)]
-struct TestReplica {
-    state: ClusterState,
-    index: u64,
-}
-
-impl TestReplica {
-    fn at_version(version: u32) -> TestReplica {
-        let mut replica = TestReplica::default();
-        replica.apply(bootstrap());
-        let identity = NodeIdentity { machine_version: version, ..NodeIdentity::default() };
-        replica.apply(Command::JoinNode { node: NODE, identity, proof: FenceProof::Rejoined });
-        assert_eq!(replica.apply(Command::ActivateVersion { version }), Outcome::Done);
-        replica
-    }
-
-    /// Applies the decoded entry, and continues with the state that a snapshot restores.
-    fn apply(&mut self, command: Command) -> Outcome {
-        self.index += 1;
-        let outcome = apply_as(&mut self.state, self.index, NODE.0, command);
-        self.state = through_snapshot(&self.state);
-        outcome
-    }
-}
 
 fn share() -> ShareSettings {
     ShareSettings { name: "inbox".to_owned(), ..ShareSettings::default() }

@@ -3,11 +3,14 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use holdfast_cluster::command::ShareSettings;
 use holdfast_cluster::outcome::CommandRefusal;
 use holdfast_cluster::state::ShareRecord;
 use holdfast_node::Node;
 use holdfast_node::access::{self, AccessRule, AccessToken, SHARE_READ, granted_by_share};
 use holdfast_node::auth::{DomainUser, UnixIds, groups_of_user, sid_of_user};
+use holdfast_node::session::{security_descriptor, volume_for_share};
+use holdfast_node::{home_directories, recycle_bin, wildcard};
 use holdfast_proto::types::security_descriptor::{AceBody, SecurityDescriptor};
 use holdfast_proto::types::{AccessMask, Sid};
 use holdfast_vfs::unix_rights::{UnixRights, share_root_descriptor};
@@ -68,9 +71,16 @@ pub(super) async fn explain(
     let record = state
         .share_by_name(share)
         .ok_or_else(|| refusal_status(CommandRefusal::NotFound, &format!("share \"{share}\"")))?;
-    let file = read_file_security(node, record, relative_path, token).await?;
+    let mut settings = record.settings.clone();
+    if settings.policy.home_directories {
+        let home = home_directories::directory_name(&user.name)
+            .map_err(|error| Status::invalid_argument(error.to_string()))?;
+        settings.path = format!("{}/{home}", settings.path.trim_matches('/'));
+    }
+    let file = read_file_security(node, &settings, relative_path, token).await?;
     let answer = |(right, mask): (&str, AccessMask)| {
         let decision = share_denial(record, &resolver, token, mask)
+            .or_else(|| name_denial(&settings, relative_path, token))
             .map_or_else(|| decide_by_file(&file, &resolver, token, mask), Ok)?;
         Ok::<_, Status>(pb::WhyAnswer {
             right: right.to_owned(),
@@ -115,14 +125,14 @@ async fn unix_sids(node: &Node, user: &str) -> Result<Vec<Sid>, Status> {
 
 async fn read_file_security(
     node: &Node,
-    share: &ShareRecord,
+    settings: &ShareSettings,
     relative_path: &str,
     token: AccessToken<'_>,
 ) -> Result<FileSecurityInfo, Status> {
-    let settings = &share.settings;
     let volume = node.volume(settings.volume).ok_or_else(|| {
         Status::failed_precondition("this node does not serve the volume of the share")
     })?;
+    let volume = volume_for_share(volume, settings);
     let to_status = |error: VfsError| match error {
         VfsError::PathNotFound | VfsError::NotFound | VfsError::NotADirectory => Status::not_found(
             format!("there is no \"{relative_path}\" in the share \"{}\"", settings.name),
@@ -155,8 +165,9 @@ async fn read_file_security(
     let security = match security {
         Some(security) => security,
         None => {
-            let leaf =
-                share_root_descriptor(opened.security_descriptor().await.map_err(to_status)?);
+            let leaf = share_root_descriptor(
+                security_descriptor(settings, &*opened).await.map_err(to_status)?,
+            );
             PathSecurity { leaf, ..PathSecurity::default() }
         }
     };
@@ -312,6 +323,25 @@ fn decide_by_mode(
         }
     };
     decision("mode", format!("the mode {mode:04o} {verb} it to {class}"))
+}
+
+/// The denial of a path by its names alone.
+fn name_denial(
+    share: &ShareSettings,
+    path: &str,
+    token: AccessToken<'_>,
+) -> Option<AccessDecision> {
+    let reason = match path
+        .split('/')
+        .find(|name| wildcard::matches_any(&share.policy.forbidden_names, name))
+    {
+        Some(name) => format!("the share forbids the name \"{name}\""),
+        None if !recycle_bin::is_reachable(path.split('/'), token) => {
+            "another user has deleted it".to_owned()
+        }
+        None => return None,
+    };
+    Some(AccessDecision { allowed: false, rule: "name", entry: 0, reason })
 }
 
 #[cfg(test)]

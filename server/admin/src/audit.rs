@@ -9,7 +9,7 @@ use holdfast_host::audit::AuditKind;
 use tonic::Status;
 
 use super::pb;
-pub use action::{ActionOutcome, AdminAction};
+pub use action::{ActionOutcome, AdminAction, access_name};
 pub use actor::AuditActor;
 pub(super) use actor::PeerCredentialsService;
 
@@ -87,6 +87,8 @@ fn event_and_detail(command: &Command) -> (&'static str, String) {
         Command::AddAddress { address } => ("add address", address.to_string()),
         Command::RemoveAddress { address } => ("remove address", address.to_string()),
         Command::MoveAddress { address, .. } => ("move address", address.to_string()),
+        Command::AddConsoleToken { token } => ("add console token", token.name.clone()),
+        Command::RemoveConsoleToken { name } => ("remove console token", name.clone()),
         _ => ("change cluster", String::new()),
     }
 }

@@ -398,14 +398,72 @@ impl AdminClient {
     ) -> Result<Vec<pb::ImportStep>, AdminError> {
         let request = pb::ImportSettingsRequest { list_problems: true, ..request };
         let reply = self.stub.import_settings(request).await?.into_inner();
-        match &reply.problems[..] {
-            [] => Ok(reply.steps),
-            [problem] => Err(AdminError::Refused(problem.clone())),
-            problems => Err(AdminError::Refused(format!(
-                "nothing was changed:\n  {}",
-                problems.join("\n  ")
-            ))),
-        }
+        steps_or_problems(reply)
+    }
+
+    /// Compares a settings file with the cluster, and carries out the steps that the request confirms.
+    pub async fn apply_settings(
+        &mut self,
+        request: pb::ApplySettingsRequest,
+    ) -> Result<Vec<pb::ImportStep>, AdminError> {
+        steps_or_problems(self.stub.apply_settings(request).await?.into_inner())
+    }
+
+    /// The settings as a file for version control.
+    pub async fn export_settings_without_secrets(&mut self) -> Result<String, AdminError> {
+        let reply = self
+            .stub
+            .export_settings_without_secrets(pb::ExportSettingsRequest {})
+            .await?
+            .into_inner();
+        self.record_staleness(reply.as_of_micros);
+        Ok(reply.text)
+    }
+
+    /// Whether the storage enforces the size limit of a share.
+    pub async fn share_quota(&mut self, share: String) -> Result<pb::ShareQuotaReply, AdminError> {
+        Ok(self.stub.share_quota(pb::ShareAccessRequest { share }).await?.into_inner())
+    }
+
+    /// The access control list of `SHARE/PATH`, after an optional change.
+    pub async fn edit_acl(
+        &mut self,
+        path: String,
+        change: Option<pb::AclChange>,
+    ) -> Result<pb::FileAcl, AdminError> {
+        Ok(self.stub.edit_acl(pb::EditAclRequest { path, change }).await?.into_inner())
+    }
+
+    /// Lets the next entries of a directory inherit its access control list.
+    pub async fn propagate_acl(
+        &mut self,
+        request: pb::PropagateAclRequest,
+    ) -> Result<pb::PropagateAclReply, AdminError> {
+        Ok(self.stub.propagate_acl(request).await?.into_inner())
+    }
+
+    /// Returns the secret of the new token.
+    pub async fn add_console_token(
+        &mut self,
+        token: pb::ConsoleToken,
+    ) -> Result<String, AdminError> {
+        Ok(self.stub.add_console_token(token).await?.into_inner().secret)
+    }
+
+    /// The tokens for the console, without their secrets.
+    pub async fn list_console_tokens(&mut self) -> Result<Vec<pb::ConsoleToken>, AdminError> {
+        Ok(self
+            .stub
+            .list_console_tokens(pb::ListConsoleTokensRequest {})
+            .await?
+            .into_inner()
+            .tokens)
+    }
+
+    /// Revokes a token on all nodes.
+    pub async fn remove_console_token(&mut self, name: String) -> Result<(), AdminError> {
+        self.stub.remove_console_token(pb::ConsoleToken { name, read_only: false }).await?;
+        Ok(())
     }
 
     /// Records a reply's staleness, and calls the handler for the first of consecutive stale
@@ -508,6 +566,16 @@ fn connection_error(
             AdminError::PermissionDenied { data_directory: path, owner: data_directory.owner() }
         }
         _ => AdminError::NodeUnreachable { data_directory: path, reason: cause.to_string() },
+    }
+}
+
+fn steps_or_problems(reply: pb::ImportSettingsReply) -> Result<Vec<pb::ImportStep>, AdminError> {
+    match &reply.problems[..] {
+        [] => Ok(reply.steps),
+        [problem] => Err(AdminError::Refused(problem.clone())),
+        problems => {
+            Err(AdminError::Refused(format!("nothing was changed:\n  {}", problems.join("\n  "))))
+        }
     }
 }
 

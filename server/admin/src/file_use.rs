@@ -88,7 +88,7 @@ fn list_waiters(
     waits.map(waiter).collect()
 }
 
-fn describe_request((users, addresses): ClientLookup<'_>, command: &Command) -> String {
+pub(super) fn describe_request((users, addresses): ClientLookup<'_>, command: &Command) -> String {
     match command {
         Command::OpenFile { terms, .. } | Command::BeginCreate { terms, .. } => {
             let user = users.get(&terms.owner).copied().unwrap_or("somebody");

@@ -5,33 +5,41 @@
 //! Changes are log entries, so any node accepts them.
 
 mod access_explanation;
+mod acl;
 mod addresses;
 mod audit;
 mod client;
+pub mod console;
 mod doctor;
 mod domain;
 mod faults;
 mod file_use;
 mod files;
+mod http;
 mod members;
 pub mod monitoring;
 mod names;
 mod nodes;
+pub mod policy_values;
 mod refusals;
 mod service;
 mod sessions;
 mod settings;
 mod share_access;
+
+mod size_limit;
 mod socket;
 mod state_view;
 mod status;
 mod users;
 mod volumes;
 
-pub use audit::{ActionOutcome, AdminAction, AuditActor};
+pub use audit::{ActionOutcome, AdminAction, AuditActor, access_name};
 pub use client::{AdminClient, AdminError};
 pub use doctor::finding_from_proto as finding_from_wire;
-pub use names::{InvalidName, check_share_name, check_stored_user_name, check_user_name};
+pub use names::{
+    InvalidName, check_group_name, check_share_name, check_stored_user_name, check_user_name,
+};
 pub use service::{AdminService, AdoptError, JoinedNode, NodeView, VolumesView};
 pub use socket::{AdminSocket, ServeError, serve};
 pub use state_view::{PreJoinState, format_age, format_timestamp};

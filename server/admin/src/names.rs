@@ -41,6 +41,12 @@ pub fn check_share_name(name: &str) -> Result<(), InvalidName> {
     check_visible("a share's name", name)
 }
 
+/// Checks the name of a token for the console, which stands for a user in the audit log.
+pub fn check_token_name(name: &str) -> Result<(), InvalidName> {
+    check_syntax("a token's name", name, USER_NAME_MAX, FORBIDDEN_IN_ACCOUNTS)?;
+    check_visible("a token's name", name)
+}
+
 /// Checks the name of a user that exists or was exported. Older versions accepted invisible
 /// characters.
 pub fn check_stored_user_name(name: &str) -> Result<(), InvalidName> {

@@ -1,8 +1,9 @@
 //! The admin service: validates requests, submits commands to the cluster, and reports the outcome.
 
 mod auditing;
-mod import;
+mod settings_files;
 mod share_settings;
+mod shares;
 mod views;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,7 +11,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
 use async_trait::async_trait;
-use holdfast_cluster::command::{Command, ShareSettings};
+use holdfast_cluster::command::Command;
 use holdfast_cluster::handle::Cluster;
 use holdfast_cluster::outcome::{CommandRefusal, Outcome};
 use holdfast_host::fence::FenceHistory;
@@ -20,30 +21,27 @@ use holdfast_node::metrics::MetricsSnapshot;
 use holdfast_node::open_files::SuspectedHolderPolicy;
 use holdfast_node::{Node, open_files};
 use holdfast_proto::types::{NodeId, VolumeId};
-use holdfast_vfs::VolumePath;
 use parking_lot::Mutex;
 use tonic::{Code, Request, Response, Status};
 
-use self::share_settings::{share_from_proto, share_to_proto};
+pub(crate) use self::settings_files::run_blocking;
+use self::share_settings::share_to_proto;
 pub use self::views::{AdoptError, NodeView, VolumesView};
 use super::audit::AdminAction;
 use super::monitoring::LogLatencies;
-use super::names::{check_group_name, check_share_name, check_stored_share_name};
+use super::names::check_group_name;
 use super::pb::admin_server::Admin;
 use super::refusals::{refusal_status, share_removal_status, submit_error_status};
-use super::settings::SettingsFile;
 use super::status::{
     build_status, refresh_local_volume_troubles, status_before_join, unreachable_to_proto,
 };
+use super::{acl, console, size_limit};
 use super::{
     addresses, audit, doctor, domain, faults, file_use, files, members, nodes, pb, sessions,
-    share_access, users, volumes,
+    share_access, users,
 };
 use crate::access_explanation;
 use crate::state_view::{self, PreJoinState, StateView};
-
-/// How long the persistent opens of a share may wait for their clients.
-const CA_TIMEOUT_MILLIS: std::ops::RangeInclusive<u64> = 1_000..=300_000;
 
 /// What the service needs of a node that has joined its cluster.
 pub struct JoinedNode {
@@ -97,6 +95,14 @@ impl AdminService {
         }
     }
 
+    /// The state that this node has now, which may lag. None before it has read its log.
+    pub(super) fn local_state(&self) -> Option<Arc<holdfast_cluster::state::ClusterState>> {
+        match self.joined.get() {
+            Some(joined) => Some(joined.cluster.state()),
+            None => self.pre_join.view.state().map(|(state, _)| state),
+        }
+    }
+
     /// Reads the replicated state, also without a quorum.
     async fn read_state(&self) -> Result<StateView, Status> {
         match self.joined.get() {
@@ -129,7 +135,7 @@ impl AdminService {
         self.joined.get().map(counts).unwrap_or_default()
     }
 
-    fn joined(&self) -> Result<&JoinedNode, Status> {
+    pub(super) fn joined(&self) -> Result<&JoinedNode, Status> {
         self.joined.get().ok_or_else(|| {
             Status::unavailable(
                 "this node has not joined the cluster yet; `holdfast status` says what it waits for",
@@ -155,58 +161,27 @@ impl AdminService {
         let JoinedNode { cluster, node, .. } = self.joined()?;
         let action = AdminAction::for_command(node, &command);
         let submitted = async {
-            match cluster.submit(command).await {
+            match cluster.submit(command.clone()).await {
                 Ok(Outcome::Done) => Ok(Response::new(pb::Done {})),
                 Ok(Outcome::Refused(refusal)) => Err(explain_refusal(refusal)),
                 Ok(other) => Err(Status::internal(format!("unexpected outcome {other:?}"))),
                 Err(error) => Err(submit_error_status(error)),
             }
         };
-        self.audited(action, submitted).await
+        self.audited(
+            action,
+            size_limit::with_quotas(node, std::slice::from_ref(&command), submitted),
+        )
+        .await
     }
 
     /// Waits until the replica has applied everything that was acknowledged before.
-    async fn catch_up(&self) -> Result<(), Status> {
+    pub(super) async fn catch_up(&self) -> Result<(), Status> {
         self.cluster()?.read_index().await.map_err(submit_error_status)
     }
 
     async fn ensure_exists(&self, exists: bool, subject: &str) -> Result<(), Status> {
         if exists { Ok(()) } else { Err(refusal_status(CommandRefusal::NotFound, subject)) }
-    }
-
-    fn validate_share(&self, share: pb::Share) -> Result<ShareSettings, Status> {
-        check_stored_share_name(&share.name)?;
-        let volume = VolumeId(share.volume);
-        if self.volumes.is_empty() {
-            return Err(Status::failed_precondition(
-                "this node is an arbiter and has no volumes, so it cannot tell whether the directory is there: ask \
-                 another one",
-            ));
-        }
-        if !self.volumes.contains(&volume) {
-            let known: Vec<String> = self.volumes.iter().map(|id| id.0.to_string()).collect();
-            return Err(Status::invalid_argument(format!(
-                "there is no volume {}; the configuration of this node has {}",
-                volume.0,
-                known.join(", ")
-            )));
-        }
-        if !share.path.is_empty() {
-            VolumePath::parse(&share.path).map_err(|error| {
-                Status::invalid_argument(format!(
-                    "\"{}\" is not a path within a volume: {error}",
-                    share.path
-                ))
-            })?;
-        }
-        if !CA_TIMEOUT_MILLIS.contains(&share.ca_timeout_millis) {
-            return Err(Status::invalid_argument(format!(
-                "persistent opens wait from {} to {} ms",
-                CA_TIMEOUT_MILLIS.start(),
-                CA_TIMEOUT_MILLIS.end()
-            )));
-        }
-        share_from_proto(share)
     }
 }
 
@@ -339,31 +314,7 @@ impl Admin for AdminService {
         &self,
         request: Request<pb::PutShareRequest>,
     ) -> Result<Response<pb::Done>, Status> {
-        let request = request.into_inner();
-        let share = request.share.ok_or_else(|| Status::invalid_argument("no share is named"))?;
-        let settings = self.validate_share(share)?;
-        let subject = format!("share \"{}\"", settings.name);
-        if settings.timed {
-            doctor::ensure_clock_rates_match(&self.joined()?.node).await?;
-        }
-        let replace = request.put == i32::from(pb::Put::Change);
-        if !replace {
-            check_share_name(&settings.name)?;
-        }
-        let mut is_moved = true;
-        if replace {
-            self.catch_up().await?;
-            let state = self.cluster()?.state();
-            let before = state.share_by_name(&settings.name).map(|share| &share.settings);
-            is_moved = before.is_some_and(|before| {
-                (before.volume, &before.path) != (settings.volume, &settings.path)
-            });
-            self.ensure_exists(before.is_some(), &subject).await?;
-        }
-        if is_moved {
-            volumes::ensure_share_directory_exists(&self.joined()?.node, &settings).await?;
-        }
-        self.submit(Command::PutShare { settings, replace }, &subject).await
+        self.add_or_change_share(request.into_inner()).await
     }
 
     async fn remove_share(
@@ -691,17 +642,80 @@ impl Admin for AdminService {
         &self,
         _: Request<pb::ExportSettingsRequest>,
     ) -> Result<Response<pb::ExportSettingsReply>, Status> {
-        let view = self.read_state().await?;
-        let file = SettingsFile::from_state(&view.state, view.applied)
-            .ok_or_else(|| Status::unavailable("the cluster has not begun yet"))?;
-        let action = AdminAction::new("export settings", String::new()).change(file.summary());
-        let text = self
-            .audited(action, async {
-                file.to_text().map_err(|error| Status::internal(error.to_string()))
-            })
-            .await?;
-        let as_of_micros = view.stale_since_micros();
-        Ok(Response::new(pb::ExportSettingsReply { text, as_of_micros }))
+        self.export(true).await.map(Response::new)
+    }
+
+    async fn export_settings_without_secrets(
+        &self,
+        _: Request<pb::ExportSettingsRequest>,
+    ) -> Result<Response<pb::ExportSettingsReply>, Status> {
+        self.export(false).await.map(Response::new)
+    }
+
+    async fn apply_settings(
+        &self,
+        request: Request<pb::ApplySettingsRequest>,
+    ) -> Result<Response<pb::ImportSettingsReply>, Status> {
+        self.apply(request.into_inner()).await.map(Response::new)
+    }
+
+    async fn share_quota(
+        &self,
+        request: Request<pb::ShareAccessRequest>,
+    ) -> Result<Response<pb::ShareQuotaReply>, Status> {
+        self.quota_of(&request.get_ref().share).await.map(Response::new)
+    }
+
+    async fn edit_acl(
+        &self,
+        request: Request<pb::EditAclRequest>,
+    ) -> Result<Response<pb::FileAcl>, Status> {
+        self.catch_up().await?;
+        let node = &self.joined()?.node;
+        let pb::EditAclRequest { path, change } = request.into_inner();
+        if let Some(change) = change {
+            let action =
+                AdminAction::new("change acl", path.clone()).change(acl::describe_change(&change));
+            self.audited(action, acl::change(node, &path, &change)).await?;
+        }
+        acl::show(node, &path).await.map(Response::new)
+    }
+
+    async fn propagate_acl(
+        &self,
+        request: Request<pb::PropagateAclRequest>,
+    ) -> Result<Response<pb::PropagateAclReply>, Status> {
+        let action = AdminAction::new("propagate acl", request.get_ref().path.clone());
+        self.audited(action, acl::propagate(&self.joined()?.node, request.get_ref()))
+            .await
+            .map(Response::new)
+    }
+
+    async fn add_console_token(
+        &self,
+        request: Request<pb::ConsoleToken>,
+    ) -> Result<Response<pb::ConsoleSecret>, Status> {
+        let (token, secret) = console::tokens::generate(request.into_inner())?;
+        let subject = format!("token \"{}\"", token.name);
+        self.submit(Command::AddConsoleToken { token }, &subject).await?;
+        Ok(Response::new(pb::ConsoleSecret { secret }))
+    }
+
+    async fn remove_console_token(
+        &self,
+        request: Request<pb::ConsoleToken>,
+    ) -> Result<Response<pb::Done>, Status> {
+        let name = request.into_inner().name;
+        let subject = format!("token \"{name}\"");
+        self.submit(Command::RemoveConsoleToken { name }, &subject).await
+    }
+
+    async fn list_console_tokens(
+        &self,
+        _: Request<pb::ListConsoleTokensRequest>,
+    ) -> Result<Response<pb::ConsoleTokenList>, Status> {
+        self.catch_up().await?;
+        Ok(Response::new(console::tokens::list(&self.cluster()?.state())))
     }
 
     async fn import_settings(

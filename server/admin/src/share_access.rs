@@ -80,6 +80,17 @@ impl<'a> PrincipalResolver<'a> {
         Ok(user.map_or(sid, |user| cluster_sid(cluster_id, user.rid)))
     }
 
+    /// The SIDs by which the lists of files may name a user or group. New entries get the first, which clients see.
+    pub(super) fn sids_in_acls(&self, name: &str) -> Result<Vec<Sid>, Status> {
+        if let Ok(sid) = name.parse() {
+            return Ok(vec![sid]);
+        }
+        let visible = self
+            .with_context(|facts| principals::by_name(facts, name))
+            .map(|principal| principal.sid);
+        Ok(visible.into_iter().chain([self.resolve_name(name)?]).collect())
+    }
+
     /// The name of a user or group; none if it is unknown.
     pub(super) fn resolve_sid(&self, sid: &Sid) -> Option<String> {
         let cluster_id = self.identity.cluster_id;

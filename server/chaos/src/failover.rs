@@ -11,7 +11,7 @@ use super::fault::Fault;
 use super::timeline::{TimelineEntry, TimelineEvent, outage};
 
 /// The style sheet of the live page and the HTML report.
-pub const STYLE: &str = include_str!("style.css");
+pub const STYLE: &str = holdfast_admin::console::BASE_STYLE;
 
 /// A node's exit later than this after a fault is not attributed to that fault.
 const FAILOVER_DURATION_MAX: Duration = Duration::from_secs(60);

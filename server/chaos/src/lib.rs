@@ -8,6 +8,7 @@ mod fault;
 mod fault_injector;
 mod live;
 mod local_cluster;
+mod mount;
 mod node_control;
 mod placeholders;
 mod plan;
@@ -47,6 +48,8 @@ use holdfast_host::random::HostRandom;
 use scheduled_fault::ScheduledFault;
 use tokio::time::Instant;
 
+use self::mount::KernelMount;
+pub use self::mount::pass_listener;
 use crate::local_cluster::stop_signals::StopSignals;
 use crate::shell::shell_quote;
 use fault::Fault;
@@ -85,6 +88,7 @@ pub const AFTER_HELP: &str = "Exit status:\n  \
     holdfast chaos -- smbclient //{address}/{share} -p {port} -U '{user}%{password}' -c 'put plan.txt'\n  \
     holdfast chaos --faults crash,response-lost --rounds 50 -- ./backup.sh\n  \
     holdfast chaos --faults crash@write:2 --rounds 1 -- ./backup.sh\n  \
+    holdfast chaos --mount --check 'diff -r docs {mount}/docs' -- cp -r docs {mount}\n  \
     holdfast chaos --node-dir /var/lib/holdfast --rounds 5 -- ./backup.sh";
 
 /// Rounds if neither their number nor a time is given.
@@ -111,6 +115,17 @@ pub struct ChaosArguments {
     /// Timeout for the command in each round; 60 seconds unless given
     #[arg(long, value_name = "TIME", value_parser = argument_values::parse_seconds)]
     limit: Option<u64>,
+    /// Mount the share with the Linux kernel's client for each round. The command finds the directory in {mount} and
+    /// HOLDFAST_MOUNT. If this host cannot mount, the command runs in user-mode Linux, where that is installed
+    #[arg(long)]
+    mount: bool,
+    /// Mount options besides vers=3.1.1,hard,persistenthandles, such as nobrl
+    #[arg(long, value_name = "OPTIONS", requires = "mount")]
+    mount_options: Option<String>,
+    /// Shell command that judges the files after each round, instead of their comparison with a round without faults. It
+    /// runs without faults, also if the command has failed: HOLDFAST_RESULT is "success" or "failure"
+    #[arg(long, value_name = "COMMAND")]
+    check: Option<OsString>,
     /// Number of nodes; 3 unless given
     #[arg(long, value_name = "N", conflicts_with_all = ["node_dir", "config"], value_parser = clap::value_parser!(u8).range(1..=NODES_MAX as i64))]
     nodes: Option<u8>,
@@ -138,6 +153,8 @@ pub struct ChaosArguments {
 /// The settings of a run: the command line, completed by the plan and by defaults.
 struct RunSettings {
     command: Vec<OsString>,
+    check: Option<OsString>,
+    mount: Option<Arc<KernelMount>>,
     plan: Option<ChaosPlan>,
     /// Empty: every fault.
     choices: Vec<FaultChoice>,
@@ -166,7 +183,13 @@ impl RunSettings {
         let default_rounds = if time_budget.is_some() { u32::MAX } else { ROUNDS_DEFAULT };
         let last = arguments.rounds.or(planned.rounds).unwrap_or(default_rounds);
         let limit = arguments.limit.map(Duration::from_secs);
+        let mount = arguments
+            .mount
+            .then(|| KernelMount::prepare(arguments.mount_options.as_deref()))
+            .transpose()?;
         Ok(RunSettings {
+            check: arguments.check.clone(),
+            mount: mount.map(Arc::new),
             command: arguments.command.clone(),
             choices: arguments.faults.clone(),
             rounds: arguments.round.map_or(1..=last, |round| round..=round),
@@ -241,7 +264,16 @@ fn repeat_options(settings: &RunSettings, arguments: &ChaosArguments) -> String 
         .map(|node| format!(" --node-dir {}", shell_quote(&node.path().to_string_lossy())));
     let nodes = arguments.nodes.map(|nodes| format!(" --nodes {nodes}"));
     let limit = arguments.limit.map(|limit| format!(" --limit {limit}"));
-    [node_option, nodes, limit].into_iter().flatten().collect()
+    let mount = arguments.mount.then(|| " --mount".to_owned());
+    let mount_options = arguments
+        .mount_options
+        .as_ref()
+        .map(|options| format!(" --mount-options {}", shell_quote(options)));
+    let check = arguments
+        .check
+        .as_ref()
+        .map(|check| format!(" --check {}", shell_quote(&check.to_string_lossy())));
+    [node_option, nodes, limit, mount, mount_options, check].into_iter().flatten().collect()
 }
 
 /// Starts or finds the cluster, runs all rounds, and always cleans up.
@@ -343,14 +375,20 @@ async fn prepare_runner(
     let password = placeholders.password.clone().unwrap_or_default();
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
     let proxy = FaultProxy::start(address, cluster, Arc::clone(timeline), &password).await?;
-    let placeholders = PlaceholderValues {
+    let mut placeholders = PlaceholderValues {
+        mount: None,
         address: proxy.address.ip().to_string(),
         port: proxy.address.port(),
         share: placeholders.share.clone(),
         user: placeholders.user.clone(),
         password,
     };
+    if let Some(mount) = &settings.mount {
+        mount.complete_placeholders(&mut placeholders);
+    }
     Ok(RoundRunner {
+        mount: settings.mount.clone(),
+        check: settings.check.clone(),
         test_cluster: Arc::clone(test_cluster),
         timeline: Arc::clone(timeline),
         proxy,

@@ -12,13 +12,15 @@ pub struct PlaceholderValues {
     pub share: String,
     pub user: String,
     pub password: String,
+    /// The mount point, with `--mount`.
+    pub mount: Option<String>,
 }
 
 /// The names of all values.
-pub const NAMES: [&str; 6] = ["address", "port", "share", "user", "password", "round"];
+pub const NAMES: [&str; 7] = ["address", "port", "share", "user", "password", "round", "mount"];
 
 impl PlaceholderValues {
-    fn values(&self, round: u32) -> [(&'static str, String); 6] {
+    fn values(&self, round: u32) -> Vec<(&'static str, String)> {
         let values = [
             self.address.clone(),
             self.port.to_string(),
@@ -27,8 +29,7 @@ impl PlaceholderValues {
             self.password.clone(),
             round.to_string(),
         ];
-        let mut values = values.into_iter();
-        NAMES.map(|name| (name, values.next().unwrap_or_default()))
+        NAMES.into_iter().zip(values.into_iter().chain(self.mount.clone())).collect()
     }
 
     /// The environment variables of a round.
@@ -91,6 +92,7 @@ mod tests {
 
     fn values() -> PlaceholderValues {
         PlaceholderValues {
+            mount: Some("/mnt".into()),
             address: "127.0.0.1".to_owned(),
             port: 4455,
             share: "demo".to_owned(),

@@ -16,7 +16,7 @@ use tokio::time::timeout;
 use super::process_tree::ProcessTree;
 
 /// Bytes at the end of the output that are kept.
-const OUTPUT_BYTES_MAX: usize = 16 << 10;
+pub const OUTPUT_BYTES_MAX: usize = 16 << 10;
 /// How long the output is read after the command has ended.
 const OUTPUT_DRAIN_TIMEOUT: Duration = Duration::from_millis(10);
 
@@ -26,6 +26,15 @@ pub enum ProgramExit {
     Exited(ExitStatus),
     /// The command did not end within its time limit.
     TimedOut(Duration),
+    /// The kernel or shell around a program on a mount ended before the program did.
+    ClientCrashed,
+}
+
+/// A program with its arguments, added environment variables and time limit.
+pub struct ProgramCall {
+    pub command_line: Vec<OsString>,
+    pub environment: Vec<(String, String)>,
+    pub limit: Duration,
 }
 
 impl ProgramExit {
@@ -41,6 +50,7 @@ impl ProgramExit {
                 (None, Some(signal)) => format!("ended by signal {signal}"),
                 (None, None) => "ended in an unknown way".to_owned(),
             },
+            ProgramExit::ClientCrashed => "the kernel client crashed".to_owned(),
             ProgramExit::TimedOut(limit) => format!("did not end within {} s", limit.as_secs_f64()),
         }
     }
@@ -124,6 +134,14 @@ async fn read_tail(reader: &mut Receiver, output: &mut Vec<u8>) {
             _ => std::future::pending().await,
         }
     }
+}
+
+/// The last lines of a text, indented.
+pub fn indented_tail(text: &str) -> String {
+    const LINES: usize = 12;
+    let lines: Vec<&str> = text.lines().collect();
+    let last = &lines[lines.len().saturating_sub(LINES)..];
+    last.iter().map(|line| format!("    {line}\n")).collect()
 }
 
 #[cfg(test)]

@@ -9,15 +9,19 @@ use std::time::Duration;
 use anyhow::{anyhow, bail};
 use holdfast_cluster::clock::HostClock;
 use holdfast_cluster::ports::Clock;
+use holdfast_proto::Opcode;
 
 use super::placeholders::PlaceholderValues;
 use super::program::{self, ProgramResult};
 use super::proxy::FaultProxy;
 use super::test_cluster::TestCluster;
 use super::timeline::{RoundTimeline, TimelineEntry};
+use crate::mount::KernelMount;
+use crate::program::{ProgramCall, indented_tail};
 use crate::scheduled_fault::ScheduledFault;
 use crate::tree_snapshot::TreeSnapshot;
 use crate::trigger_point::MessageCounts;
+use crate::trigger_point::MessageKind;
 
 /// Rounds without faults. Two, to find out what is the same each time.
 const BASELINE_RUNS: usize = 2;
@@ -72,11 +76,15 @@ pub struct RoundRunner {
     pub command_line: Vec<OsString>,
     /// Timeout for the command in each round.
     pub timeout: Duration,
+    pub mount: Option<Arc<KernelMount>>,
+    /// The shell command that judges the files after each run.
+    pub check: Option<OsString>,
 }
 
 /// A run of the command, before it is judged.
 struct ProgramRun {
     outcome: ProgramResult,
+    check: Option<ProgramResult>,
     messages: MessageCounts,
     untriggered: Vec<ScheduledFault>,
     files: io::Result<TreeSnapshot>,
@@ -93,18 +101,15 @@ impl RoundRunner {
     ) -> anyhow::Result<ProgramRun> {
         self.test_cluster.injector().heal().await?;
         let directory = self.test_cluster.share().reset().await?;
-        let command_line: Vec<OsString> = self
-            .command_line
-            .iter()
-            .map(|word| self.placeholders.substitute(word, number))
-            .collect();
-        let started_at = HostClock.wall();
-        self.timeline.restart();
-        self.proxy.begin_round(faults);
-        let environment = self.placeholders.environment(number);
-        let outcome = program::run(&command_line, environment, self.timeout)
-            .await
-            .map_err(|error| anyhow!("{}: {error}", command_line[0].display()))?;
+        let mut started_at = HostClock.wall();
+        // The mount must reach the node with which every round begins.
+        self.proxy.begin_round(Vec::new());
+        let on_start = || {
+            started_at = HostClock.wall();
+            self.timeline.restart();
+            self.proxy.begin_round(faults);
+        };
+        let outcome = self.execute(self.call(&self.command_line, number), on_start).await?;
         let duration = self.timeline.elapsed();
         let mut events = self.timeline.entries();
         for (at, event) in self.test_cluster.injector().fencings_since(started_at).await {
@@ -114,7 +119,58 @@ impl RoundRunner {
         let (messages, untriggered) = self.proxy.end_round();
         let observations = self.proxy.take_observations();
         let files = TreeSnapshot::read(&directory);
-        Ok(ProgramRun { outcome, messages, untriggered, files, duration, events, observations })
+        let check = self.run_check(number, &outcome).await?;
+        Ok(ProgramRun {
+            outcome,
+            check,
+            messages,
+            untriggered,
+            files,
+            duration,
+            events,
+            observations,
+        })
+    }
+
+    fn call(&self, words: &[OsString], number: u32) -> ProgramCall {
+        ProgramCall {
+            command_line: words
+                .iter()
+                .map(|word| self.placeholders.substitute(word, number))
+                .collect(),
+            environment: self.placeholders.environment(number).collect(),
+            limit: self.timeout,
+        }
+    }
+
+    async fn execute(
+        &self,
+        call: ProgramCall,
+        on_start: impl FnOnce(),
+    ) -> anyhow::Result<ProgramResult> {
+        if let Some(mount) = &self.mount {
+            return mount.run(&call, &self.placeholders, &self.proxy, on_start).await;
+        }
+        on_start();
+        let result =
+            program::run(&call.command_line, call.environment.into_iter(), call.limit).await;
+        result.map_err(|error| anyhow!("{}: {error}", call.command_line[0].display()))
+    }
+
+    /// Runs `--check` on a healthy cluster, without the opens that the program may have left behind.
+    async fn run_check(
+        &self,
+        number: u32,
+        outcome: &ProgramResult,
+    ) -> anyhow::Result<Option<ProgramResult>> {
+        let Some(check) = &self.check else { return Ok(None) };
+        self.test_cluster.injector().heal().await?;
+        self.test_cluster.injector().close_files().await;
+        self.proxy.begin_round(Vec::new());
+        let mut call = self.call(&["sh".into(), "-c".into(), check.clone()], number);
+        let result = if outcome.exit.is_success() { "success" } else { "failure" };
+        call.environment.push(("HOLDFAST_RESULT".to_owned(), result.to_owned()));
+        self.execute(call, || {}).await.map(Some)
     }
 
     /// Runs the command without faults.
@@ -132,6 +188,20 @@ impl RoundRunner {
                     indented_tail(&run.outcome.output)
                 );
             }
+            if let Some(check) = run.check.filter(|check| !check.exit.is_success()) {
+                bail!(
+                    "the check fails without any fault: {}\n{}",
+                    check.exit.describe(),
+                    indented_tail(&check.output)
+                );
+            }
+            if self.mount.is_some()
+                && !run.messages.contains_key(&MessageKind::Request(Opcode::CREATE))
+            {
+                bail!(
+                    "the command has not used the mount. Write {{mount}} where it expects the directory, or read HOLDFAST_MOUNT"
+                );
+            }
             if run.messages.is_empty() {
                 bail!(
                     "the command has sent no request to the cluster. Write {{address}}, {{port}}, \
@@ -139,7 +209,7 @@ impl RoundRunner {
                             HOLDFAST_ADDRESS and so on from its environment"
                 );
             }
-            let files = run.files.ok();
+            let files = run.files.ok().filter(|_| self.check.is_none());
             baseline = Some(match baseline {
                 None => BaselineRun { messages: run.messages, files, duration: run.duration },
                 Some(before) => BaselineRun {
@@ -159,13 +229,33 @@ impl RoundRunner {
         faults: Vec<ScheduledFault>,
         baseline: &BaselineRun,
     ) -> anyhow::Result<RoundResult> {
-        let ProgramRun { outcome, untriggered, files, duration, events, observations, .. } =
-            self.run_program(number, faults.clone()).await?;
+        let ProgramRun {
+            mut outcome,
+            check,
+            untriggered,
+            files,
+            duration,
+            events,
+            observations,
+            ..
+        } = self.run_program(number, faults.clone()).await?;
         let difference = baseline.files.as_ref().and_then(|expected| match &files {
             Ok(found) => found.first_difference(expected),
             Err(error) => Some(format!("the files cannot be read: {error}")),
         });
-        let verdict = judge_round(&outcome, &faults, difference);
+        let verdict = match (judge_round(&outcome, &faults, difference), check) {
+            (_, Some(check)) if !check.exit.is_success() => {
+                outcome.output += &format!("--- output of the check ---\n{}", check.output);
+                RoundVerdict::Failed(match outcome.exit.is_success() {
+                    true => "reports success, but the check fails".to_owned(),
+                    false => format!("{}, and the check fails", outcome.exit.describe()),
+                })
+            }
+            (RoundVerdict::Failed(reason), Some(_)) => {
+                RoundVerdict::Failed(format!("{reason}; the check passes"))
+            }
+            (verdict, _) => verdict,
+        };
         let observations = if verdict.is_failure() { observations } else { Vec::new() };
         Ok(RoundResult {
             number,
@@ -204,14 +294,6 @@ fn common_counts(one: &MessageCounts, other: &MessageCounts) -> MessageCounts {
         Some((*message, count))
     });
     both.collect()
-}
-
-/// The last lines of a text, indented.
-pub fn indented_tail(text: &str) -> String {
-    const LINES: usize = 12;
-    let lines: Vec<&str> = text.lines().collect();
-    let last = &lines[lines.len().saturating_sub(LINES)..];
-    last.iter().map(|line| format!("    {line}\n")).collect()
 }
 
 #[cfg(test)]

@@ -19,6 +19,7 @@ use tracing::{debug, info, warn};
 use crate::active_work::WorkItem;
 use crate::opens::gate::GateError;
 use crate::ports::{SubmitError, Vfs};
+use crate::recycle_bin::{self, RecycleResult};
 use crate::request::RequestFailure;
 use crate::request::submit::submit_until_decided;
 use crate::{Node, locations};
@@ -237,7 +238,7 @@ pub async fn step(node: &Node, duty: &Duty) -> Result<(), VfsError> {
             let vfs = node.volume(file.volume).ok_or(VfsError::NotSupported)?;
             let dir = locations::parent_dir(location)?;
             let target = EntryRef { dir: &dir, name: location.name(), key: *file };
-            match vfs.remove(node.issuer(), target).await {
+            match recycle_or_remove(node, &**vfs, target, duty).await {
                 // The parent directory was removed after an earlier attempt had deleted the file.
                 Err(VfsError::Replaced { expected, .. }) if expected == dir.key => return Ok(()),
                 removed => removed?,
@@ -284,6 +285,28 @@ pub async fn step(node: &Node, duty: &Duty) -> Result<(), VfsError> {
             Ok(())
         }
     }
+}
+
+async fn recycle_or_remove(
+    node: &Node,
+    vfs: &dyn Vfs,
+    target: EntryRef<'_>,
+    duty: &Duty,
+) -> Result<(), VfsError> {
+    if let Some(request) = &duty.recycle {
+        let recycling = recycle_bin::recycle(
+            node,
+            vfs,
+            target,
+            request,
+            duty.id,
+            must_sync_deletion(node, duty),
+        );
+        if Box::pin(recycling).await? == RecycleResult::Moved {
+            return Ok(());
+        }
+    }
+    vfs.remove(node.issuer(), target).await.map(drop)
 }
 
 /// Syncs a directory. One that was removed meanwhile needs no sync.

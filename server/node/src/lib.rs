@@ -12,15 +12,18 @@ pub mod doctor;
 pub mod duties;
 pub mod faults;
 pub mod framing;
+pub mod home_directories;
 pub mod limits;
 pub mod locations;
 pub mod lock_holders;
 pub mod logon;
+mod managed_directories;
 pub mod metrics;
 pub mod open_files;
 pub mod opens;
 pub mod peers;
 pub mod ports;
+pub mod recycle_bin;
 pub mod request;
 pub mod rpc;
 pub mod server_identity;
@@ -31,6 +34,7 @@ pub mod tasks;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 pub mod tunnel_cache;
+pub mod wildcard;
 pub mod witness;
 
 use std::collections::BTreeMap;

@@ -91,6 +91,7 @@ pub async fn run(
     let admin =
         admin_service(config, &joined_slot, &fence_log, waits_to_be_added, &storage, pre_join);
     monitoring::spawn(config.metrics.as_ref(), &admin);
+    holdfast_admin::console::spawn(config.console.as_ref(), &admin);
     let cluster_runtime = Arc::default();
     notifier.start(&admin, &cluster_runtime);
     let admin = holdfast_admin::serve(&resources.data_directory, admin, stop.wait());
@@ -312,8 +313,9 @@ impl JoinedProcess<'_> {
         };
         let stream_collector =
             tokio::spawn(storage.volumes.clone().collect_streams(may_use_storage));
-        // The task runs until the process exits.
+        // These tasks run until the process exits.
         tokio::spawn(storage_monitor::run(node.clone()));
+        tokio::spawn(holdfast_node::recycle_bin::expiry::run(node.clone()));
         let result = tokio::select! {
             biased;
             () = &mut shutdown_requested => Ok(ShutdownReason::Requested),

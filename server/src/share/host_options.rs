@@ -7,7 +7,8 @@ use holdfast_admin::pb;
 use holdfast_cluster::command::DirectoryLeases;
 
 pub(super) const FILE_MODE_HELP: &str = "Mode of new files on the host, in octal, such as 0660. With `default`, \
-    they get what their directory's default ACL gives, and 0600 without one. The rights of SMB clients do not change";
+    they get what their directory's default ACL gives, and 0600 without one. The rights of SMB clients change only \
+    with --strict-permissions";
 pub(super) const DIRECTORY_MODE_HELP: &str = "Mode of new directories on the host, in octal, such as 0770. With \
     `default`, they get what their parent's default ACL gives, and 0700 without one";
 pub(super) const DIRECTORY_LEASES_HELP: &str = "When clients may cache directory listings. auto, the default: on \

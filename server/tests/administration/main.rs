@@ -3,6 +3,7 @@
 #![allow(clippy::disallowed_methods, reason = "it waits for real processes")]
 
 mod adoption;
+mod apply;
 mod audit_log;
 mod input_files;
 mod settings_import;

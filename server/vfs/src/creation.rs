@@ -47,6 +47,8 @@ pub struct CreateParams {
     pub stable: bool,
     /// True if no other node uses the object's directory. This is only a performance hint.
     pub in_own_directory: bool,
+    /// The intent of an object that cannot be staged. A crash may leave the object without this marker.
+    pub marker: Option<IntentMarker>,
 }
 
 impl CreateParams {
@@ -62,6 +64,7 @@ impl CreateParams {
             extended_attributes: Vec::new(),
             stable: false,
             in_own_directory: false,
+            marker: None,
         }
     }
 }

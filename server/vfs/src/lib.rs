@@ -48,6 +48,7 @@ mod issuer;
 mod lock_wait;
 mod name_filter;
 mod path;
+mod quota;
 mod reparse;
 mod search;
 mod snapshot_pattern;
@@ -75,6 +76,7 @@ pub use mount_table::MountReport;
 pub use name_filter::NameFilter;
 pub use name_rules::{NameError, check_name, check_stream_name, is_stream};
 pub use path::{DirRef, FileRef, MAX_DEPTH, VolumePath};
+pub use quota::{DirectoryQuota, QuotaError};
 pub use reparse::symlink_reparse_point;
 pub use search::name_matches;
 pub use snapshot_pattern::{SnapshotPattern, SnapshotPatternError};
@@ -234,6 +236,33 @@ pub trait Vfs: Send + Sync + fmt::Debug {
         false
     }
 
+    /// This volume, with paths that resolve to strict security descriptors. `None` if the storage has no Unix rights.
+    fn with_strict_permissions(
+        &self,
+        _strict: unix_rights::StrictPermissions,
+    ) -> Option<Arc<dyn Vfs>> {
+        None
+    }
+
+    /// The storage's quota for the tree of a directory.
+    async fn quota(
+        &self,
+        _issuer: IoIssuer,
+        _path: &VolumePath,
+    ) -> Result<DirectoryQuota, QuotaError> {
+        Err(QuotaError::Unsupported)
+    }
+
+    /// Sets or removes the limit of [`Vfs::quota`], in bytes.
+    async fn set_quota(
+        &self,
+        _issuer: IoIssuer,
+        _path: &VolumePath,
+        _limit: Option<u64>,
+    ) -> Result<(), QuotaError> {
+        Err(QuotaError::Unsupported)
+    }
+
     /// The directory that a share exports. `share_path` is a path from the root of the volume, in
     /// the storage's spelling.
     async fn share_root(&self, issuer: IoIssuer, share_path: &VolumePath) -> VfsResult<DirRef>;
@@ -346,7 +375,7 @@ pub trait Vfs: Send + Sync + fmt::Debug {
     /// its name. The exception is a directory that no rename can enter, such as a subvolume or one with its own quota:
     /// there the object may be visible earlier, and lack its attributes after a crash.
     ///
-    /// The object gets no intent marker. Use this only for creates that no other node may have to repeat.
+    /// The object has no intent marker unless `params` names one. Use this only for creates that no other node may have to repeat.
     async fn create_exclusive(
         &self,
         issuer: IoIssuer,

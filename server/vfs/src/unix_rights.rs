@@ -9,11 +9,14 @@
 //! other account specially, the file is shared: if all may read it, it belongs to all users of the
 //! share, otherwise to administrators.
 
+mod strict;
+
 use bytes::Bytes;
 use holdfast_proto::types::security_descriptor::{
     Ace, AceBody, AceFlags, Acl, AclField, SecurityControl, SecurityDescriptor,
 };
 use holdfast_proto::types::{AccessMask, Sid};
+pub use strict::StrictPermissions;
 
 /// Permission bits of one class.
 pub const READ: u8 = 4;
@@ -97,7 +100,11 @@ impl UnixRights {
             };
             return descriptor.to_bytes();
         }
-        let dacl = Acl::new(self.aces());
+        self.descriptor_with(self.aces())
+    }
+
+    fn descriptor_with(&self, aces: Vec<Ace>) -> Bytes {
+        let dacl = Acl::new(aces);
         // If the list is too long for a descriptor, only administrators get access.
         let dacl =
             if dacl.encoded_len() > Acl::MAX { Acl::new(self.administrator_aces()) } else { dacl };

@@ -151,6 +151,8 @@ pub struct ModelTolerances {
     pub failures: bool,
     /// A failure may lose writes that were not flushed, on shares that are not continuously available.
     pub volatile_writes: bool,
+    /// The shares have a recycle bin, which must end up with exactly the files that were deleted.
+    pub recycle_bin: bool,
 }
 
 impl ModelTolerances {
@@ -161,6 +163,7 @@ impl ModelTolerances {
             server_is_holdfast: true,
             failures: false,
             volatile_writes: false,
+            recycle_bin: false,
         }
     }
 }

@@ -167,6 +167,16 @@ pub enum HistoryEvent {
     Watching(HistoryClientId, HistoryHandleId),
     /// The server may end the client's session from now on. A client learns only later that its node has failed.
     SessionAtRisk(HistoryClientId),
+    /// The files of the recycle bin at the end of the history, sorted.
+    RecycleBinRead(Vec<RecycledFile>),
     /// The client has lost or left its connection. Each request that it has sent may or may not take effect.
     Disconnected(HistoryClientId),
+}
+
+/// A file in the recycle bin.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct RecycledFile {
+    /// The path that it had, in lower case.
+    pub path: ModelPath,
+    pub blocks: Vec<u8>,
 }

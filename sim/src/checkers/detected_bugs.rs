@@ -139,12 +139,12 @@ pub const DETECTED_BUGS: &[(&str, &[Bug])] = &[
         ],
     ),
     ("progress", &[Bug::FramePerRead, Bug::NewSegmentWithoutVote, Bug::FenceIsPermanent]),
+    ("model", &[Bug::RecycleBinKeepsOneVersion]),
 ];
 
 /// Checkers that report violations only in their unit tests, because every bug that would violate their property
-/// violates another one first. The model checks only runs with histories, for which no planted bug has a recorded
-/// seed.
-pub const UNIT_TESTED_ONLY: &[&str] = &["log time", "fresh ids", "stalls", "slow storage", "model"];
+/// violates another one first.
+pub const UNIT_TESTED_ONLY: &[&str] = &["log time", "fresh ids", "stalls", "slow storage"];
 
 #[cfg(test)]
 mod tests {

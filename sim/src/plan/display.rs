@@ -88,6 +88,8 @@ fn describe_options(options: &PlanOptions) -> Vec<String> {
         (options.renames_in_use, "files are renamed while they are in use"),
         (options.host_caches, "each host has a cache of the storage"),
         (options.remount_delay.is_some(), "a fence ends the mount of its node"),
+        (options.recycle_bin, "the shares have a recycle bin"),
+        (options.home_directories, "each client has a home directory"),
         (
             options.delegation.is_some(),
             "nodes get delegations of directories that no other node uses",

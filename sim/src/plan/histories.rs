@@ -14,6 +14,9 @@ const TIMEOUT_MILLIS: u64 = 3_600_000;
 const CLIENT_HOSTS: u8 = 2;
 /// One in this many seeds has no faults, so that each response is judged exactly.
 const HEALTHY_ONE_IN: u64 = 3;
+/// Coprime to each other and to [`HEALTHY_ONE_IN`], so that all combinations occur.
+const RECYCLE_BIN_ONE_IN: u64 = 4;
+const HOME_DIRECTORIES_ONE_IN: u64 = 5;
 
 impl Plan {
     /// The world and the faults of this plan, with clients that play histories.
@@ -32,6 +35,8 @@ impl Plan {
         self.recovery_timeout = Duration::from_secs(3_600);
         self.slow_storage = self.slow_storage.min(Duration::from_millis(100));
         self.options.roles.clear();
+        self.options.recycle_bin = self.seed % RECYCLE_BIN_ONE_IN == 1;
+        self.options.home_directories = self.seed % HOME_DIRECTORIES_ONE_IN == 1;
         let is_healthy = self.seed.is_multiple_of(HEALTHY_ONE_IN);
         let end = self.fault_phase;
         // The first version of the state machine lacks hard links and the renames that histories use.

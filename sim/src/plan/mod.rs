@@ -212,6 +212,10 @@ impl Plan {
         if planted.is_none_or(|bug| STORAGE_BUGS.contains(&bug)) {
             plan.add_storage_faults();
         }
+        if planted == Some(PlantedBug::RecycleBinKeepsOneVersion) {
+            plan = plan.for_histories();
+            plan.options.recycle_bin = true;
+        }
         plan.faults.sort_by_key(|(at, _)| *at);
         plan
     }

@@ -91,6 +91,12 @@ pub struct PlanOptions {
     /// before it requests the delegation again. Clients open many files without requesting a durable handle.
     #[serde(default, with = "serde_formats::time_or_none")]
     pub delegation: Option<Duration>,
+    /// In a run with histories, the shares have a recycle bin.
+    #[serde(default)]
+    pub recycle_bin: bool,
+    /// In a run with histories, the shares have home directories. Each client is another user, and all use the same paths.
+    #[serde(default)]
+    pub home_directories: bool,
 }
 
 impl PlanOptions {

@@ -52,12 +52,22 @@ async fn play_all(
     let mut tolerances = ModelTolerances {
         failures: !plan.faults.is_empty(),
         volatile_writes: plan.has_host_caches() && !plan.faults.is_empty(),
+        recycle_bin: plan.options.recycle_bin,
         ..ModelTolerances::of_holdfast()
     };
     if plan.options.delegation.is_none() {
         tolerances.deviations.remove(&Deviation::DeletionLostWithNode);
     }
-    let campaign = HistoryCampaign::new(target(plan), tolerances, format!("host{}", host.0));
+    let campaign = if plan.options.home_directories {
+        // Each host has a model of its own, so anything that one user sees of another is a violation.
+        HistoryCampaign::new(
+            TargetServer { user: home_user(host.0.into()), ..target(plan) },
+            tolerances,
+            "home".to_owned(),
+        )
+    } else {
+        HistoryCampaign::new(target(plan), tolerances, format!("host{}", host.0))
+    };
     let topology = campaign.topology(ServerFeatures::ALL);
     // Nodes begin to listen one after the other. Without faults, a refused connection ends the run.
     for node in (0..plan.nodes as usize).filter(|_| plan.faults.is_empty()) {
@@ -127,4 +137,9 @@ fn target(plan: &Plan) -> TargetServer {
             history: Duration::from_secs(100),
         },
     }
+}
+
+/// The user of a host in a run with home directories.
+pub fn home_user(host: u64) -> String {
+    format!("user{host}")
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_cluster::command::SharePolicy;
 use holdfast_cluster::command::{Command, ShareSettings, UserSettings};
 use holdfast_cluster::handle::Cluster;
 use holdfast_cluster::outcome::{CommandRefusal, Outcome};
@@ -15,6 +16,12 @@ use crate::world::SimWorld;
 
 /// Waits until the shares and users exist.
 pub async fn set_up(world: &Arc<SimWorld>) {
+    let plan = &world.plan;
+    let policy = SharePolicy {
+        recycle_days: (plan.histories && plan.options.recycle_bin).then_some(30),
+        home_directories: plan.histories && plan.options.home_directories,
+        ..SharePolicy::default()
+    };
     let share = |volume, is_available| Command::PutShare {
         settings: ShareSettings {
             name: if is_available { share_of(volume) } else { ordinary_share_of(volume) },
@@ -30,6 +37,7 @@ pub async fn set_up(world: &Arc<SimWorld>) {
             follow_links: false,
             record_durable_first: false,
             hide_unreadable: false,
+            policy: policy.clone(),
             ..ShareSettings::default()
         },
         replace: false,
@@ -50,12 +58,17 @@ pub async fn set_up(world: &Arc<SimWorld>) {
     let ordinary =
         world.plan.volumes().filter(|_| needs_ordinary).map(|volume| share(volume, false));
     let shares = world.plan.volumes().map(|volume| share(volume, true)).chain(ordinary);
-    for command in shares.chain([user(USER)]).chain(other_user) {
+    let home_users = (0..=plan.clients)
+        .filter(|_| policy.home_directories)
+        .map(|host| user(&super::histories::home_user(host.into())));
+    for command in shares.chain([user(USER)]).chain(other_user).chain(home_users) {
         loop {
             let raft_node = world.machines.iter().find_map(|machine| machine.raft_node());
             if let Some(raft_node) = raft_node {
                 match raft_node.submit(command.clone()).await {
                     Ok(Outcome::Done | Outcome::Refused(CommandRefusal::Exists)) => break,
+                    // Policies need a version that the leader activates soon after the start.
+                    Ok(Outcome::Refused(CommandRefusal::OldVersion)) => {}
                     Ok(other) => panic!("shares and user are refused: {other:?}"),
                     Err(_) => {}
                 }

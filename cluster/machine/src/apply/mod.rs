@@ -179,6 +179,12 @@ impl<'a> StateTransition<'a> {
             }
             Command::PutShare { settings, replace } => self.put_share(settings, *replace),
             Command::RemoveShare { name } => self.remove_share(name),
+            Command::ChangeSettings { transaction, part, parts, commands, next_rid } => {
+                self.stage_settings(*transaction, *part, commands)?;
+                if part + 1 == *parts { self.commit_settings(*next_rid) } else { Ok(Outcome::Done) }
+            }
+            Command::AddConsoleToken { token } => self.add_console_token(token),
+            Command::RemoveConsoleToken { name } => self.remove_console_token(name),
             Command::PutUser { settings, replace } => self.put_user(settings, *replace),
             Command::RemoveUser { name } => self.remove_user(name),
             Command::ChangeShareAccess { share, entries, removed, allow_everyone } => {

@@ -43,6 +43,9 @@ impl Command {
             | Command::SetAudit { .. }
             | Command::SetEncryption { .. }
             | Command::SetDomain { .. }
+            | Command::ChangeSettings { .. }
+            | Command::AddConsoleToken { .. }
+            | Command::RemoveConsoleToken { .. }
             | Command::JudgeVolume { .. }
             | Command::RecordVolumeGuid { .. }
             | Command::AddAddress { .. }

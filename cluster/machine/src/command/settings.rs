@@ -110,3 +110,12 @@ impl Default for ClusterTimers {
         }
     }
 }
+
+/// Lets its holder use the console of any node.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub struct ConsoleToken {
+    pub name: String,
+    /// The first half of the SHA-256 of the secret.
+    pub digest: [u8; 16],
+    pub read_only: bool,
+}

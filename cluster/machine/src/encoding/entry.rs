@@ -40,6 +40,11 @@ choice!(Command => pb::Command, pb::command::Kind {
     ImportGroup(pb::ImportGroup) { name: bare, sid: msg },
     SetEncryption(pb::SetEncryption) { required: bare, accept_unencrypted: bare },
     SetDomain(pb::SetDomain) { settings: opt },
+    ChangeSettings(pb::ChangeSettings) {
+        transaction: bare, part: bare, parts: bare, commands: many, next_rid: bare
+    },
+    AddConsoleToken(pb::AddConsoleToken) { token: msg },
+    RemoveConsoleToken(pb::RemoveConsoleToken) { name: bare },
     JudgeVolume(pb::JudgeVolume) { volume: bare, unfit: opt },
     RecordCoherence(pb::RecordCoherence) { volume: bare, result: opt },
     ReportVolumes(pb::ReportVolumes) { troubles: many },
@@ -97,6 +102,11 @@ choice!(Command => pb::Command, pb::command::Kind {
     WatchTree(pb::WatchTree) { open: msg },
     RecordSearchPosition(pb::RecordSearchPosition) { open: msg, pattern: bare, last_name: bare },
 });
+
+/// The bytes that a command takes in an entry.
+pub fn command_size(command: &Command) -> usize {
+    command.to_pb().encoded_len()
+}
 
 /// Encodes an entry.
 pub fn encode_entry(entry: &CommandEntry) -> Bytes {

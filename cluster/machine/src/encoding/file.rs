@@ -34,7 +34,7 @@ record!(BreakNotification => pb::BreakNotification {
 record!(BreakTimer => pb::BreakTimer { sent_by: msg, deadline: bare });
 record!(PendingBreak => pb::PendingBreak { notification: msg, timer: opt, next_target: opt, was_exclusive: bare });
 record!(LeaseId => pb::LeaseId { client_guid: bare, key: bare });
-record!(DeletePendingName => pb::DeletePendingName { name: msg, irrevocable: bare });
+record!(DeletePendingName => pb::DeletePendingName { name: msg, irrevocable: bare, recycle: opt });
 record!(ByteLock => pb::ByteLock { open: bare, range: msg });
 
 /// One valid entry of LockSequenceArray: index and number.

@@ -13,7 +13,7 @@ mod snapshot;
 mod terms;
 mod value;
 
-pub use entry::{decode_entry, encode_entry};
+pub use entry::{command_size, decode_entry, encode_entry};
 pub use snapshot::{decode_snapshot, encode_snapshot};
 
 /// The version of entries that this code writes, and the newest that it reads.

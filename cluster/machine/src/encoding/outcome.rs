@@ -5,6 +5,7 @@ use holdfast_proto::pb::snapshot as pb;
 use super::EncodingError;
 use super::record::{choice, record};
 use super::value::ProtobufCodec;
+use crate::outcome::RecycleRequest;
 use crate::outcome::{
     BrokenLease, CommandRefusal, Duty, DutyKind, GrantBarrier, LeaseGrant, OpenGrant, Outcome,
 };
@@ -20,7 +21,8 @@ record!(OpenGrant => pb::OpenGrant {
     oplock: bare, channel_sequence: bare, reattached: bare, barrier: msg, search: opt,
     position: bare, mode: bare
 });
-record!(Duty => pb::Duty { id: bare, share: bare, kind: msg });
+record!(Duty => pb::Duty { id: bare, share: bare, kind: msg, recycle: opt });
+record!(RecycleRequest => pb::RecycleRequest { deleted_by: msg, share: bare, root: bare });
 choice!(DutyKind => pb::DutyKind, pb::duty_kind::Kind {
     Delete(pb::duty_kind::Delete) { file: msg, location: msg, directory: bare },
     Rename(pb::duty_kind::Rename) {

@@ -2,7 +2,8 @@
 //! field or variant that is not declared does not compile.
 
 /// Declares the message of a struct. `bare` is a scalar, `msg` a message that must be there. `opt` is either of them
-/// that may be absent, `many` a list, `map` a map as a list of pairs.
+/// that may be absent, `many` a list, `map` a map as a list of pairs. `default` is a message that is left out if it
+/// has its default value, so that entries of older versions keep their encoding.
 macro_rules! record {
     ($type:ty => $pb:path { $($field:ident: $mode:ident),* $(,)? }) => {
         impl ProtobufCodec for $type {
@@ -20,6 +21,7 @@ macro_rules! record {
     };
     (@to bare $field:ident) => { ProtobufCodec::to_pb($field) };
     (@to msg $field:ident) => { Some(ProtobufCodec::to_pb($field)) };
+    (@to default $field:ident) => { (*$field != Default::default()).then(|| ProtobufCodec::to_pb($field)) };
     (@to opt $field:ident) => { $field.as_ref().map(ProtobufCodec::to_pb) };
     (@to many $field:ident) => { $field.iter().map(ProtobufCodec::to_pb).collect() };
     (@to map $field:ident) => {
@@ -29,6 +31,7 @@ macro_rules! record {
     (@from msg $field:ident) => {
         ProtobufCodec::from_pb($field.ok_or(EncodingError::Missing(stringify!($field)))?)?
     };
+    (@from default $field:ident) => { record!(@from opt $field).unwrap_or_default() };
     (@from opt $field:ident) => { $field.map(ProtobufCodec::from_pb).transpose()? };
     (@from map $field:ident) => { crate::encoding::value::decode_map($field)? };
     (@from many $field:ident) => {

@@ -15,6 +15,7 @@ use super::value::ProtobufCodec;
 use super::{EncodingError, SNAPSHOT_FORMAT};
 use crate::command::{IntentId, NodeIncarnation};
 use crate::outcome::Outcome;
+use crate::state::StagedSettings;
 use crate::state::{
     ClusterInfo, ClusterState, CoherenceRecord, Delegation, DutyRecord, GroupRecord, IdCounters,
     IncarnationEnd, Intent, NameKey, NodeRecord, NodeStatus, ReplayCache, SessionRecord,
@@ -25,8 +26,10 @@ use crate::state::{
 record!(ClusterInfo => pb::ClusterInfo {
     cluster_id: bare, server_guid: bare, name: bare, timers: msg, encrypt_data: bare,
     unfit_volumes: many, accept_unencrypted: bare, version: bare, volume_marks: many,
-    domain: opt, audit: bare, access_changed: bare, coherence_records: many, exempt_volumes: many
+    domain: opt, audit: bare, access_changed: bare, coherence_records: many, exempt_volumes: many,
+    console_tokens: many, staged_settings: opt
 });
+record!(StagedSettings => pb::StagedSettings { transaction: bare, parts: bare, commands: many });
 record!(VolumeGuidRecord => pb::VolumeGuidRecord { volume: bare, guid: bare });
 record!(CoherenceRecord => pb::CoherenceRecord { volume: bare, node: bare, passed: bare });
 record!(UnfitVolume => pb::UnfitVolume { volume: bare, reason: bare });

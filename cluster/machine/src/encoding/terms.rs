@@ -12,6 +12,7 @@ use crate::command::{
     OpenDurability, OpenRef, OpenTerms, ShareEntry, ShareSettings, StorageClient, SubmitId,
     UserSettings,
 };
+use crate::command::{ConsoleToken, SharePolicy};
 
 record!(NodeIncarnation => pb::NodeIncarnation { node: bare, number: bare });
 record!(SubmitId => pb::SubmitId { node: bare, incarnation: bare, sequence: bare });
@@ -37,8 +38,14 @@ record!(ShareSettings => pb::ShareSettings {
     name: bare, comment: bare, volume: bare, path: bare, continuously_available: bare,
     encrypt: bare, read_only: bare, ca_timeout_millis: bare, timed: bare,
     accept_unsigned: bare, follow_links: bare, record_durable_first: bare, hide_unreadable: bare,
-    file_mode: opt, directory_mode: opt, directory_leases: bare
+    file_mode: opt, directory_mode: opt, directory_leases: bare, policy: default
 });
+record!(SharePolicy => pb::SharePolicy {
+    size_limit: opt, home_directories: bare, allowed_networks: many, denied_networks: many,
+    recycle_days: opt, recycle_exclude: many, hidden_names: many, forbidden_names: many,
+    unlisted: bare, strict_permissions: bare
+});
+record!(ConsoleToken => pb::ConsoleToken { name: bare, digest: bare, read_only: bare });
 record!(ShareEntry => pb::ShareEntry { sid: msg, access: bare, denied: bare });
 record!(UserSettings => pb::UserSettings {
     name: bare, nt_hash: bare, disabled: bare, sid: opt, groups: many, kerberos_keys: bare

@@ -118,6 +118,16 @@ macro_rules! bytes {
 }
 bytes!(Keytab, KerberosKeys);
 
+impl ProtobufCodec for ipnet::IpNet {
+    type Pb = String;
+    fn to_pb(&self) -> String {
+        self.to_string()
+    }
+    fn from_pb(pb: String) -> Result<Self, EncodingError> {
+        pb.parse().map_err(|_| EncodingError::OutOfRange("a network"))
+    }
+}
+
 impl ProtobufCodec for DirectoryLeases {
     type Pb = u32;
     fn to_pb(&self) -> u32 {

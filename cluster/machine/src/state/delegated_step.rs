@@ -91,6 +91,8 @@ impl FileState {
     pub fn must_be_in_log(&self) -> bool {
         self.directory
             || !self.queued_deletions.is_empty()
+            // The file leaves its directory, and other nodes can then open it.
+            || self.delete_pending_names.iter().any(|name| name.recycle.is_some())
             || self.opens.len() > limits::DELEGATED_FILE_OPENS
             || self.locks.len() > limits::DELEGATED_FILE_LOCKS
             || self.leases().any(|(_, lease)| {

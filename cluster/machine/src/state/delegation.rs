@@ -137,6 +137,15 @@ impl ClusterState {
                 let file = self.file_of_open(open.open)?;
                 self.delegations_in_subtree(file).find(conflicts)
             }
+            Command::ChangeSettings { part, parts, commands, .. }
+                if parts.checked_sub(1) == Some(*part) =>
+            {
+                let staged = self.cluster.as_ref()?.staged_settings.iter().filter(|_| *part > 0);
+                staged
+                    .flat_map(|staged| &staged.commands)
+                    .chain(commands)
+                    .find_map(|command| self.conflicting_delegation(submit_id, command))
+            }
             Command::RemoveShare { name } => {
                 let volume = self.share_by_name(name)?.settings.volume;
                 self.delegations.keys().find(|dir| dir.volume == volume).copied()

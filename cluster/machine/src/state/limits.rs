@@ -59,6 +59,16 @@ pub const IMPORTED_USERS: usize = 8_192;
 pub const CHANGED_MEMBERS: usize = 4_096;
 /// Entries in the access list of a share.
 pub const SHARE_ENTRIES: usize = 256;
+/// Entries in each list of names or networks of a share.
+pub const POLICY_ENTRIES: usize = 256;
+/// Days for which a recycle bin keeps a file.
+pub const RECYCLE_DAYS: u32 = 36_500;
+/// Changes of settings in one transaction. Clients wait while they are carried out.
+pub const SETTINGS_CHANGES: usize = 32_768;
+/// Entries of such a transaction.
+pub const SETTINGS_PARTS: u32 = 128;
+/// Tokens for the console.
+pub const CONSOLE_TOKENS: usize = 64;
 /// Sessions in the whole cluster.
 pub const SESSIONS: usize = 262_144;
 /// Kerberos authenticators that are still valid: those of about 1,700 logons a second.

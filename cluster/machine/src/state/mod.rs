@@ -62,6 +62,7 @@ pub(crate) use partial_fence::ScopedProof;
 pub(crate) use path_quota::excess_path_bytes;
 pub use replay_cache::ReplayCache;
 pub use session::SessionRecord;
+pub(crate) use settings::StagedSettings;
 pub use settings::{
     ClusterInfo, FIRST_RID, GroupRecord, ShareRecord, UnfitVolume, UserRecord, VolumeGuidRecord,
 };

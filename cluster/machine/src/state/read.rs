@@ -543,6 +543,11 @@ impl ClusterState {
         self.indexes.deadlines.get_min().map(|(at, _)| *at)
     }
 
+    /// The relative identifier that the next user or group gets.
+    pub fn next_rid(&self) -> u32 {
+        self.counters.rid
+    }
+
     /// Every deadline, in order.
     pub fn deadlines(&self) -> impl Iterator<Item = (LogTime, DeadlineAction)> {
         self.indexes.deadlines.iter().copied()

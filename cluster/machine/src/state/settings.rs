@@ -4,7 +4,9 @@
 
 use holdfast_proto::types::{Guid, ShareId, Sid, VolumeId};
 
-use crate::command::{ClusterTimers, DomainSettings, ShareEntry, ShareSettings, UserSettings};
+use crate::command::{
+    ClusterTimers, Command, ConsoleToken, DomainSettings, ShareEntry, ShareSettings, UserSettings,
+};
 #[cfg(doc)]
 use crate::state::ClusterState;
 use crate::state::CoherenceRecord;
@@ -36,6 +38,17 @@ pub struct ClusterInfo {
     pub(crate) coherence_records: Vec<CoherenceRecord>,
     /// Volumes that were served before the coherence test was enforced.
     pub(crate) exempt_volumes: Vec<VolumeId>,
+    pub console_tokens: Vec<ConsoleToken>,
+    /// Those of an interrupted transaction stay until the next one begins.
+    pub(crate) staged_settings: Option<StagedSettings>,
+}
+
+/// The parts of a [`Command::ChangeSettings`] that wait for the last one. They have no effect yet.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
+pub(crate) struct StagedSettings {
+    pub transaction: u64,
+    pub parts: u32,
+    pub commands: imbl::Vector<Command>,
 }
 
 /// The GUID in a volume's id file.

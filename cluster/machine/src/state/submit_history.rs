@@ -207,7 +207,9 @@ mod tests {
         let large = |bytes| {
             let location = FileLocation { path: "x".repeat(bytes), ..FileLocation::default() };
             let kind = DutyKind::Delete { file: FileKey::default(), location, directory: false };
-            Outcome::DutyStarted { duty: Duty { id: DutyId(1), share: ShareId(1), kind } }
+            Outcome::DutyStarted {
+                duty: Duty { id: DutyId(1), share: ShareId(1), kind, recycle: None },
+            }
         };
         let forgotten = |history: &SubmitHistory| -> Vec<u64> {
             (0..20).filter(|at| history.look_up(*at) == SubmitLookup::Forgotten).collect()

@@ -2,6 +2,8 @@
 
 #![allow(dead_code, reason = "each test binary uses only some of the helpers")]
 
+pub mod replica;
+
 use holdfast_machine::command::{
     ClusterTimers, Command, FenceProof, NodeIdentity, NodeIncarnation, OpenDurability, OpenTerms,
     SubmitId,

@@ -143,6 +143,9 @@ impl FootprintBuilder<'_> {
             | Command::ImportGroup { .. }
             | Command::SetEncryption { .. }
             | Command::SetDomain { .. }
+            | Command::ChangeSettings { .. }
+            | Command::AddConsoleToken { .. }
+            | Command::RemoveConsoleToken { .. }
             | Command::JudgeVolume { .. }
             | Command::RecordVolumeGuid { .. }
             | Command::RecordCoherence { .. }

@@ -63,7 +63,7 @@ impl AdminAction {
             event: self.event,
             time,
             user: actor.user.clone(),
-            client: String::new(),
+            client: actor.client.clone(),
             share: self.share.clone(),
             path: String::new(),
             detail: self.detail.clone(),
@@ -170,7 +170,12 @@ impl AdminAction {
             Command::SetDomain { settings: None } => action.change(comma_separated(
                 state.domain().map(|domain| format!("leave {}", domain.realm)),
             )),
-            Command::AddAddress { .. } | Command::RemoveAddress { .. } => action,
+            Command::AddConsoleToken { token } => {
+                action.change(format!("read_only = {}", token.read_only))
+            }
+            Command::RemoveConsoleToken { .. }
+            | Command::AddAddress { .. }
+            | Command::RemoveAddress { .. } => action,
             Command::MoveAddress { to, .. } => action.target(format!("node {}", to.0)),
             Command::SpreadAddresses => action.change("spread addresses"),
             // The `Debug` form of a command shows no secrets.
@@ -204,7 +209,8 @@ impl AdminAction {
     }
 }
 
-fn access_name(access: AccessMask) -> String {
+/// `read`, `change` or `full`, or else the mask in hexadecimal.
+pub fn access_name(access: AccessMask) -> String {
     match access {
         SHARE_READ => "read".to_owned(),
         SHARE_CHANGE => "change".to_owned(),

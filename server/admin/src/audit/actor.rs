@@ -19,6 +19,8 @@ const NO_LOGIN_UID: u32 = u32::MAX;
 tokio::task_local! {
     /// The credentials of the client whose request is being handled.
     static PEER_CREDENTIALS: Option<UCred>;
+    /// Set instead for a request of the console.
+    static CONSOLE_ACTOR: AuditActor;
 }
 
 /// A process that administers the cluster. Unknown fields are omitted from the log.
@@ -30,6 +32,8 @@ pub struct AuditActor {
     pub(super) user: String,
     /// The user who logged in, whom `sudo` and `su` do not change.
     pub(super) login_user: String,
+    /// The address of the browser, for the console.
+    pub(super) client: String,
 }
 
 impl AuditActor {
@@ -39,9 +43,25 @@ impl AuditActor {
         AuditActor::from_ids(rustix::process::geteuid().as_raw(), Some(pid)).resolve_names()
     }
 
+    /// Attributes the actions of `request` to a token of the console.
+    pub(crate) async fn in_console<T>(
+        token: &str,
+        client: std::net::IpAddr,
+        request: impl Future<Output = T>,
+    ) -> T {
+        let actor = AuditActor {
+            user: format!("console:{token}"),
+            client: client.to_string(),
+            ..AuditActor::default()
+        };
+        CONSOLE_ACTOR.scope(actor, request).await
+    }
+
     /// The client whose request is being handled.
     pub(crate) async fn for_current_request() -> AuditActor {
-        let Some(peer) = peer_credentials() else { return AuditActor::default() };
+        let Some(peer) = peer_credentials() else {
+            return CONSOLE_ACTOR.try_with(AuditActor::clone).unwrap_or_default();
+        };
         let unnamed = AuditActor::from_ids(peer.uid(), AuditActor::current_request_pid());
         let copy = unnamed.clone();
         let lookup = tokio::task::spawn_blocking(move || copy.resolve_names());
@@ -59,7 +79,7 @@ impl AuditActor {
 
     fn from_ids(uid: u32, pid: Option<i32>) -> AuditActor {
         let login_user = pid.and_then(login_uid).map(|uid| uid.to_string()).unwrap_or_default();
-        AuditActor { uid: Some(uid), pid, user: uid.to_string(), login_user }
+        AuditActor { uid: Some(uid), pid, user: uid.to_string(), login_user, client: String::new() }
     }
 
     /// Replaces user ids by names where the host knows them. This may block.

@@ -24,7 +24,7 @@ pub(super) struct RequestAuditor<'s> {
 /// request is cancelled.
 struct PendingAction<'a> {
     auditor: &'a RequestAuditor<'a>,
-    action: AdminAction,
+    actions: Vec<AdminAction>,
     /// Auditing was on when the action started, so that turning it off is itself recorded.
     was_enabled: bool,
     /// None if the action was refused.
@@ -63,11 +63,7 @@ impl AdminService {
 
     /// True also while the node has no state yet from which to read the setting.
     fn is_auditing_enabled(&self) -> bool {
-        let state = match self.joined.get() {
-            Some(joined) => Some(joined.cluster.state()),
-            None => self.pre_join.view.state().map(|(state, _)| state),
-        };
-        state.is_none_or(|state| AuditKind::Administration.is_enabled(&state))
+        self.local_state().is_none_or(|state| AuditKind::Administration.is_enabled(&state))
     }
 }
 
@@ -78,9 +74,18 @@ impl RequestAuditor<'_> {
         action: AdminAction,
         work: impl Future<Output = Result<T, Status>>,
     ) -> Result<T, Status> {
+        self.run_all(vec![action], work).await
+    }
+
+    /// Like [`RequestAuditor::run`], for actions that succeed or fail together.
+    pub(super) async fn run_all<T>(
+        &self,
+        actions: Vec<AdminAction>,
+        work: impl Future<Output = Result<T, Status>>,
+    ) -> Result<T, Status> {
         let was_enabled = self.service.is_auditing_enabled();
         let outcome = Some(ActionOutcome::Unknown);
-        let mut pending = PendingAction { auditor: self, action, was_enabled, outcome };
+        let mut pending = PendingAction { auditor: self, actions, was_enabled, outcome };
         let result = work.await;
         pending.set_outcome(&result);
         result
@@ -129,7 +134,7 @@ impl Drop for PendingAction<'_> {
         if let Some(outcome) = self.outcome
             && (self.was_enabled || self.auditor.service.is_auditing_enabled())
         {
-            self.auditor.record(&self.action, outcome);
+            self.actions.iter().for_each(|action| self.auditor.record(action, outcome));
         }
     }
 }

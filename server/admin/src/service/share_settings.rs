@@ -1,10 +1,12 @@
 //! Converts the settings of a share between the admin protocol and the state machine.
 
+use holdfast_cluster::command::SharePolicy;
 use holdfast_cluster::command::{DirectoryLeases, ShareSettings};
 use holdfast_proto::types::VolumeId;
 use tonic::Status;
 
 use crate::pb;
+use crate::policy_values::parse_network;
 
 /// The settings that a request names. Name, volume, path and timeout are left to the caller to
 /// check.
@@ -32,6 +34,7 @@ pub(super) fn share_from_proto(share: pb::Share) -> Result<ShareSettings, Status
         file_mode: share.file_mode,
         directory_mode: share.directory_mode,
         directory_leases,
+        policy: policy_from_proto(share.policy.unwrap_or_default())?,
     };
     settings.check_modes().map_err(|error| Status::invalid_argument(error.to_string()))?;
     Ok(settings)
@@ -55,5 +58,42 @@ pub(super) fn share_to_proto(settings: &ShareSettings) -> pb::Share {
         file_mode: settings.file_mode,
         directory_mode: settings.directory_mode,
         directory_leases: settings.directory_leases as u32,
+        policy: Some(policy_to_proto(settings.policy.clone())),
+    }
+}
+
+fn policy_from_proto(policy: pb::SharePolicy) -> Result<SharePolicy, Status> {
+    let networks = |texts: &[String]| {
+        let parsed: Result<Vec<_>, _> = texts.iter().map(|text| parse_network(text)).collect();
+        parsed.map_err(|error| Status::invalid_argument(error.to_string()))
+    };
+    let policy = SharePolicy {
+        allowed_networks: networks(&policy.allowed_networks)?,
+        denied_networks: networks(&policy.denied_networks)?,
+        size_limit: policy.size_limit,
+        home_directories: policy.home_directories,
+        recycle_days: policy.recycle_days,
+        recycle_exclude: policy.recycle_exclude,
+        hidden_names: policy.hidden_names,
+        forbidden_names: policy.forbidden_names,
+        unlisted: policy.unlisted,
+        strict_permissions: policy.strict_permissions,
+    };
+    policy.check().map_err(|error| Status::invalid_argument(error.to_string()))?;
+    Ok(policy)
+}
+
+fn policy_to_proto(policy: SharePolicy) -> pb::SharePolicy {
+    pb::SharePolicy {
+        allowed_networks: policy.allowed_networks.iter().map(ToString::to_string).collect(),
+        denied_networks: policy.denied_networks.iter().map(ToString::to_string).collect(),
+        size_limit: policy.size_limit,
+        home_directories: policy.home_directories,
+        recycle_days: policy.recycle_days,
+        recycle_exclude: policy.recycle_exclude,
+        hidden_names: policy.hidden_names,
+        forbidden_names: policy.forbidden_names,
+        unlisted: policy.unlisted,
+        strict_permissions: policy.strict_permissions,
     }
 }

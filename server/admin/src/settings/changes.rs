@@ -1,10 +1,13 @@
-//! Describes what a command changes in a share, by the keys of the settings file.
+//! Describes what changes, by the keys of the settings file.
+
+use std::collections::BTreeSet;
 
 use holdfast_cluster::command::Command;
 use holdfast_cluster::state::ClusterState;
+use serde::Serialize;
 
-use super::file::ShareSection;
-use super::import::DryRun;
+use super::dry_run::DryRun;
+use super::share_section::ShareSection;
 
 /// The settings of a share that differ after a command, such as `read_only = true`. A new share has
 /// all of them.
@@ -24,4 +27,24 @@ pub fn describe_share_change(state: &ClusterState, name: &str, command: &Command
     let changed = changed.map(|(key, value)| format!("{key} = {value}"));
     let removed = before.keys().filter(|key| !after.contains_key(*key));
     changed.chain(removed.map(|key| format!("no {key}"))).collect::<Vec<_>>().join("; ")
+}
+
+/// A line for each key that differs between two sections. Secrets are named, but not shown.
+pub(super) fn differences<T: Serialize>(before: Option<&T>, after: &T) -> Vec<String> {
+    let table = |section: Option<&T>| {
+        section.and_then(|section| toml::Table::try_from(section).ok()).unwrap_or_default()
+    };
+    let old = table(before);
+    let new = table(Some(after));
+    let keys: BTreeSet<&String> = old.keys().chain(new.keys()).collect();
+    let describe = |key: &String| match (old.get(key), new.get(key)) {
+        (old, new) if old == new => None,
+        _ if matches!(key.as_str(), "password_hash" | "kerberos_keys" | "keytab") => {
+            Some(format!("{key} changes"))
+        }
+        (Some(old), Some(new)) => Some(format!("{key}: {old} -> {new}")),
+        (None, Some(new)) => Some(format!("{key} = {new}")),
+        (_, None) => Some(format!("{key} is removed")),
+    };
+    keys.into_iter().filter_map(describe).collect()
 }

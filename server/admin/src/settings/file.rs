@@ -3,20 +3,19 @@
 //! A test compares the fields of the replicated records with those that the file has, so that none
 //! is forgotten.
 
-use std::fmt::Display;
 use std::net::IpAddr;
-use std::str::FromStr;
 
-use holdfast_cluster::command::{
-    DirectoryLeases, DomainSettings, KerberosKeys, Keytab, NtlmRule, ShareEntry, ShareSettings,
-    UserSettings,
-};
-use holdfast_cluster::state::{ClusterState, GroupRecord, ShareRecord, UserRecord};
+use holdfast_cluster::command::{DomainSettings, KerberosKeys, Keytab, NtlmRule, UserSettings};
+use holdfast_cluster::ports::RandomSource;
+use holdfast_cluster::state::{ClusterState, GroupRecord, UserRecord};
+use holdfast_host::random::HostRandom;
 use holdfast_node::auth::{groups_in_settings, keytab, sid_of_group, sid_of_user};
-use holdfast_proto::types::{AccessMask, Guid, Sid, VolumeId};
-use serde::de::Error as _;
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use holdfast_proto::types::{Guid, Sid};
+use serde::{Deserialize, Serialize};
 
+use super::formats::{hex, hex_bytes, is_default, optional_sid};
+use super::problems::FileLines;
+use super::share_section::{ShareSection, account_names};
 use crate::audit::{self, UnknownAuditKind};
 use crate::users::members_by_group;
 
@@ -40,6 +39,8 @@ pub(super) enum InvalidSection {
     Keytab(#[from] keytab::KeytabError),
     #[error("ntlm = \"{0}\" is no rule")]
     NtlmRule(String),
+    #[error("the file has no keys for it: run `holdfast domain join` first")]
+    NoKeytab,
 }
 
 /// Settings of a cluster, as the file has them.
@@ -48,8 +49,9 @@ pub(super) enum InvalidSection {
 pub struct SettingsFile {
     format: u32,
     /// The version of the program that wrote the file.
+    #[serde(default, skip_serializing_if = "is_default")]
     program: String,
-    cluster: ClusterSection,
+    pub(super) cluster: Option<ClusterSection>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) domain: Option<DomainSection>,
     #[serde(default, rename = "user", skip_serializing_if = "Vec::is_empty")]
@@ -60,16 +62,23 @@ pub struct SettingsFile {
     pub(super) groups: Vec<GroupSection>,
     #[serde(default, rename = "address", skip_serializing_if = "Vec::is_empty")]
     pub(super) addresses: Vec<AddressSection>,
+    #[serde(skip)]
+    pub(super) lines: FileLines,
 }
 
 #[derive(Serialize, Deserialize, PartialEq, Debug)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ClusterSection {
+    #[serde(default)]
     name: String,
+    #[serde(default)]
     id: String,
     /// The last log entry that the settings contain.
+    #[serde(default, skip_serializing_if = "is_default")]
     entry: u64,
+    #[serde(default)]
     pub encryption_required: bool,
+    #[serde(default)]
     pub accept_unencrypted: bool,
     /// Kinds of events in the audit log.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -80,15 +89,17 @@ pub(super) struct ClusterSection {
 #[serde(deny_unknown_fields)]
 pub(super) struct UserSection {
     pub name: String,
-    #[serde(with = "hex")]
-    password_hash: [u8; 16],
-    disabled: bool,
-    #[serde(serialize_with = "serialize_display", deserialize_with = "deserialize_from_str")]
-    pub sid: Sid,
+    #[serde(default, with = "hex", skip_serializing_if = "Option::is_none")]
+    pub password_hash: Option<[u8; 16]>,
+    #[serde(default)]
+    pub disabled: bool,
+    #[serde(default, with = "optional_sid", skip_serializing_if = "Option::is_none")]
+    pub sid: Option<Sid>,
     /// SIDs, as text.
-    groups: Vec<String>,
+    #[serde(default)]
+    pub groups: Vec<String>,
     #[serde(default, with = "hex_bytes", skip_serializing_if = "Vec::is_empty")]
-    kerberos_keys: Vec<u8>,
+    pub kerberos_keys: Vec<u8>,
 }
 
 /// The membership in a domain, with the keys of the cluster's account.
@@ -97,7 +108,7 @@ pub(super) struct UserSection {
 pub(super) struct DomainSection {
     pub realm: String,
     short_name: String,
-    #[serde(with = "hex_bytes")]
+    #[serde(default, with = "hex_bytes", skip_serializing_if = "Vec::is_empty")]
     keytab: Vec<u8>,
     maps_names: bool,
     /// As in `holdfast domain set --ntlm`.
@@ -110,51 +121,10 @@ pub(super) struct DomainSection {
 #[serde(deny_unknown_fields)]
 pub(super) struct GroupSection {
     pub name: String,
-    #[serde(serialize_with = "serialize_display", deserialize_with = "deserialize_from_str")]
-    pub sid: Sid,
+    #[serde(default, with = "optional_sid", skip_serializing_if = "Option::is_none")]
+    pub sid: Option<Sid>,
+    #[serde(default)]
     pub members: Vec<String>,
-}
-
-#[derive(Serialize, Deserialize, PartialEq, Debug)]
-#[serde(deny_unknown_fields)]
-pub(super) struct ShareSection {
-    pub name: String,
-    comment: String,
-    volume: u64,
-    path: String,
-    continuously_available: bool,
-    encrypt: bool,
-    read_only: bool,
-    ca_timeout_millis: u64,
-    timed: bool,
-    accept_unsigned: bool,
-    follow_links: bool,
-    #[serde(default)]
-    hide_unreadable: bool,
-    #[serde(default)]
-    record_durable_first: bool,
-    #[serde(default, with = "octal", skip_serializing_if = "Option::is_none")]
-    file_mode: Option<u32>,
-    #[serde(default, with = "octal", skip_serializing_if = "Option::is_none")]
-    directory_mode: Option<u32>,
-    #[serde(default, with = "lease_rule", skip_serializing_if = "lease_rule::is_default")]
-    directory_leases: DirectoryLeases,
-    /// Kinds of events in the audit log.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    audit: Vec<String>,
-    /// Access list of the share. An empty one admits every user.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    access: Vec<AccessSection>,
-}
-
-/// What a share lets a user or a group do. Imported users keep the SIDs of their old cluster.
-#[derive(Serialize, Deserialize, PartialEq, Debug)]
-#[serde(deny_unknown_fields)]
-struct AccessSection {
-    #[serde(serialize_with = "serialize_display", deserialize_with = "deserialize_from_str")]
-    sid: Sid,
-    rights: u32,
-    denied: bool,
 }
 
 #[derive(Serialize, Deserialize, PartialEq, Debug)]
@@ -170,14 +140,15 @@ impl SettingsFile {
         Some(SettingsFile {
             format: FORMAT_VERSION,
             program: env!("CARGO_PKG_VERSION").to_owned(),
-            cluster: ClusterSection {
+            lines: FileLines::default(),
+            cluster: Some(ClusterSection {
                 name: cluster.name.clone(),
                 id: cluster.cluster_id.to_string(),
                 entry,
                 encryption_required: cluster.encrypt_data,
                 accept_unencrypted: cluster.accept_unencrypted,
                 audit: audit::names_from_mask(cluster.audit),
-            },
+            }),
             domain: state.domain().map(DomainSection::from_settings),
             groups: GroupSection::all_from_state(state, cluster.cluster_id),
             users: state
@@ -212,8 +183,28 @@ impl SettingsFile {
         )
     }
 
-    pub(super) fn cluster(&self) -> &ClusterSection {
-        &self.cluster
+    /// The content of a file for version control, which changes only when the settings do.
+    ///
+    /// # Errors
+    /// The settings cannot be written as TOML.
+    pub fn into_text_without_secrets(
+        mut self,
+        state: &ClusterState,
+    ) -> Result<String, toml::ser::Error> {
+        self.program.clear();
+        self.cluster.iter_mut().for_each(|cluster| cluster.entry = 0);
+        self.domain.iter_mut().for_each(|domain| domain.keytab.clear());
+        for user in &mut self.users {
+            user.password_hash = None;
+            user.kerberos_keys.clear();
+        }
+        let names = account_names(state);
+        self.shares =
+            self.shares.into_iter().map(|share| share.with_named_rights(&names)).collect();
+        let sections = toml::to_string(&self)?;
+        Ok(format!(
+            "# Settings of a Holdfast cluster, for `holdfast apply`.\n\n{sections}\n[{END_SECTION}]\n"
+        ))
     }
 }
 
@@ -225,32 +216,48 @@ impl ClusterSection {
 }
 
 impl UserSection {
-    fn from_record(record: &UserRecord, cluster_id: Guid) -> UserSection {
+    pub fn from_record(record: &UserRecord, cluster_id: Guid) -> UserSection {
         // Access control lists keep the SID that the user has in the old cluster.
         let UserSettings { name, nt_hash, disabled, kerberos_keys, .. } = &record.settings;
         UserSection {
             name: name.clone(),
-            password_hash: *nt_hash,
+            password_hash: Some(*nt_hash),
             disabled: *disabled,
-            sid: sid_of_user(cluster_id, record),
+            sid: Some(sid_of_user(cluster_id, record)),
             groups: groups_in_settings(cluster_id, record).iter().map(Sid::to_string).collect(),
             kerberos_keys: kerberos_keys.0.clone(),
         }
     }
 
+    /// Password and SID stay those of `existing` if the section has none. A new user then gets a password that nobody knows.
     #[allow(clippy::needless_update, reason = "a new field is reported by a test")]
-    pub fn settings(&self) -> Result<UserSettings, InvalidSection> {
+    pub fn settings(
+        &self,
+        existing: Option<&UserSettings>,
+    ) -> Result<UserSettings, InvalidSection> {
+        let nt_hash =
+            self.password_hash.or(existing.map(|user| user.nt_hash)).unwrap_or_else(|| {
+                let mut hash = [0; 16];
+                HostRandom.fill(&mut hash);
+                hash
+            });
+        let kerberos_keys = match existing {
+            Some(user) if user.nt_hash == nt_hash && self.kerberos_keys.is_empty() => {
+                user.kerberos_keys.clone()
+            }
+            _ => KerberosKeys(self.kerberos_keys.clone()),
+        };
         Ok(UserSettings {
             name: self.name.clone(),
-            nt_hash: self.password_hash,
+            nt_hash,
             disabled: self.disabled,
-            sid: Some(self.sid.clone()),
+            sid: self.sid.clone().or_else(|| existing?.sid.clone()),
             groups: self
                 .groups
                 .iter()
                 .map(|text| parse_group_sid(text))
                 .collect::<Result<_, _>>()?,
-            kerberos_keys: KerberosKeys(self.kerberos_keys.clone()),
+            kerberos_keys,
             ..UserSettings::default()
         })
     }
@@ -269,7 +276,7 @@ pub fn ntlm_rule_name(rule: NtlmRule) -> &'static str {
 }
 
 impl DomainSection {
-    fn from_settings(settings: &DomainSettings) -> DomainSection {
+    pub fn from_settings(settings: &DomainSettings) -> DomainSection {
         DomainSection {
             realm: settings.realm.clone(),
             short_name: settings.short_name.clone(),
@@ -281,14 +288,22 @@ impl DomainSection {
     }
 
     #[allow(clippy::needless_update, reason = "a new field is reported by a test")]
-    pub fn settings(&self) -> Result<DomainSettings, InvalidSection> {
+    pub fn settings(
+        &self,
+        existing: Option<&DomainSettings>,
+    ) -> Result<DomainSettings, InvalidSection> {
         let rule = NTLM_RULES.iter().find(|(name, _)| *name == self.ntlm);
 
-        keytab::entries(&self.keytab)?;
+        let keytab = match existing {
+            _ if !self.keytab.is_empty() => Keytab(self.keytab.clone()),
+            Some(domain) if domain.realm == self.realm => domain.keytab.clone(),
+            _ => return Err(InvalidSection::NoKeytab),
+        };
+        keytab::entries(&keytab.0)?;
         Ok(DomainSettings {
             realm: self.realm.clone(),
             short_name: self.short_name.clone(),
-            keytab: Keytab(self.keytab.clone()),
+            keytab,
             maps_names: self.maps_names,
             ntlm: rule.ok_or_else(|| InvalidSection::NtlmRule(self.ntlm.clone()))?.1,
             administrators: self
@@ -308,79 +323,10 @@ impl GroupSection {
         let mut members = members_by_group(state);
         let section = |group: &GroupRecord| GroupSection {
             name: group.name.clone(),
-            sid: sid_of_group(cluster_id, group),
+            sid: Some(sid_of_group(cluster_id, group)),
             members: members.remove(&group.rid).unwrap_or_default(),
         };
         state.groups().map(section).collect()
-    }
-}
-
-impl ShareSection {
-    pub(super) fn from_record(record: &ShareRecord) -> ShareSection {
-        let settings = &record.settings;
-        ShareSection {
-            name: settings.name.clone(),
-            comment: settings.comment.clone(),
-            volume: settings.volume.0,
-            path: settings.path.clone(),
-            continuously_available: settings.continuously_available,
-            encrypt: settings.encrypt,
-            read_only: settings.read_only,
-            ca_timeout_millis: settings.ca_timeout_millis,
-            timed: settings.timed,
-            accept_unsigned: settings.accept_unsigned,
-            follow_links: settings.follow_links,
-            hide_unreadable: settings.hide_unreadable,
-            record_durable_first: settings.record_durable_first,
-            file_mode: settings.file_mode,
-            directory_mode: settings.directory_mode,
-            directory_leases: settings.directory_leases,
-            audit: audit::names_from_mask(record.audit),
-            access: record.access.iter().map(AccessSection::from_entry).collect(),
-        }
-    }
-
-    /// Who may use the share.
-    pub fn access(&self) -> Vec<ShareEntry> {
-        self.access.iter().map(AccessSection::to_entry).collect()
-    }
-
-    /// The kinds of events in the audit log, as a bit mask.
-    pub fn audit(&self) -> Result<u32, UnknownAuditKind> {
-        audit::mask_from_names(&self.audit)
-    }
-
-    #[allow(clippy::needless_update, reason = "a new field is reported by a test")]
-    pub fn settings(&self) -> ShareSettings {
-        ShareSettings {
-            name: self.name.clone(),
-            comment: self.comment.clone(),
-            volume: VolumeId(self.volume),
-            path: self.path.clone(),
-            continuously_available: self.continuously_available,
-            encrypt: self.encrypt,
-            read_only: self.read_only,
-            ca_timeout_millis: self.ca_timeout_millis,
-            timed: self.timed,
-            accept_unsigned: self.accept_unsigned,
-            follow_links: self.follow_links,
-            hide_unreadable: self.hide_unreadable,
-            record_durable_first: self.record_durable_first,
-            file_mode: self.file_mode,
-            directory_mode: self.directory_mode,
-            directory_leases: self.directory_leases,
-            ..ShareSettings::default()
-        }
-    }
-}
-
-impl AccessSection {
-    fn from_entry(entry: &ShareEntry) -> AccessSection {
-        AccessSection { sid: entry.sid.clone(), rights: entry.access.0, denied: entry.denied }
-    }
-
-    fn to_entry(&self) -> ShareEntry {
-        ShareEntry { sid: self.sid.clone(), access: AccessMask(self.rights), denied: self.denied }
     }
 }
 
@@ -391,102 +337,9 @@ fn parse_group_sid(text: &str) -> Result<Sid, InvalidSection> {
     })
 }
 
-fn serialize_display<T: Display, S: Serializer>(
-    value: &T,
-    serializer: S,
-) -> Result<S::Ok, S::Error> {
-    serializer.collect_str(value)
-}
-
-fn deserialize_from_str<'de, T, D>(deserializer: D) -> Result<T, D::Error>
-where
-    T: FromStr<Err: Display>,
-    D: Deserializer<'de>,
-{
-    String::deserialize(deserializer)?.parse().map_err(D::Error::custom)
-}
-
-/// A mode as a string of octal digits. A TOML number would be read as decimal.
-mod octal {
-    use super::*;
-
-    pub fn serialize<S: Serializer>(mode: &Option<u32>, serializer: S) -> Result<S::Ok, S::Error> {
-        mode.map(|mode| format!("{mode:04o}")).serialize(serializer)
-    }
-
-    pub fn deserialize<'de, D: Deserializer<'de>>(
-        deserializer: D,
-    ) -> Result<Option<u32>, D::Error> {
-        let mode = u32::from_str_radix(&String::deserialize(deserializer)?, 8);
-        mode.map(Some).map_err(|_| D::Error::custom("write a mode in octal, such as \"0660\""))
-    }
-}
-
-/// [`DirectoryLeases`] by its name.
-mod lease_rule {
-    use super::*;
-
-    pub fn is_default(rule: &DirectoryLeases) -> bool {
-        *rule == DirectoryLeases::default()
-    }
-
-    pub fn serialize<S: Serializer>(
-        rule: &DirectoryLeases,
-        serializer: S,
-    ) -> Result<S::Ok, S::Error> {
-        serializer.serialize_str(rule.name())
-    }
-
-    pub fn deserialize<'de, D: Deserializer<'de>>(
-        deserializer: D,
-    ) -> Result<DirectoryLeases, D::Error> {
-        DirectoryLeases::from_name(&String::deserialize(deserializer)?)
-            .ok_or_else(|| D::Error::custom("write \"auto\", \"always\" or \"never\""))
-    }
-}
-
-/// Bytes as hexadecimal digits.
-mod hex_bytes {
-    use super::*;
-
-    pub fn serialize<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
-        serializer
-            .serialize_str(&bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>())
-    }
-
-    pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<u8>, D::Error> {
-        let text = String::deserialize(deserializer)?;
-        let byte = |digits: &[u8]| {
-            let digits =
-                std::str::from_utf8(digits).ok().filter(|digits| !digits.starts_with('+'))?;
-            (digits.len() == 2).then(|| u8::from_str_radix(digits, 16).ok())?
-        };
-        let bytes: Option<Vec<u8>> = text.as_bytes().chunks(2).map(byte).collect();
-        bytes.ok_or_else(|| D::Error::custom("keys are written as pairs of hexadecimal digits"))
-    }
-}
-
-/// Bytes of a password's hash as hexadecimal digits.
-mod hex {
-    use super::*;
-
-    pub fn serialize<S: Serializer>(hash: &[u8; 16], serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_str(&format_args!("{:032x}", u128::from_be_bytes(*hash)))
-    }
-
-    pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<[u8; 16], D::Error> {
-        let text = String::deserialize(deserializer)?;
-        let digits = text.len() == 32 && text.bytes().all(|digit| digit.is_ascii_hexdigit());
-        let number = digits.then(|| u128::from_str_radix(&text, 16).ok()).flatten();
-        number
-            .map(u128::to_be_bytes)
-            .ok_or_else(|| D::Error::custom("a password's hash has 32 hexadecimal digits"))
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use holdfast_cluster::command::Command;
+    use holdfast_cluster::command::{Command, DirectoryLeases, ShareSettings};
     use holdfast_cluster::handle::Cluster;
     use holdfast_node::testing::SingleNodeCluster;
 
@@ -517,7 +370,7 @@ mod tests {
         let text = example();
         let read = SettingsFile::parse(&text).unwrap();
         assert_eq!(read.to_text().unwrap(), text);
-        let user = read.users[0].settings().unwrap();
+        let user = read.users[0].settings(None).unwrap();
         assert_eq!((user.name.as_str(), user.nt_hash[15]), ("Jörg \"J\"", 15));
         assert_eq!(user.kerberos_keys.0[63], 63);
         assert!(user.sid.is_some(), "access control lists name this SID");
@@ -590,7 +443,14 @@ mod tests {
                 "ShareSettings",
                 "name comment volume path continuously_available encrypt read_only ca_timeout_millis timed \
                  accept_unsigned follow_links hide_unreadable record_durable_first file_mode directory_mode \
-                 directory_leases",
+                 directory_leases policy",
+                "",
+            ),
+            (
+                "log.proto",
+                "SharePolicy",
+                "size_limit home_directories allowed_networks denied_networks recycle_days recycle_exclude \
+                 hidden_names forbidden_names unlisted strict_permissions",
                 "",
             ),
             ("log.proto", "UserSettings", "name nt_hash disabled sid groups kerberos_keys", ""),
@@ -608,7 +468,7 @@ mod tests {
                 "ClusterInfo",
                 "cluster_id name encrypt_data accept_unencrypted audit domain",
                 "server_guid timers unfit_volumes version volume_marks access_changed coherence_records \
-                 exempt_volumes",
+                 exempt_volumes console_tokens staged_settings",
             ),
             (
                 "snapshot.proto",

@@ -1,13 +1,19 @@
-//! Export and import of everything that administrators set in a cluster: users, shares, addresses
+//! Export, import and apply of everything that administrators set in a cluster: users, shares, addresses
 //! and its own settings.
 
 mod changes;
+mod dry_run;
 mod file;
+mod formats;
 mod import;
 mod parsing;
+mod plan;
 mod problems;
+mod share_section;
+pub(super) mod transaction;
 
 pub(super) use changes::describe_share_change;
 pub(super) use file::{SettingsFile, ntlm_rule_name};
-pub(super) use import::{ImportPlan, execute, submit};
+pub(super) use import::{execute, submit};
+pub(super) use plan::{PlanMode, SettingsPlan};
 pub(super) use problems::SettingsProblems;

@@ -1,5 +1,6 @@
 //! Everything that is wrong with a settings file, collected so that one attempt reports all of it.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 /// The problems of a file, as messages for the administrator.
@@ -44,6 +45,30 @@ impl From<String> for SettingsProblems {
 impl fmt::Display for SettingsProblems {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0.join("\n"))
+    }
+}
+
+/// The line numbers of a section's header and keys.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct SectionLines {
+    pub header: usize,
+    pub keys: Vec<(String, usize)>,
+}
+
+impl SectionLines {
+    /// The line of a key, or that of the header if the section lacks it.
+    pub fn of(&self, key: &str) -> usize {
+        self.keys.iter().find(|(name, _)| name == key).map_or(self.header, |(_, line)| *line)
+    }
+}
+
+/// Where the sections of a file are, by their name and in their order.
+#[derive(Debug, Default, PartialEq)]
+pub struct FileLines(pub BTreeMap<String, Vec<SectionLines>>);
+
+impl FileLines {
+    pub fn section(&self, name: &str, index: usize) -> Option<&SectionLines> {
+        self.0.get(name)?.get(index)
     }
 }
 

@@ -198,6 +198,7 @@ impl ClusterLayout {
             smb_listen: vec![self.address(node)],
             address_interface: None,
             metrics: None,
+            console: None,
             allow_faults: true,
             witness: self.ports.witness.map(|port| WitnessSettings {
                 listen: SocketAddr::from((node_ip(node), port)),

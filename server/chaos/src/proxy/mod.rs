@@ -7,6 +7,7 @@ mod credits;
 mod frames;
 mod observer;
 
+use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -61,7 +62,7 @@ struct RoundState {
 pub struct FaultProxy {
     pub address: SocketAddr,
     shared: Arc<ProxyState>,
-    _acceptor: JoinSet<()>,
+    _acceptor: JoinSet<Infallible>,
 }
 
 impl FaultProxy {
@@ -86,6 +87,11 @@ impl FaultProxy {
         let mut acceptor = JoinSet::new();
         acceptor.spawn(accept(listener, Arc::clone(&shared)));
         Ok(FaultProxy { address, shared, _acceptor: acceptor })
+    }
+
+    /// Also serves the clients of another listener, until the future is dropped.
+    pub async fn serve(&self, listener: TcpListener) -> Infallible {
+        accept(listener, Arc::clone(&self.shared)).await
     }
 
     /// Begins a round with these faults. Connections of earlier rounds are no longer served.
@@ -133,7 +139,7 @@ impl RoundState {
     }
 }
 
-async fn accept(listener: TcpListener, shared: Arc<ProxyState>) {
+async fn accept(listener: TcpListener, shared: Arc<ProxyState>) -> Infallible {
     // Dropped with this task, so that no connection outlives the proxy.
     let mut connections = JoinSet::new();
     loop {

@@ -11,6 +11,7 @@
 //!
 //! All problems of a file are reported at once, each with its line, the setting and a remedy.
 
+mod console;
 mod fence;
 mod metrics;
 mod problem;
@@ -25,6 +26,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+pub use console::{ConsoleCertificate, ConsoleSettings};
 pub use fence::{
     AgentParameters, CephFsFenceSettings, FenceAgent, FenceCommand, FenceMethod, FencePolicy,
     FenceSettings, VolumeFence, WatchdogSettings,
@@ -79,6 +81,8 @@ pub struct NodeConfig {
     pub address_interface: Option<String>,
     /// The metrics endpoint. `None`: there is none.
     pub metrics: Option<MetricsSettings>,
+    /// The web console. `None`: there is none.
+    pub console: Option<ConsoleSettings>,
     /// The witness service. `None`: there is none.
     pub witness: Option<WitnessSettings>,
     /// Administrators may inject faults into this node, to test other programs.
@@ -170,6 +174,7 @@ impl NodeConfig {
         if let Some(interface) = &self.address_interface {
             rest += &format!("\n[addresses]\ninterface = {}\n", quoted(interface));
         }
+        rest += &self.console.as_ref().map(ConsoleSettings::to_toml).unwrap_or_default();
         rest += &self.metrics.as_ref().map(MetricsSettings::to_toml).unwrap_or_default();
         rest += &self.witness.map(WitnessSettings::to_toml).unwrap_or_default();
         if self.allow_faults {
@@ -218,6 +223,7 @@ fn read_config(root: &ConfigSection<'_>, base: &Path) -> Option<NodeConfig> {
     let has_interface = !addresses.is_absent("interface");
     let address_interface = addresses.optional("interface", |value| interface_name(value.text()?));
     addresses.reject_unknown_keys();
+    let console = ConsoleSettings::read(&root.section("console"), base);
     let metrics = MetricsSettings::read(&root.section("metrics"));
     let witness = WitnessSettings::read(&root.section("witness"));
     let testing = root.section("testing");
@@ -246,6 +252,7 @@ fn read_config(root: &ConfigSection<'_>, base: &Path) -> Option<NodeConfig> {
         fence: fence?,
         address_interface,
         metrics: metrics?.into_option(),
+        console: console?.into_option(),
         witness: witness?.into_option(),
         allow_faults,
     };

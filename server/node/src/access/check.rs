@@ -41,7 +41,8 @@ pub fn granted_access(descriptor: &SecurityDescriptor, token: AccessToken<'_>) -
     allowed & AccessMask::FILE_ALL
 }
 
-fn trustee(ace: &Ace) -> Option<&Sid> {
+/// The user or group of an entry. None for entries that Holdfast does not evaluate.
+pub fn trustee(ace: &Ace) -> Option<&Sid> {
     match &ace.body {
         AceBody::Mask { sid, .. } => Some(sid),
         AceBody::Opaque(_) => None,

@@ -21,7 +21,7 @@ use holdfast_proto::types::{AccessMask, Sid};
 use holdfast_proto::wire::DecodeError;
 
 pub use change::{InvalidOwnerError, merge_descriptor, select_descriptor_parts};
-pub use check::granted_access;
+pub use check::{granted_access, trustee};
 pub use explain::{AccessRule, deciding_rule};
 pub use inherit::descriptor_for_new_file;
 pub use share::{SHARE_CHANGE, SHARE_READ, granted_by_share};

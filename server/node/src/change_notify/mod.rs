@@ -224,6 +224,10 @@ impl WatchTable {
     ) -> BTreeMap<(FileKey, OpenRef), Vec<FileNotifyInformation>> {
         let mut notifications: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for event in events::events(change) {
+            // A watch of the whole share must not reveal the names in other users' recycle bins.
+            if crate::recycle_bin::contains(&event.location.path) {
+                continue;
+            }
             let parent = event.location.listing_directory();
             for (dir, name) in events::ancestors_with_paths(&event.location) {
                 let matches_event = |watch: &DirectoryWatch| {

@@ -186,6 +186,11 @@ impl Connection {
         self.closed.is_raised()
     }
 
+    /// None for a connection that does not run over the network.
+    pub fn client_address(&self) -> Option<std::net::IpAddr> {
+        self.path.map(|path| path.client)
+    }
+
     /// Returns once the connection is being closed.
     pub async fn wait_closed(&self) {
         self.closed.wait().await;

@@ -70,7 +70,8 @@ pub fn from_vfs_error(error: &VfsError) -> NtStatus {
         VfsError::LeavesVolume => NtStatus::ACCESS_DENIED,
         VfsError::NotAFile => NtStatus::ACCESS_DENIED,
         VfsError::NoSpace => NtStatus::DISK_FULL,
-        VfsError::QuotaExceeded => NtStatus::QUOTA_EXCEEDED,
+        // STATUS_QUOTA_EXCEEDED is about the memory of a process. NTFS reports a disk quota like this, too.
+        VfsError::QuotaExceeded => NtStatus::DISK_FULL,
         VfsError::ReadOnly => NtStatus::MEDIA_WRITE_PROTECTED,
         VfsError::AccessDenied => NtStatus::ACCESS_DENIED,
         VfsError::TooManyOpenFiles => NtStatus::INSUFFICIENT_RESOURCES,

@@ -81,7 +81,10 @@ fn share_enum(request: &ShareEnumRequest, context: &RpcContext<'_>) -> ShareEnum
         };
     }
     let start = request.resume_handle.unwrap_or(0) as usize;
-    let shares: Vec<_> = shares(context).into_iter().skip(start).collect();
+    let is_listed = |info: &ShareInfo| {
+        context.state.share_by_name(&info.name).is_none_or(|share| !share.settings.policy.unlisted)
+    };
+    let shares: Vec<_> = shares(context).into_iter().filter(is_listed).skip(start).collect();
     ShareEnumResponse {
         level,
         total_entries: u32::try_from(shares.len()).unwrap_or(u32::MAX),

@@ -37,7 +37,9 @@ use logon_state::LogonState;
 use memberships::{GroupMemberships, MembershipHistory};
 pub use pending_renames::{PendingRenameGuard, PendingRenames};
 pub use table::SessionTable;
-pub use tree::{DiskTree, TreeConnect, audit_mask, maximal_access};
+pub use tree::{
+    DiskTree, TreeConnect, audit_mask, maximal_access, security_descriptor, volume_for_share,
+};
 
 use crate::Node;
 use crate::access::AccessToken;

@@ -1,11 +1,15 @@
 //! Tree connects ([MS-SMB2] 3.3.1.9).
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use holdfast_cluster::command::{ShareEntry, ShareSettings};
 use holdfast_cluster::state::{ClusterState, ShareRecord};
 use holdfast_proto::types::{AccessMask, ShareId};
+use holdfast_vfs::unix_rights::StrictPermissions;
 use holdfast_vfs::{DirRef, Vfs};
+use holdfast_vfs::{VfsFile, VfsResult};
 
 use crate::access::{self, AccessToken};
 
@@ -27,8 +31,35 @@ pub struct DiskTree {
     pub audit: u32,
     /// The volume that the share is on.
     pub volume: Arc<dyn Vfs>,
-    /// The share's own directory on the volume.
+    /// The share's own directory on the volume, or the user's home directory.
     pub root: DirRef,
+}
+
+/// The security descriptor that applies to an open file on a share.
+pub async fn security_descriptor(
+    settings: &ShareSettings,
+    file: &dyn VfsFile,
+) -> VfsResult<Option<Bytes>> {
+    if let Some(strict) = strict_permissions(settings)
+        && let Some(rights) = file.unix_rights().await?
+    {
+        return Ok(Some(strict.descriptor(&rights)));
+    }
+    file.security_descriptor().await
+}
+
+/// The view of a volume whose paths resolve to the security descriptors that apply on a share.
+pub fn volume_for_share(volume: &Arc<dyn Vfs>, settings: &ShareSettings) -> Arc<dyn Vfs> {
+    let strict =
+        strict_permissions(settings).and_then(|strict| volume.with_strict_permissions(strict));
+    strict.unwrap_or_else(|| Arc::clone(volume))
+}
+
+fn strict_permissions(settings: &ShareSettings) -> Option<StrictPermissions> {
+    settings
+        .policy
+        .strict_permissions
+        .then_some(StrictPermissions::new(settings.file_mode, settings.directory_mode))
 }
 
 /// All rights that a user can be granted on a share.
@@ -70,6 +101,14 @@ impl TreeConnect {
         match self {
             TreeConnect::Disk(tree) => tree.settings.encrypt,
             TreeConnect::Ipc(_) => false,
+        }
+    }
+
+    /// True if the share may be used from this address.
+    pub fn admits(&self, client: Option<IpAddr>) -> bool {
+        match self {
+            TreeConnect::Disk(tree) => tree.settings.policy.admits(client),
+            TreeConnect::Ipc(_) => true,
         }
     }
 

@@ -157,7 +157,12 @@ pub fn admit(
     if prerequisite >= Prerequisite::Tree {
         let session = sender.session.as_ref().ok_or(NtStatus::USER_SESSION_DELETED)?;
         let found = find_tree(node, session, ids.tree, encrypted, sender.is_signed());
-        tree = Some(found.map_err(refuse)?);
+        let found = found.map_err(refuse)?;
+        // A further channel of the session may come from another network than its TREE_CONNECT.
+        if !found.admits(connection.client_address()) {
+            return Err(NtStatus::ACCESS_DENIED.into());
+        }
+        tree = Some(found);
     }
     let smb3 = negotiated.is_some_and(|negotiated| negotiated.is_smb3());
     let info = request_info(request, sender, smb3);

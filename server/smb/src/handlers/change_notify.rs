@@ -16,6 +16,8 @@ use holdfast_proto::msg::change_notify::{
 };
 use holdfast_proto::types::AccessMask;
 
+use crate::handlers::name_policy;
+
 /// Serves a CHANGE_NOTIFY.
 pub async fn handle(
     ctx: RequestContext,
@@ -62,6 +64,10 @@ async fn record_tree_watch(ctx: &RequestContext, open: &LocalOpen) -> Result<(),
 fn check_open(open: &LocalOpen) -> Result<(), NtStatus> {
     if !open.directory {
         return Err(NtStatus::INVALID_PARAMETER);
+    }
+    // The log does not report the names that a recycle bin gains.
+    if name_policy::is_in_recycle_bin(open) {
+        return Err(NtStatus::NOT_SUPPORTED);
     }
     match open.access.contains(AccessMask::READ_DATA) {
         true => Ok(()),

@@ -18,6 +18,7 @@ use holdfast_vfs::{FileStat, VfsError, VfsResult};
 use tracing::warn;
 
 use crate::handlers::audit;
+use crate::handlers::name_policy;
 
 /// Serves a CLOSE of a file or directory.
 pub async fn handle(
@@ -138,7 +139,7 @@ async fn final_attributes(
     open: &LocalOpen,
 ) -> Result<Option<FileStat>, RequestFailure> {
     match descriptors::stat(&ctx.node, open).await {
-        Ok(stat) => Ok(Some(stat)),
+        Ok(stat) => Ok(Some(name_policy::stat_of_open(&ctx.tree, open, stat))),
         // A fenced node must not respond.
         Err(FileAccessError::Storage(VfsError::Fenced)) => Err(RequestFailure::Fenced),
         Err(FileAccessError::Storage(error)) => {

@@ -25,7 +25,7 @@ pub(super) async fn enumerate(
         return Err(NtStatus::INVALID_PARAMETER.into());
     }
     let location = open.state.lock().location.clone();
-    let share = VolumePath::parse(&ctx.tree.settings.path)?;
+    let share = ctx.tree.root.path.clone();
     let names = path_in_share(&open.root, &location)?;
     let mut versions = Vec::new();
     for snapshot_time in ctx.tree.volume.snapshots(ctx.node.issuer()).await? {

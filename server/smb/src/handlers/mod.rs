@@ -23,6 +23,7 @@ pub mod held_times;
 pub mod ioctl;
 pub mod lock;
 pub mod logoff;
+mod name_policy;
 pub mod negotiate;
 pub mod network_interfaces;
 mod object_id;
@@ -40,7 +41,6 @@ pub mod tree_connect;
 pub mod tree_disconnect;
 mod trim;
 pub mod validate_negotiate;
-pub mod wildcard;
 pub mod write;
 
 /// Refuses an opcode that has no meaning for a named pipe.

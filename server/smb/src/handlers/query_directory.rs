@@ -15,6 +15,7 @@ use holdfast_node::opens::descriptors;
 use holdfast_node::opens::gate::IoKind;
 use holdfast_node::request::{HandlerResponse, HandlerResult, RequestContext, RequestFailure};
 use holdfast_node::session::{LocalOpen, SearchState};
+use holdfast_node::wildcard;
 use holdfast_proto::NtStatus;
 use holdfast_proto::fsctl::ReparseTag;
 use holdfast_proto::info::FileInformationClass;
@@ -31,7 +32,7 @@ use holdfast_vfs::{
 use tokio::time::Instant;
 
 use crate::handlers::create::links;
-use crate::handlers::wildcard;
+use crate::handlers::name_policy;
 
 /// Number of entries that are read from the storage at once, and the number if the client wants
 /// one.
@@ -148,7 +149,7 @@ async fn fill_listing(
     let mut entered_at = Instant::now();
     let mut comparisons = 0;
     // Entries that were read ahead are not kept for the next request: there may be very many opens.
-    let mut ahead = VecDeque::new();
+    let mut ahead: VecDeque<(DirEntry, bool)> = VecDeque::new();
     let batch = match single {
         true => SINGLE_ENTRY_BATCH_SIZE,
         false => (request.output_buffer_length as usize / class.fixed_size()).clamp(1, BATCH_SIZE),
@@ -170,11 +171,7 @@ async fn fill_listing(
             match read_ahead(&*directory, search, batch).await {
                 Ok(entries) if entries.is_empty() => break Ok(()),
                 Ok(entries) => {
-                    let hidden = hidden_flags(ctx, &*directory, &entries).await?;
-                    for (index, entry) in entries.into_iter().enumerate() {
-                        let is_hidden = hidden.as_ref().is_some_and(|hidden| hidden[index]);
-                        ahead.push_back((follow_link(ctx, open, entry).await, is_hidden));
-                    }
+                    ahead = entries_for_client(ctx, open, &*directory, entries).await?;
                     continue;
                 }
                 Err(error) => break Err(error),
@@ -200,15 +197,37 @@ async fn fill_listing(
     filled.map(|()| listing)
 }
 
+/// The entries as the share shows them, each with whether it is left out.
+async fn entries_for_client(
+    ctx: &RequestContext,
+    open: &LocalOpen,
+    directory: &dyn VfsFile,
+    entries: Vec<DirEntry>,
+) -> Result<VecDeque<(DirEntry, bool)>, RequestFailure> {
+    let unreadable = hidden_flags(ctx, open, directory, &entries).await?;
+    let mut shown = VecDeque::with_capacity(entries.len());
+    for (index, entry) in entries.into_iter().enumerate() {
+        let is_left_out = unreadable.as_ref().is_some_and(|flags| flags[index])
+            || name_policy::is_forbidden(&ctx.tree, &entry.name);
+        let mut entry = follow_link(ctx, open, entry).await;
+        entry.stat = name_policy::stat_of_entry(&ctx.tree, &entry.name, entry.stat);
+        shown.push_back((entry, is_left_out));
+    }
+    Ok(shown)
+}
+
 /// Returns for each entry whether the share hides it from the user, who may not read it. None if
 /// the share hides nothing. Administrators see everything, because they may back up everything.
 async fn hidden_flags(
     ctx: &RequestContext,
+    open: &LocalOpen,
     directory: &dyn VfsFile,
     entries: &[DirEntry],
 ) -> Result<Option<Vec<bool>>, RequestFailure> {
     let token = ctx.session.token();
-    if !ctx.tree.settings.hide_unreadable || token.is_administrator() {
+    let hides_unreadable =
+        ctx.tree.settings.hide_unreadable || name_policy::is_in_recycle_bin(open);
+    if !hides_unreadable || token.is_administrator() {
         return Ok(None);
     }
     let is_dots = |entry: &DirEntry| matches!(&*entry.name, "." | "..");

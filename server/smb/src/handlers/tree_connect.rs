@@ -3,13 +3,14 @@
 use std::sync::Arc;
 
 use holdfast_cluster::command::ShareSettings;
-use holdfast_node::Node;
 use holdfast_node::framing::ClientMisuse;
+use holdfast_node::home_directories;
 use holdfast_node::request::nt_status;
 use holdfast_node::request::{
     AssignedId, HandlerResponse, HandlerResult, RequestFailure, SessionContext,
 };
 use holdfast_node::rpc::IPC_SHARE;
+use holdfast_node::session::volume_for_share;
 use holdfast_node::session::{DiskTree, TreeConnect, audit_mask, maximal_access};
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::tree_connect::{ShareCapabilities, ShareFlags, ShareType};
@@ -59,7 +60,7 @@ pub async fn handle(context: SessionContext, request: TreeConnectRequest) -> Han
     {
         return Err(NtStatus::ACCESS_DENIED.into());
     }
-    let (volume, root) = open_root(&context.node, &settings).await?;
+    let (volume, root) = open_root(&context, &settings).await?;
     let tree = context.session.insert_tree(|tree_id| {
         TreeConnect::Disk(Arc::new(DiskTree {
             id: tree_id,
@@ -112,9 +113,10 @@ struct ShareLookup {
 /// leader: an administrator may just have added the share, or the right to it.
 async fn find_share(context: &SessionContext, name: &str) -> Result<ShareLookup, RequestFailure> {
     let session = &context.session;
+    let client = context.connection.client_address();
     let look_up = || {
         let state = context.node.cluster.state();
-        let share = state.share_by_name(name)?;
+        let share = home_directories::share_for(&state, name, &session.user)?;
         Some(ShareLookup {
             id: share.id,
             settings: share.settings.clone(),
@@ -123,7 +125,9 @@ async fn find_share(context: &SessionContext, name: &str) -> Result<ShareLookup,
             audit: audit_mask(&state, share),
         })
     };
-    let may_use = |found: &ShareLookup| found.maximal_access != AccessMask::NONE;
+    let may_use = |found: &ShareLookup| {
+        found.maximal_access != AccessMask::NONE && found.settings.policy.admits(client)
+    };
     if let Some(found) = look_up().filter(may_use) {
         return Ok(found);
     }
@@ -131,7 +135,7 @@ async fn find_share(context: &SessionContext, name: &str) -> Result<ShareLookup,
     let found = look_up().ok_or(NtStatus::BAD_NETWORK_NAME)?;
     if !may_use(&found) {
         info!(session = %session.id, user = %session.user, share = %found.settings.name,
-            "tree connect refused: the share is not open to this user");
+            ?client, "tree connect refused: the share is not open to this user or network");
         audit::record_refused_share(context, &found.settings.name, found.audit);
         return Err(NtStatus::ACCESS_DENIED.into());
     }
@@ -139,9 +143,10 @@ async fn find_share(context: &SessionContext, name: &str) -> Result<ShareLookup,
 }
 
 async fn open_root(
-    node: &Node,
+    context: &SessionContext,
     settings: &ShareSettings,
 ) -> Result<(Arc<dyn Vfs>, DirRef), RequestFailure> {
+    let node = &context.node;
     let Some(volume) = node.volume(settings.volume) else {
         error!(
             share = %settings.name, volume = %settings.volume,
@@ -158,11 +163,17 @@ async fn open_root(
     }
     let path = VolumePath::parse(&settings.path)?;
     let _permit = node.gate.enter_for_lookup().await?;
-    match volume.share_root(node.issuer(), &path).await {
-        Ok(root) => Ok((volume.clone(), root)),
+    let root = match volume.share_root(node.issuer(), &path).await {
+        Ok(root) if settings.policy.home_directories => {
+            Box::pin(home_directories::open(node, &**volume, &root, &context.session)).await
+        }
+        root => root,
+    };
+    match root {
+        Ok(root) => Ok((volume_for_share(volume, settings), root)),
         Err(error @ (VfsError::Unavailable | VfsError::Fenced)) => Err(error.into()),
         Err(error) => {
-            error!(share = %settings.name, %error, "cannot open the share's directory");
+            error!(share = %settings.name, user = %context.session.user, %error, "cannot open the share's directory");
             match nt_status::from_vfs_error(&error) {
                 NtStatus::ACCESS_DENIED => Err(NtStatus::ACCESS_DENIED.into()),
                 _ => Err(NtStatus::BAD_NETWORK_NAME.into()),

@@ -113,14 +113,29 @@ async fn a_lock_that_is_not_effective_yet_can_be_cancelled() {
 }
 
 #[tokio::test]
-async fn a_create_cancelled_during_its_barrier_succeeds_without_a_lease() {
+async fn a_create_cancelled_during_its_barrier_keeps_its_lease() {
+    let (node, _cluster) = node();
+    let (_other, permit) = with_read_in_flight(&node).await;
+    let mut client = WireClient::on_share(&node, "data").await;
+    send_and_cancel(&mut client, leased()).await;
+    let (echo, _) = client.call(holdfast_proto::msg::EchoRequest).await;
+    assert_eq!(echo.command, Opcode::ECHO);
+    drop(permit);
+    let Some((_, Response::Create(created))) = client.receive().await else {
+        panic!("the CREATE fails")
+    };
+    assert!(created.contexts.lease.unwrap().lease_state.contains(LeaseState::READ));
+}
+
+#[tokio::test]
+async fn a_create_whose_barrier_times_out_is_neither_leased_nor_durable() {
     let (node, _cluster) = node();
     let (_other, permit) = with_read_in_flight(&node).await;
     let mut client = WireClient::on_share(&node, "data").await;
     let mut request = leased();
     request.contexts.durable_request = Some(Default::default());
     request.contexts.lease.as_mut().unwrap().lease_state = LeaseState::RH;
-    let (header, response) = cancelled(&mut client, request).await;
+    let (header, response) = client.call(request).await;
     let Response::Create(created) = response else { panic!("{:?}", header.status) };
     let granted = created.contexts.lease.map(|lease| lease.lease_state);
     assert!(granted.is_none_or(|state| state == LeaseState::NONE), "{granted:?}");

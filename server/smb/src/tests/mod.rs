@@ -39,6 +39,7 @@ mod multichannel;
 mod pipelining;
 mod previous_versions;
 mod protection;
+mod recycle_bin;
 mod refusal_statuses;
 mod resilient;
 mod security_descriptors;

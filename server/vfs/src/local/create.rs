@@ -16,6 +16,7 @@ use super::inheritance::{CreationSite, NewObject, ParentDirectory};
 use super::name_cache::MissPolicy;
 use super::node_staging::FlushTiming;
 use super::security::replace_descriptor;
+use super::staging::store_marker;
 use super::volume::{DIRECTORY_MODE, FILE_MODE, VolumeState, open_beneath};
 use super::walk::for_each_name;
 use crate::byte_names::encode_name;
@@ -167,6 +168,9 @@ impl VolumeState {
         }
         .inherit_from(parent);
         let key = self.key_of_new(&target, statx)?;
+        if let Some(marker) = params.marker {
+            store_marker(&target, marker, key)?;
+        }
         self.store_initial_metadata(fd, statx, params)?;
         Ok(key)
     }

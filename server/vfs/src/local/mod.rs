@@ -36,6 +36,7 @@ mod open_fd;
 mod pool;
 mod posix_acl;
 mod profile;
+mod quota;
 mod read_buffers;
 mod read_range;
 mod removable;
@@ -68,6 +69,8 @@ use super::{
     StagedObject, StorageLock, Vfs, VfsError, VfsFile, VfsResult, VolumePath, VolumeStatistics,
     WatchScope,
 };
+use crate::unix_rights::StrictPermissions;
+use crate::{DirectoryQuota, QuotaError};
 use errno::os_error;
 use file::LocalFile;
 use fs_object::FsObject;
@@ -88,6 +91,7 @@ pub struct LocalVolume {
     state: Arc<VolumeState>,
     /// `None` if the volume has no snapshot pattern.
     snapshots: Option<Arc<VolumeSnapshots>>,
+    strict: Option<StrictPermissions>,
 }
 
 impl LocalVolume {
@@ -122,7 +126,7 @@ impl LocalVolume {
             Some(pattern) => Some(Arc::new(VolumeSnapshots::open(root, id, pattern)?)),
             None => None,
         };
-        Ok(LocalVolume { state: Arc::new(volume), snapshots })
+        Ok(LocalVolume { state: Arc::new(volume), snapshots, strict: None })
     }
 
     /// Runs `work` on the blocking pool.
@@ -176,9 +180,10 @@ impl LocalVolume {
     ) -> VfsResult<ResolvedPath> {
         let volume = self.volume_of(&root.path);
         let components: Vec<String> = components.iter().map(|part| (*part).to_owned()).collect();
+        let strict = self.strict;
         let mut parent = None;
         if let Some(resolved_parent) =
-            attempt_on(volume, || volume.resolve_parent(root, &components))
+            attempt_on(volume, || volume.resolve_parent(root, &components, strict))
         {
             let resolved_parent = resolved_parent?;
             if let Some(resolved) =
@@ -194,7 +199,7 @@ impl LocalVolume {
             volume::retry_if_removed(|| {
                 let parent = match parent.take() {
                     Some(resolved_parent) => resolved_parent,
-                    None => volume.resolve_parent(&root, &components)?,
+                    None => volume.resolve_parent(&root, &components, strict)?,
                 };
                 volume.resolve_in(&parent, purpose)
             })
@@ -234,6 +239,29 @@ where
 impl Vfs for LocalVolume {
     fn volume(&self) -> VolumeId {
         self.state.id
+    }
+
+    fn with_strict_permissions(&self, strict: StrictPermissions) -> Option<Arc<dyn Vfs>> {
+        Some(Arc::new(LocalVolume { strict: Some(strict), ..self.clone() }))
+    }
+
+    async fn quota(
+        &self,
+        _issuer: IoIssuer,
+        path: &VolumePath,
+    ) -> Result<DirectoryQuota, QuotaError> {
+        let path = path.clone();
+        self.run(move |volume| Ok(volume.quota(&path))).await?
+    }
+
+    async fn set_quota(
+        &self,
+        _issuer: IoIssuer,
+        path: &VolumePath,
+        limit: Option<u64>,
+    ) -> Result<(), QuotaError> {
+        let path = path.clone();
+        self.run(move |volume| Ok(volume.set_quota(&path, limit))).await?
     }
 
     fn has_silly_rename(&self) -> bool {

@@ -3,6 +3,8 @@
 //! A descriptor is stored as Samba's `acl_xattr` does it if this process may write that attribute, and
 //! in an attribute of Holdfast otherwise. If no valid one is stored, owner, mode and POSIX ACL apply.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use rustix::fs::{Statx, XattrFlags};
 use rustix::io::Errno;
@@ -12,6 +14,7 @@ use super::fs_object::FsObject;
 use super::metadata::attribute_error;
 use super::posix_acl::{samba_hash, unix_rights};
 use crate::VfsResult;
+use crate::unix_rights::StrictPermissions;
 use crate::unix_rights::{UnixAccount, UnixRights};
 
 /// Samba's attribute. Any process may read it; writing it requires CAP_SYS_ADMIN.
@@ -57,6 +60,8 @@ pub(super) struct ObjectSecurity {
     pub descriptor: Bytes,
     /// True if a descriptor is stored with the object, valid or not.
     pub is_stored: bool,
+    /// What `descriptor` was derived from, unless it is stored.
+    pub unix_rights: Option<Arc<UnixRights>>,
 }
 
 impl ObjectSecurity {
@@ -64,7 +69,12 @@ impl ObjectSecurity {
     pub(super) fn read(target: &FsObject<'_>, statx: &Statx) -> VfsResult<ObjectSecurity> {
         let stored = stored(target, statx)?;
         if let StoredDescriptor::Valid(descriptor) = stored {
-            return Ok(ObjectSecurity { traverse_descriptor: None, descriptor, is_stored: true });
+            return Ok(ObjectSecurity {
+                traverse_descriptor: None,
+                descriptor,
+                is_stored: true,
+                unix_rights: None,
+            });
         }
         let rights = unix_rights(target, statx)?;
         let descriptor = rights.descriptor(server_account());
@@ -73,7 +83,16 @@ impl ObjectSecurity {
             traverse_descriptor,
             descriptor,
             is_stored: stored == StoredDescriptor::Outdated,
+            unix_rights: Some(Arc::new(rights)),
         })
+    }
+
+    /// The descriptors that apply on a share with or without strict permissions.
+    pub(super) fn for_share(self, strict: Option<StrictPermissions>) -> ObjectSecurity {
+        let Some(strict) = strict else { return self };
+        let descriptor =
+            self.unix_rights.as_ref().map_or(self.descriptor, |rights| strict.descriptor(rights));
+        ObjectSecurity { traverse_descriptor: Some(descriptor.clone()), descriptor, ..self }
     }
 }
 

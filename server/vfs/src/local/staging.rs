@@ -49,9 +49,7 @@ impl VolumeState {
             let target = FsObject::Open(fd.as_fd());
             let statx = target.statx().map_err(os_error("statx"))?;
             let key = self.key_of_new(&target, &statx)?;
-            target
-                .set_attribute(MARKER_ATTRIBUTE, &encode_marker(marker, key), XattrFlags::empty())
-                .map_err(os_error("store an intent marker"))?;
+            store_marker(&target, marker, key)?;
             self.store_initial_metadata(&fd, &statx, params)?;
             Ok(StagedObject {
                 marker,
@@ -226,6 +224,16 @@ fn decode(bytes: &[u8]) -> Option<(IntentMarker, u128)> {
     let u128_at = |at: usize| bytes[at..at + 16].try_into().ok().map(u128::from_le_bytes);
     (bytes[0] == MARKER_VERSION).then_some(())?;
     Some((IntentMarker(u128_at(1)?), u128_at(17)?))
+}
+
+pub(super) fn store_marker(
+    target: &FsObject<'_>,
+    marker: IntentMarker,
+    key: FileKey,
+) -> VfsResult<()> {
+    target
+        .set_attribute(MARKER_ATTRIBUTE, &encode_marker(marker, key), XattrFlags::empty())
+        .map_err(os_error("store an intent marker"))
 }
 
 #[cfg(test)]

@@ -18,6 +18,7 @@ use super::name_cache::MissPolicy;
 use super::reparse::{self, reparse_point};
 use super::volume::{StatFields, VolumeState, kind_of, open_beneath, retry_if_removed};
 use crate::byte_names::decode_name;
+use crate::unix_rights::StrictPermissions;
 use crate::unix_rights::{parent_descriptor_for, share_root_descriptor};
 use crate::{
     DirEntry, DirRef, FileKind, MAX_DEPTH, PathSecurity, ResolvedPath, VfsError, VfsResult,
@@ -68,6 +69,7 @@ impl VolumeState {
         &self,
         root: &DirRef,
         components: &[String],
+        strict: Option<StrictPermissions>,
     ) -> VfsResult<ResolvedParent> {
         let (name, ancestors) = components.split_last().ok_or(VfsError::InvalidPath)?;
         if root.depth() + components.len() > MAX_DEPTH {
@@ -84,10 +86,13 @@ impl VolumeState {
             _ => descriptor,
         };
         for (component, requested) in ancestors.iter().enumerate() {
-            traversed.extend(at_depth(
-                component,
-                self.traverse_descriptor_of(&FsObject::Handle(fd.as_fd()), &statx)?,
-            ));
+            let directory = FsObject::Handle(fd.as_fd());
+            traversed.extend(match strict {
+                Some(_) => {
+                    self.security_of(&directory, &statx)?.for_share(strict).traverse_descriptor
+                }
+                None => at_depth(component, self.traverse_descriptor_of(&directory, &statx)?),
+            });
             let step = self.open_component(fd.as_fd(), dir.key, requested, component);
             if matches!(step, Err(VfsError::PathNotFound)) {
                 self.check_not_reparse_point(fd.as_fd(), component)?;
@@ -98,7 +103,10 @@ impl VolumeState {
             dir = dir.child_dir(&stored_name, self.key_of(&target, &statx)?);
             fd = next;
         }
-        let security = self.security_of(&FsObject::Handle(fd.as_fd()), &statx)?;
+        let security = self.security_of(&FsObject::Handle(fd.as_fd()), &statx)?.for_share(strict);
+        let strict = strict.map(|strict| {
+            security.unix_rights.as_ref().map_or(strict, |rights| strict.within(rights))
+        });
         traversed.extend(at_depth(ancestors.len(), security.traverse_descriptor));
         let security = at_depth(ancestors.len(), Some(security.descriptor));
         Ok(ResolvedParent {
@@ -108,6 +116,7 @@ impl VolumeState {
             security,
             name: name.clone(),
             depth: ancestors.len(),
+            strict,
         })
     }
 
@@ -117,13 +126,13 @@ impl VolumeState {
         parent: &ResolvedParent,
         purpose: ResolvePurpose,
     ) -> VfsResult<ResolvedPath> {
-        let ResolvedParent { fd, dir, traversed, security, name, depth } = parent;
+        let ResolvedParent { fd, dir, traversed, security, name, depth, strict } = parent;
         let miss_policy = match purpose {
             ResolvePurpose::Create => MissPolicy::NameReserved,
             ResolvePurpose::Open | ResolvePurpose::Query => MissPolicy::Confirm,
         };
         let examine = |volume: &VolumeState, dir: BorrowedFd<'_>, name: &str| {
-            retry_if_removed(|| volume.examine_leaf(dir, name, purpose))
+            retry_if_removed(|| volume.examine_leaf(dir, name, purpose, *strict))
         };
         let is_new = miss_policy == MissPolicy::NameReserved
             && self.name_cache.is_known_absent(fd.as_fd(), dir.key, name)?;
@@ -270,6 +279,7 @@ impl VolumeState {
         dir: BorrowedFd<'_>,
         name: &str,
         purpose: ResolvePurpose,
+        strict: Option<StrictPermissions>,
     ) -> VfsResult<Option<ResolvedLeaf>> {
         let Some((fd, statx)) = open_entry(dir, name)? else { return Ok(None) };
         let target = FsObject::Handle(fd.as_fd());
@@ -284,7 +294,7 @@ impl VolumeState {
             ReparseTag::NONE => None,
             _ => reparse_point(&target, entry.stat.kind)?,
         };
-        let security = self.descriptor_of(&target, &statx)?;
+        let security = self.descriptor_of(&target, &statx, strict)?;
         Ok(Some(ResolvedLeaf { entry: Some(entry), reparse_point, security }))
     }
 
@@ -295,16 +305,21 @@ impl VolumeState {
         name: &str,
     ) -> VfsResult<Option<Bytes>> {
         retry_if_removed(|| match open_entry(dir, name)? {
-            Some((fd, statx)) => self.descriptor_of(&FsObject::Handle(fd.as_fd()), &statx),
+            Some((fd, statx)) => self.descriptor_of(&FsObject::Handle(fd.as_fd()), &statx, None),
             None => Ok(None),
         })
     }
 
     /// The security descriptor that applies to an object. Links and devices have none.
-    fn descriptor_of(&self, target: &FsObject<'_>, statx: &Statx) -> VfsResult<Option<Bytes>> {
+    fn descriptor_of(
+        &self,
+        target: &FsObject<'_>,
+        statx: &Statx,
+        strict: Option<StrictPermissions>,
+    ) -> VfsResult<Option<Bytes>> {
         match kind_of(statx) {
             Some(FileKind::File | FileKind::Directory) => {
-                Ok(Some(self.security_of(target, statx)?.descriptor))
+                Ok(Some(self.security_of(target, statx)?.for_share(strict).descriptor))
             }
             Some(FileKind::Symlink | FileKind::Special) | None => Ok(None),
         }
@@ -402,6 +417,7 @@ pub(super) struct ResolvedParent {
     name: String,
     /// Number of components before the last one.
     depth: usize,
+    strict: Option<StrictPermissions>,
 }
 
 /// Result of a search for the last component of a path.

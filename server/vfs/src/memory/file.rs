@@ -304,6 +304,8 @@ impl VfsFile for MemoryFile {
                 )??;
                 if params.stable {
                     state.trees.sync(id);
+                    // The names of a file are those of its streams.
+                    state.trees.sync_names(id);
                 }
                 Ok(())
             },

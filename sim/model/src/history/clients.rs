@@ -59,6 +59,7 @@ impl ClientTracker {
             HistoryEvent::Disconnected(client) => self.disconnect(*client),
             HistoryEvent::Cancelled(..)
             | HistoryEvent::Watching(..)
+            | HistoryEvent::RecycleBinRead(_)
             | HistoryEvent::SessionAtRisk(_) => {}
         }
     }

@@ -170,6 +170,9 @@ fn state_after(model: &ServerModel, event: &HistoryEvent) -> Option<ServerModel>
             changed(&|next| next.submit(*client, *id, operation.clone()))
         }
         HistoryEvent::Cancelled(_, id) => changed(&|next| next.cancel(*id)),
+        HistoryEvent::RecycleBinRead(files) => {
+            (model.recycled_files() == *files).then(|| model.clone())
+        }
         HistoryEvent::SessionAtRisk(client) => changed(&|next| next.put_session_at_risk(*client)),
         HistoryEvent::Disconnected(client) => changed(&|next| next.disconnect(*client)),
         HistoryEvent::Received(client, message) => model.deliver(*client, message),

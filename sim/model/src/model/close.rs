@@ -1,5 +1,6 @@
 //! The end of an open ([MS-FSA] 2.1.5.5).
 
+use holdfast_proto::types::CreateAction;
 use holdfast_proto::types::LeaseState;
 
 use super::ServerModel;
@@ -98,6 +99,11 @@ impl ModelStep<'_> {
             self.limit_lease(lease, LeaseState::NONE);
         }
         if open.delete_on_close && !self.has_entries(open.stream) {
+            let is_first_request =
+                open.stream.name.is_none() && !self.tree.links[&open.link].delete_pending;
+            if self.tolerances.recycle_bin && is_first_request {
+                self.tree.link_mut(open.link).is_temporary = open.action == CreateAction::Created;
+            }
             self.set_delete_pending_flag(&open, true);
         }
         if self.tree.links[&open.link].delete_pending
@@ -115,6 +121,7 @@ impl ModelStep<'_> {
             *self.tree.link_mut(id) = FileLink { delete_pending: false, last_close: None, ..link };
         } else {
             self.report_removed(id, link.last_close.and_then(|close| close.parent_lease));
+            self.recycle(link);
             self.tree.remove_link(id);
         }
     }

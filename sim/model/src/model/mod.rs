@@ -13,6 +13,7 @@ mod leases;
 mod locks;
 mod names;
 mod queries;
+mod recycle_bin;
 mod sessions;
 mod share_modes;
 mod step;

@@ -67,7 +67,11 @@ impl ModelStep<'_> {
     pub fn set_delete_pending_flag(&mut self, open: &Open, pending: bool) {
         match open.stream.name {
             Some(_) => self.tree.stream_mut(open.stream).delete_pending = pending,
-            None => self.tree.link_mut(open.link).delete_pending = pending,
+            None => {
+                let link = self.tree.link_mut(open.link);
+                link.delete_pending = pending;
+                link.is_temporary &= pending;
+            }
         }
     }
 

@@ -21,7 +21,8 @@ impl ModelStep<'_> {
         let open = &self.opens[&handle];
         let file = &self.tree.files[&open.stream.file];
         let is_live = |link: &&FileLink| link.file == open.stream.file && !link.delete_pending;
-        let links = self.tree.links.values().filter(is_live).count() as u32;
+        let links = (self.tree.links.values().filter(is_live).count()
+            + self.tree.recycled_links(open.stream.file)) as u32;
         let delete_pending = match open.stream.name {
             Some(_) => self.tree.streams[&open.stream].delete_pending,
             None => self.tree.links[&open.link].delete_pending,

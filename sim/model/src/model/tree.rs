@@ -64,6 +64,8 @@ pub(super) struct FileLink {
     pub delete_pending: bool,
     /// Set from the last close of a name that is to be deleted until its removal.
     pub last_close: Option<LastClose>,
+    /// The pending deletion bypasses the recycle bin.
+    pub is_temporary: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -88,6 +90,8 @@ pub(super) struct FileTree {
     pub files: CopyOnWrite<BTreeMap<FileId, ModelFile>>,
     pub links: CopyOnWrite<BTreeMap<LinkId, FileLink>>,
     pub streams: CopyOnWrite<BTreeMap<StreamId, DataStream>>,
+    /// The links in the recycle bin, sorted.
+    pub recycled: CopyOnWrite<Vec<(FileId, ModelPath)>>,
 }
 
 impl Default for FileTree {
@@ -96,6 +100,7 @@ impl Default for FileTree {
             files: CopyOnWrite::default(),
             links: CopyOnWrite::default(),
             streams: CopyOnWrite::default(),
+            recycled: CopyOnWrite::default(),
         };
         tree.add_file(ROOT, ModelFileKind::Directory);
         tree.add_link(ROOT_LINK, ROOT, None, '.');
@@ -119,18 +124,31 @@ impl FileTree {
     }
 
     pub fn add_link(&mut self, id: LinkId, file: FileId, parent: Option<FileId>, name: NameLetter) {
-        self.links
-            .insert(id, FileLink { file, parent, name, delete_pending: false, last_close: None });
+        self.links.insert(
+            id,
+            FileLink {
+                file,
+                parent,
+                name,
+                delete_pending: false,
+                last_close: None,
+                is_temporary: false,
+            },
+        );
     }
 
     /// Removes a name, and with the last one its file.
     pub fn remove_link(&mut self, id: LinkId) {
         let file = self.links[&id].file;
         self.links.remove(&id);
-        if self.links.values().all(|link| link.file != file) {
+        if self.links.values().all(|link| link.file != file) && self.recycled_links(file) == 0 {
             self.files.remove(&file);
             self.streams.retain(|stream, _| stream.file != file);
         }
+    }
+
+    pub fn recycled_links(&self, file: FileId) -> usize {
+        self.recycled.iter().filter(|(recycled, _)| *recycled == file).count()
     }
 
     pub fn file_mut(&mut self, file: FileId) -> &mut ModelFile {

@@ -2,6 +2,7 @@
 
 mod connections;
 mod ending;
+mod recycle_bin;
 mod requests;
 mod responses;
 mod target;
@@ -96,6 +97,9 @@ pub async fn play(
         player.limit_waiting_requests().await;
     }
     player.finish().await;
+    if tolerances.recycle_bin {
+        player.inspect_recycle_bin(directory, history.block_size).await;
+    }
     let verdict = player.verdict(history.block_size);
     let outcome = HistoryOutcome {
         verdict,

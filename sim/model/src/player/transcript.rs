@@ -221,6 +221,11 @@ impl DialoguePrinter {
             HistoryEvent::Received(client, message) => {
                 self.comment(&self.describe(*client, message))
             }
+            HistoryEvent::RecycleBinRead(files) => {
+                let files: Vec<String> =
+                    files.iter().map(|file| format!("{} {:?}", file.path, file.blocks)).collect();
+                self.comment(&format!("the recycle bin has: {}", files.join(", ")))
+            }
             HistoryEvent::SessionAtRisk(client) => {
                 self.comment(&format!("{client} may lose its session from here on"))
             }

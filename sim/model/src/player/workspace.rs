@@ -16,6 +16,7 @@ use holdfast_proto::types::{
 use super::requests::WireCodec;
 use super::responses::{directory_entries, kind};
 use super::target::{ConnectError, LoggedOnConnection, LogonParameters, TargetServer};
+use crate::history::BLOCKS_MAX;
 use crate::history::ServerFeatures;
 use crate::operation::{
     BlockRange, CachingRequest, HandleOperation, HistoryClientId, HistoryHandleId, LeaseNumber,
@@ -94,6 +95,29 @@ impl<'a> DirectorySession<'a> {
             .open(path, &OpenParameters { disposition: CreateDisposition::CREATE, ..open })
             .await?;
         self.on_handle(path, created.file_id, HandleOperation::Close).await.map(drop)
+    }
+
+    /// The first byte of each block of a file.
+    pub(super) async fn read_blocks(
+        &self,
+        path: &str,
+        block_size: u32,
+    ) -> Result<Vec<u8>, WorkspaceError> {
+        let open =
+            OpenParameters::plain(ModelPath::default(), ModelFileKind::File, AccessMask::READ_DATA);
+        let file_id = self.open(path, &open).await?.file_id;
+        let read = HandleOperation::Read(BlockRange { offset: 0, length: BLOCKS_MAX });
+        let response = self
+            .request(path, WireCodec::new(self.target, path, block_size).on_handle(file_id, &read))
+            .await;
+        self.on_handle(path, file_id, HandleOperation::Close).await?;
+        match response {
+            Ok(Response::Read(read)) => {
+                Ok(read.data.iter().step_by(block_size as usize).copied().collect())
+            }
+            Ok(_) | Err(WorkspaceError::Refused(_, NtStatus::END_OF_FILE)) => Ok(Vec::new()),
+            Err(error) => Err(error),
+        }
     }
 
     /// The names in a directory, with their kinds. Of a large one, only the first ones.
@@ -225,8 +249,10 @@ impl<'a> DirectorySession<'a> {
         directory: &str,
         open: &OpenParameters,
     ) -> Result<CreateResponse, WorkspaceError> {
-        let request: CreateRequest =
+        let mut request: CreateRequest =
             self.codec(directory).create(HistoryClientId(0), HistoryHandleId(0), open);
+        // Only histories set times, and a recycle bin would refuse this right.
+        request.desired_access = request.desired_access.without(AccessMask::WRITE_ATTRIBUTES);
         match self.request(directory, request.into()).await? {
             Response::Create(opened) => Ok(opened),
             _ => Err(WorkspaceError::NoResponse(directory.to_owned())),

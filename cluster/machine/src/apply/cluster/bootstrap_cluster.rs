@@ -28,6 +28,8 @@ fn initial_cluster_info(
         access_changed: 0,
         coherence_records: Vec::new(),
         exempt_volumes: Vec::new(),
+        console_tokens: Vec::new(),
+        staged_settings: None,
     }
 }
 
@@ -49,6 +51,8 @@ fn identity_of(cluster: &ClusterInfo) -> ClusterInfo {
         access_changed: _,
         coherence_records: _,
         exempt_volumes: _,
+        console_tokens: _,
+        staged_settings: _,
     } = cluster;
     initial_cluster_info(*cluster_id, *server_guid, name, *timers)
 }

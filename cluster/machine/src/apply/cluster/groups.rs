@@ -47,10 +47,9 @@ impl StateTransition<'_> {
     pub(in crate::apply) fn remove_group(&mut self, name: &str) -> CommandResult {
         let group =
             self.state.groups.remove(&FoldedName::new(name)).ok_or(CommandRefusal::NotFound)?;
-        let is_member = |name: &&FoldedName| {
-            self.state.users.get(*name).is_some_and(|user| user.member_of.contains(&group.rid))
-        };
-        let members: Vec<FoldedName> = self.state.users.keys().filter(is_member).cloned().collect();
+        let members =
+            self.state.users.iter().filter(|(_, user)| user.member_of.contains(&group.rid));
+        let members: Vec<FoldedName> = members.map(|(name, _)| name.clone()).collect();
         for member in members {
             self.set_member(&member, group.rid, false);
         }

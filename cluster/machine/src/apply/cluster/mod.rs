@@ -2,6 +2,8 @@
 
 pub mod activate_version;
 pub mod bootstrap_cluster;
+pub mod change_settings;
+pub mod console_tokens;
 pub mod groups;
 pub mod import_users;
 pub mod judge_volume;

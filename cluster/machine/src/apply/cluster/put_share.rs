@@ -17,6 +17,7 @@ impl StateTransition<'_> {
             return Err(CommandRefusal::InvalidParameter);
         }
         settings.check_modes().map_err(|_| CommandRefusal::InvalidParameter)?;
+        settings.policy.check().map_err(|_| CommandRefusal::InvalidParameter)?;
         let name = FoldedName::new(&settings.name);
         // A share that has this setting may keep it, but is not continuously available until its volume passes an
         // examination.

@@ -4,11 +4,13 @@ use holdfast_proto::types::{AccessMask, LeaseState, ShareAccess};
 
 use super::directory_move::MovedOpens;
 use crate::apply::*;
+use crate::command::IntentId;
 use crate::command::{DutyId, FileLocation};
 use crate::outcome::{Duty, DutyKind};
 use crate::state::{
     Contender, FileState, LeaseId, Open, ShareMode, SubtreeItem, excess_path_bytes,
 };
+use crate::version::RENAME_AWAITS_ABANDONED_CREATES;
 use crate::version::{DELEGATION_EXCLUDES_INCOMING_OPENS, RENAME_AWAITS_DELETIONS};
 
 impl StateTransition<'_> {
@@ -136,7 +138,7 @@ impl StateTransition<'_> {
                 hidden_location,
                 link,
             };
-            Duty { id, share, kind }
+            Duty { id, share, kind, recycle: None }
         })
     }
 
@@ -282,7 +284,7 @@ impl StateTransition<'_> {
             match item {
                 SubtreeItem::Open(below) => blocking_files.extend(self.state.file_of_open(below)),
                 SubtreeItem::Duty(duty) => return Some(self.decide_for_duty_beneath(duty)),
-                SubtreeItem::Intent(_) => return Some(CommandRefusal::AccessDenied.into()),
+                SubtreeItem::Intent(intent) => return Some(self.decide_for_intent_beneath(intent)),
             }
         }
         // One file may have thousands of these opens.
@@ -303,6 +305,18 @@ impl StateTransition<'_> {
             return Some(CommandRefusal::AccessDenied.into());
         }
         wait
+    }
+
+    /// A create counts as an open file, unless its session has ended: then it may never have happened.
+    fn decide_for_intent_beneath(&self, intent: IntentId) -> CommandDecision {
+        let abandoned = self
+            .state
+            .intent(intent)
+            .filter(|intent| self.state.active_session_server(intent.terms.session).is_none());
+        match abandoned.filter(|_| self.state.version() >= RENAME_AWAITS_ABANDONED_CREATES) {
+            Some(intent) => CommandDecision::Wait(WaitTarget::Name(NameKey::of(&intent.location))),
+            None => CommandRefusal::AccessDenied.into(),
+        }
     }
 
     /// The rename of a directory waits for a deletion beneath it, whose client may have got its response already.

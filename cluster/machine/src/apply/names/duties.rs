@@ -46,11 +46,12 @@ impl StateTransition<'_> {
             return None;
         }
         let directory = file.is_directory();
+        let recycle = file.recycle_request_at(&location).cloned();
         self.dequeue_deletion(key, &name);
         let owner =
             self.state.delegation_holder_at(&location).unwrap_or_else(|| self.default_duty_owner());
         let kind = DutyKind::Delete { file: key, location, directory };
-        Some(self.begin_duty(owner, key, |id| Duty { id, share, kind }))
+        Some(self.begin_duty(owner, key, |id| Duty { id, share, kind, recycle }))
     }
 
     /// Records that the name at `location` is to be deleted as soon as nothing reserves it. If the whole file is to be

@@ -35,7 +35,7 @@ impl StateTransition<'_> {
             DutyKind::Delete { location, .. } => {
                 let state = self.file_mut(file);
                 state.delete_pending = false;
-                state.set_name_delete_pending(NameKey::of(&location), false);
+                state.clear_name_delete_pending(&NameKey::of(&location));
                 if done {
                     self.refuse_stale_waiters(file, None);
                 }
@@ -110,8 +110,9 @@ impl StateTransition<'_> {
             return;
         }
         if state.is_delete_pending_at(from) && !planted::is(PlantedBug::DeletionNotMoved) {
-            state.set_name_delete_pending(name.clone(), false);
-            state.set_name_delete_pending(NameKey::of(to), true);
+            let recycle = state.recycle_request_at(from).cloned();
+            state.clear_name_delete_pending(&name);
+            state.set_name_delete_pending(NameKey::of(to), recycle);
         }
         if let Some((share, _)) = self.dequeue_deletion(file, &name) {
             self.queue_deletion(file, share, to.clone());
@@ -148,10 +149,12 @@ impl StateTransition<'_> {
         self.move_name(file, from, &hidden_location);
         let name = NameKey::of(&hidden_location);
         let state = self.file_mut(file);
-        state.set_name_delete_pending(name.clone(), false);
-        state
-            .delete_pending_names
-            .push(DeletePendingName { name: name.clone(), irrevocable: true });
+        state.clear_name_delete_pending(&name);
+        state.delete_pending_names.push(DeletePendingName {
+            name: name.clone(),
+            irrevocable: true,
+            recycle: None,
+        });
         let leases = state.leases().map(|(id, _)| id);
         let leases: Vec<LeaseId> = leases
             .filter(|id| state.lease_opens(*id).any(|open| open.was_opened_by(&name)))

@@ -52,14 +52,15 @@ impl StateTransition<'_> {
             });
         }
         let index = self.index;
+        let recycle = self.state.open(open.open).and_then(|open| self.recycle_request(file, open));
         let changed = self.state.is_delete_pending_at(file, &location) != pending;
         let state = self.file_mut(file);
         if changed && pending {
             let parent_lease = state.open(open.open).and_then(|open| state.parent_lease(open));
-            self.mark_delete_pending(file, &location, parent_lease);
+            self.mark_delete_pending(file, &location, parent_lease, recycle);
         } else if changed {
             state.delete_pending = false;
-            state.set_name_delete_pending(NameKey::of(&location), false);
+            state.clear_name_delete_pending(&NameKey::of(&location));
             state.exempt_lease = None;
         }
         let state = self.file_mut(file);

@@ -5,7 +5,10 @@ use holdfast_proto::types::{AccessMask, ShareAccess};
 
 use crate::apply::*;
 use crate::command::{FileLocation, OpenTerms};
+use crate::outcome::DutyKind;
+use crate::state::NameHolder;
 use crate::state::{Contender, Intent, NameKey, ShareMode, SubtreeItem, is_stat_only};
+use crate::version::STREAM_AWAITS_REPLACEMENT;
 use crate::version::{
     DELETION_AWAITS_STREAM_INTENTS, OVERWRITE_AWAITS_STREAM_INTENTS, STREAM_OVERWRITE_IS_WRITE,
 };
@@ -19,6 +22,9 @@ impl StateTransition<'_> {
         file: Option<FileKey>,
     ) -> Option<CommandDecision> {
         if location.is_stream() {
+            if let Some(name) = self.name_of_replaced_base_file(location) {
+                return Some(CommandDecision::Wait(WaitTarget::Name(name)));
+            }
             return self.refusal_by_base_file(terms, location, file).map(CommandDecision::from);
         }
         let file = file?;
@@ -37,6 +43,14 @@ impl StateTransition<'_> {
         }
         let streams = self.state.open_streams(file);
         streams.into_iter().find_map(|stream| self.resolve_stream_delete_conflicts(stream))
+    }
+
+    /// The name of a stream's file, if a rename is giving it to another file. That rename has found no stream open.
+    fn name_of_replaced_base_file(&self, stream: &FileLocation) -> Option<NameKey> {
+        let name = NameKey::of(&stream.parent_location());
+        let NameHolder::Duty(duty) = self.state.reservation(&name)?.holder else { return None };
+        let is_replaced = matches!(self.state.duty(duty)?.duty.kind, DutyKind::Rename { replace: Some(file), .. } if file == stream.parent);
+        (is_replaced && self.state.version() >= STREAM_AWAITS_REPLACEMENT).then_some(name)
     }
 
     /// The name of a stream that is being created or overwritten for an open that does not share DELETE. The grant of

@@ -1,10 +1,12 @@
 //! How an open ends, or stays behind for its client ([MS-SMB2] 3.3.4.17, 3.3.7.1).
 
+use holdfast_proto::types::CreateAction;
 use holdfast_proto::types::{LeaseState, OpenId, ShareId};
 
 use crate::apply::*;
 use crate::command::{FileLocation, OpenDurability};
 use crate::outcome::Duty;
+use crate::outcome::RecycleRequest;
 use crate::planted::{self, PlantedBug};
 use crate::state::{FileState, LeaseId, NameKey, Open, OpenBinding};
 use crate::version::PER_NAME_DELETION;
@@ -104,7 +106,11 @@ impl StateTransition<'_> {
                 open.deletes_on_close() && !self.state.is_delete_pending_at(file, &open.location);
             let exempt_lease = self.file_mut(file).parent_lease(&open);
             if sets_delete_pending {
-                self.mark_delete_pending(file, &open.location, exempt_lease);
+                // A file that was created in order to be deleted on close is temporary.
+                let recycle = self
+                    .recycle_request(file, &open)
+                    .filter(|_| open.action != CreateAction::Created);
+                self.mark_delete_pending(file, &open.location, exempt_lease, recycle);
             }
             let exempt_lease = exempt_lease.filter(|_| cause != CloseCause::Server);
             let directory = self.file_mut(file).directory;
@@ -190,6 +196,23 @@ impl StateTransition<'_> {
         self.state.version() >= PER_NAME_DELETION && !planted::is(PlantedBug::DeletionByFile)
     }
 
+    /// The recycle bin for a deletion through `open`. Directories and streams are not kept.
+    pub(in crate::apply) fn recycle_request(
+        &self,
+        file: FileKey,
+        open: &Open,
+    ) -> Option<RecycleRequest> {
+        let settings = &self.state.share(open.share)?.settings;
+        let is_kept = settings.policy.recycle_days.is_some()
+            && !open.location.is_stream()
+            && !self.state.file(file)?.is_directory();
+        is_kept.then(|| RecycleRequest {
+            deleted_by: open.owner.clone(),
+            share: open.share,
+            root: settings.root_of(&open.location.path),
+        })
+    }
+
     /// Marks the name at `location` to be deleted with the last open by it. `exempt_lease` is the directory lease of
     /// the client that requests the deletion.
     pub(in crate::apply) fn mark_delete_pending(
@@ -197,13 +220,14 @@ impl StateTransition<'_> {
         file: FileKey,
         location: &FileLocation,
         exempt_lease: Option<LeaseId>,
+        recycle: Option<RecycleRequest>,
     ) {
         let by_name = self.uses_per_name_deletion();
         let state = self.file_mut(file);
         // Another client may have requested the deletion of another name.
         let is_only = state.delete_pending_names.is_empty();
         match by_name {
-            true => state.set_name_delete_pending(NameKey::of(location), true),
+            true => state.set_name_delete_pending(NameKey::of(location), recycle),
             false => state.delete_pending = true,
         }
         state.exempt_lease = exempt_lease.filter(|_| state.duty.is_none() && is_only);

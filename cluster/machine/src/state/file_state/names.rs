@@ -6,6 +6,7 @@
 
 use super::{FileState, Open};
 use crate::command::FileLocation;
+use crate::outcome::RecycleRequest;
 use crate::state::wait::NameKey;
 
 /// A name that is deleted with the last open by it (Link.IsDeleted).
@@ -15,6 +16,7 @@ pub(crate) struct DeletePendingName {
     /// A rename gave the file's name to another file. The file stays only for its opens, and its deletion cannot be
     /// cancelled.
     pub irrevocable: bool,
+    pub recycle: Option<RecycleRequest>,
 }
 
 impl Open {
@@ -59,11 +61,22 @@ impl FileState {
         self.opens().any(|open| open.was_opened_by(name))
     }
 
-    /// Sets or clears delete pending for one name, which is then deleted with the last open by it.
-    pub(crate) fn set_name_delete_pending(&mut self, name: NameKey, pending: bool) {
-        self.delete_pending_names.retain(|other| other.name != name);
-        if pending {
-            self.delete_pending_names.push(DeletePendingName { name, irrevocable: false });
-        }
+    /// The recycle bin that the file moves to when its name at `location` is deleted.
+    pub(crate) fn recycle_request_at(&self, location: &FileLocation) -> Option<&RecycleRequest> {
+        self.delete_pending_name_at(location)?.recycle.as_ref()
+    }
+
+    /// Marks one name to be deleted with the last open by it.
+    pub(crate) fn set_name_delete_pending(
+        &mut self,
+        name: NameKey,
+        recycle: Option<RecycleRequest>,
+    ) {
+        self.clear_name_delete_pending(&name);
+        self.delete_pending_names.push(DeletePendingName { name, irrevocable: false, recycle });
+    }
+
+    pub(crate) fn clear_name_delete_pending(&mut self, name: &NameKey) {
+        self.delete_pending_names.retain(|other| other.name != *name);
     }
 }

@@ -9,6 +9,7 @@ use holdfast_cluster::state::{ClusterState, TransientOpen};
 use holdfast_cluster::version::DELEGATION;
 use holdfast_node::change_notify::directory_leases;
 use holdfast_node::peers::open_owner::BoundOpen;
+use holdfast_node::recycle_bin;
 use holdfast_node::request::submit::FinalOutcome;
 use holdfast_node::request::{CompoundOpenUse, RequestContext, RequestFailure};
 use holdfast_proto::types::LeaseState;
@@ -53,9 +54,17 @@ impl ExistingFile {
 
     /// The terms of a CREATE that opens or overwrites the file.
     pub fn terms(&self, ctx: &RequestContext, plan: &OpenPlan) -> OpenTerms {
-        let has_hard_links =
-            self.has_several_links() && ctx.node.cluster.state().version() >= DELEGATION;
-        OpenTerms { has_hard_links, ..terms_for(ctx, plan, self.stat.kind == FileKind::Directory) }
+        let is_directory = self.stat.kind == FileKind::Directory;
+        let mut terms = terms_for(ctx, plan, is_directory);
+        // The log may still have a recycled file by its old name, as if that were another link.
+        let is_recycled = recycle_bin::contains(&self.location.path);
+        terms.has_hard_links = (self.has_several_links() || is_recycled)
+            && ctx.node.cluster.state().version() >= DELEGATION;
+        if let Some(lease) = terms.lease.as_mut().filter(|_| is_recycled && is_directory) {
+            // Files enter and expire without a break.
+            lease.state = LeaseState::NONE;
+        }
+        terms
     }
 }
 

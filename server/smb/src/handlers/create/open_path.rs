@@ -9,6 +9,7 @@ use holdfast_cluster::outcome::CommandRefusal;
 use holdfast_cluster::state::{ClusterState, Open};
 use holdfast_node::request::{CompoundOpenUse, HandlerResult, RequestContext, RequestFailure};
 use holdfast_node::session::DiskTree;
+use holdfast_node::session::security_descriptor;
 use holdfast_node::{duties, locations};
 use holdfast_proto::NtStatus;
 use holdfast_proto::fsctl::ReparseTag;
@@ -23,6 +24,7 @@ use super::open_existing::{self, ExistingFile, ObservedEntry};
 use super::plan::OpenPlan;
 use super::rights::{self, EffectiveRights};
 use super::{create_or_overwrite, stream, symlink};
+use crate::handlers::name_policy;
 
 /// How often a name that keeps changing is looked up.
 const LOOKUPS_MAX: usize = 16;
@@ -180,11 +182,13 @@ pub(super) async fn resolve(
     path: &[String],
 ) -> Result<ResolvedPath, RequestFailure> {
     let components: Vec<&str> = path.iter().map(String::as_str).collect();
+    let creates = plan.terms.disposition.creates();
+    name_policy::check_path(ctx, components.iter().copied(), creates)?;
     let volume = &ctx.tree.volume;
     let issuer = ctx.node.issuer();
     let root = &ctx.tree.root;
     let permit = ctx.node.gate.enter_for_lookup().await?;
-    let resolved = match plan.terms.disposition.creates() {
+    let resolved = match creates {
         true => volume.resolve_for_create(issuer, root, &components).await,
         false if needs_only_entry(ctx, plan) => {
             volume.resolve_with_ea_size(issuer, root, &components).await
@@ -198,6 +202,7 @@ pub(super) async fn resolve(
         }
         resolved => resolved?,
     };
+    name_policy::check_resolved(ctx, &resolved, creates)?;
     let opens_link_itself = plan.terms.create_options.contains(CreateOptions::OPEN_REPARSE_POINT)
         || resolved.reparse_point.is_none() && plan.is_only_for_delete_or_rename();
     match &resolved.leaf {
@@ -225,7 +230,8 @@ async fn open_root(ctx: &RequestContext, plan: &OpenPlan) -> Result<CreateAttemp
         .open(ctx.node.issuer(), &ctx.tree.root.file_ref(), OpenAccess::METADATA)
         .await?;
     let stat = handle.stat().await?;
-    let stored_descriptor = share_root_descriptor(handle.security_descriptor().await?);
+    let stored_descriptor =
+        share_root_descriptor(security_descriptor(&ctx.tree.settings, &*handle).await?);
     drop(permit);
     let rights = EffectiveRights::of_root(stored_descriptor.as_ref(), ctx.session.token())?;
     let access = rights::grant_access(rights, &stat, plan, ctx.tree.maximal_access)?;
@@ -358,6 +364,7 @@ pub(super) fn check_creation(
     }
     plan.check_trailing_backslash()?;
     check_share_writable(&ctx.tree)?;
+    name_policy::check_new_name(ctx, resolved)?;
     let attributes = plan.terms.file_attributes;
     if attributes.contains(FileAttributes::READONLY)
         && plan.terms.create_options.contains(CreateOptions::DELETE_ON_CLOSE)

@@ -10,7 +10,7 @@ use holdfast_proto::NtStatus;
 use holdfast_proto::fsctl::srv_enumerate_snapshots::parse_token;
 use holdfast_proto::msg::CreateRequest;
 use holdfast_proto::types::{AccessMask, FileTime, OplockLevel};
-use holdfast_vfs::{VfsError, VolumePath};
+use holdfast_vfs::VfsError;
 
 /// Maximum access to a previous version.
 const READ_ONLY_ACCESS: AccessMask =
@@ -25,7 +25,7 @@ pub(super) async fn switch_to_snapshot(
     let token = take_token(&mut request.name);
     let requested = request.contexts.timewarp.take().map(|timewarp| timewarp.timestamp);
     let Some(snapshot_time) = requested.or(token) else { return Ok(ctx) };
-    let share = VolumePath::parse(&ctx.tree.settings.path)?;
+    let share = ctx.tree.root.path.clone();
     let permit = ctx.node.gate.enter_for_lookup().await?;
     let root =
         match ctx.tree.volume.snapshot_share_root(ctx.node.issuer(), &share, snapshot_time).await {

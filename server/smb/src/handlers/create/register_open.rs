@@ -214,7 +214,8 @@ async fn pass_barrier(ctx: &RequestContext, grant: &mut OpenGrant) -> Result<(),
         return Ok(());
     }
     let this_incarnation = ctx.node.cluster.incarnation();
-    match Box::pin(barrier::wait(ctx, &grant.barrier)).await {
+    // The file is open, so it is too late for a CANCEL ([MS-SMB2] 3.3.5.16).
+    match Box::pin(barrier::wait_ignoring_cancel(&ctx.node, &grant.barrier)).await {
         Ok(()) => {
             if grant.barrier.nodes.iter().any(|incarnation| *incarnation != this_incarnation) {
                 record_grant_effective(ctx, grant.open);

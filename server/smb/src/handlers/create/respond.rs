@@ -7,6 +7,7 @@ use holdfast_node::opens::descriptors::FileAccessError;
 use holdfast_node::opens::gate::IoKind;
 use holdfast_node::request::{AssignedId, HandlerResponse, RequestContext};
 use holdfast_node::session::LocalOpen;
+use holdfast_node::session::security_descriptor;
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::create::{
     CreateResponse, CreateResponseContexts, DurableHandleFlags, DurableHandleResponse,
@@ -19,6 +20,7 @@ use holdfast_vfs::{FileKind, FileStat, VfsError};
 use super::plan::{DurableContextVersion, ResponseOptions};
 use super::rights::{self, EffectiveRights};
 use super::{apple, links};
+use crate::handlers::name_policy;
 use crate::handlers::query_info::serial_number;
 
 /// Data about the file for the response.
@@ -48,7 +50,8 @@ pub(super) async fn read_metadata(
     local: &LocalOpen,
     response_options: ResponseOptions,
 ) -> Result<ResponseMetadata, FileAccessError> {
-    let mut stat = descriptors::stat(&ctx.node, local).await?;
+    let mut stat =
+        name_policy::stat_of_open(&ctx.tree, local, descriptors::stat(&ctx.node, local).await?);
     if stat.kind == FileKind::Symlink
         && let Ok(_permit) = ctx.node.gate.enter_for_lookup().await
     {
@@ -131,7 +134,7 @@ async fn maximal_access(
         return Ok(MaximalAccessResponse { query_status, maximal_access });
     }
     let file = descriptors::enter(&ctx.node, local, &IoKind::Other).await?;
-    let stored_descriptor = file.security_descriptor().await;
+    let stored_descriptor = security_descriptor(&ctx.tree.settings, &*file).await;
     file.leave().await?;
     let rights =
         EffectiveRights::of_root(local.security(stored_descriptor?).as_ref(), ctx.session.token())

@@ -156,9 +156,10 @@ async fn create_file(
                 if error != VfsError::LeavesVolume {
                     return name_changed_or_error(error);
                 }
-                // Nothing can be moved into a subvolume, or below a quota of its own. So the file
-                // is created there without an intent marker. A replay after a crash then cannot
-                // recognise the file as its own.
+                // Nothing can be moved into a subvolume, or below a quota of its own. So the file is
+                // created there, and gets its intent marker a moment after its name.
+                let params =
+                    &CreateParams { marker: Some(intent_marker(intent)), ..params.clone() };
                 match vfs.create_exclusive(issuer, &resolved.parent, &resolved.name, params).await {
                     Ok(key) => CreatedFile::closed(key),
                     Err(error) => return name_changed_or_error(error),

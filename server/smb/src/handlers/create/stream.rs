@@ -3,6 +3,7 @@
 
 use holdfast_cluster::command::{OpenDurability, OpenTerms};
 use holdfast_node::request::{RequestContext, RequestFailure};
+use holdfast_node::session::security_descriptor;
 use holdfast_proto::NtStatus;
 use holdfast_proto::types::{CreateDisposition, CreateOptions, ShareAccess};
 use holdfast_vfs::unix_rights::share_root_descriptor;
@@ -65,7 +66,8 @@ async fn root(ctx: &RequestContext) -> Result<BaseFile, RequestFailure> {
     let issuer = ctx.node.issuer();
     let _permit = ctx.node.gate.enter_for_lookup().await?;
     let handle = ctx.tree.volume.open(issuer, &root.file_ref(), OpenAccess::METADATA).await?;
-    let stored_descriptor = share_root_descriptor(handle.security_descriptor().await?);
+    let stored_descriptor =
+        share_root_descriptor(security_descriptor(&ctx.tree.settings, &*handle).await?);
     let security = PathSecurity {
         traversed: Vec::new(),
         parent: stored_descriptor.clone(),

@@ -16,6 +16,7 @@ use holdfast_vfs::{FileStat, StreamInfo, VfsFile, ea_size, is_stream};
 use super::link_count::{self, NameStatus};
 use super::{QueryOutput, encode_within_buffer, extended_attributes, serial_number};
 use crate::handlers::create::links;
+use crate::handlers::name_policy;
 use crate::handlers::set_info::open_mode;
 
 /// True if the file's [`DirEntry`](holdfast_vfs::DirEntry) has all the requested information.
@@ -94,6 +95,7 @@ pub(super) async fn query_entry(
     check_access(class, open)?;
     let FileMetadata { stat, ea_size } = read_metadata(ctx, open, class).await?;
     let stat = links::client_stat(&ctx.tree, ctx.node.issuer(), open, stat).await;
+    let stat = name_policy::stat_of_open(&ctx.tree, open, stat);
     let ea = FileEaInformation { ea_size };
     match class {
         Class::BASIC => encode_within_buffer(&basic(&stat), request),

@@ -8,6 +8,7 @@ use holdfast_proto::info::FileSystemInformationClass as Class;
 use holdfast_proto::info::filesystem::*;
 use holdfast_proto::msg::query_info::QueryInfoRequest;
 use holdfast_proto::types::{FileTime, Guid, VolumeId};
+use holdfast_vfs::QuotaError;
 use holdfast_vfs::{VfsError, VolumePath, VolumeStatistics, name_rules};
 
 use super::{QueryOutput, encode_within_buffer};
@@ -27,9 +28,9 @@ pub(super) async fn query(
 ) -> Result<QueryOutput, RequestFailure> {
     match Class(request.file_info_class) {
         Class::VOLUME => encode_within_buffer(&volume(ctx, open), request),
-        Class::SIZE => encode_within_buffer(&size(&statistics(ctx, open).await?), request),
+        Class::SIZE => encode_within_buffer(&size(&limited_statistics(ctx, open).await?), request),
         Class::FULL_SIZE => {
-            encode_within_buffer(&full_size(&statistics(ctx, open).await?), request)
+            encode_within_buffer(&full_size(&limited_statistics(ctx, open).await?), request)
         }
         Class::DEVICE => encode_within_buffer(&device(ctx), request),
         Class::ATTRIBUTE => {
@@ -40,6 +41,39 @@ pub(super) async fn query(
         class if Class::ALL.contains(&class) => Err(NtStatus::NOT_SUPPORTED.into()),
         _ => Err(NtStatus::INVALID_INFO_CLASS.into()),
     }
+}
+
+/// The sizes that clients see: no more than the share's current size limit allows.
+async fn limited_statistics(
+    ctx: &RequestContext,
+    open: &LocalOpen,
+) -> Result<VolumeStatistics, RequestFailure> {
+    let storage = statistics(ctx, open).await?;
+    let limit = ctx
+        .node
+        .cluster
+        .state()
+        .share(ctx.tree.share)
+        .and_then(|share| share.settings.policy.size_limit);
+    let Some(limit) = limit else { return Ok(storage) };
+    let used = match ctx
+        .tree
+        .volume
+        .quota(ctx.node.issuer(), &VolumePath::parse(&ctx.tree.settings.path)?)
+        .await
+    {
+        Ok(quota) => quota.used,
+        Err(QuotaError::Storage(error)) => return Err(error.into()),
+        // Without a quota, only a walk of the whole tree could measure it.
+        Err(_) => 0,
+    };
+    let remaining = limit.saturating_sub(used);
+    Ok(VolumeStatistics {
+        total: storage.total.min(limit),
+        free: storage.free.min(remaining),
+        available: storage.available.min(remaining),
+        ..storage
+    })
 }
 
 /// Sizes of the file system that contains the open file. Other file systems may be mounted below a

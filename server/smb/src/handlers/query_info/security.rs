@@ -1,7 +1,9 @@
 //! The security descriptor of a file ([MS-SMB2] 3.3.5.20.3, [MS-FSA] 2.1.5.14).
 
 use holdfast_node::access;
+use holdfast_node::request::RequestContext;
 use holdfast_node::request::RequestFailure;
+use holdfast_node::session::security_descriptor;
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::query_info::{QueryInfoRequest, SecurityInformation};
 use holdfast_proto::types::AccessMask;
@@ -12,13 +14,14 @@ use crate::handlers::create::rights;
 use crate::handlers::query_info::LocalOpen;
 
 pub(super) async fn query(
+    ctx: &RequestContext,
     open: &LocalOpen,
     file: &dyn VfsFile,
     request: &QueryInfoRequest,
 ) -> Result<QueryOutput, RequestFailure> {
     let parts = SecurityInformation(request.additional_information);
     check_access(open.access, parts)?;
-    let stored = open.security(file.security_descriptor().await?);
+    let stored = open.security(security_descriptor(&ctx.tree.settings, &*file).await?);
     let output = access::select_descriptor_parts(rights::parse_descriptor(stored.as_ref())?, parts)
         .to_bytes();
     if output.len() > request.output_buffer_length as usize {

@@ -29,6 +29,7 @@ use super::require_access;
 use crate::handlers::create::open_path::check_share_writable;
 use crate::handlers::create::rights::EffectiveRights;
 use crate::handlers::create::{links, name};
+use crate::handlers::name_policy;
 
 /// State machine version from which on a file may have several names.
 const LINKS_SINCE: u32 = 4;
@@ -60,6 +61,10 @@ pub(super) async fn rename(
     require_access(open, AccessMask::DELETE)?;
     if open.file == ctx.tree.root.key {
         return Err(NtStatus::ACCESS_DENIED.into());
+    }
+    // The directories of a recycle bin have the bin's rights, not those of the originals. Clients then copy the files.
+    if open.directory && name_policy::is_in_recycle_bin(open) {
+        return Err(NtStatus::NOT_SAME_DEVICE.into());
     }
     rename_or_link(ctx, open, information, NameOperation::Rename).await
 }
@@ -171,9 +176,12 @@ async fn look_up_path(
     components: &[String],
     replace_if_exists: bool,
 ) -> Result<TargetLookup, RequestFailure> {
+    name_policy::check_path(ctx, components.iter().map(String::as_str), true)?;
     let permit = ctx.node.gate.enter_for_lookup().await?;
     let resolved = links::resolve_new_name(&ctx.tree, ctx.node.issuer(), components).await?;
     drop(permit);
+    name_policy::check_resolved(ctx, &resolved, true)?;
+    name_policy::check_new_name(ctx, &resolved)?;
     let rights = EffectiveRights::below_root(&resolved.security, ctx.session.token())?;
     rights.check_may_add_entry(open.directory)?;
     let is_own = resolved.leaf.as_ref().is_some_and(|leaf| {
@@ -350,6 +358,10 @@ async fn attempt(
             for dir in duty.changed_directories() {
                 break_wait::wait_for_directory_breaks(&ctx.node, dir).await;
             }
+        }
+        // Another open has moved the file there since the lookup. `lookup` spells the name as the replaced file did.
+        FinalOutcome::Decided(_) if lookup.replace.is_some() => {
+            return Ok(RenameAttempt::RetryLookup);
         }
         // The file has that name already.
         FinalOutcome::Decided(_) => {}

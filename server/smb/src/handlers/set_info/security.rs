@@ -5,6 +5,7 @@ use holdfast_node::opens::descriptors;
 use holdfast_node::opens::gate::IoKind;
 use holdfast_node::request::{RequestContext, RequestFailure};
 use holdfast_node::session::LocalOpen;
+use holdfast_node::session::security_descriptor;
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::query_info::SecurityInformation;
 use holdfast_proto::msg::set_info::SetInfoRequest;
@@ -67,7 +68,7 @@ async fn apply(
     requested: SecurityDescriptor,
     parts: SecurityInformation,
 ) -> Result<(), RequestFailure> {
-    let stored = file.security_descriptor().await?;
+    let stored = security_descriptor(&ctx.tree.settings, file).await?;
     let stored = rights::parse_descriptor(stored.as_ref())?;
     let new = access::merge_descriptor(stored, requested, parts, ctx.session.token())
         .map_err(|InvalidOwnerError| NtStatus::INVALID_OWNER)?;

@@ -13,9 +13,27 @@ const DOS_DOT: char = '"';
 
 /// True if `name` matches `pattern`.
 pub fn matches(pattern: &str, name: &str) -> bool {
-    if matches!(pattern, "*" | "*.*") {
-        return true;
+    matches!(pattern, "*" | "*.*") || matches_literally(pattern, name)
+}
+
+/// True if `name` matches one of the patterns in a share's settings. There, `*.*` needs a dot.
+pub fn matches_any(patterns: &[String], name: &str) -> bool {
+    // The common pattern `.*` is not meant for the server's own entries.
+    if matches!(name, "" | "." | ".." | crate::recycle_bin::DIRECTORY_NAME) {
+        return false;
     }
+    // Most patterns differ from most names in their first or last character, which needs no allocation to find out.
+    let may_match = |wanted: Option<char>, found: Option<char>| {
+        matches!(wanted, Some('*' | '?')) || wanted.map(fold_char) == found.map(fold_char)
+    };
+    patterns.iter().any(|pattern| {
+        may_match(pattern.chars().next(), name.chars().next())
+            && may_match(pattern.chars().next_back(), name.chars().next_back())
+            && matches_literally(pattern, name)
+    })
+}
+
+fn matches_literally(pattern: &str, name: &str) -> bool {
     let mut pattern: Vec<char> = pattern.chars().map(fold_char).collect();
     // Repeated stars mean the same as one.
     pattern.dedup_by(|b, a| a == b && *a == '*');

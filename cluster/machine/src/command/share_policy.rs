@@ -1,0 +1,138 @@
+//! Settings of a share that limit who reaches it and what it stores.
+
+use core::net::IpAddr;
+
+use ipnet::IpNet;
+
+use super::ShareSettings;
+use crate::state::limits;
+
+/// Restrictions and optional features of a share. The default has none.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
+pub struct SharePolicy {
+    /// The size of the disk that clients see, in bytes. Only the storage's quota enforces it.
+    pub size_limit: Option<u64>,
+    /// The root of each user is a subdirectory of the share's directory.
+    pub home_directories: bool,
+    /// Empty: every network.
+    pub allowed_networks: Vec<IpNet>,
+    /// Overrides `allowed_networks`.
+    pub denied_networks: Vec<IpNet>,
+    /// How long deleted files are kept. `None`: there is no recycle bin.
+    pub recycle_days: Option<u32>,
+    /// Patterns of the names of files and directories that bypass the recycle bin.
+    pub recycle_exclude: Vec<String>,
+    /// Patterns of names that clients see with FILE_ATTRIBUTE_HIDDEN.
+    pub hidden_names: Vec<String>,
+    /// Patterns of names that clients cannot list, open or create.
+    pub forbidden_names: Vec<String>,
+    /// The list of shares leaves this one out.
+    pub unlisted: bool,
+    /// Modes also count for files of the server's account, and every directory on a path needs the traverse right.
+    pub strict_permissions: bool,
+}
+
+/// Why a share cannot have a policy.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum InvalidPolicy {
+    #[error("a size limit is between 1 MiB and 4 EiB; name the unit, as in 500GiB")]
+    SizeLimit,
+    #[error("a recycle bin keeps files for 1 to {} days", limits::RECYCLE_DAYS)]
+    RecycleDays,
+    #[error("a list of names or networks has at most {} entries", limits::POLICY_ENTRIES)]
+    TooManyEntries(&'static str),
+    #[error(
+        "{1:?} is no pattern for one name: use up to 255 bytes, with * and ? but without / \\ < > and quotation marks"
+    )]
+    Pattern(&'static str, String),
+}
+
+impl InvalidPolicy {
+    /// The name of the invalid field.
+    pub fn key(&self) -> &'static str {
+        match self {
+            InvalidPolicy::SizeLimit => "size_limit",
+            InvalidPolicy::RecycleDays => "recycle_days",
+            InvalidPolicy::TooManyEntries(key) | InvalidPolicy::Pattern(key, _) => key,
+        }
+    }
+}
+
+impl SharePolicy {
+    /// # Errors
+    /// A setting is out of its range.
+    pub fn check(&self) -> Result<(), InvalidPolicy> {
+        self.problems().into_iter().next().map_or(Ok(()), Err)
+    }
+
+    /// All settings that are out of their ranges.
+    pub fn problems(&self) -> Vec<InvalidPolicy> {
+        let mut problems = Vec::new();
+        if self.size_limit.is_some_and(|bytes| !(1 << 20..=1 << 62).contains(&bytes)) {
+            problems.push(InvalidPolicy::SizeLimit);
+        }
+        if self.recycle_days.is_some_and(|days| !(1..=limits::RECYCLE_DAYS).contains(&days)) {
+            problems.push(InvalidPolicy::RecycleDays);
+        }
+        let check_length = |key, length| {
+            (length > limits::POLICY_ENTRIES).then_some(InvalidPolicy::TooManyEntries(key))
+        };
+        problems.extend(check_length("allowed_networks", self.allowed_networks.len()));
+        problems.extend(check_length("denied_networks", self.denied_networks.len()));
+        for (key, patterns) in [
+            ("recycle_exclude", &self.recycle_exclude),
+            ("hidden_names", &self.hidden_names),
+            ("forbidden_names", &self.forbidden_names),
+        ] {
+            problems.extend(check_length(key, patterns.len()));
+            let invalid = patterns.iter().filter(|pattern| !Self::is_valid_pattern(pattern));
+            problems.extend(invalid.map(|pattern| InvalidPolicy::Pattern(key, pattern.clone())));
+        }
+        problems
+    }
+
+    /// False for paths, and for the wildcards of DOS.
+    pub fn is_valid_pattern(pattern: &str) -> bool {
+        (1..=255).contains(&pattern.len()) && !pattern.contains(['/', '\\', '<', '>', '"'])
+    }
+
+    /// True if a client at this address may use the share. An unknown address passes only if no network is named.
+    pub fn admits(&self, client: Option<IpAddr>) -> bool {
+        let Some(client) = client.map(|client| client.to_canonical()) else {
+            return self.allowed_networks.is_empty() && self.denied_networks.is_empty();
+        };
+        let is_in = |networks: &[IpNet]| networks.iter().any(|network| network.contains(&client));
+        (self.allowed_networks.is_empty() || is_in(&self.allowed_networks))
+            && !is_in(&self.denied_networks)
+    }
+}
+
+impl ShareSettings {
+    /// The part of a path on the volume that leads to the root of the tree connect: the share's directory, or a home
+    /// directory in it.
+    pub(crate) fn root_of(&self, path: &str) -> String {
+        let share_depth = self.path.split('/').filter(|name| !name.is_empty()).count();
+        let depth = share_depth + usize::from(self.policy.home_directories);
+        path.split('/').take(depth).collect::<Vec<_>>().join("/")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_denied_network_overrides_an_allowed_one_also_for_mapped_addresses() {
+        let policy = SharePolicy {
+            allowed_networks: vec!["192.0.2.0/24".parse().unwrap()],
+            denied_networks: vec!["192.0.2.128/25".parse().unwrap()],
+            ..SharePolicy::default()
+        };
+        for admitted in ["192.0.2.7", "::ffff:192.0.2.7"] {
+            assert!(policy.admits(admitted.parse().ok()), "{admitted}");
+        }
+        for refused in ["192.0.2.200", "::ffff:192.0.2.200", "198.51.100.1", "::1", "unknown"] {
+            assert!(!policy.admits(refused.parse().ok()), "{refused}");
+        }
+    }
+}

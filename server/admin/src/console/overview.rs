@@ -1,0 +1,116 @@
+//! Nodes, storage and addresses, as the console shows them.
+
+use std::collections::BTreeMap;
+
+use holdfast_cluster::state::ClusterState;
+use serde_json::{Value, json};
+
+use super::tables::TableRow;
+use crate::pb::{self, node::Standing};
+
+pub(super) fn build(status: &pb::StatusReply, state: &ClusterState) -> Value {
+    let nodes: Vec<TableRow> = status.nodes.iter().map(|node| node_row(status, node)).collect();
+    let volumes = volume_rows(status, state);
+    let addresses: Vec<TableRow> = status.addresses.iter().map(address_row).collect();
+    let has_problem = |rows: &[TableRow]| rows.iter().any(|row| !row.problems.is_empty());
+    let headline = if status.leader == 0 {
+        "No quorum: this page may be out of date"
+    } else if has_problem(&nodes) {
+        "A node needs attention"
+    } else if has_problem(&volumes) {
+        "The storage needs attention"
+    } else if has_problem(&addresses) {
+        "An address is not served"
+    } else if status.nodes.iter().any(|node| node.withdrawn) {
+        "A node is drained"
+    } else {
+        "All nodes are healthy"
+    };
+    json!({
+        "cluster": status.cluster_name,
+        "node": status.node,
+        "headline": headline,
+        "nodes": nodes,
+        "volumes": volumes,
+        "addresses": addresses,
+    })
+}
+
+fn node_row(status: &pb::StatusReply, node: &pb::Node) -> TableRow {
+    let (state, action) = match node.standing() {
+        Standing::Live if node.withdrawn => ("drained", Some("resume_node")),
+        Standing::Live if node.smb_address.is_empty() => ("live", None),
+        Standing::Live => ("live", Some("drain_node")),
+        Standing::Suspected => ("suspected", None),
+        Standing::Fenced => ("fenced", None),
+        Standing::Left => ("stopped", None),
+        Standing::Unknown => ("not joined", None),
+    };
+    let mut problems = node.troubles.clone();
+    if node.standing() != Standing::Live {
+        problems.push(if node.detail.is_empty() {
+            "it serves no clients".to_owned()
+        } else {
+            node.detail.clone()
+        });
+    }
+    let unreached = status.unreached.iter().filter(|peer| peer.node == node.id);
+    problems
+        .extend(unreached.map(|peer| format!("not reachable at {}: {}", peer.address, peer.why)));
+    let failures = status
+        .fencing_failures
+        .iter()
+        .filter(|failure| failure.node == node.id && node.standing() == Standing::Suspected);
+    problems.extend(
+        failures.map(|failure| {
+            format!("its files stay blocked, because fencing fails: {}", failure.why)
+        }),
+    );
+    let leader = if node.id == status.leader { ", leader" } else { "" };
+    let cells = vec![
+        format!("{} ({})", node.id, node.name),
+        format!("{state}{leader}"),
+        node.smb_address.clone(),
+        node.sessions.to_string(),
+        node.opens.to_string(),
+    ];
+    TableRow { id: node.id.to_string(), cells, problems, action }
+}
+
+fn volume_rows(status: &pb::StatusReply, state: &ClusterState) -> Vec<TableRow> {
+    let mut problems: BTreeMap<u64, Vec<String>> =
+        state.shares().map(|share| (share.settings.volume.0, Vec::new())).collect();
+    let mut report =
+        |volume: u64, problem: String| problems.entry(volume).or_default().push(problem);
+    for node in &status.nodes {
+        for trouble in &node.volume_troubles {
+            report(
+                trouble.volume,
+                format!("{} on node {}: {}", trouble.state, node.id, trouble.why),
+            );
+        }
+    }
+    for missing in &status.missing_volumes {
+        report(missing.volume, format!("missing on node {}: {}", status.node, missing.why));
+    }
+    for unfit in &status.unfit_volumes {
+        report(unfit.volume, format!("not continuously available: {}", unfit.why));
+    }
+    let row = |(volume, problems): (u64, Vec<String>)| {
+        let shares = state.shares().filter(|share| share.settings.volume.0 == volume).count();
+        let health = if problems.is_empty() { "healthy" } else { "degraded" };
+        let cells = vec![format!("Volume {volume}"), health.to_owned(), shares.to_string()];
+        TableRow { id: volume.to_string(), cells, problems, action: None }
+    };
+    problems.into_iter().map(row).collect()
+}
+
+fn address_row(address: &pb::Address) -> TableRow {
+    let (node, problems) = match address.node {
+        0 => ("none".to_owned(), vec!["no node has this address".to_owned()]),
+        node => (node.to_string(), Vec::new()),
+    };
+    let cells =
+        vec![address.address.clone(), node, address.clients.to_string(), address.detail.clone()];
+    TableRow { id: address.address.clone(), cells, problems, action: None }
+}

@@ -1,0 +1,42 @@
+//! Tokens for the console. The cluster stores only digests of their secrets.
+
+use holdfast_cluster::command::ConsoleToken;
+use holdfast_cluster::ports::RandomSource;
+use holdfast_cluster::state::ClusterState;
+use holdfast_host::random::HostRandom;
+use sha2::{Digest, Sha256};
+use subtle::ConstantTimeEq;
+
+use crate::names::{InvalidName, check_token_name};
+use crate::pb;
+
+/// A new token, and its secret.
+pub fn generate(request: pb::ConsoleToken) -> Result<(ConsoleToken, String), InvalidName> {
+    check_token_name(&request.name)?;
+    let secret = format!("{:016x}{:016x}", HostRandom.next_u64(), HostRandom.next_u64());
+    Ok((
+        ConsoleToken {
+            name: request.name,
+            digest: digest(secret.as_bytes()),
+            read_only: request.read_only,
+        },
+        secret,
+    ))
+}
+
+pub fn find<'s>(state: &'s ClusterState, secret: &[u8]) -> Option<&'s ConsoleToken> {
+    let digest = digest(secret);
+    state.cluster()?.console_tokens.iter().find(|token| token.digest.ct_eq(&digest).into())
+}
+
+pub fn list(state: &ClusterState) -> pb::ConsoleTokenList {
+    let tokens = state.cluster().into_iter().flat_map(|cluster| &cluster.console_tokens);
+    let tokens = tokens
+        .map(|token| pb::ConsoleToken { name: token.name.clone(), read_only: token.read_only });
+    pb::ConsoleTokenList { tokens: tokens.collect() }
+}
+
+fn digest(secret: &[u8]) -> [u8; 16] {
+    let hash = Sha256::digest(secret);
+    std::array::from_fn(|index| hash[index])
+}

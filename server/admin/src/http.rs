@@ -1,0 +1,97 @@
+//! The HTTP server of the metrics page and the console: one request for each connection, and limits on all of them.
+
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt;
+use http_body_util::Full;
+use hyper::body::{Bytes, Incoming};
+use hyper::header::{CONTENT_TYPE, HeaderValue};
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper::{Request, Response, StatusCode};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Semaphore;
+use tokio::time::{sleep, timeout};
+
+/// How long a client may take to send its request.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum lifetime of a connection, which disconnects a client that does not read its response.
+const CONNECTION_TIMEOUT: Duration = Duration::from_secs(15);
+/// Delay after `bind` or `accept` has failed.
+const LISTEN_RETRY_DELAY: Duration = Duration::from_secs(5);
+/// Maximum bytes of a request's header.
+const REQUEST_BYTES_MAX: usize = 8_192;
+
+const PLAIN_TEXT: &str = "text/plain; charset=utf-8";
+
+pub type HttpResponse = Response<Full<Bytes>>;
+
+/// Serves connections until the process exits. Errors are logged and never stop the node.
+///
+/// `section` is that of the configuration file. Connections beyond `connections_max` wait in the listen backlog.
+pub async fn listen<F>(
+    section: &'static str,
+    address: SocketAddr,
+    connections_max: usize,
+    serve: impl Fn(TcpStream, SocketAddr) -> F,
+) where
+    F: Future<Output = ()> + Send + 'static,
+{
+    let slots = Arc::new(Semaphore::new(connections_max));
+    let listener = loop {
+        match TcpListener::bind(address).await {
+            Ok(listener) => break listener,
+            Err(error) => tracing::warn!(%address, %error, "{section}.listen cannot be used"),
+        }
+        sleep(LISTEN_RETRY_DELAY).await;
+    };
+    tracing::info!(%address, "serving {section}");
+    while let Ok(permit) = slots.clone().acquire_owned().await {
+        let connection = match listener.accept().await {
+            Ok((stream, peer)) => serve(stream, peer),
+            Err(error) => {
+                tracing::warn!(%error, "{section}: cannot accept a connection");
+                sleep(LISTEN_RETRY_DELAY).await;
+                continue;
+            }
+        };
+        tokio::spawn(async move {
+            if timeout(CONNECTION_TIMEOUT, connection).await.is_err() {
+                tracing::debug!("{section}: a connection did not end in time");
+            }
+            drop(permit);
+        });
+    }
+}
+
+pub async fn serve_request<F: Future<Output = HttpResponse>>(
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    handle: impl Fn(Request<Incoming>) -> F,
+) {
+    let handler = service_fn(|request| handle(request).map(Ok::<_, Infallible>));
+    let served = http1::Builder::new()
+        .timer(TokioTimer::new())
+        .header_read_timeout(REQUEST_TIMEOUT)
+        .max_buf_size(REQUEST_BYTES_MAX)
+        .keep_alive(false)
+        .serve_connection(TokioIo::new(stream), handler);
+    if let Err(error) = served.await {
+        tracing::debug!(%error, "an HTTP connection failed");
+    }
+}
+
+pub fn text_response(status: StatusCode, body: &str) -> HttpResponse {
+    respond(status, PLAIN_TEXT, body.to_owned())
+}
+
+pub fn respond(status: StatusCode, content_type: &'static str, body: String) -> HttpResponse {
+    let mut response = Response::new(Full::new(Bytes::from(body)));
+    *response.status_mut() = status;
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
+    response
+}

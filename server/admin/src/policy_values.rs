@@ -1,0 +1,56 @@
+//! Sizes and networks as administrators write them, on the command line and in settings files.
+
+use std::net::IpAddr;
+
+use bytesize::ByteSize;
+use ipnet::IpNet;
+
+/// For a share on storage without quotas.
+pub const UNENFORCED_LIMIT_WARNING: &str = "clients see the size limit, but it is NOT enforced: Holdfast sets quotas only on CephFS and btrfs";
+
+/// A text that is not the value of a setting.
+#[derive(Debug, thiserror::Error)]
+pub enum InvalidValue {
+    #[error("{0:?} is no size: write 500GiB, or 2TB for powers of 1,000")]
+    Size(String),
+    #[error("{0:?} is no network: write 192.0.2.0/24, 2001:db8::/32 or one address")]
+    Network(String),
+}
+
+/// Parses a number of bytes with its unit.
+pub fn parse_size(text: &str) -> Result<u64, InvalidValue> {
+    text.trim()
+        .parse::<ByteSize>()
+        .map(|size| size.0)
+        .map_err(|_| InvalidValue::Size(text.to_owned()))
+}
+
+/// The inverse of [`parse_size`], which never rounds.
+pub fn format_size(bytes: u64) -> String {
+    use bytesize::{GB, GIB, MB, MIB, TB, TIB};
+    let units = [(TIB, "TiB"), (TB, "TB"), (GIB, "GiB"), (GB, "GB"), (MIB, "MiB"), (MB, "MB")];
+    let (factor, unit) =
+        units.into_iter().find(|(factor, _)| bytes.is_multiple_of(*factor)).unwrap_or((1, ""));
+    format!("{}{unit}", bytes / factor)
+}
+
+/// Parses CIDR notation, or a single address.
+pub fn parse_network(text: &str) -> Result<IpNet, InvalidValue> {
+    let text = text.trim();
+    let network = text.parse().or_else(|_| text.parse::<IpAddr>().map(IpNet::from)).ok();
+    // Clients' addresses are compared as IPv4, so a network of IPv4-mapped addresses would match nobody.
+    let network = network.filter(|network| network.addr() == network.addr().to_canonical());
+    network.map(|network| network.trunc()).ok_or_else(|| InvalidValue::Network(text.to_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_formatted_size_parses_to_the_same_number() {
+        for text in ["500GiB", "2TB", "1536MiB", "1234567"] {
+            assert_eq!(format_size(parse_size(text).unwrap()), text);
+        }
+    }
+}

@@ -1,0 +1,133 @@
+//! The steps for shares and the rights to them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use holdfast_cluster::command::{Command, ShareEntry, ShareSettings};
+use holdfast_cluster::state::{ShareRecord, limits};
+use holdfast_proto::types::{ShareId, Sid};
+
+use super::{PlanBuilder, PlanItem, PlanMode, PlanStep};
+use crate::settings::SettingsFile;
+use crate::settings::changes::differences;
+use crate::settings::share_section::{ShareSection, account_names, account_sid};
+
+impl SettingsFile {
+    /// The users and groups that the rights to shares name.
+    pub fn names_in_rights(&self) -> BTreeSet<&String> {
+        self.shares.iter().flat_map(ShareSection::named_rights).map(|(_, name)| name).collect()
+    }
+}
+
+impl PlanBuilder<'_> {
+    pub(super) fn plan_shares(&mut self) {
+        let mut names = account_names(self.before);
+        names.extend(account_names(&self.dry_run.state));
+        for (index, share) in self.file.shares.iter().enumerate() {
+            let item = self.item(format!("share \"{}\"", share.name), "share", index);
+            let record = ShareRecord {
+                id: ShareId(0),
+                settings: self.checked_settings(&item, share),
+                access: self.share_entries(&item, share),
+                audit: self.check(&item, "audit", share.audit()).unwrap_or_default(),
+            };
+            self.plan_share(item, record, &names);
+        }
+    }
+
+    /// Reports invalid settings, and replaces them by their defaults, so that the other checks can go on.
+    fn checked_settings(&mut self, item: &PlanItem, share: &ShareSection) -> ShareSettings {
+        let mut settings = share.settings();
+        let file_mode = ShareSettings { directory_mode: None, ..settings.clone() }.check_modes();
+        settings.file_mode = self.check(item, "file_mode", file_mode).and(settings.file_mode);
+        settings.directory_mode =
+            self.check(item, "directory_mode", settings.check_modes()).and(settings.directory_mode);
+        for problem in settings.policy.problems() {
+            self.problems.push(item.problem(problem.key(), &problem));
+            settings.policy = Default::default();
+        }
+        settings
+    }
+
+    fn share_entries(&mut self, item: &PlanItem, share: &ShareSection) -> Vec<ShareEntry> {
+        let mut entries = Vec::new();
+        for (right, name) in share.named_rights() {
+            let PlanMode::Apply { foreign_names, .. } = self.mode else {
+                self.require_apply(item, "rights by name");
+                break;
+            };
+            let sid = name
+                .parse()
+                .ok()
+                .or_else(|| account_sid(&self.dry_run.state, name))
+                .or_else(|| foreign_names.get(name).cloned());
+            let hint = if name.contains(['\\', '@']) {
+                "; names of a domain need winbind on this node, or else give the SID"
+            } else {
+                ""
+            };
+            let sid = self.check(
+                item,
+                right.key,
+                sid.ok_or_else(|| format!("there is no user or group \"{name}\"{hint}")),
+            );
+            entries.extend(sid.map(|sid| ShareEntry {
+                sid,
+                access: right.access,
+                denied: right.denied,
+            }));
+        }
+        let mut entries = share.access(entries);
+        if entries.len() > limits::SHARE_ENTRIES {
+            self.problems.push(item.problem(
+                "",
+                format_args!("a share has at most {} entries: use groups", limits::SHARE_ENTRIES),
+            ));
+            entries.truncate(limits::SHARE_ENTRIES);
+        }
+        entries
+    }
+
+    fn plan_share(
+        &mut self,
+        item: PlanItem,
+        requested: ShareRecord,
+        names: &BTreeMap<Sid, String>,
+    ) {
+        let existing = self.before.share_by_name(&requested.settings.name);
+        let rights = |share: &ShareRecord| -> BTreeSet<_> {
+            share
+                .access
+                .iter()
+                .map(|entry| (entry.sid.clone(), entry.access.0, entry.denied))
+                .collect()
+        };
+        let kind = self.compare(existing, |existing| {
+            existing.settings == requested.settings
+                && rights(existing) == rights(&requested)
+                && existing.audit == requested.audit
+        });
+        let section =
+            |share: &ShareRecord| ShareSection::from_record(share).with_named_rights(names);
+        let before =
+            existing.map(section).or_else(|| ShareSection::with_defaults(&requested.settings.name));
+        let mut details = differences(before.as_ref(), &section(&requested));
+        if requested.access.is_empty()
+            && existing.is_none_or(|existing| !existing.access.is_empty())
+        {
+            details.push("every user may use it".to_owned());
+        }
+        let is_plain = |share: &ShareRecord| share.access.is_empty() && share.audit == 0;
+        let replace = existing.is_some();
+        // Older versions of the state machine lack `ImportShare`, so plain shares use `PutShare`.
+        let command = match is_plain(&requested) && existing.is_none_or(is_plain) {
+            true => Command::PutShare { settings: requested.settings, replace },
+            false => Command::ImportShare {
+                settings: requested.settings,
+                entries: requested.access,
+                audit: requested.audit,
+                replace,
+            },
+        };
+        self.add_step(PlanStep { item, kind, commands: vec![command], details });
+    }
+}

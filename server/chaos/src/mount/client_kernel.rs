@@ -1,0 +1,111 @@
+//! Chooses the kernel whose SMB client mounts the share: that of the host, or else user-mode Linux.
+
+use std::ffi::OsString;
+use std::os::unix::fs::symlink;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::{env, fs};
+
+use anyhow::{Context, anyhow, ensure};
+
+/// Where the programs for mounts, modules and networks are, also for users who lack them in their own PATH.
+pub const SYSTEM_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+
+pub enum ClientKernel {
+    Host,
+    UserMode {
+        program: PathBuf,
+        /// Why the host's kernel cannot be used.
+        reason: String,
+    },
+}
+
+impl ClientKernel {
+    /// Creates what the kernel needs in `directory`, the parent of the work directories.
+    pub fn prepare(directory: &Path) -> anyhow::Result<ClientKernel> {
+        let Err(reason) = check_host() else { return Ok(ClientKernel::Host) };
+        let program = prepare_user_mode(directory).map_err(|error| {
+            anyhow!("cannot mount: {reason}, and user-mode Linux cannot stand in: {error}")
+        })?;
+        Ok(ClientKernel::UserMode { program, reason: reason.to_string() })
+    }
+
+    /// The command line that runs `session.sh` of the work directory under this kernel.
+    pub fn command_line(&self, work: &Path) -> anyhow::Result<Vec<OsString>> {
+        let (namespaces, script) = match self {
+            ClientKernel::Host => {
+                (&["--mount"][..], vec![work.join("session.sh"), work.to_owned()])
+            }
+            ClientKernel::UserMode { program, .. } => (
+                network_namespace(),
+                vec![work.join("boot.sh"), work.to_owned(), program.clone(), env::current_exe()?],
+            ),
+        };
+        let words = [&["unshare"], namespaces, &["sh"]].concat().into_iter().map(OsString::from);
+        Ok(words.chain(script.into_iter().map(OsString::from)).collect())
+    }
+}
+
+/// The options of `unshare`.
+fn network_namespace() -> &'static [&'static str] {
+    if rustix::process::geteuid().is_root() { &["--net"] } else { &["--net", "--map-root-user"] }
+}
+
+fn check_host() -> anyhow::Result<()> {
+    ensure!(rustix::process::geteuid().is_root(), "only root may mount");
+    let is_loaded = fs::read_to_string("/proc/filesystems")?.contains("\tcifs\n");
+    ensure!(
+        is_loaded || run(Command::new("modprobe").arg("cifs")).is_ok(),
+        "this host's kernel has no SMB client (module cifs)"
+    );
+    run(Command::new("unshare").args(["--mount", "true"]))
+        .map_err(|error| anyhow!("this process may not mount ({error})"))
+}
+
+fn prepare_user_mode(directory: &Path) -> anyhow::Result<PathBuf> {
+    let candidates: Vec<PathBuf> = match env::var_os("LINUX_UML") {
+        Some(program) => vec![program.into()],
+        None => env::split_paths(SYSTEM_PATH).map(|path| path.join("linux.uml")).collect(),
+    };
+    let program = candidates.iter().find_map(|path| path.canonicalize().ok());
+    let program = program
+        .context("it is not installed (Debian: user-mode-linux), or LINUX_UML names no file")?;
+    let text = directory.to_string_lossy();
+    ensure!(
+        crate::shell::shell_quote(&text) == text,
+        "set TMPDIR to a path without spaces and special characters"
+    );
+    run(Command::new("modprobe").arg("--version"))
+        .map_err(|error| anyhow!("it needs the package kmod ({error})"))?;
+    run(Command::new("unshare")
+        .args(network_namespace())
+        .args(["ip", "tuntap", "add", "tap0", "mode", "tap"]))
+    .map_err(|error| {
+        anyhow!("it needs iproute2, a network namespace and access to /dev/net/tun ({error})")
+    })?;
+
+    // Versions of modprobe search either of these.
+    let modules = program.with_file_name("../lib/uml");
+    symlink(modules, directory.join("lib"))?;
+    symlink(".", directory.join("usr"))?;
+    if fs::read_to_string("/proc/cpuinfo")?.contains("amx_tile") {
+        fs::write(directory.join("pad_xstate.c"), include_str!("pad_xstate.c"))?;
+        run(Command::new("cc").current_dir(directory).args([
+            "-O2",
+            "-shared",
+            "-fPIC",
+            "-o",
+            "pad_xstate.so",
+            "pad_xstate.c",
+            "-ldl",
+        ]))
+        .map_err(|error| anyhow!("on processors with AMX it needs a C compiler ({error})"))?;
+    }
+    Ok(program)
+}
+
+fn run(command: &mut Command) -> anyhow::Result<()> {
+    let output = command.env("PATH", SYSTEM_PATH).output()?;
+    ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr).trim());
+    Ok(())
+}

@@ -1,0 +1,166 @@
+//! Removes the days of recycle bins whose retention is over.
+//!
+//! Every node does that, so that no failure stops it. Files are removed by their keys, so concurrent passes do no harm.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_cluster::command::ShareSettings;
+use holdfast_vfs::{
+    DirEntry, DirRef, EntryRef, FileKind, OpenAccess, Vfs, VfsError, VfsResult, VolumePath,
+};
+
+use crate::{Node, managed_directories};
+
+/// A node that has just started first serves the clients that reconnect.
+const FIRST_PASS_DELAY: Duration = Duration::from_secs(60);
+const PASS_INTERVAL: Duration = Duration::from_secs(3_600);
+const DAY: Duration = Duration::from_secs(86_400);
+const LISTING_BATCH: usize = 1_024;
+
+/// Runs until the process exits.
+pub async fn run(node: Arc<Node>) {
+    tokio::time::sleep(FIRST_PASS_DELAY).await;
+    loop {
+        remove_expired(&node, node.clock.wall()).await;
+        tokio::time::sleep(PASS_INTERVAL).await;
+    }
+}
+
+/// Makes one pass over all recycle bins. `now` is the time since 1970.
+pub async fn remove_expired(node: &Node, now: Duration) {
+    let shares: Vec<ShareSettings> = node
+        .cluster
+        .state()
+        .shares()
+        .map(|share| &share.settings)
+        .filter(|share| share.policy.recycle_days.is_some())
+        .cloned()
+        .collect();
+    for share in shares
+        .iter()
+        .filter(|share| node.storage_health.serves(share.volume) && !node.rejects_clients())
+    {
+        let (Some(vfs), Some(days)) = (node.volume(share.volume), retention_days(share, &shares))
+        else {
+            continue;
+        };
+        let pass = ExpiryPass {
+            node,
+            vfs: &**vfs,
+            first_kept_day: super::day_name(now.saturating_sub(DAY * days)),
+        };
+        log_failure(&share.path, pass.clean_share(share).await);
+    }
+}
+
+/// Shares of one directory have one recycle bin. The longest retention applies to it.
+fn retention_days(share: &ShareSettings, all: &[ShareSettings]) -> Option<u32> {
+    let has_root = |outer: &ShareSettings, inner: &ShareSettings| {
+        let root = outer.path.trim_matches('/');
+        let path = inner.path.trim_matches('/');
+        root == path
+            || outer.policy.home_directories && path.rsplit_once('/').unwrap_or_default().0 == root
+    };
+    let sharing = all.iter().filter(|other| {
+        other.volume == share.volume && (has_root(share, other) || has_root(other, share))
+    });
+    sharing.filter_map(|other| other.policy.recycle_days).max()
+}
+
+/// Another node may have removed an object first, and a directory stays while a file in it is open.
+fn log_failure(path: &str, result: VfsResult<()>) {
+    if let Err(error) = result
+        && !error.is_gone()
+        && error != VfsError::DirectoryNotEmpty
+    {
+        tracing::warn!(path, %error, "cannot remove expired files from a recycle bin: trying again in an hour");
+    }
+}
+
+struct ExpiryPass<'a> {
+    node: &'a Node,
+    vfs: &'a dyn Vfs,
+    first_kept_day: String,
+}
+
+impl ExpiryPass<'_> {
+    async fn clean_share(&self, share: &ShareSettings) -> VfsResult<()> {
+        let root = self
+            .gated(self.vfs.share_root(self.node.issuer(), &VolumePath::parse(&share.path)?))
+            .await?;
+        let roots = if share.policy.home_directories {
+            self.subdirectories(&root).await?
+        } else {
+            vec![root]
+        };
+        for root in roots {
+            log_failure(root.path.as_str(), self.clean_bin(&root).await);
+        }
+        Ok(())
+    }
+
+    async fn clean_bin(&self, root: &DirRef) -> VfsResult<()> {
+        let bin = managed_directories::find(self.node, self.vfs, root, super::DIRECTORY_NAME);
+        let Some(bin) = self.gated(bin).await? else { return Ok(()) };
+        for user in self.subdirectories(&bin).await? {
+            for day in self.entries(&user).await? {
+                if self.is_expired(&day.name) {
+                    log_failure(user.path.as_str(), self.remove_tree(&user, &day).await);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn is_expired(&self, name: &str) -> bool {
+        let is_date = name.replace(|c: char| c.is_ascii_digit(), "0") == "0000-00-00";
+        is_date && *name < *self.first_kept_day
+    }
+
+    async fn remove_tree(&self, parent: &DirRef, entry: &DirEntry) -> VfsResult<()> {
+        let key = entry.stat.key;
+        if entry.stat.kind == FileKind::Directory {
+            let directory = parent.child_dir(&entry.name, key);
+            for child in self.entries(&directory).await? {
+                log_failure(
+                    directory.path.as_str(),
+                    Box::pin(self.remove_tree(&directory, &child)).await,
+                );
+            }
+        }
+        // Opens in recycle bins are never delegated, so the replica has them.
+        if self.node.cluster.state().file(key).is_some() {
+            return Ok(());
+        }
+        let target = EntryRef { dir: parent, name: &entry.name, key };
+        self.gated(self.vfs.remove(self.node.issuer(), target)).await.map(drop)
+    }
+
+    async fn subdirectories(&self, parent: &DirRef) -> VfsResult<Vec<DirRef>> {
+        let entries = self.entries(parent).await?.into_iter();
+        let directories = entries.filter(|entry| entry.stat.kind == FileKind::Directory);
+        Ok(directories.map(|entry| parent.child_dir(&entry.name, entry.stat.key)).collect())
+    }
+
+    async fn entries(&self, directory: &DirRef) -> VfsResult<Vec<DirEntry>> {
+        let opened = self
+            .gated(self.vfs.open(self.node.issuer(), &directory.file_ref(), OpenAccess::METADATA))
+            .await?;
+        let mut entries: Vec<DirEntry> = Vec::new();
+        loop {
+            let after = entries.last().map(|entry| entry.name.as_str());
+            let listing = self.gated(opened.list(after, LISTING_BATCH)).await?;
+            entries.extend(listing.entries);
+            if listing.is_at_end {
+                return Ok(entries);
+            }
+        }
+    }
+
+    /// Takes a permit for each call, so that a long pass does not keep the node from draining.
+    async fn gated<T>(&self, call: impl Future<Output = VfsResult<T>>) -> VfsResult<T> {
+        let _permit = self.node.gate.enter_for_lookup().await.map_err(|_| VfsError::Unavailable)?;
+        call.await
+    }
+}

@@ -1,0 +1,81 @@
+//! What a share's hidden and forbidden names, and recycle bins, mean for requests.
+
+use holdfast_node::request::RequestContext;
+use holdfast_node::session::{DiskTree, LocalOpen};
+use holdfast_node::{recycle_bin, wildcard};
+use holdfast_proto::NtStatus;
+use holdfast_proto::types::FileAttributes;
+use holdfast_vfs::{FileStat, ResolvedPath};
+
+/// Refuses a path below the share that the user must not reach. `creates`: the request may create the last name.
+pub fn check_path<'a>(
+    ctx: &RequestContext,
+    path: impl DoubleEndedIterator<Item = &'a str> + Clone,
+    creates: bool,
+) -> Result<(), NtStatus> {
+    if !recycle_bin::is_reachable(path.clone(), ctx.session.token()) {
+        return Err(NtStatus::ACCESS_DENIED);
+    }
+    match path.rev().position(|name| is_forbidden(&ctx.tree, name)) {
+        None => Ok(()),
+        Some(0) if creates => Err(NtStatus::ACCESS_DENIED),
+        Some(0) => Err(NtStatus::OBJECT_NAME_NOT_FOUND),
+        Some(_) => Err(NtStatus::OBJECT_PATH_NOT_FOUND),
+    }
+}
+
+/// Like [`check_path`], for the names that the storage has found: the client may have sent short names.
+pub fn check_resolved(
+    ctx: &RequestContext,
+    resolved: &ResolvedPath,
+    creates: bool,
+) -> Result<(), NtStatus> {
+    let parent = resolved.parent.path.as_str();
+    let below_root = parent.strip_prefix(ctx.tree.root.path.as_str()).unwrap_or(parent);
+    let name = resolved.leaf.as_ref().map_or(&resolved.name, |leaf| &leaf.name);
+    check_path(
+        ctx,
+        below_root.split('/').filter(|name| !name.is_empty()).chain([name.as_str()]),
+        creates,
+    )
+}
+
+/// Only deletions add names to a recycle bin, and administrators who restore a backup.
+pub fn check_new_name(ctx: &RequestContext, resolved: &ResolvedPath) -> Result<(), NtStatus> {
+    let is_in_bin = recycle_bin::contains(resolved.parent.path.as_str())
+        || recycle_bin::contains(&resolved.name);
+    if is_in_bin && !ctx.session.token().is_administrator() {
+        Err(NtStatus::ACCESS_DENIED)
+    } else {
+        Ok(())
+    }
+}
+
+pub fn is_in_recycle_bin(open: &LocalOpen) -> bool {
+    recycle_bin::contains(&open.state.lock().location.path)
+}
+
+pub fn is_forbidden(tree: &DiskTree, name: &str) -> bool {
+    wildcard::matches_any(&tree.settings.policy.forbidden_names, name)
+}
+
+/// Adds FILE_ATTRIBUTE_HIDDEN if the share hides this name.
+pub fn stat_of_entry(tree: &DiskTree, name: &str, stat: FileStat) -> FileStat {
+    if !wildcard::matches_any(&tree.settings.policy.hidden_names, name) {
+        return stat;
+    }
+    FileStat {
+        attributes: stat.attributes.without(FileAttributes::NORMAL) | FileAttributes::HIDDEN,
+        ..stat
+    }
+}
+
+/// Like [`stat_of_entry`], for the name by which a file is open.
+pub fn stat_of_open(tree: &DiskTree, open: &LocalOpen, stat: FileStat) -> FileStat {
+    if tree.settings.policy.hidden_names.is_empty() || open.file == tree.root.key {
+        return stat;
+    }
+    let state = open.state.lock();
+    let name = state.location.path.rsplit('/').find(|name| !holdfast_vfs::is_stream(name));
+    stat_of_entry(tree, name.unwrap_or_default(), stat)
+}

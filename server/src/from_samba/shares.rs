@@ -1,0 +1,366 @@
+//! Converts one section of `smb.conf` to a `[[share]]`.
+
+use std::collections::BTreeMap;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Component, Path, PathBuf};
+
+use anyhow::{Context, ensure};
+use holdfast_admin::check_share_name;
+use holdfast_cluster::command::SharePolicy;
+use holdfast_cluster::state::limits;
+use holdfast_proto::types::{FoldedName, VolumeId};
+
+use super::accounts::SambaAccounts;
+use super::networks::{self, HostList, HostRules};
+use super::parameters::{ParameterStatus, key_of};
+use super::rights::EVERYONE;
+use super::smb_conf::{ConfSection, SambaConfig, split_list};
+
+/// VFS modules whose work Holdfast does anyway, or which only tune Samba.
+const BUILT_IN_MODULES: [&str; 8] = [
+    "acl_xattr",
+    "streams_xattr",
+    "fruit",
+    "catia",
+    "io_uring",
+    "aio_pthread",
+    "readahead",
+    "btrfs",
+];
+/// VFS modules that restrict nobody.
+const OPTIONAL_MODULES: [&str; 7] = [
+    "shadow_copy2",
+    "snapper",
+    "ceph_snapshots",
+    "streams_depot",
+    "fileid",
+    "dirsort",
+    "crossrename",
+];
+
+/// The result for one section.
+#[derive(Default)]
+pub struct ConvertedShare {
+    /// The keys of the `[[share]]`, in order.
+    pub keys: Vec<(&'static str, toml::Value)>,
+    /// Why every user is denied.
+    pub closed_because: Vec<String>,
+    /// Parameters that were not taken over in full, by their indexes.
+    pub findings: Vec<(usize, ParameterStatus)>,
+}
+
+pub struct ShareConverter<'a> {
+    config: &'a SambaConfig,
+    pub(super) section: &'a ConfSection,
+    /// None with `--without-users`.
+    pub(super) accounts: Option<&'a SambaAccounts>,
+    pub(super) denied: Vec<String>,
+    result: ConvertedShare,
+}
+
+/// Fails with the reason if the section cannot be a share.
+pub fn convert(
+    config: &SambaConfig,
+    section: &ConfSection,
+    accounts: Option<&SambaAccounts>,
+    volumes: &BTreeMap<VolumeId, PathBuf>,
+) -> anyhow::Result<ConvertedShare> {
+    let mut converter = ShareConverter {
+        config,
+        section,
+        accounts,
+        denied: Vec::new(),
+        result: ConvertedShare::default(),
+    };
+    let is_for_printers = converter.value("printable") == "yes"
+        || matches!(&*key_of(&section.name), "printers" | "print$");
+    ensure!(!is_for_printers, "Holdfast serves no printers");
+    check_share_name(&section.name)?;
+    converter.set("name", section.name.as_str());
+    converter.convert_path(volumes)?;
+    converter.convert_options();
+    converter.convert_names();
+    converter.convert_modules();
+    converter.convert_networks();
+    converter.convert_rights();
+    converter.close_if_restricted();
+    Ok(converter.result)
+}
+
+impl<'a> ShareConverter<'a> {
+    /// Empty if the parameter is not set.
+    pub(super) fn value(&self, parameter: &str) -> &'a str {
+        self.config.value(self.section, parameter).unwrap_or_default()
+    }
+
+    pub(super) fn set(&mut self, key: &'static str, value: impl Into<toml::Value>) {
+        self.result.keys.push((key, value.into()));
+    }
+
+    pub(super) fn set_list(&mut self, key: &'static str, items: Vec<String>) {
+        if !items.is_empty() {
+            self.set(key, items);
+        }
+    }
+
+    pub(super) fn report(&mut self, parameter: &str, status: ParameterStatus) {
+        self.report_in(self.section, parameter, status);
+    }
+
+    fn report_in(&mut self, section: &ConfSection, parameter: &str, status: ParameterStatus) {
+        self.result
+            .findings
+            .extend(section.effective.get(&key_of(parameter)).map(|index| (*index, status)));
+    }
+
+    pub(super) fn is_homes(&self) -> bool {
+        self.section.name.eq_ignore_ascii_case("homes")
+    }
+
+    fn convert_path(&mut self, volumes: &BTreeMap<VolumeId, PathBuf>) -> anyhow::Result<()> {
+        let path = PathBuf::from(
+            self.value("path")
+                .replace("%S", if self.is_homes() { "%U" } else { &self.section.name }),
+        );
+        let homes = if path == Path::new("%H") || path == Path::new("") && self.is_homes() {
+            Some(self.parent_of_unix_homes())
+        } else {
+            path.parent()
+                .filter(|_| path.ends_with("%U") || path.ends_with("%u"))
+                .map(Path::to_owned)
+        };
+        let directory = homes.as_ref().unwrap_or(&path);
+        ensure!(
+            !directory.to_string_lossy().contains('%'),
+            "a path can have a variable only at its end, and only the user's name"
+        );
+        ensure!(directory.is_absolute(), "it has no absolute path");
+        let directory = without_links(directory);
+        let in_volume = volumes
+            .iter()
+            .filter_map(|(id, root)| Some((id, directory.strip_prefix(without_links(root)).ok()?)));
+        let in_volume = in_volume
+            .filter(|(_, path)| !path.components().any(|part| part == Component::ParentDir));
+        let (volume, path) = in_volume
+            .min_by_key(|(_, path)| path.as_os_str().len())
+            .with_context(|| format!("{directory:?} is in no volume: add one, or pass --volume"))?;
+        self.set("volume", i64::try_from(volume.0)?);
+        self.set("path", &*path.to_string_lossy());
+        if homes.is_some() {
+            self.set("home_directories", true);
+        }
+        let mut above_root = directory.ancestors().skip(usize::from(homes.is_none()));
+        if let Some(private) = above_root
+            .find(|path| path.metadata().is_ok_and(|metadata| metadata.mode() & 0o011 != 0o011))
+        {
+            self.result.closed_because.push(format!("the mode of {private:?} keeps some users out, but directories above a share do not count here"));
+        }
+        Ok(())
+    }
+
+    /// The directory that contains most home directories. Users whose home is elsewhere are denied.
+    fn parent_of_unix_homes(&mut self) -> PathBuf {
+        let users = self.accounts.into_iter().flat_map(|accounts| accounts.users.values());
+        let mut counts: BTreeMap<&Path, usize> = BTreeMap::new();
+        for parent in users
+            .clone()
+            .filter(|user| user.home.ends_with(&user.name))
+            .filter_map(|user| user.home.parent())
+        {
+            *counts.entry(parent).or_default() += 1;
+        }
+        let parent = counts
+            .into_iter()
+            .max_by_key(|(_, count)| *count)
+            .map_or(Path::new("/home"), |(parent, _)| parent);
+        self.denied.extend(
+            users.filter(|user| user.home != parent.join(&user.name)).map(|user| user.name.clone()),
+        );
+        parent.to_owned()
+    }
+
+    fn convert_options(&mut self) {
+        if !self.value("comment").is_empty() {
+            self.set("comment", self.value("comment"));
+        }
+        let encryption = key_of(self.value("server smb encrypt"));
+        if encryption == "desired" {
+            self.report(
+                "server smb encrypt",
+                ParameterStatus::unsupported("encryption becomes required"),
+            );
+        }
+        let global_encryption = key_of(
+            self.config.value(&self.config.global, "server smb encrypt").unwrap_or_default(),
+        );
+        let encrypts = |value: &str| {
+            matches!(value, "desired" | "required" | "mandatory" | "force" | "forced" | "enforced")
+        };
+        for (key, value, differs_from_default) in [
+            ("encrypt", true, encrypts(&encryption) || encrypts(&global_encryption)),
+            // For [homes], Samba then lists the user's own name instead.
+            ("unlisted", true, self.value("browseable") == "no" && !self.is_homes()),
+            ("hide_unreadable", true, self.value("hide unreadable") == "yes"),
+            ("follow_links", false, self.value("follow symlinks") == "no"),
+        ] {
+            if differs_from_default {
+                self.set(key, value);
+            }
+        }
+        self.set("strict_permissions", true);
+        let mode = |parameter, default| {
+            u32::from_str_radix(self.value(parameter), 8).unwrap_or(default) & 0o777
+        };
+        let file_mode = mode("create mask", 0o744) & 0o666 | mode("force create mode", 0) | 0o600;
+        let directory_mode =
+            mode("directory mask", 0o755) | mode("force directory mode", 0) | 0o700;
+        self.set("file_mode", format!("{file_mode:04o}"));
+        self.set("directory_mode", format!("{directory_mode:04o}"));
+    }
+
+    fn convert_names(&mut self) {
+        let mut hidden =
+            Vec::from_iter((self.value("hide dot files") != "no").then(|| ".*".to_owned()));
+        self.add_patterns(&mut hidden, "hide files", &['/'], ParameterStatus::Unsupported);
+        self.set_list("hidden_names", hidden);
+        let mut forbidden = Vec::new();
+        self.add_patterns(&mut forbidden, "veto files", &['/'], ParameterStatus::Restricts);
+        self.set_list("forbidden_names", forbidden);
+    }
+
+    fn add_patterns(
+        &mut self,
+        patterns: &mut Vec<String>,
+        parameter: &str,
+        separators: &[char],
+        if_left_out: fn(String) -> ParameterStatus,
+    ) {
+        let mut left_out = Vec::new();
+        for pattern in self.value(parameter).split(separators).filter(|pattern| !pattern.is_empty())
+        {
+            // `..` introduces a pattern for one user or group.
+            let is_valid =
+                SharePolicy::is_valid_pattern(pattern) && pattern != ".." && !pattern.contains('%');
+            if is_valid && patterns.len() < limits::POLICY_ENTRIES {
+                patterns.push(pattern.to_owned())
+            } else {
+                left_out.push(pattern)
+            }
+        }
+        if let Some(first) = left_out.first() {
+            let reason = format!(
+                "patterns left out: {}, the first is {first}; a list has at most {} plain names with * and ?",
+                left_out.len(),
+                limits::POLICY_ENTRIES
+            );
+            self.report(parameter, if_left_out(reason));
+        }
+    }
+
+    fn convert_modules(&mut self) {
+        let mut modules = split_list(self.value("vfs objects"));
+        let mut take = |names: &[&str]| {
+            modules.extract_if(.., |module| names.contains(&module.as_str())).collect::<Vec<_>>()
+        };
+        if !take(&["recycle"]).is_empty() {
+            // Samba keeps deleted files for ever.
+            self.set("recycle_days", limits::RECYCLE_DAYS);
+            let mut excluded = Vec::new();
+            for parameter in ["recycle:exclude", "recycle:exclude_dir"] {
+                self.add_patterns(
+                    &mut excluded,
+                    parameter,
+                    &[',', ';', ' ', '\t'],
+                    ParameterStatus::Unsupported,
+                );
+            }
+            self.set_list("recycle_exclude", excluded);
+        }
+        if !take(&["audit", "extd_audit", "full_audit"]).is_empty() {
+            self.set("audit", vec!["refusals", "opens", "changes", "deletions"]);
+        }
+        take(&BUILT_IN_MODULES);
+        for module in take(&OPTIONAL_MODULES) {
+            self.report(
+                "vfs objects",
+                ParameterStatus::unsupported(format!("{module} is left out")),
+            );
+        }
+        for module in modules {
+            self.report(
+                "vfs objects",
+                ParameterStatus::restricts(format!("there is no module {module}")),
+            );
+        }
+    }
+
+    /// Samba checks the global lists when a client connects, and those of the share afterwards.
+    fn convert_networks(&mut self) {
+        let rules = [&self.config.global, self.section].map(|section| HostRules {
+            allow: self.host_list(section, "hosts allow"),
+            deny: self.host_list(section, "hosts deny"),
+        });
+        let (key, networks) = networks::convert(&rules);
+        self.set_list(key, networks.iter().map(ToString::to_string).collect());
+    }
+
+    fn host_list(&mut self, section: &ConfSection, parameter: &str) -> HostList {
+        let value = self.config.value(section, parameter).unwrap_or_default();
+        let list = HostList::parse(value);
+        if !list.unsupported.is_empty() {
+            let reason = format!("write these as networks: {}", list.unsupported.join(" "));
+            let may_deny = parameter == "hosts deny" || key_of(value).contains("except");
+            self.report_in(
+                section,
+                parameter,
+                if may_deny {
+                    ParameterStatus::Restricts(reason)
+                } else {
+                    ParameterStatus::Unsupported(reason)
+                },
+            );
+        }
+        list
+    }
+
+    fn close_if_restricted(&mut self) {
+        let parameters = &self.config.parameters;
+        // An include that was not read can have sections for any share.
+        let statuses = self
+            .section
+            .effective
+            .values()
+            .chain(&self.config.unread_include)
+            .map(|index| (*index, &parameters[*index].status));
+        let statuses =
+            statuses.chain(self.result.findings.iter().map(|(index, status)| (*index, status)));
+        let mut reasons: Vec<String> = statuses
+            .filter_map(|(index, status)| match status {
+                ParameterStatus::Restricts(reason) => {
+                    Some(format!("{}: {reason}", parameters[index].text))
+                }
+                _ => None,
+            })
+            .collect();
+        reasons.dedup();
+        if self.value("available") == "no" || self.value("-valid") == "no" {
+            reasons.push("it is switched off in Samba".to_owned());
+        }
+        if self.accounts.is_some_and(|accounts| {
+            accounts.shares_with_permissions.contains(&FoldedName::new(&self.section.name))
+        }) {
+            reasons.push("Samba's database has further permissions for it: compare them with `sharesec --view-all`".to_owned());
+        }
+        self.result.closed_because.extend(reasons);
+        let mut denied = std::mem::take(&mut self.denied);
+        if !self.result.closed_because.is_empty() {
+            denied.push(EVERYONE.to_owned());
+        }
+        self.set_list("deny", denied);
+    }
+}
+
+/// A directory that does not exist on this host stays as it is.
+fn without_links(path: &Path) -> PathBuf {
+    path.canonicalize().unwrap_or_else(|_| path.to_owned())
+}

@@ -1,0 +1,117 @@
+//! Options of `share add` and `share set` that limit who reaches a share and what it stores.
+
+use clap::Args;
+use holdfast_admin::pb;
+use holdfast_admin::policy_values::{format_size, parse_size};
+use holdfast_cli::argument_values::parse_yes_or_no;
+use serde_json::{Value, json};
+
+/// The value that switches a setting off, or empties a list.
+const NONE: &str = "none";
+
+/// The value of a setting that can be switched off.
+#[derive(Clone, Copy)]
+struct OptionalNumber<T>(Option<T>);
+
+fn parse_optional<T, E>(
+    text: &str,
+    parse: fn(&str) -> Result<T, E>,
+) -> Result<OptionalNumber<T>, E> {
+    (text != NONE).then(|| parse(text)).transpose().map(OptionalNumber)
+}
+
+/// Changes of a policy. None keeps the old value. They join the group of which `share set` requires one option.
+#[derive(Args)]
+#[group(skip)]
+pub(super) struct PolicyOptions {
+    /// The size of the disk that clients see, such as 500GiB. On CephFS and btrfs, a quota enforces it
+    #[arg(long, group = "ShareChanges", value_name = "SIZE|none", value_parser = |text: &str| parse_optional(text, parse_size))]
+    size_limit: Option<OptionalNumber<u64>>,
+    /// Show each user only a subdirectory with that user's name, which is created on first use
+    #[arg(long, group = "ShareChanges", value_name = "yes|no", num_args = 0..=1, default_missing_value = "true", value_parser = parse_yes_or_no)]
+    home_directories: Option<bool>,
+    /// Admit only clients in these networks, such as 192.0.2.0/24
+    #[arg(long, group = "ShareChanges", value_name = "NETWORK,...|none", value_delimiter = ',')]
+    allowed_networks: Option<Vec<String>>,
+    /// Refuse clients in these networks, even if they are allowed
+    #[arg(long, group = "ShareChanges", value_name = "NETWORK,...|none", value_delimiter = ',')]
+    denied_networks: Option<Vec<String>>,
+    /// Keep deleted files in a recycle bin for so many days
+    #[arg(long, group = "ShareChanges", value_name = "DAYS|none", value_parser = |text: &str| parse_optional(text, str::parse::<u32>))]
+    recycle_days: Option<OptionalNumber<u32>>,
+    /// Delete files permanently if their name or that of a directory above them matches, such as '*.tmp'
+    #[arg(long, group = "ShareChanges", value_name = "PATTERN,...|none", value_delimiter = ',')]
+    recycle_exclude: Option<Vec<String>>,
+    /// Give the attribute "hidden" to matching names, such as '.*'
+    #[arg(long, group = "ShareChanges", value_name = "PATTERN,...|none", value_delimiter = ',')]
+    hidden_names: Option<Vec<String>>,
+    /// Do not let clients list, open or create matching names, such as '*.exe'
+    #[arg(long, group = "ShareChanges", value_name = "PATTERN,...|none", value_delimiter = ',')]
+    forbidden_names: Option<Vec<String>>,
+    /// Leave the share out of the list of shares. Clients can still connect to it by its name
+    #[arg(long, group = "ShareChanges", value_name = "yes|no", num_args = 0..=1, default_missing_value = "true", value_parser = parse_yes_or_no)]
+    unlisted: Option<bool>,
+    /// As Samba does, enforce modes also for files of root, and require the traverse right on every directory of a path
+    #[arg(long, group = "ShareChanges", value_name = "yes|no", num_args = 0..=1, default_missing_value = "true", value_parser = parse_yes_or_no)]
+    strict_permissions: Option<bool>,
+}
+
+impl PolicyOptions {
+    pub(super) fn apply_to(self, old: pb::SharePolicy) -> pb::SharePolicy {
+        let list = |new: Option<Vec<String>>, old| match new {
+            Some(items) if items == [NONE] => Vec::new(),
+            Some(items) => items.iter().map(|item| item.trim().to_owned()).collect(),
+            None => old,
+        };
+        pb::SharePolicy {
+            size_limit: self.size_limit.map_or(old.size_limit, |new| new.0),
+            recycle_days: self.recycle_days.map_or(old.recycle_days, |new| new.0),
+            allowed_networks: list(self.allowed_networks, old.allowed_networks),
+            denied_networks: list(self.denied_networks, old.denied_networks),
+            recycle_exclude: list(self.recycle_exclude, old.recycle_exclude),
+            hidden_names: list(self.hidden_names, old.hidden_names),
+            forbidden_names: list(self.forbidden_names, old.forbidden_names),
+            home_directories: self.home_directories.unwrap_or(old.home_directories),
+            unlisted: self.unlisted.unwrap_or(old.unlisted),
+            strict_permissions: self.strict_permissions.unwrap_or(old.strict_permissions),
+        }
+    }
+}
+
+/// The settings that differ from their defaults, for `share list`.
+pub(super) fn describe(share: &pb::Share) -> Vec<String> {
+    let Some(policy) = &share.policy else { return Vec::new() };
+    let flag = |name: &str, is_on: bool| is_on.then(|| name.to_owned());
+    let list = |name: &str, items: &[String]| {
+        (!items.is_empty()).then(|| format!("{name} {}", items.join(",")))
+    };
+    let descriptions = [
+        policy.size_limit.map(|bytes| format!("size limit {}", format_size(bytes))),
+        policy.recycle_days.map(|days| format!("recycle bin ({days} d)")),
+        list("allowed networks", &policy.allowed_networks),
+        list("denied networks", &policy.denied_networks),
+        list("recycle exclude", &policy.recycle_exclude),
+        list("hidden names", &policy.hidden_names),
+        list("forbidden names", &policy.forbidden_names),
+        flag("home directories", policy.home_directories),
+        flag("unlisted", policy.unlisted),
+        flag("strict permissions", policy.strict_permissions),
+    ];
+    descriptions.into_iter().flatten().collect()
+}
+
+pub(super) fn to_json(share: &pb::Share) -> Value {
+    let policy = share.policy.clone().unwrap_or_default();
+    json!({
+        "size_limit": policy.size_limit,
+        "recycle_days": policy.recycle_days,
+        "allowed_networks": policy.allowed_networks,
+        "denied_networks": policy.denied_networks,
+        "recycle_exclude": policy.recycle_exclude,
+        "hidden_names": policy.hidden_names,
+        "forbidden_names": policy.forbidden_names,
+        "home_directories": policy.home_directories,
+        "unlisted": policy.unlisted,
+        "strict_permissions": policy.strict_permissions,
+    })
+}

@@ -1,0 +1,64 @@
+//! Quotas of directory trees on CephFS and btrfs.
+
+mod btrfs;
+
+use std::os::fd::{AsFd, OwnedFd};
+
+use rustix::fs::{OFlags, XattrFlags};
+use rustix::io::Errno;
+
+use super::errno::os_error;
+use super::fs_object::FsObject;
+use super::volume::VolumeState;
+use crate::{DirectoryQuota, QuotaError, VolumePath};
+
+/// CephFS: the limit of a tree; absent or 0 without one.
+const CEPH_LIMIT: &str = "ceph.quota.max_bytes";
+/// CephFS: the sum of the sizes of all files in a tree. Every directory has this attribute.
+const CEPH_USAGE: &str = "ceph.dir.rbytes";
+
+impl VolumeState {
+    pub(super) fn quota(&self, path: &VolumePath) -> Result<DirectoryQuota, QuotaError> {
+        let directory = self.open_quota_directory(path)?;
+        if btrfs::contains(&directory)? {
+            return btrfs::quota(&directory);
+        }
+        let used = number_attribute(&directory, CEPH_USAGE)?.ok_or(QuotaError::Unsupported)?;
+        let limit = number_attribute(&directory, CEPH_LIMIT)?.filter(|limit| *limit > 0);
+        Ok(DirectoryQuota { limit, used })
+    }
+
+    pub(super) fn set_quota(
+        &self,
+        path: &VolumePath,
+        limit: Option<u64>,
+    ) -> Result<(), QuotaError> {
+        let directory = self.open_quota_directory(path)?;
+        if btrfs::contains(&directory)? {
+            return btrfs::set_limit(&directory, limit);
+        }
+        let value = limit.unwrap_or(0).to_string();
+        match FsObject::Open(directory.as_fd()).set_attribute(
+            CEPH_LIMIT,
+            value.as_bytes(),
+            XattrFlags::empty(),
+        ) {
+            Err(Errno::OPNOTSUPP) => Err(QuotaError::Unsupported),
+            Err(Errno::PERM | Errno::ACCESS) => Err(QuotaError::NeedsCephCapability),
+            result => result.map_err(storage_error),
+        }
+    }
+
+    fn open_quota_directory(&self, path: &VolumePath) -> Result<OwnedFd, QuotaError> {
+        self.open_path(path, OFlags::RDONLY | OFlags::DIRECTORY).map_err(storage_error)
+    }
+}
+
+fn number_attribute(directory: &OwnedFd, name: &str) -> Result<Option<u64>, QuotaError> {
+    let value = FsObject::Open(directory.as_fd()).attribute(name).map_err(storage_error)?;
+    Ok(value.and_then(|value| str::from_utf8(&value).ok()?.parse().ok()))
+}
+
+fn storage_error(errno: Errno) -> QuotaError {
+    os_error("access a quota")(errno).into()
+}
