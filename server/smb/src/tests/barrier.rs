@@ -135,6 +135,7 @@ async fn a_create_whose_barrier_times_out_is_neither_leased_nor_durable() {
     let mut request = leased();
     request.contexts.durable_request = Some(Default::default());
     request.contexts.lease.as_mut().unwrap().lease_state = LeaseState::RH;
+    testing::advance_clocks(node.storage_health.timers().call);
     let (header, response) = client.call(request).await;
     let Response::Create(created) = response else { panic!("{:?}", header.status) };
     let granted = created.contexts.lease.map(|lease| lease.lease_state);
