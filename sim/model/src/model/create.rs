@@ -34,10 +34,6 @@ impl ModelStep<'_> {
         handle: HistoryHandleId,
         request: &OpenParameters,
     ) -> StepResult<ModelResponse> {
-        // [MS-SMB2] 3.3.5.9.10: a replay has overtaken this request, and has made the open for its CreateGuid.
-        if self.opens.contains_key(&handle) {
-            return refuse(NtStatus::DUPLICATE_OBJECTID);
-        }
         let lease = self.usable_lease(request.lease_id(client, handle), &request.path)?;
         let parent_lease = match request.caching {
             CachingRequest::Lease { parent, .. } => {
