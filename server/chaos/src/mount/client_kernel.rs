@@ -15,6 +15,8 @@ pub enum ClientKernel {
     Host,
     UserMode {
         program: PathBuf,
+        /// The path of this program, read once: after an update has replaced the file, the kernel reports it as deleted.
+        holdfast: PathBuf,
         /// Why the host's kernel cannot be used.
         reason: String,
     },
@@ -27,22 +29,26 @@ impl ClientKernel {
         let program = prepare_user_mode(directory).map_err(|error| {
             anyhow!("cannot mount: {reason}, and user-mode Linux cannot stand in: {error}")
         })?;
-        Ok(ClientKernel::UserMode { program, reason: reason.to_string() })
+        Ok(ClientKernel::UserMode {
+            program,
+            holdfast: env::current_exe()?,
+            reason: reason.to_string(),
+        })
     }
 
     /// The command line that runs `session.sh` of the work directory under this kernel.
-    pub fn command_line(&self, work: &Path) -> anyhow::Result<Vec<OsString>> {
+    pub fn command_line(&self, work: &Path) -> Vec<OsString> {
         let (namespaces, script) = match self {
             ClientKernel::Host => {
                 (&["--mount"][..], vec![work.join("session.sh"), work.to_owned()])
             }
-            ClientKernel::UserMode { program, .. } => (
+            ClientKernel::UserMode { program, holdfast, .. } => (
                 network_namespace(),
-                vec![work.join("boot.sh"), work.to_owned(), program.clone(), env::current_exe()?],
+                vec![work.join("boot.sh"), work.to_owned(), program.clone(), holdfast.clone()],
             ),
         };
         let words = [&["unshare"], namespaces, &["sh"]].concat().into_iter().map(OsString::from);
-        Ok(words.chain(script.into_iter().map(OsString::from)).collect())
+        words.chain(script.into_iter().map(OsString::from)).collect()
     }
 }
 

@@ -87,7 +87,7 @@ impl KernelMount {
         let work = self.work_directory();
         self.write_scripts(call, login)?;
         let socket = UnixDatagram::bind(work.join("socket"))?;
-        let command_line = self.kernel.command_line(&work)?;
+        let command_line = self.kernel.command_line(&work);
         let supervise = async {
             let mounted = async {
                 while !work.join("mounted").exists() {
