@@ -364,15 +364,18 @@ async fn set(arguments: SetShareArguments) -> CommandResult {
 
 /// Reports options that have no effect. A node of an earlier release ignores the fields that it does not know, and reports success.
 async fn verify_options(client: &mut AdminClient, requested: &pb::Share) -> CommandResult {
-    let describe =
-        |share| [host_options::describe(share), policy_options::describe(share)].concat();
-    let options = describe(requested);
+    let options = [host_options::describe(requested), policy_options::describe(requested)].concat();
     if options.is_empty() {
         return Ok(());
     }
     let shares = client.shares().await?;
     let stored = shares.iter().find(|share| share.name == requested.name);
-    if stored.is_some_and(|stored| describe(stored).len() == options.len()) {
+    // The node normalizes networks, so the text of a policy may differ. A node that returns a policy has stored all of it.
+    let is_stored = |stored: &pb::Share| {
+        host_options::describe(stored) == host_options::describe(requested)
+            && (stored.policy.is_some() || policy_options::describe(requested).is_empty())
+    };
+    if stored.is_some_and(is_stored) {
         let has_limit = requested.policy.as_ref().is_some_and(|policy| policy.size_limit.is_some());
         if has_limit && !client.share_quota(requested.name.clone()).await?.enforced {
             eprintln!("holdfast: {UNENFORCED_LIMIT_WARNING}");
