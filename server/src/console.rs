@@ -17,7 +17,7 @@ pub const LONG_ABOUT: &str = "Manage tokens for the web console.\n\n\
 pub enum ConsoleCommand {
     /// Create a token, and print it
     AddToken {
-        /// Who gets it. The audit log records this name
+        /// Name of the token, such as that of its holder. The audit log records it
         name: String,
         /// Do not allow it to drain nodes, close files and end sessions
         #[arg(long)]

@@ -10,6 +10,7 @@ mod smb_conf;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use anyhow::{anyhow, ensure};
@@ -57,10 +58,7 @@ pub fn run(arguments: &FromSambaArguments) -> CommandResult {
     let output = &arguments.output;
     ensure!(!output.exists(), "{} exists: remove it, or name another file", output.display());
     let config = SambaConfig::read(&arguments.smb_conf)?;
-    let volumes = match &arguments.volume[..] {
-        [] => arguments.node.load().map_err(|error| anyhow!("pass --volume with the directory that contains the shares, or a node's configuration: {error}"))?.volumes,
-        directories => (1..).zip(directories).map(|(position, text)| parse_volume(position, text)).collect(),
-    };
+    let volumes = volumes(arguments)?;
     let accounts =
         (!arguments.without_users).then(|| SambaAccounts::read(&arguments.smb_conf)).transpose()?;
     let conversion = SambaConversion::new(config, accounts, &volumes);
@@ -75,6 +73,15 @@ pub fn run(arguments: &FromSambaArguments) -> CommandResult {
         conversion.report(),
         output.display()
     ))
+}
+
+fn volumes(arguments: &FromSambaArguments) -> anyhow::Result<BTreeMap<VolumeId, PathBuf>> {
+    const REMEDY: &str =
+        "pass --volume with the directory that contains the shares, or a node's configuration";
+    if arguments.volume.is_empty() {
+        return Ok(arguments.node.load().map_err(|error| anyhow!("{REMEDY}: {error}"))?.volumes);
+    }
+    Ok((1..).zip(&arguments.volume).map(|(position, text)| parse_volume(position, text)).collect())
 }
 
 fn parse_volume(position: u64, text: &str) -> (VolumeId, PathBuf) {

@@ -90,8 +90,7 @@ pub async fn run(
     let pre_join = PreJoinState { view: view.clone(), last_log_write };
     let admin =
         admin_service(config, &joined_slot, &fence_log, waits_to_be_added, &storage, pre_join);
-    monitoring::spawn(config.metrics.as_ref(), &admin);
-    holdfast_admin::console::spawn(config.console.as_ref(), &admin);
+    start_http_servers(config, &admin);
     let cluster_runtime = Arc::default();
     notifier.start(&admin, &cluster_runtime);
     let admin = holdfast_admin::serve(&resources.data_directory, admin, stop.wait());
@@ -139,6 +138,11 @@ pub async fn run(
         ServingIncarnation::start(node.clone(), &peers, started.effects, listen, address_port);
     let services = ClientServices::new(config, &node, incarnation);
     joined.serve(&node, &services, &storage, feeder, shutdown_requested, admin).await
+}
+
+fn start_http_servers(config: &NodeConfig, admin: &Arc<AdminService>) {
+    monitoring::spawn(config.metrics.as_ref(), admin);
+    holdfast_admin::console::spawn(config.console.as_ref(), admin);
 }
 
 fn admin_service(

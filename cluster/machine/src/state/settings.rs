@@ -39,7 +39,7 @@ pub struct ClusterInfo {
     /// Volumes that were served before the coherence test was enforced.
     pub(crate) exempt_volumes: Vec<VolumeId>,
     pub console_tokens: Vec<ConsoleToken>,
-    /// Those of an interrupted transaction stay until the next one begins.
+    /// The parts of an unfinished transaction. After an interruption they stay until the next transaction begins.
     pub(crate) staged_settings: Option<StagedSettings>,
 }
 

@@ -82,7 +82,9 @@ impl AdminService {
             return Err(transaction::concurrent_change());
         }
         let node = &self.joined()?.node;
-        if commands.iter().any(|command| matches!(command, Command::PutShare { settings, .. } | Command::ImportShare { settings, .. } if settings.timed)) { crate::doctor::ensure_clock_rates_match(node).await?; }
+        if commands.iter().any(uses_timed_fencing) {
+            crate::doctor::ensure_clock_rates_match(node).await?;
+        }
         let actions: Vec<AdminAction> =
             commands.iter().map(|command| AdminAction::for_command(node, command)).collect();
         let submitted = transaction::submit(&*node.cluster, parts);
@@ -182,6 +184,15 @@ impl AdminService {
             file.into_text_without_secrets(&view.state).map_err(to_status)?
         };
         Ok(pb::ExportSettingsReply { text, as_of_micros: view.stale_since_micros() })
+    }
+}
+
+fn uses_timed_fencing(command: &Command) -> bool {
+    match command {
+        Command::PutShare { settings, .. } | Command::ImportShare { settings, .. } => {
+            settings.timed
+        }
+        _ => false,
     }
 }
 

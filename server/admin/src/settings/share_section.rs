@@ -190,7 +190,7 @@ impl ShareSection {
             .flat_map(|(right, names)| names.iter().flatten().map(move |name| (right, name)))
     }
 
-    /// Who may use the share. `entries` are those of [`ShareSection::named_rights`].
+    /// Builds the share's access list. `entries` is [`ShareSection::named_rights`] with the names resolved to SIDs.
     pub fn access(&self, mut entries: Vec<ShareEntry>) -> Vec<ShareEntry> {
         let has_allow_key = self.full.is_some() || self.change.is_some() || self.read.is_some();
         let everyone =

@@ -12,7 +12,7 @@ use crate::settings::changes::differences;
 use crate::settings::file::{GroupSection, UserSection};
 use crate::users::members_by_group;
 
-/// So many of the longest names fit into one log entry.
+/// Group members that one command adds or removes. With names of maximum length, it still fits into a log entry.
 const MEMBERS_PER_COMMAND: usize = 512;
 
 impl PlanBuilder<'_> {
@@ -79,10 +79,9 @@ impl PlanBuilder<'_> {
             None => {
                 let groups =
                     (!user.groups.is_empty()).then(|| format!("groups = {:?}", user.groups));
-                let password = user
-                    .password_hash
-                    .is_none()
-                    .then(|| "cannot log on until `holdfast user passwd` sets one".to_owned());
+                let password = user.password_hash.is_none().then(|| {
+                    "cannot log on until `holdfast user passwd` sets a password".to_owned()
+                });
                 groups.into_iter().chain(password).collect()
             }
         };

@@ -52,7 +52,7 @@ async fn query_storage(
     let result = match request.info_type {
         InfoType::FILE => file::query_descriptor(open, &*file, request).await,
         InfoType::FILESYSTEM => filesystem::query(ctx, open, request).await,
-        InfoType::SECURITY => security::query(&ctx, open, &*file, request).await,
+        InfoType::SECURITY => security::query(ctx, open, &*file, request).await,
         // Quotas are not supported.
         InfoType::QUOTA => Err(NtStatus::NOT_SUPPORTED.into()),
         _ => Err(NtStatus::INVALID_PARAMETER.into()),

@@ -21,7 +21,7 @@ pub(super) async fn query(
 ) -> Result<QueryOutput, RequestFailure> {
     let parts = SecurityInformation(request.additional_information);
     check_access(open.access, parts)?;
-    let stored = open.security(security_descriptor(&ctx.tree.settings, &*file).await?);
+    let stored = open.security(security_descriptor(&ctx.tree.settings, file).await?);
     let output = access::select_descriptor_parts(rights::parse_descriptor(stored.as_ref())?, parts)
         .to_bytes();
     if output.len() > request.output_buffer_length as usize {
