@@ -1,9 +1,11 @@
 """Fills a share that has a size limit, on any storage."""
 
 import re
+import shlex
 import tempfile
 
 from administration import attempt, expect_status, wait_until
+from linux_client import LinuxClient
 
 LIMIT = "32MiB"
 LIMIT_BYTES = 32 << 20
@@ -31,3 +33,11 @@ def check_size_limit(clients, settle=lambda: None):
         first.do("del more*", "del first")
         settle()
         wait_until("deleting makes room", lambda: "NT_STATUS" not in attempt(first, f"put {part.name} again"))
+
+
+def check_size_on_mount(address, options):
+    """`df` on a kernel mount of the share "limited" shows the limit."""
+    route = "ip route add default via $(ip route | awk '/ via /{print $3}')"
+    mount = f"mount -t cifs //{address}/limited /mnt -o {shlex.quote(options)}"
+    with LinuxClient("sh", "-c", f"{route} && {mount} && df -h /mnt | grep ' 32M '") as kernel:
+        assert kernel.wait(120) == 0

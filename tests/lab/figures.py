@@ -20,8 +20,9 @@ from cephfs_lab import open_lab
 from devcluster import binary
 from first_day import by, manual, said
 from hosts import until
-from size_limit import LIMIT, check_size_limit
-from smbtools import Smbclient
+from linux_client import LINK
+from size_limit import LIMIT, check_size_limit, check_size_on_mount
+from smbtools import Smbclient, run
 from speed import measure_speed
 from writer import PASSWORD, SHARE, USER, Damage, LockingWriter, Writer, serves
 
@@ -155,11 +156,20 @@ def measure_network_outage(lab):
     )
 
 
+def own_address_towards(host):
+    return re.search(r" src (\S+)", run("ip", "route", "get", host.address))[1]
+
+
 def fill_limited_share(lab):
     first = lab.hosts[0]
     first.run("install -d -o holdfast -g holdfast /srv/holdfast/limited")
     first.run(f"holdfast share add limited --path limited --size-limit {LIMIT}")
     check_size_limit([Smbclient(host.address, 445, USER, PASSWORD, "limited") for host in lab.hosts])
+    # The kernel client reaches the host through the lab's own address. It looks for stale links in /sys.
+    run("mount", "-t", "sysfs", "sysfs", "/sys")
+    run("sysctl", "-w", "net.ipv4.ip_forward=1")
+    first.run(f"ip route add {LINK}.0/24 via {own_address_towards(first)}")
+    check_size_on_mount(first.address, f"username={USER},password={PASSWORD}")
     return Result("size-limit", "every node shows the limit, and refuses a write beyond it", True)
 
 

@@ -14,7 +14,7 @@ import tempfile
 import uuid
 
 TESTS = pathlib.Path(__file__).resolve().parents[1]
-sys.path[:0] = [str(TESTS / "clients"), str(TESTS / "first_day")]
+sys.path[:0] = [str(TESTS / name) for name in ("clients", "first_day", "linux_client")]
 
 from devcluster import binary
 from first_day import alone

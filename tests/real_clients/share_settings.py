@@ -17,7 +17,6 @@ import runner
 import size_limit
 from administration import attempt, expect_status, holdfast, volume_of, wait_until
 from devcluster import DevCluster, binary
-from linux_client import LinuxClient
 from smbtools import Smbclient, run
 from storages import mounted
 
@@ -151,9 +150,7 @@ def size_limit_on_btrfs(cluster):
     add_share(cluster, "limited", "--size-limit", size_limit.LIMIT)
     clients = [client(cluster, "limited", node=node) for node in (1, 2, 3)]
     size_limit.check_size_limit(clients, lambda: run("sync", "-f", directory))
-    mount = f"mount -t cifs //{cluster.address(2)}/limited /mnt -o port={cluster.port},username=jane,password=pass"
-    with LinuxClient("sh", "-c", f"{mount} && df -h /mnt | grep ' 32M '") as kernel:
-        assert kernel.wait(120) == 0
+    size_limit.check_size_on_mount(cluster.address(2), f"port={cluster.port},username=jane,password=pass")
     holdfast(cluster, "share", "set", "limited", "--size-limit", "none")
     clients[0].do(f"put {directory}/again more", f"put {directory}/again most")
 
