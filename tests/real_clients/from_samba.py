@@ -16,12 +16,14 @@ from devcluster import ROOT, DevCluster, binary
 from smbtools import Smbclient, run
 
 SAMBA_PORT = 445
-USERS = {"jane": 61001, "joe": 61002, "ann": 61003, "bob": 61004, "former": 61005}
+USERS = {"jane": 61001, "joe": 61002, "ann": 61003, "bob": 61004, "former": 61005, "expired": 61006}
 GROUPS = {"planners": (62001, "jane,joe,former"), "auditors": (62002, "ann,joe")}
 GLOBAL = """[global]
     log file = {home}/log
     ncalrpc dir = {home}/ncalrpc
     load printers = no
+    obey pam restrictions = yes
+    server min protocol = SMB3_02
     include = {home}/shares.conf
 """
 SHARES = {
@@ -43,14 +45,15 @@ TREE = {
     "of-group": (0, GROUPS["planners"][0], 0o2770, 0o660),
     "sticky": (USERS["ann"], 0, 0o1777, 0o666),
 }
-# The two refusals with acl_xattr that docs/from-samba.md lists under "What differs".
-STRICTER_THAN_SAMBA = re.compile("lists (del (fixed|locked|sticky)/|get private/by-jane)")
 
 
 def add_unix_accounts(home, tree):
     users = "".join(f"{name}:x:{uid}:{uid}::{tree}/homes/{name}:/bin/false\n" for name, uid in USERS.items())
     groups = {name: (uid, "") for name, uid in USERS.items()} | GROUPS
     groups = "".join(f"{name}:x:{gid}:{members}\n" for name, (gid, members) in groups.items())
+    shadow = "".join(f"{name}:!:1:::::{1 if name == 'expired' else ''}:\n" for name in USERS)
+    (home / "shadow").write_text(shadow)
+    run("mount", "--bind", home / "shadow", "/etc/shadow")
     for name, lines in (("passwd", users), ("group", groups)):
         (home / name).write_text(lines + pathlib.Path("/etc", name).read_text())
         run("mount", "--bind", home / name, f"/etc/{name}")
@@ -123,6 +126,10 @@ def probe(port):
             outputs = output.split("Current directory") if "Current directory" in output else [output] * len(commands)
             for command, output in zip(commands, outputs, strict=True):
                 results[user, share, command] = "NT_STATUS" not in output
+    for dialect in ("SMB2_10", "SMB3_00", "SMB3_02"):
+        older = client(port, "jane", "open")
+        older.call += ["-m", dialect]
+        results["jane", "open", dialect] = "NT_STATUS" not in attempt(older, "ls")
     return results
 
 
@@ -157,7 +164,7 @@ def compare(home):
         print("only Holdfast grants" if found[key] else "only Samba grants", *key)
     grants = sum(expected.values())
     print(f"{grants} grants and {len(expected) - grants} refusals of Samba, {len(differences)} differ")
-    assert grants and all(expected[key] and STRICTER_THAN_SAMBA.match(" ".join(key[1:])) for key in differences)
+    assert grants and not differences
 
 
 def main():

@@ -9,6 +9,8 @@ use holdfast_admin::check_group_name;
 use holdfast_proto::types::{FoldedName, Sid};
 use uzers::os::unix::UserExt;
 
+use super::pam::PamRestrictions;
+use super::smb_conf::SambaConfig;
 use crate::user_import::{AccountLine, parse_account};
 
 #[derive(Default)]
@@ -43,11 +45,15 @@ pub struct SambaAccounts {
     pub shares_with_permissions: BTreeSet<FoldedName>,
     /// What was left out or disabled, and why.
     pub notes: Vec<String>,
+    pub pam: PamRestrictions,
 }
 
 impl SambaAccounts {
-    pub fn read(conf: &Path) -> anyhow::Result<SambaAccounts> {
+    pub fn read(conf: &Path, config: &SambaConfig) -> anyhow::Result<SambaAccounts> {
         let mut accounts = SambaAccounts::default();
+        if config.value(&config.global, "obey pam restrictions") == Some("yes") {
+            accounts.pam = PamRestrictions::read();
+        }
         let details = run("pdbedit", conf, &["-Lv"])?;
         let details: BTreeMap<&str, &str> = details
             .split("---------------\n")
@@ -98,7 +104,7 @@ impl SambaAccounts {
             };
             self.groups.entry(group.gid()).or_insert(new).members.insert(name.clone());
         }
-        let restriction = logon_restriction(record);
+        let restriction = logon_restriction(record).or_else(|| self.pam.restriction_of(&name));
         self.notes.extend(restriction.map(|reason| format!("user {name:?} is disabled: {reason}")));
         self.users.insert(
             FoldedName::new(&name),

@@ -3,6 +3,7 @@
 mod accounts;
 mod conversion;
 mod networks;
+mod pam;
 mod parameters;
 mod rights;
 mod shares;
@@ -59,8 +60,9 @@ pub fn run(arguments: &FromSambaArguments) -> CommandResult {
     ensure!(!output.exists(), "{} exists: remove it, or name another file", output.display());
     let config = SambaConfig::read(&arguments.smb_conf)?;
     let volumes = volumes(arguments)?;
-    let accounts =
-        (!arguments.without_users).then(|| SambaAccounts::read(&arguments.smb_conf)).transpose()?;
+    let accounts = (!arguments.without_users)
+        .then(|| SambaAccounts::read(&arguments.smb_conf, &config))
+        .transpose()?;
     let conversion = SambaConversion::new(config, accounts, &volumes);
     write_atomically(output, conversion.settings_file().as_bytes(), 0o600)
         .map_err(|error| error_in_file(output, error))?;

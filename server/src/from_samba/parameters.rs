@@ -53,7 +53,7 @@ const OPPOSITES_OF_READ_ONLY: &str = "writable, writeable, write ok";
 
 const BOOLEANS: &str = "read only, browseable, available, printable, guest ok, guest only, hide dot files, hide unreadable, \
         hide unwriteable files, follow symlinks, wide links, preexec close, root preexec close, \
-        bind interfaces only, winbind use default domain, -valid";
+        bind interfaces only, winbind use default domain, obey pam restrictions, -valid";
 const MODES: &str = "create mask, directory mask, force create mode, force directory mode";
 /// Lists keep their quotation marks until they are split.
 const LISTS: &str =
@@ -61,12 +61,12 @@ const LISTS: &str =
 /// Only the global parameters that affect the conversion.
 const GLOBAL: &str = "security, server role, workgroup, winbind separator, winbind use default domain, root directory, \
         config file, config backend, bind interfaces only, interfaces, server min protocol, ntlm auth, \
-        passdb backend";
+        passdb backend, obey pam restrictions";
 
 const TAKEN_OVER: &str = "path, comment, read only, browseable, available, -valid, valid users, invalid users, read list, write list, \
         hosts allow, hosts deny, veto files, hide files, hide dot files, hide unreadable, follow symlinks, \
         server smb encrypt, create mask, directory mask, force create mode, force directory mode, vfs objects, \
-        recycle:exclude, recycle:exclude_dir";
+        recycle:exclude, recycle:exclude_dir, server min protocol=smb*";
 
 const NEEDLESS: &[(&str, &str)] = &[
     (
@@ -81,7 +81,7 @@ const NEEDLESS: &[(&str, &str)] = &[
     (
         "security=user, security=auto, server role=standalone*, server role=auto, encrypt passwords=yes, \
         server signing, restrict anonymous, lanman auth=no, ntlm auth=no, ntlm auth=ntlmv2-only, \
-        server min protocol=smb2*, server max protocol=smb3*, ea support=yes, store dos attributes=yes, \
+        server max protocol=smb3*, ea support=yes, store dos attributes=yes, \
         nt acl support=yes, inherit acls=yes, map acl inherit=yes, access based share enum=yes, oplocks=yes, \
         level2 oplocks=yes, smb2 leases=yes, durable handles=yes, locking=yes, strict sync=yes, \
         server multi channel support=yes, case sensitive=no, case sensitive=auto, preserve case=yes, \
@@ -156,11 +156,11 @@ const REMEDIES: &[(&str, &str)] = &[
         "netbios name, netbios aliases",
         "the cluster has the name in its configuration, and accepts any other",
     ),
+    ("server min protocol, server max protocol", "clients may use SMB 2.0.2 to 3.1.1"),
     (
-        "server min protocol, server max protocol",
-        "clients may use SMB 2.0.2 to 3.1.1; encrypt = true admits only SMB 3",
+        "obey pam restrictions",
+        "PAM is not asked at logons; converted users whose Unix account or password expires are disabled",
     ),
-    ("obey pam restrictions", "PAM is not asked: set disabled = true for users that it locks out"),
     (
         "unix password sync, passwd *, pam password change",
         "`holdfast user passwd` changes no Unix password",
@@ -243,12 +243,12 @@ pub fn normalize(name: &str, value: &str) -> anyhow::Result<(String, String)> {
 
 /// What becomes of a parameter, unless the conversion of its share finds a problem with its value.
 pub fn classify(key: &str, value: &str) -> ParameterStatus {
-    if is_listed(TAKEN_OVER, key) {
-        return ParameterStatus::TakenOver;
-    }
     let boolean = parse_boolean(value).map_or(value, |value| format_boolean(value));
     let spellings =
         [key.to_owned(), format!("{key}={}", key_of(value)), format!("{key}={boolean}")];
+    if spellings.iter().any(|spelling| is_listed(TAKEN_OVER, spelling)) {
+        return ParameterStatus::TakenOver;
+    }
     let find = |table: &[(&str, &'static str)]| {
         let row = table
             .iter()

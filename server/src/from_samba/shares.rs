@@ -17,16 +17,8 @@ use super::rights::EVERYONE;
 use super::smb_conf::{ConfSection, SambaConfig, split_list};
 
 /// VFS modules whose work Holdfast does anyway, or which only tune Samba.
-const BUILT_IN_MODULES: [&str; 8] = [
-    "acl_xattr",
-    "streams_xattr",
-    "fruit",
-    "catia",
-    "io_uring",
-    "aio_pthread",
-    "readahead",
-    "btrfs",
-];
+const BUILT_IN_MODULES: [&str; 7] =
+    ["streams_xattr", "fruit", "catia", "io_uring", "aio_pthread", "readahead", "btrfs"];
 /// VFS modules that restrict nobody.
 const OPTIONAL_MODULES: [&str; 7] = [
     "shadow_copy2",
@@ -79,6 +71,7 @@ pub fn convert(
     converter.set("name", section.name.as_str());
     converter.convert_path(volumes)?;
     converter.convert_options();
+    converter.convert_min_protocol();
     converter.convert_names();
     converter.convert_modules();
     converter.convert_networks();
@@ -218,6 +211,18 @@ impl<'a> ShareConverter<'a> {
         self.set("directory_mode", format!("{directory_mode:04o}"));
     }
 
+    fn convert_min_protocol(&mut self) {
+        let protocol = self.config.value(&self.config.global, "server min protocol");
+        let dialect = match &*key_of(protocol.unwrap_or_default()) {
+            "smb2" | "smb2_10" => "2.1",
+            "smb2_22" | "smb2_24" | "smb3_00" => "3.0",
+            "smb3_02" => "3.0.2",
+            "smb3" | "smb3_10" | "smb3_11" => "3.1.1",
+            _ => return,
+        };
+        self.set("min_dialect", dialect);
+    }
+
     fn convert_names(&mut self) {
         let mut hidden =
             Vec::from_iter((self.value("hide dot files") != "no").then(|| ".*".to_owned()));
@@ -278,6 +283,9 @@ impl<'a> ShareConverter<'a> {
         }
         if !take(&["audit", "extd_audit", "full_audit"]).is_empty() {
             self.set("audit", vec!["refusals", "opens", "changes", "deletions"]);
+        }
+        if !take(&["acl_xattr"]).is_empty() {
+            self.set("acl_xattr_rules", true);
         }
         take(&BUILT_IN_MODULES);
         for module in take(&OPTIONAL_MODULES) {
@@ -343,6 +351,7 @@ impl<'a> ShareConverter<'a> {
             })
             .collect();
         reasons.dedup();
+        reasons.extend(self.accounts.and_then(|accounts| accounts.pam.unsupported.clone()));
         if self.value("available") == "no" || self.value("-valid") == "no" {
             reasons.push("it is switched off in Samba".to_owned());
         }

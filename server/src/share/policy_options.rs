@@ -54,6 +54,12 @@ pub(super) struct PolicyOptions {
     /// As Samba does, enforce modes also for files of root, and require the traverse right on every directory of a path
     #[arg(long, group = "ShareChanges", value_name = "yes|no", num_args = 0..=1, default_missing_value = "true", value_parser = parse_yes_or_no)]
     strict_permissions: Option<bool>,
+    /// With strict permissions, also grant what Samba's module acl_xattr grants, such as deleting a writable file
+    #[arg(long, group = "ShareChanges", value_name = "yes|no", num_args = 0..=1, default_missing_value = "true", value_parser = parse_yes_or_no)]
+    acl_xattr_rules: Option<bool>,
+    /// Refuse clients with an older version of SMB
+    #[arg(long, group = "ShareChanges", value_name = "2.1|3.0|3.0.2|3.1.1|none")]
+    min_dialect: Option<String>,
 }
 
 impl PolicyOptions {
@@ -74,6 +80,8 @@ impl PolicyOptions {
             home_directories: self.home_directories.unwrap_or(old.home_directories),
             unlisted: self.unlisted.unwrap_or(old.unlisted),
             strict_permissions: self.strict_permissions.unwrap_or(old.strict_permissions),
+            acl_xattr_rules: self.acl_xattr_rules.unwrap_or(old.acl_xattr_rules),
+            min_dialect: self.min_dialect.or(old.min_dialect).filter(|dialect| dialect != NONE),
         }
     }
 }
@@ -96,6 +104,8 @@ pub(super) fn describe(share: &pb::Share) -> Vec<String> {
         flag("home directories", policy.home_directories),
         flag("unlisted", policy.unlisted),
         flag("strict permissions", policy.strict_permissions),
+        flag("acl_xattr rules", policy.acl_xattr_rules),
+        policy.min_dialect.as_ref().map(|dialect| format!("SMB {dialect} or later")),
     ];
     descriptions.into_iter().flatten().collect()
 }
@@ -113,5 +123,7 @@ pub(super) fn to_json(share: &pb::Share) -> Value {
         "home_directories": policy.home_directories,
         "unlisted": policy.unlisted,
         "strict_permissions": policy.strict_permissions,
+        "acl_xattr_rules": policy.acl_xattr_rules,
+        "min_dialect": policy.min_dialect,
     })
 }

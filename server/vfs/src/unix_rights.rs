@@ -16,7 +16,7 @@ use holdfast_proto::types::security_descriptor::{
     Ace, AceBody, AceFlags, Acl, AclField, SecurityControl, SecurityDescriptor,
 };
 use holdfast_proto::types::{AccessMask, Sid};
-pub use strict::StrictPermissions;
+pub use strict::{StrictPermissions, rights_of_everyone};
 
 /// Permission bits of one class.
 pub const READ: u8 = 4;
@@ -214,33 +214,8 @@ impl UnixRights {
         aces
     }
 
-    /// Converts permission bits to access rights.
-    ///
-    /// Permission to read a file includes running it, because Windows needs that. Permission to
-    /// write to a file includes deleting it. Permission to write to a directory includes deleting
-    /// its entries, unless the directory is sticky.
     fn access_mask(&self, permissions: u8) -> AccessMask {
-        let has = |bits| permissions & bits == bits;
-        let mut granted = AccessMask::NONE;
-        if has(READ) {
-            granted |= AccessMask::FILE_GENERIC_READ;
-        }
-        if has(EXECUTE) || has(READ) && !self.is_directory {
-            granted |= AccessMask::FILE_GENERIC_EXECUTE;
-        }
-        match self.is_directory {
-            false if has(WRITE) => {
-                granted |= AccessMask::FILE_GENERIC_WRITE | AccessMask::DELETE;
-            }
-            true if has(WRITE | EXECUTE) => {
-                granted |= AccessMask::FILE_GENERIC_WRITE;
-                if self.mode & STICKY == 0 {
-                    granted |= AccessMask::DELETE_CHILD;
-                }
-            }
-            _ => {}
-        }
-        granted
+        access_mask(permissions, self.is_directory, self.mode)
     }
 
     /// Access rights of the owner, who can change permissions and times whatever the mode is.
@@ -257,6 +232,35 @@ impl UnixRights {
             }
         }
     }
+}
+
+/// Converts permission bits to access rights.
+///
+/// Permission to read a file includes running it, because Windows needs that. Permission to
+/// write to a file includes deleting it. Permission to write to a directory includes deleting
+/// its entries, unless the directory is sticky.
+fn access_mask(permissions: u8, is_directory: bool, mode: u32) -> AccessMask {
+    let has = |bits| permissions & bits == bits;
+    let mut granted = AccessMask::NONE;
+    if has(READ) {
+        granted |= AccessMask::FILE_GENERIC_READ;
+    }
+    if has(EXECUTE) || has(READ) && !is_directory {
+        granted |= AccessMask::FILE_GENERIC_EXECUTE;
+    }
+    match is_directory {
+        false if has(WRITE) => {
+            granted |= AccessMask::FILE_GENERIC_WRITE | AccessMask::DELETE;
+        }
+        true if has(WRITE | EXECUTE) => {
+            granted |= AccessMask::FILE_GENERIC_WRITE;
+            if mode & STICKY == 0 {
+                granted |= AccessMask::DELETE_CHILD;
+            }
+        }
+        _ => {}
+    }
+    granted
 }
 
 /// Flags of an entry that files and directories below inherit.

@@ -1,11 +1,19 @@
 //! Settings of a share that limit who reaches it and what it stores.
 
 use core::net::IpAddr;
+use holdfast_proto::types::Dialect;
 
 use ipnet::IpNet;
 
 use super::ShareSettings;
 use crate::state::limits;
+
+const DIALECTS: [(&str, Dialect); 4] = [
+    ("2.1", Dialect::SMB_2_1),
+    ("3.0", Dialect::SMB_3_0),
+    ("3.0.2", Dialect::SMB_3_0_2),
+    ("3.1.1", Dialect::SMB_3_1_1),
+];
 
 /// Restrictions and optional features of a share. The default has none.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
@@ -30,11 +38,19 @@ pub struct SharePolicy {
     pub unlisted: bool,
     /// Modes also count for files of the server's account, and every directory on a path needs the traverse right.
     pub strict_permissions: bool,
+    /// Strict permissions follow Samba's module `acl_xattr` where that grants more than the kernel.
+    pub acl_xattr_rules: bool,
+    /// The oldest dialect that clients may use, such as "3.0".
+    pub min_dialect: Option<String>,
 }
 
 /// Why a share cannot have a policy.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum InvalidPolicy {
+    #[error("the oldest dialect is 2.1, 3.0, 3.0.2 or 3.1.1")]
+    MinDialect,
+    #[error("the rules of acl_xattr need strict permissions")]
+    AclXattrRules,
     #[error("a size limit is between 1 MiB and 4 EiB; name the unit, as in 500GiB")]
     SizeLimit,
     #[error("a recycle bin keeps files for 1 to {} days", limits::RECYCLE_DAYS)]
@@ -51,6 +67,8 @@ impl InvalidPolicy {
     /// The name of the invalid field.
     pub fn key(&self) -> &'static str {
         match self {
+            InvalidPolicy::MinDialect => "min_dialect",
+            InvalidPolicy::AclXattrRules => "acl_xattr_rules",
             InvalidPolicy::SizeLimit => "size_limit",
             InvalidPolicy::RecycleDays => "recycle_days",
             InvalidPolicy::TooManyEntries(key) | InvalidPolicy::Pattern(key, _) => key,
@@ -68,6 +86,12 @@ impl SharePolicy {
     /// All settings that are out of their ranges.
     pub fn problems(&self) -> Vec<InvalidPolicy> {
         let mut problems = Vec::new();
+        if !self.admits_dialect(Dialect::SMB_3_1_1) {
+            problems.push(InvalidPolicy::MinDialect);
+        }
+        if self.acl_xattr_rules && !self.strict_permissions {
+            problems.push(InvalidPolicy::AclXattrRules);
+        }
         if self.size_limit.is_some_and(|bytes| !(1 << 20..=1 << 62).contains(&bytes)) {
             problems.push(InvalidPolicy::SizeLimit);
         }
@@ -94,6 +118,13 @@ impl SharePolicy {
     /// False for paths, and for the wildcards of DOS.
     pub fn is_valid_pattern(pattern: &str) -> bool {
         (1..=255).contains(&pattern.len()) && !pattern.contains(['/', '\\', '<', '>', '"'])
+    }
+
+    /// An unknown `min_dialect` admits none.
+    pub fn admits_dialect(&self, dialect: Dialect) -> bool {
+        self.min_dialect.as_ref().is_none_or(|minimum| {
+            DIALECTS.iter().any(|(name, oldest)| name == minimum && dialect >= *oldest)
+        })
     }
 
     /// True if a client at this address may use the share. An unknown address passes only if no network is named.

@@ -43,7 +43,7 @@ record!(ShareSettings => pb::ShareSettings {
 record!(SharePolicy => pb::SharePolicy {
     size_limit: opt, home_directories: bare, allowed_networks: many, denied_networks: many,
     recycle_days: opt, recycle_exclude: many, hidden_names: many, forbidden_names: many,
-    unlisted: bare, strict_permissions: bare
+    unlisted: bare, strict_permissions: bare, acl_xattr_rules: bare, min_dialect: opt
 });
 record!(ConsoleToken => pb::ConsoleToken { name: bare, digest: bare, read_only: bare });
 record!(ShareEntry => pb::ShareEntry { sid: msg, access: bare, denied: bare });

@@ -78,6 +78,8 @@ fn policy_from_proto(policy: pb::SharePolicy) -> Result<SharePolicy, Status> {
         forbidden_names: policy.forbidden_names,
         unlisted: policy.unlisted,
         strict_permissions: policy.strict_permissions,
+        acl_xattr_rules: policy.acl_xattr_rules,
+        min_dialect: policy.min_dialect,
     };
     policy.check().map_err(|error| Status::invalid_argument(error.to_string()))?;
     Ok(policy)
@@ -95,5 +97,7 @@ fn policy_to_proto(policy: SharePolicy) -> pb::SharePolicy {
         forbidden_names: policy.forbidden_names,
         unlisted: policy.unlisted,
         strict_permissions: policy.strict_permissions,
+        acl_xattr_rules: policy.acl_xattr_rules,
+        min_dialect: policy.min_dialect,
     }
 }

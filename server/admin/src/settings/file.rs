@@ -450,7 +450,7 @@ mod tests {
                 "log.proto",
                 "SharePolicy",
                 "size_limit home_directories allowed_networks denied_networks recycle_days recycle_exclude \
-                 hidden_names forbidden_names unlisted strict_permissions",
+                 hidden_names forbidden_names unlisted strict_permissions acl_xattr_rules min_dialect",
                 "",
             ),
             ("log.proto", "UserSettings", "name nt_hash disabled sid groups kerberos_keys", ""),

@@ -88,6 +88,10 @@ pub(super) struct ShareSection {
     unlisted: bool,
     #[serde(default, skip_serializing_if = "is_default")]
     strict_permissions: bool,
+    #[serde(default, skip_serializing_if = "is_default")]
+    acl_xattr_rules: bool,
+    #[serde(default, skip_serializing_if = "is_default")]
+    min_dialect: Option<String>,
     full: Option<Vec<String>>,
     change: Option<Vec<String>>,
     read: Option<Vec<String>>,
@@ -141,6 +145,8 @@ impl ShareSection {
             forbidden_names: settings.policy.forbidden_names.clone(),
             unlisted: settings.policy.unlisted,
             strict_permissions: settings.policy.strict_permissions,
+            acl_xattr_rules: settings.policy.acl_xattr_rules,
+            min_dialect: settings.policy.min_dialect.clone(),
             full: None,
             change: None,
             read: None,
@@ -242,6 +248,8 @@ impl ShareSection {
                 forbidden_names: self.forbidden_names.clone(),
                 unlisted: self.unlisted,
                 strict_permissions: self.strict_permissions,
+                acl_xattr_rules: self.acl_xattr_rules,
+                min_dialect: self.min_dialect.clone(),
             },
             ..ShareSettings::default()
         }

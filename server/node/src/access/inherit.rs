@@ -51,6 +51,24 @@ pub fn descriptor_for_new_file(
     Ok(SecurityDescriptor { dacl: AclField::List(Acl::new(aces)), ..new })
 }
 
+/// Makes a directory that passes nothing on to this kind of child pass on full access for the creator, and `everyone`.
+pub fn add_fallback_inheritance(
+    parent: &mut SecurityDescriptor,
+    is_directory: bool,
+    everyone: AccessMask,
+) {
+    let AclField::List(acl) = &mut parent.dacl else { return };
+    let kind = if is_directory { INHERITABLE_FLAGS } else { AceFlags::OBJECT_INHERIT };
+    if everyone.is_empty() || acl.aces.iter().any(|ace| ace.flags.intersects(kind)) {
+        return;
+    }
+    let aces = [
+        Ace::allow(Sid::creator_owner(), AccessMask::FILE_ALL),
+        Ace::allow(Sid::everyone(), everyone),
+    ];
+    acl.aces.extend(aces.map(|ace| Ace { flags: kind | AceFlags::NO_PROPAGATE_INHERIT, ..ace }));
+}
+
 /// [MS-FSA] 2.1.5.1.1: SecurityContext.DefaultDACL.
 fn default_entries(user: &Sid) -> Vec<Ace> {
     [user.clone(), Sid::local_system()]

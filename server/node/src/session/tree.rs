@@ -56,10 +56,9 @@ pub fn volume_for_share(volume: &Arc<dyn Vfs>, settings: &ShareSettings) -> Arc<
 }
 
 fn strict_permissions(settings: &ShareSettings) -> Option<StrictPermissions> {
-    settings
-        .policy
-        .strict_permissions
-        .then_some(StrictPermissions::new(settings.file_mode, settings.directory_mode))
+    let strict = StrictPermissions::new(settings.file_mode, settings.directory_mode)
+        .with_acl_xattr_rules(settings.policy.acl_xattr_rules);
+    settings.policy.strict_permissions.then_some(strict)
 }
 
 /// All rights that a user can be granted on a share.

@@ -126,7 +126,9 @@ async fn find_share(context: &SessionContext, name: &str) -> Result<ShareLookup,
         })
     };
     let may_use = |found: &ShareLookup| {
-        found.maximal_access != AccessMask::NONE && found.settings.policy.admits(client)
+        found.maximal_access != AccessMask::NONE
+            && found.settings.policy.admits(client)
+            && found.settings.policy.admits_dialect(session.security.terms().dialect)
     };
     if let Some(found) = look_up().filter(may_use) {
         return Ok(found);

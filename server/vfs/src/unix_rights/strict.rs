@@ -4,7 +4,7 @@ use bytes::Bytes;
 use holdfast_proto::types::security_descriptor::{Ace, AceBody, AceFlags, AceType};
 use holdfast_proto::types::{AccessMask, Sid};
 
-use super::{INHERITABLE, STICKY, UnixRights};
+use super::{INHERITABLE, STICKY, UnixRights, access_mask};
 
 /// The settings of a share with strict permissions. Its modes limit what new objects inherit from a directory that has
 /// neither a stored descriptor nor a default ACL.
@@ -14,11 +14,23 @@ pub struct StrictPermissions {
     directory_mode: Option<u32>,
     /// False if the directory alone decides who deletes the object.
     owner_may_delete: bool,
+    /// Whoever may write to a file may also delete it.
+    writers_may_delete: bool,
 }
 
 impl StrictPermissions {
     pub fn new(file_mode: Option<u32>, directory_mode: Option<u32>) -> StrictPermissions {
-        StrictPermissions { file_mode, directory_mode, owner_may_delete: true }
+        StrictPermissions {
+            file_mode,
+            directory_mode,
+            owner_may_delete: true,
+            writers_may_delete: false,
+        }
+    }
+
+    #[must_use]
+    pub fn with_acl_xattr_rules(self, enabled: bool) -> StrictPermissions {
+        StrictPermissions { writers_may_delete: enabled, ..self }
     }
 
     /// For the entries of a directory. A sticky one grants DELETE_CHILD only to its own owner.
@@ -41,7 +53,8 @@ impl StrictPermissions {
         {
             return vec![ace];
         }
-        let may_delete = self.owner_may_delete && *sid == Sid::unix_user(rights.owner.user);
+        let may_delete = self.writers_may_delete
+            || self.owner_may_delete && *sid == Sid::unix_user(rights.owner.user);
         let effective = if may_delete { *mask } else { mask.without(AccessMask::DELETE) };
         let mut aces = vec![Ace::allow(sid.clone(), effective)];
         if ace.flags == INHERITABLE {
@@ -50,12 +63,10 @@ impl StrictPermissions {
                 (AceFlags::OBJECT_INHERIT, self.file_mode),
                 (AceFlags::CONTAINER_INHERIT, self.directory_mode),
             ] {
-                let child = UnixRights {
-                    is_directory: flag == AceFlags::CONTAINER_INHERIT,
-                    ..rights.clone()
-                };
-                let inherited =
-                    mode.map_or(*mask, |mode| *mask & child.access_mask((mode >> shift & 7) as u8));
+                let is_directory = flag == AceFlags::CONTAINER_INHERIT;
+                let inherited = mode.map_or(*mask, |mode| {
+                    *mask & access_mask((mode >> shift & 7) as u8, is_directory, rights.mode)
+                });
                 if !inherited.is_empty() {
                     aces.push(Ace {
                         flags: flag | AceFlags::INHERIT_ONLY,
@@ -66,4 +77,9 @@ impl StrictPermissions {
         }
         aces
     }
+}
+
+/// The rights that a mode grants both the owning group and all others.
+pub fn rights_of_everyone(mode: u32, is_directory: bool) -> AccessMask {
+    access_mask((mode & mode >> 3 & 7) as u8, is_directory, mode)
 }

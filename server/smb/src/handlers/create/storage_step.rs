@@ -15,6 +15,7 @@ use holdfast_node::request::{RequestContext, RequestFailure};
 use holdfast_proto::NtStatus;
 use holdfast_proto::types::security_descriptor::SecurityDescriptor;
 use holdfast_proto::types::{CreateAction, CreateDisposition, FileAttributes};
+use holdfast_vfs::unix_rights::rights_of_everyone;
 use holdfast_vfs::{
     CreateParams, CreatedFile, DirRef, FileKind, IntentMarker, OpenAccess, OverwriteParams,
     ResolvedPath, VfsError,
@@ -122,11 +123,21 @@ fn new_security_descriptor(
     plan: &OpenPlan,
     resolved: &ResolvedPath,
 ) -> Result<Bytes, NtStatus> {
-    let parent = rights::parse_descriptor(resolved.security.parent.as_ref())?;
+    let mut parent = rights::parse_descriptor(resolved.security.parent.as_ref())?;
+    let settings = &ctx.tree.settings;
+    let is_directory = plan.wants_directory();
+    let mode = if is_directory { settings.directory_mode } else { settings.file_mode };
+    if let Some(mode) = mode.filter(|_| settings.policy.acl_xattr_rules) {
+        access::add_fallback_inheritance(
+            &mut parent,
+            is_directory,
+            rights_of_everyone(mode, is_directory),
+        );
+    }
     let requested =
         plan.new_file.security.as_ref().map(|requested| SecurityDescriptor::decode(requested));
     let requested = requested.transpose().map_err(|_| NtStatus::INVALID_SECURITY_DESCR)?;
-    access::descriptor_for_new_file(&parent, requested, ctx.session.token(), plan.wants_directory())
+    access::descriptor_for_new_file(&parent, requested, ctx.session.token(), is_directory)
         .map(|descriptor| descriptor.to_bytes())
         .map_err(|access::InvalidOwnerError| NtStatus::INVALID_OWNER)
 }
