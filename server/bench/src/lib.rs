@@ -95,6 +95,9 @@ pub struct BenchArguments {
     /// Encrypt, even if neither server nor share requires it
     #[arg(long)]
     encrypt: bool,
+    /// Reads or writes that each client keeps in flight
+    #[arg(long, value_name = "N", default_value_t = 4, value_parser = clap::value_parser!(u8).range(1..=64))]
+    queue_depth: u8,
     /// Sign with AES-CMAC, as Linux and Windows 10 do, even if the server offers AES-GMAC (Holdfast
     /// does not)
     #[arg(long, conflicts_with = "encrypt")]
@@ -169,6 +172,7 @@ async fn measure(
         client_count: arguments.clients as usize,
         duration: arguments.seconds,
         io_size: arguments.size.min(server.max_read).min(server.max_write),
+        queue_depth: arguments.queue_depth.into(),
         file_count: arguments.files as usize,
         progress: ProgressLine::new(!arguments.json),
         stop,

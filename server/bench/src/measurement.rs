@@ -107,6 +107,8 @@ pub struct BenchContext {
     pub duration: Duration,
     /// Bytes of each read and write.
     pub io_size: u32,
+    /// Reads or writes that each client keeps in flight.
+    pub queue_depth: usize,
     /// Files in the directory that is listed.
     pub file_count: usize,
     pub stop: StopToken,

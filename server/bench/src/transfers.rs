@@ -2,11 +2,9 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::try_join_all;
-use holdfast_cli::stop_signal::StopToken;
 use holdfast_cluster::ports::RandomSource as _;
 use holdfast_host::random::HostRandom;
 use holdfast_proto::Opcode;
@@ -18,8 +16,6 @@ use super::client::{BenchClient, RequestError, create_request, new_guid};
 use super::load::{for_each_index, repeat_for};
 use super::measurement::{BenchContext, ClientSet, MeasurementFigures, MeasurementResult};
 
-/// Requests that each client keeps in flight, as clients do when they copy a file.
-const QUEUE_DEPTH: usize = 4;
 /// Length of each file. Clients wrap around at its end.
 const FILE_BYTES: u64 = 32 << 20;
 
@@ -91,17 +87,14 @@ impl TransferFiles {
         }
     }
 
-    /// Fills the files for at most `limit`. On a slow server they stay shorter.
-    async fn fill(
-        self: &Arc<TransferFiles>,
-        limit: Duration,
-        stop: &StopToken,
-    ) -> Result<(), RequestError> {
+    /// Fills the files for at most the time of a measurement. On a slow server they stay shorter.
+    async fn fill(self: &Arc<TransferFiles>, bench: &BenchContext) -> Result<(), RequestError> {
         let started_at = Instant::now();
         let clients = self.clients.len();
+        let limit = bench.duration;
         let blocks = clients * self.blocks_per_file.load(Ordering::Relaxed) as usize;
         let files = self.clone();
-        for_each_index(blocks, Some(stop), clients * QUEUE_DEPTH, move |_, number| {
+        for_each_index(blocks, Some(&bench.stop), clients * bench.queue_depth, move |_, number| {
             let files = files.clone();
             async move {
                 match number >= clients && started_at.elapsed() >= limit {
@@ -136,16 +129,17 @@ impl TransferFiles {
 pub async fn write(bench: &BenchContext, clients: &ClientSet) -> MeasurementResult {
     let files = Arc::new(TransferFiles::create(bench, clients, "write").await?);
     let shared = files.clone();
+    let queue_depth = bench.queue_depth;
     let write = move |worker: usize| {
         let files = shared.clone();
         async move {
             let started_at = Instant::now();
-            files.write_next(worker / QUEUE_DEPTH).await?;
+            files.write_next(worker / queue_depth).await?;
             Ok(started_at.elapsed())
         }
     };
     let mut load =
-        repeat_for(bench.duration, &bench.stop, clients.len() * QUEUE_DEPTH, write).await?;
+        repeat_for(bench.duration, &bench.stop, clients.len() * bench.queue_depth, write).await?;
     let started_at = Instant::now();
     files.flush().await?;
     load.elapsed += started_at.elapsed();
@@ -157,20 +151,22 @@ pub async fn write(bench: &BenchContext, clients: &ClientSet) -> MeasurementResu
 pub async fn read(bench: &BenchContext, clients: &ClientSet) -> MeasurementResult {
     let files = Arc::new(TransferFiles::create(bench, clients, "read").await?);
     bench.progress.activity("writing files to read");
-    files.fill(bench.duration, &bench.stop).await?;
+    files.fill(bench).await?;
     // Otherwise the server would still write them during the next measurements.
     files.flush().await?;
     bench.progress.activity("reading");
     let shared = files.clone();
+    let queue_depth = bench.queue_depth;
     let read = move |worker: usize| {
         let files = shared.clone();
         async move {
             let started_at = Instant::now();
-            files.read_next(worker / QUEUE_DEPTH).await?;
+            files.read_next(worker / queue_depth).await?;
             Ok(started_at.elapsed())
         }
     };
-    let load = repeat_for(bench.duration, &bench.stop, clients.len() * QUEUE_DEPTH, read).await?;
+    let load =
+        repeat_for(bench.duration, &bench.stop, clients.len() * bench.queue_depth, read).await?;
     files.close().await?;
     Ok(MeasurementFigures { load, io_size: Some(bench.io_size) })
 }

@@ -1,5 +1,7 @@
 //! What is compared: one case for each row of the table.
 
+use super::samba::SambaShare;
+
 /// What a row shows.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum MetricKind {
@@ -22,8 +24,10 @@ pub struct BenchmarkCase {
     pub options: Vec<&'static str>,
     /// The clients use all three nodes instead of one.
     pub is_spread: bool,
-    /// The share is continuously available, and Samba confirms only what is on the disk.
+    /// Holdfast's share is continuously available, which is its default.
     pub is_continuously_available: bool,
+    /// The peer is a cluster of three Samba servers instead of one.
+    pub is_beside_ctdb: bool,
 }
 
 impl BenchmarkCase {
@@ -36,6 +40,7 @@ impl BenchmarkCase {
             options: Vec::new(),
             is_spread: false,
             is_continuously_available: false,
+            is_beside_ctdb: false,
         }
     }
 
@@ -52,6 +57,22 @@ impl BenchmarkCase {
         BenchmarkCase { is_continuously_available: true, ..self }
     }
 
+    fn beside_ctdb(&self) -> BenchmarkCase {
+        BenchmarkCase {
+            is_beside_ctdb: true,
+            title: "the same beside CTDB".to_owned(),
+            ..self.clone()
+        }
+    }
+
+    pub fn samba_share(&self) -> SambaShare {
+        match self.measurement.as_str() {
+            "persistent" | "temp-persistent" => SambaShare::Persistent,
+            "write" if self.is_continuously_available => SambaShare::Synced,
+            _ => SambaShare::Ordinary,
+        }
+    }
+
     pub fn metric(&self) -> MetricKind {
         match self.measurement.as_str() {
             "read" | "write" => MetricKind::Throughput,
@@ -61,45 +82,43 @@ impl BenchmarkCase {
     }
 }
 
-/// The rows of the whole table.
+/// The rows of the whole table. Those of the default share come first.
 pub fn all() -> Vec<BenchmarkCase> {
     const ALL: &[u64] = &[1, 8, 64];
     const NAMES: [(&str, &str); 3] =
-        [("read attributes", "stat"), ("open, close", "open"), ("create, delete, close", "temp")];
-    let mut cases = NAMES.map(|(title, name)| BenchmarkCase::new(title, name, ALL)).to_vec();
-    cases.push(BenchmarkCase::new(
-        "the same with lease and durable handle",
-        "temp-durable",
-        &[1, 8],
-    ));
-    cases.push(
-        BenchmarkCase::new("the same with a persistent handle", "temp-persistent", ALL)
-            .continuously_available(),
-    );
-    cases.push(
-        BenchmarkCase::new("open persistently, close", "persistent", ALL).continuously_available(),
-    );
-    for (directories, options) in
-        [("a folder each", &["--folder-per-client"][..]), ("one folder", &[])]
+        [("read attributes", "stat"), ("open, close", "open"), ("create, delete", "temp")];
+    let mut cases = Vec::new();
+    for (title, name) in
+        [("persistent create, delete", "temp-persistent"), ("persistent open, close", "persistent")]
     {
-        cases.extend(NAMES.map(|(title, name)| {
-            let title = format!("three nodes, {directories}: {title}");
-            BenchmarkCase::new(&title, name, &[8, 64]).with_options(options).spread()
-        }));
+        let case = BenchmarkCase::new(title, name, ALL);
+        cases.extend([case.clone(), case.beside_ctdb()]);
     }
-    cases.push(BenchmarkCase::new("QUERY_INFO of an open file", "query", &[1]));
+    cases.extend(NAMES.map(|(title, name)| BenchmarkCase::new(title, name, ALL)));
+    for (title, name) in NAMES {
+        let case = BenchmarkCase::new(&format!("three nodes, one directory: {title}"), name, &[9])
+            .spread();
+        cases.extend([case.clone(), case.beside_ctdb()]);
+    }
     cases.push(
         BenchmarkCase::new("list 10,000 files", "list", &[1]).with_options(&["--files", "10000"]),
     );
-    cases.push(BenchmarkCase::new("lease break, until notified", "lease-notice", &[2]).spread());
     cases.push(BenchmarkCase::new("lease break, until opened", "lease-break", &[2]).spread());
-    let mut cases: Vec<BenchmarkCase> =
-        cases.into_iter().map(|case| case.with_options(&["--cmac"])).collect();
-    // Each server signs transfers with the algorithm that it prefers.
+    cases.push(transfer("write, signed and synced", "write"));
+    let mut cases: Vec<_> = cases.into_iter().map(BenchmarkCase::continuously_available).collect();
+
+    cases.extend(
+        NAMES.map(|(title, name)| BenchmarkCase::new(&format!("other share: {title}"), name, ALL)),
+    );
     for name in ["write", "read"] {
-        let case = |how: &str| BenchmarkCase::new(&format!("{name}, {how}"), name, &[1, 8]);
-        let available = case("signed, continuously available").continuously_available();
-        cases.extend([case("signed"), case("encrypted").with_options(&["--encrypt"]), available]);
+        cases.push(transfer(&format!("other share: {name}, signed"), name));
+        cases.push(
+            transfer(&format!("other share: {name}, encrypted"), name).with_options(&["--encrypt"]),
+        );
     }
     cases
+}
+
+fn transfer(title: &str, measurement: &str) -> BenchmarkCase {
+    BenchmarkCase::new(title, measurement, &[1, 8]).with_options(&["--queue-depth", "8"])
 }

@@ -4,11 +4,14 @@
 //! machine therefore affects both.
 
 mod cases;
+mod ctdb;
+mod daemon;
 mod idle;
 mod samba;
 mod table;
 
 use std::io::Write;
+use std::path::Path;
 use std::process::{Command, ExitCode, Stdio};
 use std::time::Duration;
 
@@ -21,6 +24,7 @@ use crate::cluster::{ClusterKind, ClusterSettings, TestCluster, program_under_te
 use crate::failover::machine::MachineInfo;
 
 use cases::{BenchmarkCase, MetricKind};
+use ctdb::CtdbCluster;
 use samba::SambaServer;
 use table::{HEADINGS, RoundMeasurement, TableRow};
 
@@ -30,14 +34,15 @@ Compare the speed of Holdfast and of Samba on this machine.
 
 Starts a cluster of three nodes and a Samba server, and runs \"holdfast bench\" on one and the other in turn.
 Prints the table of docs/measurements.md, which takes about ten minutes. --only, --clients, --spread and
---continuously-available choose other rows instead. Needs root and the package \"samba\".
+--continuously-available choose other rows instead. Needs root and the package \"samba\". Rows with persistent handles need Samba 4.25, and rows with CTDB
+the package \"ctdb\".
 
 Exit status: 0 everything was measured, 2 something could not be measured.";
 
 /// Time limit for the cluster to serve.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 const EXIT_NOT_RUN: u8 = 2;
-/// Names of the two shares of each server, and of their directories. Only the second is continuously available.
+/// Names of the two shares of Holdfast, and of their directories. Only the second is continuously available.
 const SHARES: [&str; 2] = ["ordinary", "available"];
 
 /// What to compare, and how.
@@ -58,7 +63,7 @@ pub struct ComparisonArguments {
     /// Spread the clients over the three nodes. They work in one directory
     #[arg(long)]
     spread: bool,
-    /// Use a continuously available share, and have Samba confirm only what is on the disk
+    /// Use a continuously available share, and have Samba sync its writes
     #[arg(long)]
     continuously_available: bool,
 }
@@ -113,28 +118,49 @@ async fn compare(arguments: &ComparisonArguments) -> anyhow::Result<()> {
     let cluster = TestCluster::start(settings, ClusterKind::Plain).await?;
     cluster.wait_until_all_listen(START_TIMEOUT).await?;
     add_shares(&cluster).await?;
-    let samba = SambaServer::start(&cluster.directory().join("samba"), SHARES).await?;
-    let nodes = cluster.nodes().map(|node| cluster.address(node).to_string()).collect();
-    let servers = [
-        BenchmarkTarget {
-            nodes: vec![format!("127.0.0.1:{}", samba.port)],
-            account: SambaServer::account(),
-        },
-        BenchmarkTarget { nodes, account },
-    ];
-
-    println!("{}.", MachineInfo::measure(cluster.directory())?);
     let chosen = arguments.selected_cases();
+    let [major, minor] = samba::version()?;
+    println!("{}. Samba {major}.{minor}.", MachineInfo::measure(cluster.directory())?);
     if chosen.is_none() {
         println!(
             "{}",
             idle::measure(&cluster, cluster.wait_for_leader(START_TIMEOUT).await?).await?
         );
     }
+    let nodes = cluster.nodes().map(|node| cluster.address(node).to_string()).collect();
+    let holdfast = BenchmarkTarget { nodes, account };
+    let failed =
+        print_table(arguments, &holdfast, cluster.directory(), &chosen.unwrap_or_else(cases::all))
+            .await?;
+    cluster.stop().await?;
+    if failed > 0 { Err(anyhow!("measurements that failed: {failed}")) } else { Ok(()) }
+}
+
+/// Starts the peers in `directory`, and measures each case. Returns the number of cases that failed.
+async fn print_table(
+    arguments: &ComparisonArguments,
+    holdfast: &BenchmarkTarget,
+    directory: &Path,
+    cases: &[BenchmarkCase],
+) -> anyhow::Result<usize> {
+    let home = directory.join("samba");
+    let samba = [SambaServer::start(&home, &home, "").await?];
+    let needs_ctdb = cases.iter().any(|case| case.is_beside_ctdb);
+    let ctdb = if needs_ctdb { CtdbCluster::start(&directory.join("ctdb")).await? } else { None };
     println!("\n{HEADINGS}");
     let mut failed = 0;
-    for case in &chosen.unwrap_or_else(cases::all) {
-        match measure_in_turn(arguments, &servers, case) {
+    for case in cases {
+        let servers: &[SambaServer] = match &ctdb {
+            _ if !case.is_beside_ctdb => &samba,
+            Some(ctdb) => &ctdb.servers,
+            None => {
+                println!("| {} | CTDB is not installed |", case.title);
+                continue;
+            }
+        };
+        let nodes = servers.iter().map(|server| server.address.to_string()).collect();
+        let peer = BenchmarkTarget { nodes, account: SambaServer::account() };
+        match measure_in_turn(arguments, &peer, holdfast, case) {
             Ok(row) => println!("{row}"),
             Err(reason) => {
                 println!("| {} | failed: {reason} |", case.title);
@@ -142,9 +168,7 @@ async fn compare(arguments: &ComparisonArguments) -> anyhow::Result<()> {
             }
         }
     }
-    drop(samba);
-    cluster.stop().await?;
-    if failed > 0 { Err(anyhow!("measurements that failed: {failed}")) } else { Ok(()) }
+    Ok(failed)
 }
 
 async fn add_shares(cluster: &TestCluster) -> anyhow::Result<()> {
@@ -161,12 +185,14 @@ async fn add_shares(cluster: &TestCluster) -> anyhow::Result<()> {
 
 fn measure_in_turn<'c>(
     arguments: &ComparisonArguments,
-    [samba, holdfast]: &[BenchmarkTarget; 2],
+    samba: &BenchmarkTarget,
+    holdfast: &BenchmarkTarget,
     case: &'c BenchmarkCase,
 ) -> anyhow::Result<TableRow<'c>> {
     let round = |clients| {
-        let samba = measure(arguments, samba, case, clients)?;
-        let holdfast = measure(arguments, holdfast, case, clients)?;
+        let samba = measure(arguments, samba, &case.samba_share().name(), case, clients)?;
+        let share = SHARES[usize::from(case.is_continuously_available)];
+        let holdfast = measure(arguments, holdfast, share, case, clients)?;
         Ok(RoundMeasurement {
             samba,
             holdfast: holdfast.context("Holdfast does not offer it on this share")?,
@@ -180,18 +206,19 @@ fn measure_in_turn<'c>(
 fn measure(
     arguments: &ComparisonArguments,
     server: &BenchmarkTarget,
+    share: &str,
     case: &BenchmarkCase,
     clients: u64,
 ) -> anyhow::Result<Option<f64>> {
     let nodes = if case.is_spread { &server.nodes } else { &server.nodes[..1] };
-    let target =
-        format!("//{}/{}", nodes.join(","), SHARES[usize::from(case.is_continuously_available)]);
+    let target = format!("//{}/{share}", nodes.join(","),);
     let clients = clients.to_string();
     let seconds = arguments.seconds.to_string();
     let mut bench = Command::new(program_under_test()?)
         .args(["bench", &target, "--user", &server.account.user, "--json"])
         .args(["--only", &case.measurement, "--clients", &clients, "--seconds", &seconds])
         .args(&case.options)
+        .args((!case.options.contains(&"--encrypt")).then_some("--cmac"))
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .spawn()

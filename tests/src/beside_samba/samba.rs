@@ -2,28 +2,19 @@
 
 use std::fs;
 use std::io::Write;
-use std::net::{Ipv4Addr, TcpListener};
-use std::os::unix::process::CommandExt;
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
-use std::time::Duration;
+use std::process::{Command, Stdio};
 
-use anyhow::{Context, anyhow, bail};
-use rustix::process::Signal;
-use tokio::net::TcpStream;
-use tokio::time::{Instant, sleep};
+use anyhow::{Context, anyhow};
 
+use super::daemon::SambaDaemon;
 use crate::client::TestAccount;
-use crate::cluster::ProcessHandle;
-
-/// Time limit for Samba to accept connections, and to end.
-const START_TIMEOUT: Duration = Duration::from_secs(20);
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A running `smbd`. When dropped, it is ended.
 pub struct SambaServer {
-    child: Child,
-    pub port: u16,
+    _smbd: SambaDaemon,
+    pub address: SocketAddr,
 }
 
 impl SambaServer {
@@ -36,71 +27,69 @@ impl SambaServer {
         }
     }
 
-    /// Starts Samba. Everything that it writes is in `directory`. On the second of its `shares`, it confirms only what
-    /// is on the disk.
-    pub async fn start(directory: &Path, shares: [&str; 2]) -> anyhow::Result<SambaServer> {
-        let with_path = |error: std::io::Error| anyhow!("{}: {error}", directory.display());
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).map_err(with_path)?;
-        let port = listener.local_addr().map_err(with_path)?.port();
-        drop(listener);
-        for share in shares {
-            fs::create_dir_all(directory.join(share)).map_err(with_path)?;
+    /// Starts Samba with further `global` settings. It keeps its own files in `home`, and its shares in `storage`.
+    pub async fn start(home: &Path, storage: &Path, global: &str) -> anyhow::Result<SambaServer> {
+        let address = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?;
+        let mut text = global_settings(home, address.port()) + global;
+        for share in SambaShare::ALL {
+            let path = storage.join(share.name());
+            fs::create_dir_all(&path)?;
+            text +=
+                &format!("[{}]\npath = {}\n{}\n", share.name(), path.display(), share.settings());
         }
-        let file = directory.join("smb.conf");
-        fs::write(&file, settings(directory, port, shares)).map_err(with_path)?;
+        let file = home.join("smb.conf");
+        fs::create_dir_all(home)?;
+        fs::write(&file, text)?;
         add_user(&file)?;
-        let child = Command::new("smbd")
-            .args(["--foreground", "--no-process-group", "--configfile"])
-            .arg(&file)
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            // Samba ends its processes by a signal to their group.
-            .process_group(0)
-            .spawn()
-            .map_err(|error| missing("smbd", &error))?;
-        let mut samba = SambaServer { child, port };
-        samba.wait_until_ready().await?;
-        Ok(samba)
-    }
-
-    async fn wait_until_ready(&mut self) -> anyhow::Result<()> {
-        let deadline = Instant::now() + START_TIMEOUT;
-        while TcpStream::connect((Ipv4Addr::LOCALHOST, self.port)).await.is_err() {
-            let ended = self.child.try_wait()?;
-            if ended.is_some() || Instant::now() > deadline {
-                bail!("smbd does not accept connections");
-            }
-            sleep(POLL_INTERVAL).await;
-        }
-        Ok(())
+        let mut smbd = SambaDaemon::spawn(
+            Command::new("smbd")
+                .args(["--foreground", "--no-process-group", "--configfile"])
+                .arg(&file),
+        )?;
+        smbd.wait_until(|| TcpStream::connect(address).is_ok()).await?;
+        Ok(SambaServer { _smbd: smbd, address })
     }
 }
 
-impl Drop for SambaServer {
-    fn drop(&mut self) {
-        let signalled =
-            ProcessHandle::open(self.child.id()).and_then(|smbd| smbd.send_signal(Signal::TERM));
-        let ended = match signalled {
-            Ok(()) => self.child.wait().map(drop),
-            Err(_) => self.child.kill(),
-        };
-        if let Err(error) = ended {
-            eprintln!("smbd cannot be ended: {error}");
+/// The shares of each server.
+#[derive(Clone, Copy, Debug)]
+pub enum SambaShare {
+    /// Nothing is synced.
+    Ordinary,
+    /// Writes are synced.
+    Synced,
+    /// Handles can be persistent.
+    Persistent,
+}
+
+impl SambaShare {
+    const ALL: [SambaShare; 3] = [SambaShare::Ordinary, SambaShare::Synced, SambaShare::Persistent];
+
+    pub fn name(self) -> String {
+        format!("{self:?}")
+    }
+
+    fn settings(self) -> &'static str {
+        match self {
+            SambaShare::Ordinary => "",
+            SambaShare::Synced => "sync always = yes",
+            SambaShare::Persistent => "continuous availability = yes",
         }
     }
 }
 
-fn settings(directory: &Path, port: u16, [ordinary, stable]: [&str; 2]) -> String {
-    let home = directory.display();
-    // Samba grants durable handles only without POSIX locks.
-    let share = |name: &str, syncs: &str| {
-        format!(
-            "[{name}]\npath = {home}/{name}\nread only = no\nposix locking = no\n\
-             strict sync = yes\nsync always = {syncs}\n"
-        )
-    };
-    let shares = share(ordinary, "no") + &share(stable, "yes");
+/// The major and minor version of the installed Samba.
+pub fn version() -> anyhow::Result<[u32; 2]> {
+    let output =
+        Command::new("smbd").arg("--version").output().map_err(|error| missing("smbd", &error))?;
+    let text = String::from_utf8_lossy(&output.stdout);
+    let numbers: Vec<u32> = text.split([' ', '.']).filter_map(|word| word.parse().ok()).collect();
+    numbers.first_chunk().copied().with_context(|| format!("smbd has the unknown version {text:?}"))
+}
+
+/// Samba grants durable handles only without POSIX locks. Older versions ignore the settings for persistent handles.
+fn global_settings(home: &Path, port: u16) -> String {
+    let home = home.display();
     let directories =
         ["private dir", "state directory", "cache directory", "lock directory", "pid directory"]
             .map(|name| format!("{name} = {home}\n"))
@@ -109,7 +98,8 @@ fn settings(directory: &Path, port: u16, [ordinary, stable]: [&str; 2]) -> Strin
         "[global]\nserver role = standalone server\npassdb backend = tdbsam\n{directories}\
          ncalrpc dir = {home}/ncalrpc\nlog file = {home}/log\nsmb ports = {port}\n\
          interfaces = lo\nbind interfaces only = yes\ndisable netbios = yes\nload printers = no\n\
-         disable spoolss = yes\nprintcap name = /dev/null\n{shares}"
+         disable spoolss = yes\nprintcap name = /dev/null\nread only = no\nposix locking = no\n\
+         persistent handles = yes\n"
     )
 }
 
@@ -125,6 +115,7 @@ fn add_user(settings: &Path) -> anyhow::Result<()> {
         .args(["-a", "-s", &user])
         .stdin(Stdio::piped())
         .stdout(Stdio::null())
+        .stderr(Stdio::null())
         .spawn()
         .map_err(|error| missing("smbpasswd", &error))?;
     let mut input = child.stdin.take().context("smbpasswd has no input")?;
