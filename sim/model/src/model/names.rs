@@ -156,6 +156,10 @@ impl ModelStep<'_> {
 
     /// Renames a file to another of its own names, which stays.
     fn merge_links(&mut self, open: &Open, target: LinkId, name: NameLetter) -> StepResult {
+        // A name gets no open between its last close and its removal.
+        if self.tree.links[&target].last_close.is_some() {
+            return Err(StepInterruption::Waits);
+        }
         self.report_removed(open.link, open.parent_lease);
         if self.either_way() {
             self.report_added(target, open.parent_lease);

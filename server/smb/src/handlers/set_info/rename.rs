@@ -168,6 +168,8 @@ struct TargetLookup {
     replace: Option<FileKey>,
     /// The file has this name already, perhaps in another case.
     is_same_file: bool,
+    /// `to` is spelt as the name that it replaces, which may differ from the request.
+    has_existing_spelling: bool,
 }
 
 async fn look_up_path(
@@ -225,8 +227,9 @@ async fn look_up_path(
         Some(leaf) => Some(leaf.stat.key),
         None => None,
     };
+    let has_existing_spelling = resolved.leaf.is_some() && !is_own;
     let is_same_file = resolved.leaf.is_some_and(|leaf| leaf.stat.key == open.file);
-    Ok(TargetLookup { to, replace, is_same_file })
+    Ok(TargetLookup { to, replace, is_same_file, has_existing_spelling })
 }
 
 /// Looks the new name of a stream up. A stream can only be replaced if it is empty and not open.
@@ -252,7 +255,12 @@ async fn look_up_stream(
         }
         None => None,
     };
-    Ok(Some(TargetLookup { to: locations::child(&file, name), replace, is_same_file: false }))
+    Ok(Some(TargetLookup {
+        to: locations::child(&file, name),
+        replace,
+        is_same_file: false,
+        has_existing_spelling: false,
+    }))
 }
 
 /// Gives the file the creation time of the one that had its new name a moment ago ([MS-FSA]
@@ -359,8 +367,8 @@ async fn attempt(
                 break_wait::wait_for_directory_breaks(&ctx.node, dir).await;
             }
         }
-        // Another open has moved the file there since the lookup. `lookup` spells the name as the replaced file did.
-        FinalOutcome::Decided(_) if lookup.replace.is_some() => {
+        // Another open has moved the file there since the lookup. Its case may still have to change.
+        FinalOutcome::Decided(_) if lookup.has_existing_spelling => {
             return Ok(RenameAttempt::RetryLookup);
         }
         // The file has that name already.
