@@ -30,7 +30,8 @@ pub const FIRST: u32 = 1;
 ///   DELETE access that wait for the create of a stream, and that conflict with its overwrite. Overwrites of a file
 ///   that wait for the creates of its streams. Delegations that exclude renames in progress. Share policies,
 ///   atomic changes of settings, and console tokens.
-pub const NEWEST: u32 = 10;
+/// - 11: elections without a timeout. Further share policies.
+pub const NEWEST: u32 = 11;
 
 /// The version since which a deletion or rename concerns one name of a file instead of the file.
 pub(crate) const PER_NAME_DELETION: u32 = 4;
@@ -79,6 +80,12 @@ pub(crate) const STREAM_AWAITS_REPLACEMENT: u32 = 10;
 /// The version since which the rename of a directory waits for a create beneath it whose session has ended.
 pub(crate) const RENAME_AWAITS_ABANDONED_CREATES: u32 = 10;
 
+/// The version since which leaders confirm their quorum for each node lease, so that followers need not wait before they vote.
+pub const EARLY_ELECTIONS: u32 = 11;
+
+/// The version since which shares have a minimum dialect, and the rules of Samba's `acl_xattr`.
+const SAMBA_POLICIES: u32 = 11;
+
 /// The version since which Kerberos keys of users are kept.
 pub(crate) const KERBEROS_KEYS: u32 = 6;
 
@@ -101,6 +108,14 @@ impl Command {
             Command::BeginRename { moves_own_opens: true, .. } => RENAME_MOVES_OWN_OPENS,
             Command::BeginRename { hidden_location: Some(_), .. }
             | Command::BeginRename { link: true, .. } => PER_NAME_DELETION,
+            Command::PutShare { settings, .. } | Command::ImportShare { settings, .. }
+                if settings.policy.acl_xattr_rules || settings.policy.min_dialect.is_some() =>
+            {
+                SAMBA_POLICIES
+            }
+            Command::ChangeSettings { commands, .. } => {
+                commands.iter().map(Command::required_version).fold(ADMINISTRATION, u32::max)
+            }
             Command::PutShare { settings, .. } | Command::ImportShare { settings, .. }
                 if settings.policy != SharePolicy::default() =>
             {
