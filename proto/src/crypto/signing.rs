@@ -19,11 +19,12 @@ use subtle::ConstantTimeEq;
 use super::gmac::Gmac;
 use super::kdf::keyed;
 use super::secret::Key128;
+use super::wide_cbc::WideCbcKey;
 
 /// Length of the SMB2 header ([MS-SMB2] 2.2.1).
-const HEADER: usize = 64;
+pub(super) const HEADER: usize = 64;
 /// Position of the signature in the header.
-const SIGNATURE: core::ops::Range<usize> = 48..64;
+pub(super) const SIGNATURE: core::ops::Range<usize> = 48..64;
 /// Value of the signature field while the signature is computed.
 const NO_SIGNATURE: [u8; 16] = [0; 16];
 /// SMB2 CANCEL's code in Header.Command.
@@ -77,7 +78,7 @@ pub struct SigningKey(Backend);
 
 enum Backend {
     Hmac(Box<Hmac<Sha256>>),
-    Cmac(Box<Cmac<Aes128>>),
+    Cmac(Box<Cmac<Aes128>>, Option<Box<WideCbcKey>>),
     Gmac(Box<Gmac>),
 }
 
@@ -86,9 +87,10 @@ impl SigningKey {
     pub fn new(algorithm: SigningAlgorithm, key: &Key128) -> SigningKey {
         SigningKey(match algorithm {
             SigningAlgorithm::HmacSha256 => Backend::Hmac(Box::new(keyed(key))),
-            SigningAlgorithm::AesCmac => {
-                Backend::Cmac(Box::new(Cmac::new(&(*key.expose()).into())))
-            }
+            SigningAlgorithm::AesCmac => Backend::Cmac(
+                Box::new(Cmac::new(&(*key.expose()).into())),
+                WideCbcKey::new(key.expose()).map(Box::new),
+            ),
             SigningAlgorithm::AesGmac => Backend::Gmac(Box::new(Gmac::new(key))),
         })
     }
@@ -97,8 +99,20 @@ impl SigningKey {
     pub fn algorithm(&self) -> SigningAlgorithm {
         match self.0 {
             Backend::Hmac(_) => SigningAlgorithm::HmacSha256,
-            Backend::Cmac(_) => SigningAlgorithm::AesCmac,
+            Backend::Cmac(..) => SigningAlgorithm::AesCmac,
             Backend::Gmac(_) => SigningAlgorithm::AesGmac,
+        }
+    }
+
+    /// True if [`super::sign_batch`] is faster with this key than signing one message after the other.
+    pub fn gains_from_batches(&self) -> bool {
+        self.wide_cmac().is_some()
+    }
+
+    pub(super) fn wide_cmac(&self) -> Option<(&Cmac<Aes128>, &WideCbcKey)> {
+        match &self.0 {
+            Backend::Cmac(cmac, Some(wide)) => Some((cmac, wide)),
+            _ => None,
         }
     }
 
@@ -114,7 +128,7 @@ impl SigningKey {
                 let digest: [u8; 32] = mac.finalize().into_bytes().into();
                 *digest.first_chunk().expect("the first half")
             }
-            Backend::Cmac(key) => {
+            Backend::Cmac(key, _) => {
                 let mut mac = key.as_ref().clone();
                 parts.for_each(|part| mac.update(part));
                 mac.finalize().into_bytes().into()

@@ -85,6 +85,7 @@ pub struct Node {
     pub sessions: SessionTable,
     /// Checks every storage operation and every response.
     pub gate: IoGate,
+    pub signing_queue: connection::SigningQueue,
     /// File descriptors of the opens. Operations get them after they have passed the gate.
     pub descriptors: Arc<DescriptorPool>,
     /// Sends break notifications to clients.
@@ -153,6 +154,7 @@ impl Node {
             gate: IoGate::new(Arc::clone(&cluster), Arc::clone(&clock)),
             descriptors: Arc::new(DescriptorPool::new(descriptors_max)),
             break_sender: BreakSender::default(),
+            signing_queue: connection::SigningQueue::default(),
             watches,
             tunnel_cache,
             active_work: Arc::default(),

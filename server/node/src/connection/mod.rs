@@ -5,6 +5,7 @@
 
 mod load;
 mod pending_auth;
+mod signing_queue;
 #[cfg(test)]
 mod tests;
 mod unacked_timeout;
@@ -33,6 +34,7 @@ use crate::request::PendingRequest;
 use crate::session::Session;
 pub use load::NodeLoad;
 pub use pending_auth::PendingAuth;
+pub use signing_queue::SigningQueue;
 use unacked_timeout::UnackedTimeout;
 
 /// Maximum number of a connection's users that the log names.

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use holdfast_node::Node;
-use holdfast_node::connection::Connection;
+use holdfast_node::connection::{Connection, SigningQueue};
 use holdfast_node::framing::{ClientMisuse, InboundProtection, InboundRequest, SessionSecurity};
 use holdfast_node::request::{CompoundOpenUse, PendingRequest, RequestFailure, RequestInfo};
 use holdfast_node::session::{Session, TreeConnect};
@@ -61,7 +61,7 @@ pub enum SignatureCheck {
 impl RequestSender {
     /// Finds the session and checks the signature (3.3.5.2.4). A request that binds this connection
     /// names a session of another one, and is signed with that one's key.
-    pub fn identify(
+    pub async fn identify(
         node: &Node,
         connection: &Connection,
         request: &InboundRequest,
@@ -78,11 +78,13 @@ impl RequestSender {
         let encrypted = matches!(request.protection, InboundProtection::Encrypted(_));
         let signature = match &security {
             Some(security) if request.is_signed() && !encrypted => {
-                if request.verify(security) {
-                    SignatureCheck::Valid
-                } else {
-                    SignatureCheck::Invalid
-                }
+                let is_valid = match SigningQueue::is_worthwhile(security, request.message.len())
+                    && request.header.command == Opcode::WRITE
+                {
+                    true => Box::pin(node.signing_queue.verify(security, &request.message)).await,
+                    false => request.verify(security),
+                };
+                if is_valid { SignatureCheck::Valid } else { SignatureCheck::Invalid }
             }
             _ => SignatureCheck::NotChecked,
         };

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use holdfast_cluster::command::OpenRef;
 use holdfast_node::Node;
-use holdfast_node::connection::{Connection, OutboundFrame};
+use holdfast_node::connection::{Connection, OutboundFrame, SigningQueue};
 use holdfast_node::framing::{InboundRequest, OutgoingResponse, encode_frames};
 use holdfast_node::limits;
 use holdfast_node::metrics::RequestEnd;
@@ -15,6 +15,7 @@ use holdfast_node::request::{
 };
 use holdfast_node::session::{LocalOpen, SessionOpen};
 use holdfast_proto::NtStatus;
+use holdfast_proto::crypto::Sender;
 use holdfast_proto::header::{Header, HeaderFlags, HeaderForm};
 use holdfast_proto::msg::{CloseRequest, ErrorResponse, FileId, QueryInfoRequest, Response};
 use holdfast_proto::opcode::Opcode;
@@ -194,7 +195,7 @@ impl CompoundRunner {
             self.context.is_orphaned = true;
         }
         self.context.ids = Some(ids);
-        let sender = RequestSender::identify(&self.node, &self.connection, &request, ids);
+        let sender = RequestSender::identify(&self.node, &self.connection, &request, ids).await;
         let protection = ResponseProtection::for_request(&self.connection, &request, &sender);
         let mut header = request.header;
         header.session_id = ids.session;
@@ -210,10 +211,53 @@ impl CompoundRunner {
             self.execute(&mut request, ids, &sender, &pending, header, &protection).await
         };
         self.node.metrics.end_request(started_at, &request_metrics(header.command, &result));
+        if !is_async && self.is_sole_large_read(&header, &result, &protection) {
+            self.queue_final_response(header, result, required_open, is_async, protection);
+            // The request counts as running until then, which bounds the data in the queue.
+            Box::pin(self.sign_in_batch()).await;
+            return self.connection.finish_request(&request.header, &pending, is_async);
+        }
         self.connection.finish_request(&request.header, &pending, is_async);
         self.queue_final_response(header, result, required_open, is_async, protection);
         if is_async {
             pending.mark_response_queued();
+        }
+    }
+
+    /// True for a response that is worth signing in a batch. One in a compound is not: joining them changes its bytes.
+    fn is_sole_large_read(
+        &self,
+        request: &Header,
+        result: &HandlerResult,
+        protection: &ResponseProtection,
+    ) -> bool {
+        let (
+            Ok(HandlerResponse { response: Response::Read(read), .. }),
+            ResponseProtection::Signed(security),
+        ) = (result, protection)
+        else {
+            return false;
+        };
+        let is_sole = request.next_command == 0
+            && self.ready.is_empty()
+            && !request.flags.contains(HeaderFlags::RELATED_OPERATIONS);
+        is_sole && SigningQueue::is_worthwhile(security, read.data.len())
+    }
+
+    /// Puts the signature into the header of the only ready response, which then needs no further protection.
+    async fn sign_in_batch(&mut self) {
+        let [ready] = &mut self.ready[..] else { return };
+        let ResponseProtection::Signed(security) = &ready.protection else { return };
+        ready.header.flags |= HeaderFlags::SIGNED;
+        let message = ready.response.to_message(&ready.header);
+        if let Some(signature) = self
+            .node
+            .signing_queue
+            .sign(security, Sender::Server, &message.head, message.payload)
+            .await
+        {
+            ready.header.signature = signature;
+            ready.protection = ResponseProtection::Clear;
         }
     }
 
