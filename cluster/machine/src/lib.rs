@@ -4,6 +4,7 @@
 //! its own keeps other dependencies out and lets its tests build in seconds.
 
 pub mod change;
+mod collections;
 pub mod command;
 pub mod coverage;
 pub mod effect;

@@ -75,6 +75,8 @@ impl fmt::Display for SessionId {
 
 /// Identity of a file for all decisions about it. It contains no path, so that a rename does not change it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+// The alignment of `u128` would pad this key, and every record that contains one.
+#[repr(Rust, packed(8))]
 pub struct FileKey {
     /// The volume, from the cluster's configuration.
     pub volume: VolumeId,
@@ -84,7 +86,7 @@ pub struct FileKey {
 
 impl fmt::Debug for FileKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "f{}.{:x}", self.volume.0, self.file)
+        write!(f, "f{}.{:x}", self.volume.0, { self.file })
     }
 }
 

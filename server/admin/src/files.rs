@@ -78,7 +78,7 @@ pub(super) fn open_to_proto(
         locks: state.lock_count(key, open.id),
         client: session.and_then(|id| addresses.get(&id)).cloned().unwrap_or_default(),
         caches: lease.map(|lease| lease_state_letters(lease.state)).unwrap_or_default(),
-        r#break: lease.and_then(|lease| lease.breaking).map(|breaking| pb::LeaseBreak {
+        r#break: lease.and_then(|lease| *lease.breaking).map(|breaking| pb::LeaseBreak {
             keeps: lease_state_letters(breaking.target()),
             sent: breaking.timer.is_some(),
             left_millis: breaking.timer.map_or(0, |it| it.deadline.millis_since(state.time())),

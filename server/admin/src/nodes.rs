@@ -122,7 +122,7 @@ pub(super) async fn drain(
         return Err(Status::aborted(format!("node {} has ended meanwhile", node.0)));
     }
     let sessions = state.node_sessions(incarnation).count();
-    let opens = state.node_opens(incarnation).count();
+    let opens = state.node_open_count(incarnation);
     Ok(pb::DrainNodeReply {
         // This node's replica may lag behind that of the drained node.
         drained: reply == Ok(PeerReply::Done) && sessions == 0,

@@ -189,7 +189,7 @@ fn node_to_proto(state: &ClusterState, id: NodeId, record: &NodeRecord) -> pb::N
         smb_address: record.identity.smb_address.clone(),
         peer_address: record.identity.peer_address.clone(),
         pid: record.identity.pid,
-        opens: state.node_opens(incarnation).count() as u64,
+        opens: state.node_open_count(incarnation) as u64,
         sessions: state.node_sessions(incarnation).count() as u64,
         delegations: delegated().count() as u64,
         delegated_paths: delegated()

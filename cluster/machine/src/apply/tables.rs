@@ -63,9 +63,9 @@ impl StateTransition<'_> {
         let ClusterState { files, indexes, .. } = &mut *self.state;
         let Some(state) = files.get_mut(&file) else { return };
         Arc::make_mut(state).opens.update_binding(id, |open| {
-            indexes.unlink_binding(open);
+            indexes.unlink_binding(file, open);
             open.binding = binding;
-            indexes.link_binding(open);
+            indexes.link_binding(file, open);
         });
     }
 

@@ -25,8 +25,8 @@ record!(Open => pb::Open {
     location: msg, desired_access_raw: bare, access: bare, share_access: bare, disposition: bare,
     create_options_raw: bare, create_options: bare, file_attributes: bare, durability: msg,
     create_guid: opt, lease_key: opt, oplock: bare, channel_sequence: bare, action: bare,
-    lock_sequences: map, search: opt, barrier_passed: bare, former_path: opt,
-    used: bare, app_instance: opt, position: bare, mode: bare, watches_tree: bare
+    lock_sequences: map, search: lazy, barrier_passed: bare, former_path: lazy,
+    used: bare, app_instance: lazy, position: bare, mode: bare, watches_tree: bare
 });
 record!(BreakNotification => pb::BreakNotification {
     client_guid: bare, key: bare, current: bare, new: bare, epoch: bare, ack_required: bare
@@ -72,8 +72,12 @@ impl ProtobufCodec for (LeaseId, Lease) {
             version: ProtobufCodec::from_pb(pb.version)?,
             parent_key: pb.parent_key.map(ProtobufCodec::from_pb).transpose()?,
             file_delete_on_close: pb.file_delete_on_close,
-            breaking: pb.breaking.map(ProtobufCodec::from_pb).transpose()?,
-            unsent_notification: pb.unsent_notification.map(ProtobufCodec::from_pb).transpose()?,
+            breaking: pb.breaking.map(ProtobufCodec::from_pb).transpose()?.into(),
+            unsent_notification: pb
+                .unsent_notification
+                .map(ProtobufCodec::from_pb)
+                .transpose()?
+                .into(),
         };
         Ok((id, lease))
     }
@@ -138,7 +142,7 @@ pub(super) fn file_from_pb(pb: pb::File) -> Result<(FileKey, FileState), Encodin
             .into_iter()
             .map(ProtobufCodec::from_pb)
             .collect::<Result<_, _>>()?,
-        exempt_lease: pb.exempt_lease.map(ProtobufCodec::from_pb).transpose()?,
+        exempt_lease: pb.exempt_lease.map(ProtobufCodec::from_pb).transpose()?.into(),
         ..FileState::default()
     };
     for open in pb.opens {

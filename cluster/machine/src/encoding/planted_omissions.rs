@@ -22,11 +22,11 @@ pub(super) fn drop_planted_omissions(mut state: ClusterState) -> ClusterState {
                 open.create_guid = None;
             }
         }
-        let leases: Vec<_> = file.leases.keys().copied().collect();
+        let leases: Vec<_> = file.leases().map(|(id, _)| id).collect();
         for lease in leases.into_iter().filter(|_| breaks) {
             if let Some(lease) = file.lease_mut(lease) {
-                lease.breaking = None;
-                lease.unsent_notification = None;
+                *lease.breaking = None;
+                *lease.unsent_notification = None;
             }
         }
     }

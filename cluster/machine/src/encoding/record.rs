@@ -4,6 +4,7 @@
 /// Declares the message of a struct. `bare` is a scalar, `msg` a message that must be there. `opt` is either of them
 /// that may be absent, `many` a list, `map` a map as a list of pairs. `default` is a message that is left out if it
 /// has its default value, so that entries of older versions keep their encoding.
+/// `lazy` is `opt` in a `LazyBox`.
 macro_rules! record {
     ($type:ty => $pb:path { $($field:ident: $mode:ident),* $(,)? }) => {
         impl ProtobufCodec for $type {
@@ -23,6 +24,7 @@ macro_rules! record {
     (@to msg $field:ident) => { Some(ProtobufCodec::to_pb($field)) };
     (@to default $field:ident) => { (*$field != Default::default()).then(|| ProtobufCodec::to_pb($field)) };
     (@to opt $field:ident) => { $field.as_ref().map(ProtobufCodec::to_pb) };
+    (@to lazy $field:ident) => { record!(@to opt $field) };
     (@to many $field:ident) => { $field.iter().map(ProtobufCodec::to_pb).collect() };
     (@to map $field:ident) => {
         $field.iter().map(|(key, value)| ProtobufCodec::to_pb(&(*key, *value))).collect()
@@ -33,6 +35,7 @@ macro_rules! record {
     };
     (@from default $field:ident) => { record!(@from opt $field).unwrap_or_default() };
     (@from opt $field:ident) => { $field.map(ProtobufCodec::from_pb).transpose()? };
+    (@from lazy $field:ident) => { record!(@from opt $field).into() };
     (@from map $field:ident) => { crate::encoding::value::decode_map($field)? };
     (@from many $field:ident) => {
         $field.into_iter().map(ProtobufCodec::from_pb).collect::<Result<_, _>>()?

@@ -286,9 +286,14 @@ fn replay_cache_from_pb(
     Ok(ReplayCache { authenticators, forgotten_before })
 }
 
+/// The number of `Snapshot.files`.
+const FILES_FIELD: u32 = 9;
+
 /// Encodes a snapshot. Equal states give equal bytes.
 pub fn encode_snapshot(state: &ClusterState) -> Bytes {
-    let message = pb::Snapshot {
+    // Concatenated messages decode as one. Files are encoded one by one, because their messages together would need more
+    // memory than the state. The parts are in the order of their field numbers.
+    let before_files = pb::Snapshot {
         format: SNAPSHOT_FORMAT,
         time: state.time.to_pb(),
         cluster: state.cluster.as_ref().map(ProtobufCodec::to_pb),
@@ -297,7 +302,13 @@ pub fn encode_snapshot(state: &ClusterState) -> Bytes {
         shares: state.shares.values().map(ProtobufCodec::to_pb).collect(),
         users: state.users.values().map(ProtobufCodec::to_pb).collect(),
         sessions: state.sessions.iter().map(|(id, row)| (*id, row.clone()).to_pb()).collect(),
-        files: state.files.iter().map(|(key, file)| file_to_pb(*key, file)).collect(),
+        ..pb::Snapshot::default()
+    };
+    let mut bytes = before_files.encode_to_vec();
+    for (key, file) in &state.files {
+        prost::encoding::message::encode(FILES_FIELD, &file_to_pb(*key, file), &mut bytes);
+    }
+    let after_files = pb::Snapshot {
         intents: state.intents.iter().map(|(id, row)| (*id, row.clone()).to_pb()).collect(),
         duties: state.duties.values().map(|row| row.as_ref().to_pb()).collect(),
         waits: state.waits.iter().map(|(id, row)| (*id, row.clone()).to_pb()).collect(),
@@ -322,8 +333,10 @@ pub fn encode_snapshot(state: &ClusterState) -> Bytes {
         groups: state.groups.values().map(ProtobufCodec::to_pb).collect(),
         authenticators: state.replay_cache.authenticators.iter().map(authenticator_to_pb).collect(),
         authenticators_forgotten_before: state.replay_cache.forgotten_before,
+        ..pb::Snapshot::default()
     };
-    message.encode_to_vec().into()
+    bytes.extend(after_files.encode_to_vec());
+    bytes.into()
 }
 
 /// Decodes a snapshot, and checks the invariants between its tables.

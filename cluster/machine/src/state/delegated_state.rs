@@ -5,7 +5,6 @@
 //! shares, users and nodes are always those of the replicated state.
 
 use std::collections::BTreeSet;
-use std::ops::Bound;
 use std::sync::Arc;
 
 use holdfast_proto::types::{FileKey, OpenId, SessionId};
@@ -63,13 +62,7 @@ impl ClusterState {
 
     /// The sessions that have something open.
     pub fn sessions_with_opens(&self) -> impl Iterator<Item = SessionId> {
-        let mut next = self.indexes.session_opens.get_min().map(|(session, _)| *session);
-        std::iter::from_fn(move || {
-            let session = next?;
-            let after = (Bound::Excluded((session, OpenId(u64::MAX))), Bound::Unbounded);
-            next = self.indexes.session_opens.range(after).next().map(|(session, _)| *session);
-            Some(session)
-        })
+        self.indexes.session_opens.iter().map(|(session, _)| session)
     }
 
     /// True if there are no files or storage steps.

@@ -4,6 +4,7 @@
 //! verifies. Snapshots do not contain them.
 
 use core::net::IpAddr;
+use holdfast_proto::types::VolumeId;
 
 use holdfast_proto::types::{ClientGuid, CreateGuid, FileKey, OpenId, SessionId, ShareId, Sid};
 use imbl::{OrdMap, OrdSet};
@@ -17,6 +18,7 @@ use super::path_quota::PathQuota;
 use super::session::SessionRecord;
 use super::settings::UserRecord;
 use super::wait::{NameKey, NameReservation, WaitNumber, WaitTarget, WaitingRequest};
+use crate::collections::MultiMap;
 use crate::command::{DutyId, FileLocation, IntentId, NodeIncarnation, SubmitId};
 use crate::log_time::LogTime;
 use holdfast_proto::types::FoldedName;
@@ -41,10 +43,11 @@ pub enum SubtreeItem {
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(crate) struct StateIndexes {
     pub opens: OrdMap<OpenId, FileKey>,
-    pub session_opens: OrdSet<(SessionId, OpenId)>,
-    pub node_opens: OrdSet<(NodeIncarnation, OpenId)>,
+    pub session_opens: MultiMap<SessionId, OpenId>,
+    pub node_opens: MultiMap<(NodeIncarnation, VolumeId), OpenId>,
+    pub disconnected_opens: MultiMap<ClientGuid, OpenId>,
     pub create_guids: OrdSet<(CreateGuid, ClientGuid, GuidUse)>,
-    pub subtree_items: OrdSet<(FileKey, SubtreeItem)>,
+    pub subtree_items: MultiMap<FileKey, SubtreeItem>,
     pub leases: OrdMap<LeaseId, FileKey>,
     /// Leases with a break notification that may not have reached the client yet.
     pub pending_notifications: OrdSet<LeaseId>,
@@ -102,14 +105,14 @@ impl StateIndexes {
 
     pub fn link_open(&mut self, file: FileKey, open: &Open) {
         self.opens.insert(open.id, file);
-        self.link_binding(open);
+        self.link_binding(file, open);
         self.link_create_guid(open);
         self.link_location(file, open);
     }
 
     pub fn unlink_open(&mut self, file: FileKey, open: &Open) {
         self.opens.remove(&open.id);
-        self.unlink_binding(open);
+        self.unlink_binding(file, open);
         self.unlink_create_guid(open);
         self.unlink_location(file, open);
     }
@@ -118,10 +121,12 @@ impl StateIndexes {
     /// change little and come by the ten thousand.
     pub fn relink_open(&mut self, file: FileKey, before: &Open, open: &Open) {
         let moved = before.location != open.location;
-        let binding_key = |open: &Open| (open.binding, open.generation, open.excess_path_bytes());
+        let binding_key = |open: &Open| {
+            (open.binding, open.client_guid, open.generation, open.excess_path_bytes())
+        };
         if binding_key(before) != binding_key(open) {
-            self.unlink_binding(before);
-            self.link_binding(open);
+            self.unlink_binding(file, before);
+            self.link_binding(file, open);
         }
         if (before.create_guid, before.client_guid) != (open.create_guid, open.client_guid) {
             self.unlink_create_guid(before);
@@ -147,37 +152,39 @@ impl StateIndexes {
 
     fn link_location(&mut self, file: FileKey, open: &Open) {
         for dir in enclosing_directories(&open.location, Some(file)) {
-            self.subtree_items.insert((dir, SubtreeItem::Open(open.id)));
+            self.subtree_items.insert(dir, SubtreeItem::Open(open.id));
         }
     }
 
     fn unlink_location(&mut self, file: FileKey, open: &Open) {
         for dir in enclosing_directories(&open.location, Some(file)) {
-            self.subtree_items.remove(&(dir, SubtreeItem::Open(open.id)));
+            self.subtree_items.remove(dir, SubtreeItem::Open(open.id));
         }
     }
 
     /// Adds the rows that follow from the binding of an open.
-    pub fn link_binding(&mut self, open: &Open) {
+    pub fn link_binding(&mut self, file: FileKey, open: &Open) {
         self.path_quota.add(open.bound_to().map(|(_, session)| session), open.excess_path_bytes());
         if let Some((incarnation, session)) = open.bound_to() {
-            self.session_opens.insert((session, open.id));
-            self.node_opens.insert((incarnation, open.id));
+            self.session_opens.insert(session, open.id);
+            self.node_opens.insert((incarnation, file.volume), open.id);
         }
         if let Some(row) = deadline_of(open) {
             self.deadlines.insert(row);
+            self.disconnected_opens.insert(open.client_guid, open.id);
         }
     }
 
-    pub fn unlink_binding(&mut self, open: &Open) {
+    pub fn unlink_binding(&mut self, file: FileKey, open: &Open) {
         self.path_quota
             .remove(open.bound_to().map(|(_, session)| session), open.excess_path_bytes());
         if let Some((incarnation, session)) = open.bound_to() {
-            self.session_opens.remove(&(session, open.id));
-            self.node_opens.remove(&(incarnation, open.id));
+            self.session_opens.remove(session, open.id);
+            self.node_opens.remove((incarnation, file.volume), open.id);
         }
         if let Some(row) = deadline_of(open) {
             self.deadlines.remove(&row);
+            self.disconnected_opens.remove(open.client_guid, open.id);
         }
     }
 
@@ -219,7 +226,7 @@ impl StateIndexes {
             self.create_guids.insert((guid, intent.terms.client_guid, GuidUse::Intent(id)));
         }
         for dir in enclosing_directories(&intent.location, intent.target) {
-            self.subtree_items.insert((dir, SubtreeItem::Intent(id)));
+            self.subtree_items.insert(dir, SubtreeItem::Intent(id));
         }
     }
 
@@ -231,7 +238,7 @@ impl StateIndexes {
             self.create_guids.remove(&(guid, intent.terms.client_guid, GuidUse::Intent(id)));
         }
         for dir in enclosing_directories(&intent.location, intent.target) {
-            self.subtree_items.remove(&(dir, SubtreeItem::Intent(id)));
+            self.subtree_items.remove(dir, SubtreeItem::Intent(id));
         }
     }
 
@@ -239,7 +246,7 @@ impl StateIndexes {
         for location in record.locations() {
             self.reserve(location, NameHolder::Duty(record.duty.id));
             for dir in enclosing_directories(location, Some(record.file())) {
-                self.subtree_items.insert((dir, SubtreeItem::Duty(record.duty.id)));
+                self.subtree_items.insert(dir, SubtreeItem::Duty(record.duty.id));
             }
         }
     }
@@ -248,7 +255,7 @@ impl StateIndexes {
     pub fn unlink_duty(&mut self, record: &DutyRecord) {
         for location in record.locations() {
             for dir in enclosing_directories(location, Some(record.file())) {
-                self.subtree_items.remove(&(dir, SubtreeItem::Duty(record.duty.id)));
+                self.subtree_items.remove(dir, SubtreeItem::Duty(record.duty.id));
             }
         }
     }
@@ -308,7 +315,7 @@ impl StateIndexes {
         for (id, lease) in file.leases() {
             self.unlink_lease(key, id, lease);
         }
-        for (_, location) in &file.queued_deletions {
+        for (_, location) in &*file.queued_deletions {
             self.queued_deletions.remove(&(NameKey::of(location), key));
         }
     }
@@ -351,7 +358,7 @@ impl StateIndexes {
         for (id, lease) in file.leases() {
             self.link_lease(key, id, lease);
         }
-        for (_, location) in &file.queued_deletions {
+        for (_, location) in &*file.queued_deletions {
             self.queued_deletions.insert((NameKey::of(location), key));
         }
     }

@@ -82,6 +82,7 @@ impl ClusterState {
             opens,
             session_opens,
             node_opens,
+            disconnected_opens,
             create_guids,
             subtree_items,
             leases,

@@ -108,11 +108,10 @@ impl ClusterState {
     /// The volumes on which an incarnation has opens, intents, duties or delegations. It can change no other volume,
     /// because every change needs one of these.
     pub fn volumes_used_by(&self, incarnation: NodeIncarnation) -> BTreeSet<VolumeId> {
-        let opens = self.node_opens(incarnation).filter_map(|open| self.file_of_open(open));
         let intents = self.intents().filter(|(_, intent)| intent.owner == incarnation);
         let duties = self.duties().filter(|record| record.owner == incarnation);
-        opens
-            .map(|file| file.volume)
+        self.node_opens_by_volume(incarnation)
+            .map(|(volume, _)| volume)
             .chain(intents.map(|(_, intent)| intent.volume()))
             .chain(duties.map(|record| record.file().volume))
             .chain(self.volumes_delegated_to(incarnation))

@@ -7,6 +7,7 @@ use holdfast_proto::types::{
     ClientGuid, CreateGuid, FileKey, FoldedName, Guid, NodeId, OpenId, SessionId, ShareId, Sid,
     VolumeId,
 };
+use imbl::OrdSet;
 
 use super::*;
 use crate::command::{
@@ -270,18 +271,37 @@ impl ClusterState {
 
     /// The opens of a session, by id.
     pub fn session_opens(&self, session: SessionId) -> impl Iterator<Item = OpenId> {
-        let range = (session, OpenId(0))..=(session, OpenId(u64::MAX));
+        self.layers().flat_map(move |layer| layer.indexes.session_opens.values_of(session))
+    }
+
+    pub fn session_open_count(&self, session: SessionId) -> usize {
         self.layers()
-            .flat_map(move |layer| layer.indexes.session_opens.range(range.clone()))
-            .map(|(_, open)| *open)
+            .filter_map(|layer| layer.indexes.session_opens.get(session))
+            .map(OrdSet::len)
+            .sum()
     }
 
     /// The opens that an incarnation serves, by id.
     pub fn node_opens(&self, incarnation: NodeIncarnation) -> impl Iterator<Item = OpenId> {
-        let range = (incarnation, OpenId(0))..=(incarnation, OpenId(u64::MAX));
-        self.layers()
-            .flat_map(move |layer| layer.indexes.node_opens.range(range.clone()))
-            .map(|(_, open)| *open)
+        let mut opens = Vec::from_iter(
+            self.node_opens_by_volume(incarnation).flat_map(|(_, opens)| opens).copied(),
+        );
+        opens.sort();
+        opens.into_iter()
+    }
+
+    pub fn node_open_count(&self, incarnation: NodeIncarnation) -> usize {
+        self.node_opens_by_volume(incarnation).map(|(_, opens)| opens.len()).sum()
+    }
+
+    pub(crate) fn node_opens_by_volume(
+        &self,
+        incarnation: NodeIncarnation,
+    ) -> impl Iterator<Item = (VolumeId, &OrdSet<OpenId>)> {
+        let rows = self.layers().flat_map(|layer| layer.indexes.node_opens.iter());
+        rows.filter_map(move |((owner, volume), opens)| {
+            (owner == incarnation).then_some((volume, opens))
+        })
     }
 
     /// The nodes that serve an open of the file.
@@ -291,12 +311,7 @@ impl ClusterState {
 
     /// Opens, intents and duties somewhere beneath a directory.
     pub fn subtree_items(&self, dir: FileKey) -> impl Iterator<Item = SubtreeItem> {
-        let from = (Bound::Included((dir, SubtreeItem::Open(OpenId(0)))), Bound::Unbounded);
-        self.layers()
-            .flat_map(move |layer| {
-                layer.indexes.subtree_items.range(from).take_while(move |(above, _)| *above == dir)
-            })
-            .map(|(_, item)| *item)
+        self.layers().flat_map(move |layer| layer.indexes.subtree_items.values_of(dir))
     }
 
     /// Opens somewhere beneath a directory, disconnected ones too.

@@ -30,7 +30,7 @@ pub fn lease(state: LeaseState) -> String {
 }
 
 fn file(key: FileKey) -> String {
-    format!("f{}", key.file)
+    format!("f{}", { key.file })
 }
 
 pub fn incarnation(incarnation: NodeIncarnation) -> String {
@@ -209,11 +209,11 @@ pub fn change(change: &DirectoryChange) -> String {
         DirectoryChange::Modified { location, filter } => {
             format!("{} changed: {filter:?}", location.path)
         }
-        DirectoryChange::DelegationReturned { dir } => format!("f{} is returned", dir.file),
-        DirectoryChange::DeletePending { dir } => format!("f{} is to go", dir.file),
+        DirectoryChange::DelegationReturned { dir } => format!("f{} is returned", { dir.file }),
+        DirectoryChange::DeletePending { dir } => format!("f{} is to go", { dir.file }),
         DirectoryChange::Unknown { parents, ancestors, filter } => {
             let files = |files: &BTreeSet<FileKey>| {
-                files.iter().map(|dir| format!(" f{}", dir.file)).collect::<String>()
+                files.iter().map(|dir| format!(" f{}", { dir.file })).collect::<String>()
             };
             let names = if filter.intersects(CompletionFilter::NAMES) { " or a name" } else { "" };
             format!("something{names} in{}, beneath{}", files(parents), files(ancestors))

@@ -268,7 +268,12 @@ fn with_lease(terms: OpenTerms, key: u8) -> OpenTerms {
 }
 
 fn open_file(terms: OpenTerms, file: FileKey) -> Command {
-    Command::OpenFile { terms, file, location: in_dir(&file.file.to_string()), directory: false }
+    Command::OpenFile {
+        terms,
+        file,
+        location: in_dir(&{ file.file }.to_string()),
+        directory: false,
+    }
 }
 
 fn open_directory(terms: OpenTerms) -> Command {

@@ -261,7 +261,7 @@ impl MemberChangeExecutor {
         match reply {
             Some(PeerReply::NotNow) => {
                 let sessions = state.node_sessions(incarnation).count();
-                let opens = state.node_opens(incarnation).count();
+                let opens = state.node_open_count(incarnation);
                 Err(MemberChangeError::NotDrained { node: node.0, sessions, opens }.into())
             }
             _ => Err(not_proven_ended(node)),

@@ -298,7 +298,7 @@ impl MembershipView {
     fn check_drained(&self, node: NodeId) -> Result<(), MemberChangeError> {
         let Some(record) = self.state.node(node) else { return Ok(()) };
         let incarnation = record.node_incarnation(node);
-        let opens = self.state.node_opens(incarnation).count();
+        let opens = self.state.node_open_count(incarnation);
         let sessions = self.state.node_sessions(incarnation).count();
         if opens + sessions > 0 {
             return Err(MemberChangeError::NotDrained { node: node.0, sessions, opens });

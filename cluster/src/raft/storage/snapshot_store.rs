@@ -52,15 +52,18 @@ impl SnapshotStore {
             Some(0) => 1,
             _ => 0,
         };
+        let mut crc32c = 0;
         for (number, start) in (0..data.len()).step_by(PIECE_BYTES).enumerate() {
             let piece = data.slice(start..data.len().min(start + PIECE_BYTES));
+            // Piece by piece, so that Raft runs in between.
+            crc32c = crc32c::crc32c_append(crc32c, &piece);
             self.kv.write(vec![(piece_key(slot, number as u64), Some(piece))]).await?;
         }
         self.kv.flush().await?;
         let record = pb::SavedSnapshot {
             place: slot,
             length: data.len() as u64,
-            crc32c: crc32c::crc32c(data),
+            crc32c,
             meta: Some(encode_snapshot_meta(meta)),
             piece_bytes: PIECE_BYTES as u32,
         };
@@ -93,11 +96,14 @@ impl SnapshotStore {
 
     async fn read(&self, record: &pb::SavedSnapshot) -> io::Result<SnapshotOf<TypeConfig, Bytes>> {
         let mut data = BytesMut::new();
+        let mut crc32c = 0;
         for number in 0..piece_count(record) {
             let piece = self.kv.get(&piece_key(record.place, number)).await?;
-            data.extend_from_slice(&piece.ok_or_else(|| damaged("a piece is missing"))?);
+            let piece = piece.ok_or_else(|| damaged("a piece is missing"))?;
+            crc32c = crc32c::crc32c_append(crc32c, &piece);
+            data.extend_from_slice(&piece);
         }
-        if data.len() as u64 != record.length || crc32c::crc32c(&data) != record.crc32c {
+        if data.len() as u64 != record.length || crc32c != record.crc32c {
             return Err(damaged("length or checksum differ"));
         }
         let meta = record.meta.clone().ok_or_else(|| damaged("no metadata"))?;

@@ -14,7 +14,7 @@ impl StateTransition<'_> {
         let id = id.ok_or(CommandRefusal::InvalidDeviceState)?;
         let (file, oplock) = self.state.lease(id).ok_or(CommandRefusal::InvalidDeviceState)?;
         let held = level_of_state(oplock.state);
-        let Some(breaking) = oplock.breaking else {
+        let Some(breaking) = *oplock.breaking else {
             if held != OplockLevel::NONE {
                 return Err(CommandRefusal::InvalidDeviceState);
             }

@@ -41,8 +41,8 @@ impl StateTransition<'_> {
             BreakTimer { sent_by: incarnation, deadline: self.state.time.plus_millis(millis) };
         self.update_lease(file, id, |state| {
             let Some(lease) = state.lease_mut(id) else { return };
-            lease.unsent_notification = None;
-            if let Some(breaking) = &mut lease.breaking {
+            *lease.unsent_notification = None;
+            if let Some(breaking) = &mut *lease.breaking {
                 breaking.timer = Some(timer);
             }
         });

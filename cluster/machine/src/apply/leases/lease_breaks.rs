@@ -78,8 +78,8 @@ impl StateTransition<'_> {
         self.update_lease(file, id, |state| {
             let Some(lease) = state.lease_mut(id) else { return };
             // The response to a reconnect reports breaks that need no acknowledgement.
-            lease.unsent_notification = None;
-            if let Some(breaking) = &mut lease.breaking {
+            *lease.unsent_notification = None;
+            if let Some(breaking) = &mut *lease.breaking {
                 breaking.timer = None;
             }
         });
@@ -110,7 +110,7 @@ impl StateTransition<'_> {
                 // The response to a reconnect reports breaks that need no acknowledgement.
                 (true, false) => self.update_lease(file, id, |state| {
                     if let Some(lease) = state.lease_mut(id) {
-                        lease.unsent_notification = None;
+                        *lease.unsent_notification = None;
                     }
                 }),
                 (true, true) if persistent && !planted::is(PlantedBug::AbsentBreakEnds) => {

@@ -119,7 +119,7 @@ impl StateTransition<'_> {
             hidden_location.filter(|_| replaced.is_some_and(|state| state.is_open_by(&name)));
         let directory = self.state.file(file).is_some_and(FileState::is_directory);
         let state = self.file_mut(file);
-        state.exempt_lease = state.parent_lease(&open_record);
+        *state.exempt_lease = state.parent_lease(&open_record);
         let share = open_record.share;
         let from = open_record.location;
         self.begin_duty(owner, file, |id| {

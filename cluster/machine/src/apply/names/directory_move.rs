@@ -87,7 +87,7 @@ impl StateTransition<'_> {
             self.move_open(open, &location);
         }
         for file in self.files_to_delete_beneath(dir) {
-            for (_, location) in &mut self.file_mut(file).queued_deletions {
+            for (_, location) in &mut *self.file_mut(file).queued_deletions {
                 if let Some(moved) = new_location(location) {
                     *location = moved;
                 }
@@ -100,7 +100,7 @@ impl StateTransition<'_> {
     fn files_to_delete_beneath(&self, dir: FileKey) -> BTreeSet<FileKey> {
         let has_name_beneath = |file: &FileKey| {
             let mut queued =
-                self.state.file(*file).into_iter().flat_map(|state| &state.queued_deletions);
+                self.state.file(*file).into_iter().flat_map(|state| &*state.queued_deletions);
             queued.any(|(_, location)| is_beneath(location, dir))
         };
         self.state

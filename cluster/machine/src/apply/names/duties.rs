@@ -14,7 +14,7 @@ impl StateTransition<'_> {
     /// Begins the deletion of a file whose last open is closed, as soon as nothing else holds
     /// the file or its name.
     pub(in crate::apply) fn begin_delete(&mut self, key: FileKey) -> Option<Duty> {
-        let queued = self.state.file(key)?.queued_deletions.clone();
+        let queued = self.state.file(key)?.queued_deletions.to_vec();
         queued.into_iter().find_map(|(share, location)| self.begin_delete_at(key, share, location))
     }
 
@@ -103,7 +103,7 @@ impl StateTransition<'_> {
         self.state.counters.duty += 1;
         let id = DutyId(self.state.counters.duty);
         let duty = make(id);
-        let exempt_lease = self.state.file(file).and_then(|state| state.exempt_lease);
+        let exempt_lease = self.state.file(file).and_then(|state| *state.exempt_lease);
         for dir in duty.changed_directories() {
             self.track_listing_change(dir, exempt_lease);
         }

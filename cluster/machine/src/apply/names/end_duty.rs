@@ -124,7 +124,7 @@ impl StateTransition<'_> {
         self.update_open(open, |open| {
             let before = std::mem::replace(&mut open.location, to.clone());
             name = Some(NameKey::of(&before));
-            open.former_path = Some(before.path);
+            *open.former_path = Some(before.path);
         });
         // The open may have had another name, for which a rename of it waits. That rename does not need the name any
         // more.

@@ -61,7 +61,7 @@ impl StateTransition<'_> {
         } else if changed {
             state.delete_pending = false;
             state.clear_name_delete_pending(&NameKey::of(&location));
-            state.exempt_lease = None;
+            *state.exempt_lease = None;
         }
         let state = self.file_mut(file);
         // Only the pending deletion limits other opens, so that their nodes must know of it.

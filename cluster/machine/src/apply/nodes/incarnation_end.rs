@@ -104,11 +104,10 @@ impl StateTransition<'_> {
     /// Gives each disconnected open at least its whole timeout again. The cluster may have been down, so that clients
     /// could not reconnect.
     pub(in crate::apply) fn extend_reconnect_deadlines(&mut self) {
-        let disconnected: Vec<_> = self
-            .state
-            .opens()
-            .filter(|(_, open)| open.is_disconnected())
-            .map(|(_, open)| (open.id, self.reconnect_deadline(open.durability)))
+        let ids = self.state.indexes.disconnected_opens.iter().flat_map(|(_, opens)| opens);
+        let disconnected: Vec<_> = ids
+            .filter_map(|id| self.state.open(*id))
+            .map(|open| (open.id, self.reconnect_deadline(open.durability)))
             .collect();
         sometimes!("deadlines_begin_anew", !disconnected.is_empty());
         for (id, full_deadline) in disconnected {

@@ -85,9 +85,7 @@ impl StateTransition<'_> {
         self.state.share(terms.share).ok_or(CommandRefusal::NotFound)?;
         Self::check_location(location)?;
         let opens = self.state.open_count();
-        // Counted only if the session can have that many.
-        let session_is_full = opens >= limits::SESSION_OPENS
-            && self.state.session_opens(terms.session).count() >= limits::SESSION_OPENS;
+        let session_is_full = self.state.session_open_count(terms.session) >= limits::SESSION_OPENS;
         let has_room = self
             .state
             .indexes
@@ -173,7 +171,7 @@ impl StateTransition<'_> {
             // A break that runs already is not begun again: a file may have thousands of leases, and each break that
             // ends causes another check of all.
             let needed = lease.break_target(to);
-            let running_break = self.state.lease(lease).and_then(|(_, lease)| lease.breaking);
+            let running_break = self.state.lease(lease).and_then(|(_, lease)| *lease.breaking);
             let is_running =
                 running_break.is_some_and(|breaking| needed.contains(breaking.final_target()));
             if !is_running {
@@ -223,10 +221,10 @@ impl StateTransition<'_> {
             channel_sequence: terms.channel_sequence,
             action: new.action,
             lock_sequences: Default::default(),
-            search: None,
+            search: None.into(),
             barrier_passed: false,
-            former_path: None,
-            app_instance: terms.app_instance,
+            former_path: None.into(),
+            app_instance: terms.app_instance.into(),
             position: 0,
             watches_tree: false,
             mode: 0,
@@ -343,7 +341,7 @@ impl StateTransition<'_> {
             channel_sequence: open.channel_sequence,
             reattached: kind == GrantKind::Reattached,
             barrier,
-            search: open.search.clone(),
+            search: Option::clone(&open.search),
             position: open.position,
             mode: open.mode,
         }

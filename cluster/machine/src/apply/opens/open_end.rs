@@ -167,8 +167,8 @@ impl StateTransition<'_> {
             return;
         }
         // The client that requested the deletion does not know when it happens, unless it also closed the last open.
-        state.exempt_lease =
-            state.exempt_lease.filter(|_| state.exempt_lease == closed.exempt_lease);
+        *state.exempt_lease =
+            state.exempt_lease.filter(|_| *state.exempt_lease == closed.exempt_lease);
         for (share, location) in closed.locations {
             for stream in self.open_streams_by(file, &location) {
                 self.break_handles_for_deletion(stream);
@@ -230,7 +230,7 @@ impl StateTransition<'_> {
             true => state.set_name_delete_pending(NameKey::of(location), recycle),
             false => state.delete_pending = true,
         }
-        state.exempt_lease = exempt_lease.filter(|_| state.duty.is_none() && is_only);
+        *state.exempt_lease = exempt_lease.filter(|_| state.duty.is_none() && is_only);
     }
 
     /// Removes the locks of closed opens, and the leases that no open holds any more.

@@ -42,7 +42,7 @@ impl StateTransition<'_> {
                 open.lock_sequences = Default::default();
             }
             if planted::is(PlantedBug::OldNameForgotten) {
-                open.former_path = None;
+                *open.former_path = None;
             }
         });
         if planted::is(PlantedBug::LocksLostAtReclaim)
@@ -92,10 +92,10 @@ impl StateTransition<'_> {
         let mut taken = None;
         self.update_lease(file, from, |state| taken = state.remove_lease(from));
         let Some(mut lease) = taken else { return };
-        if let Some(breaking) = &mut lease.breaking {
+        if let Some(breaking) = &mut *lease.breaking {
             breaking.notification.client_guid = to.client_guid;
         }
-        if let Some(unsent_notification) = &mut lease.unsent_notification {
+        if let Some(unsent_notification) = &mut *lease.unsent_notification {
             unsent_notification.client_guid = to.client_guid;
         }
         self.update_lease(file, to, |state| state.insert_lease(to, lease));

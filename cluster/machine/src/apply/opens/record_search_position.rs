@@ -16,7 +16,7 @@ impl StateTransition<'_> {
             return Err(CommandRefusal::InvalidParameter);
         }
         if let Some(open) = self.file_mut(file).open_mut(open.open) {
-            open.search = Some((pattern.to_owned(), last.to_owned()));
+            *open.search = Some((pattern.to_owned(), last.to_owned()));
         }
         Ok(Outcome::Done)
     }

@@ -15,6 +15,7 @@ use holdfast_proto::types::{ClientGuid, LeaseKey, LeaseState};
 
 use super::share_modes::is_stat_only;
 use super::{FileState, Open};
+use crate::collections::LazyBox;
 use crate::command::{LeaseName, LeaseRequest, NodeIncarnation};
 use crate::effect::BreakNotification;
 use crate::log_time::LogTime;
@@ -72,9 +73,9 @@ pub struct Lease {
     pub parent_key: Option<LeaseKey>,
     /// Lease.FileDeleteOnClose.
     pub file_delete_on_close: bool,
-    pub breaking: Option<PendingBreak>,
+    pub breaking: LazyBox<Option<PendingBreak>>,
     /// READ was taken without an acknowledgement, and the client may not have been notified yet.
-    pub unsent_notification: Option<BreakNotification>,
+    pub unsent_notification: LazyBox<Option<BreakNotification>>,
 }
 
 impl Lease {
@@ -85,8 +86,8 @@ impl Lease {
             version,
             parent_key: None,
             file_delete_on_close: false,
-            breaking: None,
-            unsent_notification: None,
+            breaking: None.into(),
+            unsent_notification: None.into(),
         }
     }
 
@@ -95,7 +96,7 @@ impl Lease {
     /// Linux may process a response before a break that arrived earlier.
     pub fn to_grant(&self, key: LeaseKey) -> LeaseGrant {
         let is_early = planted::is(PlantedBug::EpochBeforeAcknowledgement);
-        let epoch = match &self.breaking {
+        let epoch = match &*self.breaking {
             Some(breaking) if breaking.timer.is_none() || !is_early => self.epoch.wrapping_sub(1),
             Some(_) | None => self.epoch,
         };
@@ -298,7 +299,7 @@ impl FileState {
     pub fn has_read_leases_to_break(&self, open: &Open) -> bool {
         let own = open.lease_id();
         self.leases().any(|(id, lease)| {
-            let caches = match &lease.breaking {
+            let caches = match &*lease.breaking {
                 Some(breaking) if !lease.state.contains(LeaseState::WRITE) => {
                     breaking.target().contains(LeaseState::READ)
                 }
@@ -331,7 +332,7 @@ mod tests {
         let sent_by = NodeIncarnation { node: NodeId(1), number: Incarnation(1) };
         let timer = Some(BreakTimer { sent_by, deadline: LogTime(1) });
         let lease = file.lease_mut(id).expect("a lease");
-        lease.breaking = lease.breaking.map(|breaking| PendingBreak { timer, ..breaking });
+        *lease.breaking = lease.breaking.map(|breaking| PendingBreak { timer, ..breaking });
         assert_eq!(sent(&file), [true, true, false]);
     }
 }

@@ -31,11 +31,11 @@ impl Lease {
         };
         if ack_required {
             let was_exclusive = was_exclusive || self.is_exclusive();
-            self.breaking =
+            *self.breaking =
                 Some(PendingBreak { notification, timer: None, next_target: None, was_exclusive });
         } else {
             self.state = new;
-            self.unsent_notification = Some(notification);
+            *self.unsent_notification = Some(notification);
         }
         notification
     }
@@ -51,7 +51,7 @@ impl FileState {
     ) -> Option<BreakNotification> {
         let new = id.break_target(new);
         let lease = self.lease_mut(id)?;
-        if let Some(breaking) = &mut lease.breaking {
+        if let Some(breaking) = &mut *lease.breaking {
             let final_target = breaking.final_target();
             if !new.contains(final_target) {
                 sometimes!("more_is_needed_of_a_lease_that_breaks");
@@ -76,7 +76,7 @@ impl FileState {
         let next =
             if state == LeaseState::READ { needed } else { (needed | LeaseState::READ) & state };
         let notification = lease.start_break_to(id, next, breaking.was_exclusive);
-        if let Some(next_break) = &mut lease.breaking {
+        if let Some(next_break) = &mut *lease.breaking {
             next_break.next_target = Some(needed & next).filter(|needed| *needed != next);
         }
         Some(notification)
@@ -99,8 +99,8 @@ impl FileState {
         if let Some(lease) = self.lease_mut(id) {
             lease.state = LeaseState::NONE;
             lease.epoch = lease.epoch.wrapping_add(1);
-            lease.breaking = None;
-            lease.unsent_notification = None;
+            *lease.breaking = None;
+            *lease.unsent_notification = None;
         }
     }
 
@@ -115,7 +115,7 @@ impl FileState {
         lease.state = valid(lease.state & final_target);
         if lease.state != breaking.target() {
             lease.epoch = lease.epoch.wrapping_add(1);
-            lease.unsent_notification = Some(BreakNotification {
+            *lease.unsent_notification = Some(BreakNotification {
                 current: breaking.target(),
                 new: lease.state,
                 epoch: lease.epoch,

@@ -16,10 +16,11 @@ mod sorted_locks;
 use std::sync::Arc;
 
 use holdfast_proto::types::{FileKey, LeaseState, OpenId, ShareId};
-use imbl::{OrdMap, OrdSet};
+use imbl::OrdSet;
 
 use super::limits;
 use super::wait::WaitNumber;
+use crate::collections::{LazyBox, SmallMap};
 use crate::command::{DutyId, FileLocation, IntentId, NodeIncarnation, OpenRef};
 use crate::outcome::GrantBarrier;
 
@@ -38,23 +39,23 @@ pub(crate) use sorted_locks::SortedLocks;
 pub struct FileState {
     pub(crate) directory: bool,
     pub(crate) opens: OpenTable,
-    pub(crate) leases: OrdMap<LeaseId, Arc<Lease>>,
-    pub(crate) locks: Vec<ByteLock>,
+    pub(crate) leases: SmallMap<LeaseId, Arc<Lease>>,
+    pub(crate) locks: LazyBox<Vec<ByteLock>>,
     pub(crate) waiters: OrdSet<WaitNumber>,
     /// The file is deleted with its last open, whatever its names. Set only before version 4 of the machine.
     pub(crate) delete_pending: bool,
     /// Names that are deleted with the last open by them.
-    pub(crate) delete_pending_names: Vec<DeletePendingName>,
+    pub(crate) delete_pending_names: LazyBox<Vec<DeletePendingName>>,
     /// An intent is about to replace its content.
     pub(crate) overwriting: Option<IntentId>,
     /// A rename or deletion of it is being carried out.
     pub(crate) duty: Option<DutyId>,
     /// Names whose last open is closed, and which are deleted as soon as nothing reserves them. At most one before
     /// version 4.
-    pub(crate) queued_deletions: Vec<(ShareId, FileLocation)>,
+    pub(crate) queued_deletions: LazyBox<Vec<(ShareId, FileLocation)>>,
     /// The lease on the parent directory of the client that causes the pending rename or deletion. That change breaks
     /// all other leases on the directory.
-    pub(crate) exempt_lease: Option<LeaseId>,
+    pub(crate) exempt_lease: LazyBox<Option<LeaseId>>,
 }
 
 impl FileState {

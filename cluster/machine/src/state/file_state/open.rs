@@ -11,6 +11,7 @@ use imbl::OrdMap;
 
 use super::lease::LeaseId;
 use super::share_modes::ShareMode;
+use crate::collections::LazyBox;
 use crate::command::{
     AppInstance, FileLocation, LeaseName, NodeIncarnation, OpenDurability, OpenRef,
 };
@@ -60,13 +61,13 @@ pub struct Open {
     /// LockSequenceArray: only valid entries, by index.
     pub lock_sequences: OrdMap<u8, u8>,
     /// Position of a directory's listing: search pattern and last returned name.
-    pub search: Option<(String, String)>,
+    pub search: LazyBox<Option<(String, String)>>,
     /// The barriers of the open's grants are known to be passed.
     pub barrier_passed: bool,
     /// The path before the last rename. The client may still use it, because the response to the rename may be lost.
-    pub former_path: Option<String>,
+    pub former_path: LazyBox<Option<String>>,
     /// The application instance that opened the file, if its CREATE named one.
-    pub app_instance: Option<AppInstance>,
+    pub app_instance: LazyBox<Option<AppInstance>>,
     /// FilePositionInformation and FileModeInformation, as its client set them.
     pub position: u64,
     pub mode: u32,

@@ -5,11 +5,12 @@
 use std::sync::Arc;
 
 use holdfast_proto::types::{AccessMask, OpenId};
-use imbl::{OrdMap, OrdSet};
+use imbl::OrdSet;
 
 use super::lease::LeaseId;
 use super::open::Open;
 use super::share_modes::{ShareMode, ShareModeClass};
+use crate::collections::SmallMap;
 use crate::command::NodeIncarnation;
 
 /// Up to this number, lookups scan all opens. Most files have one open, and the smallest index would need a third of
@@ -19,7 +20,7 @@ const LINEAR_SCAN_MAX: usize = 16;
 /// The opens of a file.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(crate) struct OpenTable {
-    by_id: OrdMap<OpenId, Arc<Open>>,
+    by_id: SmallMap<OpenId, Arc<Open>>,
     /// None while there are few opens.
     indexes: Option<Arc<OpenIndexes>>,
 }
@@ -111,12 +112,12 @@ impl OpenTable {
     }
 
     pub fn is_empty(&self) -> bool {
-        self.by_id.is_empty()
+        self.len() == 0
     }
 
     /// All opens, by id.
     pub fn iter(&self) -> impl Iterator<Item = &Open> {
-        self.by_id.values().map(|open| open.as_ref())
+        self.by_id.iter().map(|(_, open)| open.as_ref())
     }
 
     pub fn get(&self, id: OpenId) -> Option<&Open> {
@@ -293,11 +294,11 @@ mod tests {
             oplock: 0,
             channel_sequence: 0,
             action: CreateAction::Opened,
-            lock_sequences: OrdMap::new(),
-            search: None,
+            lock_sequences: Default::default(),
+            search: None.into(),
             barrier_passed: false,
-            former_path: None,
-            app_instance: None,
+            former_path: None.into(),
+            app_instance: None.into(),
             position: 0,
             mode: 0,
             watches_tree: false,
