@@ -8,7 +8,8 @@ use std::hint::black_box;
 use std::time::Instant;
 
 use holdfast_proto::crypto::{
-    Cipher, EncryptionKey, Key128, Key256, Sender, SigningAlgorithm, SigningKey,
+    Cipher, EncryptionKey, Key128, Key256, Sender, SigningAlgorithm, SigningInput, SigningKey,
+    sign_batch,
 };
 
 /// Lengths of the payload in bytes.
@@ -31,6 +32,24 @@ fn measure(name: &str, length: usize, mut operation: impl FnMut()) {
     println!("{name:<20} {length:>8} B {best:>10.0} ns {:>6.2} GB/s", length as f64 / best);
 }
 
+fn measure_cmac_batches() {
+    let key = SigningKey::new(SigningAlgorithm::AesCmac, &Key128::new([7; 16]));
+    for count in [1, 2, 4, 8] {
+        let data = vec![0x5A; count << 20];
+        let input = |data| SigningInput {
+            key: &key,
+            sender: Sender::Server,
+            header: &[1; 64],
+            body: &[],
+            data,
+        };
+        let inputs: Vec<_> = data.chunks(1 << 20).map(input).collect();
+        measure(&format!("AesCmac, {count} at once"), data.len(), || {
+            black_box(sign_batch(&inputs));
+        });
+    }
+}
+
 fn main() {
     for algorithm in
         [SigningAlgorithm::HmacSha256, SigningAlgorithm::AesCmac, SigningAlgorithm::AesGmac]
@@ -43,6 +62,7 @@ fn main() {
             });
         }
     }
+    measure_cmac_batches();
     let associated = [3; 32];
     for cipher in [Cipher::Aes128Gcm, Cipher::Aes256Gcm, Cipher::Aes128Ccm, Cipher::Aes256Ccm] {
         let key = EncryptionKey::new(cipher, &Key256::new([7; 32]));

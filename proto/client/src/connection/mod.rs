@@ -1,5 +1,6 @@
 //! A connection to a server: frames, message ids, credits, and protection in both directions.
 
+mod batches;
 mod leases;
 mod protection;
 mod receive;
@@ -7,14 +8,17 @@ mod receive;
 mod socket;
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::{Arc, OnceLock};
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use holdfast_proto::Opcode;
+use holdfast_proto::crypto::SIGNING_BATCH_MAX;
 use holdfast_proto::crypto::{CipherKeys, SigningKey};
 use holdfast_proto::frame::compound;
-use holdfast_proto::frame::direct_tcp::{PREFIX_SIZE, decode_prefix, take_frame};
+use holdfast_proto::frame::direct_tcp::{PREFIX_SIZE, decode_prefix, encode_prefix, take_frame};
 use holdfast_proto::header::{Header, HeaderFlags, HeaderForm};
 use holdfast_proto::msg::{CancelRequest, Envelope, Request};
 use holdfast_proto::types::SessionId;
@@ -25,6 +29,7 @@ use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, timeout};
 
 use super::{NoResponse, RawResponse, SentRequest, SmbConnection};
+use batches::{BATCHED_BYTES_MIN, QueuedFrame};
 pub use leases::{CachedBlock, LeaseCache};
 use protection::{MessageProtection, SessionEncryption};
 
@@ -88,7 +93,7 @@ struct SharedConnection {
     monitor: Arc<dyn ConnectionMonitor>,
     break_handler: BreakHandler,
     state: Mutex<ConnectionState>,
-    frames: mpsc::UnboundedSender<Bytes>,
+    frames: mpsc::UnboundedSender<QueuedFrame>,
     /// How the connection was closed; unset while it is open. The first close wins.
     close_mode: OnceLock<CloseMode>,
     closing: Notify,
@@ -186,7 +191,7 @@ impl SharedConnection {
     fn new(
         monitor: Arc<dyn ConnectionMonitor>,
         break_handler: BreakHandler,
-    ) -> (Arc<SharedConnection>, mpsc::UnboundedReceiver<Bytes>) {
+    ) -> (Arc<SharedConnection>, mpsc::UnboundedReceiver<QueuedFrame>) {
         let (frames, frames_rx) = mpsc::unbounded_channel();
         let state = ConnectionState {
             next_message_id: 0,
@@ -317,10 +322,24 @@ impl SharedConnection {
 
     /// Protects and sends messages in one frame. Returns its content.
     fn send_frame(&self, state: &ConnectionState, messages: &[EncodedMessage]) -> Bytes {
+        if let (MessageProtection::Signed(key), [message]) = (&state.protection, messages)
+            && message.payload.len() >= BATCHED_BYTES_MIN
+            && let Some(prefix) = encode_prefix(message.len())
+        {
+            let frame = QueuedFrame::Unsigned {
+                key: Arc::clone(key),
+                prefix,
+                head: message.head.to_vec(),
+                data: message.payload.clone(),
+            };
+            // The receiver is gone once the connection is closed. Only a logon needs the bytes that it has sent.
+            let _ = self.frames.send(frame);
+            return Bytes::new();
+        }
         let Some(frame) = state.protection.build_frame(messages) else { return Bytes::new() };
         let content = frame.slice(PREFIX_SIZE..);
         // This fails only if the writer has ended. The connection is then closed.
-        let _ = self.frames.send(frame);
+        let _ = self.frames.send(QueuedFrame::Complete(frame));
         content
     }
 
@@ -328,7 +347,7 @@ impl SharedConnection {
     async fn write_frames(
         &self,
         writer: &mut (impl AsyncWrite + Unpin),
-        mut frames: mpsc::UnboundedReceiver<Bytes>,
+        mut frames: mpsc::UnboundedReceiver<QueuedFrame>,
     ) {
         loop {
             let frame = tokio::select! {
@@ -338,8 +357,17 @@ impl SharedConnection {
             };
             let Some(frame) = frame else { return };
             // A simulated socket sends nothing before it is flushed.
+            let mut batch = vec![frame];
+            while let [.., QueuedFrame::Unsigned { .. }] = batch[..]
+                && batch.len() < SIGNING_BATCH_MAX
+                && let Ok(next) = frames.try_recv()
+            {
+                batch.push(next);
+            }
             let send = async {
-                writer.write_all(&frame).await?;
+                for piece in batches::sign_frames(batch) {
+                    writer.write_all(&piece).await?;
+                }
                 writer.flush().await
             };
             let sent = tokio::select! {
@@ -387,7 +415,12 @@ impl SharedConnection {
             }
             loop {
                 match take_frame(&mut buffer, FRAME_MAX) {
-                    Ok(Some(frame)) => self.process_frame(frame),
+                    Ok(Some(frame)) => {
+                        let frames = with_following_frames(frame, reader, &mut buffer);
+                        let protection = self.state.lock().protection.clone();
+                        let is_verified = batches::verify_frames(&protection, &frames);
+                        frames.into_iter().for_each(|frame| self.process_frame(frame, is_verified));
+                    }
                     Ok(None) => break,
                     Err(error) => {
                         self.report_violation(format!("a malformed frame: {error}"));
@@ -423,4 +456,30 @@ fn encode_request(
 fn missing_frame_bytes(buffer: &[u8]) -> usize {
     let length = buffer.first_chunk().and_then(|prefix| decode_prefix(*prefix, FRAME_MAX).ok());
     length.map_or(0, |length| (PREFIX_SIZE + length).saturating_sub(buffer.len()))
+}
+
+/// After a large frame, also takes those that have arrived already. The next read finds an error or the end again.
+fn with_following_frames(
+    first: Bytes,
+    reader: &mut (impl AsyncRead + Unpin),
+    buffer: &mut BytesMut,
+) -> Vec<Bytes> {
+    let mut frames = vec![first];
+    while frames.len() < SIGNING_BATCH_MAX
+        && frames.iter().all(|frame| frame.len() >= BATCHED_BYTES_MIN)
+    {
+        match take_frame(buffer, FRAME_MAX) {
+            Ok(Some(frame)) => frames.push(frame),
+            Ok(None) => {
+                buffer.reserve(missing_frame_bytes(buffer).max(READ_MIN));
+                let read =
+                    pin!(reader.read_buf(buffer)).poll(&mut Context::from_waker(Waker::noop()));
+                if !matches!(read, Poll::Ready(Ok(1..))) {
+                    break;
+                }
+            }
+            Err(_) => break,
+        }
+    }
+    frames
 }

@@ -21,8 +21,8 @@ use super::{
 use crate::RawResponse;
 
 impl SharedConnection {
-    /// Processes one frame.
-    pub(super) fn process_frame(&self, mut frame: Bytes) {
+    /// Processes one frame. `is_verified`: its signature was checked in a batch.
+    pub(super) fn process_frame(&self, mut frame: Bytes, is_verified: bool) {
         let is_encrypted = FrameKind::of(&frame) == FrameKind::Encrypted;
         if is_encrypted {
             let protection = self.state.lock().protection.clone();
@@ -42,12 +42,18 @@ impl SharedConnection {
             if part.header.message_id == UNSOLICITED {
                 self.process_break(part.header, part.message);
             } else {
-                self.process_response(part.header, part.message, is_encrypted);
+                self.process_response(part.header, part.message, is_encrypted, is_verified);
             }
         }
     }
 
-    fn process_response(&self, header: Header, message: Bytes, is_encrypted: bool) {
+    fn process_response(
+        &self,
+        header: Header,
+        message: Bytes,
+        is_encrypted: bool,
+        is_verified: bool,
+    ) {
         let is_interim = header.status == NtStatus::PENDING;
         let mut state = self.state.lock();
         state.credits += u32::from(header.credits);
@@ -68,7 +74,7 @@ impl SharedConnection {
             MessageProtection::Signed(_) if is_interim || is_encrypted => true,
             MessageProtection::Signed(key) => {
                 header.flags.contains(HeaderFlags::SIGNED)
-                    && key.verify_message(Sender::Server, &message)
+                    && (is_verified || key.verify_message(Sender::Server, &message))
             }
             MessageProtection::Encrypted(_) => is_encrypted,
         };
