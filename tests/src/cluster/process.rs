@@ -22,6 +22,12 @@ pub struct ProcessHandle {
 }
 
 impl ProcessHandle {
+    pub fn resident_bytes(&self) -> anyhow::Result<u64> {
+        let status = std::fs::read_to_string(format!("/proc/{}/status", self.pid))?;
+        let resident = status.split_whitespace().skip_while(|word| *word != "VmRSS:").nth(1);
+        Ok(resident.unwrap_or_default().parse::<u64>()? * 1024)
+    }
+
     /// Opens the process that has this id now.
     pub fn open(pid: u32) -> io::Result<ProcessHandle> {
         let number = i32::try_from(pid).ok().and_then(Pid::from_raw);

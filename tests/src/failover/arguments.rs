@@ -57,7 +57,7 @@ For how long a node is frozen or a path is cut, the seed chooses: sometimes too 
 fenced. What a round did is in its line.
 
 many-opens is one node's death with 100,000 persistent handles of 50 clients: what is measured is how
-long it takes until a client has all of its handles back. Each node may have 4,096 descriptors
+long it takes until a client has all of its handles back. Each node may have 4,096 descriptors and one for each client
 (`ulimit -n`), and so has whatever the run plays after it.
 
 Without --rounds there are 100 rounds of each kill and of power-cut, 50 of stop and stop-cut, 20 of path,
@@ -110,6 +110,9 @@ pub struct FailoverArguments {
     /// How many handles are open when a node dies, for many-opens
     #[arg(long, value_name = "N", default_value_t = 100_000, value_parser = clap::value_parser!(u64).range(1..))]
     pub opens: u64,
+    /// How many clients hold these handles, each with a connection of its own
+    #[arg(long, value_name = "N", default_value_t = 50, value_parser = clap::value_parser!(u64).range(1..=16_000))]
+    pub holders: u64,
     /// Keep clusters' directories, with every round's history, even if nothing is broken
     #[arg(long)]
     pub keep: bool,

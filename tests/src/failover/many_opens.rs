@@ -2,10 +2,12 @@
 //! within the limit, and clients of other nodes must hardly slow down.
 
 use std::fs::File;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
+use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -16,8 +18,8 @@ use super::workload::WorkloadClient;
 
 /// Clients of other nodes that work all the time.
 pub const BYSTANDERS: u64 = 4;
-/// Clients that hold the handles.
-const HOLDERS: u64 = 50;
+/// Clients that open their files at the same time.
+const OPENING_CLIENTS_MAX: usize = 50;
 /// How long the bystanders are watched before the fault.
 const BASELINE_DURATION: Duration = Duration::from_secs(5);
 /// Minimum time for which the bystanders are watched after the fault.
@@ -25,18 +27,19 @@ const OBSERVATION_MIN: Duration = Duration::from_secs(2);
 /// Time limit for opening all files. Opening is not measured.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(900);
 /// Time limit for clients to reclaim all handles.
-const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(170);
 
-/// Limit of file descriptors per process: an ordinary value, far below the number of handles.
+/// Limit of file descriptors per process, besides connections: an ordinary value, far below the number of handles.
 const DESCRIPTORS: u64 = 4_096;
 
 /// Limits the file descriptors of this process and of nodes that it starts from now on.
-pub fn limit_descriptors() -> anyhow::Result<()> {
-    let limit = Rlimit { current: Some(DESCRIPTORS), maximum: Some(DESCRIPTORS) };
-    if getrlimit(Resource::Nofile).maximum.is_some_and(|maximum| maximum <= DESCRIPTORS) {
+pub fn limit_descriptors(holders: u64) -> anyhow::Result<()> {
+    let descriptors = DESCRIPTORS + holders;
+    let limit = Rlimit { current: Some(descriptors), maximum: Some(descriptors) };
+    if getrlimit(Resource::Nofile).maximum.is_some_and(|maximum| maximum <= descriptors) {
         return Ok(());
     }
-    setrlimit(Resource::Nofile, limit).map_err(|error| anyhow!("ulimit -n {DESCRIPTORS}: {error}"))
+    setrlimit(Resource::Nofile, limit).map_err(|error| anyhow!("ulimit -n {descriptors}: {error}"))
 }
 
 /// Plays the round.
@@ -47,9 +50,13 @@ pub async fn play(round: &mut RoundState<'_>) -> anyhow::Result<()> {
     let followers: Vec<u64> = round.cluster.nodes().filter(|node| *node != leader).collect();
     let victim = random.pick(&followers).context("a cluster of one node has no follower")?;
     create_files(round)?;
-    let holders = open_all_files(round, victim).await?;
     let bystanders = start_bystanders(round, victim).await?;
+    let replica = round.cluster.process(leader)?;
+    let memory_before = replica.resident_bytes()?;
+    let opening_at = round.workload.history.now();
+    let holders = open_all_files(round, victim).await?;
     sleep(BASELINE_DURATION).await;
+    let bytes_per_open = replica.resident_bytes()?.saturating_sub(memory_before) / round.plan.opens;
 
     let process = round.cluster.process(victim)?;
     let at = round.workload.history.now();
@@ -68,8 +75,20 @@ pub async fn play(round: &mut RoundState<'_>) -> anyhow::Result<()> {
     round.measured.affected = reclaimed.iter().map(|(_, duration)| *duration).collect();
     let until = round.workload.history.now().max(at + OBSERVATION_MIN);
     sleep(until.saturating_sub(round.workload.history.now())).await;
-    round.measured.baseline.extend(p99(round, at.saturating_sub(BASELINE_DURATION), at));
-    round.measured.others.extend(p99(round, at, until));
+    round.measured.baseline.extend(bystander_latency(
+        round,
+        at.saturating_sub(BASELINE_DURATION),
+        at,
+        99,
+    ));
+    round.measured.others.extend(bystander_latency(round, at, until, 99));
+    let longest = |from, to| bystander_latency(round, from, to, 100).unwrap_or_default();
+    let description = format!(
+        "a replica grew by {bytes_per_open} bytes an open; others waited at most {:.0?} before the kill and {:.0?} after it",
+        longest(opening_at, at),
+        longest(at, until)
+    );
+    round.description.push(description);
     round.workload.request_stop();
     for mut bystander in
         round.join_clients(bystanders, RECOVERY_TIMEOUT, "finish their operations").await?
@@ -80,16 +99,22 @@ pub async fn play(round: &mut RoundState<'_>) -> anyhow::Result<()> {
 }
 
 /// Client number of each holder, and its share of `opens` handles.
-fn shares(opens: u64) -> impl Iterator<Item = (u64, u64)> {
-    (0..HOLDERS)
-        .map(move |holder| (1_000 + holder, opens / HOLDERS + u64::from(holder < opens % HOLDERS)))
+fn shares(opens: u64, holders: u64) -> impl Iterator<Item = (u64, u64)> {
+    (0..holders)
+        .map(move |holder| (1_000 + holder, opens / holders + u64::from(holder < opens % holders)))
 }
 
 /// Creates all files beforehand: the round does not measure their creation.
 fn create_files(round: &RoundState<'_>) -> anyhow::Result<()> {
-    for (holder, files) in shares(round.plan.opens) {
+    for (holder, files) in shares(round.plan.opens, round.plan.holders) {
         for number in 0..files {
-            let path = round.cluster.volume().join(round.workload.held_file(holder, number));
+            let path = round
+                .cluster
+                .volume()
+                .join(round.workload.held_file(holder, number).replace('\\', "/"));
+            if let Some(directory) = path.parent().filter(|_| number == 0) {
+                std::fs::create_dir(directory)?;
+            }
             File::create_new(&path).map_err(|error| anyhow!("{}: {error}", path.display()))?;
         }
     }
@@ -102,11 +127,16 @@ async fn open_all_files(
     victim: u64,
 ) -> anyhow::Result<Vec<WorkloadClient>> {
     let mut opening = JoinSet::new();
-    for (id, share) in shares(round.plan.opens) {
+    let permits = Arc::new(Semaphore::new(OPENING_CLIENTS_MAX));
+    for (id, share) in shares(round.plan.opens, round.plan.holders) {
         let choices = round.plan.random(id);
         let mut worker = WorkloadClient::new(id, round.workload.clone(), victim, choices);
         round.steps.push(worker.step());
-        opening.spawn(async move { worker.open_many(share).await.map(|()| worker) });
+        let permits = Arc::clone(&permits);
+        opening.spawn(async move {
+            let _permit = permits.acquire().await?;
+            worker.open_many(share).await.map(|()| worker)
+        });
     }
     let held = round.join_clients(opening, OPEN_TIMEOUT, "open their files").await?;
     held.into_iter().collect()
@@ -137,9 +167,14 @@ async fn start_bystanders(
     Ok(working)
 }
 
-/// 99th percentile of the bystanders' operations that were answered between `from` and `to`. Reclaims do not
+/// A percentile of the bystanders' operations that were answered between `from` and `to`. Reclaims do not
 /// count.
-fn p99(round: &RoundState<'_>, from: RoundTime, to: RoundTime) -> Option<Duration> {
+fn bystander_latency(
+    round: &RoundState<'_>,
+    from: RoundTime,
+    to: RoundTime,
+    percent: usize,
+) -> Option<Duration> {
     let times: Vec<Duration> = round.workload.history.read(|records| {
         let answered = records.iter().filter(|record| {
             record.client < ClientId(BYSTANDERS) && record.at >= from && record.at < to
@@ -154,7 +189,7 @@ fn p99(round: &RoundState<'_>, from: RoundTime, to: RoundTime) -> Option<Duratio
         });
         times.collect()
     });
-    percentile(&times, 99)
+    percentile(&times, percent)
 }
 
 #[cfg(test)]
@@ -164,7 +199,7 @@ mod tests {
     #[test]
     fn all_handles_are_distributed_over_the_clients() {
         for opens in [1, 49, 50, 2_001, 50_000] {
-            assert_eq!(shares(opens).map(|(_, share)| share).sum::<u64>(), opens);
+            assert_eq!(shares(opens, 50).map(|(_, share)| share).sum::<u64>(), opens);
         }
     }
 }

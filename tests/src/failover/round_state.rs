@@ -28,6 +28,8 @@ pub struct RoundPlan {
     pub clients: u64,
     /// Number of handles that all clients together hold, for many-opens.
     pub opens: u64,
+    /// Number of clients that hold them.
+    pub holders: u64,
     pub account: TestAccount,
 }
 

@@ -162,7 +162,7 @@ impl FailoverRun<'_> {
             stop(reusable).await?;
         }
         if fault == Fault::ManyOpens {
-            many_opens::limit_descriptors()?;
+            many_opens::limit_descriptors(self.arguments.holders)?;
         }
         for number in 1..=self.arguments.rounds_of(fault) {
             if results.has(fault, number) {
@@ -182,6 +182,7 @@ impl FailoverRun<'_> {
                 seed: self.seed,
                 clients: self.arguments.clients,
                 opens: self.arguments.opens,
+                holders: self.arguments.holders,
                 account: self.settings.account.clone(),
             };
             let outcome = plan.run(&running).await;
