@@ -30,7 +30,7 @@ pub const FIRST: u32 = 1;
 ///   DELETE access that wait for the create of a stream, and that conflict with its overwrite. Overwrites of a file
 ///   that wait for the creates of its streams. Delegations that exclude renames in progress. Share policies,
 ///   atomic changes of settings, and console tokens.
-/// - 11: elections without a timeout. Further share policies.
+/// - 11: further share policies.
 pub const NEWEST: u32 = 11;
 
 /// The version since which a deletion or rename concerns one name of a file instead of the file.
@@ -79,9 +79,6 @@ pub(crate) const STREAM_AWAITS_REPLACEMENT: u32 = 10;
 
 /// The version since which the rename of a directory waits for a create beneath it whose session has ended.
 pub(crate) const RENAME_AWAITS_ABANDONED_CREATES: u32 = 10;
-
-/// The version since which leaders confirm their quorum for each node lease, so that followers need not wait before they vote.
-pub const EARLY_ELECTIONS: u32 = 11;
 
 /// The version since which shares have a minimum dialect, and the rules of Samba's `acl_xattr`.
 const SAMBA_POLICIES: u32 = 11;
