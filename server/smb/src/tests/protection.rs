@@ -9,6 +9,7 @@ use holdfast_proto::header::{Header, HeaderFlags};
 use holdfast_proto::msg::session_setup::SessionFlags;
 use holdfast_proto::msg::{
     EchoRequest, Request, SessionSetupRequest, TreeConnectRequest, TreeDisconnectRequest,
+    WriteRequest,
 };
 use holdfast_proto::opcode::Opcode;
 use holdfast_proto::types::SessionId;
@@ -199,5 +200,23 @@ async fn changed_encrypted_frames_close_the_connection() {
         let frame = echo(&mut client, flags, session);
         client.send_raw(&frame).await;
         assert!(client.receive().await.is_none(), "{flags:?}");
+    }
+}
+
+/// Large messages take another path: they are verified in batches ([MS-SMB2] 3.3.5.2.4).
+#[tokio::test]
+async fn a_large_request_is_verified_to_its_last_byte() {
+    let (node, _) = node();
+    let mut client = WireClient::on_share(&node, "data").await;
+    for (flipped_bits, expected) in [(1, NtStatus::ACCESS_DENIED), (0, NtStatus::FILE_CLOSED)] {
+        let mut header = client.header(Opcode::WRITE);
+        header.credit_charge = 2;
+        client.skip_ids(1);
+        let write = WriteRequest { data: vec![7; 128 * 1024].into(), ..Default::default() };
+        let mut message = Request::from(write).to_message(&header).to_bytes().to_vec();
+        client.sign(&mut message);
+        *message.last_mut().unwrap() ^= flipped_bits;
+        client.send_raw(&message).await;
+        assert_eq!(client.receive().await.unwrap().0.status, expected);
     }
 }
