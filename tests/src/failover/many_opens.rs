@@ -108,13 +108,7 @@ fn shares(opens: u64, holders: u64) -> impl Iterator<Item = (u64, u64)> {
 fn create_files(round: &RoundState<'_>) -> anyhow::Result<()> {
     for (holder, files) in shares(round.plan.opens, round.plan.holders) {
         for number in 0..files {
-            let path = round
-                .cluster
-                .volume()
-                .join(round.workload.held_file(holder, number).replace('\\', "/"));
-            if let Some(directory) = path.parent().filter(|_| number == 0) {
-                std::fs::create_dir(directory)?;
-            }
+            let path = round.cluster.volume().join(round.workload.held_file(holder, number));
             File::create_new(&path).map_err(|error| anyhow!("{}: {error}", path.display()))?;
         }
     }

@@ -42,7 +42,7 @@ impl WorkloadState {
 
     /// Name of one of the many files that a client only holds open.
     pub fn held_file(&self, client: u64, number: u64) -> String {
-        format!("{}-held-{client}\\{number}", self.round)
+        format!("{}-held-{client}-{number}", self.round)
     }
 }
 
