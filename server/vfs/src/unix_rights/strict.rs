@@ -14,7 +14,7 @@ pub struct StrictPermissions {
     directory_mode: Option<u32>,
     /// False if the directory alone decides who deletes the object.
     owner_may_delete: bool,
-    /// Whoever may write to a file may also delete it.
+    /// True if write permission on a file also grants DELETE, as with Samba's module `acl_xattr`.
     writers_may_delete: bool,
 }
 
