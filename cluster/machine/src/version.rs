@@ -31,7 +31,8 @@ pub const FIRST: u32 = 1;
 ///   that wait for the creates of its streams. Delegations that exclude renames in progress. Share policies,
 ///   atomic changes of settings, and console tokens.
 /// - 11: further share policies.
-pub const NEWEST: u32 = 11;
+/// - 12: elections without a timeout.
+pub const NEWEST: u32 = 12;
 
 /// The version since which a deletion or rename concerns one name of a file instead of the file.
 pub(crate) const PER_NAME_DELETION: u32 = 4;
@@ -79,6 +80,9 @@ pub(crate) const STREAM_AWAITS_REPLACEMENT: u32 = 10;
 
 /// The version since which the rename of a directory waits for a create beneath it whose session has ended.
 pub(crate) const RENAME_AWAITS_ABANDONED_CREATES: u32 = 10;
+
+/// The version since which leaders confirm their quorum for each node lease, so that followers need not wait before they vote.
+pub const EARLY_ELECTIONS: u32 = 12;
 
 /// The version since which shares have a minimum dialect, and the rules of Samba's `acl_xattr`.
 const SAMBA_POLICIES: u32 = 11;

@@ -98,13 +98,8 @@ impl LeaseGrantor {
         let Ok(term) = raft.as_leader().map(|leader| leader.term()) else {
             return RenewalVerdict::NotLeading;
         };
-        // The quorum lease is measured on a clock that stops if the host is paused. For other nodes, their own clocks
-        // limit the error. For its own renewal, this node therefore asks the others.
-        let policy = match incarnation.node == self.submitter.node {
-            true => ReadPolicy::ReadIndex,
-            false => ReadPolicy::LeaseRead,
-        };
-        if raft.ensure_linearizable(policy).await.is_err() {
+        // Raft's leader lease is no proof of a quorum: followers may give it up early, and its clock stops if the host is paused.
+        if raft.ensure_linearizable(ReadPolicy::ReadIndex).await.is_err() {
             return RenewalVerdict::NotLeading;
         }
         let state = self.submitter.replica.state();

@@ -28,7 +28,6 @@ use crate::outcome::Outcome;
 use crate::ports::Clock;
 use crate::raft::incarnations;
 use crate::raft::incarnations::IncarnationStatus;
-use crate::raft::network::LinkEvent;
 use crate::raft::peers::roster::MemberRoster;
 use crate::raft::submit::submitter::CommandSubmitter;
 use crate::shared_ticks;
@@ -358,22 +357,6 @@ fn fencers(
     // A stable sort: this node stays first among its equals.
     fencers.sort_by_key(|node| host(*node) != target_host);
     fencers
-}
-
-/// Shortens the time until a node is suspected if its stream broke: it must renew soon.
-pub async fn watch_lost_links(
-    grantor: Arc<LeaseGrantor>,
-    submitter: Arc<CommandSubmitter>,
-    mut events: tokio::sync::mpsc::UnboundedReceiver<LinkEvent>,
-) {
-    while let Some(LinkEvent::Lost { peer }) = events.recv().await {
-        let state = submitter.replica.state();
-        for (incarnation, _) in
-            incarnations::all(&state).filter(|(incarnation, _)| incarnation.node == NodeId(peer))
-        {
-            grantor.require_renewal_within(incarnation, RENEWAL_INTERVAL * 2);
-        }
-    }
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 //! On every node:
 //! - [`renewal`] renews this node's lease at the leader.
 //! - [`fencing`] fences other incarnations, and submits the proof.
+//! - [`lost_links`] reacts to a broken stream, and replaces a leader that is gone.
 //!
 //! On the leader:
 //! - [`grantor`] replies to renewals, and tracks when each incarnation is overdue.
@@ -23,6 +24,7 @@ pub mod fence_requests;
 pub mod fencing;
 pub mod grantor;
 pub mod leader_loop;
+pub mod lost_links;
 mod progress;
 pub mod renewal;
 mod timed_fencing;

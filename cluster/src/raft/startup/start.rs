@@ -35,7 +35,8 @@ use crate::raft::network::{
 use crate::raft::node_lease::expiry::GrantedLeases;
 use crate::raft::node_lease::fencing::FencingService;
 use crate::raft::node_lease::grantor::LeaseGrantor;
-use crate::raft::node_lease::leader_loop::{InFlightCommands, LeaderLoop, watch_lost_links};
+use crate::raft::node_lease::leader_loop::{InFlightCommands, LeaderLoop};
+use crate::raft::node_lease::lost_links::LostLinkWatcher;
 use crate::raft::node_lease::renewal::LeaseRenewer;
 use crate::raft::peers::identities::PeerIdentities;
 use crate::raft::peers::log_ends::OwnLogEnd;
@@ -202,11 +203,13 @@ impl MemberStartup {
             let own = self.config.node.0;
             self.tasks.spawn(resign_for_predecessor(own, term, roster.members(), links.clone()));
         }
-        self.tasks.spawn(watch_lost_links(
-            services.grantor.clone(),
-            services.submitter.clone(),
-            events,
-        ));
+        let lost_links = LostLinkWatcher {
+            grantor: services.grantor.clone(),
+            submitter: services.submitter.clone(),
+            roster: roster.clone(),
+            log_health: log_health.clone(),
+        };
+        self.tasks.spawn(lost_links.run(events));
         let joined = async {
             self.wait_for_admission(&raft, &log_health).await?;
             tokio::select! {

@@ -11,6 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use holdfast_proto::types::{Incarnation, NodeId};
 use openraft::ReadPolicy;
+use openraft::async_runtime::WatchReceiver;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::proposer::{EntryProposer, ProposalResult};
@@ -130,7 +131,7 @@ impl CommandSubmitter {
                         }
                     }
                     ProposalResult::Rejected { .. } | ProposalResult::Unknown => {
-                        sleep(pause).await;
+                        self.pause_unless_leader_changes(pause).await;
                         pause = (pause * 2).min(RETRY_PAUSE_MAX);
                     }
                 }
@@ -204,7 +205,7 @@ impl CommandSubmitter {
             if Instant::now() + pause >= deadline {
                 return Err(SubmitError::Unknown);
             }
-            sleep(pause).await;
+            self.pause_unless_leader_changes(pause).await;
             pause = (pause * 2).min(RETRY_PAUSE_MAX);
         }
     }
@@ -255,6 +256,22 @@ impl CommandSubmitter {
                 None
             }
             () = sleep_until(attempt_deadline) => None,
+        }
+    }
+
+    async fn pause_unless_leader_changes(&self, pause: Duration) {
+        let mut metrics = self.raft.server_metrics();
+        let leader = metrics.borrow_watched().current_leader;
+        let change = async {
+            while metrics.borrow_watched().current_leader == leader {
+                metrics.changed().await.ok()?;
+            }
+            Some(())
+        };
+        tokio::select! {
+            biased;
+            Some(()) = change => {}
+            () = sleep(pause) => {}
         }
     }
 
