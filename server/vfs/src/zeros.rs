@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::{VfsFile, VfsResult};
 
 /// Number of bytes that are written at once.
-const CHUNK_SIZE: u64 = 1 << 20;
+pub(super) const CHUNK_SIZE: u64 = 1 << 20;
 
 /// The part of `range` that lies within a file of this size.
 pub(super) fn clamp_to_len(range: &Range<u64>, len: u64) -> Range<u64> {

@@ -229,7 +229,10 @@ impl VfsFile for MemoryFile {
     }
 
     async fn zero_range(&self, range: Range<u64>) -> VfsResult<()> {
-        for (offset, zeros) in zeros::chunks(zeros::clamp_to_len(&range, self.stat().await?.len)) {
+        // Like the punching of a hole, a short range is one call to the storage.
+        let is_short = range.end.saturating_sub(range.start) <= zeros::CHUNK_SIZE;
+        let len = if is_short { range.end } else { self.stat().await?.len };
+        for (offset, zeros) in zeros::chunks(zeros::clamp_to_len(&range, len)) {
             self.write(offset, zeros, false, WritePlacement::WithinFile).await?;
         }
         Ok(())
@@ -238,6 +241,11 @@ impl VfsFile for MemoryFile {
     async fn sync(&self) -> VfsResult<()> {
         self.submit(StorageOperation::Sync { key: self.key }, |state, id, _| {
             state.trees.sync(id);
+            // The times and attributes of a stream are those of its file.
+            let file = state.file_of(id);
+            if file != id {
+                state.trees.sync(file);
+            }
             Ok(())
         })
         .await
