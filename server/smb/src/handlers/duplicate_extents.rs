@@ -50,7 +50,7 @@ pub(super) async fn handle(
             let start = requested.source_offset;
             let at = requested.target_offset;
             let share_blocks = file.copy_from(&*from, start, at, length);
-            held_times::preserve_during(open, &*file, share_blocks).await
+            held_times::preserve_during(open, &file, share_blocks).await
         }
         Ok(None) | Err(_) => Ok(false),
     };

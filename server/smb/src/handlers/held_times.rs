@@ -3,13 +3,14 @@
 
 use std::future::Future;
 
+use holdfast_node::opens::descriptors::FileGuard;
 use holdfast_node::session::{FrozenTimes, LocalOpen};
-use holdfast_vfs::{SetTimes, VfsFile, VfsResult};
+use holdfast_vfs::{SetTimes, VfsError, VfsResult};
 
 /// Changes a file, and then restores the times that the open holds.
 pub(super) async fn preserve_during<T>(
     open: &LocalOpen,
-    file: &dyn VfsFile,
+    file: &FileGuard<'_>,
     change: impl Future<Output = VfsResult<T>>,
 ) -> VfsResult<T> {
     let held = open.state.lock().frozen_times;
@@ -20,6 +21,8 @@ pub(super) async fn preserve_during<T>(
     // set. The semaphore is never closed.
     let _one_at_a_time = open.frozen_times_lock.acquire().await.ok();
     let before = file.stat().await?.times;
+    // These waits came after the gate's check, and the node lease may have expired during them.
+    file.wait_for_node_lease().await.map_err(|_| VfsError::Fenced)?;
     let result = change.await?;
     let times = SetTimes {
         write: held.write.then_some(before.write),

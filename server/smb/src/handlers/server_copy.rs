@@ -134,7 +134,7 @@ async fn copy_chunk(
             match descriptors::try_enter_nested(&ctx.node, source, &IoKind::Read(range.clone())) {
                 Ok(Some(from)) => {
                     let copy = file.copy_from(&*from, range.start, chunk.target_offset, length);
-                    held_times::preserve_during(open, &*file, copy).await
+                    held_times::preserve_during(open, &file, copy).await
                 }
                 // The code below waits for the source, and reports its errors.
                 Ok(None) | Err(_) => Ok(false),

@@ -69,7 +69,7 @@ pub(super) async fn zero_range(
             remaining.start..remaining.end.min(remaining.start.saturating_add(ZERO_CHUNK_MAX));
         remaining.start = piece.end;
         let (file, broken) = gated_io::begin_io(ctx, open, &IoKind::Write(piece.clone())).await?;
-        let mut result = held_times::preserve_during(open, &*file, file.zero_range(piece)).await;
+        let mut result = held_times::preserve_during(open, &file, file.zero_range(piece)).await;
         if open.stable_writes && result.is_ok() {
             result = file.sync().await;
         }

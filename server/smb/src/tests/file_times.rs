@@ -1,15 +1,30 @@
 //! Times that a client sets through an open, and their effect on later changes ([MS-FSCC] 2.4.7).
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
 use bytes::Bytes;
+use futures::future::BoxFuture;
+use holdfast_node::Node;
+use holdfast_node::ports::Vfs;
+use holdfast_node::testing;
 use holdfast_proto::NtStatus;
 use holdfast_proto::info::file::FileBasicInformation;
 use holdfast_proto::info::{FileInformationClass as Class, Information};
 use holdfast_proto::msg::query_info::{InfoType, QueryInfoRequest};
 use holdfast_proto::msg::{FileId, Response, WriteRequest};
-use holdfast_proto::types::FileTime;
+use holdfast_proto::types::{FileTime, VolumeId};
 use holdfast_proto::wire::Reader;
+use holdfast_vfs::memory::{
+    ApplyFn, ImmediateEnvironment, MemoryVolume, StorageEnvironment, StorageOperation,
+    SubmittedOperation,
+};
+use parking_lot::Mutex;
+use tokio::time::sleep;
 
-use crate::tests::helpers::{encoded, node, open_file, set_info_request};
+use crate::tests::helpers::{encoded, node, open_file, set_info_request, write};
 use crate::wire_client::WireClient;
 
 const FREEZE: FileTime = FileTime(-1i64 as u64);
@@ -63,4 +78,56 @@ async fn times_set_through_an_open_stay_until_they_are_thawed() {
     let (write, change) = write_and_query_times(&mut client, file).await;
     assert_eq!(write, early);
     assert!(change > early && change < late, "it is when the file was changed");
+}
+
+/// Storage during whose next call the lease of a node expires.
+#[derive(Default)]
+struct LeaseExpiringStorage {
+    world: ImmediateEnvironment,
+    node: Mutex<Option<Arc<Node>>>,
+    writes: AtomicUsize,
+}
+
+impl StorageEnvironment for LeaseExpiringStorage {
+    fn now(&self) -> FileTime {
+        self.world.now()
+    }
+
+    fn submit(&self, operation: &SubmittedOperation, apply: ApplyFn) -> BoxFuture<'static, ()> {
+        if let Some(node) = self.node.lock().take() {
+            node.cluster.node_lease().expire_at(node.clock.boot());
+        }
+        if matches!(operation.operation, StorageOperation::Write { .. }) {
+            self.writes.fetch_add(1, Ordering::Relaxed);
+        }
+        self.world.submit(operation, apply)
+    }
+}
+
+#[tokio::test]
+async fn no_write_begins_after_the_node_lease_has_expired_while_times_were_read() {
+    let storage = Arc::<LeaseExpiringStorage>::default();
+    let volume = MemoryVolume::with_environment(VolumeId(1), 1 << 30, storage.clone());
+    let (node, _) =
+        testing::node(BTreeMap::from([(VolumeId(1), Arc::new(volume) as Arc<dyn Vfs>)]));
+    let mut client = WireClient::on_share(&node, "data").await;
+    let file_id = open_file(&mut client, "f").await;
+    set_times(&mut client, file_id, FREEZE, FREEZE).await;
+
+    *storage.node.lock() = Some(Arc::clone(&node));
+    let renew = async {
+        let lease = node.cluster.node_lease();
+        while lease.is_valid_at(node.clock.boot()) {
+            sleep(Duration::from_millis(1)).await;
+        }
+        let writes_before_renewal = storage.writes.load(Ordering::Relaxed);
+        testing::advance_clocks(Duration::from_millis(1));
+        lease.renew(node.clock.boot(), Duration::from_secs(3_600));
+        writes_before_renewal
+    };
+    let (status, writes_before_renewal) =
+        tokio::join!(write(&mut client, file_id, 0, b"late"), renew);
+    assert_eq!(writes_before_renewal, 0);
+    assert_eq!(status, NtStatus::SUCCESS);
+    assert_eq!(storage.writes.load(Ordering::Relaxed), 1);
 }

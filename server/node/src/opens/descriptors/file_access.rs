@@ -75,6 +75,12 @@ impl Deref for FileGuard<'_> {
 }
 
 impl FileGuard<'_> {
+    /// Waits until the node lease is valid. An operation that has waited since it passed the gate
+    /// must call this before it changes data. Fails once this incarnation is fenced.
+    pub async fn wait_for_node_lease(&self) -> Result<(), GateError> {
+        self.gate.wait_for_node_lease().await
+    }
+
     /// Ends the use of the descriptor, then leaves the gate as [`IoGate::leave`] does. Operations
     /// that need a descriptor do not wait for the latter.
     pub async fn leave(self) -> Result<(), GateError> {

@@ -384,7 +384,7 @@ impl IoGate {
     }
 
     /// Waits until the node lease is valid. Fails once this incarnation is fenced.
-    async fn wait_for_node_lease(&self) -> Result<(), GateError> {
+    pub(super) async fn wait_for_node_lease(&self) -> Result<(), GateError> {
         loop {
             if self.node_lease.is_fenced() {
                 return Err(GateError::Ended);

@@ -21,7 +21,7 @@ pub(super) async fn set(
     let attributes = extended_attributes::parse(list)?;
     let file = descriptors::enter(&ctx.node, open, &IoKind::Other).await?;
     let change = apply(&*file, attributes, open.stable_writes);
-    let result = held_times::preserve_during(open, &*file, change).await;
+    let result = held_times::preserve_during(open, &file, change).await;
     open.descriptor.record_changes(CompletionFilter::EA | CompletionFilter::ATTRIBUTES);
     file.leave().await?;
     result?;

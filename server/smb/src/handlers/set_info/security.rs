@@ -1,7 +1,7 @@
 //! Setting parts of a file's security descriptor ([MS-SMB2] 3.3.5.21.3, [MS-FSA] 2.1.5.17).
 
 use holdfast_node::access::{self, InvalidOwnerError};
-use holdfast_node::opens::descriptors;
+use holdfast_node::opens::descriptors::{self, FileGuard};
 use holdfast_node::opens::gate::IoKind;
 use holdfast_node::request::{RequestContext, RequestFailure};
 use holdfast_node::session::LocalOpen;
@@ -39,7 +39,7 @@ pub(super) async fn set(
         return Ok(());
     }
     let file = descriptors::enter(&ctx.node, open, &IoKind::Other).await?;
-    let result = apply(ctx, open, &*file, requested, parts).await;
+    let result = apply(ctx, open, &file, requested, parts).await;
     open.descriptor.record_changes(CompletionFilter::SECURITY);
     file.leave().await?;
     result
@@ -64,17 +64,17 @@ fn check_access(open: &LocalOpen, parts: SecurityInformation) -> Result<(), NtSt
 async fn apply(
     ctx: &RequestContext,
     open: &LocalOpen,
-    file: &dyn VfsFile,
+    file: &FileGuard<'_>,
     requested: SecurityDescriptor,
     parts: SecurityInformation,
 ) -> Result<(), RequestFailure> {
-    let stored = security_descriptor(&ctx.tree.settings, file).await?;
+    let stored = security_descriptor(&ctx.tree.settings, &**file).await?;
     let stored = rights::parse_descriptor(stored.as_ref())?;
     let new = access::merge_descriptor(stored, requested, parts, ctx.session.token())
         .map_err(|InvalidOwnerError| NtStatus::INVALID_OWNER)?;
     let change = async {
         file.set_security_descriptor(new.to_bytes()).await?;
-        set_archive_attribute(open, file).await
+        set_archive_attribute(open, &**file).await
     };
     held_times::preserve_during(open, file, change).await?;
     Ok(())

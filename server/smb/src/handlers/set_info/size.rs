@@ -82,7 +82,7 @@ async fn set(
     require_access(open, AccessMask::WRITE_DATA)?;
     let (file, broken) = gated_io::begin_io(ctx, open, &IoKind::Resize).await?;
     let change = apply(&*file, size, open.stable_writes);
-    let result = held_times::preserve_during(open, &*file, change).await;
+    let result = held_times::preserve_during(open, &file, change).await;
     open.descriptor.record_data_change(open.stable_writes && result.is_ok());
     file.leave().await?;
     result?;
