@@ -493,6 +493,32 @@ async fn a_late_create_succeeds_also_after_the_reconciler_has_withdrawn_its_inte
 }
 
 #[tokio::test]
+async fn a_logon_waits_for_a_create_of_its_previous_session() {
+    let (node, cluster, _) = node();
+    let mut client = WireClient::on_share(&node, "data").await;
+    let previous = client.session;
+    let turn = cluster.delay_next_outcome();
+    let create =
+        tokio::spawn(async move { client.try_call(open_with_disposition("new", OPEN_IF)).await });
+    wait_until(|| cluster.state().intents().count() == 1).await;
+    let mut second = WireClient::connect(&node);
+    second.negotiate().await;
+    let logon = async {
+        let status = second.log_on(USER, PASSWORD, previous).await;
+        (status, cluster.state().intents().count())
+    };
+    let continue_create = async {
+        wait_until(|| cluster.state().session(previous).is_none()).await;
+        tokio::time::sleep(Duration::from_millis(200)).await;
+        turn.raise();
+    };
+    let ((status, intents_at_logon), ()) = tokio::join!(logon, continue_create);
+    assert_eq!(status, NtStatus::SUCCESS);
+    assert_eq!(intents_at_logon, 0);
+    create.abort();
+}
+
+#[tokio::test]
 async fn a_late_rename_gets_the_result_of_the_reconciler() {
     let (node, cluster, _) = node();
     let mut client = WireClient::on_share(&node, "data").await;

@@ -1,5 +1,5 @@
 //! PreviousSessionId ([MS-SMB2] 3.3.5.5.3): before the response to a logon, the session that it
-//! replaces has ended, and its opens are detached in the log.
+//! replaces has ended, its opens are detached in the log, and none of its creates is in progress.
 
 use std::time::Duration;
 
@@ -7,11 +7,11 @@ use holdfast_cluster::outcome::CommandRefusal;
 use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_cluster::sometimes;
 use holdfast_cluster::state::SessionRecord;
-use holdfast_node::limits;
 use holdfast_node::peers::peer_silence::PeerSilenceTracker;
 use holdfast_node::ports::{PeerReply, PeerRequest};
 use holdfast_node::request::{ConnectionContext, RequestFailure};
 use holdfast_node::session::LoggedOnUser;
+use holdfast_node::{Node, limits};
 use holdfast_proto::types::{FoldedName, SessionId};
 use tracing::info;
 
@@ -71,7 +71,8 @@ pub(super) async fn end_previous_session(
     loop {
         let state = node.cluster.state();
         let Some(record) = state.session(previous) else {
-            return Ok(());
+            drop(state);
+            return wait_for_creates(node, previous, started_at).await;
         };
         if !belongs_to(record, user) {
             return Ok(());
@@ -98,7 +99,7 @@ pub(super) async fn end_previous_session(
             // The end is in the log by now, but this replica may lag.
             node.cluster.read_index().await?;
             if node.cluster.state().session(previous).is_none() {
-                return Ok(());
+                return wait_for_creates(node, previous, started_at).await;
             }
         }
         let now = node.clock.boot();
@@ -109,4 +110,21 @@ pub(super) async fn end_previous_session(
         }
         tokio::time::sleep(RETRY_PAUSE).await;
     }
+}
+
+/// Waits for the intents of a session that has ended. Their storage steps go on without it, and
+/// would otherwise create or empty a file after its client has looked whether they did.
+async fn wait_for_creates(
+    node: &Node,
+    session: SessionId,
+    started_at: Duration,
+) -> Result<(), RequestFailure> {
+    while node.cluster.state().intents().any(|(_, intent)| intent.terms.session == session) {
+        sometimes!("logon_waits_for_a_create_of_its_previous_session");
+        if node.clock.boot().saturating_sub(started_at) >= END_TIMEOUT {
+            return Err(RequestFailure::NotReady);
+        }
+        tokio::time::sleep(RETRY_PAUSE).await;
+    }
+    Ok(())
 }
