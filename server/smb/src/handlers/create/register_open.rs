@@ -73,9 +73,13 @@ pub(super) async fn register_and_respond_with(
             owner: node.cluster.incarnation(),
             session: ctx.session.id,
         };
-        return Box::pin(owner_requests::request_release(ctx, bound_open))
-            .await
-            .map(|_| CreateAttempt::RetryLookup);
+        Box::pin(owner_requests::request_release(ctx, bound_open)).await?;
+        // An application instance may have closed the new open. The CREATE has taken effect then,
+        // and must not do so again.
+        if !grant.reattached && node.cluster.state().open(grant.open.open).is_none() {
+            return Err(NtStatus::FILE_CLOSED.into());
+        }
+        return Ok(CreateAttempt::RetryLookup);
     }
     let failure = match register(ctx, &mut grant, response_options, known).await {
         Ok((local, metadata)) => {
