@@ -31,7 +31,8 @@ pub const FIRST: u32 = 1;
 ///   that wait for the creates of its streams. Delegations that exclude renames in progress. Share policies,
 ///   atomic changes of settings, and console tokens.
 /// - 11: further share policies.
-/// - 12: elections without a timeout.
+/// - 12: elections without a timeout. Application instances that count by name. Share modes of resilient opens whose
+///   lease is revoked.
 pub const NEWEST: u32 = 12;
 
 /// The version since which a deletion or rename concerns one name of a file instead of the file.
@@ -83,6 +84,11 @@ pub(crate) const RENAME_AWAITS_ABANDONED_CREATES: u32 = 10;
 
 /// The version since which leaders confirm their quorum for each node lease, so that followers need not wait before they vote.
 pub const EARLY_ELECTIONS: u32 = 12;
+
+/// The version since which an application closes only the opens that it has by the same name.
+pub(crate) const APP_INSTANCE_BY_NAME: u32 = 12;
+/// The version since which renames and deletions respect the share mode of a resilient open whose lease they revoke.
+pub(crate) const RECHECK_AFTER_REVOCATION: u32 = 12;
 
 /// The version since which shares have a minimum dialect, and the rules of Samba's `acl_xattr`.
 const SAMBA_POLICIES: u32 = 11;

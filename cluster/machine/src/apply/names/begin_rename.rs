@@ -166,15 +166,13 @@ impl StateTransition<'_> {
         target: FileKey,
         to: &FileLocation,
     ) -> Option<CommandDecision> {
-        let reachable = |lease| self.state.is_lease_reachable(lease);
-        let resolution =
-            self.state.file(target)?.resolve_replacement_conflicts(&NameKey::of(to), &reachable);
-        if let Some(refusal) = resolution.refusal {
-            sometimes!("open_file_keeps_its_name_from_a_rename");
-            return Some(refusal.into());
-        }
-        let wait = self.apply_resolution(target, resolution).must_wait;
-        wait.then_some(CommandDecision::Wait(WaitTarget::File(target)))
+        self.resolve_share_conflicts(target, |state| {
+            let reachable = |lease| state.is_lease_reachable(lease);
+            let resolution =
+                state.file(target)?.resolve_replacement_conflicts(&NameKey::of(to), &reachable);
+            sometimes!("open_file_keeps_its_name_from_a_rename", resolution.refusal.is_some());
+            Some(resolution)
+        })
     }
 
     fn check_rename(
@@ -234,19 +232,7 @@ impl StateTransition<'_> {
         let share = ShareAccess::READ | ShareAccess::WRITE;
         let contender =
             Contender { lease: None, mode: ShareMode { access, share }, overwrites: false };
-        let reachable = |lease| self.state.is_lease_reachable(lease);
-        let is_partially_fenced = |incarnation| self.state.is_partially_fenced(incarnation);
-        let resolution = self.state.file(dir)?.resolve_open_conflicts(
-            &contender,
-            &reachable,
-            &is_partially_fenced,
-        );
-        if let Some(refusal) = resolution.refusal {
-            return Some(refusal.into());
-        }
-        self.apply_resolution(dir, resolution)
-            .must_wait
-            .then_some(CommandDecision::Wait(WaitTarget::File(dir)))
+        self.resolve_share_conflicts(dir, |state| state.open_conflicts(dir, &contender))
     }
 
     /// Breaks the cached handles that the rename concerns. These are handles of the file that moves, of the file that

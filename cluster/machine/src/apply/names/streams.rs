@@ -110,19 +110,10 @@ impl StateTransition<'_> {
             return Some(CommandRefusal::DeletePending.into());
         }
         let contender = Contender { lease: None, mode, overwrites: false };
-        let reachable = |lease| self.state.is_lease_reachable(lease);
-        let is_partially_fenced = |incarnation| self.state.is_partially_fenced(incarnation);
-        let resolution = self.state.file(stream)?.resolve_open_conflicts(
-            &contender,
-            &reachable,
-            &is_partially_fenced,
-        );
-        if let Some(refusal) = resolution.refusal {
-            sometimes!("stream_keeps_its_file_from_deletion");
-            return Some(refusal.into());
-        }
-        self.apply_resolution(stream, resolution)
-            .must_wait
-            .then_some(CommandDecision::Wait(WaitTarget::File(stream)))
+        self.resolve_share_conflicts(stream, |state| {
+            let resolution = state.open_conflicts(stream, &contender)?;
+            sometimes!("stream_keeps_its_file_from_deletion", resolution.refusal.is_some());
+            Some(resolution)
+        })
     }
 }

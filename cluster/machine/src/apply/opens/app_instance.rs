@@ -7,6 +7,7 @@ use crate::apply::*;
 use crate::command::{AppInstance, FileLocation, OpenTerms};
 use crate::planted::{self, PlantedBug};
 use crate::state::Open;
+use crate::version::APP_INSTANCE_BY_NAME;
 
 impl StateTransition<'_> {
     /// Closes what the application has open through other clients. That comes before all other checks, so that no lease
@@ -19,6 +20,10 @@ impl StateTransition<'_> {
         file: FileKey,
     ) -> Option<CommandDecision> {
         let instance = terms.app_instance?;
+        let has_same_name = |open: &Open| {
+            self.state.version() < APP_INSTANCE_BY_NAME
+                || link_of(&open.location) == link_of(location)
+        };
         let previous_opens: Vec<&Open> = self
             .state
             .file(file)?
@@ -27,6 +32,7 @@ impl StateTransition<'_> {
                 open.client_guid != terms.client_guid
                     && open.share == terms.share
                     && open.app_instance.is_some_and(|other| other.id == instance.id)
+                    && has_same_name(open)
             })
             .collect();
         if previous_opens
@@ -70,6 +76,14 @@ impl StateTransition<'_> {
         if of_application && let Some(file) = self.state.file_of_open(open) {
             self.mark_dirty(file);
         }
+    }
+}
+
+/// The name by which a file is reached, also for one of its streams.
+fn link_of(location: &FileLocation) -> NameKey {
+    match location.is_stream() {
+        true => NameKey::of(&location.parent_location()),
+        false => NameKey::of(location),
     }
 }
 

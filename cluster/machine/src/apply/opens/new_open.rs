@@ -12,6 +12,7 @@ use crate::state::{
     ConflictResolution, Contender, LeaseId, Open, OpenBinding, ShareMode, ShareRecord,
     excess_path_bytes, level_of_state, limits, state_of_level,
 };
+use crate::version::RECHECK_AFTER_REVOCATION;
 
 /// What a new open is made of.
 pub(in crate::apply) struct NewOpen<'t> {
@@ -36,6 +37,19 @@ pub(in crate::apply) enum GrantKind {
     New,
     /// An existing open, for a replayed CREATE or a reconnect.
     Reattached,
+}
+
+impl ClusterState {
+    /// What has to happen before `contender` can open `file`. None if nothing is recorded of the file.
+    pub(in crate::apply) fn open_conflicts(
+        &self,
+        file: FileKey,
+        contender: &Contender,
+    ) -> Option<ConflictResolution> {
+        let reachable = |lease| self.is_lease_reachable(lease);
+        let is_partially_fenced = |incarnation| self.is_partially_fenced(incarnation);
+        Some(self.file(file)?.resolve_open_conflicts(contender, &reachable, &is_partially_fenced))
+    }
 }
 
 impl StateTransition<'_> {
@@ -131,15 +145,7 @@ impl StateTransition<'_> {
             if self.state.is_delete_pending_at(file, location) {
                 return Some(CommandRefusal::DeletePending.into());
             }
-            let reachable = |lease| self.state.is_lease_reachable(lease);
-            let is_partially_fenced = |incarnation| self.state.is_partially_fenced(incarnation);
-            let resolution = self
-                .state
-                .file(file)
-                .map(|state| {
-                    state.resolve_open_conflicts(&contender, &reachable, &is_partially_fenced)
-                })
-                .unwrap_or_default();
+            let resolution = self.state.open_conflicts(file, &contender).unwrap_or_default();
             if let Some(refusal) = resolution.refusal {
                 return Some(refusal.into());
             }
@@ -166,6 +172,8 @@ impl StateTransition<'_> {
         for duty in self.force_close(resolution.opens_to_close) {
             self.dispatch_duty(duty);
         }
+        let must_recheck = !resolution.leases_to_revoke.is_empty()
+            && self.state.version() >= RECHECK_AFTER_REVOCATION;
         self.revoke_leases(file, resolution.leases_to_revoke);
         for (lease, to) in resolution.breaks {
             // A break that runs already is not begun again: a file may have thousands of leases, and each break that
@@ -178,7 +186,25 @@ impl StateTransition<'_> {
                 self.begin_break(file, lease, to);
             }
         }
-        ResolutionStatus { must_wait: resolution.must_wait }
+        ResolutionStatus { must_wait: resolution.must_wait, must_recheck }
+    }
+
+    /// Resolves conflicts of share modes on `file`, which `find_conflicts` lists. `None`: none is left.
+    pub(in crate::apply) fn resolve_share_conflicts(
+        &mut self,
+        file: FileKey,
+        find_conflicts: impl Fn(&ClusterState) -> Option<ConflictResolution>,
+    ) -> Option<CommandDecision> {
+        loop {
+            let resolution = find_conflicts(self.state)?;
+            if let Some(refusal) = resolution.refusal {
+                return Some(refusal.into());
+            }
+            let status = self.apply_resolution(file, resolution);
+            if !status.must_recheck {
+                return status.must_wait.then_some(CommandDecision::Wait(WaitTarget::File(file)));
+            }
+        }
     }
 
     /// Creates the open, bound to its session if that still exists. Otherwise the open waits for its client. The caller
@@ -351,4 +377,6 @@ impl StateTransition<'_> {
 /// What remains of a [`ConflictResolution`] after it was applied.
 pub(in crate::apply) struct ResolutionStatus {
     pub must_wait: bool,
+    /// A lease was revoked instead of broken. Its resilient opens stay, and their share modes may still conflict.
+    must_recheck: bool,
 }
