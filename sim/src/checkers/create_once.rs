@@ -12,6 +12,8 @@ use crate::event::{ClientEvent, RecordedStorageOp, SimEvent, SimTime};
 pub struct CreateOnceChecker {
     /// Names that were created and not removed since, with their directories and files.
     names: BTreeMap<DirectoryEntryName, Option<FileKey>>,
+    /// For each name, the old name in the last rename to it.
+    renamed_from: BTreeMap<DirectoryEntryName, DirectoryEntryName>,
 }
 
 type DirectoryEntryName = (FileKey, String);
@@ -25,10 +27,12 @@ impl CreateOnceChecker {
     }
 
     fn on_renamed(&mut self, file: FileKey, from: &DirectoryEntryName, to: &DirectoryEntryName) {
-        // The file may have its new name already. Its old name may then belong to another file.
-        if self.names.get(to) == Some(&Some(file)) {
+        let denotes_file = |name| self.names.get(name) == Some(&Some(file));
+        // When a rename is repeated, the old name may belong to another file. A rename onto a hard link is no repetition.
+        if denotes_file(to) && !denotes_file(from) && self.renamed_from.get(to) == Some(from) {
             return;
         }
+        self.renamed_from.insert(to.clone(), from.clone());
         self.names.remove(from);
         self.names.insert(to.clone(), Some(file));
     }
@@ -128,5 +132,7 @@ mod tests {
         // The rename is repeated after another file got the old name.
         let twice = [named("a"), moved("a", "c"), named("a"), moved("a", "c"), named("a")];
         assert!(judge(&twice).is_err());
+        // "b" is a hard link of "a".
+        assert!(judge(&[named("a"), moved("b", "c"), moved("a", "c"), named("a")]).is_ok());
     }
 }

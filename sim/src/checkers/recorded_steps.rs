@@ -1,6 +1,8 @@
 //! If the log records a duty (a deletion or rename) as failed, the storage has not applied it. Otherwise the cluster
 //! would keep using a name that the file has lost.
 
+use holdfast_proto::types::FileKey;
+
 use super::{CheckResult, Checker, PropertyViolation};
 use crate::event::{RecordedStorageOp, SimEvent, SimTime};
 
@@ -10,6 +12,18 @@ pub struct DutyOutcomeChecker {
     applied_steps: Vec<RecordedStorageOp>,
 }
 
+impl DutyOutcomeChecker {
+    /// Forgets the steps that have removed a name which now exists again. A duty reserves its names, so these steps have
+    /// ended: under a delegation they do so without the log.
+    fn on_name_added(&mut self, directory: FileKey, added: &str) {
+        self.applied_steps.retain(|step| match step {
+            RecordedStorageOp::Rename { from: (dir, name), .. }
+            | RecordedStorageOp::Remove { dir, name, .. } => *dir != directory || name != added,
+            _ => true,
+        });
+    }
+}
+
 impl Checker for DutyOutcomeChecker {
     fn name(&self) -> &'static str {
         "recorded steps"
@@ -17,14 +31,15 @@ impl Checker for DutyOutcomeChecker {
 
     fn observe(&mut self, _at: SimTime, event: &SimEvent) -> CheckResult {
         match event {
-            SimEvent::StorageApplied { op, ok: true, .. }
-                if matches!(
-                    op,
-                    RecordedStorageOp::Rename { .. } | RecordedStorageOp::Remove { .. }
-                ) =>
-            {
-                self.applied_steps.push(op.clone());
-            }
+            SimEvent::StorageApplied { op, ok: true, .. } => match op {
+                RecordedStorageOp::Create { dir, name, .. } => self.on_name_added(*dir, name),
+                RecordedStorageOp::Rename { to: (dir, name), .. } => {
+                    self.on_name_added(*dir, name);
+                    self.applied_steps.push(op.clone());
+                }
+                RecordedStorageOp::Remove { .. } => self.applied_steps.push(op.clone()),
+                _ => {}
+            },
             SimEvent::DutyEnded { step, done } => {
                 let before = self.applied_steps.len();
                 self.applied_steps.retain(|op| op != step);
@@ -63,5 +78,26 @@ mod tests {
         assert!(judge(true, true).is_ok());
         assert!(judge(false, false).is_ok());
         assert!(judge(true, false).is_err());
+    }
+
+    #[test]
+    fn a_rename_that_was_undone_may_fail_the_next_time() {
+        let rename = |from: &str, to: &str| RecordedStorageOp::Rename {
+            file: file(1),
+            from: (file(9), from.to_owned()),
+            to: (file(9), to.to_owned()),
+        };
+        let applied = |op| {
+            (1, SimEvent::StorageApplied { number: 1, issuer: issued_by(1, 1, 1, 1), op, ok: true })
+        };
+        let judge = |next| {
+            let failed = (2, SimEvent::DutyEnded { step: rename("a", "b"), done: false });
+            check_events(
+                &mut DutyOutcomeChecker::default(),
+                &[applied(rename("a", "b")), applied(next), failed],
+            )
+        };
+        assert!(judge(rename("b", "a")).is_ok());
+        assert!(judge(rename("b", "c")).is_err());
     }
 }
