@@ -43,9 +43,12 @@ impl HistoryCampaign {
         HistoryCampaign { target, tolerances, directory, histories_started: AtomicUsize::new(0) }
     }
 
-    pub fn topology(&self, features: ServerFeatures) -> ServerTopology {
-        let shares = self.target.shares.iter().map(|share| share.continuously_available);
-        ServerTopology { nodes: self.target.nodes.len() as u8, shares: shares.collect(), features }
+    pub fn topology(&self, mut features: ServerFeatures) -> ServerTopology {
+        let shares: Vec<bool> =
+            self.target.shares.iter().map(|share| share.continuously_available).collect();
+        // Application instances count within one share, and the model distinguishes shares only by their kind.
+        features.app_instances &= matches!(shares[..], [_] | [true, false] | [false, true]);
+        ServerTopology { nodes: self.target.nodes.len() as u8, shares, features }
     }
 
     pub fn directory(&self) -> &str {

@@ -79,6 +79,8 @@ deviations! {
         "Requests on other opens of a file can take effect between the checks of an overwrite and its truncation.";
     FileBeforeStream, "file-before-stream", "[MS-FSA] 2.1.5.1.1",
         "Other requests can take effect between the creation of a file and that of the named stream for which it is created.";
+    BreakEndsDurability, "break-ends-durability", "[MS-SMB2] 3.3.5.6",
+        "A durable open is lost if its session ends during a break of its lease, also at a LOGOFF or if it was opened during the break.";
     LeaseWithoutRead, "lease-without-read", "[MS-FSA] 2.1.5.18",
         "A lease of a file with byte-range locks is granted without READ, but with its other flags.";
     UncheckedAttributeLease, "unchecked-attribute-lease", "[MS-FSA] 2.1.5.18.1",
@@ -118,6 +120,7 @@ impl Deviation {
         Deviation::NoUpgradeDuringNotification,
         Deviation::LateTruncation,
         Deviation::FileBeforeStream,
+        Deviation::BreakEndsDurability,
     ];
 }
 

@@ -6,6 +6,9 @@ use holdfast_proto::types::{AccessMask, CreateDisposition, LeaseState, ShareAcce
 
 use crate::path::ModelPath;
 
+/// Blocks of a file at most.
+pub const BLOCKS_MAX: u16 = 16;
+
 /// A client has one ClientGuid, and at most one connection at a time.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct HistoryClientId(pub u8);
@@ -35,6 +38,8 @@ pub enum ModelFileKind {
 pub enum ModelDurability {
     Volatile,
     Durable,
+    /// Only [`HandleOperation::MakeResilient`] leads to this. A CREATE cannot ask for it.
+    Resilient,
     Persistent,
 }
 
@@ -44,6 +49,12 @@ pub enum CachingRequest {
     None,
     Oplock(LeaseState),
     Lease { key: LeaseNumber, state: LeaseState, parent: Option<LeaseNumber> },
+}
+
+/// The application for which a client opens a file ([MS-SMB2] 2.2.13.2.13, 2.2.13.2.15). A history has only one.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct ModelAppInstance {
+    pub version: Option<u8>,
 }
 
 /// The parameters of a CREATE.
@@ -58,6 +69,7 @@ pub struct OpenParameters {
     pub caching: CachingRequest,
     pub durability: ModelDurability,
     pub delete_on_close: bool,
+    pub app_instance: Option<ModelAppInstance>,
 }
 
 impl OpenParameters {
@@ -72,6 +84,7 @@ impl OpenParameters {
             caching: CachingRequest::None,
             durability: ModelDurability::Volatile,
             delete_on_close: false,
+            app_instance: None,
         }
     }
 
@@ -97,6 +110,17 @@ pub struct BlockRange {
 }
 
 impl BlockRange {
+    /// A block beyond the end of every file. On the wire, its lock is a batch of many one-byte locks, with which
+    /// histories reach a server's limits.
+    pub fn lock_batch(number: u8) -> BlockRange {
+        BlockRange { offset: BLOCKS_MAX + u16::from(number), length: 1 }
+    }
+
+    /// The inverse of [`Self::lock_batch`]. None for blocks that a file can have.
+    pub fn lock_batch_number(self) -> Option<u16> {
+        self.offset.checked_sub(BLOCKS_MAX)
+    }
+
     pub fn start(self) -> usize {
         usize::from(self.offset)
     }
@@ -110,12 +134,17 @@ impl BlockRange {
     }
 }
 
+/// The LockSequenceNumber by which a server recognises a LOCK that is sent again. All have the same index.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct LockSequenceNumber(pub u8);
+
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct RangeLockRequest {
     pub range: BlockRange,
     pub exclusive: bool,
     /// Wait for a conflicting lock to end, instead of failing.
     pub wait: bool,
+    pub sequence: Option<LockSequenceNumber>,
 }
 
 /// What a client does with an open.
@@ -129,7 +158,9 @@ pub enum HandleOperation {
     Resize(u16),
     Flush,
     Lock(RangeLockRequest),
-    Unlock(BlockRange),
+    Unlock(BlockRange, Option<LockSequenceNumber>),
+    /// FSCTL_LMR_REQUEST_RESILIENCY.
+    MakeResilient,
     Rename {
         to: ModelPath,
         replace: bool,

@@ -55,11 +55,12 @@ pub async fn shrink<F: Future<Output = Option<HistoryViolation>>>(
     }
 }
 
-const SIMPLIFICATIONS: [fn(&mut ClientCommand, &mut StepPacing); 5] = [
+const SIMPLIFICATIONS: [fn(&mut ClientCommand, &mut StepPacing); 6] = [
     |_, pace| *pace = StepPacing::Settle,
     |command, _| change_open(command, |open| open.durability = ModelDurability::Volatile),
     |command, _| change_open(command, |open| open.caching = CachingRequest::None),
     |command, _| change_open(command, |open| open.delete_on_close = false),
+    |command, _| change_open(command, |open| open.app_instance = None),
     |command, _| {
         change_open(command, |open| {
             open.share = ShareAccess::READ | ShareAccess::WRITE | ShareAccess::DELETE

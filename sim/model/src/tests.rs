@@ -1,6 +1,7 @@
 //! The judge accepts what the specification allows, and nothing else. Histories survive their text.
 
 mod other_servers;
+mod reclaims;
 
 use fastrand::Rng;
 use holdfast_proto::NtStatus;
@@ -463,6 +464,9 @@ fn a_line_that_is_no_step_is_refused_with_its_number() {
     let lines = [
         "c0 h1 read 0..17",
         "c0 h1 close now",
+        "c0 h1 lock batch=1 wait",
+        "c0 h1 lock 0..1 sequence=16",
+        "c0 h1 open a access=r share=r version=1",
         "c0 h1 open long-name access=r share=r",
         "c0 h1 open . directory access=d share=r",
         "c0 h1 open a access=r share=r lease=H key=1",

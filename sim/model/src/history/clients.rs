@@ -178,6 +178,11 @@ impl ClientTracker {
             ClientOperation::Acknowledge(lease, _) => {
                 self.breaks.remove(lease);
             }
+            // The request may take effect although its response is lost.
+            ClientOperation::OnHandle(handle, HandleOperation::MakeResilient) => {
+                let handle = self.handles.get_mut(handle).expect("requests are for known opens");
+                handle.durability = handle.durability.max(ModelDurability::Resilient);
+            }
             _ => {}
         }
         self.used_handles.extend(operation.handle());
@@ -248,8 +253,9 @@ fn applies_to(operation: &HandleOperation, open: &OpenParameters) -> bool {
         | HandleOperation::Write(..)
         | HandleOperation::Zero(_)
         | HandleOperation::Resize(_)
-        | HandleOperation::Flush => is_file,
-        HandleOperation::Lock(_) | HandleOperation::Unlock(_) => {
+        | HandleOperation::Flush
+        | HandleOperation::MakeResilient => is_file,
+        HandleOperation::Lock(_) | HandleOperation::Unlock(..) => {
             is_file && open.access.intersects(AccessMask::READ_DATA | AccessMask::WRITE_DATA)
         }
         HandleOperation::Rename { to, .. } => has_own_name && to.stream.is_none(),

@@ -9,8 +9,8 @@ use crate::event::{
     BreakNotification, CreateGrant, ListingEntry, ModelResponse, ModelValue, NameChange,
 };
 use crate::operation::{
-    BlockRange, CachingRequest, HandleOperation, HistoryClientId, HistoryHandleId, ModelDurability,
-    ModelFileKind, ModelLeaseId, OpenParameters,
+    BlockRange, CachingRequest, HandleOperation, HistoryClientId, HistoryHandleId,
+    LockSequenceNumber, ModelDurability, ModelFileKind, ModelLeaseId, OpenParameters,
 };
 
 pub(super) const DISPOSITIONS: [(&str, CreateDisposition); 6] = [
@@ -73,7 +73,10 @@ impl Display for HistoryHandleId {
 
 impl Display for BlockRange {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        write!(f, "{}..{}", self.start(), self.end())
+        match self.lock_batch_number() {
+            Some(number) => write!(f, "batch={number}"),
+            None => write!(f, "{}..{}", self.start(), self.end()),
+        }
     }
 }
 
@@ -116,6 +119,10 @@ impl Display for OpenParameters {
                 parent.map_or(Ok(()), |parent| write!(f, " parent={}", parent.0))?;
             }
         }
+        if let Some(instance) = self.app_instance {
+            f.write_str(" app-instance")?;
+            instance.version.map_or(Ok(()), |version| write!(f, " version={version}"))?;
+        }
         write!(
             f,
             "{}{}",
@@ -129,8 +136,13 @@ fn durability(durability: ModelDurability) -> &'static str {
     match durability {
         ModelDurability::Volatile => "",
         ModelDurability::Durable => " durable",
+        ModelDurability::Resilient => " resilient",
         ModelDurability::Persistent => " persistent",
     }
+}
+
+fn lock_sequence(sequence: Option<LockSequenceNumber>) -> String {
+    sequence.map_or(String::new(), |number| format!(" sequence={}", number.0))
 }
 
 impl Display for HandleOperation {
@@ -145,13 +157,17 @@ impl Display for HandleOperation {
             HandleOperation::Lock(lock) => {
                 write!(
                     f,
-                    "lock {}{}{}",
+                    "lock {}{}{}{}",
                     lock.range,
                     flag(!lock.exclusive, "shared"),
-                    flag(lock.wait, "wait")
+                    flag(lock.wait, "wait"),
+                    lock_sequence(lock.sequence)
                 )
             }
-            HandleOperation::Unlock(range) => write!(f, "unlock {range}"),
+            HandleOperation::Unlock(range, sequence) => {
+                write!(f, "unlock {range}{}", lock_sequence(*sequence))
+            }
+            HandleOperation::MakeResilient => f.write_str("resilient"),
             HandleOperation::Rename { to, replace } => {
                 write!(f, "rename {to}{}", flag(*replace, "replace"))
             }

@@ -14,7 +14,6 @@ use crate::operation::{HandleOperation, HistoryClientId, HistoryHandleId, OpenPa
 use crate::path::ModelPath;
 pub use clients::{ClientTracker, HandleState};
 pub use generator::{GenerationMode, ServerFeatures, ServerTopology, generate};
-pub(crate) use parser::BLOCKS_MAX;
 pub use parser::HistorySyntaxError;
 
 #[derive(Clone, PartialEq, Eq, Debug)]

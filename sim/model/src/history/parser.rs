@@ -8,14 +8,15 @@ use holdfast_proto::types::{AccessMask, CreateDisposition, LeaseState, ShareAcce
 use super::dialogue::{ACCESS, CACHING, DISPOSITIONS, FlagLetters, SHARE};
 use super::{ClientCommand, History, HistoryStep, StepPacing};
 use crate::operation::{
-    BlockRange, CachingRequest, HandleOperation, HistoryClientId, HistoryHandleId, LeaseNumber,
-    ModelDurability, ModelFileKind, OpenParameters, RangeLockRequest,
+    BLOCKS_MAX, BlockRange, CachingRequest, HandleOperation, HistoryClientId, HistoryHandleId,
+    LeaseNumber, LockSequenceNumber, ModelAppInstance, ModelDurability, ModelFileKind,
+    OpenParameters, RangeLockRequest,
 };
 
 /// Bytes of a block at most. A request then needs one credit.
 const BLOCK_SIZE_MAX: u32 = 4096;
-/// Blocks of a file at most.
-pub(crate) const BLOCKS_MAX: u16 = 16;
+/// LockSequenceNumber has four bits.
+const LOCK_SEQUENCE_MAX: u8 = 15;
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 
 /// A line that is no step of a history.
@@ -84,6 +85,15 @@ impl<'a> LineWords<'a> {
         let offset: u16 = start.parse().ok()?;
         let end: u16 = end.parse().ok()?;
         (offset < end && end <= BLOCKS_MAX).then(|| BlockRange { offset, length: end - offset })
+    }
+
+    fn lock_range(&mut self) -> Option<BlockRange> {
+        self.number("batch").map(BlockRange::lock_batch).or_else(|| self.range())
+    }
+
+    fn lock_sequence(&mut self) -> Option<LockSequenceNumber> {
+        let parse = |value: &str| value.parse().ok().filter(|number| *number <= LOCK_SEQUENCE_MAX);
+        self.setting("sequence", parse).map(LockSequenceNumber)
     }
 }
 
@@ -173,6 +183,9 @@ fn open_request(
         caching,
         durability,
         delete_on_close: words.flag("delete-on-close"),
+        app_instance: words
+            .flag("app-instance")
+            .then(|| ModelAppInstance { version: words.number("version") }),
     };
     // The model has no rules for invalid parameters, and its directory must stay.
     let may_delete = request.access.contains(AccessMask::DELETE);
@@ -191,12 +204,18 @@ fn handle_operation(verb: &str, words: &mut LineWords<'_>) -> Option<HandleOpera
         "zero" => HandleOperation::Zero(words.range()?),
         "resize" => HandleOperation::Resize(words.parse().filter(|size| *size <= BLOCKS_MAX)?),
         "flush" => HandleOperation::Flush,
-        "lock" => HandleOperation::Lock(RangeLockRequest {
-            range: words.range()?,
-            exclusive: !words.flag("shared"),
-            wait: words.flag("wait"),
-        }),
-        "unlock" => HandleOperation::Unlock(words.range()?),
+        "lock" => {
+            let range = words.lock_range()?;
+            HandleOperation::Lock(RangeLockRequest {
+                range,
+                exclusive: !words.flag("shared"),
+                // [MS-SMB2] 3.3.5.14.2: a request with several ranges cannot wait.
+                wait: range.lock_batch_number().is_none() && words.flag("wait"),
+                sequence: words.lock_sequence(),
+            })
+        }
+        "unlock" => HandleOperation::Unlock(words.lock_range()?, words.lock_sequence()),
+        "resilient" => HandleOperation::MakeResilient,
         "rename" => HandleOperation::Rename { to: words.parse()?, replace: words.flag("replace") },
         "link" => HandleOperation::Link(words.parse()?),
         "delete" => HandleOperation::SetDeletePending(true),

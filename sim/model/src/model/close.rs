@@ -18,12 +18,15 @@ impl ServerModel {
             && self.opens.values().all(|open| open.stream != stream)
     }
 
-    /// True for a break notification whose lease an unanswered CLOSE may end before it is sent.
+    /// True for a break notification whose lease an unanswered request may end before it is sent.
     pub fn may_discard(&self, message: &ServerMessage) -> bool {
         let ServerMessage::BreakNotification(notification) = message else { return false };
         self.requests.values().any(|request| match &*request.operation {
             ClientOperation::OnHandle(handle, HandleOperation::Close) => {
                 self.opens.get(handle).is_some_and(|open| open.lease == Some(notification.lease))
+            }
+            ClientOperation::Open(_, open) | ClientOperation::Replay(_, open) => {
+                open.app_instance.is_some()
             }
             _ => false,
         })

@@ -21,6 +21,7 @@ use crate::path::{ModelPath, fold};
 /// A CREATE that is being served.
 struct CreateContext<'r> {
     id: HistoryRequestId,
+    client: HistoryClientId,
     request: &'r OpenParameters,
     lease: Option<ModelLeaseId>,
     parent_lease: Option<ModelLeaseId>,
@@ -34,6 +35,7 @@ impl ModelStep<'_> {
         handle: HistoryHandleId,
         request: &OpenParameters,
     ) -> StepResult<ModelResponse> {
+        self.close_earlier_instance(id)?;
         let lease = self.usable_lease(request.lease_id(client, handle), &request.path)?;
         let parent_lease = match request.caching {
             CachingRequest::Lease { parent, .. } => {
@@ -41,7 +43,7 @@ impl ModelStep<'_> {
             }
             CachingRequest::None | CachingRequest::Oplock(_) => None,
         };
-        let creation = CreateContext { id, request, lease, parent_lease };
+        let creation = CreateContext { id, client, request, lease, parent_lease };
         let parent = self.parent_of(&request.path)?;
         let existing = self.tree.resolve(&request.path.names);
         let (link, action) = match existing {
@@ -82,10 +84,14 @@ impl ModelStep<'_> {
             awaited_lease: None,
             parent_lease: self.parent_lease_of_open(&creation),
             durability: ModelDurability::Volatile,
+            app_instance: request.app_instance,
+            lock_sequence: None,
             is_connected: true,
+            outlasts_break: false,
             action,
             watch: None,
             has_unwatched_changes: false,
+            has_seen_deletion: false,
             is_reclaimed_unwatched: false,
         };
         self.opens.insert(handle, open);
@@ -178,10 +184,15 @@ impl ModelStep<'_> {
             return Err(StepInterruption::Waits);
         }
         let is_reconnect = matches!(operation, ClientOperation::Reconnect(..));
+        let mut caching = self.describe_caching(open.lease);
+        // [MS-SMB2] 3.3.5.9.12 does not report a break in the response.
+        if is_reconnect && open.outlasts_break {
+            caching.is_breaking = ModelValue::Any;
+        }
         Ok(ModelResponse::Opened(CreateGrant {
             action: if is_reconnect { ModelValue::Any } else { ModelValue::Is(open.action) },
             size: self.size_of(open.stream),
-            caching: self.describe_caching(open.lease),
+            caching,
             durability: if is_reconnect {
                 ModelValue::Any
             } else {
@@ -247,7 +258,12 @@ impl ModelStep<'_> {
         if self.opens.values().any(|open| open.stream == stream && open.awaits_truncation) {
             return Err(StepInterruption::Waits);
         }
+        if let Some(instance) = request.app_instance {
+            self.locate_earlier_instance(creation.id, creation.client, instance, link, stream)?;
+        }
         self.refuse_for_absent_client(|open| open.stream.file == file)?;
+        // [MS-FSA] 2.1.5.1 has this check only for the directories of the path. The model requires it for the last
+        // name and for streams, too: new opens could otherwise put a deletion off for ever.
         self.refuse_if(self.tree.links[&link].delete_pending, NtStatus::DELETE_PENDING)?;
         let mode = ShareMode { stream, access: request.access, share: request.share };
         let Some(delete_pending) = self.tree.streams.get(&stream).map(|it| it.delete_pending)

@@ -75,6 +75,10 @@ impl ModelStep<'_> {
             }
         };
         self.open_mut(handle).lease = Some(id);
+        // [MS-SMB2] 3.3.5.9.11 marks a new open as held, even if its lease is breaking.
+        self.open_mut(handle).outlasts_break =
+            self.leases.get(&id).is_some_and(|lease| lease.breaking.is_some())
+                && !self.always_deviates(Deviation::BreakEndsDurability);
         if let Some(lease) = self.leases.get(&id) {
             let is_upgrade = requested.contains(lease.state) && requested != lease.state;
             if is_upgrade

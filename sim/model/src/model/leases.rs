@@ -129,6 +129,9 @@ impl ServerModel {
             false => lease.state = LeaseState::NONE,
         }
         lease.outdated_by.clear();
+        for handle in self.opens_where(|open| open.lease == Some(id) && open.outlasts_break) {
+            self.open_mut(handle).outlasts_break = false;
+        }
         self.notify(notification);
     }
 

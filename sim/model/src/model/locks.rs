@@ -1,9 +1,11 @@
-//! Byte-range locks ([MS-FSA] 2.1.4.10, 2.1.5.8 and 2.1.5.9).
+//! Byte-range locks ([MS-FSA] 2.1.4.10, 2.1.5.8 and 2.1.5.9), and their replay ([MS-SMB2] 3.3.5.14).
 
 use holdfast_proto::NtStatus;
 
 use super::step::{ModelStep, StepInterruption, StepResult, refuse};
-use crate::operation::{BlockRange, HistoryHandleId, RangeLockRequest};
+use crate::operation::{
+    BlockRange, HistoryHandleId, LockSequenceNumber, ModelDurability, RangeLockRequest,
+};
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct RangeLock {
@@ -37,7 +39,10 @@ impl ModelStep<'_> {
     }
 
     pub fn lock(&mut self, handle: HistoryHandleId, request: RangeLockRequest) -> StepResult {
-        let RangeLockRequest { range, exclusive, wait } = request;
+        let RangeLockRequest { range, exclusive, wait, sequence } = request;
+        if self.is_lock_replay(handle, sequence) {
+            return Ok(());
+        }
         let access = if exclusive { RangeAccess::LockExclusively } else { RangeAccess::Read };
         // Leases break for locks below the allocation size, which is unknown here.
         if range.start() < self.tree.streams[&self.opens[&handle].stream].blocks.len()
@@ -55,18 +60,57 @@ impl ModelStep<'_> {
         let locks = self.locks(handle);
         locks.push(RangeLock { range, owner: handle, exclusive });
         locks.sort();
+        self.record_lock_sequence(handle, sequence);
         Ok(())
     }
 
-    pub fn unlock(&mut self, handle: HistoryHandleId, range: BlockRange) -> StepResult {
+    pub fn unlock(
+        &mut self,
+        handle: HistoryHandleId,
+        range: BlockRange,
+        sequence: Option<LockSequenceNumber>,
+    ) -> StepResult {
+        if self.is_lock_replay(handle, sequence) {
+            return Ok(());
+        }
         let locks = self.locks(handle);
         // An exclusive lock goes before a shared one of the same range, and is sorted after it.
         match locks.iter().rposition(|lock| lock.range == range && lock.owner == handle) {
             Some(position) => {
                 locks.remove(position);
+                self.record_lock_sequence(handle, sequence);
                 Ok(())
             }
             None => refuse(NtStatus::RANGE_NOT_LOCKED),
+        }
+    }
+
+    /// True if the request has succeeded before. A request with another number makes the server forget the last one.
+    fn is_lock_replay(
+        &mut self,
+        handle: HistoryHandleId,
+        sequence: Option<LockSequenceNumber>,
+    ) -> bool {
+        let recorded = self.opens[&handle].lock_sequence;
+        if sequence.is_none() || recorded.is_none() {
+            return false;
+        }
+        // The section only recommends the check.
+        if sequence == recorded && !self.other_server_may() {
+            return true;
+        }
+        self.open_mut(handle).lock_sequence = None;
+        false
+    }
+
+    fn record_lock_sequence(
+        &mut self,
+        handle: HistoryHandleId,
+        sequence: Option<LockSequenceNumber>,
+    ) {
+        // Other opens would need a connection that has negotiated several channels, which those of histories do not.
+        if sequence.is_some() && self.opens[&handle].durability != ModelDurability::Volatile {
+            self.open_mut(handle).lock_sequence = sequence;
         }
     }
 

@@ -4,6 +4,7 @@
 //! wait, for example for a lease break, is tried again from its beginning. Where the specification allows several
 //! outcomes, a step has several successors.
 
+mod app_instances;
 mod close;
 mod copy_on_write;
 mod create;
@@ -29,7 +30,8 @@ use holdfast_proto::types::{AccessMask, CreateAction, LeaseState, ShareAccess};
 use crate::deviation::ModelTolerances;
 use crate::event::{HistoryRequestId, ModelResponse, ServerMessage};
 use crate::operation::{
-    ClientOperation, HistoryClientId, HistoryHandleId, ModelDurability, ModelLeaseId,
+    ClientOperation, HistoryClientId, HistoryHandleId, LockSequenceNumber, ModelAppInstance,
+    ModelDurability, ModelLeaseId,
 };
 use copy_on_write::CopyOnWrite;
 use leases::Lease;
@@ -59,6 +61,8 @@ struct PendingRequest {
     performed: Option<HistoryHandleId>,
     /// What the QUERY_INFO of a compound has returned. Its CLOSE follows in a further step.
     queried: Option<ModelResponse>,
+    /// The open of an earlier application instance that this CREATE has found, and closes in a further step.
+    earlier_instance: Option<HistoryHandleId>,
     has_awaited_acknowledgement: bool,
     /// The directory that the request deletes was empty at some time since it was sent.
     has_seen_empty_directory: bool,
@@ -91,13 +95,20 @@ struct Open {
     /// The lease on the file's directory that changes through this open do not break.
     parent_lease: Option<ModelLeaseId>,
     durability: ModelDurability,
+    app_instance: Option<ModelAppInstance>,
+    /// The number of the last LOCK that had one, if it has succeeded.
+    lock_sequence: Option<LockSequenceNumber>,
     /// False while the open waits for its client to reconnect.
     is_connected: bool,
+    /// The running break of the open's lease does not end its durability.
+    outlasts_break: bool,
     /// For the response to a replay.
     action: CreateAction,
     watch: Option<DirectoryWatch>,
     /// Names beneath the directory have changed before its first CHANGE_NOTIFY.
     has_unwatched_changes: bool,
+    /// Open.ChangeNotifyDirectoryMarkedDeleted: the open has deleted its directory, or was watching it then.
+    has_seen_deletion: bool,
     /// The open was reclaimed and has no watch yet. The server may not know whether it had one before.
     is_reclaimed_unwatched: bool,
 }
@@ -144,6 +155,7 @@ impl ServerModel {
                 status,
                 performed: None,
                 queried: None,
+                earlier_instance: None,
                 has_awaited_acknowledgement: false,
                 has_seen_empty_directory: false,
                 overlaps_break: false,
@@ -232,6 +244,7 @@ impl ServerModel {
                 Some(later) => {
                     (later.performed, &later.queried, &later.operation)
                         == (request.performed, &request.queried, &request.operation)
+                        && later.earlier_instance == request.earlier_instance
                         && later.has_seen_empty_directory == request.has_seen_empty_directory
                 }
                 None => request.performed.is_some() || request.operation.is_query(),

@@ -34,13 +34,16 @@ impl ModelStep<'_> {
             if !self.other_server_may() {
                 self.break_handles_of_name(&open)?;
             }
-        } else if open.stream.name.is_none() && self.tree.links[&open.link].parent.is_none() {
+        } else if open.stream.name.is_none() && self.tree.links[&open.link].is_replaced() {
             return refuse(NtStatus::DELETE_PENDING);
         }
         if let Some(lease) = open.lease {
             self.lease_mut(lease).file_delete_on_close = pending;
         }
         self.set_delete_pending_flag(&open, pending);
+        if self.tree.kind(open.stream) == ModelFileKind::Directory {
+            self.open_mut(handle).has_seen_deletion = pending;
+        }
         Ok(())
     }
 
@@ -71,6 +74,11 @@ impl ModelStep<'_> {
                 let link = self.tree.link_mut(open.link);
                 link.delete_pending = pending;
                 link.is_temporary &= pending;
+                for handle in
+                    self.opens_where(|other| other.link == open.link && other.watch.is_some())
+                {
+                    self.open_mut(handle).has_seen_deletion = pending;
+                }
             }
         }
     }
@@ -253,12 +261,19 @@ impl ModelStep<'_> {
         if opens.is_empty() || self.deviates(Deviation::RenameIgnoresOpens) {
             return Ok(());
         }
+        let mut opens = opens.to_vec();
+        // [MS-FSA] 2.1.4.2 waits for the breaks of one file before it looks at the next one.
+        if opens.len() > 1 && self.other_server_may() {
+            let first = self.choose(opens.len());
+            let stream = self.opens[&opens[first]].stream;
+            opens.retain(|handle| self.opens[handle].stream == stream);
+        }
         let is_absent = |handle: &HistoryHandleId| !self.opens[handle].is_connected;
         // The specification does not say whether a rename waits for a client that is away.
         if !(opens.iter().any(is_absent) && self.either_way()) {
             match self.deviates(Deviation::MinimalBreaks) {
-                true => self.break_handles_if_all_are_cached(opens, None)?,
-                false => self.break_handles(opens, None)?,
+                true => self.break_handles_if_all_are_cached(&opens, None)?,
+                false => self.break_handles(&opens, None)?,
             }
         }
         self.refuse_if(true, status)

@@ -16,8 +16,12 @@ impl ModelStep<'_> {
             && !link.is_temporary
             && self.tree.files[&link.file].kind == ModelFileKind::File;
         if is_kept && let Some(path) = self.tree.path_from(ROOT, &link) {
-            self.tree.recycled.push((link.file, path.folded()));
-            self.tree.recycled.sort();
+            let entry = (link.file, path.folded());
+            // A file with several names can lose the same one twice. The bin has it under that path already.
+            if !self.tree.recycled.contains(&entry) || self.either_way() {
+                self.tree.recycled.push(entry);
+                self.tree.recycled.sort();
+            }
         }
     }
 }

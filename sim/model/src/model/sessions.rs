@@ -32,7 +32,7 @@ enum SessionPhase {
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum SessionEnding {
-    /// Persistent opens are preserved, and durable ones whose handle is cached.
+    /// Persistent and resilient opens are preserved, and durable ones whose handle is cached.
     ConnectionLost,
     /// All durable opens are preserved.
     LoggedOff,
@@ -139,11 +139,20 @@ impl ServerModel {
             .lease
             .and_then(|id| self.leases[&id].notification)
             .is_some_and(|(_, delivery)| delivery == BreakDelivery::Repeated);
-        if is_breaking && !is_notified && !self.opens.values().any(keeps_lease) {
+        if is_breaking
+            && !is_notified
+            && !open.outlasts_break
+            && !self.opens.values().any(keeps_lease)
+        {
             return Some((ServerAction::Expire(handle), ActionObligation::Must));
         }
-        let may_expire = is_breaking || !self.caches_handle(open.lease) || tolerances.failures;
+        let may_expire = is_breaking || !self.is_reclaimable(open) || tolerances.failures;
         may_expire.then_some((ServerAction::Expire(handle), ActionObligation::May))
+    }
+
+    /// True unless the open is only durable and has lost its cached handle ([MS-SMB2] 3.3.5.9.7, 3.3.5.9.12).
+    fn is_reclaimable(&self, open: &Open) -> bool {
+        open.durability >= ModelDurability::Resilient || self.caches_handle(open.lease)
     }
 }
 
@@ -173,6 +182,12 @@ impl ModelStep<'_> {
         Ok(ModelResponse::SUCCESS)
     }
 
+    /// [MS-SMB2] 3.3.5.15.9, which does not end the persistence of an open.
+    pub fn make_resilient(&mut self, handle: HistoryHandleId) {
+        let open = self.open_mut(handle);
+        open.durability = open.durability.max(ModelDurability::Resilient);
+    }
+
     /// Closes an open of a session that ends, or preserves it for its client.
     pub fn detach(&mut self, handle: HistoryHandleId) {
         let open = self.opens[&handle].clone();
@@ -180,10 +195,16 @@ impl ModelStep<'_> {
             || match self.sessions[&open.client].phase {
                 SessionPhase::SessionEnding(SessionEnding::TreeDisconnected) => true,
                 SessionPhase::SessionEnding(SessionEnding::Unknown) => self.either_way(),
-                SessionPhase::SessionEnding(SessionEnding::LoggedOff) => false,
+                SessionPhase::SessionEnding(SessionEnding::LoggedOff) => {
+                    // [MS-SMB2] 3.3.5.6 preserves the open whatever the state of its lease is.
+                    self.open_mut(handle).outlasts_break = self.is_breaking(open.lease)
+                        && !self.always_deviates(Deviation::BreakEndsDurability);
+                    false
+                }
                 _ => {
                     open.durability == ModelDurability::Durable
-                        && (self.is_breaking(open.lease) || !self.caches_handle(open.lease))
+                        && (self.is_breaking(open.lease) && !open.outlasts_break
+                            || !self.caches_handle(open.lease))
                 }
             };
         match is_closed {
@@ -193,11 +214,13 @@ impl ModelStep<'_> {
     }
 
     /// Closes a durable open whose client is away. If its lease is breaking, the server may end only that, and keep the
-    /// open until its timeout ([MS-SMB2] 3.3.4.7).
+    /// open until its timeout ([MS-SMB2] 3.3.4.7). Only a failure closes a resilient open.
     pub fn expire(&mut self, handle: HistoryHandleId) {
         let lease = self.opens[&handle].lease;
+        let must_stay = self.opens[&handle].durability == ModelDurability::Resilient
+            && !self.tolerances.failures;
         match lease {
-            Some(id) if self.is_breaking(lease) && self.either_way() => {
+            Some(id) if self.is_breaking(lease) && (must_stay || self.either_way()) => {
                 // [MS-SMB2] 3.3.1.12 counts every change of state. The break may have counted this one already.
                 let is_counted = matches!(id, ModelLeaseId::Key(..)) && self.either_way();
                 let lease = self.lease_mut(id);
@@ -226,11 +249,7 @@ impl ModelStep<'_> {
         handle: HistoryHandleId,
         path: &ModelPath,
     ) -> StepResult<ModelResponse> {
-        let is_reclaimable = |open: &&Open| {
-            !open.is_connected
-                && (open.durability == ModelDurability::Persistent
-                    || self.caches_handle(open.lease))
-        };
+        let is_reclaimable = |open: &&Open| !open.is_connected && self.is_reclaimable(open);
         let Some(open) = self.opens.get(&handle).filter(is_reclaimable) else {
             return refuse(NtStatus::OBJECT_NAME_NOT_FOUND);
         };
@@ -306,6 +325,8 @@ impl ModelStep<'_> {
             && (delivery == BreakDelivery::Uncertain
                 || delivery == BreakDelivery::Sent
                     && self.deviates(Deviation::BreakRepeatedAtReclaim))
+            // [MS-SMB2] 3.3.5.9.12 demands the repetition only for a persistent open.
+            && !(self.opens[&handle].outlasts_break && self.opens[&handle].durability != ModelDurability::Persistent && self.either_way())
         {
             self.send(lease.client, ServerMessage::BreakNotification(notification));
             self.lease_mut(notification.lease).notification =

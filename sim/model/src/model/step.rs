@@ -209,7 +209,11 @@ impl ModelStep<'_> {
             Err(wait @ (StepInterruption::Waits | StepInterruption::AwaitsAcknowledgement)) => {
                 self.must_fail = false;
                 // A CANCEL may arrive after its request has begun breaks, but it ends a wait in which nothing happens.
-                self.must_change = is_cancelled && request.performed.is_none();
+                // [MS-SMB2] 3.3.5.16 lets the attempt to cancel fail, which servers use while they wait for a break.
+                let may_continue = request.status == RequestStatus::Cancelled
+                    && self.has_unacknowledged_break()
+                    && self.other_server_may();
+                self.must_change = is_cancelled && request.performed.is_none() && !may_continue;
                 if matches!(wait, StepInterruption::AwaitsAcknowledgement)
                     && !request.has_awaited_acknowledgement
                     && !is_cancelled
@@ -277,7 +281,8 @@ impl ModelStep<'_> {
                 self.flush(handle);
             }
             HandleOperation::Lock(lock) => self.lock(handle, *lock)?,
-            HandleOperation::Unlock(range) => self.unlock(handle, *range)?,
+            HandleOperation::Unlock(range, sequence) => self.unlock(handle, *range, *sequence)?,
+            HandleOperation::MakeResilient => self.make_resilient(handle),
             HandleOperation::Rename { to, replace } => self.rename(handle, to, *replace)?,
             HandleOperation::Link(to) => self.link(id, handle, to)?,
             HandleOperation::SetDeletePending(pending) => {

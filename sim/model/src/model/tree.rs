@@ -68,6 +68,13 @@ pub(super) struct FileLink {
     pub is_temporary: bool,
 }
 
+impl FileLink {
+    /// True if a rename has given the name to another file while it was open.
+    pub fn is_replaced(&self) -> bool {
+        self.parent.is_none() && self.file != ROOT
+    }
+}
+
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct LastClose {
     pub handle: HistoryHandleId,

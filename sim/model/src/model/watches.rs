@@ -41,6 +41,8 @@ impl ModelStep<'_> {
         let may_overflow = pending > 0 || watch.has_gap || self.tolerances.failures;
         if self.tree.links[&self.opens[&handle].link].delete_pending
             && (pending == 0 || self.either_way())
+            // The section refuses only opens that have seen the deletion.
+            && (self.opens[&handle].has_seen_deletion || !self.other_server_may())
         {
             return refuse(NtStatus::DELETE_PENDING);
         }

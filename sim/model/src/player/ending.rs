@@ -4,9 +4,10 @@ use holdfast_proto::types::AccessMask;
 use tokio::time::timeout;
 
 use super::HistoryPlayer;
-use crate::history::{BLOCKS_MAX, ClientCommand, HandleState, HistoryStep, StepPacing};
+use crate::history::{ClientCommand, HandleState, HistoryStep, StepPacing};
 use crate::operation::{
-    BlockRange, HandleOperation, HistoryClientId, HistoryHandleId, ModelFileKind, OpenParameters,
+    BLOCKS_MAX, BlockRange, HandleOperation, HistoryClientId, HistoryHandleId, ModelFileKind,
+    OpenParameters,
 };
 
 /// Rounds in which each open is brought one step nearer to its end, if no connection fails.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_proto::fsctl::{CtlCode, FsctlPayload, SetZeroData};
+use holdfast_proto::fsctl::{CtlCode, FsctlPayload, ResiliencyRequest, SetZeroData};
 use holdfast_proto::info::file::{
     FileBasicInformation, FileDispositionInformation, FileEndOfFileInformation,
     FileRenameInformation,
@@ -12,8 +12,8 @@ use holdfast_proto::info::file::{
 use holdfast_proto::info::{FileInformationClass, Information};
 use holdfast_proto::msg::change_notify::ChangeNotifyFlags;
 use holdfast_proto::msg::create::{
-    DurableHandleFlags, DurableHandleReconnectV2, DurableHandleRequestV2, LeaseContext, LeaseFlags,
-    LeaseV2,
+    AppInstanceId, AppInstanceVersion, DurableHandleFlags, DurableHandleReconnect,
+    DurableHandleReconnectV2, DurableHandleRequestV2, LeaseContext, LeaseFlags, LeaseV2,
 };
 use holdfast_proto::msg::ioctl::IoctlFlags;
 use holdfast_proto::msg::lock::{LockElement, LockFlags};
@@ -33,7 +33,7 @@ use super::target::TargetServer;
 use crate::history::ClientTracker;
 use crate::operation::{
     BlockRange, CachingRequest, ClientOperation, HandleOperation, HistoryClientId, HistoryHandleId,
-    LeaseNumber, ModelDurability, ModelFileKind, ModelLeaseId, OpenParameters,
+    LeaseNumber, LockSequenceNumber, ModelDurability, ModelFileKind, ModelLeaseId, OpenParameters,
 };
 use crate::path::ModelPath;
 
@@ -42,6 +42,11 @@ pub(super) const OUTPUT_MAX: u32 = 16 << 10;
 /// The creation time of `touch 0`: 2001-01-01. Each further value is one second later.
 pub(super) const FIRST_TOUCH: u64 = 126_227_808_000_000_000;
 pub(super) const TICKS_PER_TOUCH: u64 = 10_000_000;
+
+/// Locks in each [`BlockRange::lock_batch`]. Samba refuses more in one request.
+const LOCK_BATCH_SIZE: u64 = 255;
+/// Where the first batch of locks begins: beyond every file.
+const LOCK_BATCHES_OFFSET: u64 = 1 << 30;
 
 pub(super) const OPLOCK_LEVELS: [(OplockLevel, LeaseState); 4] = [
     (OplockLevel::NONE, LeaseState::NONE),
@@ -56,6 +61,7 @@ pub(super) enum GuidKind {
     Client,
     Lease,
     Create,
+    AppInstance,
 }
 
 /// An open as the server knows it.
@@ -193,6 +199,12 @@ impl WireCodec {
                 });
             }
         }
+        if let Some(instance) = open.app_instance {
+            let app_instance_id = self.guid(GuidKind::AppInstance, HistoryClientId(0), 0);
+            request.contexts.app_instance_id = Some(AppInstanceId { app_instance_id });
+            request.contexts.app_instance_version =
+                instance.version.map(|low| AppInstanceVersion { high: 1, low: low.into() });
+        }
         if open.durability != ModelDurability::Volatile {
             request.contexts.durable_request_v2 = Some(DurableHandleRequestV2 {
                 timeout: self.handle_timeout.as_millis() as u32,
@@ -216,11 +228,19 @@ impl WireCodec {
             ..handle.request.clone()
         };
         let mut request = self.create(handle.client, id, &open);
-        request.contexts.durable_reconnect_v2 = Some(DurableHandleReconnectV2 {
-            file_id: self.handles[&id].file_id,
-            create_guid: self.guid(GuidKind::Create, handle.client, id.0),
-            flags: durable_flags(handle.durability),
-        });
+        let file_id = self.handles[&id].file_id;
+        if handle.durability == ModelDurability::Resilient {
+            request.contexts.durable_reconnect = Some(DurableHandleReconnect { file_id });
+            // [MS-SMB2] 3.3.5.9.13 is skipped only for the reconnect context of version 2.
+            request.contexts.app_instance_id = None;
+            request.contexts.app_instance_version = None;
+        } else {
+            request.contexts.durable_reconnect_v2 = Some(DurableHandleReconnectV2 {
+                file_id,
+                create_guid: self.guid(GuidKind::Create, handle.client, id.0),
+                flags: durable_flags(handle.durability),
+            });
+        }
         if !handle.has_lease {
             request.contexts.lease = None;
             request.requested_oplock_level = OplockLevel::NONE;
@@ -252,9 +272,15 @@ impl WireCodec {
                 let kind =
                     if lock.exclusive { LockFlags::EXCLUSIVE_LOCK } else { LockFlags::SHARED_LOCK };
                 let wait = if lock.wait { LockFlags::NONE } else { LockFlags::FAIL_IMMEDIATELY };
-                self.lock(file_id, lock.range, kind | wait)
+                self.lock(file_id, lock.range, kind | wait, lock.sequence)
             }
-            HandleOperation::Unlock(range) => self.lock(file_id, *range, LockFlags::UNLOCK),
+            HandleOperation::Unlock(range, sequence) => {
+                self.lock(file_id, *range, LockFlags::UNLOCK, *sequence)
+            }
+            HandleOperation::MakeResilient => {
+                let timeout = self.handle_timeout.as_millis() as u32;
+                fsctl(file_id, CtlCode::LMR_REQUEST_RESILIENCY, &ResiliencyRequest { timeout })
+            }
             HandleOperation::Resize(size) => {
                 let end_of_file = (u64::from(*size) * self.block_size) as i64;
                 set_info(
@@ -275,8 +301,12 @@ impl WireCodec {
             }
             HandleOperation::Touch(time) => {
                 let creation_time = FileTime(FIRST_TOUCH + u64::from(*time) * TICKS_PER_TOUCH);
-                let times =
+                let mut times =
                     FileBasicInformation { creation_time, ..FileBasicInformation::default() };
+                // Later writes through the open must then keep this time, which takes a server more steps.
+                if time % 2 == 1 {
+                    times.last_write_time = creation_time;
+                }
                 set_info(file_id, FileInformationClass::BASIC, &times)
             }
             HandleOperation::Query => query_info(file_id, FileInformationClass::ALL_INFORMATION),
@@ -290,25 +320,50 @@ impl WireCodec {
         FileRenameInformation { replace_if_exists, root_directory: 0, name: self.name(path) }
     }
 
-    fn lock(&self, file_id: FileId, range: BlockRange, flags: LockFlags) -> Request {
-        let (offset, length) = self.bytes(range);
-        let locks = vec![LockElement { offset, length, flags }];
-        LockRequest { file_id, locks, ..LockRequest::default() }.into()
+    fn lock(
+        &self,
+        file_id: FileId,
+        range: BlockRange,
+        flags: LockFlags,
+        sequence: Option<LockSequenceNumber>,
+    ) -> Request {
+        let locks = match range.lock_batch_number() {
+            Some(number) => {
+                let start = LOCK_BATCHES_OFFSET + u64::from(number) * LOCK_BATCH_SIZE;
+                (start..start + LOCK_BATCH_SIZE)
+                    .map(|offset| LockElement { offset, length: 1, flags })
+                    .collect()
+            }
+            None => {
+                let (offset, length) = self.bytes(range);
+                vec![LockElement { offset, length, flags }]
+            }
+        };
+        let mut request = LockRequest { file_id, locks, ..LockRequest::default() };
+        if let Some(LockSequenceNumber(number)) = sequence {
+            request.lock_sequence_index = 1;
+            request.lock_sequence_number = number;
+        }
+        request.into()
     }
 
     fn zero(&self, file_id: FileId, range: BlockRange) -> Request {
         let (offset, length) = self.bytes(range);
-        let input = SetZeroData { offset, beyond_final_zero: offset + length }.to_bytes();
-        let ctl_code = CtlCode::SET_ZERO_DATA;
-        IoctlRequest {
-            ctl_code,
-            file_id,
-            input,
-            flags: IoctlFlags::IS_FSCTL,
-            ..IoctlRequest::default()
-        }
-        .into()
+        let payload = SetZeroData { offset, beyond_final_zero: offset + length };
+        fsctl(file_id, CtlCode::SET_ZERO_DATA, &payload)
     }
+}
+
+fn fsctl(file_id: FileId, ctl_code: CtlCode, payload: &impl FsctlPayload) -> Request {
+    let input = payload.to_bytes();
+    IoctlRequest {
+        ctl_code,
+        file_id,
+        input,
+        flags: IoctlFlags::IS_FSCTL,
+        ..IoctlRequest::default()
+    }
+    .into()
 }
 
 fn oplock_level(state: LeaseState) -> OplockLevel {
@@ -319,7 +374,9 @@ fn oplock_level(state: LeaseState) -> OplockLevel {
 fn durable_flags(durability: ModelDurability) -> DurableHandleFlags {
     match durability {
         ModelDurability::Persistent => DurableHandleFlags::PERSISTENT,
-        ModelDurability::Volatile | ModelDurability::Durable => DurableHandleFlags::NONE,
+        ModelDurability::Volatile | ModelDurability::Durable | ModelDurability::Resilient => {
+            DurableHandleFlags::NONE
+        }
     }
 }
 

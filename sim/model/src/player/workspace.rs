@@ -10,17 +10,16 @@ use holdfast_proto::msg::negotiate::GlobalCapabilities;
 use holdfast_proto::msg::tree_connect::ShareCapabilities;
 use holdfast_proto::msg::{CreateRequest, CreateResponse, Request, Response};
 use holdfast_proto::types::{
-    AccessMask, CreateDisposition, FileId, LeaseState, OplockLevel, SessionId,
+    AccessMask, CreateDisposition, FileId, LeaseState, OplockLevel, SessionId, ShareAccess,
 };
 
 use super::requests::WireCodec;
 use super::responses::{directory_entries, kind};
 use super::target::{ConnectError, LoggedOnConnection, LogonParameters, TargetServer};
-use crate::history::BLOCKS_MAX;
 use crate::history::ServerFeatures;
 use crate::operation::{
-    BlockRange, CachingRequest, HandleOperation, HistoryClientId, HistoryHandleId, LeaseNumber,
-    ModelDurability, ModelFileKind, OpenParameters,
+    BLOCKS_MAX, BlockRange, CachingRequest, HandleOperation, HistoryClientId, HistoryHandleId,
+    LeaseNumber, ModelAppInstance, ModelDurability, ModelFileKind, OpenParameters,
 };
 use crate::path::ModelPath;
 
@@ -216,6 +215,8 @@ impl<'a> DirectorySession<'a> {
         let hard_links = is_offered(self.on_handle(directory, file_id, link).await)?;
         let zero = HandleOperation::Zero(BlockRange { offset: 0, length: 1 });
         let zero_data = is_offered(self.on_handle(directory, file_id, zero).await)?;
+        let resilient_handles =
+            is_offered(self.on_handle(directory, file_id, HandleOperation::MakeResilient).await)?;
         self.on_handle(directory, file_id, HandleOperation::Close).await?;
         let is_leased = |open: &CreateResponse| {
             open.contexts.lease.is_some_and(|lease| !lease.lease_state.is_empty())
@@ -230,7 +231,37 @@ impl<'a> DirectorySession<'a> {
             streams,
             hard_links,
             zero_data,
+            resilient_handles,
+            app_instances: self.probe_app_instances(directory, &file).await?,
         })
+    }
+
+    /// True if another client of the same application closes an open that shares nothing.
+    async fn probe_app_instances(
+        &self,
+        directory: &str,
+        file: &OpenParameters,
+    ) -> Result<bool, WorkspaceError> {
+        let open = OpenParameters {
+            share: ShareAccess::NONE,
+            app_instance: Some(ModelAppInstance { version: None }),
+            ..file.clone()
+        };
+        // The request is built once, because each codec has another id for the application.
+        let request = Request::from(self.codec(directory).create(
+            HistoryClientId(0),
+            HistoryHandleId(0),
+            &open,
+        ));
+        let first = self.create(directory, request.clone()).await?;
+        let other = DirectorySession::connect(self.target, 0, 0).await?;
+        let (session, file_id, is_offered) = match other.create(directory, request).await {
+            Ok(second) => (&other, second.file_id, true),
+            Err(WorkspaceError::Refused(..)) => (self, first.file_id, false),
+            Err(error) => return Err(error),
+        };
+        session.on_handle(directory, file_id, HandleOperation::Close).await?;
+        Ok(is_offered)
     }
 
     /// Opens and closes.
@@ -253,7 +284,15 @@ impl<'a> DirectorySession<'a> {
             self.codec(directory).create(HistoryClientId(0), HistoryHandleId(0), open);
         // Only histories set times, and a recycle bin would refuse this right.
         request.desired_access = request.desired_access.without(AccessMask::WRITE_ATTRIBUTES);
-        match self.request(directory, request.into()).await? {
+        self.create(directory, request.into()).await
+    }
+
+    async fn create(
+        &self,
+        directory: &str,
+        request: Request,
+    ) -> Result<CreateResponse, WorkspaceError> {
+        match self.request(directory, request).await? {
             Response::Create(opened) => Ok(opened),
             _ => Err(WorkspaceError::NoResponse(directory.to_owned())),
         }

@@ -117,3 +117,51 @@ fn a_deleted_file_that_a_rename_revives_needs_two_deviations() {
     let deviations = [Deviation::RenameOfDeletedName, Deviation::RenameCancelsDeletion];
     assert!(dialogue.needs_allowed(&deviations));
 }
+
+#[test]
+fn a_cancel_need_not_end_the_wait_for_a_break() {
+    let mut dialogue = cached_file();
+    let delete = dialogue.send("c1 h2 delete");
+    dialogue.add(break_of_first_lease(LeaseState::RH, LeaseState::READ));
+    dialogue.add(HistoryEvent::Cancelled(HistoryClientId(1), delete));
+    assert!(dialogue.is_only_for_other_servers());
+}
+
+#[test]
+fn a_logoff_during_a_break_keeps_a_durable_open_unless_the_server_deviates() {
+    let mut dialogue = TestDialogue::new();
+    let durable = created_with(LeaseState::RH, ModelDurability::Durable);
+    dialogue.exchange("c0 h1 create a access=r share=rwd lease=RH key=1 durable", durable);
+    dialogue.exchange("c1 h2 overwrite a access=w share=rwd", overwritten());
+    dialogue.add(break_of_first_lease(LeaseState::RH, LeaseState::NONE));
+    dialogue.exchange("c0 logoff", ModelResponse::SUCCESS).log_on(0);
+    assert!(
+        dialogue
+            .exchange("c0 h1 reclaim", opened_with(LeaseState::RH, 2))
+            .is_only_for_other_servers()
+    );
+}
+
+#[test]
+fn a_watch_that_begins_after_the_deletion_by_another_open_may_wait() {
+    let mut dialogue = TestDialogue::new();
+    dialogue.exchange("c0 h1 create d directory access=rd share=rwd", created());
+    dialogue.exchange("c1 h2 open d directory access=r share=rwd", opened());
+    dialogue.exchange("c0 h1 delete", ModelResponse::SUCCESS);
+    dialogue.send("c1 h2 watch");
+    assert!(dialogue.is_only_for_other_servers());
+    dialogue.send("c0 h1 watch");
+    assert!(!dialogue.is_accepted_with(other_server()));
+}
+
+#[test]
+fn the_rename_of_a_directory_may_break_one_file_after_the_other() {
+    let mut dialogue = TestDialogue::new();
+    let leased = created_with(LeaseState::RH, ModelDurability::Volatile);
+    dialogue.exchange("c1 h1 create d directory access=d share=rwd", created());
+    dialogue.exchange("c0 h2 create d/a access=r share=rwd lease=RH key=1", leased.clone());
+    dialogue.exchange("c0 h3 create d/b access=r share=rwd lease=RH key=2", leased);
+    dialogue.send("c1 h1 rename e");
+    dialogue.add(break_of_first_lease(LeaseState::RH, LeaseState::READ));
+    assert!(dialogue.is_only_for_other_servers());
+}

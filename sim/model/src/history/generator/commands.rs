@@ -1,137 +1,18 @@
 //! Draws single commands over a tiny namespace, so that they collide.
 
-use fastrand::Rng;
 use holdfast_proto::types::{AccessMask, CreateDisposition, LeaseState, ShareAccess};
 
-use super::{HistoryGenerator, ServerFeatures, ServerTopology};
-use crate::history::{ClientCommand, HandleState, HistoryStep};
+use super::HistoryGenerator;
+use super::profile::CommandKind;
+use crate::history::{ClientCommand, HandleState};
 use crate::operation::{
     BlockRange, CachingRequest, ClientOperation, HandleOperation, HistoryClientId, HistoryHandleId,
-    LeaseNumber, ModelDurability, ModelFileKind, OpenParameters, RangeLockRequest,
+    LeaseNumber, ModelAppInstance, ModelDurability, ModelFileKind, OpenParameters,
 };
 use crate::path::{ModelPath, NameLetter};
 
 /// Opens that exist at most. The search for the order in which failed sessions end grows exponentially with them.
 const OPENS_MAX: usize = 8;
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum CommandKind {
-    OpenFile,
-    OpenDirectory,
-    Close,
-    Stat,
-    Read,
-    Write,
-    Zero,
-    Resize,
-    Flush,
-    Lock,
-    Unlock,
-    Rename,
-    Link,
-    Delete,
-    Touch,
-    Query,
-    ListStreams,
-    List,
-    Watch,
-    Cancel,
-    Echo,
-    Leave,
-}
-
-/// How often each kind of command is drawn. Every history has the first two.
-const WEIGHTS: [(CommandKind, usize); 22] = [
-    (CommandKind::OpenFile, 20),
-    (CommandKind::Close, 10),
-    (CommandKind::OpenDirectory, 8),
-    (CommandKind::Stat, 4),
-    (CommandKind::Read, 6),
-    (CommandKind::Write, 9),
-    (CommandKind::Zero, 1),
-    (CommandKind::Resize, 3),
-    (CommandKind::Flush, 1),
-    (CommandKind::Lock, 9),
-    (CommandKind::Unlock, 3),
-    (CommandKind::Rename, 12),
-    (CommandKind::Link, 3),
-    (CommandKind::Delete, 5),
-    (CommandKind::Touch, 2),
-    (CommandKind::Query, 3),
-    (CommandKind::ListStreams, 1),
-    (CommandKind::List, 4),
-    (CommandKind::Watch, 5),
-    (CommandKind::Cancel, 2),
-    (CommandKind::Echo, 1),
-    (CommandKind::Leave, 3),
-];
-
-/// The preferences of one history. Each switches some commands and features off, so that the others meet more often.
-pub(super) struct GeneratorProfile {
-    kinds: Vec<CommandKind>,
-    features: ServerFeatures,
-    share_all_percent: u8,
-    caching_percent: u8,
-    delete_on_close_percent: u8,
-    upper_case_percent: u8,
-    pub pause_percent: u8,
-    /// How likely a client deals with a break or a lost open before the next command.
-    pub prompt_percent: u8,
-    /// How likely a client opens a path while a request about it waits.
-    interference_percent: u8,
-    pub home_node: u8,
-    pub home_node_percent: u8,
-    /// Clients stay with one node and with plain files, for which a cluster may have a faster way.
-    pub favours_one_node: bool,
-}
-
-impl GeneratorProfile {
-    pub fn draw(random: &mut Rng, topology: &ServerTopology) -> GeneratorProfile {
-        let offered = topology.features;
-        let favours_one_node = random.u8(..5) < 2;
-        let features = ServerFeatures {
-            oplocks: offered.oplocks && random.u8(..3) == 0,
-            leases: offered.leases && random.u8(..6) > 0,
-            directory_leases: offered.directory_leases && random.bool(),
-            durable_handles: offered.durable_handles && random.u8(..3) > 0,
-            streams: offered.streams && random.u8(..if favours_one_node { 8 } else { 4 }) == 0,
-            hard_links: offered.hard_links
-                && random.u8(..if favours_one_node { 6 } else { 2 }) == 0,
-            ..offered
-        };
-        let mut kinds = Vec::new();
-        for (index, (kind, weight)) in WEIGHTS.into_iter().enumerate() {
-            let is_offered = match kind {
-                CommandKind::Zero => features.zero_data,
-                CommandKind::Link => features.hard_links,
-                CommandKind::ListStreams => features.streams,
-                _ => true,
-            };
-            if index < 2 || random.u8(..3) > 0 && is_offered {
-                let weight = match kind {
-                    CommandKind::OpenDirectory if favours_one_node => weight / 3,
-                    _ => weight,
-                };
-                kinds.extend(std::iter::repeat_n(kind, weight));
-            }
-        }
-        let mut pick = |values: [u8; 3]| values[random.usize(..3)];
-        GeneratorProfile {
-            kinds,
-            features,
-            share_all_percent: pick([40, 75, 95]),
-            caching_percent: pick([20, 60, 90]),
-            delete_on_close_percent: pick([0, 10, 30]),
-            upper_case_percent: pick([0, 0, 40]),
-            pause_percent: pick([0, 0, 10]),
-            prompt_percent: pick([25, 60, 95]),
-            interference_percent: pick([0, 40, 70]),
-            home_node_percent: if favours_one_node { 95 } else { pick([0, 0, 75]) },
-            favours_one_node,
-            home_node: random.u8(..topology.nodes),
-        }
-    }
-}
 
 impl HistoryGenerator<'_> {
     /// A command of any kind that the profile allows. None if nothing is there for the kind that was drawn.
@@ -241,6 +122,9 @@ impl HistoryGenerator<'_> {
             durability,
             delete_on_close: access.contains(AccessMask::DELETE)
                 && self.percent(self.profile.delete_on_close_percent),
+            app_instance: self
+                .percent(self.profile.app_instance_percent)
+                .then(|| ModelAppInstance { version: self.pick(&[None, None, Some(1), Some(2)]) }),
             path,
         };
         Some(ClientCommand::Open(handle, request))
@@ -361,12 +245,9 @@ impl HistoryGenerator<'_> {
             CommandKind::Zero => HandleOperation::Zero(range),
             CommandKind::Resize => HandleOperation::Resize(self.random.u16(..8)),
             CommandKind::Flush => HandleOperation::Flush,
-            CommandKind::Lock => HandleOperation::Lock(RangeLockRequest {
-                range,
-                exclusive: self.percent(55),
-                wait: self.percent(30),
-            }),
-            CommandKind::Unlock => HandleOperation::Unlock(self.locked_range(id).unwrap_or(range)),
+            CommandKind::Lock => self.lock(range),
+            CommandKind::Unlock => self.unlock(id, range),
+            CommandKind::MakeResilient => HandleOperation::MakeResilient,
             CommandKind::Rename => {
                 HandleOperation::Rename { to: self.path(file_kind), replace: self.percent(65) }
             }
@@ -381,32 +262,5 @@ impl HistoryGenerator<'_> {
             _ => HandleOperation::Close,
         };
         Some((client, ClientCommand::OnHandle(id, operation)))
-    }
-
-    /// A range that the open has asked to lock.
-    fn locked_range(&mut self, handle: HistoryHandleId) -> Option<BlockRange> {
-        let ranges = self.steps.iter().filter_map(|step| match step {
-            HistoryStep::Act(_, ClientCommand::OnHandle(id, HandleOperation::Lock(lock)), _)
-                if *id == handle =>
-            {
-                Some(lock.range)
-            }
-            _ => None,
-        });
-        self.random.choice(ranges.collect::<Vec<_>>())
-    }
-}
-
-impl CommandKind {
-    /// The access that a command of this kind needs.
-    fn access(self) -> AccessMask {
-        match self {
-            CommandKind::Read | CommandKind::List | CommandKind::Watch => AccessMask::READ_DATA,
-            CommandKind::Write | CommandKind::Zero | CommandKind::Resize | CommandKind::Flush => {
-                AccessMask::WRITE_DATA
-            }
-            CommandKind::Rename | CommandKind::Delete => AccessMask::DELETE,
-            _ => AccessMask::NONE,
-        }
     }
 }

@@ -1,6 +1,8 @@
 //! Draws histories. The generator follows the model, so that most commands find what they need.
 
 mod commands;
+mod locks;
+mod profile;
 
 use std::time::Duration;
 
@@ -10,8 +12,8 @@ use crate::deviation::ModelTolerances;
 use crate::event::{HistoryEvent, HistoryRequestId};
 use crate::model::ServerModel;
 use crate::operation::{ClientOperation, HandleOperation, HistoryClientId, HistoryHandleId};
-use commands::GeneratorProfile;
 use fastrand::Rng;
+use profile::GeneratorProfile;
 
 /// Requests that overlap at most.
 const BURST_MAX: usize = 4;
@@ -43,6 +45,8 @@ pub struct ServerFeatures {
     pub streams: bool,
     pub hard_links: bool,
     pub zero_data: bool,
+    pub resilient_handles: bool,
+    pub app_instances: bool,
 }
 
 impl ServerFeatures {
@@ -54,6 +58,8 @@ impl ServerFeatures {
         streams: true,
         hard_links: true,
         zero_data: true,
+        resilient_handles: true,
+        app_instances: true,
     };
 }
 
@@ -128,7 +134,7 @@ impl HistoryGenerator<'_> {
     }
 
     fn generate_steps(&mut self, overlap_percent: u8) {
-        let length = self.random.usize(30..120);
+        let mut length = self.random.usize(30..120);
         let mut burst = 0;
         // Attempts fail if the profile allows nothing that makes sense now.
         for _ in 0..length * 20 {
@@ -147,6 +153,9 @@ impl HistoryGenerator<'_> {
             if self.maybe_log_on_again() {
                 burst = 0;
                 continue;
+            }
+            if burst == 0 {
+                length += self.maybe_lock_batches();
             }
             let Some((client, command)) = self
                 .interfering_open()
@@ -183,7 +192,7 @@ impl HistoryGenerator<'_> {
                 | ClientCommand::Cancel(_)
                 | ClientCommand::Drop
                 | ClientCommand::Reclaim(_)
-                | ClientCommand::OnHandle(_, HandleOperation::Close | HandleOperation::Unlock(_))
+                | ClientCommand::OnHandle(_, HandleOperation::Close | HandleOperation::Unlock(..))
         );
         ends_waits || self.clients.requests.len() < WAITING_MAX
     }

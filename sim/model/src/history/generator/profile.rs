@@ -1,0 +1,157 @@
+//! The preferences of one history: which commands it has, and how often.
+
+use fastrand::Rng;
+use holdfast_proto::types::AccessMask;
+
+use super::{ServerFeatures, ServerTopology};
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum CommandKind {
+    OpenFile,
+    OpenDirectory,
+    Close,
+    Stat,
+    Read,
+    Write,
+    Zero,
+    Resize,
+    Flush,
+    Lock,
+    Unlock,
+    MakeResilient,
+    Rename,
+    Link,
+    Delete,
+    Touch,
+    Query,
+    ListStreams,
+    List,
+    Watch,
+    Cancel,
+    Echo,
+    Leave,
+}
+
+/// How often each kind of command is drawn. Every history has the first two.
+const WEIGHTS: [(CommandKind, usize); 23] = [
+    (CommandKind::OpenFile, 20),
+    (CommandKind::Close, 10),
+    (CommandKind::OpenDirectory, 8),
+    (CommandKind::Stat, 4),
+    (CommandKind::Read, 6),
+    (CommandKind::Write, 9),
+    (CommandKind::Zero, 1),
+    (CommandKind::Resize, 3),
+    (CommandKind::Flush, 1),
+    (CommandKind::Lock, 9),
+    (CommandKind::Unlock, 3),
+    (CommandKind::MakeResilient, 6),
+    (CommandKind::Rename, 12),
+    (CommandKind::Link, 3),
+    (CommandKind::Delete, 5),
+    (CommandKind::Touch, 2),
+    (CommandKind::Query, 3),
+    (CommandKind::ListStreams, 1),
+    (CommandKind::List, 4),
+    (CommandKind::Watch, 5),
+    (CommandKind::Cancel, 2),
+    (CommandKind::Echo, 1),
+    (CommandKind::Leave, 3),
+];
+
+/// The preferences of one history. Each switches some commands and features off, so that the others meet more often.
+pub(super) struct GeneratorProfile {
+    pub kinds: Vec<CommandKind>,
+    pub features: ServerFeatures,
+    pub share_all_percent: u8,
+    pub caching_percent: u8,
+    pub delete_on_close_percent: u8,
+    pub upper_case_percent: u8,
+    pub pause_percent: u8,
+    /// How likely a client deals with a break or a lost open before the next command.
+    pub prompt_percent: u8,
+    /// How likely a client opens a path while a request about it waits.
+    pub interference_percent: u8,
+    pub app_instance_percent: u8,
+    pub lock_sequence_percent: u8,
+    /// Batches of locks that an open has yet to take.
+    pub lock_batches: u8,
+    pub home_node: u8,
+    pub home_node_percent: u8,
+    /// Clients stay with one node and with plain files, for which a cluster may have a faster way.
+    pub favours_one_node: bool,
+}
+
+impl GeneratorProfile {
+    pub fn draw(random: &mut Rng, topology: &ServerTopology) -> GeneratorProfile {
+        let offered = topology.features;
+        let favours_one_node = random.u8(..5) < 2;
+        let features = ServerFeatures {
+            oplocks: offered.oplocks && random.u8(..3) == 0,
+            leases: offered.leases && random.u8(..6) > 0,
+            directory_leases: offered.directory_leases && random.bool(),
+            durable_handles: offered.durable_handles && random.u8(..3) > 0,
+            streams: offered.streams && random.u8(..if favours_one_node { 8 } else { 4 }) == 0,
+            hard_links: offered.hard_links
+                && random.u8(..if favours_one_node { 6 } else { 2 }) == 0,
+            resilient_handles: offered.resilient_handles && random.u8(..3) == 0,
+            app_instances: offered.app_instances && random.u8(..5) == 0,
+            ..offered
+        };
+        let mut kinds = Vec::new();
+        for (index, (kind, weight)) in WEIGHTS.into_iter().enumerate() {
+            let is_offered = match kind {
+                CommandKind::Zero => features.zero_data,
+                CommandKind::Link => features.hard_links,
+                CommandKind::ListStreams => features.streams,
+                CommandKind::MakeResilient => features.resilient_handles,
+                _ => true,
+            };
+            if index < 2 || random.u8(..3) > 0 && is_offered {
+                let weight = match kind {
+                    CommandKind::OpenDirectory if favours_one_node => weight / 3,
+                    _ => weight,
+                };
+                kinds.extend(std::iter::repeat_n(kind, weight));
+            }
+        }
+        // Servers treat files with a thousand locks differently, and may have a limit of 16,384.
+        let lock_batches = match random.u8(..100) {
+            0 => 62,
+            1..5 => 5,
+            _ => 0,
+        };
+        let mut pick = |values: [u8; 3]| values[random.usize(..3)];
+        GeneratorProfile {
+            kinds,
+            features,
+            share_all_percent: pick([40, 75, 95]),
+            caching_percent: pick([20, 60, 90]),
+            delete_on_close_percent: pick([0, 10, 30]),
+            upper_case_percent: pick([0, 0, 40]),
+            pause_percent: pick([0, 0, 10]),
+            prompt_percent: pick([25, 60, 95]),
+            interference_percent: pick([0, 40, 70]),
+            app_instance_percent: if features.app_instances { pick([30, 60, 90]) } else { 0 },
+            lock_sequence_percent: pick([0, 0, 70]),
+            lock_batches,
+            home_node_percent: if favours_one_node { 95 } else { pick([0, 0, 75]) },
+            favours_one_node,
+            home_node: random.u8(..topology.nodes),
+        }
+    }
+}
+
+impl CommandKind {
+    /// The access that a command of this kind needs.
+    pub fn access(self) -> AccessMask {
+        match self {
+            CommandKind::Read | CommandKind::List | CommandKind::Watch => AccessMask::READ_DATA,
+            CommandKind::Write | CommandKind::Zero | CommandKind::Resize | CommandKind::Flush => {
+                AccessMask::WRITE_DATA
+            }
+            CommandKind::Rename | CommandKind::Delete => AccessMask::DELETE,
+            _ => AccessMask::NONE,
+        }
+    }
+}

@@ -1,0 +1,58 @@
+//! An application that has moved to another client closes what it has left open ([MS-SMB2] 3.3.5.9.13).
+
+use holdfast_proto::NtStatus;
+
+use super::step::{ModelStep, StepInterruption, StepResult};
+use super::tree::{LinkId, StreamId};
+use crate::event::HistoryRequestId;
+use crate::operation::{HistoryClientId, ModelAppInstance};
+
+impl ModelStep<'_> {
+    /// Finds an open that the application has by this name through another client of the same share. The section first
+    /// locates such an open and then closes it, so other requests may come in between.
+    pub fn locate_earlier_instance(
+        &mut self,
+        id: HistoryRequestId,
+        client: HistoryClientId,
+        instance: ModelAppInstance,
+        link: LinkId,
+        stream: StreamId,
+    ) -> StepResult {
+        // Histories with application instances have one share of each kind at most.
+        let share_of = |client| self.sessions[&client].continuously_available;
+        let earlier = self.opens_where(|open| {
+            open.app_instance.is_some()
+                && open.link == link
+                && open.stream == stream
+                && open.client != client
+                && share_of(open.client) == share_of(client)
+        });
+        let is_outdated = earlier.iter().any(|handle| {
+            let version = self.opens[handle].app_instance.and_then(|other| other.version);
+            version.is_some() && instance.version <= version
+        });
+        if is_outdated {
+            return self.refuse_if(true, NtStatus::FILE_FORCED_CLOSED);
+        }
+        match earlier.first() {
+            Some(handle) if !self.is_skipped(true) => {
+                self.end_checks()?;
+                self.request_mut(id).earlier_instance = Some(*handle);
+                Err(StepInterruption::Waits)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Closes the open that a CREATE has located. The CREATE begins again in a further step.
+    pub fn close_earlier_instance(&mut self, id: HistoryRequestId) -> StepResult {
+        let Some(handle) = self.requests[&id].earlier_instance else { return Ok(()) };
+        if !self.opens.get(&handle).is_some_and(|open| open.awaits_truncation) {
+            self.request_mut(id).earlier_instance = None;
+            if self.opens.contains_key(&handle) {
+                self.force_close(handle);
+            }
+        }
+        Err(StepInterruption::Waits)
+    }
+}

@@ -1,0 +1,77 @@
+//! What clients use to continue after a failure: resilient opens, lock sequences and application instances.
+
+use super::*;
+
+const NOT_FOUND: ModelResponse = ModelResponse::Status(NtStatus::OBJECT_NAME_NOT_FOUND);
+const NOT_GRANTED: ModelResponse = ModelResponse::Status(NtStatus::LOCK_NOT_GRANTED);
+
+impl TestDialogue {
+    /// True if the request may get the first response, and not the second.
+    fn demands(&self, line: &str, right: ModelResponse, wrong: ModelResponse) -> bool {
+        self.clone().exchange(line, right).is_accepted()
+            && !self.clone().exchange(line, wrong).is_accepted()
+    }
+}
+
+#[test]
+fn a_resilient_open_outlives_its_connection_and_its_lease() {
+    let mut dialogue = TestDialogue::new();
+    let lease = created_with(LeaseState::RH, ModelDurability::Volatile);
+    dialogue.exchange("c0 h1 create a access=r share=r lease=RH key=1", lease);
+    dialogue.exchange("c0 h1 resilient", ModelResponse::SUCCESS);
+    dialogue.add(HistoryEvent::Disconnected(HistoryClientId(0)));
+    assert!(dialogue.demands("c1 h2 open a access=w share=rwd", SHARING_VIOLATION, opened()));
+    dialogue.exchange("c1 h2 open a access=w share=rwd", SHARING_VIOLATION).log_on(0);
+    let caching = CacheGrant {
+        state: LeaseState::NONE,
+        epoch: ModelValue::Is(2),
+        is_breaking: ModelValue::Is(false),
+    };
+    let reclaimed = ModelResponse::Opened(CreateGrant { caching, ..grant(CreateAction::Opened) });
+    assert!(dialogue.demands("c0 h1 reclaim", reclaimed, NOT_FOUND));
+}
+
+#[test]
+fn only_the_last_lock_sequence_of_a_reclaimable_open_marks_a_replay() {
+    let mut dialogue = TestDialogue::new();
+    dialogue.exchange("c0 h1 create a access=w share=rwd", created());
+    dialogue.exchange("c0 h1 lock 0..1 sequence=1", ModelResponse::SUCCESS);
+    assert!(dialogue.demands("c0 h1 lock 0..1 sequence=1", NOT_GRANTED, ModelResponse::SUCCESS));
+    dialogue.exchange("c0 h1 resilient", ModelResponse::SUCCESS);
+    dialogue.exchange("c0 h1 lock batch=0 sequence=2", ModelResponse::SUCCESS);
+    assert!(dialogue.demands("c0 h1 lock batch=0 sequence=2", ModelResponse::SUCCESS, NOT_GRANTED));
+    dialogue.exchange("c0 h1 lock 0..1 sequence=3", NOT_GRANTED);
+    assert!(dialogue.demands("c0 h1 lock batch=0 sequence=2", NOT_GRANTED, ModelResponse::SUCCESS));
+}
+
+#[test]
+fn an_open_may_be_renamed_between_being_located_and_closed_for_an_application_instance() {
+    let mut dialogue = TestDialogue::new();
+    dialogue.exchange("c0 h1 create a access=d share=- app-instance", created());
+    let open = dialogue.send("c1 h2 open-if a access=w share=- app-instance");
+    dialogue.exchange("c0 h1 rename b", ModelResponse::SUCCESS).respond(open, created());
+    assert!(
+        dialogue
+            .exchange("c0 h1 close", ModelResponse::Status(NtStatus::FILE_CLOSED))
+            .is_accepted()
+    );
+}
+
+#[test]
+fn only_a_newer_application_instance_closes_an_open_of_the_same_name() {
+    let mut dialogue = TestDialogue::new();
+    dialogue.exchange("c0 h1 create a access=w share=- app-instance version=1", created());
+    dialogue.exchange("c0 h1 link b", ModelResponse::SUCCESS);
+    let outdated = ModelResponse::Status(NtStatus::FILE_FORCED_CLOSED);
+    for (line, response) in [
+        ("c1 h2 open a access=w share=- app-instance", outdated.clone()),
+        ("c1 h2 open a access=w share=- app-instance version=1", outdated),
+        ("c0 h2 open a access=w share=- app-instance version=2", SHARING_VIOLATION),
+        ("c1 h2 open b access=w share=- app-instance version=2", SHARING_VIOLATION),
+    ] {
+        assert!(dialogue.demands(line, response, opened()), "{line}");
+    }
+    dialogue.exchange("c1 h2 open a access=w share=- app-instance version=2", opened());
+    let closed = ModelResponse::Status(NtStatus::FILE_CLOSED);
+    assert!(dialogue.demands("c0 h1 flush", closed, ModelResponse::SUCCESS));
+}
