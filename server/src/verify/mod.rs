@@ -96,6 +96,10 @@ pub struct VerifyArguments {
     /// Tolerate a known deviation from the specification, besides those of Holdfast. Can be a list
     #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = deviation_parser())]
     allow: Vec<Deviation>,
+    /// Continue after a wrong answer, and save the dialogue of each in this directory, without
+    /// shrinking it
+    #[arg(long, value_name = "DIR", conflicts_with = "dialogue")]
+    keep_going: Option<PathBuf>,
     /// Play the dialogue in this file, instead of random histories. Can be given several times
     #[arg(long, value_name = "FILE", conflicts_with_all = ["histories", "seconds", "seed", "mode"])]
     dialogue: Vec<PathBuf>,
@@ -170,11 +174,15 @@ impl HistorySource {
 
 pub fn run(arguments: &VerifyArguments) -> ExitCode {
     let verified = HistorySource::from_arguments(arguments).and_then(|source| {
+        if let Some(directory) = &arguments.keep_going {
+            std::fs::create_dir_all(directory)
+                .map_err(|error| anyhow!("cannot create {}: {error}", directory.display()))?;
+        }
         let password = password::read(&arguments.user)?;
         holdfast_cli::block_on(verify(arguments, password, &source))
     });
     match verified {
-        Ok(tally) if tally.violation.is_some() => ExitCode::from(EXIT_VIOLATION),
+        Ok(tally) if tally.is_violated() => ExitCode::from(EXIT_VIOLATION),
         Ok(tally) if tally.has_passed() => ExitCode::SUCCESS,
         Ok(_) => ExitCode::from(EXIT_UNDECIDED),
         Err(error) => {
@@ -227,7 +235,7 @@ async fn run_histories(
     let topology = campaign.probe().await?;
     report::print(&report::describe_missing_features(&topology), stop);
     let started_at = Instant::now();
-    let tally = Mutex::new(VerifySummary::default());
+    let tally = Mutex::new(VerifySummary::new(arguments.keep_going.clone()));
     let next = AtomicU64::new(0);
     let is_past_deadline =
         || arguments.seconds.is_some_and(|seconds| started_at.elapsed().as_secs() >= seconds);

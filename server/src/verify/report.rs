@@ -1,6 +1,7 @@
 //! Counts the verdicts of histories, and formats the result.
 
 use std::io::Write;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use holdfast_cli::stop_signal::StopToken;
@@ -29,6 +30,8 @@ pub fn describe_missing_features(topology: &ServerTopology) -> String {
         (features.streams, "named streams"),
         (features.hard_links, "hard links"),
         (features.zero_data, "FSCTL_SET_ZERO_DATA"),
+        (features.resilient_handles, "resilient handles"),
+        (features.app_instances, "application instances"),
     ];
     let missing: Vec<&str> =
         offers.iter().filter(|(is_offered, _)| !is_offered).map(|(_, name)| *name).collect();
@@ -47,12 +50,19 @@ pub struct VerifySummary {
     /// The server has refused what each history needs, or is gone.
     is_unusable: bool,
     pub is_interrupted: bool,
-    /// The first violation, with the name of its history.
+    /// The first violation that was not saved, with the name of its history.
     pub violation: Option<(String, HistoryViolation)>,
+    /// Where violations are saved, so that they do not end the run.
+    dialogue_directory: Option<PathBuf>,
+    saved_violations: u64,
 }
 
 impl VerifySummary {
-    /// Counts a history. Returns the line about one that was not decided.
+    pub fn new(dialogue_directory: Option<PathBuf>) -> VerifySummary {
+        VerifySummary { dialogue_directory, ..VerifySummary::default() }
+    }
+
+    /// Counts a history. Returns the line about one that was not decided, or whose violation was saved.
     pub fn add(
         &mut self,
         name: String,
@@ -68,11 +78,12 @@ impl VerifySummary {
                         return None;
                     }
                     HistoryVerdict::Violated(violation) => {
-                        self.violation.get_or_insert((name, violation));
-                        return None;
+                        return self.add_violation(name, violation);
                     }
                     HistoryVerdict::Undecided(doubt) => {
-                        self.is_unusable |= matches!(doubt, UndecidedReason::NoSession(_));
+                        // A server that is gone also fails the next history's directory.
+                        self.is_unusable |= matches!(doubt, UndecidedReason::NoSession(_))
+                            && self.dialogue_directory.is_none();
                         doubt.to_string()
                     }
                 }
@@ -86,13 +97,36 @@ impl VerifySummary {
         Some(format!("The history of {name} is not decided: {reason}."))
     }
 
+    fn add_violation(&mut self, name: String, violation: HistoryViolation) -> Option<String> {
+        let mut failure = None;
+        if let Some(directory) = &self.dialogue_directory {
+            let path = directory.join(format!("{}.txt", name.replace(' ', "-")));
+            match std::fs::write(&path, &violation.dialogue) {
+                Ok(()) => {
+                    self.saved_violations += 1;
+                    return Some(format!(
+                        "The history of {name} has a wrong answer: see {}",
+                        path.display()
+                    ));
+                }
+                Err(error) => failure = Some(format!("Cannot write {}: {error}.", path.display())),
+            }
+        }
+        self.violation.get_or_insert((name, violation));
+        failure
+    }
+
+    pub fn is_violated(&self) -> bool {
+        self.violation.is_some() || self.saved_violations > 0
+    }
+
     /// True if further histories are of no use.
     pub fn should_stop(&self) -> bool {
         self.violation.is_some() || self.is_unusable
     }
 
     pub fn has_passed(&self) -> bool {
-        self.violation.is_none() && self.undecided == 0 && self.passed > 0 && !self.is_interrupted
+        !self.is_violated() && self.undecided == 0 && self.passed > 0 && !self.is_interrupted
     }
 
     pub fn format_counts(&self, elapsed: Duration) -> String {
@@ -108,6 +142,12 @@ impl VerifySummary {
 
     pub fn format_verdict(&self, tolerances: &ModelTolerances) -> String {
         let Some((name, violation)) = &self.violation else {
+            if self.is_violated() {
+                return format!(
+                    "Violated, in {} histories. To play one again, name its file with --dialogue.",
+                    self.saved_violations
+                );
+            }
             return match self.has_passed() {
                 true => "Passed: every answer was right.",
                 false => "Not decided: no answer was wrong, but not every history was judged.",
