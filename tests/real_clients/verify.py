@@ -78,6 +78,25 @@ def a_change_behind_the_servers_back_is_a_violation(cluster):
     check("VIOLATION" in output and "the model has: c0 h2 stat: SUCCESS size=0" in output, output)
 
 
+def wrong_answers_are_saved_and_do_not_end_a_run_that_keeps_going(cluster):
+    saved = cluster.dir / "dialogues"
+    older = set(leftovers(cluster))
+    process = start(
+        cluster, "--mode", "stepwise", "--seed", "1", "--histories", "2", "--jobs", "1", "--keep-going", saved
+    )
+    # Each history ends with a listing, which then has a name that no client has created.
+    untouched = ["0", "1"]
+    while untouched and process.poll() is None:
+        for directory in set(leftovers(cluster)) - older:
+            if (directory / untouched[0]).exists():
+                (directory / untouched.pop(0) / "intruder").touch()
+        time.sleep(0.02)
+    output = finish(process, VIOLATED)
+    check("Violated, in 2 histories" in output, output)
+    dialogues = [path.read_text() for path in saved.iterdir()]
+    check(len(dialogues) == 2 and all("VIOLATION" in text for text in dialogues), dialogues)
+
+
 def a_directory_that_is_not_empty_is_refused(cluster):
     Smbclient.of(cluster, 1).do("mkdir used", r"mkdir used\kept")
     output = finish(start(cluster, "--directory", "used"), NOT_DECIDED)
@@ -101,6 +120,7 @@ def main():
         tests = [
             saved_dialogues_pass,
             a_change_behind_the_servers_back_is_a_violation,
+            wrong_answers_are_saved_and_do_not_end_a_run_that_keeps_going,
             a_directory_that_is_not_empty_is_refused,
             random_histories_pass_on_both_kinds_of_share,
             clients_reclaim_their_opens_when_a_node_is_killed,
