@@ -65,7 +65,6 @@ pub const DETECTED_BUGS: &[(&str, &[Bug])] = &[
         "registers",
         &[
             Bug::NoGrantBarrier,
-            Bug::GrantSkipsSuspected,
             Bug::BreakSkipsSuspected,
             Bug::LaterBreaksOverlooked,
             Bug::ForeignWritesBreakNothing,
@@ -95,6 +94,7 @@ pub const DETECTED_BUGS: &[(&str, &[Bug])] = &[
             Bug::RecordedWithoutLocks,
             Bug::LockBreaksNoLease,
             Bug::ReadsIgnoreLocks,
+            Bug::GrantSkipsSuspected,
         ],
     ),
     ("breaks", &[Bug::BreakTimerRunsOn, Bug::AbsentBreakEnds]),

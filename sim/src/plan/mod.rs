@@ -209,6 +209,9 @@ impl Plan {
         if planted == Some(PlantedBug::BreakRecordedBeforeSent) {
             plan.add_delays_after_breaks();
         }
+        if planted == Some(PlantedBug::GrantSkipsSuspected) {
+            plan.lock_beside_frozen_writers();
+        }
         if planted.is_none_or(|bug| STORAGE_BUGS.contains(&bug)) {
             plan.add_storage_faults();
         }

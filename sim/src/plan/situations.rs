@@ -216,6 +216,25 @@ impl Plan {
         self.faults.push((self.fault_phase.saturating_sub(Duration::from_millis(100)), cut));
     }
 
+    /// Like [`Self::write_while_cut_off`], but clients only write one block or hold its lock.
+    pub(super) fn lock_beside_frozen_writers(&mut self) {
+        if self.fault_phase >= LONG_RUN || self.fencing == SimFencingMode::Time {
+            return;
+        }
+        self.write_while_cut_off(&mut self.stream(RandomStream::Situation));
+        self.options.roles.clear();
+        self.options.hot_files = false;
+        self.descriptors = usize::MAX;
+        let workload = &mut self.workload;
+        workload.blocks = 1;
+        workload.lease_percent = 0;
+        workload.open = 1;
+        workload.read = 0;
+        workload.close = 0;
+        workload.create = 0;
+        workload.think_time = Duration::from_millis(100);
+    }
+
     /// Some clients only read a file, and get a new lease after each break. The others write it, on average once in
     /// `write_interval`.
     fn mix_writers_and_readers(&mut self, write_interval: Duration) {
