@@ -300,6 +300,12 @@ impl ModelStep<'_> {
         self.opens.insert(orphan, open);
     }
 
+    /// [MS-SMB2] 3.3.5.9.12 demands that a break is sent again only for a persistent open.
+    fn omits_repeated_break(&mut self, handle: HistoryHandleId) -> bool {
+        let open = &self.opens[&handle];
+        open.outlasts_break && open.durability != ModelDurability::Persistent && self.either_way()
+    }
+
     fn reattach(&mut self, handle: HistoryHandleId) -> StepResult<ModelResponse> {
         let Open { stream, lease, .. } = self.opens[&handle];
         self.flush(handle);
@@ -325,8 +331,7 @@ impl ModelStep<'_> {
             && (delivery == BreakDelivery::Uncertain
                 || delivery == BreakDelivery::Sent
                     && self.deviates(Deviation::BreakRepeatedAtReclaim))
-            // [MS-SMB2] 3.3.5.9.12 demands the repetition only for a persistent open.
-            && !(self.opens[&handle].outlasts_break && self.opens[&handle].durability != ModelDurability::Persistent && self.either_way())
+            && !self.omits_repeated_break(handle)
         {
             self.send(lease.client, ServerMessage::BreakNotification(notification));
             self.lease_mut(notification.lease).notification =
