@@ -61,6 +61,9 @@ pub(crate) const EXAMPLE_CONFIG: &str = r#"A configuration file:
                                    # same mount, with their time (UTC). Clients
                                    # see them as previous versions. The first
                                    # directory is hidden; keep nothing else in it
+  snapshot_command = ["/usr/local/sbin/snapshot"]
+                                   # optional: creates and deletes snapshots on
+                                   # storage other than CephFS and btrfs
 
   [volume.fence]                   # optional: used for this volume instead of
   command = ["/usr/local/sbin/cut-off-nfs"]      # [fence]; same settings

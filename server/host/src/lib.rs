@@ -15,4 +15,8 @@ pub mod fence;
 pub mod mounts;
 #[cfg(not(madsim))]
 pub mod process;
+#[cfg(not(madsim))]
+mod program;
 pub mod random;
+#[cfg(not(madsim))]
+pub mod snapshot_command;

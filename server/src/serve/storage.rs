@@ -21,6 +21,7 @@ use holdfast_cluster::signal::OnceSignal;
 use holdfast_host::config::NodeConfig;
 use holdfast_host::data_directory::{VolumeRecognition, VolumeRecords};
 use holdfast_host::random::HostRandom;
+use holdfast_host::snapshot_command::SnapshotCommand;
 use holdfast_proto::types::{Guid, Incarnation, VolumeId};
 use holdfast_vfs::local::{LocalVolume, VolumeIdFile};
 use holdfast_vfs::{IoIssuer, ProbeDepth, Vfs, VfsError};
@@ -424,7 +425,11 @@ impl VolumeManager {
         let snapshots = self.config.snapshots.get(&id).cloned();
         let path = path.to_owned();
         run_blocking(move || {
-            let volume = LocalVolume::with_snapshots(&path, id, snapshots)?;
+            let pattern = snapshots.as_ref().map(|settings| settings.pattern.clone());
+            let mut volume = LocalVolume::with_snapshots(&path, id, pattern)?;
+            if let Some(command) = snapshots.and_then(|settings| settings.command) {
+                volume.set_snapshot_program(Arc::new(SnapshotCommand { command, volume: path }));
+            }
             records.record_root()?;
             anyhow::Ok(volume)
         })

@@ -52,6 +52,7 @@ mod quota;
 mod reparse;
 mod search;
 mod snapshot_pattern;
+mod snapshot_provider;
 mod zeros;
 
 use std::fmt;
@@ -80,6 +81,7 @@ pub use quota::{DirectoryQuota, QuotaError};
 pub use reparse::symlink_reparse_point;
 pub use search::name_matches;
 pub use snapshot_pattern::{SnapshotPattern, SnapshotPatternError};
+pub use snapshot_provider::{SnapshotAccess, SnapshotError, SnapshotProgram, SnapshotProvider};
 
 /// A name that was added to a directory or removed from it.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -513,6 +515,11 @@ pub trait Vfs: Send + Sync + fmt::Debug {
     /// Takes the lock that excludes other nodes while a node changes a file or directory in several steps. Only storage
     /// tests call this. Fails with [`VfsError::Locked`] if another process holds the lock.
     async fn lock(&self, issuer: IoIssuer, object: &DirRef) -> VfsResult<StorageLock>;
+
+    /// What creates and deletes snapshots of the volume. Must not block.
+    fn snapshot_provider(&self) -> Result<Arc<dyn SnapshotProvider>, SnapshotError> {
+        Err(SnapshotError::Unsupported)
+    }
 
     /// Creation times of the snapshots of the volume, the newest first.
     async fn snapshots(&self, _issuer: IoIssuer) -> VfsResult<Vec<FileTime>> {

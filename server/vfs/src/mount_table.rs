@@ -42,6 +42,12 @@ pub fn mount_of(mountinfo: &str, path: &Path) -> Option<MountInfo> {
         .max_by_key(|mount| mount.mount_point.as_os_str().len())
 }
 
+/// The mount points beneath `root`, relative to it.
+pub(crate) fn mount_points_beneath(mountinfo: &str, root: &Path) -> Vec<PathBuf> {
+    let mounts = mountinfo.lines().filter_map(parse).filter(|mount| mount.mount_point != root);
+    mounts.filter_map(|mount| Some(mount.mount_point.strip_prefix(root).ok()?.to_owned())).collect()
+}
+
 fn parse(line: &str) -> Option<MountInfo> {
     let (mount, filesystem) = line.split_once(" - ")?;
     let fields: Vec<&str> = mount.split(' ').collect();

@@ -103,6 +103,22 @@ impl SnapshotPattern {
 
     /// Path of the volume's root in the snapshot of this time. `None` if no name of a snapshot has the time.
     pub fn root_at(&self, time: FileTime) -> Option<VolumePath> {
+        let snapshot = self.directory.join(&self.name_at(time)?);
+        Some(self.root_in_snapshot.components().fold(snapshot, |path, name| path.join(name)))
+    }
+
+    /// True if every second has a name.
+    pub fn has_seconds(&self) -> bool {
+        "HMS".chars().all(|field| self.name_format.contains(&PatternPart::Field(field)))
+    }
+
+    /// True if a snapshot is a copy of the volume's root, and not of a directory above it.
+    pub(crate) fn ends_with_time(&self) -> bool {
+        self.root_in_snapshot.is_root()
+    }
+
+    /// The inverse of [`SnapshotPattern::time_of`].
+    pub(crate) fn name_at(&self, time: FileTime) -> Option<String> {
         let mut fields = DateTime::of(time);
         let mut name = String::new();
         for part in &self.name_format {
@@ -117,9 +133,7 @@ impl SnapshotPattern {
         }
         // Fields of the time that the name does not contain must be zero.
         let parsed = self.time_of(&name)?;
-        (DateTime::of(parsed) == DateTime::of(time)).then_some(())?;
-        let root = self.directory.join(&name);
-        Some(self.root_in_snapshot.components().fold(root, |path, name| path.join(name)))
+        (DateTime::of(parsed) == DateTime::of(time)).then_some(name)
     }
 }
 

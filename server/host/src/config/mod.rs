@@ -16,6 +16,7 @@ mod fence;
 mod metrics;
 mod problem;
 mod reader;
+mod snapshots;
 mod suggestion;
 #[cfg(test)]
 mod tests;
@@ -33,11 +34,11 @@ pub use fence::{
 };
 use holdfast_input::{InputError, SizeLimit};
 use holdfast_proto::types::{NodeId, VolumeId};
-use holdfast_vfs::SnapshotPattern;
 pub use metrics::MetricsSettings;
 use problem::invalid_setting;
 pub use problem::{ConfigError, ConfigProblem, InvalidSetting};
 use reader::{ConfigDocument, ConfigSection};
+pub use snapshots::SnapshotSettings;
 pub use suggestion::closest_match;
 pub use timers::{NodeTimers, StorageTimers};
 pub use witness::WitnessSettings;
@@ -71,8 +72,8 @@ pub struct NodeConfig {
     pub delegation: bool,
     /// Paths of the volumes of the shared storage on this host.
     pub volumes: BTreeMap<VolumeId, PathBuf>,
-    /// Paths of the snapshots of those volumes that have any.
-    pub snapshots: BTreeMap<VolumeId, SnapshotPattern>,
+    /// The settings of those volumes that name their snapshots.
+    pub snapshots: BTreeMap<VolumeId, SnapshotSettings>,
     /// How fast the node detects failures.
     pub timers: NodeTimers,
     /// How other nodes are fenced.
@@ -165,9 +166,7 @@ impl NodeConfig {
                 id.0,
                 quoted(&path.to_string_lossy())
             );
-            if let Some(pattern) = self.snapshots.get(id) {
-                text += &format!("snapshots = {}\n", quoted(pattern.as_str()));
-            }
+            text += &self.snapshots.get(id).map(SnapshotSettings::to_toml).unwrap_or_default();
             text += &self.fence.volume_to_toml(*id);
         }
         let mut rest = self.timers.to_toml() + &self.fence.to_toml();
@@ -366,7 +365,7 @@ fn read_volumes(
     base: &Path,
     is_arbiter: bool,
     fence: &mut Option<FenceSettings>,
-    snapshots: &mut BTreeMap<VolumeId, SnapshotPattern>,
+    snapshots: &mut BTreeMap<VolumeId, SnapshotSettings>,
 ) -> Option<BTreeMap<VolumeId, PathBuf>> {
     let mut volumes = BTreeMap::new();
     let entries = root.sections("volume");
@@ -392,12 +391,7 @@ fn read_volumes(
         {
             entry.reject("id", &format!("volume {} is listed twice; each has its own id", id.0));
         }
-        let pattern = |text: String| {
-            SnapshotPattern::parse(&text)
-                .map_err(|reason| invalid_setting!("{reason}: \".snapshots/%Y-%m-%dT%H%M%SZ\""))
-        };
-        let pattern = entry.optional("snapshots", |value| pattern(value.text()?));
-        snapshots.extend(id.zip(pattern));
+        snapshots.extend(id.zip(SnapshotSettings::read(entry)));
         let fence_section = entry.section("fence");
         if !entry.is_absent("fence") {
             // The section is checked even if it cannot be stored, so that all problems are reported at once.

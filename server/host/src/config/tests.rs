@@ -82,7 +82,7 @@ fn a_volume_may_have_snapshots() {
     };
     let good = with(".snapshots/%Y-%m-%dT%H%M%SZ");
     let config = NodeConfig::parse(Path::new("/etc/holdfast/node.toml"), &good).unwrap();
-    assert_eq!(config.snapshots[&VolumeId(1)].hidden_directory(), ".snapshots");
+    assert_eq!(config.snapshots[&VolumeId(1)].pattern.hidden_directory(), ".snapshots");
     let again = NodeConfig::parse(Path::new("/elsewhere/x.toml"), &config.to_toml()).unwrap();
     assert_eq!(again, config);
     assert_refused(&with(".snapshots/daily"), "23: volume.snapshots: exactly one directory");

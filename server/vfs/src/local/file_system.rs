@@ -190,12 +190,16 @@ impl VolumeState {
 
     /// Checks the mount of the volume's root against the requirements of its profile.
     pub(super) fn inspect_mount(&self) -> VfsResult<MountReport> {
+        Ok(self.profile.inspect(self.query_mount_table(mount_of)?.as_ref()))
+    }
+
+    /// Calls `query` with the mount table and the path of the volume's root.
+    pub(super) fn query_mount_table<T>(&self, query: fn(&str, &Path) -> T) -> VfsResult<T> {
         const OPERATION: &str = "read the mount table";
         let root = rustix::fs::readlink(FsObject::Open(self.root()).proc_path(), Vec::new());
         let root = root.map_err(os_error(OPERATION))?;
         let table = read_mount_table().map_err(os_error(OPERATION))?;
-        let mount = mount_of(&table, Path::new(&*root.to_string_lossy()));
-        Ok(self.profile.inspect(mount.as_ref()))
+        Ok(query(&table, Path::new(&*root.to_string_lossy())))
     }
 
     /// True if the stat data of an open file is in memory. On a file system that is mounted below

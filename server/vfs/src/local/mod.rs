@@ -9,6 +9,7 @@
 mod allocation_size;
 mod append;
 mod attribute_cache;
+mod btrfs_ioctl;
 mod capability_wait;
 mod closing;
 mod copying;
@@ -65,9 +66,9 @@ use holdfast_proto::types::{FileKey, FileTime, VolumeId};
 use super::{
     CreateParams, CreatedFile, DirEntry, DirRef, EntryRef, FileKind, FileRef, FileStat, HostChange,
     IntentMarker, IoIssuer, LinkTarget, LockHolderSource, MarkedObject, MountReport, NameChange,
-    OpenAccess, RemoveResult, RenameMode, RenameResult, ResolvedPath, SnapshotPattern,
-    StagedObject, StorageLock, Vfs, VfsError, VfsFile, VfsResult, VolumePath, VolumeStatistics,
-    WatchScope,
+    OpenAccess, RemoveResult, RenameMode, RenameResult, ResolvedPath, SnapshotError,
+    SnapshotPattern, SnapshotProgram, SnapshotProvider, StagedObject, StorageLock, Vfs, VfsError,
+    VfsFile, VfsResult, VolumePath, VolumeStatistics, WatchScope,
 };
 use crate::unix_rights::StrictPermissions;
 use crate::{DirectoryQuota, QuotaError};
@@ -78,7 +79,7 @@ use names::OwnedEntryRef;
 pub use open_error::VolumeOpenError;
 use open_fd::FdAccess;
 pub use pool::BLOCKING_THREADS_MAX;
-use snapshots::VolumeSnapshots;
+use snapshots::{SnapshotMethod, VolumeSnapshots};
 use sync_group::{SyncGroup, sync_failed};
 pub use thread_role::mark_connection_thread;
 use volume::{StatFields, VolumeState, VolumeView};
@@ -91,6 +92,7 @@ pub struct LocalVolume {
     state: Arc<VolumeState>,
     /// `None` if the volume has no snapshot pattern.
     snapshots: Option<Arc<VolumeSnapshots>>,
+    snapshot_method: Result<SnapshotMethod, SnapshotError>,
     strict: Option<StrictPermissions>,
 }
 
@@ -107,14 +109,17 @@ impl LocalVolume {
     }
 
     /// Opens `root` like [`LocalVolume::open`], with the snapshots to which `pattern` leads. They
-    /// must be on the same mount.
+    /// must be on the same mount. CephFS and btrfs have a default pattern.
     pub fn with_snapshots(
         root: &Path,
         id: VolumeId,
         pattern: Option<SnapshotPattern>,
     ) -> Result<LocalVolume, VolumeOpenError> {
+        let mut volume = VolumeState::open(root, id, VolumeView::Current { snapshots: None })?;
+        let snapshot_method = SnapshotMethod::detect(&volume);
+        let pattern = pattern.or_else(|| snapshot_method.as_ref().ok()?.default_pattern());
         let hidden = pattern.as_ref().map(|pattern| pattern.hidden_directory().to_owned());
-        let volume = VolumeState::open(root, id, VolumeView::Current { snapshots: hidden })?;
+        volume.view = VolumeView::Current { snapshots: hidden };
         volume.remove_leftovers();
         let mount = mount_monitor::MountMonitor::new(volume.root(), volume.has_metadata_in_memory)
             .map_err(|error| VolumeOpenError::Root {
@@ -126,7 +131,23 @@ impl LocalVolume {
             Some(pattern) => Some(Arc::new(VolumeSnapshots::open(root, id, pattern)?)),
             None => None,
         };
-        Ok(LocalVolume { state: Arc::new(volume), snapshots, strict: None })
+        Ok(LocalVolume { state: Arc::new(volume), snapshots, snapshot_method, strict: None })
+    }
+
+    /// Has `program` make the snapshots, whatever the file system can do.
+    pub fn set_snapshot_program(&mut self, program: Arc<dyn SnapshotProgram>) {
+        self.snapshot_method = Ok(SnapshotMethod::Program(program));
+    }
+
+    /// The current files, and those in snapshots.
+    fn views(&self) -> impl Iterator<Item = &Arc<VolumeState>> {
+        std::iter::once(&self.state).chain(self.snapshots.as_deref().map(VolumeSnapshots::volume))
+    }
+
+    /// The view that contains both paths. No file moves into a snapshot, or out of one.
+    fn common_view(&self, from: &VolumePath, to: &VolumePath) -> VfsResult<&Arc<VolumeState>> {
+        let view = self.volume_of(from);
+        Arc::ptr_eq(view, self.volume_of(to)).then_some(view).ok_or(VfsError::LeavesVolume)
     }
 
     /// Runs `work` on the blocking pool.
@@ -136,17 +157,6 @@ impl LocalVolume {
         F: FnOnce(&Arc<VolumeState>) -> VfsResult<T> + Send + 'static,
     {
         run_on(&self.state, work).await
-    }
-
-    /// Runs `work`, which may begin by taking the lock of a file, on the blocking pool. Changes to
-    /// the names of streams take such a lock.
-    async fn run_locking<T, F>(&self, work: F) -> VfsResult<T>
-    where
-        T: Send + 'static,
-        F: Fn(&Arc<VolumeState>) -> VfsResult<T> + Send + Sync + 'static,
-    {
-        let volume = Arc::clone(&self.state);
-        self.state.pool.run_locking(move || work(&volume)).await
     }
 
     /// Runs `work`, which only reads the object at `path`: on this thread if all of it is in memory, else on the
@@ -235,6 +245,17 @@ where
     volume.pool.run(move || work(&job_volume)).await
 }
 
+/// Runs `work`, which may begin by taking the lock of a file, on the blocking pool. Changes to
+/// the names of streams take such a lock.
+async fn run_locking_on<T, F>(view: &Arc<VolumeState>, work: F) -> VfsResult<T>
+where
+    T: Send + 'static,
+    F: Fn(&Arc<VolumeState>) -> VfsResult<T> + Send + Sync + 'static,
+{
+    let volume = Arc::clone(view);
+    view.pool.run_locking(move || work(&volume)).await
+}
+
 #[async_trait]
 impl Vfs for LocalVolume {
     fn volume(&self) -> VolumeId {
@@ -270,7 +291,7 @@ impl Vfs for LocalVolume {
 
     async fn share_root(&self, _issuer: IoIssuer, share_path: &VolumePath) -> VfsResult<DirRef> {
         let path = share_path.clone();
-        self.run(move |volume| volume.share_root(&path)).await
+        run_on(self.volume_of(share_path), move |volume| volume.share_root(&path)).await
     }
 
     async fn resolve(
@@ -317,11 +338,11 @@ impl Vfs for LocalVolume {
     }
 
     fn notify_name_change(&self, change: &NameChange) {
-        self.state.name_cache.apply_change(change);
+        self.views().for_each(|view| view.name_cache.apply_change(change));
     }
 
     fn invalidate_names(&self, dirs: Option<&[FileKey]>) {
-        self.state.name_cache.invalidate(dirs);
+        self.views().for_each(|view| view.name_cache.invalidate(dirs));
     }
 
     fn set_lock_holder_source(&self, source: Arc<dyn LockHolderSource>) {
@@ -383,7 +404,7 @@ impl Vfs for LocalVolume {
         let dir = dir.clone();
         let name = name.to_owned();
         let params = params.clone();
-        self.run(move |volume| {
+        run_on(self.volume_of(&dir.path), move |volume| {
             volume.within(&dir, || volume.create_exclusive(issuer.node, &dir, &name, &params))
         })
         .await
@@ -399,7 +420,7 @@ impl Vfs for LocalVolume {
         let dir = dir.clone();
         let name = name.to_owned();
         let params = params.clone();
-        self.run(move |volume| {
+        run_on(self.volume_of(&dir.path), move |volume| {
             let (key, fd) =
                 volume.within(&dir, || volume.create_new(issuer.node, &dir, &name, &params))?;
             if let Some(fd) = &fd {
@@ -422,7 +443,7 @@ impl Vfs for LocalVolume {
     ) -> VfsResult<FileKey> {
         let file = file.clone();
         let name = name.to_owned();
-        self.run_locking(move |volume| {
+        run_locking_on(self.volume_of(&file.path), move |volume| {
             volume.within(&file, || volume.create_stream(&file, &name, marker))
         })
         .await
@@ -448,7 +469,7 @@ impl Vfs for LocalVolume {
         let staged = staged.clone();
         let dir = dir.clone();
         let name = name.to_owned();
-        self.run(move |volume| {
+        run_on(self.common_view(&VolumePath::root(), &dir.path)?, move |volume| {
             volume.within(&dir, || volume.publish_staged(issuer.node, &staged, &dir, &name))
         })
         .await
@@ -462,7 +483,7 @@ impl Vfs for LocalVolume {
     ) -> VfsResult<Option<MarkedObject>> {
         let dir = dir.clone();
         let name = name.to_owned();
-        self.run(move |volume| volume.find_marker(&dir, &name)).await
+        run_on(self.volume_of(&dir.path), move |volume| volume.find_marker(&dir, &name)).await
     }
 
     async fn find_marker_by_key(
@@ -471,7 +492,8 @@ impl Vfs for LocalVolume {
         location: &FileRef,
     ) -> VfsResult<Option<IntentMarker>> {
         let location = location.clone();
-        self.run(move |volume| volume.find_marker_by_key(&location)).await
+        run_on(self.volume_of(&location.path), move |volume| volume.find_marker_by_key(&location))
+            .await
     }
 
     async fn clear_marker(
@@ -481,7 +503,8 @@ impl Vfs for LocalVolume {
         marker: IntentMarker,
     ) -> VfsResult<()> {
         let location = location.clone();
-        self.run(move |volume| volume.clear_marker(&location, marker)).await
+        run_on(self.volume_of(&location.path), move |volume| volume.clear_marker(&location, marker))
+            .await
     }
 
     async fn discard_staged(&self, issuer: IoIssuer, marker: IntentMarker) -> VfsResult<()> {
@@ -507,7 +530,7 @@ impl Vfs for LocalVolume {
         let from = OwnedEntryRef::from(from);
         let dir = dir.clone();
         let name = name.to_owned();
-        self.run_locking(move |volume| {
+        run_locking_on(self.common_view(&from.dir.path, &dir.path)?, move |volume| {
             volume.within(&dir, || volume.rename(&from, &dir, &name, mode))
         })
         .await
@@ -524,7 +547,10 @@ impl Vfs for LocalVolume {
         let from = OwnedEntryRef::from(entry);
         let dir = dir.clone();
         let name = name.to_owned();
-        self.run(move |volume| volume.within(&dir, || volume.link(&from, &dir, &name, mode))).await
+        run_on(self.common_view(&from.dir.path, &dir.path)?, move |volume| {
+            volume.within(&dir, || volume.link(&from, &dir, &name, mode))
+        })
+        .await
     }
 
     async fn orphan_directory(&self, _issuer: IoIssuer) -> VfsResult<DirRef> {
@@ -533,7 +559,7 @@ impl Vfs for LocalVolume {
 
     async fn remove(&self, _issuer: IoIssuer, entry: EntryRef<'_>) -> VfsResult<RemoveResult> {
         let entry = OwnedEntryRef::from(entry);
-        self.run_locking(move |volume| volume.remove(&entry)).await
+        run_locking_on(self.volume_of(&entry.dir.path), move |volume| volume.remove(&entry)).await
     }
 
     async fn check_removable(&self, _issuer: IoIssuer, entry: EntryRef<'_>) -> VfsResult<()> {
@@ -555,12 +581,13 @@ impl Vfs for LocalVolume {
                 .map_err(os_error("open"))?;
             rustix::fs::fsync(&fd).map_err(sync_failed)
         };
-        group.sync(&self.state.dir_sync_failure, || self.state.pool.sync(sync)).await
+        let view = self.volume_of(&dir.path);
+        group.sync(&view.dir_sync_failure, || view.pool.sync(sync)).await
     }
 
     async fn lock(&self, _issuer: IoIssuer, object: &DirRef) -> VfsResult<StorageLock> {
         let object = object.clone();
-        self.run(move |volume| volume.lock_object(&object)).await
+        run_on(self.volume_of(&object.path), move |volume| volume.lock_object(&object)).await
     }
 
     async fn inspect_mount(&self, _issuer: IoIssuer) -> VfsResult<MountReport> {
@@ -569,6 +596,13 @@ impl Vfs for LocalVolume {
 
     async fn doctor_directory(&self, _issuer: IoIssuer) -> VfsResult<DirRef> {
         self.run(|volume| volume.doctor_directory()).await
+    }
+
+    fn snapshot_provider(&self) -> Result<Arc<dyn SnapshotProvider>, SnapshotError> {
+        snapshots::provider_for(
+            self.snapshot_method.clone()?,
+            self.snapshots.clone().ok_or(SnapshotError::Unsupported)?,
+        )
     }
 
     async fn snapshots(&self, _issuer: IoIssuer) -> VfsResult<Vec<FileTime>> {

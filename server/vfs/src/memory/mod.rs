@@ -31,7 +31,8 @@ use parking_lot::Mutex;
 use super::{
     CreateParams, DirEntry, DirRef, EntryRef, FileRef, FileStat, IntentMarker, IoIssuer,
     MarkedObject, OpenAccess, ProbeDepth, RemoveResult, RenameMode, RenameResult, ResolvedPath,
-    StagedObject, StorageLock, Vfs, VfsError, VfsFile, VfsResult, VolumePath, VolumeStatistics,
+    SnapshotError, SnapshotProvider, StagedObject, StorageLock, Vfs, VfsError, VfsFile, VfsResult,
+    VolumePath, VolumeStatistics,
 };
 pub use environment::{
     ApplyFn, DropReason, ImmediateEnvironment, StorageEnvironment, StorageObserver,
@@ -54,6 +55,7 @@ pub struct MemoryVolume {
     store: Arc<SharedStorage>,
     /// Objects that are locked.
     locked: Arc<Mutex<BTreeSet<FileKey>>>,
+    snapshot_provider: Option<Arc<dyn SnapshotProvider>>,
 }
 
 /// The lock of an object, which is released when this value is dropped.
@@ -81,7 +83,12 @@ impl MemoryVolume {
         environment: Arc<dyn StorageEnvironment>,
     ) -> MemoryVolume {
         let store = Arc::new(SharedStorage::new(id, capacity, environment));
-        MemoryVolume { id, store, locked: Arc::default() }
+        MemoryVolume { id, store, locked: Arc::default(), snapshot_provider: None }
+    }
+
+    /// The volume makes no snapshots itself: a simulation brings its own provider.
+    pub fn with_snapshot_provider(self, provider: Arc<dyn SnapshotProvider>) -> MemoryVolume {
+        MemoryVolume { snapshot_provider: Some(provider), ..self }
     }
 
     /// Control over the storage from outside, for the simulator.
@@ -107,6 +114,10 @@ impl MemoryVolume {
 impl Vfs for MemoryVolume {
     fn volume(&self) -> VolumeId {
         self.id
+    }
+
+    fn snapshot_provider(&self) -> Result<Arc<dyn SnapshotProvider>, SnapshotError> {
+        self.snapshot_provider.clone().ok_or(SnapshotError::Unsupported)
     }
 
     async fn share_root(&self, issuer: IoIssuer, share_path: &VolumePath) -> VfsResult<DirRef> {

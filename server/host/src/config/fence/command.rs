@@ -10,7 +10,7 @@ use crate::config::problem::{InvalidSetting, invalid_setting};
 use crate::config::quoted;
 use crate::config::reader::ConfigSection;
 
-/// An external program that fences a node, or undoes a fence.
+/// An external program that fences a node, undoes a fence, or makes snapshots.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct FenceCommand {
     /// Absolute path. The program is run without a shell.
@@ -65,7 +65,7 @@ impl FenceCommand {
     }
 
     /// Reads the command in the setting `key`.
-    pub(super) fn read(
+    pub(in crate::config) fn read(
         section: &ConfigSection<'_>,
         key: &'static str,
         timeout: Duration,
@@ -75,7 +75,7 @@ impl FenceCommand {
     }
 
     /// The line of the setting `key`.
-    pub(super) fn to_toml(&self, key: &str) -> String {
+    pub(in crate::config) fn to_toml(&self, key: &str) -> String {
         let mut argv = vec![quoted(&self.program.to_string_lossy())];
         argv.extend(self.arguments.iter().map(|argument| quoted(argument)));
         format!("{key} = [{}]\n", argv.join(", "))

@@ -13,8 +13,8 @@ use zeroize::Zeroizing;
 
 use super::metadata::AgentMetadata;
 use crate::config::{AgentParameters, FenceCommand};
-use crate::fence::command::run::{Termination, run_with_input};
 use crate::fence::error::{FenceMethodError, method_error};
+use crate::program::{Termination, run_with_input};
 
 /// The most output of an agent that is read, in bytes. Metadata have about 10 KiB.
 const OUTPUT_MAX: usize = 256 << 10;

@@ -7,7 +7,6 @@
 //! Several nodes may run the program for the same incarnation, concurrently and repeatedly, so it must be idempotent.
 //! This process runs it at most once at a time for an incarnation, and never again after a proof.
 
-pub(super) mod run;
 #[cfg(test)]
 mod tests;
 mod unfence;
@@ -27,7 +26,7 @@ use super::error::FenceMethodError;
 use super::history::{FenceCommandRun, FenceEvidence, FenceRecord};
 use super::method::{FenceContext, MethodFencer};
 use crate::config::FenceCommand;
-use run::{Termination, run};
+use crate::program::{Termination, run};
 pub use unfence::unfence;
 
 /// Fences nodes by running the configured command.

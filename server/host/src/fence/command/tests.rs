@@ -8,12 +8,12 @@ use holdfast_cluster::ports::Fencer;
 use holdfast_proto::types::{Incarnation, NodeId, VolumeId};
 use tempfile::TempDir;
 
-use super::run::OUTPUT_MAX;
 use super::*;
 use crate::config::{FenceMethod, FencePolicy, FenceSettings, VolumeFence};
 use crate::fence::{
     FenceFailure, FenceHistory, NodeFencer, boot_id, machine_id, process_start_time,
 };
+use crate::program::OUTPUT_MAX;
 
 const INCARNATION: NodeIncarnation = NodeIncarnation { node: NodeId(2), number: Incarnation(7) };
 const SECOND: Duration = Duration::from_secs(1);

@@ -2,9 +2,9 @@
 
 use holdfast_proto::types::VolumeId;
 
-use super::run::{Termination, run};
 use crate::config::{FenceCommand, NodeConfig};
 use crate::fence::error::{FenceMethodError, method_error};
+use crate::program::{Termination, run};
 
 /// Runs the command for the node of `config`, on its own host.
 ///

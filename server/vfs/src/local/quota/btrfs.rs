@@ -3,15 +3,13 @@
 use std::os::fd::OwnedFd;
 
 use rustix::io::Errno;
-use rustix::ioctl::{Opcode, Updater, opcode};
+use rustix::ioctl::{Opcode, opcode};
 
 use super::storage_error;
+use crate::local::btrfs_ioctl::{IOCTL_GROUP, SUBVOLUME_INODE, ioctl};
 use crate::{DirectoryQuota, QuotaError};
 
 const SUPER_MAGIC: u32 = 0x9123_683e;
-const IOCTL_GROUP: u8 = 0x94;
-/// The inode number of the root of every subvolume.
-const SUBVOLUME_INODE: u64 = 256;
 /// BTRFS_QGROUP_LIMIT_MAX_RFER.
 const LIMIT_REFERENCED: u64 = 1;
 
@@ -21,9 +19,6 @@ const INO_LOOKUP: Opcode = opcode::read_write::<[u64; 512]>(IOCTL_GROUP, 18);
 const FS_INFO: Opcode = opcode::read::<[u64; 128]>(IOCTL_GROUP, 31);
 /// Words: quota group (0 for that of the subvolume), flags, and four limits.
 const QGROUP_LIMIT: Opcode = opcode::read::<[u64; 6]>(IOCTL_GROUP, 43);
-
-/// The argument of any of these calls.
-type IoctlWords = [u64; 512];
 
 pub(super) fn contains(directory: &OwnedFd) -> Result<bool, QuotaError> {
     Ok(rustix::fs::fstatfs(directory).map_err(storage_error)?.f_type as u32 == SUPER_MAGIC)
@@ -65,13 +60,4 @@ fn require_subvolume(directory: &OwnedFd) -> Result<(), QuotaError> {
         SUBVOLUME_INODE => Ok(()),
         _ => Err(QuotaError::NoSubvolume),
     }
-}
-
-#[expect(unsafe_code, reason = "rustix has no wrappers for the calls of btrfs")]
-fn ioctl<const OPCODE: Opcode>(directory: &OwnedFd, input: &[u64]) -> Result<IoctlWords, Errno> {
-    let mut words: IoctlWords = [0; _];
-    words[..input.len()].copy_from_slice(input);
-    // SAFETY: the directory is on btrfs. The argument of each opcode of this module fits into `words`, and has no pointers.
-    unsafe { rustix::ioctl::ioctl(directory, Updater::<OPCODE, _>::new(&mut words)) }?;
-    Ok(words)
 }

@@ -95,6 +95,10 @@ impl VolumeState {
         source: &ContentSource<'_>,
     ) -> VfsResult<OwnedFd> {
         const OPERATION: &str = "store an external stream";
+        // The directory of streams at the root belongs to the current files.
+        if self.snapshot_depth > 0 {
+            return Err(VfsError::NoSpace);
+        }
         let directory = stream_directory_path(pointer.owner);
         self.ensure_directory(STREAMS_DIRECTORY).map_err(os_error(OPERATION))?;
         self.ensure_directory(&directory).map_err(os_error(OPERATION))?;
@@ -138,6 +142,10 @@ impl VolumeState {
 
     /// Removes the file of a stream. Succeeds if there is none.
     pub(super) fn remove_external(&self, pointer: &StreamPointer) -> VfsResult<()> {
+        // A pointer in a snapshot also names the stream of the current file. The snapshot's copy goes with the snapshot.
+        if self.snapshot_depth > 0 {
+            return Ok(());
+        }
         match rustix::fs::unlinkat(self.root(), stream_file_path(pointer), AtFlags::empty()) {
             Ok(()) | Err(Errno::NOENT) => Ok(()),
             Err(errno) => Err(os_error("remove an external stream")(errno)),

@@ -20,7 +20,7 @@ use crate::config::FenceCommand;
 use crate::process::{ProcessHandle, Signal};
 
 /// The most output of a program that is kept, in bytes. The rest is read and dropped.
-pub(super) const OUTPUT_MAX: usize = 4096;
+pub(crate) const OUTPUT_MAX: usize = 4096;
 /// Value of PATH for the program. No other variable of this process's environment is passed on.
 const SEARCH_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 /// How long the remaining output is read after the program has terminated.
@@ -28,7 +28,7 @@ const OUTPUT_DRAIN_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// How a program ended.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(in crate::fence) enum Termination {
+pub(crate) enum Termination {
     Exited(i32),
     /// Ended by a signal that Holdfast did not send.
     Killed(i32),
@@ -53,7 +53,7 @@ impl fmt::Display for Termination {
 
 /// Output of a program, from standard output and standard error together.
 #[derive(Debug)]
-pub(in crate::fence) struct CapturedOutput {
+pub(crate) struct CapturedOutput {
     /// The most bytes that are kept.
     limit: usize,
     bytes: Vec<u8>,
@@ -62,7 +62,7 @@ pub(in crate::fence) struct CapturedOutput {
 
 impl CapturedOutput {
     /// The whole output. `None` if some of it was dropped.
-    pub(in crate::fence) fn complete_text(&self) -> Option<String> {
+    pub(crate) fn complete_text(&self) -> Option<String> {
         (self.dropped_bytes == 0).then(|| String::from_utf8_lossy(&self.bytes).into_owned())
     }
 
@@ -85,7 +85,7 @@ impl fmt::Display for CapturedOutput {
 }
 
 /// Runs the command. If the caller stops waiting, the program is killed.
-pub(super) async fn run(
+pub(crate) async fn run(
     command: &FenceCommand,
     environment: &[(&str, String)],
 ) -> (Termination, CapturedOutput) {
@@ -93,7 +93,7 @@ pub(super) async fn run(
 }
 
 /// Like [`run`], with `input` on standard input in place of environment variables.
-pub(in crate::fence) async fn run_with_input(
+pub(crate) async fn run_with_input(
     command: &FenceCommand,
     input: &[u8],
     output_limit: usize,
@@ -135,7 +135,7 @@ async fn wait_for_termination(
     if drained.is_err() {
         tracing::debug!(
             program = %command.program.display(),
-            "the fence command has ended, but another process keeps its output open"
+            "the program has ended, but another process keeps its output open"
         );
     }
     (termination, output)
@@ -199,13 +199,13 @@ impl Drop for ProcessGroup {
     fn drop(&mut self) {
         let Some(mut child) = self.child.take() else { return };
         if let Err(error) = self.process.kill() {
-            tracing::warn!(pid = child.id(), %error, "cannot kill a fence command");
+            tracing::warn!(pid = child.id(), %error, "cannot kill a program");
         }
         kill_group(&child);
         // A process that hangs in the kernel must not block this thread.
         let reap = move || drop(child.wait());
         if let Err(error) = std::thread::Builder::new().name("fence-reap".to_owned()).spawn(reap) {
-            tracing::warn!(%error, "cannot wait for the end of a killed fence command");
+            tracing::warn!(%error, "cannot wait for the end of a killed program");
         }
     }
 }
@@ -236,7 +236,7 @@ async fn read_to_end(output_pipe: &mut Receiver, output: &mut CapturedOutput) {
             Ok(0) => return,
             Ok(length) => output.append(&chunk[..length]),
             Err(error) => {
-                tracing::debug!(%error, "cannot read the output of a fence command");
+                tracing::debug!(%error, "cannot read the output of a program");
                 return;
             }
         }

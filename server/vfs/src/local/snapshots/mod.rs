@@ -2,7 +2,10 @@
 //!
 //! They are accessed through a view of their own, which gives files other keys. A file in a
 //! snapshot has inode and birth time of its original, and must not share leases and locks with it.
-//! Nothing is ever changed through this view.
+//! Only writable shadow copies are changed through this view.
+
+mod btrfs;
+mod provider;
 
 use std::collections::BTreeSet;
 use std::os::fd::AsFd;
@@ -18,6 +21,7 @@ use super::open_error::VolumeOpenError;
 use super::volume::{VolumeState, VolumeView};
 use super::walk::for_each_name;
 use crate::{DirRef, SnapshotPattern, VfsError, VfsResult, VolumePath};
+pub(super) use provider::{SnapshotMethod, provider_for};
 
 /// The snapshots of one volume.
 #[derive(Debug)]
