@@ -27,6 +27,7 @@ mod members;
 mod mount_helper;
 mod node;
 mod packaging;
+mod privilege;
 mod progress_poller;
 mod recover;
 #[cfg(test)]
@@ -36,6 +37,7 @@ mod session;
 mod settings;
 mod share;
 mod share_access;
+mod snapshot;
 mod status;
 mod status_warnings;
 mod token;
@@ -134,6 +136,12 @@ enum TopLevelCommand {
     /// Show and change the access control list of a file or directory
     #[command(subcommand)]
     Acl(acl::AclCommand),
+    /// Give users and groups privileges, such as those of a backup program
+    #[command(subcommand)]
+    Privilege(privilege::PrivilegeCommand),
+    /// Create and delete snapshots of volumes, by hand or by schedule
+    #[command(subcommand, long_about = snapshot::LONG_ABOUT)]
+    Snapshot(snapshot::SnapshotCommand),
     /// Manage tokens for the web console
     #[command(subcommand, long_about = console::LONG_ABOUT)]
     Console(console::ConsoleCommand),
@@ -208,6 +216,8 @@ fn run_command(command: TopLevelCommand) -> ExitCode {
         TopLevelCommand::Apply(arguments) => apply::run(&arguments),
         TopLevelCommand::FromSamba(arguments) => from_samba::run(&arguments),
         TopLevelCommand::Acl(command) => acl::run(command),
+        TopLevelCommand::Privilege(command) => privilege::run(command),
+        TopLevelCommand::Snapshot(command) => snapshot::run(command),
         TopLevelCommand::Console(command) => console::run(command),
         TopLevelCommand::PassListener { socket } => holdfast_chaos::pass_listener(&socket),
         TopLevelCommand::Config(command) => config::run(command),

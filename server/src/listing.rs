@@ -40,6 +40,18 @@ impl ListFormat {
             items.iter().for_each(|item| println!("{}", replace_control_characters(&line(item))));
         }
     }
+
+    /// Like [`ListFormat::print`], with lines that consist of the columns.
+    pub fn print_columns<T>(
+        &self,
+        items: &[T],
+        to_json: impl Fn(&T) -> Value,
+        columns: TableColumns<'_, T>,
+    ) {
+        let line =
+            |item: &T| columns.iter().map(|(_, cell)| cell(item)).collect::<Vec<_>>().join("  ");
+        self.print(items, to_json, columns, line);
+    }
 }
 
 /// Replaces control characters, which would act on the terminal or break the line. Comments and

@@ -6,6 +6,7 @@
 mod app_instance;
 mod classification;
 mod coherence;
+mod dfs_link;
 mod domain;
 mod lease_name;
 mod location;
@@ -14,6 +15,7 @@ mod recorded_file;
 mod settings;
 mod share_host;
 mod share_policy;
+mod volume_snapshots;
 mod volume_trouble;
 
 use core::net::IpAddr;
@@ -26,14 +28,21 @@ use holdfast_proto::types::{
 
 pub use app_instance::{AppInstance, AppInstanceVersion};
 pub use coherence::CoherenceResult;
+pub use dfs_link::DfsLink;
 pub use domain::{DomainSettings, Keytab, NtlmRule};
+pub use holdfast_proto::types::Privileges;
 pub use lease_name::LeaseName;
 pub use location::FileLocation;
 pub use nodes::{FenceProof, NodeIdentity, StorageClient};
 pub use recorded_file::RecordedFile;
-pub use settings::{ClusterTimers, ConsoleToken, KerberosKeys, ShareEntry, UserSettings};
+pub use settings::{
+    ClusterTimers, ConsoleToken, Credentials, KerberosKeys, ShareEntry, UserSettings,
+};
 pub use share_host::{DirectoryLeases, InvalidMode};
 pub use share_policy::{InvalidPolicy, SharePolicy};
+pub use volume_snapshots::{
+    ShadowCopyStep, SnapshotId, SnapshotOrigin, SnapshotSchedule, SnapshotStep,
+};
 pub use volume_trouble::{VolumeTrouble, VolumeTroubleKind};
 
 /// An open, with the changes made through it that were not reported yet.
@@ -308,6 +317,32 @@ pub enum Command {
     },
     RemoveConsoleToken {
         name: String,
+    },
+    /// Takes `revoked` from a user or group, and then gives it `granted`.
+    ChangePrivileges {
+        sid: Sid,
+        granted: Privileges,
+        revoked: Privileges,
+    },
+    /// Replaces the password of an enabled user, if it still has the NT hash of `old`.
+    ChangePassword {
+        user: String,
+        old: Credentials,
+        new: Credentials,
+    },
+    /// Adds a schedule, or replaces that of the same volume and interval. With `keep` = 0, removes it.
+    SetSnapshotSchedule {
+        schedule: SnapshotSchedule,
+    },
+    ChangeSnapshot {
+        snapshot: SnapshotId,
+        /// A random number that the beginning and the end of one call to the storage share.
+        attempt: u64,
+        step: SnapshotStep,
+    },
+    ChangeShadowCopySet {
+        set: Guid,
+        step: ShadowCopyStep,
     },
     /// Creates a user or changes it.
     PutUser {

@@ -33,7 +33,9 @@ pub const FIRST: u32 = 1;
 /// - 11: further share policies.
 /// - 12: elections without a timeout. Application instances that count by name. Share modes of resilient opens whose
 ///   lease is revoked.
-pub const NEWEST: u32 = 12;
+/// - 13: privileges, changes of passwords, snapshots of volumes, shadow copy sets. Shares with scale-out, DFS links or a
+///   limit for Time Machine.
+pub const NEWEST: u32 = 13;
 
 /// The version since which a deletion or rename concerns one name of a file instead of the file.
 pub(crate) const PER_NAME_DELETION: u32 = 4;
@@ -90,6 +92,9 @@ pub(crate) const APP_INSTANCE_BY_NAME: u32 = 12;
 /// The version since which renames and deletions respect the share mode of a resilient open whose lease they revoke.
 pub(crate) const RECHECK_AFTER_REVOCATION: u32 = 12;
 
+/// The version since which the cluster has privileges, snapshots, DFS links and the other services of a Windows server.
+pub const WINDOWS_SERVICES: u32 = 13;
+
 /// The version since which shares have a minimum dialect, and the rules of Samba's `acl_xattr`.
 const SAMBA_POLICIES: u32 = 11;
 
@@ -115,6 +120,13 @@ impl Command {
             Command::BeginRename { moves_own_opens: true, .. } => RENAME_MOVES_OWN_OPENS,
             Command::BeginRename { hidden_location: Some(_), .. }
             | Command::BeginRename { link: true, .. } => PER_NAME_DELETION,
+            Command::PutShare { settings, .. } | Command::ImportShare { settings, .. }
+                if settings.policy.scale_out
+                    || !settings.policy.dfs_links.is_empty()
+                    || settings.policy.time_machine_limit.is_some() =>
+            {
+                WINDOWS_SERVICES
+            }
             Command::PutShare { settings, .. } | Command::ImportShare { settings, .. }
                 if settings.policy.acl_xattr_rules || settings.policy.min_dialect.is_some() =>
             {
@@ -161,6 +173,11 @@ impl Command {
             Command::ChangeSettings { .. }
             | Command::AddConsoleToken { .. }
             | Command::RemoveConsoleToken { .. } => ADMINISTRATION,
+            Command::ChangePrivileges { .. }
+            | Command::ChangePassword { .. }
+            | Command::SetSnapshotSchedule { .. }
+            | Command::ChangeSnapshot { .. }
+            | Command::ChangeShadowCopySet { .. } => WINDOWS_SERVICES,
             Command::Delegate { .. } | Command::RecordFiles { .. } | Command::WatchTree { .. } => {
                 DELEGATION
             }

@@ -9,6 +9,7 @@ mod assembly;
 pub(crate) mod ndr;
 
 pub mod epm;
+pub mod fsrvp;
 pub mod lsarpc;
 pub mod pdu;
 pub mod srvsvc;

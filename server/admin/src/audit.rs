@@ -89,6 +89,10 @@ fn event_and_detail(command: &Command) -> (&'static str, String) {
         Command::MoveAddress { address, .. } => ("move address", address.to_string()),
         Command::AddConsoleToken { token } => ("add console token", token.name.clone()),
         Command::RemoveConsoleToken { name } => ("remove console token", name.clone()),
+        Command::ChangePrivileges { sid, .. } => ("change privileges", sid.to_string()),
+        Command::SetSnapshotSchedule { schedule } => {
+            ("change snapshot schedule", format!("volume {}", schedule.volume.0))
+        }
         _ => ("change cluster", String::new()),
     }
 }

@@ -466,6 +466,30 @@ impl AdminClient {
         Ok(())
     }
 
+    pub async fn change_privileges(
+        &mut self,
+        request: pb::ChangePrivilegesRequest,
+    ) -> Result<(), AdminError> {
+        self.stub.change_privileges(request).await?;
+        Ok(())
+    }
+
+    pub async fn list_privileges(&mut self) -> Result<Vec<pb::PrivilegeGrant>, AdminError> {
+        Ok(self.stub.list_privileges(pb::ListPrivilegesRequest {}).await?.into_inner().grants)
+    }
+
+    /// Returns the name of the snapshot that was created, if any.
+    pub async fn change_snapshots(
+        &mut self,
+        request: pb::ChangeSnapshotsRequest,
+    ) -> Result<String, AdminError> {
+        Ok(self.stub.change_snapshots(request).await?.into_inner().name)
+    }
+
+    pub async fn list_snapshots(&mut self) -> Result<pb::SnapshotList, AdminError> {
+        Ok(self.stub.list_snapshots(pb::ListSnapshotsRequest {}).await?.into_inner())
+    }
+
     /// Records a reply's staleness, and calls the handler for the first of consecutive stale
     /// replies.
     fn record_staleness(&mut self, as_of_micros: u64) {

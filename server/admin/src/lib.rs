@@ -21,6 +21,7 @@ pub mod monitoring;
 mod names;
 mod nodes;
 pub mod policy_values;
+mod privileges;
 mod refusals;
 mod service;
 mod sessions;

@@ -1,8 +1,9 @@
-//! Sizes and networks as administrators write them, on the command line and in settings files.
+//! Sizes, networks, intervals and privileges as administrators write them, on the command line and in settings files.
 
 use std::net::IpAddr;
 
 use bytesize::ByteSize;
+use holdfast_proto::types::Privileges;
 use ipnet::IpNet;
 
 /// For a share on storage without quotas.
@@ -15,6 +16,12 @@ pub enum InvalidValue {
     Size(String),
     #[error("{0:?} is no network: write 192.0.2.0/24, 2001:db8::/32 or one address")]
     Network(String),
+    #[error("{0:?} is no interval: write whole seconds or more, such as 15m, 1h or 7d")]
+    Interval(String),
+    #[error(
+        "{0:?} is no privilege: write backup, restore, security, manage-volume or backup-operator"
+    )]
+    Privilege(String),
 }
 
 /// Parses a number of bytes with its unit.
@@ -41,6 +48,30 @@ pub fn parse_network(text: &str) -> Result<IpNet, InvalidValue> {
     // Clients' addresses are compared as IPv4, so a network of IPv4-mapped addresses would match nobody.
     let network = network.filter(|network| network.addr() == network.addr().to_canonical());
     network.map(|network| network.trunc()).ok_or_else(|| InvalidValue::Network(text.to_owned()))
+}
+
+/// Parses the interval of a schedule, and returns its seconds.
+pub fn parse_interval(text: &str) -> Result<u64, InvalidValue> {
+    let interval =
+        holdfast_input::parse_duration(text).filter(|it| !it.is_zero() && it.subsec_nanos() == 0);
+    interval
+        .map(|interval| interval.as_secs())
+        .ok_or_else(|| InvalidValue::Interval(text.to_owned()))
+}
+
+/// The inverse of [`parse_interval`].
+pub fn format_interval(seconds: u64) -> String {
+    let units = [(86_400, "d"), (3_600, "h"), (60, "m")];
+    let (factor, unit) =
+        units.into_iter().find(|(factor, _)| seconds.is_multiple_of(*factor)).unwrap_or((1, "s"));
+    format!("{}{unit}", seconds / factor)
+}
+
+pub(crate) fn parse_privileges(names: &[String]) -> Result<Privileges, InvalidValue> {
+    names.iter().try_fold(Privileges::NONE, |all, name| {
+        Ok(all
+            | Privileges::from_name(name).ok_or_else(|| InvalidValue::Privilege(name.clone()))?)
+    })
 }
 
 #[cfg(test)]

@@ -4,6 +4,8 @@ mod auditing;
 mod settings_files;
 mod share_settings;
 mod shares;
+mod snapshots;
+mod submitting;
 mod views;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,7 +15,7 @@ use std::sync::{Arc, OnceLock};
 use async_trait::async_trait;
 use holdfast_cluster::command::Command;
 use holdfast_cluster::handle::Cluster;
-use holdfast_cluster::outcome::{CommandRefusal, Outcome};
+use holdfast_cluster::outcome::CommandRefusal;
 use holdfast_host::fence::FenceHistory;
 use holdfast_node::auth::cluster_sid;
 use holdfast_node::doctor::network::PathLimits;
@@ -35,7 +37,7 @@ use super::refusals::{refusal_status, share_removal_status, submit_error_status}
 use super::status::{
     build_status, refresh_local_volume_troubles, status_before_join, unreachable_to_proto,
 };
-use super::{acl, console, size_limit};
+use super::{acl, console, privileges};
 use super::{
     addresses, audit, doctor, domain, faults, file_use, files, members, nodes, pb, sessions,
     share_access, users,
@@ -145,34 +147,6 @@ impl AdminService {
 
     fn cluster(&self) -> Result<&dyn Cluster, Status> {
         self.joined().map(|joined| &*joined.cluster)
-    }
-
-    /// Submits a command and converts its outcome. `subject` is a phrase such as "user Jane".
-    async fn submit(&self, command: Command, subject: &str) -> Result<Response<pb::Done>, Status> {
-        self.submit_with(command, |refusal| refusal_status(refusal, subject)).await
-    }
-
-    /// Like `submit`, with a custom message for a refusal.
-    async fn submit_with(
-        &self,
-        command: Command,
-        explain_refusal: impl FnOnce(CommandRefusal) -> Status + Send,
-    ) -> Result<Response<pb::Done>, Status> {
-        let JoinedNode { cluster, node, .. } = self.joined()?;
-        let action = AdminAction::for_command(node, &command);
-        let submitted = async {
-            match cluster.submit(command.clone()).await {
-                Ok(Outcome::Done) => Ok(Response::new(pb::Done {})),
-                Ok(Outcome::Refused(refusal)) => Err(explain_refusal(refusal)),
-                Ok(other) => Err(Status::internal(format!("unexpected outcome {other:?}"))),
-                Err(error) => Err(submit_error_status(error)),
-            }
-        };
-        self.audited(
-            action,
-            size_limit::with_quotas(node, std::slice::from_ref(&command), submitted),
-        )
-        .await
     }
 
     /// Waits until the replica has applied everything that was acknowledged before.
@@ -716,6 +690,38 @@ impl Admin for AdminService {
     ) -> Result<Response<pb::ConsoleTokenList>, Status> {
         self.catch_up().await?;
         Ok(Response::new(console::tokens::list(&self.cluster()?.state())))
+    }
+
+    async fn change_privileges(
+        &self,
+        request: Request<pb::ChangePrivilegesRequest>,
+    ) -> Result<Response<pb::Done>, Status> {
+        self.catch_up().await?;
+        let command = privileges::change_command(&self.joined()?.node, request.get_ref()).await?;
+        self.submit(command, "an account with privileges").await
+    }
+
+    async fn list_privileges(
+        &self,
+        _: Request<pb::ListPrivilegesRequest>,
+    ) -> Result<Response<pb::PrivilegeList>, Status> {
+        self.catch_up().await?;
+        privileges::list(&self.joined()?.node).await.map(Response::new)
+    }
+
+    async fn change_snapshots(
+        &self,
+        request: Request<pb::ChangeSnapshotsRequest>,
+    ) -> Result<Response<pb::ChangeSnapshotsReply>, Status> {
+        self.carry_out_snapshot_change(request.into_inner()).await.map(Response::new)
+    }
+
+    async fn list_snapshots(
+        &self,
+        _: Request<pb::ListSnapshotsRequest>,
+    ) -> Result<Response<pb::SnapshotList>, Status> {
+        self.catch_up().await?;
+        Ok(Response::new(snapshots::list(&self.joined()?.node)))
     }
 
     async fn import_settings(

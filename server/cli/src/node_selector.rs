@@ -64,13 +64,16 @@ pub struct NodeSelector {
 impl NodeSelector {
     /// Connects to the node. The client warns on standard error of replies without a quorum.
     pub async fn connect(&self) -> anyhow::Result<AdminClient> {
-        let data_directory = match &self.node_dir {
-            Some(data_directory) => DataDirectory::at(data_directory),
-            None => DataDirectory::at(self.file.load()?.data_directory),
-        };
-        let client = AdminClient::connect(&data_directory).await?;
+        let client = AdminClient::connect(&self.data_directory()?).await?;
         Ok(client
             .on_stale_reply(|as_of| eprintln!("{}", stale_reply_warning(as_of, HostClock.wall()))))
+    }
+
+    pub fn data_directory(&self) -> anyhow::Result<DataDirectory> {
+        Ok(match &self.node_dir {
+            Some(data_directory) => DataDirectory::at(data_directory),
+            None => DataDirectory::at(self.file.load()?.data_directory),
+        })
     }
 
     /// Paths of the volumes on this host. Empty if the arguments name no configuration file, but a

@@ -29,6 +29,7 @@ pub mod rpc;
 pub mod server_identity;
 pub mod service;
 pub mod session;
+pub mod snapshots;
 pub mod storage_health;
 pub mod tasks;
 #[cfg(any(test, feature = "testing"))]

@@ -320,6 +320,7 @@ impl JoinedProcess<'_> {
         // These tasks run until the process exits.
         tokio::spawn(storage_monitor::run(node.clone()));
         tokio::spawn(holdfast_node::recycle_bin::expiry::run(node.clone()));
+        tokio::spawn(holdfast_node::snapshots::keeper::run(node.clone()));
         let result = tokio::select! {
             biased;
             () = &mut shutdown_requested => Ok(ShutdownReason::Requested),

@@ -1,9 +1,11 @@
 //! Options of `share add` and `share set` that limit who reaches a share and what it stores.
 
+use anyhow::Context;
 use clap::Args;
 use holdfast_admin::pb;
 use holdfast_admin::policy_values::{format_size, parse_size};
 use holdfast_cli::argument_values::parse_yes_or_no;
+use holdfast_proto::types::FoldedName;
 use serde_json::{Value, json};
 
 /// The value that switches a setting off, or empties a list.
@@ -18,6 +20,30 @@ fn parse_optional<T, E>(
     parse: fn(&str) -> Result<T, E>,
 ) -> Result<OptionalNumber<T>, E> {
     (text != NONE).then(|| parse(text)).transpose().map(OptionalNumber)
+}
+
+/// A link without targets stands for its removal.
+fn parse_dfs_link(text: &str) -> anyhow::Result<pb::DfsLink> {
+    let (name, targets) = text
+        .split_once('=')
+        .context("write PATH=//SERVER/SHARE, or PATH=none to remove the link")?;
+    let targets = match targets {
+        NONE => Vec::new(),
+        _ => targets.split(',').map(|target| target.trim().replace('/', r"\")).collect(),
+    };
+    Ok(pb::DfsLink { name: name.replace('\\', "/"), targets })
+}
+
+/// The result is ordered by name, like the links of a settings file.
+fn merge_dfs_links(mut links: Vec<pb::DfsLink>, changes: Vec<pb::DfsLink>) -> Vec<pb::DfsLink> {
+    for change in changes {
+        links.retain(|link| FoldedName::new(&link.name) != FoldedName::new(&change.name));
+        if !change.targets.is_empty() {
+            links.push(change);
+        }
+    }
+    links.sort_by(|a, b| a.name.cmp(&b.name));
+    links
 }
 
 /// Changes of a policy. None keeps the old value. They join the group of which `share set` requires one option.
@@ -60,6 +86,15 @@ pub(super) struct PolicyOptions {
     /// Refuse clients with an older version of SMB
     #[arg(long, group = "ShareChanges", value_name = "2.1|3.0|3.0.2|3.1.1|none")]
     min_dialect: Option<String>,
+    /// Tell clients that all nodes serve the share at once. They then cache no writes
+    #[arg(long, group = "ShareChanges", value_name = "yes|no", num_args = 0..=1, default_missing_value = "true", value_parser = parse_yes_or_no)]
+    scale_out: Option<bool>,
+    /// Refer clients from a path in the share to other shares, such as archive=//server/share. Repeat it for several links
+    #[arg(long, group = "ShareChanges", value_name = "PATH=TARGET,...|none", value_parser = parse_dfs_link)]
+    dfs_link: Vec<pb::DfsLink>,
+    /// The size of the disk that Time Machine sees, such as 500GiB
+    #[arg(long, group = "ShareChanges", value_name = "SIZE|none", value_parser = |text: &str| parse_optional(text, parse_size))]
+    time_machine_limit: Option<OptionalNumber<u64>>,
 }
 
 impl PolicyOptions {
@@ -82,6 +117,9 @@ impl PolicyOptions {
             strict_permissions: self.strict_permissions.unwrap_or(old.strict_permissions),
             acl_xattr_rules: self.acl_xattr_rules.unwrap_or(old.acl_xattr_rules),
             min_dialect: self.min_dialect.or(old.min_dialect).filter(|dialect| dialect != NONE),
+            scale_out: self.scale_out.unwrap_or(old.scale_out),
+            dfs_links: merge_dfs_links(old.dfs_links, self.dfs_link),
+            time_machine_limit: self.time_machine_limit.map_or(old.time_machine_limit, |new| new.0),
         }
     }
 }
@@ -106,12 +144,20 @@ pub(super) fn describe(share: &pb::Share) -> Vec<String> {
         flag("strict permissions", policy.strict_permissions),
         flag("acl_xattr rules", policy.acl_xattr_rules),
         policy.min_dialect.as_ref().map(|dialect| format!("SMB {dialect} or later")),
+        flag("scale-out", policy.scale_out),
+        policy.time_machine_limit.map(|bytes| format!("Time Machine limit {}", format_size(bytes))),
     ];
-    descriptions.into_iter().flatten().collect()
+    let links = policy
+        .dfs_links
+        .iter()
+        .map(|link| format!("DFS link {}={}", link.name, link.targets.join(",")));
+    descriptions.into_iter().flatten().chain(links).collect()
 }
 
 pub(super) fn to_json(share: &pb::Share) -> Value {
     let policy = share.policy.clone().unwrap_or_default();
+    let dfs_links: Value =
+        policy.dfs_links.into_iter().map(|link| (link.name, link.targets)).collect();
     json!({
         "size_limit": policy.size_limit,
         "recycle_days": policy.recycle_days,
@@ -125,5 +171,8 @@ pub(super) fn to_json(share: &pb::Share) -> Value {
         "strict_permissions": policy.strict_permissions,
         "acl_xattr_rules": policy.acl_xattr_rules,
         "min_dialect": policy.min_dialect,
+        "scale_out": policy.scale_out,
+        "dfs_links": dfs_links,
+        "time_machine_limit": policy.time_machine_limit,
     })
 }

@@ -185,6 +185,15 @@ impl<'a> StateTransition<'a> {
             }
             Command::AddConsoleToken { token } => self.add_console_token(token),
             Command::RemoveConsoleToken { name } => self.remove_console_token(name),
+            Command::ChangePrivileges { sid, granted, revoked } => {
+                self.change_privileges(sid, *granted, *revoked)
+            }
+            Command::ChangePassword { user, old, new } => self.change_password(user, old, new),
+            Command::SetSnapshotSchedule { schedule } => self.set_snapshot_schedule(*schedule),
+            Command::ChangeSnapshot { snapshot, attempt, step } => {
+                self.change_snapshot(*snapshot, *attempt, step)
+            }
+            Command::ChangeShadowCopySet { set, step } => self.change_shadow_copy_set(*set, step),
             Command::PutUser { settings, replace } => self.put_user(settings, *replace),
             Command::RemoveUser { name } => self.remove_user(name),
             Command::ChangeShareAccess { share, entries, removed, allow_everyone } => {

@@ -46,6 +46,11 @@ impl Command {
             | Command::ChangeSettings { .. }
             | Command::AddConsoleToken { .. }
             | Command::RemoveConsoleToken { .. }
+            | Command::ChangePrivileges { .. }
+            | Command::ChangePassword { .. }
+            | Command::SetSnapshotSchedule { .. }
+            | Command::ChangeSnapshot { .. }
+            | Command::ChangeShadowCopySet { .. }
             | Command::JudgeVolume { .. }
             | Command::RecordVolumeGuid { .. }
             | Command::AddAddress { .. }

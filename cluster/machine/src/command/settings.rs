@@ -37,6 +37,19 @@ impl UserSettings {
     }
 }
 
+/// What the cluster keeps of a password. `Debug` shows none of it.
+#[derive(Clone, PartialEq, Eq, Hash, Default)]
+pub struct Credentials {
+    pub nt_hash: [u8; 16],
+    pub kerberos_keys: KerberosKeys,
+}
+
+impl core::fmt::Debug for Credentials {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        f.debug_struct("Credentials").finish_non_exhaustive()
+    }
+}
+
 /// The keys that Kerberos derives from a password: a salt of 16 bytes, an AES-128 key and an AES-256 key. Empty if they
 /// are unknown. Nothing uses them yet. They are kept because they cannot be computed from `nt_hash` later.
 #[derive(Clone, PartialEq, Eq, Hash, Default)]

@@ -5,7 +5,7 @@ use holdfast_proto::types::Dialect;
 
 use ipnet::IpNet;
 
-use super::ShareSettings;
+use super::{DfsLink, ShareSettings};
 use crate::state::limits;
 
 const DIALECTS: [(&str, Dialect); 4] = [
@@ -42,6 +42,11 @@ pub struct SharePolicy {
     pub acl_xattr_rules: bool,
     /// The oldest dialect that clients may use, such as "3.0".
     pub min_dialect: Option<String>,
+    /// Clients are told that all nodes serve the share at once, and get the caching that [MS-SMB2] allows for that.
+    pub scale_out: bool,
+    pub dfs_links: Vec<DfsLink>,
+    /// The size of the disk that Time Machine sees, in bytes.
+    pub time_machine_limit: Option<u64>,
 }
 
 /// Why a share cannot have a policy.
@@ -52,7 +57,9 @@ pub enum InvalidPolicy {
     #[error("the rules of acl_xattr need strict permissions")]
     AclXattrRules,
     #[error("a size limit is between 1 MiB and 4 EiB; name the unit, as in 500GiB")]
-    SizeLimit,
+    SizeLimit(&'static str),
+    #[error("DFS link {0:?}: {1}")]
+    DfsLink(String, &'static str),
     #[error("a recycle bin keeps files for 1 to {} days", limits::RECYCLE_DAYS)]
     RecycleDays,
     #[error("a list of names or networks has at most {} entries", limits::POLICY_ENTRIES)]
@@ -69,9 +76,11 @@ impl InvalidPolicy {
         match self {
             InvalidPolicy::MinDialect => "min_dialect",
             InvalidPolicy::AclXattrRules => "acl_xattr_rules",
-            InvalidPolicy::SizeLimit => "size_limit",
+            InvalidPolicy::DfsLink(..) => "dfs_links",
             InvalidPolicy::RecycleDays => "recycle_days",
-            InvalidPolicy::TooManyEntries(key) | InvalidPolicy::Pattern(key, _) => key,
+            InvalidPolicy::SizeLimit(key)
+            | InvalidPolicy::TooManyEntries(key)
+            | InvalidPolicy::Pattern(key, _) => key,
         }
     }
 }
@@ -92,8 +101,12 @@ impl SharePolicy {
         if self.acl_xattr_rules && !self.strict_permissions {
             problems.push(InvalidPolicy::AclXattrRules);
         }
-        if self.size_limit.is_some_and(|bytes| !(1 << 20..=1 << 62).contains(&bytes)) {
-            problems.push(InvalidPolicy::SizeLimit);
+        for (key, limit) in
+            [("size_limit", self.size_limit), ("time_machine_limit", self.time_machine_limit)]
+        {
+            if limit.is_some_and(|bytes| !(1 << 20..=1 << 62).contains(&bytes)) {
+                problems.push(InvalidPolicy::SizeLimit(key));
+            }
         }
         if self.recycle_days.is_some_and(|days| !(1..=limits::RECYCLE_DAYS).contains(&days)) {
             problems.push(InvalidPolicy::RecycleDays);
@@ -101,6 +114,12 @@ impl SharePolicy {
         let check_length = |key, length| {
             (length > limits::POLICY_ENTRIES).then_some(InvalidPolicy::TooManyEntries(key))
         };
+        problems.extend(check_length("dfs_links", self.dfs_links.len()));
+        for (index, link) in self.dfs_links.iter().enumerate().take(limits::POLICY_ENTRIES) {
+            let problem = link.problem(&self.dfs_links[..index]);
+            problems
+                .extend(problem.map(|reason| InvalidPolicy::DfsLink(link.name.clone(), reason)));
+        }
         problems.extend(check_length("allowed_networks", self.allowed_networks.len()));
         problems.extend(check_length("denied_networks", self.denied_networks.len()));
         for (key, patterns) in [

@@ -12,6 +12,7 @@ mod record;
 mod snapshot;
 mod terms;
 mod value;
+mod volume_snapshots;
 
 pub use entry::{command_size, decode_entry, encode_entry};
 pub use snapshot::{decode_snapshot, encode_snapshot};

@@ -15,20 +15,21 @@ use super::value::ProtobufCodec;
 use super::{EncodingError, SNAPSHOT_FORMAT};
 use crate::command::{IntentId, NodeIncarnation};
 use crate::outcome::Outcome;
-use crate::state::StagedSettings;
 use crate::state::{
     ClusterInfo, ClusterState, CoherenceRecord, Delegation, DutyRecord, GroupRecord, IdCounters,
     IncarnationEnd, Intent, NameKey, NodeRecord, NodeStatus, ReplayCache, SessionRecord,
     ShareRecord, StateIndexes, SubmitHistory, SubmitHistoryParts, UnfitVolume, UserRecord,
     VolumeGuidRecord, WaitNumber, WaitTarget, WaitingRequest,
 };
+use crate::state::{PrivilegeGrant, StagedSettings};
 
 record!(ClusterInfo => pb::ClusterInfo {
     cluster_id: bare, server_guid: bare, name: bare, timers: msg, encrypt_data: bare,
     unfit_volumes: many, accept_unencrypted: bare, version: bare, volume_marks: many,
     domain: opt, audit: bare, access_changed: bare, coherence_records: many, exempt_volumes: many,
-    console_tokens: many, staged_settings: opt
+    console_tokens: many, staged_settings: opt, privileges: many, snapshots: default
 });
+record!(PrivilegeGrant => pb::PrivilegeGrant { sid: msg, privileges: bare });
 record!(StagedSettings => pb::StagedSettings { transaction: bare, parts: bare, commands: many });
 record!(VolumeGuidRecord => pb::VolumeGuidRecord { volume: bare, guid: bare });
 record!(CoherenceRecord => pb::CoherenceRecord { volume: bare, node: bare, passed: bare });

@@ -12,7 +12,7 @@ use crate::command::{
     OpenDurability, OpenRef, OpenTerms, ShareEntry, ShareSettings, StorageClient, SubmitId,
     UserSettings,
 };
-use crate::command::{ConsoleToken, SharePolicy};
+use crate::command::{ConsoleToken, Credentials, DfsLink, SharePolicy};
 
 record!(NodeIncarnation => pb::NodeIncarnation { node: bare, number: bare });
 record!(SubmitId => pb::SubmitId { node: bare, incarnation: bare, sequence: bare });
@@ -43,8 +43,11 @@ record!(ShareSettings => pb::ShareSettings {
 record!(SharePolicy => pb::SharePolicy {
     size_limit: opt, home_directories: bare, allowed_networks: many, denied_networks: many,
     recycle_days: opt, recycle_exclude: many, hidden_names: many, forbidden_names: many,
-    unlisted: bare, strict_permissions: bare, acl_xattr_rules: bare, min_dialect: opt
+    unlisted: bare, strict_permissions: bare, acl_xattr_rules: bare, min_dialect: opt,
+    scale_out: bare, dfs_links: many, time_machine_limit: opt
 });
+record!(DfsLink => pb::DfsLink { name: bare, targets: many });
+record!(Credentials => pb::Credentials { nt_hash: bare, kerberos_keys: bare });
 record!(ConsoleToken => pb::ConsoleToken { name: bare, digest: bare, read_only: bare });
 record!(ShareEntry => pb::ShareEntry { sid: msg, access: bare, denied: bare });
 record!(UserSettings => pb::UserSettings {

@@ -3,8 +3,8 @@
 use holdfast_proto::pb::log as pb;
 use holdfast_proto::types::{
     AccessMask, CompletionFilter, CreateAction, CreateDisposition, CreateOptions, FileAttributes,
-    FileKey, FoldedName, Guid, Incarnation, LeaseState, NodeId, OpenId, SessionId, ShareAccess,
-    ShareId, VolumeId,
+    FileKey, FileTime, FoldedName, Guid, Incarnation, LeaseState, NodeId, OpenId, Privileges,
+    SessionId, ShareAccess, ShareId, VolumeId,
 };
 use imbl::OrdMap;
 
@@ -72,7 +72,7 @@ macro_rules! wraps {
 }
 wraps!(
     NodeId: u64, Incarnation: u64, OpenId: u64, ShareId: u64, VolumeId: u64, SessionId: u64,
-    IntentId: u64, DutyId: u64, LogTime: u64,
+    IntentId: u64, DutyId: u64, LogTime: u64, FileTime: u64, Privileges: u32,
     AccessMask: u32, ShareAccess: u32, CreateDisposition: u32, CreateOptions: u32,
     FileAttributes: u32, LeaseState: u32, CompletionFilter: u32
 );

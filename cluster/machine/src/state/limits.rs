@@ -69,6 +69,16 @@ pub const SETTINGS_CHANGES: usize = 32_768;
 pub const SETTINGS_PARTS: u32 = 128;
 /// Tokens for the console.
 pub const CONSOLE_TOKENS: usize = 64;
+/// Users and groups that have privileges.
+pub const PRIVILEGED_ACCOUNTS: usize = 64;
+/// Snapshots that Holdfast has made, of all volumes.
+pub const SNAPSHOTS: usize = 4_096;
+/// The sum of what all schedules retain. The rest of [`SNAPSHOTS`] leaves room for the next ones.
+pub const SCHEDULED_SNAPSHOTS: usize = 2_048;
+pub const SNAPSHOT_SCHEDULES: usize = 64;
+pub const SHADOW_COPY_SETS: usize = 64;
+/// Shares in one shadow copy set.
+pub const SHADOW_COPIES: usize = 64;
 /// Sessions in the whole cluster.
 pub const SESSIONS: usize = 262_144;
 /// Kerberos authenticators that are still valid: those of about 1,700 logons a second.

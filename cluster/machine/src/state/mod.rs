@@ -25,9 +25,11 @@ mod read;
 mod replay_cache;
 mod session;
 mod settings;
+mod shadow_copy;
 mod submit_history;
 mod transient_open;
 mod volume_health;
+mod volume_snapshots;
 mod wait;
 
 use std::sync::Arc;
@@ -64,11 +66,14 @@ pub use replay_cache::ReplayCache;
 pub use session::SessionRecord;
 pub(crate) use settings::StagedSettings;
 pub use settings::{
-    ClusterInfo, FIRST_RID, GroupRecord, ShareRecord, UnfitVolume, UserRecord, VolumeGuidRecord,
+    ClusterInfo, FIRST_RID, GroupRecord, PrivilegeGrant, ShareRecord, UnfitVolume, UserRecord,
+    VolumeGuidRecord,
 };
+pub use shadow_copy::{SequenceTimer, ShadowCopy, ShadowCopySet, ShadowCopyStatus, ShadowShare};
 pub(crate) use submit_history::SubmitHistoryParts;
 pub use submit_history::{SubmitHistory, SubmitLookup};
 pub use transient_open::TransientOpen;
+pub use volume_snapshots::{SnapshotCatalog, SnapshotRecord, SnapshotStatus, SnapshotWorker};
 pub use wait::{NameKey, NameReservation, WaitNumber, WaitTarget, WaitingRequest};
 
 pub(crate) use indexes::StateIndexes;

@@ -2,14 +2,16 @@
 //!
 //! Names of shares, users and groups are compared without case, by the same table as names of files.
 
-use holdfast_proto::types::{Guid, ShareId, Sid, VolumeId};
+use std::sync::Arc;
+
+use holdfast_proto::types::{Guid, Privileges, ShareId, Sid, VolumeId};
 
 use crate::command::{
     ClusterTimers, Command, ConsoleToken, DomainSettings, ShareEntry, ShareSettings, UserSettings,
 };
 #[cfg(doc)]
 use crate::state::ClusterState;
-use crate::state::CoherenceRecord;
+use crate::state::{CoherenceRecord, SnapshotCatalog};
 
 /// The identity of the cluster, and settings that concern all of it.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -38,6 +40,8 @@ pub struct ClusterInfo {
     pub(crate) coherence_records: Vec<CoherenceRecord>,
     /// Volumes that were served before the coherence test was enforced.
     pub(crate) exempt_volumes: Vec<VolumeId>,
+    pub privileges: Vec<PrivilegeGrant>,
+    pub(crate) snapshots: Arc<SnapshotCatalog>,
     pub console_tokens: Vec<ConsoleToken>,
     /// The parts of an unfinished transaction. After an interruption they stay until the next transaction begins.
     pub(crate) staged_settings: Option<StagedSettings>,
@@ -49,6 +53,13 @@ pub(crate) struct StagedSettings {
     pub transaction: u64,
     pub parts: u32,
     pub commands: imbl::Vector<Command>,
+}
+
+/// The privileges of a user or group. Never empty.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub struct PrivilegeGrant {
+    pub sid: Sid,
+    pub privileges: Privileges,
 }
 
 /// The GUID in a volume's id file.

@@ -146,6 +146,11 @@ impl FootprintBuilder<'_> {
             | Command::ChangeSettings { .. }
             | Command::AddConsoleToken { .. }
             | Command::RemoveConsoleToken { .. }
+            | Command::ChangePrivileges { .. }
+            | Command::ChangePassword { .. }
+            | Command::SetSnapshotSchedule { .. }
+            | Command::ChangeSnapshot { .. }
+            | Command::ChangeShadowCopySet { .. }
             | Command::JudgeVolume { .. }
             | Command::RecordVolumeGuid { .. }
             | Command::RecordCoherence { .. }

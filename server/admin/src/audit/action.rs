@@ -170,6 +170,15 @@ impl AdminAction {
             Command::SetDomain { settings: None } => action.change(comma_separated(
                 state.domain().map(|domain| format!("leave {}", domain.realm)),
             )),
+            Command::ChangePrivileges { granted, revoked, .. } => action.change(format!(
+                "granted = {:?}; revoked = {:?}",
+                granted.names(),
+                revoked.names()
+            )),
+            Command::SetSnapshotSchedule { schedule } => action.change(format!(
+                "every = {} s; keep = {}",
+                schedule.interval_seconds, schedule.keep
+            )),
             Command::AddConsoleToken { token } => {
                 action.change(format!("read_only = {}", token.read_only))
             }

@@ -7,7 +7,7 @@ use holdfast_cluster::command::ShareSettings;
 use holdfast_proto::types::Sid;
 use tonic::Status;
 
-use super::{AdminService, share_to_proto};
+use super::{AdminService, share_to_proto, snapshots};
 use crate::audit::AdminAction;
 use crate::names::{check_stored_group_name, check_stored_user_name};
 use crate::policy_values::UNENFORCED_LIMIT_WARNING;
@@ -45,6 +45,7 @@ impl AdminService {
             let cluster = self.cluster()?;
             let node = &self.joined()?.node;
             let submit = |command: Command, subject: String| async move {
+                snapshots::try_storage(node, std::slice::from_ref(&command)).await?;
                 let action = AdminAction::for_command(node, &command);
                 let submitted = settings::submit(cluster, command.clone(), subject);
                 auditor.run(action, size_limit::with_quotas(node, &[command], submitted)).await
@@ -85,6 +86,7 @@ impl AdminService {
         if commands.iter().any(uses_timed_fencing) {
             crate::doctor::ensure_clock_rates_match(node).await?;
         }
+        snapshots::try_storage(node, &commands).await?;
         let actions: Vec<AdminAction> =
             commands.iter().map(|command| AdminAction::for_command(node, command)).collect();
         let submitted = transaction::submit(&*node.cluster, parts);
@@ -146,6 +148,16 @@ impl AdminService {
                 },
                 Some(Command::AddAddress { address }) => {
                     ("address", addresses::add_command(&state, &address.to_string()).map(drop))
+                }
+                Some(Command::SetSnapshotSchedule { schedule }) if schedule.keep > 0 => {
+                    let provider =
+                        holdfast_node::snapshots::provider(&self.joined()?.node, schedule.volume);
+                    (
+                        "volume",
+                        provider
+                            .map(drop)
+                            .map_err(|error| Status::failed_precondition(error.to_string())),
+                    )
                 }
                 _ => continue,
             };

@@ -1,6 +1,6 @@
 //! Converts the settings of a share between the admin protocol and the state machine.
 
-use holdfast_cluster::command::SharePolicy;
+use holdfast_cluster::command::{DfsLink, SharePolicy};
 use holdfast_cluster::command::{DirectoryLeases, ShareSettings};
 use holdfast_proto::types::VolumeId;
 use tonic::Status;
@@ -80,6 +80,13 @@ fn policy_from_proto(policy: pb::SharePolicy) -> Result<SharePolicy, Status> {
         strict_permissions: policy.strict_permissions,
         acl_xattr_rules: policy.acl_xattr_rules,
         min_dialect: policy.min_dialect,
+        scale_out: policy.scale_out,
+        time_machine_limit: policy.time_machine_limit,
+        dfs_links: policy
+            .dfs_links
+            .into_iter()
+            .map(|link| DfsLink { name: link.name, targets: link.targets })
+            .collect(),
     };
     policy.check().map_err(|error| Status::invalid_argument(error.to_string()))?;
     Ok(policy)
@@ -99,5 +106,12 @@ fn policy_to_proto(policy: SharePolicy) -> pb::SharePolicy {
         strict_permissions: policy.strict_permissions,
         acl_xattr_rules: policy.acl_xattr_rules,
         min_dialect: policy.min_dialect,
+        scale_out: policy.scale_out,
+        time_machine_limit: policy.time_machine_limit,
+        dfs_links: policy
+            .dfs_links
+            .into_iter()
+            .map(|link| pb::DfsLink { name: link.name, targets: link.targets })
+            .collect(),
     }
 }

@@ -17,6 +17,7 @@ use super::formats::{hex, hex_bytes, is_default, optional_sid};
 use super::problems::FileLines;
 use super::share_section::{ShareSection, account_names};
 use crate::audit::{self, UnknownAuditKind};
+use crate::policy_values::format_interval;
 use crate::users::members_by_group;
 
 /// The version of the format. Files with another one are refused.
@@ -62,6 +63,10 @@ pub struct SettingsFile {
     pub(super) groups: Vec<GroupSection>,
     #[serde(default, rename = "address", skip_serializing_if = "Vec::is_empty")]
     pub(super) addresses: Vec<AddressSection>,
+    #[serde(default, rename = "privilege", skip_serializing_if = "Vec::is_empty")]
+    pub(super) privileges: Vec<PrivilegeSection>,
+    #[serde(default, rename = "snapshot_schedule", skip_serializing_if = "Vec::is_empty")]
+    pub(super) schedules: Vec<ScheduleSection>,
     #[serde(skip)]
     pub(super) lines: FileLines,
 }
@@ -133,6 +138,23 @@ pub(super) struct AddressSection {
     pub address: IpAddr,
 }
 
+#[derive(Serialize, Deserialize, PartialEq, Debug)]
+#[serde(deny_unknown_fields)]
+pub(super) struct PrivilegeSection {
+    /// The name or SID of a user or group.
+    pub account: String,
+    pub grant: Vec<String>,
+}
+
+#[derive(Serialize, Deserialize, PartialEq, Debug)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ScheduleSection {
+    #[serde(default = "super::share_section::first_volume")]
+    pub volume: u64,
+    pub every: String,
+    pub keep: u32,
+}
+
 impl SettingsFile {
     /// The settings in a state, whose last entry is `entry`. None if the state has no cluster.
     pub fn from_state(state: &ClusterState, entry: u64) -> Option<SettingsFile> {
@@ -155,7 +177,25 @@ impl SettingsFile {
                 .users()
                 .map(|user| UserSection::from_record(user, cluster.cluster_id))
                 .collect(),
-            shares: state.shares().map(ShareSection::from_record).collect(),
+            shares: state.configured_shares().map(ShareSection::from_record).collect(),
+            privileges: cluster
+                .privileges
+                .iter()
+                .map(|grant| PrivilegeSection {
+                    account: grant.sid.to_string(),
+                    grant: grant.privileges.names(),
+                })
+                .collect(),
+            schedules: state
+                .snapshots()
+                .schedules
+                .iter()
+                .map(|schedule| ScheduleSection {
+                    volume: schedule.volume.0,
+                    every: format_interval(schedule.interval_seconds),
+                    keep: schedule.keep,
+                })
+                .collect(),
             addresses: state
                 .addresses()
                 .iter()
@@ -199,6 +239,11 @@ impl SettingsFile {
             user.kerberos_keys.clear();
         }
         let names = account_names(state);
+        for section in &mut self.privileges {
+            if let Some(name) = section.account.parse().ok().and_then(|sid: Sid| names.get(&sid)) {
+                section.account.clone_from(name);
+            }
+        }
         self.shares =
             self.shares.into_iter().map(|share| share.with_named_rights(&names)).collect();
         let sections = toml::to_string(&self)?;
@@ -450,7 +495,8 @@ mod tests {
                 "log.proto",
                 "SharePolicy",
                 "size_limit home_directories allowed_networks denied_networks recycle_days recycle_exclude \
-                 hidden_names forbidden_names unlisted strict_permissions acl_xattr_rules min_dialect",
+                 hidden_names forbidden_names unlisted strict_permissions acl_xattr_rules min_dialect scale_out \
+                 dfs_links time_machine_limit",
                 "",
             ),
             ("log.proto", "UserSettings", "name nt_hash disabled sid groups kerberos_keys", ""),
@@ -466,7 +512,7 @@ mod tests {
             (
                 "snapshot.proto",
                 "ClusterInfo",
-                "cluster_id name encrypt_data accept_unencrypted audit domain",
+                "cluster_id name encrypt_data accept_unencrypted audit domain privileges snapshots",
                 "server_guid timers unfit_volumes version volume_marks access_changed coherence_records \
                  exempt_volumes console_tokens staged_settings",
             ),

@@ -65,6 +65,8 @@ impl SettingsFile {
         let shares = parser.take_sections(&mut root, "share");
         let groups = parser.take_sections(&mut root, "group");
         let addresses = parser.take_sections(&mut root, "address");
+        let privileges = parser.take_sections(&mut root, "privilege");
+        let schedules = parser.take_sections(&mut root, "snapshot_schedule");
         match parser.deserialize::<SettingsFile>(Spanned::new(0..0, DeValue::Table(root))) {
             Some(mut file) if parser.problems.is_empty() => {
                 file.lines = lines;
@@ -72,6 +74,8 @@ impl SettingsFile {
                 file.shares = shares;
                 file.groups = groups;
                 file.addresses = addresses;
+                file.privileges = privileges;
+                file.schedules = schedules;
                 Ok(file)
             }
             _ => Err(parser.problems),

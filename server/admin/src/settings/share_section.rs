@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_cluster::command::{DirectoryLeases, ShareEntry, SharePolicy, ShareSettings};
+use holdfast_cluster::command::{DfsLink, DirectoryLeases, ShareEntry, SharePolicy, ShareSettings};
 use holdfast_cluster::state::{ClusterState, ShareRecord};
 use holdfast_node::access::{SHARE_CHANGE, SHARE_READ};
 use holdfast_node::auth::{cluster_sid, sid_of_group};
@@ -92,6 +92,13 @@ pub(super) struct ShareSection {
     acl_xattr_rules: bool,
     #[serde(default, skip_serializing_if = "is_default")]
     min_dialect: Option<String>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    scale_out: bool,
+    #[serde(default, with = "size", skip_serializing_if = "is_default")]
+    time_machine_limit: Option<u64>,
+    /// The targets of each link.
+    #[serde(default, skip_serializing_if = "is_default")]
+    dfs_links: BTreeMap<String, Vec<String>>,
     full: Option<Vec<String>>,
     change: Option<Vec<String>>,
     read: Option<Vec<String>>,
@@ -147,6 +154,14 @@ impl ShareSection {
             strict_permissions: settings.policy.strict_permissions,
             acl_xattr_rules: settings.policy.acl_xattr_rules,
             min_dialect: settings.policy.min_dialect.clone(),
+            scale_out: settings.policy.scale_out,
+            time_machine_limit: settings.policy.time_machine_limit,
+            dfs_links: settings
+                .policy
+                .dfs_links
+                .iter()
+                .map(|link| (link.name.clone(), link.targets.clone()))
+                .collect(),
             full: None,
             change: None,
             read: None,
@@ -250,6 +265,14 @@ impl ShareSection {
                 strict_permissions: self.strict_permissions,
                 acl_xattr_rules: self.acl_xattr_rules,
                 min_dialect: self.min_dialect.clone(),
+                scale_out: self.scale_out,
+                time_machine_limit: self.time_machine_limit,
+                dfs_links: self
+                    .dfs_links
+                    .clone()
+                    .into_iter()
+                    .map(|(name, targets)| DfsLink { name, targets })
+                    .collect(),
             },
             ..ShareSettings::default()
         }
@@ -282,7 +305,7 @@ pub(super) fn account_names(state: &ClusterState) -> BTreeMap<Sid, String> {
         .collect()
 }
 
-fn first_volume() -> u64 {
+pub(super) fn first_volume() -> u64 {
     1
 }
 

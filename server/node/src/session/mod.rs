@@ -283,7 +283,10 @@ impl Session {
             return tree;
         }
         let Some(share) = state.share(tree.share) else { return tree };
-        let maximal_access = maximal_access(&tree.settings, &share.access, self.token());
+        // A shadow copy becomes read-only while its client is connected.
+        let is_shadow_share = state.snapshots().is_shadow_share(share.id);
+        let settings = if is_shadow_share { &share.settings } else { &tree.settings };
+        let maximal_access = maximal_access(settings, &share.access, self.token());
         if tree.access_changed == access_changed && tree.maximal_access == maximal_access {
             return tree;
         }

@@ -3,6 +3,7 @@
 
 mod alternative_names;
 mod app_instance;
+mod apple;
 mod barrier;
 mod break_delivery;
 mod breaks;
@@ -13,6 +14,7 @@ mod concurrent_io;
 mod create;
 mod create_contexts;
 mod descriptor_cache;
+mod dfs;
 mod dialect;
 mod directory_leases;
 mod directory_rename;
@@ -38,10 +40,13 @@ mod message_limits;
 mod multichannel;
 mod pipelining;
 mod previous_versions;
+mod privileges;
 mod protection;
 mod recycle_bin;
 mod refusal_statuses;
 mod resilient;
+mod rpc_services;
+mod scale_out;
 mod security_descriptors;
 mod session;
 mod session_end;
@@ -51,6 +56,7 @@ mod sparse;
 mod stable_writes;
 mod storage_outage;
 mod stream;
+mod virtual_disks;
 
 use std::time::Duration;
 

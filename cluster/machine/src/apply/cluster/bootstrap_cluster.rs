@@ -28,6 +28,8 @@ fn initial_cluster_info(
         access_changed: 0,
         coherence_records: Vec::new(),
         exempt_volumes: Vec::new(),
+        privileges: Vec::new(),
+        snapshots: Default::default(),
         console_tokens: Vec::new(),
         staged_settings: None,
     }
@@ -51,6 +53,8 @@ fn identity_of(cluster: &ClusterInfo) -> ClusterInfo {
         access_changed: _,
         coherence_records: _,
         exempt_volumes: _,
+        privileges: _,
+        snapshots: _,
         console_tokens: _,
         staged_settings: _,
     } = cluster;

@@ -70,6 +70,8 @@ fn is_setting(command: &Command) -> bool {
             | Command::AddAddress { .. }
             | Command::RemoveAddress { .. }
             | Command::SetAudit { .. }
+            | Command::ChangePrivileges { .. }
+            | Command::SetSnapshotSchedule { .. }
             | Command::SetEncryption { .. }
             | Command::SetDomain { .. }
     )

@@ -2,6 +2,8 @@
 
 pub mod activate_version;
 pub mod bootstrap_cluster;
+pub mod change_password;
+pub mod change_privileges;
 pub mod change_settings;
 pub mod console_tokens;
 pub mod groups;
@@ -15,5 +17,7 @@ pub mod remove_share;
 pub mod remove_user;
 pub mod set_domain;
 pub mod set_encryption;
+pub mod shadow_copies;
 pub mod share_access;
 pub mod tick;
+pub mod volume_snapshots;

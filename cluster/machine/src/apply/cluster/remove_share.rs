@@ -16,6 +16,9 @@ impl StateTransition<'_> {
         }
         self.state.shares.remove(&name);
         self.state.indexes.shares.remove(&id);
+        if self.state.snapshots().is_shadow_share(id) {
+            self.catalog_mut()?.shares.retain(|shadow| shadow.share != id);
+        }
         Ok(Outcome::Done)
     }
 }

@@ -85,7 +85,7 @@ impl StateTransition<'_> {
     }
 
     /// Has nodes evaluate the access of clients that are connected to shares.
-    fn record_access_change(&mut self) {
+    pub(super) fn record_access_change(&mut self) {
         if let Some(cluster) = &mut self.state.cluster {
             cluster.access_changed = self.index;
         }

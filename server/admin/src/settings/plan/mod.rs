@@ -4,6 +4,8 @@
 
 mod accounts;
 mod cluster;
+mod privileges;
+mod schedules;
 mod shares;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -101,6 +103,8 @@ impl SettingsPlan {
         builder.plan_shares();
         builder.plan_domain();
         builder.plan_addresses();
+        builder.plan_privileges();
+        builder.plan_schedules();
         (SettingsPlan { steps: builder.steps, next_rid: state.next_rid() }, builder.problems)
     }
 
@@ -192,12 +196,11 @@ impl PlanBuilder<'_> {
     }
 
     fn plan_deletions(&mut self) {
-        let PlanMode::Apply { delete, .. } = self.mode else { return };
         let file = self.file;
         let state = self.before;
         let mut missing = Vec::new();
         for name in missing_names(
-            state.shares().map(|it| &it.settings.name),
+            state.configured_shares().map(|it| &it.settings.name),
             file.shares.iter().map(|it| &it.name),
         ) {
             missing.push((format!("share \"{name}\""), Command::RemoveShare { name }));
@@ -218,6 +221,12 @@ impl PlanBuilder<'_> {
                 missing.push((format!("address {address}"), Command::RemoveAddress { address }));
             }
         }
+        self.plan_missing(missing);
+    }
+
+    /// Plans the items that the file lacks. Each has its subject, and the command that deletes it.
+    fn plan_missing(&mut self, missing: Vec<(String, Command)>) {
+        let PlanMode::Apply { delete, .. } = self.mode else { return };
         let kind = if *delete { Kind::Deletes } else { Kind::Unmanaged };
         for (subject, command) in missing {
             self.add_step(PlanStep {

@@ -12,9 +12,14 @@ use crate::settings::changes::differences;
 use crate::settings::share_section::{ShareSection, account_names, account_sid};
 
 impl SettingsFile {
-    /// The users and groups that the rights to shares name.
+    /// The users and groups that privileges and the rights to shares name.
     pub fn names_in_rights(&self) -> BTreeSet<&String> {
-        self.shares.iter().flat_map(ShareSection::named_rights).map(|(_, name)| name).collect()
+        self.shares
+            .iter()
+            .flat_map(ShareSection::named_rights)
+            .map(|(_, name)| name)
+            .chain(self.privileges.iter().map(|section| &section.account))
+            .collect()
     }
 }
 
@@ -48,28 +53,42 @@ impl PlanBuilder<'_> {
         settings
     }
 
+    /// The SID of the user or group that `key` names. An import takes only SIDs.
+    pub(super) fn resolve_account(
+        &mut self,
+        item: &PlanItem,
+        key: &str,
+        name: &str,
+    ) -> Option<Sid> {
+        if let Ok(sid) = name.parse() {
+            return Some(sid);
+        }
+        let PlanMode::Apply { foreign_names, .. } = self.mode else {
+            self.require_apply(item, "rights by name");
+            return None;
+        };
+        let sid =
+            account_sid(&self.dry_run.state, name).or_else(|| foreign_names.get(name).cloned());
+        let hint = if name.contains(['\\', '@']) {
+            "; names of a domain need winbind on this node, or else give the SID"
+        } else {
+            ""
+        };
+        self.check(
+            item,
+            key,
+            sid.ok_or_else(|| format!("there is no user or group \"{name}\"{hint}")),
+        )
+    }
+
     fn share_entries(&mut self, item: &PlanItem, share: &ShareSection) -> Vec<ShareEntry> {
         let mut entries = Vec::new();
         for (right, name) in share.named_rights() {
-            let PlanMode::Apply { foreign_names, .. } = self.mode else {
+            if matches!(self.mode, PlanMode::Import { .. }) {
                 self.require_apply(item, "rights by name");
                 break;
-            };
-            let sid = name
-                .parse()
-                .ok()
-                .or_else(|| account_sid(&self.dry_run.state, name))
-                .or_else(|| foreign_names.get(name).cloned());
-            let hint = if name.contains(['\\', '@']) {
-                "; names of a domain need winbind on this node, or else give the SID"
-            } else {
-                ""
-            };
-            let sid = self.check(
-                item,
-                right.key,
-                sid.ok_or_else(|| format!("there is no user or group \"{name}\"{hint}")),
-            );
+            }
+            let sid = self.resolve_account(item, right.key, name);
             entries.extend(sid.map(|sid| ShareEntry {
                 sid,
                 access: right.access,

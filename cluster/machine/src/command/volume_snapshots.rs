@@ -1,0 +1,80 @@
+//! The terms of commands about snapshots of volumes, and about the shadow copy sets that use them.
+
+use holdfast_proto::types::{FileTime, Guid, ShareId, VolumeId};
+
+/// A volume has at most one snapshot for each second, because clients name previous versions by that.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub struct SnapshotId {
+    pub volume: VolumeId,
+    pub time: FileTime,
+}
+
+/// One snapshot in each interval. A volume may have schedules with different intervals.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub struct SnapshotSchedule {
+    pub volume: VolumeId,
+    pub interval_seconds: u64,
+    /// How many of its newest snapshots are retained.
+    pub keep: u32,
+}
+
+/// Why a snapshot is taken, which decides how long it is kept.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub enum SnapshotOrigin {
+    Manual,
+    Schedule { interval_seconds: u64 },
+    ShadowCopy { set: Guid },
+}
+
+/// A node records that it begins to create or delete a snapshot, calls the storage, and records the result.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub enum SnapshotStep {
+    BeginCreation {
+        origin: SnapshotOrigin,
+        /// The path on the volume at which the copy of its root will be.
+        root: String,
+    },
+    /// Refused if a shadow copy needs the snapshot.
+    BeginDeletion,
+    /// A deletion that is refused unless the snapshot is obsolete.
+    BeginCleanup,
+    MarkReady,
+    /// The call has failed, and may have left a part of the snapshot.
+    MarkObsolete,
+    /// The storage has nothing of the snapshot.
+    Forget,
+}
+
+/// What a method of [MS-FSRVP] 3.1.4 changes.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub enum ShadowCopyStep {
+    SetContext {
+        client: String,
+        writable: bool,
+    },
+    Start {
+        client: String,
+    },
+    Add {
+        copy: Guid,
+        share: ShareId,
+        unc_name: String,
+        created: FileTime,
+    },
+    Prepare,
+    /// `snapshots` has one for each volume of the set.
+    Commit {
+        snapshots: Vec<SnapshotId>,
+    },
+    Expose,
+    ExtendTimer,
+    CompleteRecovery,
+    DeleteCopy {
+        copy: Guid,
+    },
+    Abort,
+    /// An abort that is refused if the set's timer was restarted after this log entry.
+    Expire {
+        timer_index: u64,
+    },
+}

@@ -1,0 +1,179 @@
+//! The handlers of `holdfast snapshot`.
+
+use std::sync::Arc;
+
+use holdfast_cluster::command::{
+    Command, ShadowCopyStep, SnapshotId, SnapshotOrigin, SnapshotSchedule,
+};
+use holdfast_cluster::outcome::CommandRefusal;
+use holdfast_cluster::state::{
+    ClusterState, ShadowCopySet, ShadowCopyStatus, SnapshotRecord, SnapshotStatus,
+};
+use holdfast_node::Node;
+use holdfast_node::snapshots::{self, SnapshotFailure, shadow_copies};
+use holdfast_proto::fsctl::srv_enumerate_snapshots::{parse_token, token};
+use holdfast_proto::types::VolumeId;
+use holdfast_vfs::SnapshotAccess;
+use tonic::Status;
+
+use super::AdminService;
+use crate::audit::AdminAction;
+use crate::pb::{self, change_snapshots_request::Change};
+use crate::policy_values::format_interval;
+use crate::refusals::{refusal_status, submit_error_status};
+
+impl AdminService {
+    pub(super) async fn carry_out_snapshot_change(
+        &self,
+        request: pb::ChangeSnapshotsRequest,
+    ) -> Result<pb::ChangeSnapshotsReply, Status> {
+        self.catch_up().await?;
+        let node = &self.joined()?.node;
+        let volume = VolumeId(request.volume);
+        match request.change.ok_or_else(|| {
+            Status::invalid_argument("this node does not know that change: update it")
+        })? {
+            Change::Create(_) => {
+                let action = AdminAction::new("create snapshot", format!("volume {}", volume.0));
+                let id = self.audited(action, create(node, volume)).await?;
+                return Ok(pb::ChangeSnapshotsReply { name: token(id.time) });
+            }
+            Change::Delete(name) => {
+                let time = parse_token(&name).ok_or_else(|| {
+                    Status::invalid_argument("name the snapshot as `holdfast snapshot list` does")
+                })?;
+                let action = AdminAction::new("delete snapshot", name)
+                    .target(format!("volume {}", volume.0));
+                self.audited(action, delete(node, SnapshotId { volume, time })).await?;
+            }
+            Change::Schedule(pb::SnapshotRetention { interval_seconds, keep }) => {
+                let command = Command::SetSnapshotSchedule {
+                    schedule: SnapshotSchedule { volume, interval_seconds, keep },
+                };
+                try_storage(node, std::slice::from_ref(&command)).await?;
+                let subject = format!(
+                    "schedule of volume {} for every {}",
+                    volume.0,
+                    format_interval(interval_seconds)
+                );
+                self.submit(command, &subject).await?;
+            }
+            Change::DeleteSet(id) => {
+                let set = id.parse().map_err(|_| {
+                    Status::invalid_argument("name the set as `holdfast snapshot list-sets` does")
+                })?;
+                let deletion = async {
+                    let result = shadow_copies::delete(node, set, ShadowCopyStep::Abort).await;
+                    result.map_err(|failure| {
+                        failure_status(failure, &format!("shadow copy set {set}"))
+                    })
+                };
+                self.audited(AdminAction::new("delete shadow copy set", id), deletion).await?;
+            }
+        }
+        Ok(pb::ChangeSnapshotsReply::default())
+    }
+}
+
+/// Creates and deletes a snapshot for each new schedule among `commands`. Nothing else shows that the storage permits both.
+pub(super) async fn try_storage(node: &Arc<Node>, commands: &[Command]) -> Result<(), Status> {
+    for command in commands {
+        if let Command::SetSnapshotSchedule { schedule } = command
+            && schedule.keep > 0
+            && node
+                .cluster
+                .state()
+                .snapshots()
+                .schedule(schedule.volume, schedule.interval_seconds)
+                .is_none()
+        {
+            delete(node, create(node, schedule.volume).await?).await?;
+        }
+    }
+    Ok(())
+}
+
+async fn create(node: &Arc<Node>, volume: VolumeId) -> Result<SnapshotId, Status> {
+    let result =
+        snapshots::create(node, volume, SnapshotOrigin::Manual, SnapshotAccess::ReadOnly).await;
+    result.map_err(|failure| failure_status(failure, &format!("snapshot of volume {}", volume.0)))
+}
+
+async fn delete(node: &Arc<Node>, id: SnapshotId) -> Result<(), Status> {
+    let result = snapshots::delete(node, id).await;
+    result.map_err(|failure| {
+        failure_status(failure, &format!("snapshot {} of volume {}", token(id.time), id.volume.0))
+    })
+}
+
+fn failure_status(failure: SnapshotFailure, subject: &str) -> Status {
+    match failure {
+        SnapshotFailure::Refused(CommandRefusal::InUse) => Status::failed_precondition(format!(
+            "{subject} is being created or deleted, or belongs to a backup: see `holdfast snapshot list-sets`"
+        )),
+        SnapshotFailure::Refused(refusal) => refusal_status(refusal, subject),
+        SnapshotFailure::Submit(error) => submit_error_status(error),
+        SnapshotFailure::VolumeNotServed | SnapshotFailure::Storage(_) => {
+            Status::failed_precondition(format!("{subject}: {failure}"))
+        }
+    }
+}
+
+pub(super) fn list(node: &Node) -> pb::SnapshotList {
+    let state = node.cluster.state();
+    let catalog = state.snapshots();
+    let schedules = catalog.schedules.iter().map(|schedule| pb::SnapshotSchedule {
+        volume: schedule.volume.0,
+        interval_seconds: schedule.interval_seconds,
+        keep: schedule.keep,
+        due: state.is_snapshot_due(schedule, snapshots::now(node)),
+    });
+    pb::SnapshotList {
+        snapshots: catalog.records.iter().map(snapshot_to_proto).collect(),
+        schedules: schedules.collect(),
+        sets: catalog.sets.iter().map(|set| set_to_proto(&state, set)).collect(),
+    }
+}
+
+fn snapshot_to_proto(record: &SnapshotRecord) -> pb::Snapshot {
+    let origin = match record.origin {
+        SnapshotOrigin::Manual => "manual".to_owned(),
+        SnapshotOrigin::Schedule { interval_seconds } => {
+            format!("every {}", format_interval(interval_seconds))
+        }
+        SnapshotOrigin::ShadowCopy { set } => format!("set {set}"),
+    };
+    let status = match record.status {
+        SnapshotStatus::Creating { .. } => "creating",
+        SnapshotStatus::Ready => "ready",
+        SnapshotStatus::Obsolete => "failed",
+        SnapshotStatus::Deleting { .. } => "deleting",
+    };
+    pb::Snapshot {
+        volume: record.id.volume.0,
+        name: token(record.id.time),
+        origin,
+        status: status.to_owned(),
+        path: record.root.clone(),
+    }
+}
+
+fn set_to_proto(state: &ClusterState, set: &ShadowCopySet) -> pb::ShadowCopySet {
+    let status = match set.status {
+        ShadowCopyStatus::ContextSet | ShadowCopyStatus::Started => "started",
+        ShadowCopyStatus::Added => "added",
+        ShadowCopyStatus::Committed => "committed",
+        ShadowCopyStatus::Exposed => "exposed",
+        ShadowCopyStatus::Recovered => "recovered",
+    };
+    let shares = set
+        .copies
+        .iter()
+        .filter_map(|copy| state.share(state.snapshots().share_of(copy.id).unwrap_or(copy.share)));
+    pb::ShadowCopySet {
+        id: set.id.to_string(),
+        client: set.client.clone(),
+        status: status.to_owned(),
+        shares: shares.map(|share| share.settings.name.clone()).collect(),
+    }
+}

@@ -1,0 +1,44 @@
+//! Submits the command of an administrator, and records it in the audit log.
+
+use holdfast_cluster::command::Command;
+use holdfast_cluster::outcome::{CommandRefusal, Outcome};
+use tonic::{Response, Status};
+
+use super::{AdminService, JoinedNode};
+use crate::audit::AdminAction;
+use crate::refusals::{refusal_status, submit_error_status};
+use crate::{pb, size_limit};
+
+impl AdminService {
+    /// Submits a command and converts its outcome. `subject` is a phrase such as "user Jane".
+    pub(super) async fn submit(
+        &self,
+        command: Command,
+        subject: &str,
+    ) -> Result<Response<pb::Done>, Status> {
+        self.submit_with(command, |refusal| refusal_status(refusal, subject)).await
+    }
+
+    /// Like `submit`, with a custom message for a refusal.
+    pub(super) async fn submit_with(
+        &self,
+        command: Command,
+        explain_refusal: impl FnOnce(CommandRefusal) -> Status + Send,
+    ) -> Result<Response<pb::Done>, Status> {
+        let JoinedNode { cluster, node, .. } = self.joined()?;
+        let action = AdminAction::for_command(node, &command);
+        let submitted = async {
+            match cluster.submit(command.clone()).await {
+                Ok(Outcome::Done) => Ok(Response::new(pb::Done {})),
+                Ok(Outcome::Refused(refusal)) => Err(explain_refusal(refusal)),
+                Ok(other) => Err(Status::internal(format!("unexpected outcome {other:?}"))),
+                Err(error) => Err(submit_error_status(error)),
+            }
+        };
+        self.audited(
+            action,
+            size_limit::with_quotas(node, std::slice::from_ref(&command), submitted),
+        )
+        .await
+    }
+}

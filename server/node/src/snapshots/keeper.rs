@@ -1,0 +1,106 @@
+//! Takes scheduled snapshots, deletes obsolete ones, and ends the shadow copy sets that their clients have abandoned.
+//!
+//! Every node does that, so that no failure stops it. The log decides which node calls the storage.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::{join, join_all};
+use holdfast_cluster::command::{ShadowCopyStep, SnapshotOrigin};
+use holdfast_cluster::outcome::CommandRefusal;
+use holdfast_proto::types::VolumeId;
+use holdfast_vfs::SnapshotAccess;
+use tokio::time::{Instant, sleep};
+use tracing::{debug, warn};
+
+use super::{SnapshotFailure, shadow_copies};
+use crate::Node;
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const BACKOFF_MAX: Duration = Duration::from_secs(60);
+/// While the storage cannot delete this many snapshots, schedules make no more.
+const OBSOLETE_MAX: usize = 16;
+
+/// Runs until the process exits.
+pub async fn run(node: Arc<Node>) {
+    let volumes = node.volumes.keys().map(|volume| maintain_volume(&node, *volume));
+    join(join_all(volumes), maintain_sets(&node)).await;
+}
+
+async fn maintain_volume(node: &Arc<Node>, volume: VolumeId) {
+    let mut delay = POLL_INTERVAL;
+    loop {
+        sleep(delay).await;
+        if node.rejects_clients() || !node.storage_health.serves(volume) {
+            continue;
+        }
+        let failures = make_pass(node, volume).await;
+        delay = if failures.is_empty() { POLL_INTERVAL } else { BACKOFF_MAX.min(delay * 2) };
+        if let Some(error) = failures.last() {
+            warn!(%volume, %error, failures = failures.len(), retry_in = ?delay, "cannot create or delete a snapshot");
+        }
+    }
+}
+
+async fn make_pass(node: &Arc<Node>, volume: VolumeId) -> Vec<SnapshotFailure> {
+    let mut failures = Vec::new();
+    let obsolete = node.cluster.state().obsolete_snapshots();
+    for id in obsolete.into_iter().filter(|id| id.volume == volume) {
+        failures.extend(super::delete_obsolete(node, id).await.err());
+    }
+    if failures.len() >= OBSOLETE_MAX {
+        return failures;
+    }
+    let schedules = node.cluster.state().snapshots().schedules.clone();
+    for schedule in schedules.iter().filter(|schedule| schedule.volume == volume) {
+        if node.cluster.state().is_snapshot_due(schedule, super::now(node)) {
+            let origin = SnapshotOrigin::Schedule { interval_seconds: schedule.interval_seconds };
+            match super::create(node, volume, origin, SnapshotAccess::ReadOnly).await {
+                // Another node has taken the snapshot of this interval.
+                Err(SnapshotFailure::Refused(CommandRefusal::InUse)) => {}
+                result => failures.extend(result.err()),
+            }
+        }
+    }
+    failures
+}
+
+async fn maintain_sets(node: &Arc<Node>) {
+    // When this node has first seen each timer, by its log index.
+    let mut first_seen: BTreeMap<u64, Instant> = BTreeMap::new();
+    loop {
+        sleep(POLL_INTERVAL).await;
+        let timers: Vec<_> = node
+            .cluster
+            .state()
+            .snapshots()
+            .sets
+            .iter()
+            .filter_map(|set| Some((set.id, set.timer?)))
+            .collect();
+        first_seen.retain(|index, _| timers.iter().any(|(_, timer)| timer.index == *index));
+        for (set, timer) in timers {
+            if first_seen.entry(timer.index).or_insert_with(Instant::now).elapsed().as_secs()
+                < timer.seconds
+            {
+                continue;
+            }
+            match shadow_copies::change(
+                node,
+                set,
+                ShadowCopyStep::Expire { timer_index: timer.index },
+            )
+            .await
+            {
+                Ok(()) => {
+                    warn!(%set, "shadow copy set deleted: its client has made no call for {} s", timer.seconds)
+                }
+                Err(error) => debug!(%set, %error, "a shadow copy set has not expired"),
+            }
+        }
+        if let Err(error) = shadow_copies::remove_retired_shares(node).await {
+            debug!(%error, "the share of a deleted shadow copy is not removed yet");
+        }
+    }
+}

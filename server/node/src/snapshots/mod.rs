@@ -1,0 +1,167 @@
+//! Creates and deletes snapshots of volumes.
+//!
+//! The log records each call to the storage before it begins and after it ends. If the node fails in between, the
+//! [`keeper`] of another node deletes what the call has left.
+
+pub mod keeper;
+pub mod shadow_copies;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_cluster::command::{Command, SnapshotId, SnapshotOrigin, SnapshotStep};
+use holdfast_cluster::outcome::{CommandRefusal, Outcome};
+use holdfast_proto::fsctl::srv_enumerate_snapshots::token;
+use holdfast_proto::types::{FileTime, VolumeId};
+use holdfast_vfs::{SnapshotAccess, SnapshotError, SnapshotProvider, VfsError};
+
+use crate::Node;
+use crate::ports::SubmitError;
+
+/// For how many seconds a creation looks for one that has no snapshot yet.
+const NAME_ATTEMPTS_MAX: u32 = 10;
+const SUBMIT_RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// Why a snapshot or a shadow copy set was not changed.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum SnapshotFailure {
+    #[error("this node does not serve the volume: see `holdfast status`")]
+    VolumeNotServed,
+    #[error(transparent)]
+    Storage(#[from] SnapshotError),
+    #[error("the cluster has refused it: {0:?}")]
+    Refused(CommandRefusal),
+    #[error(transparent)]
+    Submit(#[from] SubmitError),
+}
+
+/// The current time, in whole seconds.
+pub fn now(node: &Node) -> FileTime {
+    FileTime::from_unix(node.clock.wall().as_secs() as i64, 0)
+}
+
+/// The provider of a volume that this node serves now.
+pub fn provider(
+    node: &Node,
+    volume: VolumeId,
+) -> Result<Arc<dyn SnapshotProvider>, SnapshotFailure> {
+    let vfs = node.volume(volume).filter(|_| node.storage_health.serves(volume));
+    Ok(vfs.ok_or(SnapshotFailure::VolumeNotServed)?.snapshot_provider()?)
+}
+
+/// Takes a snapshot after this call has begun. The work goes on if the caller stops waiting.
+pub async fn create(
+    node: &Arc<Node>,
+    volume: VolumeId,
+    origin: SnapshotOrigin,
+    access: SnapshotAccess,
+) -> Result<SnapshotId, SnapshotFailure> {
+    let mut attempts = 1;
+    loop {
+        let id = SnapshotId { volume, time: now(node) };
+        match detached(SnapshotJob::new(node, id)?.create(origin, access)).await {
+            Err(
+                SnapshotFailure::Refused(CommandRefusal::Exists)
+                | SnapshotFailure::Storage(SnapshotError::Exists),
+            ) if attempts < NAME_ATTEMPTS_MAX => attempts += 1,
+            result => return result.map(|()| id),
+        }
+        let elapsed = Duration::from_nanos(node.clock.wall().subsec_nanos().into());
+        tokio::time::sleep(Duration::from_secs(1) - elapsed).await;
+    }
+}
+
+/// Deletes a snapshot that no shadow copy needs. The work goes on if the caller stops waiting.
+pub async fn delete(node: &Arc<Node>, id: SnapshotId) -> Result<(), SnapshotFailure> {
+    detached(SnapshotJob::new(node, id)?.delete(SnapshotStep::BeginDeletion)).await
+}
+
+/// Deletes a snapshot, unless it is not obsolete any more or another node is first.
+async fn delete_obsolete(node: &Arc<Node>, id: SnapshotId) -> Result<(), SnapshotFailure> {
+    match detached(SnapshotJob::new(node, id)?.delete(SnapshotStep::BeginCleanup)).await {
+        Err(SnapshotFailure::Refused(CommandRefusal::InUse | CommandRefusal::NotFound)) => Ok(()),
+        result => result,
+    }
+}
+
+async fn detached(
+    job: impl Future<Output = Result<(), SnapshotFailure>> + Send + 'static,
+) -> Result<(), SnapshotFailure> {
+    holdfast_cluster::task::spawn(job).await.map_err(|_| SubmitError::Ended)?
+}
+
+async fn submit(node: &Node, command: Command) -> Result<(), SnapshotFailure> {
+    match node.cluster.submit(command).await? {
+        Outcome::Refused(refusal) => Err(SnapshotFailure::Refused(refusal)),
+        _ => Ok(()),
+    }
+}
+
+/// One call to the storage, with the log entries around it.
+struct SnapshotJob {
+    node: Arc<Node>,
+    provider: Arc<dyn SnapshotProvider>,
+    id: SnapshotId,
+    attempt: u64,
+}
+
+impl SnapshotJob {
+    fn new(node: &Arc<Node>, id: SnapshotId) -> Result<SnapshotJob, SnapshotFailure> {
+        let provider = provider(node, id.volume)?;
+        Ok(SnapshotJob { node: Arc::clone(node), provider, id, attempt: node.random.next_u64() })
+    }
+
+    async fn create(
+        self,
+        origin: SnapshotOrigin,
+        access: SnapshotAccess,
+    ) -> Result<(), SnapshotFailure> {
+        let root = self.provider.root_at(self.id.time)?.as_str().to_owned();
+        self.record(SnapshotStep::BeginCreation { origin, root }).await?;
+        let result = self
+            .with_node_lease(self.provider.create(self.node.issuer(), self.id.time, access))
+            .await;
+        let step = match result {
+            Ok(()) => SnapshotStep::MarkReady,
+            Err(SnapshotError::Exists) => SnapshotStep::Forget,
+            Err(_) => SnapshotStep::MarkObsolete,
+        };
+        self.record(step).await?;
+        result?;
+        tracing::info!(volume = %self.id.volume, name = token(self.id.time), ?origin, "snapshot created");
+        Ok(())
+    }
+
+    async fn delete(self, begin: SnapshotStep) -> Result<(), SnapshotFailure> {
+        self.record(begin).await?;
+        let result =
+            self.with_node_lease(self.provider.delete(self.node.issuer(), self.id.time)).await;
+        self.record(if result.is_ok() { SnapshotStep::Forget } else { SnapshotStep::MarkObsolete })
+            .await?;
+        result?;
+        tracing::info!(volume = %self.id.volume, name = token(self.id.time), "snapshot deleted");
+        Ok(())
+    }
+
+    /// The permit is not held during the call, which may take minutes, and concerns no open.
+    async fn with_node_lease(
+        &self,
+        call: impl Future<Output = Result<(), SnapshotError>>,
+    ) -> Result<(), SnapshotError> {
+        drop(self.node.gate.enter_for_lookup().await.map_err(|_| VfsError::Unavailable)?);
+        call.await
+    }
+
+    /// Repeats a step until its outcome is known: no other node finishes the job while this one lives.
+    async fn record(&self, step: SnapshotStep) -> Result<(), SnapshotFailure> {
+        let command = Command::ChangeSnapshot { snapshot: self.id, attempt: self.attempt, step };
+        loop {
+            match submit(&self.node, command.clone()).await {
+                Err(SnapshotFailure::Submit(SubmitError::Unknown)) => {
+                    tokio::time::sleep(SUBMIT_RETRY_DELAY).await
+                }
+                result => return result,
+            }
+        }
+    }
+}

@@ -1,0 +1,82 @@
+//! `holdfast privilege`: what users and groups may do regardless of access control lists.
+
+use clap::{Args, Subcommand};
+use holdfast_admin::pb;
+use holdfast_cli::node_selector::{NodeSelector, print_success};
+use holdfast_cli::{CommandResult, block_on};
+use holdfast_proto::types::Privileges;
+use serde_json::json;
+
+use crate::listing::{ListFormat, TableColumns};
+
+#[derive(Subcommand)]
+pub enum PrivilegeCommand {
+    /// Give privileges to a user or group
+    Grant(PrivilegeChange),
+    /// Take privileges from a user or group. Sessions keep them until they end
+    Revoke(PrivilegeChange),
+    /// List who has been given privileges. Administrators have all of them
+    List {
+        #[command(flatten)]
+        format: ListFormat,
+        #[command(flatten)]
+        node: NodeSelector,
+    },
+}
+
+#[derive(Args)]
+pub struct PrivilegeChange {
+    /// Name or SID of a user or group, of the cluster or its domain
+    account: String,
+    /// The privileges. backup-operator is the membership in Backup Operators: backup, restore and shadow copies
+    #[arg(required = true, value_delimiter = ',', value_parser = Privileges::NAMES.map(|(name, _)| name))]
+    privileges: Vec<String>,
+    #[command(flatten)]
+    node: NodeSelector,
+}
+
+const COLUMNS: TableColumns<'static, pb::PrivilegeGrant> = &[
+    ("ACCOUNT", |grant| grant.account.clone()),
+    ("PRIVILEGES", |grant| grant.privileges.join(",")),
+];
+
+pub fn run(command: PrivilegeCommand) -> CommandResult {
+    block_on(async {
+        match command {
+            PrivilegeCommand::Grant(PrivilegeChange { account, privileges, node }) => {
+                let message = format!(
+                    "Granted to \"{account}\": {}. This applies from the next logon.",
+                    privileges.join(", ")
+                );
+                let request = pb::ChangePrivilegesRequest {
+                    account,
+                    granted: privileges,
+                    revoked: Vec::new(),
+                };
+                node.connect().await?.change_privileges(request).await?;
+                print_success(message)
+            }
+            PrivilegeCommand::Revoke(PrivilegeChange { account, privileges, node }) => {
+                let message = format!(
+                    "Revoked from \"{account}\": {}. This applies from the next logon.",
+                    privileges.join(", ")
+                );
+                let request = pb::ChangePrivilegesRequest {
+                    account,
+                    granted: Vec::new(),
+                    revoked: privileges,
+                };
+                node.connect().await?.change_privileges(request).await?;
+                print_success(message)
+            }
+            PrivilegeCommand::List { format, node } => {
+                format.print_columns(
+                    &node.connect().await?.list_privileges().await?,
+                    |grant| json!({ "account": grant.account, "sid": grant.sid, "privileges": grant.privileges }),
+                    COLUMNS,
+                );
+                Ok(())
+            }
+        }
+    })
+}
