@@ -66,7 +66,6 @@ const LAYERS: &[(&str, &[&str])] = &[
             "server_identity",
             "metrics",
             "framing",
-            "rpc",
             OTHER_MODULES,
             "doctor",
             "tasks",

@@ -115,6 +115,8 @@ pub struct Node {
     pub domain_names: DomainNameCache,
     /// Clients of other nodes that have registered for a notification when their node is lost.
     pub witness: WitnessRegistry,
+    /// Recent attempts of users to change their passwords, through any node.
+    pub password_attempts: rpc::password_attempts::PasswordAttempts,
     connections: Mutex<BTreeMap<ConnectionId, Arc<Connection>>>,
     load: Arc<NodeLoad>,
     next_connection_id: AtomicU64,
@@ -168,6 +170,7 @@ impl Node {
             audit: AuditLog::default(),
             domain_names: DomainNameCache::default(),
             witness: WitnessRegistry::default(),
+            password_attempts: Default::default(),
             cluster,
             volumes,
             clock,

@@ -3,15 +3,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use holdfast_node::open_files::CloseOpenError;
 use holdfast_node::request::{
     AssignedId, HandlerResponse, HandlerResult, PipeContext, RequestFailure,
 };
-use holdfast_node::rpc::channel::{BrokenPipeError, DeferredCall, DeferredLookup, PipeChannel};
-use holdfast_node::rpc::{PipeOpen, PipeService, RpcContext};
-use holdfast_node::server_identity::ServerIdentity;
+use holdfast_node::rpc::PipeOpen;
+use holdfast_node::rpc::channel::PipeChannel;
 use holdfast_node::session::SessionOpen;
-use holdfast_node::{Node, open_files};
 use holdfast_proto::NtStatus;
 use holdfast_proto::fsctl::CtlCode;
 use holdfast_proto::msg::create::ImpersonationLevel;
@@ -23,10 +20,9 @@ use holdfast_proto::msg::{
     FlushResponse, IoctlRequest, IoctlResponse, QueryInfoRequest, QueryInfoResponse, ReadRequest,
     ReadResponse, WriteRequest, WriteResponse,
 };
-use holdfast_proto::rpc::NetStatus;
-use holdfast_proto::types::{CreateAction, FileAttributes, FileTime, OpenId};
+use holdfast_proto::types::{CreateAction, FileAttributes, OpenId};
 use holdfast_proto::wire::Writer;
-use parking_lot::Mutex;
+use tokio::sync::{Mutex, MutexGuard};
 
 use crate::handlers::ioctl::unsupported_control_status;
 use crate::handlers::write::check_offset_and_channel;
@@ -44,13 +40,13 @@ pub async fn create(context: PipeContext, request: CreateRequest) -> HandlerResu
     if request.impersonation_level.0 >= ImpersonationLevel::DELEGATE.0 {
         return Err(NtStatus::BAD_IMPERSONATION_LEVEL.into());
     }
-    let service = PipeService::by_name(&request.name).ok_or(NtStatus::OBJECT_NAME_NOT_FOUND)?;
+    let channel = PipeChannel::open(&request.name).ok_or(NtStatus::OBJECT_NAME_NOT_FOUND)?;
     let volatile = context.node.next_volatile_id();
     let pipe = PipeOpen {
         volatile,
         persistent: OpenId(u64::MAX - 1),
         tree: context.tree,
-        channel: Mutex::new(PipeChannel::new(service)),
+        channel: Mutex::new(channel),
     };
     let file_id = FileId { persistent: pipe.persistent.0, volatile };
     let open = SessionOpen::Pipe(Arc::new(pipe));
@@ -96,7 +92,7 @@ pub async fn write(
     if request.flags.intersects(WriteFlags::WRITE_THROUGH | WriteFlags::WRITE_UNBUFFERED) {
         return Err(NtStatus::INVALID_PARAMETER.into());
     }
-    write_and_process(&context, &pipe, &request.data).await?;
+    drop(write_and_process(&context, &pipe, &request.data).await?);
     let count = request.data.len() as u32;
     Ok(HandlerResponse::success(WriteResponse { count, remaining: 0 }))
 }
@@ -107,7 +103,7 @@ pub async fn read(
     pipe: Arc<PipeOpen>,
     request: ReadRequest,
 ) -> HandlerResult {
-    let fetched = pipe.channel.lock().read(request.length as usize);
+    let fetched = pipe.channel.lock().await.read(request.length as usize);
     let (data, more) = fetched.ok_or(PIPE_EMPTY)?;
     let reply = HandlerResponse::success(ReadResponse { data, ..ReadResponse::default() });
     Ok(if more { reply.with_status(NtStatus::BUFFER_OVERFLOW) } else { reply })
@@ -124,8 +120,8 @@ pub async fn ioctl(
     }
     match (request.ctl_code, pipe) {
         (CtlCode::PIPE_TRANSCEIVE, Some(pipe)) => {
-            write_and_process(&context, &pipe, &request.input).await?;
-            let fetched = pipe.channel.lock().read(request.max_output_response as usize);
+            let mut channel = write_and_process(&context, &pipe, &request.input).await?;
+            let fetched = channel.read(request.max_output_response as usize);
             let (output, more) = fetched.unwrap_or_default();
             let reply = ioctl_reply(&request, output);
             Ok(if more { reply.with_status(NtStatus::BUFFER_OVERFLOW) } else { reply })
@@ -165,59 +161,18 @@ pub async fn query_info(
     Ok(HandlerResponse::success(QueryInfoResponse { output }))
 }
 
-async fn write_and_process(
+/// Carries out the calls that `bytes` complete. Returns the pipe still locked, with their results.
+async fn write_and_process<'a>(
     context: &PipeContext,
-    pipe: &PipeOpen,
+    pipe: &'a PipeOpen,
     bytes: &[u8],
-) -> Result<(), RequestFailure> {
-    let written =
-        with_call_context(context, |call_context| pipe.channel.lock().write(bytes, call_context))?;
-    written.map_err(|BrokenPipeError| NtStatus::PIPE_DISCONNECTED)?;
-    loop {
-        let waiting = pipe.channel.lock().next_deferred();
-        let Some(waiting) = waiting else { return Ok(()) };
-        context.pending.announce_wait();
-        match waiting {
-            DeferredCall::Close(closing) => {
-                let status = close_file(&context.node, closing.open).await;
-                pipe.channel.lock().complete_close(closing, status);
-            }
-            DeferredCall::DeferredLookup(DeferredLookup { queries, call }) => {
-                context.node.look_up_in_domain(queries).await;
-                with_call_context(context, |call_context| {
-                    pipe.channel.lock().complete_lookup(&call, call_context)
-                })?;
-            }
-        }
+) -> Result<MutexGuard<'a, PipeChannel>, RequestFailure> {
+    let mut channel = pipe.channel.lock().await;
+    if let Err(error) = channel.write(bytes, context).await {
+        tracing::debug!(%error, "a named pipe is broken");
+        return Err(NtStatus::PIPE_DISCONNECTED.into());
     }
-}
-
-/// Closes an open file for good, whichever node serves it.
-async fn close_file(node: &Arc<Node>, open: OpenId) -> NetStatus {
-    match open_files::close(node, open).await {
-        Ok(()) => NetStatus::SUCCESS,
-        Err(CloseOpenError::NotFound) => NetStatus::FILE_ID_NOT_FOUND,
-        Err(CloseOpenError::OldVersion) => NetStatus::NOT_SUPPORTED,
-        Err(CloseOpenError::OutcomeUnknown) => NetStatus::TIMEOUT,
-    }
-}
-
-/// Runs `process` with the state and the caller that remote procedure calls need.
-fn with_call_context<T>(
-    context: &PipeContext,
-    process: impl FnOnce(&RpcContext<'_>) -> T,
-) -> Result<T, RequestFailure> {
-    let state = context.node.cluster.state();
-    let identity = ServerIdentity::from_state(&state).ok_or(RequestFailure::NotReady)?;
-    let wall = context.node.clock.wall();
-    let call_context = RpcContext {
-        state: &state,
-        identity: &identity,
-        caller: context.session.token(),
-        now: FileTime::from_unix(wall.as_secs() as i64, wall.subsec_nanos()),
-        domain_names: state.domain().map(|_| &context.node.domain_names),
-    };
-    Ok(process(&call_context))
+    Ok(channel)
 }
 
 fn ioctl_reply(request: &IoctlRequest, output: Bytes) -> HandlerResponse {

@@ -1,59 +1,28 @@
-//! One association over a pipe: packets in, packets out ([C706] 12.6, [MS-RPCE]). No I/O.
+//! One association over a pipe: packets in, packets out ([C706] 12.6, [MS-RPCE] 3.3.1.5).
 
 use std::collections::VecDeque;
 
 use bytes::{Buf, Bytes, BytesMut};
+use futures::future::BoxFuture;
+use holdfast_host::audit::AuditKind;
 use holdfast_proto::rpc::pdu::{
-    AcceptedContext, BindNak, Fault, FaultStatus, HEADER, MIN_FRAGMENT, PduFlags, RejectReason,
+    AcceptedContext, Bind, BindNak, Fault, FaultStatus, HEADER, MAX_CONTEXTS, MIN_FRAGMENT,
+    PduFlags, PduType, RejectReason, SecTrailer, Verifier,
 };
-use holdfast_proto::rpc::srvsvc::file_closed;
-use holdfast_proto::rpc::{Call, NetStatus, Pdu, PduBody, RequestAssembler, fragment_response};
-use holdfast_proto::types::OpenId;
+use holdfast_proto::rpc::{Call, Pdu, PduBody, RequestAssembler, fragment_secured_response};
 
-use super::{PipeService, RpcContext, lsarpc, srvsvc, wkssvc};
-use crate::auth::DomainQuery;
+use super::security::{AssociationError, LogonError, RpcSecurity};
+use super::{CallResult, PipeCall, PipeService, SERVICES, call};
 use crate::limits;
-
-/// The peer has violated the protocol, so that the pipe is broken.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct BrokenPipeError;
-
-/// How a call is answered.
-pub(super) enum CallResult {
-    /// Now, with these encoded results.
-    Ready(Vec<u8>),
-    /// After this open is closed.
-    AfterClose(OpenId),
-    /// After a domain controller was queried for these names and SIDs.
-    AfterLookUp(Vec<DomainQuery>),
-}
-
-/// A call that waits for work of the caller of [`PipeChannel::write`].
-#[derive(Debug)]
-pub enum DeferredCall {
-    Close(DeferredClose),
-    DeferredLookup(DeferredLookup),
-}
-
-/// A call that is answered after an open is closed.
-#[derive(Clone, Copy, Debug)]
-pub struct DeferredClose {
-    pub open: OpenId,
-    call_id: u32,
-    context_id: u16,
-}
-
-/// A call that is answered after a domain controller was queried.
-#[derive(Debug)]
-pub struct DeferredLookup {
-    pub queries: Vec<DomainQuery>,
-    pub call: Call,
-}
+use crate::request::PipeContext;
+use crate::server_identity::ServerIdentity;
 
 /// The server's end of a pipe in message mode.
 #[derive(Debug)]
 pub struct PipeChannel {
-    service: PipeService,
+    name: &'static str,
+    status: ChannelStatus,
+    security: RpcSecurity,
     contexts: Vec<AcceptedContext>,
     assembler: RequestAssembler,
     /// The largest packet that the client accepts.
@@ -63,43 +32,45 @@ pub struct PipeChannel {
     /// part.
     outbound: VecDeque<Bytes>,
     outbound_bytes: usize,
-    deferred: VecDeque<DeferredCall>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum ChannelStatus {
+    Usable,
+    /// An authenticated bind has failed. Every further packet gets a fault.
+    LogonRefused,
+    /// The client has violated the protocol. Every further write fails.
+    Broken,
 }
 
 impl PipeChannel {
-    pub fn new(service: PipeService) -> PipeChannel {
-        PipeChannel {
-            service,
+    /// Opens a pipe by its name, without case, and with or without a leading separator.
+    pub fn open(name: &str) -> Option<PipeChannel> {
+        let name = name.strip_prefix('\\').unwrap_or(name);
+        let service = SERVICES.iter().find(|service| service.pipe.eq_ignore_ascii_case(name))?;
+        Some(PipeChannel {
+            name: service.pipe,
+            status: ChannelStatus::Usable,
+            security: RpcSecurity::None,
             contexts: Vec::new(),
             assembler: RequestAssembler::new(limits::PIPE_BUFFER_MAX),
             fragment_max: MIN_FRAGMENT,
             inbound: BytesMut::new(),
             outbound: VecDeque::new(),
             outbound_bytes: 0,
-            deferred: VecDeque::new(),
-        }
+        })
     }
 
     /// Processes bytes from the client, and answers every packet that is complete.
-    pub fn write(&mut self, bytes: &[u8], context: &RpcContext<'_>) -> Result<(), BrokenPipeError> {
-        if self.inbound.len() + bytes.len() > limits::PIPE_BUFFER_MAX {
-            return Err(BrokenPipeError);
-        }
-        self.inbound.extend_from_slice(bytes);
-        while let Some(length) = Pdu::length(&self.inbound) {
-            if length < HEADER {
-                return Err(BrokenPipeError);
-            }
-            if self.inbound.len() < length {
-                break;
-            }
-            let packet = self.inbound.split_to(length).freeze();
-            self.handle_packet(&packet, context)?;
-            if self.outbound_bytes > limits::PIPE_BUFFER_MAX {
-                return Err(BrokenPipeError);
-            }
-        }
-        Ok(())
+    pub fn write<'a>(
+        &'a mut self,
+        bytes: &'a [u8],
+        request: &'a PipeContext,
+    ) -> BoxFuture<'a, Result<(), AssociationError>> {
+        Box::pin(async move {
+            let result = self.handle_bytes(bytes, request).await;
+            result.inspect_err(|_| self.status = ChannelStatus::Broken)
+        })
     }
 
     /// Reads at most `max` bytes of the oldest packet. The flag is true if the packet has more.
@@ -114,107 +85,187 @@ impl PipeChannel {
         Some((part, more))
     }
 
-    /// Takes the next call that waits. The caller does the work, and then calls
-    /// [`PipeChannel::complete_close`] or [`PipeChannel::complete_lookup`].
-    pub fn next_deferred(&mut self) -> Option<DeferredCall> {
-        self.deferred.pop_front()
+    fn services(&self) -> impl Iterator<Item = &'static PipeService> {
+        SERVICES.iter().filter(|service| service.pipe == self.name)
     }
 
-    /// Answers a call that has waited for the end of an open.
-    pub fn complete_close(&mut self, deferred_close: DeferredClose, status: NetStatus) {
-        self.send_results(deferred_close.call_id, deferred_close.context_id, &file_closed(status));
-    }
-
-    /// Answers a call that has waited for a domain controller.
-    pub fn complete_lookup(&mut self, call: &Call, context: &RpcContext<'_>) {
-        match lsarpc::handle_call_from_cache(call.opnum, &call.stub, context) {
-            Ok(stub) => self.send_results(call.call_id, call.context_id, &stub),
-            Err(status) => self.send_fault(call.call_id, call.context_id, status),
-        }
-    }
-
-    fn handle_packet(
+    async fn handle_bytes(
         &mut self,
-        packet: &[u8],
-        context: &RpcContext<'_>,
-    ) -> Result<(), BrokenPipeError> {
-        let pdu = Pdu::decode(packet).map_err(|_| BrokenPipeError)?;
-        match pdu.body {
-            PduBody::Bind(_) if pdu.secured => {
-                let reason = RejectReason::AUTHENTICATION_TYPE_NOT_RECOGNIZED;
-                self.send(Pdu::whole(pdu.call_id, PduBody::BindNak(BindNak { reason })).encode());
+        bytes: &[u8],
+        request: &PipeContext,
+    ) -> Result<(), AssociationError> {
+        if self.status == ChannelStatus::Broken
+            || self.inbound.len() + bytes.len() > limits::PIPE_BUFFER_MAX
+        {
+            return Err(AssociationError::Malformed);
+        }
+        self.inbound.extend_from_slice(bytes);
+        while let Some(length) = Pdu::length(&self.inbound) {
+            if length < HEADER {
+                return Err(AssociationError::Malformed);
             }
+            if self.inbound.len() < length {
+                break;
+            }
+            let mut packet = self.inbound.split_to(length);
+            self.handle_packet(&mut packet, request).await?;
+            if self.outbound_bytes > limits::PIPE_BUFFER_MAX {
+                return Err(AssociationError::Malformed);
+            }
+        }
+        Ok(())
+    }
+
+    async fn handle_packet(
+        &mut self,
+        packet: &mut [u8],
+        request: &PipeContext,
+    ) -> Result<(), AssociationError> {
+        let verifier = Verifier::of(packet).map_err(|_| AssociationError::Malformed)?;
+        let is_usable = self.status == ChannelStatus::Usable;
+        let is_request = packet.get(2) == Some(&PduType::REQUEST.0);
+        if is_usable && is_request && !self.security.open(packet, verifier.as_ref()) {
+            return Err(AssociationError::Signature);
+        }
+        let pdu = Pdu::decode(packet).map_err(|_| AssociationError::Malformed)?;
+        let token = verifier.map(|verifier| (verifier.trailer, &packet[verifier.value..]));
+        match &pdu.body {
+            _ if !is_usable => self.send_fault(pdu.call_id, 0, FaultStatus::ACCESS_DENIED),
             PduBody::Bind(bind) | PduBody::AlterContext(bind) => {
-                let first = self.contexts.is_empty();
-                let address = format!("\\PIPE\\{}", self.service.name());
-                let (ack, accepted) = bind.answer(&[self.service.interface()], 1, &address);
-                self.fragment_max = ack.max_xmit_frag;
-                for presentation in accepted {
-                    self.contexts.retain(|known| known.id != presentation.id);
-                    self.contexts.push(presentation);
-                }
-                if self.contexts.len() > holdfast_proto::rpc::pdu::MAX_CONTEXTS {
-                    return Err(BrokenPipeError);
-                }
-                let body =
-                    if first { PduBody::BindAck(ack) } else { PduBody::AlterContextResp(ack) };
-                self.send(Pdu::whole(pdu.call_id, body).encode());
+                self.bind(&pdu, bind, token, request).await?;
             }
-            PduBody::Request(request) => {
-                self.handle_request(pdu.flags, pdu.call_id, &request, context)
+            // There is no response to the last token of a logon with three.
+            PduBody::Other(PduType::AUTH3) => {
+                let (trailer, token) = token.ok_or(AssociationError::Malformed)?;
+                self.authenticate(trailer, token, request).await;
             }
-            // Cancelling and abandoning calls has no effect, because each call is answered at once.
+            PduBody::Request(part) => match self.assembler.push(pdu.flags, pdu.call_id, part) {
+                Ok(None) => {}
+                Ok(Some(call)) => match self.run(&call, request).await {
+                    Ok(stub) => self.send_results(&call, &stub)?,
+                    Err(status) => self.send_fault(call.call_id, call.context_id, status),
+                },
+                Err(error) => self.send_fault(pdu.call_id, part.context_id, error.status()),
+            },
+            // Cancelling a call has no effect, because it has ended before the next packet is read.
             PduBody::Other(_) => {}
             PduBody::BindAck(_)
             | PduBody::AlterContextResp(_)
             | PduBody::BindNak(_)
             | PduBody::Response(_)
-            | PduBody::Fault(_) => return Err(BrokenPipeError),
+            | PduBody::Fault(_) => return Err(AssociationError::Malformed),
         }
         Ok(())
     }
 
-    fn handle_request(
+    /// Responds to bind and alter_context, and the token in them.
+    async fn bind(
         &mut self,
-        flags: PduFlags,
-        call_id: u32,
-        request: &holdfast_proto::rpc::pdu::Request<'_>,
-        context: &RpcContext<'_>,
-    ) {
-        let context_id = request.context_id;
-        let call = match self.assembler.push(flags, call_id, request) {
-            Ok(None) => return,
-            Ok(Some(call)) => call,
-            Err(error) => return self.send_fault(call_id, context_id, error.status()),
-        };
-        if !self.contexts.iter().any(|presentation| presentation.id == call.context_id) {
-            return self.send_fault(call_id, context_id, FaultStatus::UNKNOWN_INTERFACE);
+        pdu: &Pdu<'_>,
+        bind: &Bind,
+        token: Option<(SecTrailer, &[u8])>,
+        request: &PipeContext,
+    ) -> Result<(), AssociationError> {
+        let mut reply = None;
+        if let Some((trailer, token)) = token {
+            if !RpcSecurity::supports(trailer) {
+                self.refuse_bind(pdu, RejectReason::AUTHENTICATION_TYPE_NOT_RECOGNIZED);
+                return Ok(());
+            }
+            let Some(token) = self.authenticate(trailer, token, request).await else {
+                self.refuse_bind(pdu, RejectReason::INVALID_CHECKSUM);
+                return Ok(());
+            };
+            reply = (!token.is_empty()).then_some((trailer, token));
         }
-        let result = match self.service {
-            PipeService::Lsarpc => lsarpc::handle_call(call.opnum, &call.stub, context),
-            PipeService::Srvsvc => srvsvc::handle_call(call.opnum, &call.stub, context),
-            PipeService::Wkssvc => {
-                wkssvc::handle_call(call.opnum, &call.stub, context).map(CallResult::Ready)
+        let is_first = matches!(pdu.body, PduBody::Bind(_));
+        let address = if is_first { format!("\\PIPE\\{}", self.name) } else { String::new() };
+        let interfaces: Vec<_> = self.services().map(|service| service.interface).collect();
+        let (ack, accepted) = bind.answer(&interfaces, 1, &address);
+        self.fragment_max = ack.max_xmit_frag;
+        for presentation in accepted {
+            self.contexts.retain(|known| known.id != presentation.id);
+            self.contexts.push(presentation);
+        }
+        if self.contexts.len() > MAX_CONTEXTS {
+            return Err(AssociationError::Malformed);
+        }
+        // Signatures always cover the headers.
+        let flags = PduFlags::WHOLE | (pdu.flags & PduFlags::SUPPORT_HEADER_SIGN);
+        let body = if is_first { PduBody::BindAck(ack) } else { PduBody::AlterContextResp(ack) };
+        let mut packet = Pdu { flags, call_id: pdu.call_id, secured: false, body }.encode();
+        if let Some((trailer, token)) = reply {
+            Verifier::append(&mut packet, trailer, token.len());
+            packet.extend(token);
+        }
+        self.send(packet);
+        Ok(())
+    }
+
+    fn refuse_bind(&mut self, pdu: &Pdu<'_>, reason: RejectReason) {
+        match pdu.body {
+            PduBody::Bind(_) => {
+                self.send(Pdu::whole(pdu.call_id, PduBody::BindNak(BindNak { reason })).encode());
             }
-        };
-        match result {
-            Ok(CallResult::Ready(stub)) => self.send_results(call_id, call.context_id, &stub),
-            Ok(CallResult::AfterClose(open)) => {
-                let deferred_close = DeferredClose { open, call_id, context_id: call.context_id };
-                self.deferred.push_back(DeferredCall::Close(deferred_close));
-            }
-            Ok(CallResult::AfterLookUp(queries)) => {
-                self.deferred
-                    .push_back(DeferredCall::DeferredLookup(DeferredLookup { queries, call }));
-            }
-            Err(status) => self.send_fault(call_id, context_id, status),
+            _ => self.send_fault(pdu.call_id, 0, FaultStatus::ACCESS_DENIED),
         }
     }
 
-    fn send_results(&mut self, call_id: u32, context_id: u16, stub: &[u8]) {
-        for packet in fragment_response(call_id, context_id, stub, self.fragment_max) {
+    /// Processes a token, and returns that for the client. None if the logon is refused. Only the
+    /// user of the session is accepted, so that calls end when that logon expires or is revoked.
+    async fn authenticate(
+        &mut self,
+        trailer: SecTrailer,
+        token: &[u8],
+        request: &PipeContext,
+    ) -> Option<Vec<u8>> {
+        // Fragments from before the logon must not become part of a protected call.
+        self.assembler = RequestAssembler::new(limits::PIPE_BUFFER_MAX);
+        let mut reply = self.security.step(&request.node, trailer, token).await;
+        if self.security.user().is_some_and(|user| !request.session.belongs_to(user)) {
+            // Takes as long as a wrong password.
+            tokio::time::sleep(limits::LOGON_DELAY).await;
+            reply = Err(AssociationError::Refused(LogonError::OtherUser));
+        }
+        if let Err(error) = &reply {
+            let detail = format!("pipe {}: {error}", self.name);
+            tracing::info!(user = %request.session.user, detail, "authenticated bind refused");
+            call::audit(request, AuditKind::Logons, "refused", "", &detail);
+            self.status = ChannelStatus::LogonRefused;
+        }
+        reply.ok()
+    }
+
+    /// Has the service of the call's interface carry it out.
+    async fn run(&mut self, call: &Call, request: &PipeContext) -> CallResult {
+        let context = self.contexts.iter().find(|context| context.id == call.context_id);
+        let uuid = context.map(|context| context.interface.uuid);
+        let service = self.services().find(|service| Some(service.interface.uuid) == uuid);
+        let service = service.ok_or(FaultStatus::UNKNOWN_INTERFACE)?;
+        let identity = ServerIdentity::from_state(&request.node.cluster.state());
+        let call = PipeCall {
+            node: &request.node,
+            request,
+            identity: identity.ok_or(FaultStatus::OUT_OF_RESOURCES)?,
+            auth_level: self.security.level(),
+            opnum: call.opnum,
+            stub: &call.stub,
+        };
+        (service.handle_call)(&call).await
+    }
+
+    fn send_results(&mut self, call: &Call, stub: &[u8]) -> Result<(), AssociationError> {
+        let Call { call_id, context_id, .. } = *call;
+        let overhead = self.security.overhead();
+        for mut packet in
+            fragment_secured_response(call_id, context_id, stub, self.fragment_max, overhead)
+        {
+            if !self.security.protect(&mut packet) {
+                return Err(AssociationError::Signature);
+            }
             self.send(packet);
         }
+        Ok(())
     }
 
     fn send_fault(&mut self, call_id: u32, context_id: u16, status: FaultStatus) {

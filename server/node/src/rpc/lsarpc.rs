@@ -9,23 +9,18 @@ use holdfast_proto::rpc::lsarpc::{
 use holdfast_proto::rpc::pdu::FaultStatus;
 use holdfast_proto::types::Sid;
 
-use super::RpcContext;
-use super::channel::CallResult;
 use super::principals::{self, SecurityPrincipal};
+use super::{CallResult, PipeCall, RpcContext};
 use crate::auth::DomainQuery;
 
 /// The handle that every client gets. Nothing is stored for it, so that one handle is enough for
 /// all.
 const POLICY: PolicyHandle = PolicyHandle(*b"\0\0\0\0holdfast, policy");
 
-/// Returns the encoded results of one call, or what a domain controller must be queried for first.
-pub(super) fn handle_call(
-    opnum: u16,
-    stub: &[u8],
-    context: &RpcContext<'_>,
-) -> Result<CallResult, FaultStatus> {
-    let request = Request::decode(opnum, stub).map_err(|_| FaultStatus::BAD_STUB_DATA)?;
-    let queries: Vec<DomainQuery> = match &request {
+/// Carries out one call.
+pub(super) async fn handle_call(call: &PipeCall<'_>) -> CallResult {
+    let request = Request::decode(call.opnum, call.stub).map_err(|_| FaultStatus::BAD_STUB_DATA)?;
+    let queries: Vec<DomainQuery> = call.with_context(|context| match &request {
         Request::LookupSids { sids, .. } => {
             sids.iter().filter_map(|sid| principals::query_for_sid(context, sid)).collect()
         }
@@ -33,20 +28,12 @@ pub(super) fn handle_call(
             names.iter().filter_map(|name| principals::query_for_name(context, name)).collect()
         }
         _ => Vec::new(),
-    };
-    match queries.is_empty() {
-        true => results(request, context).map(CallResult::Ready),
-        false => Ok(CallResult::AfterLookUp(queries)),
+    });
+    if !queries.is_empty() {
+        call.request.pending.announce_wait();
+        call.node.look_up_in_domain(queries).await;
     }
-}
-
-/// Returns the encoded results of one call with what is known now.
-pub(super) fn handle_call_from_cache(
-    opnum: u16,
-    stub: &[u8],
-    context: &RpcContext<'_>,
-) -> Result<Vec<u8>, FaultStatus> {
-    results(Request::decode(opnum, stub).map_err(|_| FaultStatus::BAD_STUB_DATA)?, context)
+    call.with_context(|context| results(request, context))
 }
 
 fn results(request: Request, context: &RpcContext<'_>) -> Result<Vec<u8>, FaultStatus> {

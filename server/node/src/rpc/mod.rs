@@ -4,17 +4,22 @@
 //! Pipes exist on one node only: they are never durable, are not in the replicated state, and end
 //! with their session.
 
+mod call;
 pub mod channel;
 mod lsarpc;
 mod open_files;
+pub mod password_attempts;
 pub mod principals;
+pub mod security;
 mod srvsvc;
 mod wkssvc;
 
+use futures::future::BoxFuture;
 use holdfast_proto::rpc::SyntaxId;
 use holdfast_proto::types::{FileTime, OpenId};
-use parking_lot::Mutex;
+use tokio::sync::Mutex;
 
+pub use call::{CallResult, PipeCall};
 use channel::PipeChannel;
 use holdfast_cluster::state::ClusterState;
 
@@ -35,42 +40,34 @@ pub struct PipeOpen {
     pub persistent: OpenId,
     /// The tree connect to IPC$.
     pub tree: u32,
+    /// Locked while a call runs, so that a READ waits for its results.
     pub channel: Mutex<PipeChannel>,
 }
 
-/// A service that can be opened by name.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum PipeService {
-    Lsarpc,
-    Srvsvc,
-    Wkssvc,
+/// An interface, and the pipe through which clients reach it.
+struct PipeService {
+    pipe: &'static str,
+    interface: SyntaxId,
+    handle_call: for<'a> fn(&'a PipeCall<'a>) -> BoxFuture<'a, CallResult>,
 }
 
-impl PipeService {
-    /// Finds a service by the name of its pipe, without case, and with or without a leading
-    /// separator.
-    pub fn by_name(name: &str) -> Option<PipeService> {
-        let name = name.strip_prefix('\\').unwrap_or(name);
-        let all = [PipeService::Lsarpc, PipeService::Srvsvc, PipeService::Wkssvc];
-        all.into_iter().find(|service| service.name().eq_ignore_ascii_case(name))
-    }
-
-    fn name(self) -> &'static str {
-        match self {
-            PipeService::Lsarpc => "lsarpc",
-            PipeService::Srvsvc => "srvsvc",
-            PipeService::Wkssvc => "wkssvc",
-        }
-    }
-
-    fn interface(self) -> SyntaxId {
-        match self {
-            PipeService::Lsarpc => holdfast_proto::rpc::lsarpc::INTERFACE,
-            PipeService::Srvsvc => holdfast_proto::rpc::srvsvc::INTERFACE,
-            PipeService::Wkssvc => holdfast_proto::rpc::wkssvc::INTERFACE,
-        }
-    }
-}
+static SERVICES: &[PipeService] = &[
+    PipeService {
+        pipe: "lsarpc",
+        interface: holdfast_proto::rpc::lsarpc::INTERFACE,
+        handle_call: |call| Box::pin(lsarpc::handle_call(call)),
+    },
+    PipeService {
+        pipe: "srvsvc",
+        interface: holdfast_proto::rpc::srvsvc::INTERFACE,
+        handle_call: |call| Box::pin(srvsvc::handle_call(call)),
+    },
+    PipeService {
+        pipe: "wkssvc",
+        interface: holdfast_proto::rpc::wkssvc::INTERFACE,
+        handle_call: |call| Box::pin(wkssvc::handle_call(call)),
+    },
+];
 
 /// Data on which the services base their responses.
 pub struct RpcContext<'a> {

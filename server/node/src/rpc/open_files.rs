@@ -8,8 +8,9 @@ use holdfast_proto::rpc::srvsvc::{FileEnumRequest, FileEnumResponse, FileInfo};
 use holdfast_proto::types::{FileKey, OpenId, Sid};
 use holdfast_vfs::name_translation;
 
-use super::{RpcContext, principals, srvsvc};
+use super::{PipeCall, RpcContext, principals, srvsvc};
 use crate::limits::PIPE_BUFFER_MAX;
+use crate::open_files::{self, CloseOpenError};
 
 /// Filters for a path or a user must be shorter than this, in UTF-16 units ([MS-SRVS] 3.1.4.2).
 const FILTER_MAX: usize = 1024;
@@ -103,8 +104,19 @@ fn path(context: &RpcContext<'_>, open: &Open) -> String {
     if below.is_empty() { share } else { format!("{share}\\{below}") }
 }
 
+/// Closes an open for good, whichever node serves it.
+pub(super) async fn close(call: &PipeCall<'_>, id: u32) -> Result<(), NetStatus> {
+    let open = call.with_context(|context| find_open_to_close(id, context))?;
+    call.request.pending.announce_wait();
+    open_files::close(call.node, open).await.map_err(|error| match error {
+        CloseOpenError::NotFound => NetStatus::FILE_ID_NOT_FOUND,
+        CloseOpenError::OldVersion => NetStatus::NOT_SUPPORTED,
+        CloseOpenError::OutcomeUnknown => NetStatus::TIMEOUT,
+    })
+}
+
 /// Finds the open that a client wants to close ([MS-SRVS] 3.1.4.4).
-pub(super) fn find_open_to_close(id: u32, context: &RpcContext<'_>) -> Result<OpenId, NetStatus> {
+fn find_open_to_close(id: u32, context: &RpcContext<'_>) -> Result<OpenId, NetStatus> {
     if !context.caller.contains_sid(&Sid::administrators()) {
         return Err(NetStatus::ACCESS_DENIED);
     }

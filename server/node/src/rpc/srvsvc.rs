@@ -11,27 +11,20 @@ use holdfast_proto::rpc::srvsvc::{
 };
 use holdfast_proto::types::AccessMask;
 
-use super::channel::CallResult;
-use super::{IPC_SHARE, RpcContext, open_files};
+use super::{CallResult, IPC_SHARE, PipeCall, RpcContext, open_files};
 use crate::access;
 
 /// Version that the server reports. Samba reports the same one.
 pub(super) const VERSION: (u32, u32) = (6, 1);
 
-/// Returns the encoded results of one call, or the open that must be closed first.
-pub(super) fn handle_call(
-    opnum: u16,
-    stub: &[u8],
-    context: &RpcContext<'_>,
-) -> Result<CallResult, FaultStatus> {
-    let request = Request::decode(opnum, stub).map_err(|_| FaultStatus::BAD_STUB_DATA)?;
+/// Carries out one call.
+pub(super) async fn handle_call(call: &PipeCall<'_>) -> CallResult {
+    let request = Request::decode(call.opnum, call.stub).map_err(|_| FaultStatus::BAD_STUB_DATA)?;
     if let Request::FileClose(FileCloseRequest { file_id, .. }) = request {
-        return Ok(match open_files::find_open_to_close(file_id, context) {
-            Ok(open) => CallResult::AfterClose(open),
-            Err(status) => CallResult::Ready(file_closed(status)),
-        });
+        let closed = open_files::close(call, file_id).await;
+        return Ok(file_closed(closed.err().unwrap_or(NetStatus::SUCCESS)));
     }
-    results(request, context).map(CallResult::Ready)
+    call.with_context(|context| results(request, context))
 }
 
 fn results(request: Request, context: &RpcContext<'_>) -> Result<Vec<u8>, FaultStatus> {

@@ -3,18 +3,15 @@
 use holdfast_proto::rpc::pdu::FaultStatus;
 use holdfast_proto::rpc::wkssvc::{Request, WkstaGetInfoResponse, WkstaInfo};
 
-use super::RpcContext;
 use super::srvsvc::VERSION;
+use super::{CallResult, PipeCall};
 
-/// Returns the encoded results of one call.
-pub(super) fn handle_call(
-    opnum: u16,
-    stub: &[u8],
-    context: &RpcContext<'_>,
-) -> Result<Vec<u8>, FaultStatus> {
-    match Request::decode(opnum, stub).map_err(|_| FaultStatus::BAD_STUB_DATA)? {
+/// Carries out one call.
+pub(super) async fn handle_call(call: &PipeCall<'_>) -> CallResult {
+    let request = Request::decode(call.opnum, call.stub).map_err(|_| FaultStatus::BAD_STUB_DATA)?;
+    match request {
         Request::WkstaGetInfo(request) => {
-            let netbios = &context.identity.names.netbios;
+            let netbios = &call.identity.names.netbios;
             let info = WkstaInfo {
                 computer_name: netbios.clone(),
                 // A server without a domain is a workgroup of its own.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use holdfast_node::Node;
 use holdfast_node::limits;
+use holdfast_node::rpc::security::{AssociationError, RpcSecurity};
 use holdfast_node::session::LoggedOnUser;
 use holdfast_proto::rpc::pdu::{
     AcceptedContext, Bind, BindNak, Fault, FaultStatus, MAX_CONTEXTS, MAX_FRAGMENT, MIN_FRAGMENT,
@@ -13,19 +14,6 @@ use holdfast_proto::rpc::pdu::{
 use holdfast_proto::rpc::{
     Pdu, PduBody, RequestAssembler, SyntaxId, epm, fragment_secured_response, witness,
 };
-
-use super::security::{LogonError, RpcSecurity};
-
-/// Why the connection has to be closed.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum AssociationError {
-    #[error("the client has violated the protocol")]
-    Malformed,
-    #[error("a signature is wrong or missing")]
-    Signature,
-    #[error("logon refused: {0}")]
-    Refused(LogonError),
-}
 
 /// A call whose results are not sent yet.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -10,7 +10,6 @@ mod connection;
 mod floating;
 mod listener;
 mod report_exchange;
-mod security;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};

@@ -1,26 +1,34 @@
-//! The security context of a connection: the logon of its user, and the protection of its packets
-//! ([MS-RPCE] 3.3.1.5.2). A connection has at most one.
+//! The security context of an association, over TCP or a pipe: the logon of its user, and the
+//! protection of its packets ([MS-RPCE] 3.3.1.5.2). An association has at most one.
 
 use std::ops::Range;
 
-use holdfast_node::Node;
-use holdfast_node::auth::{AuthAcceptor, AuthError, AuthStep, TicketSigner};
-use holdfast_node::limits;
-use holdfast_node::logon;
-use holdfast_node::server_identity::ServerIdentity;
-use holdfast_node::session::LoggedOnUser;
 use holdfast_proto::auth::ntlmv2::SessionSecurity;
 use holdfast_proto::rpc::pdu::{AuthLevel, AuthType, SecTrailer, Verifier};
 use tracing::info;
 
-use super::association::AssociationError;
+use crate::auth::{AuthAcceptor, AuthError, AuthStep, TicketSigner};
+use crate::server_identity::ServerIdentity;
+use crate::session::LoggedOnUser;
+use crate::{Node, limits, logon};
 
 /// Length of an NTLM signature.
 const NTLM_SIGNATURE_LENGTH: usize = 16;
 
-/// Why a logon to the witness service is refused.
+/// Why an association cannot continue.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum LogonError {
+pub enum AssociationError {
+    #[error("the client has violated the protocol")]
+    Malformed,
+    #[error("a signature is wrong or missing")]
+    Signature,
+    #[error("logon refused: {0}")]
+    Refused(LogonError),
+}
+
+/// Why a logon for remote procedure calls is refused.
+#[derive(Debug, thiserror::Error)]
+pub enum LogonError {
     #[error("the packets would not be signed")]
     Unsigned,
     #[error("the cluster is not bootstrapped")]
@@ -29,13 +37,15 @@ pub(super) enum LogonError {
     NoLeader,
     #[error("the client does not offer extended session security")]
     NoExtendedSessionSecurity,
+    #[error("the user is not that of the SMB session")]
+    OtherUser,
     #[error(transparent)]
     Auth(#[from] AuthError),
 }
 
 /// State of the security context.
 #[derive(Debug)]
-pub(super) enum RpcSecurity {
+pub enum RpcSecurity {
     /// The client has sent no token.
     None,
     /// The client has to send another token.
@@ -46,7 +56,7 @@ pub(super) enum RpcSecurity {
 
 /// A user who has logged on, and the keys for the packets.
 #[derive(Debug)]
-pub(super) struct SecurityContext {
+pub struct SecurityContext {
     trailer: SecTrailer,
     user: LoggedOnUser,
     keys: PacketKeys,
@@ -95,9 +105,24 @@ impl PacketKeys {
 }
 
 impl RpcSecurity {
+    /// True if the provider is known, and the level at least signs packets.
+    pub fn supports(trailer: SecTrailer) -> bool {
+        let providers = [AuthType::GSS_NEGOTIATE, AuthType::WINNT, AuthType::GSS_KERBEROS];
+        let levels = [AuthLevel::PACKET_INTEGRITY, AuthLevel::PACKET_PRIVACY];
+        providers.contains(&trailer.auth_type) && levels.contains(&trailer.level)
+    }
+
+    /// How packets are protected.
+    pub fn level(&self) -> AuthLevel {
+        match self {
+            RpcSecurity::Established(context) => context.trailer.level,
+            RpcSecurity::None | RpcSecurity::InProgress { .. } => AuthLevel::NONE,
+        }
+    }
+
     /// Processes a token, and returns that for the client. After a refusal the connection has to be
     /// closed.
-    pub(super) async fn step(
+    pub async fn step(
         &mut self,
         node: &Node,
         trailer: SecTrailer,
@@ -114,10 +139,7 @@ impl RpcSecurity {
                 return Err(AssociationError::Malformed);
             }
         };
-        let is_known = [AuthType::GSS_NEGOTIATE, AuthType::WINNT, AuthType::GSS_KERBEROS]
-            .contains(&trailer.auth_type);
-        let levels = [AuthLevel::PACKET_INTEGRITY, AuthLevel::PACKET_PRIVACY];
-        if !is_known || !levels.contains(&trailer.level) {
+        if !RpcSecurity::supports(trailer) {
             return Err(AssociationError::Refused(LogonError::Unsigned));
         }
         match accept(node, trailer, acceptor, token).await {
@@ -134,7 +156,7 @@ impl RpcSecurity {
     }
 
     /// The user who has logged on.
-    pub(super) fn user(&self) -> Option<&LoggedOnUser> {
+    pub fn user(&self) -> Option<&LoggedOnUser> {
         match self {
             RpcSecurity::Established(context) => Some(&context.user),
             RpcSecurity::None | RpcSecurity::InProgress { .. } => None,
@@ -143,7 +165,7 @@ impl RpcSecurity {
 
     /// Checks and decrypts a request. Before a logon, requests have no signature.
     #[must_use]
-    pub(super) fn open(&mut self, packet: &mut [u8], verifier: Option<&Verifier>) -> bool {
+    pub fn open(&mut self, packet: &mut [u8], verifier: Option<&Verifier>) -> bool {
         match (self, verifier) {
             (RpcSecurity::None, None) => true,
             (RpcSecurity::Established(context), Some(verifier))
@@ -158,7 +180,7 @@ impl RpcSecurity {
     }
 
     /// Number of bytes that the protection of a response needs.
-    pub(super) fn overhead(&self) -> usize {
+    pub fn overhead(&self) -> usize {
         match self {
             RpcSecurity::Established(context) => Verifier::ROOM + context.keys.signature_length(),
             RpcSecurity::None | RpcSecurity::InProgress { .. } => 0,
@@ -168,7 +190,7 @@ impl RpcSecurity {
     /// Signs a response, and encrypts it if the client requested that. False if the key cannot do
     /// so.
     #[must_use]
-    pub(super) fn protect(&mut self, packet: &mut Vec<u8>) -> bool {
+    pub fn protect(&mut self, packet: &mut Vec<u8>) -> bool {
         let RpcSecurity::Established(context) = self else { return true };
         let length = context.keys.signature_length();
         let verifier = Verifier::append(packet, context.trailer, length);
@@ -200,7 +222,7 @@ async fn accept(
             return Ok((RpcSecurity::InProgress { trailer, acceptor }, reply));
         }
         AuthStep::Retry(error, reply) => {
-            info!(%error, "logon to the witness service refused: the client may try again");
+            info!(%error, "logon for remote procedure calls refused: the client may try again");
             tokio::time::sleep(limits::LOGON_DELAY).await;
             return Ok((RpcSecurity::InProgress { trailer, acceptor }, reply));
         }
@@ -218,7 +240,7 @@ async fn accept(
         AuthStep::Anonymous(_) => return Err(AuthError::Anonymous.into()),
         AuthStep::Ticket(_) => return Err(AuthError::OutOfOrder.into()),
     };
-    info!(user = %logged_on.user.name, "logged on to the witness service");
+    info!(user = %logged_on.user.name, "logged on for remote procedure calls");
     let context = SecurityContext { trailer, user: logged_on.user, keys };
     Ok((RpcSecurity::Established(Box::new(context)), logged_on.verified.token))
 }
