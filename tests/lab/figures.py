@@ -21,6 +21,8 @@ from devcluster import binary
 from first_day import by, manual, said
 from hosts import until
 from linux_client import LINK
+from remote_vss import SHARE as VSS_SHARE
+from remote_vss import check_failover, check_samba_clients
 from size_limit import LIMIT, check_size_limit, check_size_on_mount
 from smbtools import Smbclient, run
 from speed import measure_speed
@@ -48,7 +50,7 @@ HOST_FAULTS = {
     "mount-death": HostFault(lambda _, host: host.signal_program("ceph-fuse", signal.SIGKILL)),
 }
 STALLED_DAEMONS = {"osd-stall": "ceph-osd", "mds-stall": "ceph-mds"}
-EXPERIMENTS = ["manual", "size-limit", *HOST_FAULTS, *STALLED_DAEMONS, "network-outage", "verify", "speed"]
+EXPERIMENTS = ["manual", "size-limit", "snapshots", *HOST_FAULTS, *STALLED_DAEMONS, "network-outage", "verify", "speed"]
 
 
 @dataclasses.dataclass
@@ -160,6 +162,21 @@ def own_address_towards(host):
     return re.search(r" src (\S+)", run("ip", "route", "get", host.address))[1]
 
 
+def take_shadow_copies(lab):
+    first = lab.hosts[0]
+    first.run(f"install -d -o holdfast -g holdfast /srv/holdfast/{VSS_SHARE}")
+    first.run(f"holdfast share add {VSS_SHARE} --path {VSS_SHARE}")
+    first.run(f"echo {PASSWORD} | holdfast user add operator --sid S-1-5-21-1-2-3-500 --group S-1-5-32-544")
+    servers = [(host.address, 445, "operator", PASSWORD) for host in lab.hosts]
+    check_failover(servers, lambda: first.service.signal(signal.SIGKILL))
+    until(f"{first.name} serves again", lambda: serves(first.address), RETURN_LIMIT)
+    lab.await_health()
+    check_samba_clients(servers[1])
+    first.run("holdfast snapshot list-sets | cut -d ' ' -f 1 | xargs -rn 1 holdfast snapshot delete-set --yes")
+    until("all snapshots are deleted", lambda: not first.run("ls /srv/holdfast/.snap").stdout, RETURN_LIMIT)
+    return Result("snapshots", "a shadow copy set is finished after the loss of its node; Samba's clients pass", True)
+
+
 def fill_limited_share(lab):
     first = lab.hosts[0]
     first.run("install -d -o holdfast -g holdfast /srv/holdfast/limited")
@@ -205,6 +222,8 @@ def run_experiment(lab, name, arguments):
         yield from follow_manual(lab)
     elif name == "size-limit":
         yield fill_limited_share(lab)
+    elif name == "snapshots":
+        yield take_shadow_copies(lab)
     elif name in HOST_FAULTS:
         # Each fault begins with another host, so that short runs hit all of them.
         first = EXPERIMENTS.index(name) + 1

@@ -6,6 +6,7 @@
 
 mod call;
 pub mod channel;
+mod fsrvp;
 mod lsarpc;
 mod open_files;
 pub mod password_attempts;
@@ -52,6 +53,11 @@ struct PipeService {
 }
 
 static SERVICES: &[PipeService] = &[
+    PipeService {
+        pipe: "FssagentRpc",
+        interface: holdfast_proto::rpc::fsrvp::INTERFACE,
+        handle_call: |call| Box::pin(fsrvp::handle_call(call)),
+    },
     PipeService {
         pipe: "lsarpc",
         interface: holdfast_proto::rpc::lsarpc::INTERFACE,

@@ -1,0 +1,134 @@
+//! Snapshots of volumes and shadow copy sets.
+
+mod common;
+
+use holdfast_machine::command::ShadowCopyStep::*;
+use holdfast_machine::command::{
+    Command, ShadowCopyStep, ShareSettings, SnapshotId, SnapshotOrigin, SnapshotSchedule,
+    SnapshotStep,
+};
+use holdfast_machine::outcome::CommandRefusal::{InUse, InvalidDeviceState, OldVersion};
+use holdfast_machine::outcome::Outcome::{self, Done, Refused};
+use holdfast_machine::state::ShadowCopy;
+use holdfast_machine::version::WINDOWS_SERVICES;
+use holdfast_proto::types::{FileTime, Guid, VolumeId};
+
+use common::replica::TestReplica;
+
+const VOLUME: VolumeId = VolumeId(1);
+const SET: Guid = Guid([1; 16]);
+const COPY: Guid = Guid([2; 16]);
+const EVERY_MINUTE: SnapshotOrigin = SnapshotOrigin::Schedule { interval_seconds: 60 };
+
+fn at(seconds: i64) -> SnapshotId {
+    SnapshotId { volume: VOLUME, time: FileTime::from_unix(seconds, 0) }
+}
+
+impl TestReplica {
+    fn schedule(&mut self, keep: u32) -> Outcome {
+        self.apply(Command::SetSnapshotSchedule {
+            schedule: SnapshotSchedule { volume: VOLUME, interval_seconds: 60, keep },
+        })
+    }
+
+    fn snapshot_step(&mut self, seconds: i64, step: SnapshotStep) -> Outcome {
+        self.apply(Command::ChangeSnapshot { snapshot: at(seconds), attempt: 1, step })
+    }
+
+    fn begin(&mut self, seconds: i64, origin: SnapshotOrigin) -> Outcome {
+        self.snapshot_step(seconds, SnapshotStep::BeginCreation { origin, root: "snapshot".into() })
+    }
+
+    fn take(&mut self, seconds: i64, origin: SnapshotOrigin) {
+        assert_eq!(
+            [self.begin(seconds, origin), self.snapshot_step(seconds, SnapshotStep::MarkReady)],
+            [Done, Done]
+        );
+    }
+
+    fn set_step(&mut self, step: ShadowCopyStep) -> Outcome {
+        self.apply(Command::ChangeShadowCopySet { set: SET, step })
+    }
+}
+
+fn replica_with_set() -> TestReplica {
+    let mut replica = TestReplica::at_version(WINDOWS_SERVICES);
+    let settings = ShareSettings {
+        name: "data".into(),
+        volume: VOLUME,
+        path: "dir".into(),
+        ..Default::default()
+    };
+    replica.apply(Command::PutShare { settings, replace: false });
+    let share = replica.state.share_by_name("data").unwrap().id;
+    let add = Add { copy: COPY, share, unc_name: String::new(), created: FileTime(1) };
+    for step in
+        [SetContext { client: "a".into(), writable: false }, Start { client: "a".into() }, add]
+    {
+        assert_eq!(replica.set_step(step), Done);
+    }
+    replica
+}
+
+#[test]
+fn retention_counts_only_complete_snapshots_of_its_schedule() {
+    assert_eq!(TestReplica::at_version(WINDOWS_SERVICES - 1).schedule(1), Refused(OldVersion));
+    let mut replica = TestReplica::at_version(WINDOWS_SERVICES);
+    replica.schedule(1);
+    replica.take(1, SnapshotOrigin::Manual);
+    replica.take(2, EVERY_MINUTE);
+    assert_eq!(replica.begin(59, EVERY_MINUTE), Refused(InUse));
+    assert_eq!(replica.begin(60, EVERY_MINUTE), Done);
+    assert_eq!(replica.state.obsolete_snapshots(), []);
+    replica.snapshot_step(60, SnapshotStep::MarkReady);
+    assert_eq!(replica.state.obsolete_snapshots(), [at(2)]);
+    replica.schedule(0);
+    assert_eq!(replica.snapshot_step(2, SnapshotStep::BeginCleanup), Refused(InUse));
+}
+
+#[test]
+fn a_snapshot_with_a_time_in_the_future_does_not_stop_its_schedule() {
+    let mut replica = TestReplica::at_version(WINDOWS_SERVICES);
+    replica.schedule(1);
+    replica.take(1_000_000, EVERY_MINUTE);
+    replica.take(0, EVERY_MINUTE);
+    assert_eq!(replica.state.obsolete_snapshots(), [at(1_000_000)]);
+}
+
+#[test]
+fn a_set_keeps_its_committed_snapshot_until_its_share_is_removed() {
+    let mut replica = replica_with_set();
+    assert_eq!(
+        replica.set_step(SetContext { client: "b".into(), writable: false }),
+        Refused(InUse)
+    );
+    replica.take(1, SnapshotOrigin::ShadowCopy { set: SET });
+    replica.begin(2, SnapshotOrigin::ShadowCopy { set: SET });
+    let commit = Commit { snapshots: vec![at(2)] };
+    assert_eq!(replica.set_step(commit.clone()), Refused(InvalidDeviceState));
+    replica.snapshot_step(2, SnapshotStep::MarkReady);
+    assert_eq!([replica.set_step(commit), replica.set_step(Expose)], [Done, Done]);
+    let name = ShadowCopy::exposed_name("data", COPY);
+    let settings = &replica.state.share_by_name(&name).unwrap().settings;
+    assert!(settings.read_only && settings.path == "snapshot/dir");
+    assert_eq!(replica.state.configured_shares().count(), 1);
+
+    assert_eq!(replica.set_step(DeleteCopy { copy: COPY }), Done);
+    assert!(replica.state.share_by_name(&name).unwrap().access[0].denied);
+    assert_eq!(replica.state.obsolete_snapshots(), [at(1)]);
+    replica.apply(Command::RemoveShare { name });
+    assert_eq!(replica.state.obsolete_snapshots(), [at(2), at(1)]);
+}
+
+#[test]
+fn a_timer_that_was_restarted_does_not_end_its_set() {
+    let mut replica = replica_with_set();
+    let expiry = |replica: &TestReplica| Expire {
+        timer_index: replica.state.snapshots().sets[0].timer.unwrap().index,
+    };
+    let stale = expiry(&replica);
+    replica.set_step(Prepare);
+    assert_eq!(replica.set_step(stale), Refused(InvalidDeviceState));
+    assert_eq!(replica.set_step(expiry(&replica)), Done);
+    assert_eq!(replica.state.snapshots().sets, []);
+}
