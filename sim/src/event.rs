@@ -4,8 +4,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use holdfast_cluster::command::{LeaseName, NodeIncarnation};
-use holdfast_proto::types::{FileKey, LeaseKey, LeaseState, NodeId, OpenId, SessionId, VolumeId};
+use holdfast_cluster::command::{LeaseName, NodeIncarnation, SnapshotId};
+use holdfast_proto::types::{
+    FileKey, Guid, LeaseKey, LeaseState, NodeId, OpenId, SessionId, VolumeId,
+};
 
 /// Simulated time since the world began.
 pub type SimTime = Duration;
@@ -348,6 +350,21 @@ pub enum ClientEvent {
     },
 }
 
+/// What the storage and the backup program see of snapshots.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum BackupEvent {
+    /// The storage has completed a snapshot.
+    SnapshotStored(SnapshotId),
+    SnapshotErased(SnapshotId),
+    /// The cluster has acknowledged the commit of a set.
+    SetCommitted {
+        set: Guid,
+        snapshot: SnapshotId,
+    },
+    /// The backup program is about to ask for the deletion of a set.
+    SetReleased(Guid),
+}
+
 /// Something that happened.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum SimEvent {
@@ -515,6 +532,7 @@ pub enum SimEvent {
     HistoryViolated {
         dialogue: String,
     },
+    Backup(BackupEvent),
     /// A fault began or ended.
     Fault {
         description: String,

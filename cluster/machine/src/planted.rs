@@ -138,6 +138,8 @@ pub enum PlantedBug {
     ListingBrokenAtBegin,
     /// A deleted file is lost if the recycle bin has one of the same name.
     RecycleBinKeepsOneVersion,
+    /// The snapshot of a shadow copy set counts as unused between its commit and its exposure.
+    CommittedSnapshotUnused,
     /// A deletion is answered before it is stable on the storage.
     RemovalNotSynced,
     /// A request that its client cancels is answered as cancelled, although it may have been granted just before.
@@ -210,7 +212,7 @@ pub enum PlantedBug {
 
 impl PlantedBug {
     /// All bugs, in the order of declaration.
-    pub const ALL: [PlantedBug; 96] = [
+    pub const ALL: [PlantedBug; 97] = [
         PlantedBug::AckBeforeSync,
         PlantedBug::ReclaimBeforeFence,
         PlantedBug::LeaseCheckedAtEnqueue,
@@ -273,6 +275,7 @@ impl PlantedBug {
         PlantedBug::LeaseEndsWithAnyClose,
         PlantedBug::ListingBrokenAtBegin,
         PlantedBug::RecycleBinKeepsOneVersion,
+        PlantedBug::CommittedSnapshotUnused,
         PlantedBug::RemovalNotSynced,
         PlantedBug::CancelAnsweredAtOnce,
         PlantedBug::GateNotAskedAfterOpening,
@@ -375,6 +378,7 @@ impl PlantedBug {
             PlantedBug::LeaseEndsWithAnyClose => "lease-ends-with-any-close",
             PlantedBug::ListingBrokenAtBegin => "listing-broken-at-begin",
             PlantedBug::RecycleBinKeepsOneVersion => "recycle-bin-keeps-one-version",
+            PlantedBug::CommittedSnapshotUnused => "committed-snapshot-unused",
             PlantedBug::RemovalNotSynced => "removal-not-synced",
             PlantedBug::CancelAnsweredAtOnce => "cancel-answered-at-once",
             PlantedBug::GateNotAskedAfterOpening => "gate-not-asked-after-opening",

@@ -140,6 +140,7 @@ pub const DETECTED_BUGS: &[(&str, &[Bug])] = &[
     ),
     ("progress", &[Bug::FramePerRead, Bug::NewSegmentWithoutVote, Bug::FenceIsPermanent]),
     ("model", &[Bug::RecycleBinKeepsOneVersion]),
+    ("backups", &[Bug::CommittedSnapshotUnused]),
 ];
 
 /// Checkers that report violations only in their unit tests, because every bug that would violate their property

@@ -4,6 +4,7 @@
 //! Each checker has a test that makes it report a violation. [`detected_bugs`] lists the planted bugs that do so in
 //! a run.
 
+mod backups;
 mod breaks;
 mod caches;
 mod conflicts;
@@ -131,6 +132,7 @@ impl CheckerSet {
             Box::new(stable_moves::SyncBeforeReleaseChecker::default()),
             Box::new(slow_storage::StorageStallChecker),
             Box::new(model::ReferenceModelChecker),
+            Box::new(backups::ShadowCopyChecker::default()),
         ])
     }
 

@@ -90,6 +90,8 @@ fn describe_options(options: &PlanOptions) -> Vec<String> {
         (options.remount_delay.is_some(), "a fence ends the mount of its node"),
         (options.recycle_bin, "the shares have a recycle bin"),
         (options.home_directories, "each client has a home directory"),
+        (options.scale_out, "the share is a scale-out share"),
+        (options.backups, "the nodes take snapshots and shadow copies"),
         (
             options.delegation.is_some(),
             "nodes get delegations of directories that no other node uses",

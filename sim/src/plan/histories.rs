@@ -17,6 +17,8 @@ const HEALTHY_ONE_IN: u64 = 3;
 /// Coprime to each other and to [`HEALTHY_ONE_IN`], so that all combinations occur.
 const RECYCLE_BIN_ONE_IN: u64 = 4;
 const HOME_DIRECTORIES_ONE_IN: u64 = 5;
+const BACKUPS_ONE_IN: u64 = 7;
+const SCALE_OUT_ONE_IN: u64 = 11;
 
 impl Plan {
     /// The world and the faults of this plan, with clients that play histories.
@@ -37,6 +39,8 @@ impl Plan {
         self.options.roles.clear();
         self.options.recycle_bin = self.seed % RECYCLE_BIN_ONE_IN == 1;
         self.options.home_directories = self.seed % HOME_DIRECTORIES_ONE_IN == 1;
+        self.options.backups = self.seed % BACKUPS_ONE_IN == 4;
+        self.options.scale_out = self.seed % SCALE_OUT_ONE_IN == 2;
         let is_healthy = self.seed.is_multiple_of(HEALTHY_ONE_IN);
         let end = self.fault_phase;
         // The first version of the state machine lacks hard links and the renames that histories use.

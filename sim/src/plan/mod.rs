@@ -219,6 +219,10 @@ impl Plan {
             plan = plan.for_histories();
             plan.options.recycle_bin = true;
         }
+        if planted == Some(PlantedBug::CommittedSnapshotUnused) {
+            plan = plan.for_histories();
+            plan.options.backups = true;
+        }
         plan.faults.sort_by_key(|(at, _)| *at);
         plan
     }

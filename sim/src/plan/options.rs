@@ -97,6 +97,12 @@ pub struct PlanOptions {
     /// In a run with histories, the shares have home directories. Each client is another user, and all use the same paths.
     #[serde(default)]
     pub home_directories: bool,
+    /// In a run with histories, the continuously available share is a scale-out share.
+    #[serde(default)]
+    pub scale_out: bool,
+    /// The nodes take scheduled snapshots and shadow copies of the first volume.
+    #[serde(default)]
+    pub backups: bool,
 }
 
 impl PlanOptions {

@@ -8,7 +8,7 @@ use tokio::time::sleep;
 
 use crate::event::SimEvent;
 use crate::plan::Plan;
-use crate::world::{SimMachine, SimWorld};
+use crate::world::{SimMachine, SimWorld, backups};
 
 /// Time limit for this. A network path that was cut delivers waiting packets up to ten seconds late.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -25,7 +25,8 @@ pub async fn wait_until_settled(world: &SimWorld) {
     let mut unrecovered: Vec<&SimMachine> =
         world.machines.iter().filter(|machine| machine.number <= world.plan.nodes).collect();
     // A description of leftover state. Empty before the first check, and none if nothing is left.
-    let mut leftover = releases_state_in_time(&world.plan).then(String::new);
+    let mut leftover =
+        (releases_state_in_time(&world.plan) || world.plan.options.backups).then(String::new);
     loop {
         unrecovered.retain(|machine| {
             let has_recovered = is_replaced(machine)
@@ -82,13 +83,17 @@ fn releases_state_in_time(plan: &Plan) -> bool {
     !plan.options.half_open && Duration::from_millis(break_timeout_millis) * 3 < SETTLE_TIMEOUT
 }
 
-/// A session or open that is still served according to the log, although its client is gone.
+/// A snapshot that is not cleaned up, or a session or open that is still served although its client is gone.
 fn find_leftover(world: &SimWorld) -> Option<String> {
     let raft_nodes = world.machines.iter().filter_map(SimMachine::raft_node);
     let Some(raft_node) = raft_nodes.max_by_key(|raft_node| raft_node.applied_index()) else {
         return Some("no node can say what is left of the clients".to_owned());
     };
     let state = raft_node.state();
+    let snapshots = backups::find_leftover(world, &state);
+    if snapshots.is_some() || !releases_state_in_time(&world.plan) {
+        return snapshots;
+    }
     if let Some((id, session)) = state.sessions().next() {
         return Some(format!("session {id} at {:?} has outlived its client", session.incarnation));
     }

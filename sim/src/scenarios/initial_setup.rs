@@ -37,7 +37,10 @@ pub async fn set_up(world: &Arc<SimWorld>) {
             follow_links: false,
             record_durable_first: false,
             hide_unreadable: false,
-            policy: policy.clone(),
+            policy: SharePolicy {
+                scale_out: plan.histories && plan.options.scale_out && is_available,
+                ..policy.clone()
+            },
             ..ShareSettings::default()
         },
         replace: false,

@@ -2,6 +2,7 @@
 //! observers. The server in it is the real one.
 
 pub mod address;
+pub mod backups;
 mod clock;
 mod delays;
 mod disks;
@@ -15,6 +16,7 @@ mod observer;
 mod random;
 mod replacement;
 mod reply_faults;
+mod snapshots;
 mod state_diff;
 mod storage;
 mod storage_paths;

@@ -130,6 +130,9 @@ async fn serve(world: &Arc<SimWorld>, number: u64, boot: u64) -> Result<String, 
     if world.plan.planted.is_none() {
         tokio::spawn(storage_monitor::run(node.clone()));
     }
+    if world.plan.options.backups {
+        tokio::spawn(super::backups::run(world.clone(), node.clone()));
+    }
     let lease = raft_node.node_lease().clone();
     let watchdog_kill = async {
         loop {

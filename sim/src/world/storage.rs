@@ -23,6 +23,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
+use super::snapshots::SimSnapshots;
 use super::storage_paths::StoragePaths;
 use super::{SimWorld, address, reply_faults};
 use crate::event::{RecordedStorageOp, SimEvent, StorageIssuer};
@@ -40,6 +41,7 @@ pub struct SimStorage {
     pub id: VolumeId,
     pub volume: MemoryVolume,
     pub control: StorageControl,
+    pub(super) snapshots: Arc<SimSnapshots>,
     /// True once no operation is slow any more.
     is_healed: Arc<AtomicBool>,
     /// The paths from the nodes to the volume.
@@ -91,7 +93,7 @@ pub fn create(
         id,
         inner: Arc::new(queued),
         recorder: recorder.clone(),
-        world,
+        world: world.clone(),
         opened: Mutex::default(),
         recalls: Arc::default(),
         paths: Arc::clone(&paths),
@@ -102,7 +104,9 @@ pub fn create(
         control.enable_host_caches();
     }
     control.observe(Arc::new(EffectRecorder { id, recorder: recorder.clone() }));
-    SimStorage { id, volume, control, is_healed, paths }
+    let snapshots = Arc::new(SimSnapshots::new(id, volume.control(), world));
+    let volume = volume.with_snapshot_provider(snapshots.clone());
+    SimStorage { id, volume, control, snapshots, is_healed, paths }
 }
 
 /// The queue of the storage, which records every request.
