@@ -29,7 +29,10 @@ use holdfast_proto::types::{
 pub use app_instance::{AppInstance, AppInstanceVersion};
 pub use coherence::CoherenceResult;
 pub use dfs_link::DfsLink;
-pub use domain::{DomainSettings, Keytab, NtlmRule};
+pub use domain::{
+    DomainInfo, DomainSettings, Keytab, MachineAccount, MachineAccountUpdate, MachinePassword,
+    NtlmRule,
+};
 pub use holdfast_proto::types::Privileges;
 pub use lease_name::LeaseName;
 pub use location::FileLocation;
@@ -436,6 +439,10 @@ pub enum Command {
     /// Sets the domain in which the cluster is a member; none: the cluster is in no domain.
     SetDomain {
         settings: Option<DomainSettings>,
+    },
+    /// Records the identity of the domain, or a step of a change of the cluster's password there.
+    UpdateMachineAccount {
+        update: MachineAccountUpdate,
     },
 
     // Floating addresses.

@@ -117,6 +117,11 @@ impl Command {
             }
             Command::FailCreate { untouched: true, .. } => UNTOUCHED_CREATES,
             Command::LogOn { domain_sid: Some(_), .. } => DOMAIN,
+            Command::SetDomain { settings: Some(settings) }
+                if settings.password_days != 0 || settings.key_generation != 0 =>
+            {
+                WINDOWS_SERVICES
+            }
             Command::BeginRename { moves_own_opens: true, .. } => RENAME_MOVES_OWN_OPENS,
             Command::BeginRename { hidden_location: Some(_), .. }
             | Command::BeginRename { link: true, .. } => PER_NAME_DELETION,
@@ -170,6 +175,7 @@ impl Command {
             Command::RecordAuthenticator { .. } => REPLAY_CACHE,
             Command::BreakDirectoryLeases { .. } => HOST_ACCESS,
             Command::SetDomain { .. } => DOMAIN,
+            Command::UpdateMachineAccount { .. } => WINDOWS_SERVICES,
             Command::ChangeSettings { .. }
             | Command::AddConsoleToken { .. }
             | Command::RemoveConsoleToken { .. } => ADMINISTRATION,

@@ -2,10 +2,13 @@
 
 mod common;
 
-use holdfast_machine::command::{Command, DomainSettings, Keytab, NtlmRule};
+use holdfast_machine::command::{
+    Command, DomainInfo, DomainSettings, Keytab, MachineAccount, MachineAccountUpdate,
+    MachinePassword, NtlmRule,
+};
 use holdfast_machine::outcome::{CommandRefusal, Outcome};
 use holdfast_machine::state::{ClusterState, limits};
-use holdfast_machine::version::{DOMAIN, NEWEST};
+use holdfast_machine::version::{DOMAIN, NEWEST, WINDOWS_SERVICES};
 use holdfast_proto::types::{Guid, NodeId, SessionId, Sid};
 
 use common::{apply_as, bootstrap, incarnation_of, join_command, through_snapshot};
@@ -60,6 +63,7 @@ fn settings() -> DomainSettings {
         ntlm: NtlmRule::Nobody,
         administrators: vec![sid(1200)],
         short_name: "EXAMPLE".to_owned(),
+        ..DomainSettings::default()
     }
 }
 
@@ -102,4 +106,70 @@ fn the_keytab_is_bounded() {
     let keytab = Keytab(vec![0; limits::KEYTAB_BYTES + 1]);
     let large = set(DomainSettings { keytab, ..settings() });
     assert_eq!(cluster.apply(large), Outcome::Refused(CommandRefusal::InvalidParameter));
+}
+
+fn update(update: MachineAccountUpdate) -> Command {
+    Command::UpdateMachineAccount { update }
+}
+
+fn begin(previous: Keytab, next: u8) -> Command {
+    let password = MachinePassword(vec![77, 77]);
+    update(MachineAccountUpdate::BeginChange { previous, keytab: Keytab(vec![next]), password })
+}
+
+fn finish(previous: u8, next: u8) -> Command {
+    let previous = Keytab(vec![previous]);
+    update(MachineAccountUpdate::FinishChange { previous, keytab: Keytab(vec![next]) })
+}
+
+#[test]
+fn password_changes_wait_for_their_version_and_spare_an_account_of_winbind() {
+    let shared = DomainSettings { ntlm: NtlmRule::AllUsers, ..settings() };
+    for (version, settings) in [(WINDOWS_SERVICES - 1, settings()), (NEWEST, shared)] {
+        let mut cluster = TestCluster::new(version);
+        assert_eq!(cluster.apply(set(settings.clone())), Outcome::Done);
+        for command in [
+            update(MachineAccountUpdate::RequestChange),
+            begin(settings.keytab.clone(), 1),
+            set(DomainSettings { password_days: 30, ..settings }),
+        ] {
+            assert!(matches!(cluster.apply(command), Outcome::Refused(_)));
+        }
+    }
+}
+
+#[test]
+fn commands_that_were_derived_from_an_outdated_keytab_are_refused() {
+    let mut cluster = TestCluster::new(NEWEST);
+    let outdated = Outcome::Refused(CommandRefusal::InUse);
+    cluster.apply(set(settings()));
+    assert_eq!(cluster.apply(begin(settings().keytab, 1)), Outcome::Done);
+    assert_eq!(through_snapshot(&cluster.state), cluster.state);
+    assert!(!format!("{:?}", cluster.state.machine_account()).contains("77"));
+    assert_eq!(cluster.apply(begin(Keytab(vec![1]), 9)), Outcome::Refused(CommandRefusal::Exists));
+    assert_eq!(cluster.apply(set(settings())), outdated);
+    assert_eq!(cluster.apply(finish(9, 9)), outdated);
+    let other_rules =
+        DomainSettings { maps_names: false, ..cluster.state.domain().unwrap().clone() };
+    assert_eq!(cluster.apply(set(other_rules)), Outcome::Done);
+    assert_eq!(cluster.apply(finish(1, 2)), Outcome::Done);
+    assert_eq!(cluster.apply(begin(settings().keytab, 9)), outdated);
+    assert_eq!(cluster.state.domain().unwrap().keytab, Keytab(vec![2]));
+}
+
+#[test]
+fn a_handover_ends_a_password_change_and_another_realm_has_another_identity() {
+    let mut cluster = TestCluster::new(NEWEST);
+    let sid = sid(0).parent().unwrap();
+    let info = DomainInfo { dns_name: "example.org".to_owned(), sid, ..DomainInfo::default() };
+    let record = update(MachineAccountUpdate::RecordDomain { info: info.clone() });
+    let handover = set(DomainSettings { key_generation: 1, ..settings() });
+    for command in [set(settings()), record.clone(), begin(settings().keytab, 1), handover] {
+        assert_eq!(cluster.apply(command), Outcome::Done);
+    }
+    let expected = MachineAccount { domain: Some(info), ..MachineAccount::default() };
+    assert_eq!(through_snapshot(&cluster.state).machine_account(), Some(&expected));
+    cluster.apply(set(DomainSettings { realm: "OTHER.ORG".to_owned(), ..settings() }));
+    assert_eq!(cluster.apply(record), Outcome::Refused(CommandRefusal::NotFound));
+    assert_eq!(cluster.state.domain_info(), None);
 }

@@ -6,6 +6,8 @@
 mod addresses;
 #[path = "replicas/fences.rs"]
 mod fences;
+#[path = "replicas/machine_account.rs"]
+mod machine_account;
 #[path = "replicas/open_metadata.rs"]
 mod open_metadata;
 #[path = "replicas/rng.rs"]
@@ -160,6 +162,7 @@ impl RandomWorkload {
                 let troubles = (1..=self.rng.below(3)).map(stalled).collect();
                 (incarnation, Command::ReportVolumes { troubles })
             }
+            97 if self.state.version() >= NEWEST => (incarnation, self.machine_account_command()),
             _ => (incarnation, Command::Tick),
         }
     }
@@ -417,6 +420,7 @@ impl RandomWorkload {
         assert_eq!(self.waiting.len(), state.waits().count());
         self.check_transition(&before);
         self.check_fence(&before, &entry);
+        self.check_machine_account(&before, &entry.command, &applied.outcome);
     }
 
     fn count_outcome(&mut self, outcome: &Outcome) {

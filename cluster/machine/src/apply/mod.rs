@@ -214,6 +214,7 @@ impl<'a> StateTransition<'a> {
                 self.set_encryption(*required, *accept_unencrypted)
             }
             Command::SetDomain { settings } => self.set_domain(settings.as_ref()),
+            Command::UpdateMachineAccount { update } => self.update_machine_account(update),
             Command::JudgeVolume { volume, unfit } => self.judge_volume(*volume, unfit.as_deref()),
             Command::RecordCoherence { volume, result } => self.record_coherence(*volume, *result),
             Command::ReportVolumes { troubles } => self.report_volumes(troubles),

@@ -43,6 +43,7 @@ impl Command {
             | Command::SetAudit { .. }
             | Command::SetEncryption { .. }
             | Command::SetDomain { .. }
+            | Command::UpdateMachineAccount { .. }
             | Command::ChangeSettings { .. }
             | Command::AddConsoleToken { .. }
             | Command::RemoveConsoleToken { .. }

@@ -40,6 +40,7 @@ choice!(Command => pb::Command, pb::command::Kind {
     ImportGroup(pb::ImportGroup) { name: bare, sid: msg },
     SetEncryption(pb::SetEncryption) { required: bare, accept_unencrypted: bare },
     SetDomain(pb::SetDomain) { settings: opt },
+    UpdateMachineAccount(pb::UpdateMachineAccount) { update: msg },
     ChangeSettings(pb::ChangeSettings) {
         transaction: bare, part: bare, parts: bare, commands: many, next_rid: bare
     },

@@ -13,7 +13,7 @@ use super::file::{file_from_pb, file_to_pb};
 use super::record::record;
 use super::value::ProtobufCodec;
 use super::{EncodingError, SNAPSHOT_FORMAT};
-use crate::command::{IntentId, NodeIncarnation};
+use crate::command::{IntentId, MachineAccount, NodeIncarnation};
 use crate::outcome::Outcome;
 use crate::state::{
     ClusterInfo, ClusterState, CoherenceRecord, Delegation, DutyRecord, GroupRecord, IdCounters,
@@ -27,9 +27,13 @@ record!(ClusterInfo => pb::ClusterInfo {
     cluster_id: bare, server_guid: bare, name: bare, timers: msg, encrypt_data: bare,
     unfit_volumes: many, accept_unencrypted: bare, version: bare, volume_marks: many,
     domain: opt, audit: bare, access_changed: bare, coherence_records: many, exempt_volumes: many,
+    machine_account: default,
     console_tokens: many, staged_settings: opt, privileges: many, snapshots: default
 });
 record!(PrivilegeGrant => pb::PrivilegeGrant { sid: msg, privileges: bare });
+record!(MachineAccount => pb::MachineAccount {
+    domain: opt, change_requests: bare, pending_password: opt, owns_password: bare, failure: opt
+});
 record!(StagedSettings => pb::StagedSettings { transaction: bare, parts: bare, commands: many });
 record!(VolumeGuidRecord => pb::VolumeGuidRecord { volume: bare, guid: bare });
 record!(CoherenceRecord => pb::CoherenceRecord { volume: bare, node: bare, passed: bare });

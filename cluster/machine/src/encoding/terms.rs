@@ -7,10 +7,10 @@ use super::EncodingError;
 use super::record::{choice, record};
 use super::value::ProtobufCodec;
 use crate::command::{
-    AppInstance, AppInstanceVersion, ChangedOpen, ClusterTimers, DomainSettings, FenceProof,
-    FileLocation, LeaseRequest, LockRange, LockSequence, NodeIdentity, NodeIncarnation,
-    OpenDurability, OpenRef, OpenTerms, ShareEntry, ShareSettings, StorageClient, SubmitId,
-    UserSettings,
+    AppInstance, AppInstanceVersion, ChangedOpen, ClusterTimers, DomainInfo, DomainSettings,
+    FenceProof, FileLocation, LeaseRequest, LockRange, LockSequence, MachineAccountUpdate,
+    NodeIdentity, NodeIncarnation, OpenDurability, OpenRef, OpenTerms, ShareEntry, ShareSettings,
+    StorageClient, SubmitId, UserSettings,
 };
 use crate::command::{ConsoleToken, Credentials, DfsLink, SharePolicy};
 
@@ -55,7 +55,17 @@ record!(UserSettings => pb::UserSettings {
 });
 record!(DomainSettings => pb::DomainSettings {
     realm: bare, keytab: bare, maps_names: bare, ntlm: bare, administrators: many,
-    short_name: bare
+    short_name: bare, password_days: bare, key_generation: bare
+});
+record!(DomainInfo => pb::DomainInfo {
+    netbios_name: bare, dns_name: bare, forest_name: bare, sid: msg, guid: bare
+});
+choice!(MachineAccountUpdate => pb::MachineAccountUpdate, pb::machine_account_update::Kind {
+    RecordDomain(pb::machine_account_update::RecordDomain) { info: msg },
+    RequestChange(pb::machine_account_update::RequestChange) {},
+    BeginChange(pb::machine_account_update::BeginChange) { previous: bare, keytab: bare, password: bare },
+    FinishChange(pb::machine_account_update::FinishChange) { previous: bare, keytab: bare },
+    RecordFailure(pb::machine_account_update::RecordFailure) { key_generation: bare, reason: bare },
 });
 record!(ClusterTimers => pb::Timers {
     break_ack_millis: bare, break_ack_persistent_millis: bare, contender_wait_millis: bare,

@@ -10,8 +10,8 @@ use imbl::OrdMap;
 
 use super::EncodingError;
 use crate::command::{
-    DirectoryLeases, DutyId, IntentId, KerberosKeys, Keytab, LeaseName, NtlmRule, SessionEndReason,
-    VolumeTroubleKind,
+    DirectoryLeases, DutyId, IntentId, KerberosKeys, Keytab, LeaseName, MachinePassword, NtlmRule,
+    SessionEndReason, VolumeTroubleKind,
 };
 use crate::log_time::LogTime;
 
@@ -116,7 +116,7 @@ macro_rules! bytes {
         })*
     };
 }
-bytes!(Keytab, KerberosKeys);
+bytes!(Keytab, KerberosKeys, MachinePassword);
 
 impl ProtobufCodec for ipnet::IpNet {
     type Pb = String;

@@ -11,7 +11,8 @@ use imbl::OrdSet;
 
 use super::*;
 use crate::command::{
-    ClusterTimers, DomainSettings, FileLocation, LeaseName, OpenRef, ShareSettings,
+    ClusterTimers, DomainInfo, DomainSettings, FileLocation, LeaseName, MachineAccount, OpenRef,
+    ShareSettings,
 };
 use crate::outcome::{DutyKind, Outcome};
 use crate::planted::{self, PlantedBug};
@@ -170,6 +171,16 @@ impl ClusterState {
     /// The domain in which the cluster is a member.
     pub fn domain(&self) -> Option<&DomainSettings> {
         self.cluster.as_ref()?.domain.as_ref()
+    }
+
+    /// The record of the cluster's account. None if the cluster is in no domain.
+    pub fn machine_account(&self) -> Option<&MachineAccount> {
+        self.domain().and(self.cluster.as_ref()).map(|cluster| &cluster.machine_account)
+    }
+
+    /// The identity of the cluster's domain. None until an Active Directory domain controller has reported it.
+    pub fn domain_info(&self) -> Option<&DomainInfo> {
+        self.machine_account()?.domain.as_ref()
     }
 
     /// Every group of users, by folded name.

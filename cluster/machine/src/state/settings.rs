@@ -7,7 +7,8 @@ use std::sync::Arc;
 use holdfast_proto::types::{Guid, Privileges, ShareId, Sid, VolumeId};
 
 use crate::command::{
-    ClusterTimers, Command, ConsoleToken, DomainSettings, ShareEntry, ShareSettings, UserSettings,
+    ClusterTimers, Command, ConsoleToken, DomainSettings, MachineAccount, ShareEntry,
+    ShareSettings, UserSettings,
 };
 #[cfg(doc)]
 use crate::state::ClusterState;
@@ -32,6 +33,7 @@ pub struct ClusterInfo {
     pub(crate) volume_marks: Vec<VolumeGuidRecord>,
     /// The domain in which the cluster is a member.
     pub domain: Option<DomainSettings>,
+    pub(crate) machine_account: MachineAccount,
     /// Events of the whole cluster that the nodes write to their audit logs, as a bit mask.
     pub audit: u32,
     /// Log index of the last change of who may use a share, and of what is audited there.

@@ -143,6 +143,7 @@ impl FootprintBuilder<'_> {
             | Command::ImportGroup { .. }
             | Command::SetEncryption { .. }
             | Command::SetDomain { .. }
+            | Command::UpdateMachineAccount { .. }
             | Command::ChangeSettings { .. }
             | Command::AddConsoleToken { .. }
             | Command::RemoveConsoleToken { .. }

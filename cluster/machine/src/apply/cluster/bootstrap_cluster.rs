@@ -3,7 +3,7 @@
 use holdfast_proto::types::Guid;
 
 use crate::apply::*;
-use crate::command::ClusterTimers;
+use crate::command::{ClusterTimers, MachineAccount};
 use crate::state::{ClusterInfo, limits};
 
 /// The settings of a cluster right after its bootstrap.
@@ -24,6 +24,7 @@ fn initial_cluster_info(
         version: 0,
         volume_marks: Vec::new(),
         domain: None,
+        machine_account: MachineAccount::default(),
         audit: 0,
         access_changed: 0,
         coherence_records: Vec::new(),
@@ -49,6 +50,7 @@ fn identity_of(cluster: &ClusterInfo) -> ClusterInfo {
         version: _,
         volume_marks: _,
         domain: _,
+        machine_account: _,
         audit: _,
         access_changed: _,
         coherence_records: _,

@@ -20,4 +20,5 @@ pub mod set_encryption;
 pub mod shadow_copies;
 pub mod share_access;
 pub mod tick;
+pub mod update_machine_account;
 pub mod volume_snapshots;
