@@ -34,6 +34,9 @@ const UNKNOWN_SERVICE: u32 = 0x96C7_3A23;
 /// KRB5KRB_AP_ERR_TKT_EXPIRED and KRB5KRB_AP_ERR_TKT_NYV.
 const OUTSIDE_LIFETIME: [u32; 2] = [0x96C7_3A20, 0x96C7_3A21];
 
+/// KRB5KDC_ERR_PREAUTH_FAILED, and KRB5KRB_AP_ERR_BAD_INTEGRITY for an account without preauthentication.
+const WRONG_KEY: [u32; 2] = [0x96C7_3A18, 0x96C7_3A1F];
+
 impl GssError {
     pub(crate) fn without_status(message: &str) -> GssError {
         GssError { code: 0, message: message.to_owned(), token: Vec::new() }
@@ -61,6 +64,11 @@ impl GssError {
     /// True if the ticket is genuine, but has expired or is not valid yet.
     pub fn is_outside_lifetime(&self) -> bool {
         OUTSIDE_LIFETIME.contains(&self.code)
+    }
+
+    /// True if a client has tried to log on with a key that its account does not have.
+    pub fn is_wrong_key(&self) -> bool {
+        WRONG_KEY.contains(&self.code)
     }
 
     /// True if a newer keytab may have the key of the ticket. The library reports a missing version only for names that

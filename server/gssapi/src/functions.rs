@@ -9,7 +9,7 @@ use crate::GssLoadError;
 use crate::inspection::{Krb5Authenticator, Krb5Data, Krb5Ticket};
 
 /// File name of the library on every Linux distribution.
-const LIBRARY_FILE: &str = "libgssapi_krb5.so.2";
+pub(crate) const LIBRARY_FILE: &str = "libgssapi_krb5.so.2";
 
 /// GSS_S_COMPLETE.
 pub(crate) const COMPLETE: u32 = 0;
@@ -106,6 +106,8 @@ impl Oid {
 
 /// 1.2.840.113554.1.2.2: Kerberos 5.
 pub(crate) static KERBEROS: Oid = Oid::new(b"\x2a\x86\x48\x86\xf7\x12\x01\x02\x02");
+/// GSS_KRB5_NT_PRINCIPAL_NAME.
+pub(crate) static PRINCIPAL_NAME: Oid = Oid::new(b"\x2a\x86\x48\x86\xf7\x12\x01\x02\x02\x01");
 /// GSS_C_INQ_SSPI_SESSION_KEY.
 pub(crate) static SESSION_KEY: Oid = Oid::new(b"\x2a\x86\x48\x86\xf7\x12\x01\x02\x02\x05\x05");
 
@@ -155,16 +157,16 @@ macro_rules! result {
 
 /// Declares the functions, and how they are found in the library.
 macro_rules! functions {
-    ($($(#[$doc:meta])* $field:ident = $symbol:literal: fn($($argument:ty),* $(,)?) $(-> $result:ty)?;)*) => {
+    ($name:ident: $($(#[$doc:meta])* $field:ident = $symbol:literal: fn($($argument:ty),* $(,)?) $(-> $result:ty)?;)*) => {
         /// The functions of the library.
-        pub(crate) struct GssFunctions {
+        pub(crate) struct $name {
             $($(#[$doc])* pub(crate) $field: unsafe extern "C" fn($($argument),*) -> result!($($result)?),)*
             /// Keeps the functions loaded.
             _library: Library,
         }
 
-        impl GssFunctions {
-            pub(crate) fn load() -> Result<GssFunctions, GssLoadError> {
+        impl $name {
+            pub(crate) fn load() -> Result<$name, GssLoadError> {
                 let failed = |error: libloading::Error| GssLoadError(error.to_string());
                 // SAFETY: the initializers of MIT krb5 only prepare its own data.
                 let library = unsafe { Library::new(LIBRARY_FILE) }.map_err(failed)?;
@@ -172,13 +174,16 @@ macro_rules! functions {
                     // SAFETY: the type is that of the C declaration. The pointer is only used while `_library` lives.
                     let $field = *unsafe { library.get($symbol) }.map_err(failed)?;
                 )*
-                Ok(GssFunctions { $($field,)* _library: library })
+                Ok($name { $($field,)* _library: library })
             }
         }
     };
 }
 
+pub(crate) use {functions, result};
+
 functions! {
+    GssFunctions:
     acquire_cred_from = b"gss_acquire_cred_from\0": fn(
         *mut u32, RawHandle, u32, *const OidSet, c_int, *const CredStore, *mut RawHandle, *mut RawHandle,
         *mut u32,

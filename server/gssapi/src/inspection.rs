@@ -31,27 +31,43 @@ impl fmt::Debug for ApRequestInfo {
 
 /// krb5_data.
 #[repr(C)]
+#[derive(Default)]
 pub(crate) struct Krb5Data {
     magic: i32,
-    length: u32,
-    data: *const c_char,
+    pub(crate) length: u32,
+    pub(crate) data: *const c_char,
+}
+
+impl Krb5Data {
+    /// Data that the library only reads, and only as long as `bytes` lives.
+    pub(crate) fn of(bytes: &[u8]) -> Krb5Data {
+        Krb5Data { magic: 0, length: bytes.len() as u32, data: bytes.as_ptr().cast() }
+    }
 }
 
 /// krb5_keyblock and krb5_authdata, which have the same layout.
 #[repr(C)]
-struct TypedBytes {
+#[derive(Default)]
+pub(crate) struct TypedBytes {
     _magic: i32,
     kind: i32,
     length: u32,
     contents: *const u8,
 }
 
+impl TypedBytes {
+    /// A key that the library only reads, and only as long as `bytes` lives.
+    pub(crate) fn of(kind: i32, bytes: &[u8]) -> TypedBytes {
+        TypedBytes { _magic: 0, kind, length: bytes.len() as u32, contents: bytes.as_ptr() }
+    }
+}
+
 /// krb5_enc_data.
 #[repr(C)]
-struct EncryptedData {
+pub(crate) struct EncryptedData {
     _magic: i32,
     _enctype: i32,
-    _key_version: u32,
+    pub(crate) key_version: u32,
     _ciphertext: Krb5Data,
 }
 
@@ -81,7 +97,7 @@ struct DecryptedTicket {
 pub(crate) struct Krb5Ticket {
     _magic: i32,
     _server: *const c_void,
-    _encrypted: EncryptedData,
+    pub(crate) encrypted: EncryptedData,
     decrypted: *const DecryptedTicket,
 }
 
@@ -198,7 +214,7 @@ fn check(code: u32) -> Result<(), GssError> {
 
 /// # Safety
 /// `key` is null, or a structure of the library that lives for `'a`.
-unsafe fn contents<'a>(key: *const TypedBytes) -> &'a [u8] {
+pub(crate) unsafe fn contents<'a>(key: *const TypedBytes) -> &'a [u8] {
     // SAFETY: the caller vouches for the structure, whose `contents` has `length` bytes.
     unsafe {
         match key.as_ref().filter(|key| !key.contents.is_null()) {

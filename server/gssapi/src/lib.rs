@@ -3,9 +3,14 @@
 //! The library is loaded at run time, so that programs are built and run without it. A [`TicketAcceptor`] needs only a
 //! keytab: no krb5.conf, no DNS and no domain controller. The module `functions` has the C declarations, and each type
 //! here releases what the library has allocated for it.
+//!
+//! A [`KerberosClient`] acts as the server's own account towards a domain controller.
 
+mod client;
+mod client_functions;
 mod error;
 mod functions;
+mod initiator;
 mod inspection;
 mod owned;
 
@@ -20,11 +25,13 @@ use std::time::Duration;
 
 use zeroize::Zeroizing;
 
+pub use client::{ClientKey, KerberosClient};
 pub use error::{GssError, GssLoadError};
 use functions::{
     COMPLETE, CONTINUE_NEEDED, CredStore, CredStoreElement, ERROR_MASK, GssBuffer, GssFunctions,
     INDEFINITE, KERBEROS, LUCID_CONTEXT, LucidContext, MessagePart, OidSet, SESSION_KEY,
 };
+pub use initiator::{InitiatorContext, MessageProtection};
 pub use inspection::ApRequestInfo;
 use owned::{OwnedBuffer, OwnedBufferSet, OwnedContext, OwnedCredentials, OwnedName, call};
 
