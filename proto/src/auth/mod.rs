@@ -9,6 +9,7 @@ pub mod kdc_time;
 #[cfg(not(madsim))]
 pub mod kerberos_keys;
 pub mod kerberos_token;
+pub mod ldap;
 pub mod ntlmssp;
 pub mod ntlmv2;
 pub mod pac;

@@ -2,6 +2,7 @@
 
 use crate::auth::kdc_time::time_in;
 use crate::auth::kerberos_token::{ap_request, with_skew_recovery};
+use crate::auth::ldap::LdapResponse;
 use crate::auth::ntlmssp::{Authenticate, Challenge, Negotiate, NegotiateFlags, ResponseKind};
 use crate::auth::ntlmv2::{Exchange, NtHash, verify};
 use crate::auth::pac::LogonInformation;
@@ -11,6 +12,7 @@ use crate::auth::spnego::{self, NegTokenInit, NegTokenResp, Token};
 pub(super) fn tokens(bytes: &[u8]) {
     let _ = LogonInformation::decode(bytes);
     let _ = time_in(bytes);
+    let _ = LdapResponse::decode(1, bytes);
     let _ = ap_request(bytes);
     let _ = with_skew_recovery(bytes);
     match spnego::decode(bytes) {

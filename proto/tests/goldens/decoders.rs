@@ -3,6 +3,7 @@
 use std::sync::LazyLock;
 
 use bytes::Bytes;
+use holdfast_proto::auth::ldap::LdapResponse;
 use holdfast_proto::auth::ntlmssp::{Authenticate, Challenge, Negotiate};
 use holdfast_proto::auth::pac::LogonInformation;
 use holdfast_proto::auth::spnego;
@@ -65,6 +66,10 @@ fn ntlm_challenge(bytes: &Bytes) -> Result<String, DecodeError> {
 fn ntlm_authenticate(bytes: &Bytes) -> Result<String, DecodeError> {
     let message = Authenticate::decode(bytes)?;
     Ok(format!("{message:#?}\n{:#?}", message.kind()?))
+}
+
+fn ldap(bytes: &Bytes) -> Result<String, DecodeError> {
+    Ok(format!("{:?}", LdapResponse::decode(1, bytes)?.ok_or(DecodeError::Truncated)?))
 }
 
 fn pac(bytes: &Bytes) -> Result<String, DecodeError> {
@@ -144,6 +149,7 @@ static DECODERS: LazyLock<Vec<(String, Decoder)>> = LazyLock::new(|| {
         ("auth_ntlm_negotiate", ntlm_negotiate),
         ("auth_ntlm_challenge", ntlm_challenge),
         ("auth_ntlm_authenticate", ntlm_authenticate),
+        ("auth_ldap", ldap),
         ("auth_pac", pac),
         ("security_descriptor", security_descriptor),
         ("rpc_packet", rpc_packet),
