@@ -11,7 +11,7 @@ use std::time::Duration;
 use anyhow::{anyhow, bail};
 use clap::{Subcommand, ValueEnum};
 use holdfast_admin::{AdminClient, pb};
-use holdfast_cli::argument_values::parse_yes_or_no;
+use holdfast_cli::argument_values::{parse_days, parse_yes_or_no};
 use holdfast_cli::json;
 use holdfast_cli::node_selector::{NodeSelector, print_success};
 use holdfast_cli::{CommandResult, block_on, password};
@@ -26,6 +26,11 @@ use tokio::time::Instant;
 const KEYTAB_ACTIVATION_TIMEOUT: Duration = Duration::from_secs(2);
 /// Interval between polls of the domain status.
 const STATUS_POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// How long `change-password` waits for the nodes.
+const PASSWORD_CHANGE_TIMEOUT: Duration = Duration::from_secs(120);
+/// Interval between polls during a password change. Each poll asks a domain controller.
+const PASSWORD_POLL_INTERVAL: Duration = Duration::from_secs(1);
+const DAY: u64 = 24 * 60 * 60;
 
 pub const LONG_ABOUT: &str = "Let users of an Active Directory domain log on with Kerberos.\n\n\
     The cluster has one account in the domain, with the name of the cluster. All nodes use its keys, which are \
@@ -38,8 +43,8 @@ pub enum DomainCommand {
     #[command(
         long_about = "Create the cluster's account in a domain, and use it.\n\n\
             This runs the program adcli, which finds the domain by DNS. The password of the administrator is asked \
-            for, or read as one line from standard input. Run it again to change the password of the account: \
-            tickets for the old one stay valid for a week.\n\n\
+            for, or read as one line from standard input. A new member changes the password of its account every \
+            30 days. Joining again changes it, too: tickets for the old one stay valid for a week.\n\n\
             The account has the name of the cluster (`holdfast cluster init --name`). If it exists and this cluster \
             does not have its keys, nothing is changed without --take-over-account.",
         after_help = "Example:\n  holdfast domain join example.org --user Administrator"
@@ -71,7 +76,8 @@ pub enum DomainCommand {
     /// Use the account whose keys a keytab has
     #[command(long_about = "Use the account whose keys a keytab has.\n\n\
         `adcli`, `net ads keytab`, `ktpass` and `kadmin ktadd` write such files. Every key of the file is used. \
-        Other keys of the cluster expire a week later, because clients have tickets for them. You can remove the file afterwards.")]
+        Other keys of the cluster expire a week later, because clients have tickets for them. You can remove the file afterwards.\n\n\
+        Scheduled password changes stop, because the program that made the file may use the account.")]
     Keytab {
         /// The keytab
         file: PathBuf,
@@ -86,16 +92,32 @@ pub enum DomainCommand {
         #[command(flatten)]
         node: NodeSelector,
     },
-    /// Change who may log on with NTLM, and which groups administer the cluster
+    /// Give the cluster's account a new random password
+    #[command(long_about = "Give the cluster's account a new random password.\n\n\
+        One node changes it for all. No administrator of the domain is needed, and clients do not notice. If an \
+        attempt fails, this command reports the cause, and the nodes keep trying.")]
+    ChangePassword {
+        /// Change it although no schedule is set. Another program that uses the account stops
+        /// working
+        #[arg(long)]
+        take_over_account: bool,
+        #[command(flatten)]
+        node: NodeSelector,
+    },
+    /// Change who may log on with NTLM, which groups administer the cluster, and how often its
+    /// password changes
     Set {
         /// Who may log on with NTLM instead of Kerberos
         #[arg(long, value_enum)]
         ntlm: Option<NtlmChoice>,
-        /// Group whose members are administrators, besides Domain Admins: its name, which needs
-        /// winbind, or its SID. Replaces all such groups. Can be given several times. Write none
-        /// for no group
-        #[arg(long, value_name = "GROUP", required_unless_present = "ntlm")]
+        /// Group whose members are administrators, besides Domain Admins: its name or its SID.
+        /// Replaces all such groups. Can be given several times. Write none for no group
+        #[arg(long, value_name = "GROUP", required_unless_present_any = ["ntlm", "password_days"])]
         administrators: Vec<String>,
+        /// Change the password of the cluster's account when it is this old. Another program that
+        /// uses the account then stops working
+        #[arg(long, value_name = "DAYS|never", value_parser = parse_password_days)]
+        password_days: Option<u32>,
         #[command(flatten)]
         node: NodeSelector,
     },
@@ -158,19 +180,31 @@ pub fn run(command: DomainCommand) -> CommandResult {
                     take_over: take_over_account,
                 };
                 let keytab = account.join(&client.domain_status().await?)?;
-                let request = pb::PutKeytabRequest { keytab, maps_names: None, drop_old_keys };
+                let request = pb::PutKeytabRequest {
+                    keytab,
+                    maps_names: None,
+                    drop_old_keys,
+                    exclusive: true,
+                };
                 upload_keytab(&mut client, request).await
             }
             DomainCommand::Keytab { file, map_names, drop_old_keys, node } => {
                 let keytab = holdfast_input::read_file(&file, SizeLimit::KEYTAB)
                     .map_err(|error| anyhow!("{}: {error}", file.display()))?;
-                let request = pb::PutKeytabRequest { keytab, maps_names: map_names, drop_old_keys };
+                let request = pb::PutKeytabRequest {
+                    keytab,
+                    maps_names: map_names,
+                    drop_old_keys,
+                    exclusive: false,
+                };
                 upload_keytab(&mut node.connect().await?, request).await
             }
-            DomainCommand::Set { ntlm, administrators, node } => {
+            DomainCommand::ChangePassword { take_over_account, node } => {
+                change_password(&mut node.connect().await?, take_over_account).await
+            }
+            DomainCommand::Set { ntlm, administrators, password_days, node } => {
                 let mut client = node.connect().await?;
-                client.set_domain_rules(rules_request(ntlm, administrators)?).await?;
-                print_success("Changed. It applies from the next logon.")
+                set_rules(&mut client, rules_request(ntlm, administrators, password_days)?).await
             }
             DomainCommand::Status { json, node } => {
                 let status = node.connect().await?.domain_status().await?;
@@ -212,9 +246,62 @@ async fn upload_keytab(client: &mut AdminClient, request: pb::PutKeytabRequest) 
     ))
 }
 
+/// Requests a new password, and waits until the account has it or an attempt has failed.
+async fn change_password(client: &mut AdminClient, take_over_account: bool) -> CommandResult {
+    client.change_machine_password(take_over_account).await?;
+    let deadline = Instant::now() + PASSWORD_CHANGE_TIMEOUT;
+    let why = loop {
+        tokio::time::sleep(PASSWORD_POLL_INTERVAL).await;
+        let status = client.domain_status().await?;
+        if status.realm.is_empty() {
+            bail!("the cluster has left the domain");
+        }
+        if !status.password_changing {
+            return print_success(format_args!(
+                "The account has new keys.\n{}",
+                format_status(&status)
+            ));
+        }
+        match status.password_failure {
+            Some(why) => break why,
+            None if Instant::now() >= deadline => break "no node has finished in time".to_owned(),
+            None => {}
+        }
+    };
+    bail!(
+        "the password is not changed yet: {why}. The nodes keep trying; see `holdfast domain status`"
+    )
+}
+
+async fn set_rules(client: &mut AdminClient, request: pb::SetDomainRulesRequest) -> CommandResult {
+    let password_days = request.password_days;
+    let concerns_logons = request.ntlm.is_some() || request.administrators.is_some();
+    client.set_domain_rules(request).await?;
+    // A node of an older version ignores the field.
+    if let Some(days) = password_days
+        && client.domain_status().await?.password_days != days
+    {
+        bail!("--password-days was not set: this node runs an older program. Update every node");
+    }
+    print_success(if concerns_logons {
+        "Changed. It applies from the next logon."
+    } else {
+        "Changed."
+    })
+}
+
+/// 0 stands for never.
+fn parse_password_days(text: &str) -> anyhow::Result<u32> {
+    match text {
+        "never" => Ok(0),
+        _ => parse_days(text).map_err(|error| anyhow!("{error}, or never")),
+    }
+}
+
 fn rules_request(
     ntlm: Option<NtlmChoice>,
     administrators: Vec<String>,
+    password_days: Option<u32>,
 ) -> anyhow::Result<pb::SetDomainRulesRequest> {
     let ntlm = ntlm.map(|choice| match choice {
         NtlmChoice::ClusterUsers => pb::NtlmRule::ClusterUsers.into(),
@@ -227,7 +314,7 @@ fn rules_request(
     }
     let sids = if none { Vec::new() } else { administrators };
     let administrators = (none || !sids.is_empty()).then_some(pb::DomainAdministrators { sids });
-    Ok(pb::SetDomainRulesRequest { ntlm, administrators })
+    Ok(pb::SetDomainRulesRequest { ntlm, administrators, password_days })
 }
 
 /// The account that adcli is to create.
@@ -360,8 +447,21 @@ fn ntlm_rule_name(status: &pb::DomainStatus) -> &'static str {
     }
 }
 
+fn format_password_schedule(status: &pb::DomainStatus) -> String {
+    match status.password_change_in_seconds {
+        _ if status.password_changing => "being changed".to_owned(),
+        Some(seconds) => {
+            format!(
+                "changes every {} days, next in {} days",
+                status.password_days,
+                seconds.div_ceil(DAY)
+            )
+        }
+        None => "no scheduled change".to_owned(),
+    }
+}
+
 fn format_status(status: &pb::DomainStatus) -> String {
-    const DAY: u64 = 24 * 60 * 60;
     if status.realm.is_empty() {
         return "The cluster is in no domain.".to_owned();
     }
@@ -384,8 +484,15 @@ fn format_status(status: &pb::DomainStatus) -> String {
         format!("account         {account}"),
         format!("names           {}", or_none(&status.names)),
         format!("keys            {}", or_none(&keys)),
+        format!("password        {}", format_password_schedule(status)),
         format!("NTLM            {}", ntlm_rule_name(status)),
     ];
+    if let Some(pb::DomainIdentity { netbios_name, forest_name, sid }) = &status.identity {
+        lines.insert(
+            1,
+            format!("domain          {netbios_name}, {sid}, in the forest {forest_name}"),
+        );
+    }
     if !status.administrators.is_empty() {
         lines.push(format!("administrators  {}", status.administrators.join(", ")));
     }
@@ -414,6 +521,12 @@ fn status_json(status: &pb::DomainStatus) -> Value {
         "ntlm": ntlm_rule_name(status),
         "administrators": status.administrators,
         "map_names": status.maps_names,
+        "netbios_name": status.identity.as_ref().map(|identity| &identity.netbios_name),
+        "forest": status.identity.as_ref().map(|identity| &identity.forest_name),
+        "sid": status.identity.as_ref().map(|identity| &identity.sid),
+        "password_days": (status.password_days != 0).then_some(status.password_days),
+        "password_change_in_seconds": status.password_change_in_seconds,
+        "password_changing": status.password_changing,
         "troubles": status.troubles,
     })
 }

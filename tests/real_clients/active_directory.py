@@ -5,11 +5,16 @@ them, nothing is tested.
 """
 import argparse
 import contextlib
+import itertools
 import json
 import os
 import pathlib
 import re
+import select
+import shutil
 import signal
+import socket
+import socketserver
 import subprocess
 import sys
 import tempfile
@@ -110,13 +115,13 @@ def takeover(member):
 class Load:
     """Clients that log on again and again, each by its own way of getting tickets, and count what fails."""
 
-    def __init__(self, member):
+    def __init__(self, member, nodes=(1, 2, 3)):
         self.member, self.failures, self.logons, self.ended = member, [], 0, False
         first = self._tickets()
         member.client(first).drop()
         ways = [lambda: first] * 2 + [self._tickets] * 2
-        self.threads = [threading.Thread(target=self._log_on, args=(way, at % 3 + 1)) for at, way in enumerate(ways)]
-        self.threads.append(threading.Thread(target=self._write, args=(first,)))
+        self.threads = [threading.Thread(target=self._log_on, args=pair) for pair in zip(ways, itertools.cycle(nodes))]
+        self.threads.append(threading.Thread(target=self._write, args=(first, nodes[0])))
 
     def _tickets(self):
         return self.member.controller.ticket("alice", PASSWORD)
@@ -132,9 +137,9 @@ class Load:
             except Exception as error:  # noqa: BLE001 - any error is a client's
                 self.failures.append(f"node {node}, after {time.monotonic() - begun:.1f} s: {error}")
 
-    def _write(self, tickets):
+    def _write(self, tickets, node):
         try:
-            handle = self.member.client(tickets).open("load.txt")
+            handle = self.member.client(tickets, node, timeout=60).open("load.txt")
             while not self.ended:
                 handle.write(0, b"x" * 4096)
             handle.close()
@@ -164,6 +169,102 @@ def new_keys(member):
     new = [key["version"] for key in member.status()["keys"]]
     check(len(new) == len(versions) + 3 and new[-1] == versions[-1], f"keys {versions} became {new}")
     print(f"  {load.logons} logons")
+
+
+class ControllerRelay(contextlib.ExitStack):
+    """Stands between the nodes and the controller. `on_password_reply` runs in place of the next reply to a password change."""
+
+    ADDRESS, KERBEROS, LDAP, KPASSWD = "127.0.0.99", 88, 389, 464
+
+    def __init__(self):
+        super().__init__()
+        self.on_password_reply, self.password_replies, self.closed_ports = None, 0, set()
+        for port in (self.KERBEROS, self.LDAP, self.KPASSWD):
+            server = self.enter_context(socketserver.ThreadingTCPServer((self.ADDRESS, port), self._forward))
+            server.daemon_threads = True
+            threading.Thread(target=server.serve_forever, args=(0.1,)).start()
+            self.callback(server.shutdown)
+        hosts = pathlib.Path("/etc/hosts")
+        self.callback(os.truncate, hosts, hosts.stat().st_size)
+        with hosts.open("a") as file:
+            file.write(f"{self.ADDRESS} {REALM.lower()}\n")
+
+    def _forward(self, node, _address, server):
+        port = server.server_address[1]
+        with contextlib.suppress(ConnectionError), socket.create_connection((SambaController.ADDRESS, port)) as controller:
+            while True:
+                source = select.select([node, controller], [], [])[0][0]
+                data = source.recv(65536)
+                if not data or port in self.closed_ports:
+                    return
+                if source is controller and port == self.KPASSWD:
+                    self.password_replies += 1
+                    action, self.on_password_reply = self.on_password_reply, None
+                    if action:
+                        action()
+                        return
+                (node if source is controller else controller).sendall(data)
+
+
+def machine_password(member):
+    """The cluster changes its password while clients log on. Then a reply is lost, and the node that waits for it is killed."""
+    cluster, controller = member.cluster, member.controller
+    before = member.status()
+    check(before["password_days"] == 30, f"a new member has no schedule: {before}")
+    with ControllerRelay() as relay, Load(member, nodes=(2, 3)) as load:
+        member.holdfast("domain", "change-password")
+
+        def interrupt():
+            relay.closed_ports = {relay.KERBEROS}
+            os.kill(cluster.pid(1), signal.SIGKILL)
+
+        relay.on_password_reply = interrupt
+        told = member.holdfast("domain", "change-password", good=False)
+        check("keep trying" in told, f"the failure is not reported:\n{told}")
+        # Only the controller knows that the password has changed.
+        cluster.wait_all()
+        for node in (1, 2, 3):
+            member.client(controller.ticket("alice", PASSWORD), node, timeout=60).drop()
+        check("cannot be changed" in member.health(), "`status --check` does not report the unfinished change")
+        relay.closed_ports = set()
+        until(lambda: not member.status()["password_changing"], "no node finishes the change", 120)
+    check(not load.failures, "\n".join(load.failures))
+    after = member.status()
+    current = [key["version"] for key in after["keys"] if key["expires_in_seconds"] is None]
+    expected = [before["keys"][0]["version"] + relay.password_replies]
+    check(current == expected and not after["troubles"], f"{before} became {after}")
+    print(f"  {load.logons} logons, {relay.password_replies} changes")
+
+
+def with_age(keytab, seconds):
+    """The keytab with this age of all keys."""
+    keytab, start = bytearray(keytab), 2
+    while start < len(keytab):
+        at = start + 6
+        # The realm, and the components of the name.
+        for _ in range(1 + int.from_bytes(keytab[at - 2:at], "big")):
+            at += 2 + int.from_bytes(keytab[at:at + 2], "big")
+        keytab[at + 4:at + 8] = int(time.time() - seconds).to_bytes(4, "big")
+        start += 4 + int.from_bytes(keytab[start:start + 4], "big")
+    return keytab
+
+
+def password_schedule(member):
+    """An old password from another program changes only once a schedule is set. An earlier export does not bring it back."""
+    keytab, export = member.controller.dir / "old.keytab", member.controller.dir / "export.toml"
+    until(member.every_node_has_the_keys, "a node does not get the keys")
+    keytab.write_bytes(with_age((member.cluster.node_dir(1) / "krb5.keytab").read_bytes(), 40 * DAY))
+    member.holdfast("domain", "keytab", keytab)
+    told = member.holdfast("domain", "change-password", good=False)
+    status = member.status()
+    check("--take-over-account" in told and not status["password_changing"], f"{told}\n{status}")
+    member.holdfast("cluster", "export", export)
+    member.holdfast("domain", "set", "--password-days", "30")
+    until(lambda: not member.status()["password_changing"], "the password does not change", 60)
+    member.holdfast("apply", "--yes", export)
+    newest = member.status()["keys"][0]
+    check(newest["version"] > status["keys"][0]["version"], f"the newest key is {newest}")
+    member.client(member.controller.ticket("alice", PASSWORD)).drop()
 
 
 def account_created_again(member):
@@ -273,6 +374,21 @@ def names(member):
     for wanted, expected in ((r"HF\\bob HF\\nobody", r"HF\bob S-1-5-21-"), ("Bob@hf.test", "Bob@hf.test S-1-5-21-")):
         told = with_tickets(tickets, "rpcclient", SERVER, "-c", f"lookupnames {wanted}")
         check(expected in told, f"no SID for {wanted}:\n{told}")
+    controller.change(
+        f"once(domain.newuser, 'jörg', {PASSWORD!r})\n"
+        "domain.modify_ldif(f'dn: CN=carol,CN=Users,{domain.domain_dn()}\\nchangetype: modify\\n'\n"
+        "                   'replace: userPrincipalName\\nuserPrincipalName: c.smith@mail.test\\n')\n"
+    )
+    for wanted, expected in ((r"hf\JÖRG", r"HF\jörg"), ("c.smith@mail.test", r"HF\carol"), (r"hf.test\dc1$", r"HF\DC1$")):
+        told = member.holdfast("why", wanted, share)
+        check(expected in told, f"{wanted} is not {expected}:\n{told}")
+    for unknown in (r"HF\bo*", r"HF\bob)(cn=*", r"OTHER\bob", r"HF\Account Operators", "HF\\" + "x" * 2000):
+        told = member.holdfast("why", unknown, share, good=False)
+        check("there is no user" in told, f"{unknown} is found:\n{told}")
+    expected = ["HF", REALM.lower(), controller.change("print(domain.get_domain_sid())").split()[-1]]
+    until(lambda: member.status()["sid"], "the identity of the domain is not recorded", 60)
+    status = member.status()
+    check([status[field] for field in ("netbios_name", "forest", "sid")] == expected, f"not {expected}: {status}")
 
 
 WINBIND_SETTINGS = """[global]
@@ -343,6 +459,7 @@ def winbind_member():
     """Runs in a mount namespace of its own, so that its winbind is not that of the controller."""
     with contextlib.ExitStack() as stack:
         folder = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="holdfast-winbind-")))
+        run("umount", shutil.which("wbinfo"))
         start_winbind(stack, folder)
         # The service user may be unable to reach the folder of the build.
         folder.chmod(0o755)
@@ -362,6 +479,10 @@ def winbind_member():
         cluster.restart_in_group("winbindd_priv")
         member.holdfast("domain", "set", "--ntlm", "all-users")
         check(not member.status()["troubles"], f"the recipe leaves problems: {member.status()}")
+        for command in (["change-password", "--take-over-account"], ["set", "--password-days", "30"]):
+            told = member.holdfast("domain", *command, good=False)
+            check("winbind shares" in told, f"winbind loses its account:\n{told}")
+        until(lambda: member.status()["sid"], "a service user without krb5.conf cannot read the directory", 60)
         ntlm_logons(member)
 
 
@@ -398,7 +519,10 @@ def ntlm_logons(member):
 
 
 # The last one gives the account another password.
-TESTS = [takeover, new_keys, account_created_again, second_cluster, groups, names, floating_address, ntlm]
+TESTS = [
+    takeover, new_keys, machine_password, password_schedule, account_created_again, second_cluster, groups, names,
+    floating_address, ntlm,
+]
 
 
 def main():
@@ -420,6 +544,8 @@ def main():
         scratch = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="holdfast-ad-")))
         controller = SambaController(scratch, arguments.keep)
         stack.callback(controller.stop)
+        # The nodes must not use the winbind of the controller.
+        run("mount", "--bind", shutil.which("false"), shutil.which("wbinfo"))
         os.environ["KRB5_CONFIG"] = controller.env["KRB5_CONFIG"]
         controller.change(
             f"for name in ('alice', 'bob', 'carol'):\n    once(domain.newuser, name, {PASSWORD!r})\n"

@@ -80,6 +80,7 @@ fn event_and_detail(command: &Command) -> (&'static str, String) {
             ("change domain", settings.realm.clone())
         }
         Command::SetDomain { settings: None } => ("leave domain", String::new()),
+        Command::UpdateMachineAccount { .. } => ("request machine password", String::new()),
         Command::RemoveShare { name } => ("remove share", name.clone()),
         Command::ChangeShareAccess { share, .. } => ("change access to share", share.clone()),
         Command::SetAudit { share, .. } => ("change audit", share.clone().unwrap_or_default()),

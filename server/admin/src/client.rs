@@ -283,6 +283,16 @@ impl AdminClient {
         Ok(())
     }
 
+    /// Requests a new password for the cluster's account. The domain status shows the progress.
+    pub async fn change_machine_password(
+        &mut self,
+        take_over_account: bool,
+    ) -> Result<(), AdminError> {
+        let request = pb::ChangeMachinePasswordRequest { take_over_account };
+        self.stub.change_machine_password(request).await?;
+        Ok(())
+    }
+
     /// Ends the cluster's membership in its domain.
     pub async fn leave_domain(&mut self) -> Result<(), AdminError> {
         self.stub.leave_domain(pb::LeaveDomainRequest {}).await?;

@@ -4,21 +4,90 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use holdfast_cluster::command::{DomainSettings, Keytab, NtlmRule};
+use holdfast_cluster::command::{Command, DomainSettings, Keytab, MachineAccountUpdate, NtlmRule};
+use holdfast_cluster::outcome::CommandRefusal;
 use holdfast_cluster::state::{ClusterState, limits};
+use holdfast_cluster::version;
 use holdfast_node::Node;
 use holdfast_node::auth::keytab::{self, KeytabEntry, OldKeyPolicy};
 use holdfast_node::doctor::domain::check_keys;
 use holdfast_node::server_identity::ServerIdentity;
+use holdfast_node::tasks::machine_password::{
+    changeable_account, is_change_wanted, next_change_in,
+};
 use holdfast_proto::auth::kerberos_keys::check::KeyVerdict;
 use holdfast_proto::types::Sid;
-use tonic::Status;
+use tonic::{Code, Response, Status};
 
 use super::pb;
+use super::refusals::refusal_status;
+use super::service::AdminService;
 use super::share_access::PrincipalResolver;
 
 /// The subject in error messages.
 pub(super) const SUBJECT: &str = "membership in a domain";
+/// Days after which a new member changes its password, as Windows does.
+const DEFAULT_PASSWORD_DAYS: u32 = 30;
+
+impl AdminService {
+    /// Stores the keys of a keytab. They may exist nowhere else, so that a password change that
+    /// comes in between must not fail the request.
+    pub(super) async fn hand_over_keytab(
+        &self,
+        request: &pb::PutKeytabRequest,
+    ) -> Result<Response<pb::Done>, Status> {
+        let node = &self.joined()?.node;
+        loop {
+            self.catch_up().await?;
+            let settings = settings_with_keytab(&node.cluster.state(), request, node.clock.wall())?;
+            match self.set_domain(settings).await {
+                Err(status) if status.code() == Code::Aborted => {}
+                result => return result,
+            }
+        }
+    }
+
+    /// Fails with [`Code::Aborted`] if the keytab in the settings is outdated.
+    pub(super) async fn set_domain(
+        &self,
+        settings: DomainSettings,
+    ) -> Result<Response<pb::Done>, Status> {
+        let explain = |refusal| match refusal {
+            CommandRefusal::InUse => Status::aborted("the keys have just changed; try again"),
+            other => refusal_status(other, SUBJECT),
+        };
+        self.submit_with(Command::SetDomain { settings: Some(settings) }, explain).await
+    }
+}
+
+/// The command that asks the nodes for a new machine password.
+pub(super) fn password_change_command(
+    state: &ClusterState,
+    request: &pb::ChangeMachinePasswordRequest,
+) -> Result<Command, Status> {
+    let domain = require_domain(state)?;
+    require_changeable_password(domain)?;
+    let owns_password = state.machine_account().is_some_and(|account| account.owns_password);
+    if domain.password_days == 0 && !owns_password && !request.take_over_account {
+        return Err(Status::failed_precondition(
+            "another program, such as winbind or adcli, may use the cluster's account, and would \
+             stop working. If none does, add --take-over-account",
+        ));
+    }
+    Ok(Command::UpdateMachineAccount { update: MachineAccountUpdate::RequestChange })
+}
+
+fn require_changeable_password(domain: &DomainSettings) -> Result<(), Status> {
+    if domain.ntlm == NtlmRule::AllUsers {
+        return Err(Status::failed_precondition(
+            "with `--ntlm all-users`, winbind shares the cluster's account and would stop working \
+             if the cluster changed the password. Use `--password-days never`, and change the \
+             password with Samba: see docs/domain.md",
+        ));
+    }
+    let account = changeable_account(&domain.keytab);
+    account.map(|_| ()).map_err(|error| Status::failed_precondition(error.to_string()))
+}
 
 /// The settings with the keys of another keytab. Other keys of the same realm stay for a week,
 /// unless the request drops them.
@@ -40,6 +109,15 @@ pub(super) fn settings_with_keytab(
             limits::KEYTAB_BYTES >> 10
         )));
     }
+    let keytab = Keytab(stored);
+    let may_schedule = request.exclusive
+        && state.version() >= version::WINDOWS_SERVICES
+        && changeable_account(&keytab).is_ok();
+    let password_days = match may_schedule {
+        true if before.realm == realm => before.password_days,
+        true => DEFAULT_PASSWORD_DAYS,
+        false => 0,
+    };
     let retained = match before.realm == realm {
         true => before,
         // Another realm has other users and groups, and winbind has not joined it yet.
@@ -52,7 +130,7 @@ pub(super) fn settings_with_keytab(
         },
     };
     let maps_names = request.maps_names.unwrap_or(retained.maps_names);
-    Ok(DomainSettings { realm, keytab: Keytab(stored), maps_names, ..retained })
+    Ok(DomainSettings { realm, keytab, maps_names, password_days, ..retained })
 }
 
 /// The settings with other rules.
@@ -76,6 +154,10 @@ pub(super) async fn settings_with_rules(
             pb::NtlmRule::AllUsers => NtlmRule::AllUsers,
             pb::NtlmRule::Nobody => NtlmRule::Nobody,
         };
+    }
+    settings.password_days = request.password_days.unwrap_or(settings.password_days);
+    if settings.password_days != 0 {
+        require_changeable_password(&settings)?;
     }
     if let Some(administrators) = &request.administrators {
         let names = PrincipalResolver::new(&state, node)?;
@@ -135,7 +217,22 @@ pub(super) async fn status(node: &Node) -> pb::DomainStatus {
         troubles
             .push(format!("users of the domain cannot log on to this node with NTLM: {reason}"));
     }
+    let password_changing = is_change_wanted(&state, now);
+    let password_failure = state.machine_account().and_then(|account| account.failure.clone());
+    let password_failure = password_failure.filter(|_| password_changing);
+    troubles.extend(
+        password_failure.iter().map(|why| format!("the machine password cannot be changed: {why}")),
+    );
     pb::DomainStatus {
+        identity: state.domain_info().map(|info| pb::DomainIdentity {
+            netbios_name: info.netbios_name.clone(),
+            forest_name: info.forest_name.clone(),
+            sid: info.sid.to_string(),
+        }),
+        password_days: domain.password_days,
+        password_change_in_seconds: next_change_in(domain, now).map(|time| time.as_secs()),
+        password_changing,
+        password_failure,
         realm: domain.realm.clone(),
         account,
         names: names.into_iter().collect(),
@@ -220,7 +317,6 @@ fn summarize_keys(entries: &[KeytabEntry<'_>], now: Duration) -> Vec<pb::DomainK
 mod tests {
     use std::collections::BTreeMap;
 
-    use holdfast_cluster::command::Command;
     use holdfast_node::ports::Cluster;
     use holdfast_node::testing;
     use holdfast_node::testing::keytabs::{TestKey, key, keytab};
@@ -231,8 +327,11 @@ mod tests {
     async fn replaced_keys_are_listed_with_their_expiry_until_they_are_dropped() {
         let (node, cluster) = testing::node(BTreeMap::new());
         let put = async |new: TestKey, drop_old_keys| {
-            let request =
-                pb::PutKeytabRequest { keytab: keytab(&[new]), maps_names: None, drop_old_keys };
+            let request = pb::PutKeytabRequest {
+                keytab: keytab(&[new]),
+                drop_old_keys,
+                ..Default::default()
+            };
             let settings =
                 settings_with_keytab(&cluster.state(), &request, node.clock.wall()).unwrap();
             cluster.apply(Command::SetDomain { settings: Some(settings) });
@@ -242,6 +341,29 @@ mod tests {
         assert_eq!(put(key(7, 1), false).await, [(7, false)]);
         assert_eq!(put(key(2, 2), false).await, [(2, false), (7, true)]);
         assert_eq!(put(key(2, 2), true).await, [(2, false)]);
+    }
+
+    #[test]
+    fn only_a_new_member_with_an_account_of_its_own_gets_a_schedule() {
+        let newest = version::NEWEST;
+        for (version, handovers) in [
+            (newest, [(true, 30), (true, 30)]),
+            (newest, [(true, 30), (false, 0)]),
+            (newest, [(false, 0), (true, 0)]),
+            (version::WINDOWS_SERVICES - 1, [(true, 0), (true, 0)]),
+        ] {
+            let cluster = testing::SingleNodeCluster::at_version(version);
+            for (exclusive, days) in handovers {
+                let keytab = keytab(&[TestKey { principal: "FILES$", ..key(1, 1) }]);
+                let request = pb::PutKeytabRequest { keytab, exclusive, ..Default::default() };
+                let settings =
+                    settings_with_keytab(&cluster.state(), &request, Duration::ZERO).unwrap();
+                assert_eq!(settings.password_days, days);
+                cluster.apply(Command::SetDomain { settings: Some(settings) });
+                let by_hand = password_change_command(&cluster.state(), &Default::default());
+                assert_eq!(by_hand.is_ok(), days != 0);
+            }
+        }
     }
 
     #[tokio::test]
@@ -258,7 +380,7 @@ mod tests {
         let (node, cluster) = testing::node(BTreeMap::new());
         let put = |realm, maps_names| {
             let keytab = keytab(&[TestKey { realm, ..key(3, 7) }]);
-            let request = pb::PutKeytabRequest { keytab, maps_names, drop_old_keys: false };
+            let request = pb::PutKeytabRequest { keytab, maps_names, ..Default::default() };
             let settings =
                 settings_with_keytab(&cluster.state(), &request, Duration::ZERO).unwrap();
             cluster.apply(Command::SetDomain { settings: Some(settings.clone()) });
@@ -269,16 +391,16 @@ mod tests {
         let sids = vec!["S-1-5-21-1-2-3-1200".to_owned()];
         let administrators = Some(pb::DomainAdministrators { sids });
         let ntlm = Some(pb::NtlmRule::Nobody.into());
-        let request = pb::SetDomainRulesRequest { ntlm, administrators };
+        let request = pb::SetDomainRulesRequest { ntlm, administrators, password_days: None };
         let settings = settings_with_rules(&node, &request).await.unwrap();
         assert_eq!((settings.ntlm, settings.administrators.len()), (NtlmRule::Nobody, 1));
         cluster.apply(Command::SetDomain { settings: Some(settings) });
         let sids = vec!["S-1-5-32-544".to_owned()];
         let administrators = Some(pb::DomainAdministrators { sids });
-        let request = pb::SetDomainRulesRequest { ntlm: None, administrators };
+        let request = pb::SetDomainRulesRequest { ntlm: None, administrators, password_days: None };
         assert!(settings_with_rules(&node, &request).await.is_err(), "no group of a domain");
         let ntlm = Some(pb::NtlmRule::AllUsers.into());
-        let request = pb::SetDomainRulesRequest { ntlm, administrators: None };
+        let request = pb::SetDomainRulesRequest { ntlm, administrators: None, password_days: None };
         let refused = settings_with_rules(&node, &request).await.unwrap_err();
         assert!(refused.message().contains("needs winbind"), "{refused}");
         let moved = put("AD", None);

@@ -372,14 +372,16 @@ impl Admin for AdminService {
         &self,
         request: Request<pb::PutKeytabRequest>,
     ) -> Result<Response<pb::Done>, Status> {
+        self.hand_over_keytab(request.get_ref()).await
+    }
+
+    async fn change_machine_password(
+        &self,
+        request: Request<pb::ChangeMachinePasswordRequest>,
+    ) -> Result<Response<pb::Done>, Status> {
         self.catch_up().await?;
-        let node = &self.joined()?.node;
-        let settings = domain::settings_with_keytab(
-            &node.cluster.state(),
-            request.get_ref(),
-            node.clock.wall(),
-        )?;
-        self.submit(Command::SetDomain { settings: Some(settings) }, domain::SUBJECT).await
+        let command = domain::password_change_command(&self.cluster()?.state(), request.get_ref())?;
+        self.submit(command, domain::SUBJECT).await
     }
 
     async fn set_domain_rules(
@@ -388,7 +390,7 @@ impl Admin for AdminService {
     ) -> Result<Response<pb::Done>, Status> {
         self.catch_up().await?;
         let settings = domain::settings_with_rules(&self.joined()?.node, request.get_ref()).await?;
-        self.submit(Command::SetDomain { settings: Some(settings) }, domain::SUBJECT).await
+        self.set_domain(settings).await
     }
 
     async fn leave_domain(

@@ -70,7 +70,7 @@ impl<'a> PrincipalResolver<'a> {
         let found = self.with_context(|facts| principals::by_name(facts, name));
         let sid = found.map(|principal| principal.sid).ok_or_else(|| {
             let hint = match self.domain_names.is_some() && name.contains(['\\', '@']) {
-                true => "names of a domain need winbind on this node; without it, give the SID",
+                true => "the node's log shows if no domain controller replies; other domains need winbind, or give the SID",
                 false => "`holdfast user list` and `holdfast group list` list them",
             };
             Status::not_found(format!("there is no user or group \"{name}\"; {hint}"))

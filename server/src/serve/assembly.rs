@@ -29,11 +29,15 @@ use holdfast_host::fence::{
 };
 use holdfast_host::random::HostRandom;
 use holdfast_node::Node;
-use holdfast_node::auth::{NameService, SystemKerberos, WinbindClient};
+use holdfast_node::auth::{
+    DirectoryChain, DnsLocator, LdapDirectory, NameService, SystemKerberos, WinbindClient,
+};
 use holdfast_node::doctor::network::PathLimits;
 use holdfast_node::service::ProblemReporter;
 use holdfast_node::tasks::coherence_keeper;
+use holdfast_node::tasks::domain_identity;
 use holdfast_node::tasks::domain_keeper::DomainKeeper;
+use holdfast_node::tasks::machine_password::MachinePasswordKeeper;
 use holdfast_node::tasks::peer_responder::PeerResponder;
 use holdfast_node::tasks::storage_monitor;
 use holdfast_proto::types::{Guid, NodeId};
@@ -378,11 +382,14 @@ fn start_domain_keeper(node: &Arc<Node>, directory: &DataDirectory) -> JoinSet<(
     node.set_kerberos(kerberos.clone());
     let winbind = Arc::<WinbindClient>::default();
     node.set_domain_passwords(winbind.clone());
-    node.domain_names.set_directory(winbind);
+    let ldap = Arc::new(LdapDirectory::new(node.cluster.clone()));
+    node.domain_names.set_directory(Arc::new(DirectoryChain(vec![winbind, ldap.clone()])));
     let mut keeper = DomainKeeper::new(node.clone(), kerberos, directory.clone());
     keeper.sync_keytab();
     let mut tasks = JoinSet::new();
     tasks.spawn(keeper.run());
+    tasks.spawn(domain_identity::run(node.clone(), ldap));
+    tasks.spawn(MachinePasswordKeeper::new(node.clone(), Arc::new(DnsLocator)).run());
     tasks
 }
 

@@ -258,6 +258,9 @@ fn describe_domain_change(before: Option<&DomainSettings>, after: &DomainSetting
     if before.keytab != after.keytab {
         changes.push("new keytab".to_owned());
     }
+    if before.password_days != after.password_days {
+        changes.push(format!("password_days = {}", after.password_days));
+    }
     if before.maps_names != after.maps_names {
         changes.push(format!("maps_names = {}", after.maps_names));
     }

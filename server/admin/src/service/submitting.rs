@@ -20,7 +20,7 @@ impl AdminService {
     }
 
     /// Like `submit`, with a custom message for a refusal.
-    pub(super) async fn submit_with(
+    pub(crate) async fn submit_with(
         &self,
         command: Command,
         explain_refusal: impl FnOnce(CommandRefusal) -> Status + Send,

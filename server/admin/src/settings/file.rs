@@ -120,6 +120,9 @@ pub(super) struct DomainSection {
     ntlm: String,
     /// SIDs, as text.
     administrators: Vec<String>,
+    /// As in `holdfast domain set --password-days`. Absent: never.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    password_days: Option<u32>,
 }
 
 #[derive(Serialize, Deserialize, PartialEq, Debug)]
@@ -327,6 +330,7 @@ impl DomainSection {
             short_name: settings.short_name.clone(),
             keytab: settings.keytab.0.clone(),
             maps_names: settings.maps_names,
+            password_days: Some(settings.password_days).filter(|days| *days != 0),
             ntlm: ntlm_rule_name(settings.ntlm).to_owned(),
             administrators: settings.administrators.iter().map(Sid::to_string).collect(),
         }
@@ -339,9 +343,12 @@ impl DomainSection {
     ) -> Result<DomainSettings, InvalidSection> {
         let rule = NTLM_RULES.iter().find(|(name, _)| *name == self.ntlm);
 
+        let existing = existing.filter(|domain| domain.realm == self.realm);
         let keytab = match existing {
+            // The cluster changes its password itself, so that the file's keys may be outdated.
+            Some(domain) if domain.key_generation != 0 => domain.keytab.clone(),
             _ if !self.keytab.is_empty() => Keytab(self.keytab.clone()),
-            Some(domain) if domain.realm == self.realm => domain.keytab.clone(),
+            Some(domain) => domain.keytab.clone(),
             _ => return Err(InvalidSection::NoKeytab),
         };
         keytab::entries(&keytab.0)?;
@@ -350,6 +357,8 @@ impl DomainSection {
             short_name: self.short_name.clone(),
             keytab,
             maps_names: self.maps_names,
+            password_days: self.password_days.unwrap_or(0),
+            key_generation: existing.map_or(0, |domain| domain.key_generation),
             ntlm: rule.ok_or_else(|| InvalidSection::NtlmRule(self.ntlm.clone()))?.1,
             administrators: self
                 .administrators
@@ -506,15 +515,15 @@ mod tests {
             (
                 "log.proto",
                 "DomainSettings",
-                "realm keytab maps_names ntlm administrators short_name",
-                "",
+                "realm keytab maps_names ntlm administrators short_name password_days",
+                "key_generation",
             ),
             (
                 "snapshot.proto",
                 "ClusterInfo",
                 "cluster_id name encrypt_data accept_unencrypted audit domain privileges snapshots",
                 "server_guid timers unfit_volumes version volume_marks access_changed coherence_records \
-                 exempt_volumes console_tokens staged_settings",
+                 exempt_volumes console_tokens staged_settings machine_account",
             ),
             (
                 "snapshot.proto",

@@ -58,6 +58,31 @@ pub trait DomainDirectory: Send + Sync + fmt::Debug {
     async fn account(&self, user: &Sid) -> Option<DomainAccount>;
 }
 
+/// Asks directories in turn, until one finds the user or group.
+#[derive(Debug)]
+pub struct DirectoryChain(pub Vec<Arc<dyn DomainDirectory>>);
+
+#[async_trait]
+impl DomainDirectory for DirectoryChain {
+    async fn find(&self, query: &DomainQuery) -> Option<DomainPrincipal> {
+        for directory in &self.0 {
+            if let Some(principal) = directory.find(query).await {
+                return Some(principal);
+            }
+        }
+        None
+    }
+
+    async fn account(&self, user: &Sid) -> Option<DomainAccount> {
+        for directory in &self.0 {
+            if let Some(account) = directory.account(user).await {
+                return Some(account);
+            }
+        }
+        None
+    }
+}
+
 /// A user of a domain, with the groups that a domain controller reports.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DomainAccount {

@@ -29,7 +29,7 @@ pub struct DomainServiceError {
 }
 
 impl DomainServiceError {
-    pub(crate) fn new(message: impl Into<String>) -> DomainServiceError {
+    pub fn new(message: impl Into<String>) -> DomainServiceError {
         DomainServiceError { message: message.into() }
     }
 }

@@ -19,6 +19,10 @@ const EXPIRY_TAG: &[u8] = b"\0\0\0\0HFEX";
 const REPLACED_KEY_LIFETIME: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 /// Encryption types with AES (RFC 3962, RFC 8009). Windows 11 refuses tickets with older ones.
 const AES: std::ops::RangeInclusive<u16> = 17..=20;
+/// The encryption type aes256-cts-hmac-sha1-96.
+pub const AES_256: u16 = 18;
+/// The encryption type rc4-hmac, whose key is the NT hash (RFC 4757).
+pub const RC4: u16 = 23;
 
 /// Reason why a file is no usable keytab.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
@@ -39,6 +43,13 @@ pub enum OldKeyPolicy {
     /// Keeps the keys for a week, because clients have tickets for them.
     KeepForAWeek,
     Drop,
+}
+
+/// A key that is derived from a password. The type has no `Debug`, so that it is never printed.
+#[derive(Clone)]
+pub struct PasswordKey {
+    pub encryption: u16,
+    pub bytes: Vec<u8>,
 }
 
 /// A key in a keytab. The type has no `Debug`, so that the key is never printed.
@@ -77,13 +88,18 @@ impl KeytabEntry<'_> {
         self.principal.ends_with('$')
     }
 
+    /// The key without its principal.
+    pub fn password_key(&self) -> PasswordKey {
+        PasswordKey { encryption: self.encryption, bytes: self.key.to_vec() }
+    }
+
     fn is_valid_at(&self, now: Duration) -> bool {
         self.expires.is_none_or(|expires| now < expires)
     }
 
-    /// Includes the key: different keys can have the same version. MIT krb5 tries all of them.
-    fn identity(&self) -> (&str, u16, u32, &[u8]) {
-        (&self.principal, self.encryption, self.version, self.key)
+    /// The key instead of its version: MIT krb5 tries all keys, whatever version a ticket names.
+    fn identity(&self) -> (&str, u16, &[u8]) {
+        (&self.principal, self.encryption, self.key)
     }
 
     fn encode(&self) -> Vec<u8> {
@@ -217,6 +233,32 @@ pub fn hand_over(
         entry.expires.get_or_insert(now + REPLACED_KEY_LIFETIME);
     }
     Ok(encode(current.into_iter().chain(replaced)))
+}
+
+/// A keytab in which every current principal of `stored` has these keys, and no others.
+pub fn with_other_keys(
+    stored: &[u8],
+    keys: &[PasswordKey],
+    version: u32,
+    now: Duration,
+) -> Result<Vec<u8>, KeytabError> {
+    let mut principals = entries(stored)?;
+    let mut distinct = BTreeSet::new();
+    principals.retain(|entry| entry.is_current() && distinct.insert(entry.encoded_principal));
+    Ok(encode(principals.iter().flat_map(|principal| {
+        keys.iter().map(move |key| KeytabEntry {
+            version,
+            encryption: key.encryption,
+            created: now,
+            key: &key.bytes,
+            ..principal.clone()
+        })
+    })))
+}
+
+/// The replicated keytab with the keys of `new` added. No key starts to expire.
+pub fn merge(stored: &[u8], new: &[u8]) -> Result<Vec<u8>, KeytabError> {
+    Ok(encode(entries(new)?.into_iter().chain(entries(stored)?)))
 }
 
 /// The keys of the replicated keytab that have not expired at `now`.

@@ -9,6 +9,9 @@
 
 mod acceptor;
 mod claim;
+#[cfg(not(madsim))]
+mod directory_session;
+mod domain_controller;
 mod domain_names;
 mod domain_passwords;
 mod domain_user;
@@ -16,6 +19,12 @@ mod domain_user;
 mod host_users;
 mod kerberos;
 pub mod keytab;
+#[cfg(not(madsim))]
+mod ldap_connection;
+#[cfg(not(madsim))]
+mod ldap_directory;
+#[cfg(not(madsim))]
+mod system_controller;
 #[cfg(not(madsim))]
 mod system_kerberos;
 mod unix_ids;
@@ -27,8 +36,12 @@ pub use acceptor::{
     AuthAcceptor, AuthError, AuthStep, DomainLogonError, OfferedMechanisms, ServerNames,
 };
 pub use claim::{NtlmClaim, VerifiedAuth};
+pub use domain_controller::{
+    ControllerLocator, DomainController, MachineCredentials, MachinePrincipal,
+};
 pub use domain_names::{
-    CachedLookup, DomainAccount, DomainDirectory, DomainNameCache, DomainPrincipal, DomainQuery,
+    CachedLookup, DirectoryChain, DomainAccount, DomainDirectory, DomainNameCache, DomainPrincipal,
+    DomainQuery,
 };
 pub use domain_passwords::{
     DomainPasswordVerifier, DomainServiceError, PasswordRequest, VerifiedPassword,
@@ -40,6 +53,10 @@ pub use kerberos::{
     AuthenticatorId, KerberosTicket, KerberosVerifier, TicketError, TicketSigner, TicketStep,
     UnfinishedTicket,
 };
+#[cfg(not(madsim))]
+pub use ldap_directory::LdapDirectory;
+#[cfg(not(madsim))]
+pub use system_controller::DnsLocator;
 #[cfg(not(madsim))]
 pub use system_kerberos::{KerberosUnavailableError, SystemKerberos};
 pub use unix_ids::{HostUsers, NameServiceError, UnixIds};

@@ -3,8 +3,11 @@
 
 pub mod coherence_keeper;
 #[cfg(not(madsim))]
+pub mod domain_identity;
+#[cfg(not(madsim))]
 pub mod domain_keeper;
 pub mod effects;
+pub mod machine_password;
 pub mod peer_responder;
 pub mod reconciler;
 pub mod storage_monitor;

@@ -70,7 +70,7 @@ impl PlanBuilder<'_> {
         let sid =
             account_sid(&self.dry_run.state, name).or_else(|| foreign_names.get(name).cloned());
         let hint = if name.contains(['\\', '@']) {
-            "; names of a domain need winbind on this node, or else give the SID"
+            "; names of a domain need a domain controller, those of other domains winbind; or else give the SID"
         } else {
             ""
         };
