@@ -92,6 +92,7 @@ fn describe_options(options: &PlanOptions) -> Vec<String> {
         (options.home_directories, "each client has a home directory"),
         (options.scale_out, "the share is a scale-out share"),
         (options.backups, "the nodes take snapshots and shadow copies"),
+        (options.machine_password, "the cluster changes its machine password"),
         (
             options.delegation.is_some(),
             "nodes get delegations of directories that no other node uses",

@@ -19,6 +19,7 @@ const RECYCLE_BIN_ONE_IN: u64 = 4;
 const HOME_DIRECTORIES_ONE_IN: u64 = 5;
 const BACKUPS_ONE_IN: u64 = 7;
 const SCALE_OUT_ONE_IN: u64 = 11;
+const MACHINE_PASSWORD_ONE_IN: u64 = 13;
 
 impl Plan {
     /// The world and the faults of this plan, with clients that play histories.
@@ -41,6 +42,7 @@ impl Plan {
         self.options.home_directories = self.seed % HOME_DIRECTORIES_ONE_IN == 1;
         self.options.backups = self.seed % BACKUPS_ONE_IN == 4;
         self.options.scale_out = self.seed % SCALE_OUT_ONE_IN == 2;
+        self.options.machine_password = self.seed % MACHINE_PASSWORD_ONE_IN == 5;
         let is_healthy = self.seed.is_multiple_of(HEALTHY_ONE_IN);
         let end = self.fault_phase;
         // The first version of the state machine lacks hard links and the renames that histories use.

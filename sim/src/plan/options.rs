@@ -103,6 +103,9 @@ pub struct PlanOptions {
     /// The nodes take scheduled snapshots and shadow copies of the first volume.
     #[serde(default)]
     pub backups: bool,
+    /// The cluster is in a domain, and changes its password there again and again.
+    #[serde(default)]
+    pub machine_password: bool,
 }
 
 impl PlanOptions {

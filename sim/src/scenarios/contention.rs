@@ -12,7 +12,7 @@ use tokio::time::{sleep, timeout};
 
 use super::initial_setup::set_up;
 
-use super::{final_checks, histories, upgrade_probe, view_recorder};
+use super::{final_checks, histories, machine_password, upgrade_probe, view_recorder};
 use crate::clients::{ClientContext, SimClient};
 use crate::event::{
     BlockAddress, ClientEvent, FINAL_CHECK_CLIENT, SimClientId, SimHandleId, Stamp,
@@ -36,6 +36,9 @@ pub async fn run(plan: Plan, recorder: Arc<SharedRecorder>) {
     let context = client_context(&world, &power_cut_trigger);
     view_recorder::install(&world, &context);
     upgrade_probe::spawn(&world);
+    if plan.options.machine_password {
+        machine_password::spawn(&world);
+    }
     let (clients, tasks) = start_clients(&world, &context);
     let faults = Arc::new(SimFaultInjector {
         world: world.clone(),
@@ -153,6 +156,9 @@ async fn finish(world: &Arc<SimWorld>, context: &Arc<ClientContext>, tasks: Vec<
             world.storages.iter().for_each(|storage| check_stable_contents(world, storage));
         }
         final_checks::wait_until_settled(world).await;
+    }
+    if world.plan.options.machine_password && !recorder.has_violation() {
+        machine_password::finish(world).await;
     }
 }
 

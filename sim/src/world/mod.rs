@@ -13,7 +13,7 @@ mod mounts;
 mod network;
 mod node;
 mod observer;
-mod random;
+pub mod random;
 mod replacement;
 mod reply_faults;
 mod snapshots;
