@@ -1,4 +1,5 @@
-//! FSCTL_DUPLICATE_EXTENTS_TO_FILE: the request ([MS-FSCC] 2.3.7.2). The response is empty.
+//! FSCTL_DUPLICATE_EXTENTS_TO_FILE and its extended form: the requests ([MS-FSCC] 2.3.7.2, 2.3.9.2). The responses are
+//! empty.
 
 use super::FsctlPayload;
 use crate::msg::FileId;
@@ -30,5 +31,42 @@ impl FsctlPayload for DuplicateExtents {
         w.u64(self.source_offset);
         w.u64(self.target_offset);
         w.u64(self.byte_count);
+    }
+}
+
+/// The request of FSCTL_DUPLICATE_EXTENTS_TO_FILE_EX.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct DuplicateExtentsEx {
+    pub extents: DuplicateExtents,
+    /// A failure must leave the target as it was.
+    pub source_atomic: bool,
+}
+
+impl DuplicateExtentsEx {
+    /// StructureSize as specified: that of the local call, whose handle is shorter than a FileId.
+    const STRUCTURE_SIZE: u64 = 0x30;
+    /// The actual size, which is accepted as StructureSize, too.
+    const ENCODED_SIZE: u64 = 0x38;
+}
+
+impl FsctlPayload for DuplicateExtentsEx {
+    fn decode_from(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        let size = r.u64()?;
+        let extents = DuplicateExtents::decode_from(r)?;
+        let source_atomic = r.u32()? & 1 != 0;
+        r.skip(4)?;
+        match size {
+            Self::STRUCTURE_SIZE | Self::ENCODED_SIZE => {
+                Ok(DuplicateExtentsEx { extents, source_atomic })
+            }
+            _ => Err(DecodeError::Length),
+        }
+    }
+
+    fn encode(&self, w: &mut Writer) {
+        w.u64(Self::STRUCTURE_SIZE);
+        self.extents.encode(w);
+        w.u32(self.source_atomic.into());
+        w.zeros(4);
     }
 }

@@ -8,8 +8,11 @@ pub mod dfs_get_referrals;
 pub mod duplicate_extents;
 pub mod file_level_trim;
 pub mod file_range;
+pub mod file_regions;
+pub mod integrity;
 pub mod network_interface_info;
 pub mod object_id;
+pub mod offload;
 pub mod pipe_wait;
 pub mod query_allocated_ranges;
 pub mod reparse_point;
@@ -25,11 +28,16 @@ use bytes::Bytes;
 
 pub use compression::{CompressionFormat, CompressionState};
 pub use dfs_get_referrals::DfsGetReferralsRequest;
-pub use duplicate_extents::DuplicateExtents;
+pub use duplicate_extents::{DuplicateExtents, DuplicateExtentsEx};
 pub use file_level_trim::{FileLevelTrim, FileLevelTrimOutput};
 pub use file_range::FileRange;
+pub use file_regions::{FileRegion, FileRegions};
+pub use integrity::{ChecksumAlgorithm, IntegrityInformation, IntegritySetting, SetIntegrityEx};
 pub use network_interface_info::{NetworkInterface, NetworkInterfaceInfo};
 pub use object_id::ObjectIdBuffer;
+pub use offload::{
+    OffloadRead, OffloadReadOutput, OffloadToken, OffloadWrite, OffloadWriteOutput, RangeToken,
+};
 pub use pipe_wait::PipeWaitRequest;
 pub use query_allocated_ranges::{AllocatedRanges, QueryAllocatedRanges};
 pub use reparse_point::{ReparsePoint, ReparseTag, SymbolicLink};
@@ -71,6 +79,7 @@ open_enum! {
         GET_INTEGRITY_INFORMATION = 0x0009_027C;
         QUERY_FILE_REGIONS = 0x0009_0284;
         GET_REFS_VOLUME_DATA = 0x0009_02D8;
+        SET_INTEGRITY_INFORMATION_EX = 0x0009_0380;
         QUERY_ALLOCATED_RANGES = 0x0009_40CF;
         OFFLOAD_READ = 0x0009_4264;
         SET_ZERO_DATA = 0x0009_80C8;
@@ -127,14 +136,24 @@ macro_rules! for_each_fsctl_payload {
             CompressionState
             DfsGetReferralsRequest
             DuplicateExtents
+            DuplicateExtentsEx
             FileLevelTrim
             FileLevelTrimOutput
+            FileRegion
+            FileRegions
+            IntegrityInformation
+            IntegritySetting
             NetworkInterfaceInfo
             ObjectIdBuffer
+            OffloadRead
+            OffloadReadOutput
+            OffloadWrite
+            OffloadWriteOutput
             PipeWaitRequest
             QueryAllocatedRanges
             ReparsePoint
             ResiliencyRequest
+            SetIntegrityEx
             SetSparse
             SetZeroData
             SrvCopychunkCopy

@@ -100,7 +100,35 @@ pub fn samples() -> Vec<Sample> {
     let allocated = AllocatedRanges { ranges: vec![FileRange::from(0..1), part] };
     let asked = QueryAllocatedRanges { range: part };
     let trimmed = FileLevelTrimOutput { ranges_processed: 2 };
+    let atomic = DuplicateExtentsEx { extents: shared, source_atomic: true };
+    let region = FileRegion { offset: 512, length: 4096, usage: 1 };
+    let regions = FileRegions { total_count: 1, regions: vec![region] };
+    let setting = IntegritySetting { algorithm: ChecksumAlgorithm::CRC64, flags: 1 };
+    let integrity = IntegrityInformation { setting, checksum_chunk_size: 4096, cluster_size: 4096 };
+    let enable = SetIntegrityEx { enable: true, keep_unchanged: false, flags: 0, version: 1 };
+    let read = OffloadRead { lifetime_millis: 1000, offset: 512, length: 4096 };
+    let token = OffloadToken::Range(RangeToken {
+        volume: 1,
+        offset: 512,
+        length: 1000,
+        expires_millis: 1_709_210_096_000,
+        secret: [0x21; 32],
+    });
+    let issued = OffloadReadOutput { all_zero_beyond: true, transfer_length: 1024, token };
+    let write =
+        OffloadWrite { offset: 512, length: 4096, transfer_offset: 0, token: OffloadToken::Zero };
+    let written = OffloadWriteOutput { length_written: 4096 };
     vec![
+        payload("fsctl_duplicate_extents_ex", "atomic", "all or nothing", atomic),
+        payload("fsctl_file_region", "plain", "a part", region),
+        payload("fsctl_file_regions", "one", "valid data", regions),
+        payload("fsctl_integrity_setting", "plain", "not enforced", setting),
+        payload("fsctl_integrity_information", "plain", "not enforced", integrity),
+        payload("fsctl_set_integrity_ex", "on", "any checksum", enable),
+        payload("fsctl_offload_read", "plain", "a part, for a second", read),
+        payload("fsctl_offload_read_output", "end", "the end of a file", issued),
+        payload("fsctl_offload_write", "zero", "the zero token", write),
+        payload("fsctl_offload_write_output", "plain", "all of it", written),
         payload("fsctl_allocated_ranges", "two", "a byte, and more behind a hole", allocated),
         payload("fsctl_duplicate_extents", "plain", "a part, to another place", shared),
         payload("fsctl_file_level_trim", "two", "two ranges", trim),
