@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use holdfast_proto::fsctl::ReparsePoint;
+use holdfast_proto::fsctl::{IntegritySetting, ReparsePoint};
 use holdfast_proto::types::{FileAttributes, FileKey};
 
 use super::unix_rights::UnixRights;
@@ -50,6 +50,27 @@ pub trait VfsFile: Send + Sync + fmt::Debug {
         _len: u64,
     ) -> VfsResult<bool> {
         Ok(false)
+    }
+
+    /// Like [`VfsFile::copy_from`], but undoes a copy that fails halfway. The range must exist in both files.
+    async fn copy_from_or_undo(
+        &self,
+        _source: &dyn VfsFile,
+        _from: u64,
+        _to: u64,
+        _len: u64,
+    ) -> VfsResult<bool> {
+        Ok(false)
+    }
+
+    /// The integrity setting that a client has stored with the file, whichever of its streams is open.
+    async fn integrity(&self) -> VfsResult<IntegritySetting> {
+        Ok(IntegritySetting::OFF)
+    }
+
+    /// Stores the integrity setting. Whether the storage has checksums does not depend on it.
+    async fn set_integrity(&self, _setting: IntegritySetting) -> VfsResult<()> {
+        Err(VfsError::NotSupported)
     }
 
     /// The back end's own representation of the open file, for [`VfsFile::copy_from`].

@@ -49,6 +49,7 @@ mod lock_wait;
 mod name_filter;
 mod path;
 mod quota;
+mod range_clone;
 mod reparse;
 mod search;
 mod snapshot_pattern;
@@ -56,6 +57,7 @@ mod snapshot_provider;
 mod zeros;
 
 use std::fmt;
+use std::ops::Range;
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -78,6 +80,7 @@ pub use name_filter::NameFilter;
 pub use name_rules::{NameError, check_name, check_stream_name, is_stream};
 pub use path::{DirRef, FileRef, MAX_DEPTH, VolumePath};
 pub use quota::{DirectoryQuota, QuotaError};
+pub use range_clone::RangeCloneId;
 pub use reparse::symlink_reparse_point;
 pub use search::name_matches;
 pub use snapshot_pattern::{SnapshotPattern, SnapshotPatternError};
@@ -541,6 +544,43 @@ pub trait Vfs: Send + Sync + fmt::Debug {
     /// them.
     fn supports_block_cloning(&self) -> bool {
         false
+    }
+
+    /// Keeps the current data of `range`, which must exist in `source`, at the same offsets in a stable, hidden file.
+    /// [`VfsError::NotSupported`] if the storage cannot copy from this source.
+    async fn create_range_clone(
+        &self,
+        _issuer: IoIssuer,
+        _id: RangeCloneId,
+        _source: &dyn VfsFile,
+        _range: Range<u64>,
+    ) -> VfsResult<()> {
+        Err(VfsError::NotSupported)
+    }
+
+    /// Opens a range clone of any node for reading. The clone may contain more than the requested range.
+    async fn open_range_clone(
+        &self,
+        _issuer: IoIssuer,
+        _id: RangeCloneId,
+    ) -> VfsResult<Arc<dyn VfsFile>> {
+        Err(VfsError::NotFound)
+    }
+
+    /// Removes up to `limit` expired range clones of all nodes, and returns their number.
+    async fn remove_expired_range_clones(
+        &self,
+        _issuer: IoIssuer,
+        _now_millis: u64,
+        _limit: usize,
+    ) -> VfsResult<usize> {
+        Ok(0)
+    }
+
+    /// Bytes in the sparse bundles (disk images of macOS) that are entries of the directory `path`. An estimate for
+    /// large bundles.
+    async fn sparse_bundle_usage(&self, _issuer: IoIssuer, _path: &VolumePath) -> VfsResult<u64> {
+        Err(VfsError::NotSupported)
     }
 
     /// Tests whether this node can reach the storage. [`VfsError::Unavailable`] means that the storage has not replied.

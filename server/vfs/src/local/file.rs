@@ -12,7 +12,7 @@ use std::sync::{Arc, OnceLock};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use holdfast_proto::fsctl::ReparsePoint;
+use holdfast_proto::fsctl::{IntegritySetting, ReparsePoint};
 use holdfast_proto::types::{FileAttributes, FileKey};
 use parking_lot::Mutex;
 use rustix::fs::Statx;
@@ -22,6 +22,7 @@ use super::copying;
 use super::errno::os_error;
 use super::fs_object::FsObject;
 use super::in_memory;
+use super::integrity;
 use super::metadata;
 use super::open_fd::{FdAccess, OpenFd, reopen};
 use super::reparse;
@@ -221,6 +222,11 @@ impl LocalFile {
     }
 }
 
+/// The descriptor behind a file. `None` for a stream, and for a file of another back end.
+pub(super) fn open_fd_of(file: &dyn VfsFile) -> Option<Arc<OpenFd>> {
+    file.backend_handle()?.downcast().ok()
+}
+
 /// The offset after `len` bytes. Fails if files cannot be that large.
 pub(super) fn checked_end(offset: u64, len: usize) -> VfsResult<u64> {
     let end = offset.checked_add(len as u64).filter(|end| i64::try_from(*end).is_ok());
@@ -284,13 +290,44 @@ impl VfsFile for LocalFile {
         len: u64,
     ) -> VfsResult<bool> {
         self.require_writable()?;
-        let source = source.backend_handle().and_then(|opened| opened.downcast::<OpenFd>().ok());
-        let Some(source) = source else { return Ok(false) };
+        let Some(source) = open_fd_of(source) else { return Ok(false) };
         let copy = {
             let source = Arc::clone(&source);
             move |opened: &OpenFd| copying::copy_range(source.fd(), from, opened.fd(), to, len)
         };
         source.await_read(self.modify_data(copy)).await.map(|(copied, _)| copied)
+    }
+
+    async fn copy_from_or_undo(
+        &self,
+        source: &dyn VfsFile,
+        from: u64,
+        to: u64,
+        len: u64,
+    ) -> VfsResult<bool> {
+        self.require_writable()?;
+        let Some(source) = open_fd_of(source) else { return Ok(false) };
+        let copy = move |opened: &OpenFd| {
+            copying::copy_range_or_undo(
+                opened.volume.staging(),
+                source.fd(),
+                from,
+                opened.fd(),
+                to,
+                len,
+            )
+        };
+        self.modify_data(copy).await.map(|(copied, _)| copied)
+    }
+
+    async fn integrity(&self) -> VfsResult<IntegritySetting> {
+        self.require_metadata_support()?;
+        self.run(|opened| integrity::load(&opened.target())).await
+    }
+
+    async fn set_integrity(&self, setting: IntegritySetting) -> VfsResult<()> {
+        self.require_metadata_support()?;
+        self.run(move |opened| integrity::store(&opened.target(), setting)).await
     }
 
     fn backend_handle(&self) -> Option<Arc<dyn Any + Send + Sync>> {

@@ -25,6 +25,7 @@ mod host_changes;
 mod identity;
 mod in_memory;
 mod inheritance;
+mod integrity;
 mod journal;
 mod listing;
 mod metadata;
@@ -38,6 +39,7 @@ mod pool;
 mod posix_acl;
 mod profile;
 mod quota;
+mod range_clones;
 mod read_buffers;
 mod read_range;
 mod removable;
@@ -46,6 +48,7 @@ mod reservation;
 mod security;
 mod snapshots;
 mod sparse;
+mod sparse_bundles;
 mod staging;
 mod streams;
 mod sync_group;
@@ -56,6 +59,7 @@ mod volume;
 mod volume_id_file;
 mod walk;
 
+use std::ops::Range;
 use std::os::fd::AsFd;
 use std::path::Path;
 use std::sync::{Arc, Weak};
@@ -71,7 +75,7 @@ use super::{
     VfsFile, VfsResult, VolumePath, VolumeStatistics, WatchScope,
 };
 use crate::unix_rights::StrictPermissions;
-use crate::{DirectoryQuota, QuotaError};
+use crate::{DirectoryQuota, QuotaError, RangeCloneId};
 use errno::os_error;
 use file::LocalFile;
 use fs_object::FsObject;
@@ -625,6 +629,40 @@ impl Vfs for LocalVolume {
 
     fn supports_block_cloning(&self) -> bool {
         self.state.supports_block_cloning
+    }
+
+    async fn create_range_clone(
+        &self,
+        _issuer: IoIssuer,
+        id: RangeCloneId,
+        source: &dyn VfsFile,
+        range: Range<u64>,
+    ) -> VfsResult<()> {
+        let source = file::open_fd_of(source).ok_or(VfsError::NotSupported)?;
+        self.run(move |volume| range_clones::create(volume, id, source.fd(), range)).await
+    }
+
+    async fn open_range_clone(
+        &self,
+        _issuer: IoIssuer,
+        id: RangeCloneId,
+    ) -> VfsResult<Arc<dyn VfsFile>> {
+        let clone = self.run(move |volume| range_clones::open(volume, id)).await?;
+        Ok(Arc::new(clone))
+    }
+
+    async fn remove_expired_range_clones(
+        &self,
+        _issuer: IoIssuer,
+        now_millis: u64,
+        limit: usize,
+    ) -> VfsResult<usize> {
+        self.run(move |volume| range_clones::remove_expired(volume, now_millis, limit)).await
+    }
+
+    async fn sparse_bundle_usage(&self, _issuer: IoIssuer, path: &VolumePath) -> VfsResult<u64> {
+        let path = path.clone();
+        self.run(move |volume| sparse_bundles::usage(volume, &path)).await
     }
 
     async fn probe(&self, issuer: IoIssuer, depth: super::ProbeDepth) -> VfsResult<()> {

@@ -230,7 +230,7 @@ fn remove_from(
     Ok(())
 }
 
-fn names_in(
+pub(super) fn names_in(
     directory: BorrowedFd<'_>,
     is_selected: impl Fn(&str) -> bool,
 ) -> VfsResult<Vec<String>> {
@@ -243,7 +243,7 @@ fn names_in(
     Ok(names)
 }
 
-fn open_directory(parent: BorrowedFd<'_>, name: &str) -> Result<OwnedFd, Errno> {
+pub(super) fn open_directory(parent: BorrowedFd<'_>, name: &str) -> Result<OwnedFd, Errno> {
     open_beneath(parent, name, OFlags::RDONLY | OFlags::DIRECTORY, Mode::empty())
 }
 

@@ -10,7 +10,7 @@ use std::sync::{Arc, OnceLock};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use holdfast_proto::fsctl::ReparsePoint;
+use holdfast_proto::fsctl::{IntegritySetting, ReparsePoint};
 use holdfast_proto::types::{FileAttributes, FileKey};
 
 use super::attribute::{StreamContent, StreamPointer};
@@ -258,6 +258,14 @@ impl VfsFile for LocalStream {
 
     async fn set_sparse(&self, sparse: bool) -> VfsResult<()> {
         self.0.file.set_sparse(sparse).await
+    }
+
+    async fn integrity(&self) -> VfsResult<IntegritySetting> {
+        self.0.file.integrity().await
+    }
+
+    async fn set_integrity(&self, setting: IntegritySetting) -> VfsResult<()> {
+        self.0.file.set_integrity(setting).await
     }
 
     async fn zero_range(&self, range: Range<u64>) -> VfsResult<()> {
