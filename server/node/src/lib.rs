@@ -19,6 +19,7 @@ pub mod lock_holders;
 pub mod logon;
 mod managed_directories;
 pub mod metrics;
+pub mod offload_tokens;
 pub mod open_files;
 pub mod opens;
 pub mod peers;
@@ -34,6 +35,7 @@ pub mod storage_health;
 pub mod tasks;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
+pub mod time_machine;
 pub mod tunnel_cache;
 pub mod wildcard;
 pub mod witness;
@@ -65,6 +67,7 @@ use crate::faults::NodeFaultInjector;
 use crate::lock_holders::ClusterLockHolders;
 use crate::logon::LocalReplayCache;
 use crate::metrics::NodeMetrics;
+use crate::offload_tokens::TokenBudget;
 use crate::opens::descriptors::DescriptorPool;
 use crate::opens::gate::IoGate;
 use crate::opens::syncs::SyncTracker;
@@ -72,6 +75,7 @@ use crate::ports::{Clock, Cluster, RandomSource, Vfs};
 use crate::service::{ProblemReporter, ServiceState};
 use crate::session::SessionTable;
 use crate::storage_health::StorageHealth;
+use crate::time_machine::BackupUsageCache;
 use crate::tunnel_cache::TunnelCache;
 use crate::witness::WitnessRegistry;
 
@@ -117,6 +121,8 @@ pub struct Node {
     pub witness: WitnessRegistry,
     /// Recent attempts of users to change their passwords, through any node.
     pub password_attempts: rpc::password_attempts::PasswordAttempts,
+    offload_budget: TokenBudget,
+    backup_usage: BackupUsageCache,
     connections: Mutex<BTreeMap<ConnectionId, Arc<Connection>>>,
     load: Arc<NodeLoad>,
     next_connection_id: AtomicU64,
@@ -176,6 +182,8 @@ impl Node {
             clock,
             random,
             sessions: SessionTable::default(),
+            offload_budget: TokenBudget::default(),
+            backup_usage: BackupUsageCache::default(),
             connections: Mutex::default(),
             load: Arc::default(),
             next_connection_id: AtomicU64::new(1),

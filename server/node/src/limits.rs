@@ -14,6 +14,15 @@ pub const COPY_CHUNKS_MAX: u32 = 256;
 pub const COPY_CHUNK_MAX: u32 = 1 << 20;
 pub const COPY_MAX: u32 = 16 << 20;
 
+/// Bytes that one offload token stands for, and that one request writes. Windows asks for this much.
+pub const OFFLOAD_LENGTH_MAX: u64 = 256 << 20;
+/// Lifetime of an offload token whose client leaves it to the server.
+pub const OFFLOAD_LIFETIME_DEFAULT: Duration = Duration::from_secs(30);
+/// The longest lifetime of an offload token.
+pub const OFFLOAD_LIFETIME_MAX: Duration = Duration::from_secs(300);
+/// Unexpired offload tokens that one node issues to one user.
+pub const OFFLOAD_TOKENS_PER_USER_MAX: usize = 4_096;
+
 /// Number of bytes that one credit pays for ([MS-SMB2] 3.1.5.2).
 pub const CREDIT_UNIT: u32 = 65_536;
 

@@ -6,6 +6,7 @@ use holdfast_node::Node;
 use holdfast_node::request::{HandlerResult, RequestContext, RequestFailure, SessionContext};
 use holdfast_node::session::LocalOpen;
 use holdfast_proto::NtStatus;
+use holdfast_proto::fsctl::CtlCode;
 use holdfast_proto::info::file::{
     FileDispositionInformation, FileDispositionInformationEx, FileRenameInformation,
 };
@@ -118,6 +119,37 @@ pub(super) fn record_set_info(ctx: &RequestContext, path: String, request: &SetI
 
 fn parse<T: Information>(request: &SetInfoRequest) -> Option<T> {
     T::decode(&mut Reader::of(&request.buffer)).ok()
+}
+
+/// Records a control that hands out data or changes a setting, and the refusal of one that copies.
+/// What a control writes is recorded when the file is closed.
+pub(super) fn record_control(
+    ctx: &RequestContext,
+    open: &LocalOpen,
+    code: CtlCode,
+    result: &HandlerResult,
+) {
+    const REFUSALS: [NtStatus; 2] = [NtStatus::ACCESS_DENIED, NtStatus::INVALID_TOKEN];
+    let (kinds, event): (&[AuditKind], _) = match code {
+        CtlCode::OFFLOAD_READ => (&[AuditKind::Opens], "offload read"),
+        CtlCode::OFFLOAD_WRITE => (&[], "offload write"),
+        CtlCode::DUPLICATE_EXTENTS_TO_FILE | CtlCode::DUPLICATE_EXTENTS_TO_FILE_EX => {
+            (&[], "clone")
+        }
+        CtlCode::SRV_COPYCHUNK | CtlCode::SRV_COPYCHUNK_WRITE => (&[], "copy"),
+        CtlCode::SET_INTEGRITY_INFORMATION | CtlCode::SET_INTEGRITY_INFORMATION_EX => {
+            (&[AuditKind::Changes], "integrity")
+        }
+        _ => return,
+    };
+    let Some(path) = audited_path(ctx, open) else { return };
+    match result {
+        Ok(_) => record(ctx, kinds, event, path, String::new()),
+        Err(RequestFailure::Status { status, .. }) if REFUSALS.contains(status) => {
+            record(ctx, &[AuditKind::Refusals], event, path, format!("{status:?}"));
+        }
+        Err(_) => {}
+    }
 }
 
 /// Records that data was written through an open that is closed now.

@@ -1,34 +1,36 @@
-//! FSCTL_DUPLICATE_EXTENTS_TO_FILE ([MS-FSA] 2.1.5.10.4): makes a range of one file a range of
-//! another without a copy, if the storage can share blocks.
+//! FSCTL_DUPLICATE_EXTENTS_TO_FILE and its extended form ([MS-FSA] 2.1.5.10.4, 2.1.5.10.5): makes a
+//! range of one file a range of another without a copy, if the storage can share blocks.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_cluster::command::OpenRef;
+use holdfast_node::opens::descriptors::{self, FileGuard};
 use holdfast_node::opens::gate::IoKind;
-use holdfast_node::opens::{descriptors, gated_io};
-use holdfast_node::request::{HandlerResult, RequestContext};
+use holdfast_node::opens::gated_io::{self, PendingBreaks};
+use holdfast_node::request::{HandlerResult, RequestContext, RequestFailure};
 use holdfast_node::session::LocalOpen;
 use holdfast_proto::NtStatus;
-use holdfast_proto::fsctl::{DuplicateExtents, FsctlPayload};
+use holdfast_proto::fsctl::{CtlCode, DuplicateExtents, DuplicateExtentsEx, FsctlPayload};
 use holdfast_proto::msg::ioctl::IoctlRequest;
 use holdfast_proto::types::{AccessMask, FileAttributes};
+use holdfast_proto::wire::DecodeError;
 use holdfast_vfs::FileStat;
 
 use super::held_times;
 use super::ioctl::reply;
+
+/// How often the source is opened. Its descriptor can be evicted while the target waits at the gate.
+const SOURCE_OPEN_ATTEMPTS: usize = 8;
 
 pub(super) async fn handle(
     ctx: &RequestContext,
     open: &LocalOpen,
     request: &IoctlRequest,
 ) -> HandlerResult {
-    if !ctx.tree.volume.supports_block_cloning() {
-        return Err(NtStatus::INVALID_DEVICE_REQUEST.into());
-    }
-    let requested =
-        DuplicateExtents::decode(&request.input).map_err(|_| NtStatus::BUFFER_TOO_SMALL)?;
-    let cluster_size = u64::from(ctx.tree.volume.statistics(ctx.node.issuer()).await?.block_size);
+    require_block_cloning(ctx)?;
+    let DuplicateExtentsEx { extents: requested, source_atomic } = parse(request)?;
+    let cluster_size = u64::from(cluster_size(ctx).await?);
     if [requested.source_offset, requested.target_offset]
         .iter()
         .any(|offset| offset % cluster_size != 0)
@@ -43,17 +45,14 @@ pub(super) async fn handle(
     let from = descriptors::stat(&ctx.node, &source).await?;
     let to = descriptors::stat(&ctx.node, open).await?;
     let length = length(&requested, cluster_size, &from, &to)?;
-    // Leases are broken, but byte-range locks do not prevent this, as seen with Windows.
-    let (file, broken) = gated_io::begin_io(ctx, open, &IoKind::Resize).await?;
-    let done = match descriptors::try_enter_nested(&ctx.node, &source, &IoKind::Other) {
-        Ok(Some(from)) => {
-            let start = requested.source_offset;
-            let at = requested.target_offset;
-            let share_blocks = file.copy_from(&*from, start, at, length);
-            held_times::preserve_during(open, &file, share_blocks).await
-        }
-        Ok(None) | Err(_) => Ok(false),
+    let (file, source_file, broken) = enter_both(ctx, &source, open).await?;
+    let DuplicateExtents { source_offset, target_offset, .. } = requested;
+    let share_blocks = match source_atomic {
+        true => file.copy_from_or_undo(&*source_file, source_offset, target_offset, length),
+        false => file.copy_from(&*source_file, source_offset, target_offset, length),
     };
+    let done = held_times::preserve_during(open, &file, share_blocks).await;
+    drop(source_file);
     open.descriptor.record_data_change(false);
     let synced = if open.stable_writes { file.sync().await } else { Ok(()) };
     file.leave().await?;
@@ -63,6 +62,54 @@ pub(super) async fn handle(
     }
     synced?;
     Ok(reply(open, request, Bytes::new()))
+}
+
+/// Refuses a control that exists only on volumes that can share blocks.
+pub(super) fn require_block_cloning(ctx: &RequestContext) -> Result<(), NtStatus> {
+    match ctx.tree.volume.supports_block_cloning() {
+        true => Ok(()),
+        false => Err(NtStatus::INVALID_DEVICE_REQUEST),
+    }
+}
+
+/// The unit in which the volume shares blocks, in bytes.
+pub(super) async fn cluster_size(ctx: &RequestContext) -> Result<u32, RequestFailure> {
+    let _permit = ctx.node.gate.enter_for_lookup().await?;
+    Ok(ctx.tree.volume.statistics(ctx.node.issuer()).await?.block_size)
+}
+
+fn parse(request: &IoctlRequest) -> Result<DuplicateExtentsEx, NtStatus> {
+    if request.ctl_code == CtlCode::DUPLICATE_EXTENTS_TO_FILE {
+        let extents =
+            DuplicateExtents::decode(&request.input).map_err(|_| NtStatus::BUFFER_TOO_SMALL)?;
+        return Ok(DuplicateExtentsEx { extents, source_atomic: false });
+    }
+    DuplicateExtentsEx::decode(&request.input).map_err(|error| match error {
+        DecodeError::Length => NtStatus::NOT_SUPPORTED,
+        // [MS-SMB2] 3.3.5.15.18.
+        _ => NtStatus::INVALID_PARAMETER,
+    })
+}
+
+/// Passes the gate for the target and the source, and returns their files in that order. Leases are
+/// broken, but byte-range locks do not prevent a clone, as seen with Windows.
+async fn enter_both<'a>(
+    ctx: &'a RequestContext,
+    source: &'a LocalOpen,
+    target: &'a LocalOpen,
+) -> Result<(FileGuard<'a>, FileGuard<'a>, PendingBreaks), RequestFailure> {
+    for _ in 0..SOURCE_OPEN_ATTEMPTS {
+        // A source that was never read has no descriptor yet, and a nested entry cannot open one.
+        descriptors::enter(&ctx.node, source, &IoKind::Other).await?.leave().await?;
+        let (file, broken) = gated_io::begin_io(ctx, target, &IoKind::Resize).await?;
+        if let Some(source_file) = descriptors::try_enter_nested(&ctx.node, source, &IoKind::Other)?
+        {
+            return Ok((file, source_file, broken));
+        }
+        file.leave().await?;
+        broken.wait_until_breaks_sent(ctx).await;
+    }
+    Err(NtStatus::INSUFFICIENT_RESOURCES.into())
 }
 
 /// The open that the client names, if it belongs to the session.

@@ -12,8 +12,8 @@ use holdfast_proto::msg::FileId;
 use holdfast_proto::msg::ioctl::{IoctlFlags, IoctlRequest, IoctlResponse};
 
 use super::{
-    compression, duplicate_extents, enumerate_snapshots, object_id, reparse_point, resiliency,
-    server_copy, sparse, trim,
+    audit, compression, duplicate_extents, enumerate_snapshots, file_regions, integrity, object_id,
+    offload, reparse_point, resiliency, server_copy, sparse, trim,
 };
 
 /// Serves an IOCTL of a file, directory or tree connect.
@@ -44,9 +44,16 @@ pub async fn handle(
         CtlCode::SET_ZERO_DATA => sparse::zero(&ctx, &open, &request).await,
         CtlCode::QUERY_ALLOCATED_RANGES => sparse::allocated_ranges(&ctx, &open, &request).await,
         CtlCode::FILE_LEVEL_TRIM => trim::handle(&ctx, &open, &request).await,
-        CtlCode::DUPLICATE_EXTENTS_TO_FILE => {
+        CtlCode::DUPLICATE_EXTENTS_TO_FILE | CtlCode::DUPLICATE_EXTENTS_TO_FILE_EX => {
             duplicate_extents::handle(&ctx, &open, &request).await
         }
+        CtlCode::GET_INTEGRITY_INFORMATION => integrity::get(&ctx, &open, &request).await,
+        CtlCode::SET_INTEGRITY_INFORMATION | CtlCode::SET_INTEGRITY_INFORMATION_EX => {
+            integrity::set(&ctx, &open, &request).await
+        }
+        CtlCode::QUERY_FILE_REGIONS => file_regions::query(&ctx, &open, &request).await,
+        CtlCode::OFFLOAD_READ => offload::read(&ctx, &open, &request).await,
+        CtlCode::OFFLOAD_WRITE => offload::write(&ctx, &open, &request).await,
         CtlCode::GET_REPARSE_POINT => reparse_point::get(&ctx, &open, &request).await,
         CtlCode::SET_REPARSE_POINT => reparse_point::set(&ctx, &open, &request).await,
         CtlCode::DELETE_REPARSE_POINT => reparse_point::delete(&ctx, &open, &request).await,
@@ -58,6 +65,7 @@ pub async fn handle(
         code => Err(unsupported_control_status(code).into()),
     };
     change_notify::schedule_report(&ctx.node, &open);
+    audit::record_control(&ctx, &open, request.ctl_code, &result);
     result
 }
 

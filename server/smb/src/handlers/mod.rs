@@ -16,10 +16,12 @@ mod duplicate_extents;
 pub mod echo;
 mod enumerate_snapshots;
 mod extended_attributes;
+mod file_regions;
 pub mod flush;
 #[cfg(feature = "smbtorture")]
 pub mod force_unacked_timeout;
 pub mod held_times;
+mod integrity;
 pub mod ioctl;
 pub mod lock;
 pub mod logoff;
@@ -27,6 +29,7 @@ mod name_policy;
 pub mod negotiate;
 pub mod network_interfaces;
 mod object_id;
+mod offload;
 pub mod oplock_break;
 pub mod query_directory;
 pub mod query_info;
@@ -41,6 +44,7 @@ pub mod tree_connect;
 pub mod tree_disconnect;
 mod trim;
 pub mod validate_negotiate;
+mod whole_file_copy;
 pub mod write;
 
 /// Refuses an opcode that has no meaning for a named pipe.

@@ -1,6 +1,7 @@
 //! Server-side copies ([MS-SMB2] 3.3.5.15.5, 3.3.5.15.6): a client names an open by its key, and
 //! the server copies ranges of it to another open.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use holdfast_node::limits;
@@ -16,9 +17,9 @@ use holdfast_proto::fsctl::{
 use holdfast_proto::msg::ioctl::IoctlRequest;
 use holdfast_proto::types::{AccessMask, OpenId};
 
-use super::held_times;
 use super::ioctl::reply;
 use super::write::{END_OF_FILE_OFFSET, WriteStability, may_overwrite, write_or_append};
+use super::{held_times, whole_file_copy};
 
 /// Returns the key of an open. It is the open's number in the cluster, so it is valid as long as
 /// the open exists, whichever node serves it.
@@ -65,6 +66,11 @@ pub(super) async fn copy(
     let source = source(ctx, &requested.source_key).ok_or(NtStatus::OBJECT_NAME_NOT_FOUND)?;
     check_access(&source, open, request.ctl_code)?;
     let mut response = SrvCopychunkResponse::default();
+    if requested.chunks.is_empty() && ctx.session.has_negotiated_aapl() {
+        let size = Box::pin(whole_file_copy::copy(ctx, &source, open)).await?;
+        response.total_bytes_written = u32::try_from(size).unwrap_or(u32::MAX);
+        return respond(NtStatus::SUCCESS, response);
+    }
     let mut copied = Ok(());
     for chunk in &requested.chunks {
         copied = copy_chunk(ctx, &source, open, chunk).await;
@@ -107,9 +113,17 @@ fn check_access(source: &LocalOpen, open: &LocalOpen, code: CtlCode) -> Result<(
     if reads && writes && may_read_target { Ok(()) } else { Err(NtStatus::ACCESS_DENIED) }
 }
 
+/// Splits a long copy into offsets and lengths, so that locks and leases wait for no more than they
+/// do for a WRITE.
+pub(super) fn pieces(range: Range<u64>) -> impl Iterator<Item = (u64, u32)> {
+    let end = range.end;
+    let piece = move |offset: u64| (offset, (end - offset).min(limits::MAX_IO_SIZE.into()) as u32);
+    range.step_by(limits::MAX_IO_SIZE as usize).map(piece)
+}
+
 /// Copies one range. It is reported as copied only if all of it was. The storage does the copy
 /// itself if it can.
-async fn copy_chunk(
+pub(super) async fn copy_chunk(
     ctx: &RequestContext,
     source: &LocalOpen,
     open: &LocalOpen,

@@ -113,7 +113,7 @@ pub(super) async fn query_entry(
         // 3.3.5.20.1: earlier dialects do not have this class.
         Class::NORMALIZED_NAME if !is_dialect_3_1_1(ctx) => Err(NtStatus::NOT_SUPPORTED.into()),
         Class::NORMALIZED_NAME => {
-            encode_within_buffer(&FileNameInformation { name: name(ctx, open) }, request)
+            encode_within_buffer(&FileNameInformation { name: client_path(ctx, open) }, request)
         }
         Class::COMPRESSION => encode_within_buffer(&compression(&stat), request),
         Class::NETWORK_OPEN => encode_within_buffer(&network_open(&stat), request),
@@ -197,12 +197,12 @@ fn all(
         position: position(open),
         mode: mode(open),
         alignment: FileAlignmentInformation::default(),
-        name: FileNameInformation { name: format!("\\{}", name(ctx, open)) },
+        name: FileNameInformation { name: format!("\\{}", client_path(ctx, open)) },
     }
 }
 
 /// The path below the share as clients get it, with backslashes between components.
-fn name(ctx: &RequestContext, open: &LocalOpen) -> String {
+pub(in crate::handlers) fn client_path(ctx: &RequestContext, open: &LocalOpen) -> String {
     name_translation::to_client_path(&path(ctx, open))
 }
 

@@ -1,8 +1,8 @@
 //! Information about the volume under a share ([MS-FSCC] 2.5): equal on every node.
 
-use holdfast_node::locations;
 use holdfast_node::request::{RequestContext, RequestFailure};
 use holdfast_node::session::LocalOpen;
+use holdfast_node::{locations, time_machine};
 use holdfast_proto::NtStatus;
 use holdfast_proto::info::FileSystemInformationClass as Class;
 use holdfast_proto::info::filesystem::*;
@@ -14,7 +14,7 @@ use holdfast_vfs::{VfsError, VolumePath, VolumeStatistics, name_rules};
 use super::{QueryOutput, encode_within_buffer};
 use crate::handlers::object_id;
 
-const LOGICAL_SECTOR: u32 = 512;
+pub(in crate::handlers) const LOGICAL_SECTOR: u32 = 512;
 /// The kernel writes whole pages back, whatever the disk's own sectors are, so a power cut can
 /// damage all of a page. Databases pad their log records to this size, to keep a later write from
 /// tearing a committed one.
@@ -43,37 +43,45 @@ pub(super) async fn query(
     }
 }
 
-/// The sizes that clients see: no more than the share's current size limit allows.
+/// The sizes that clients see: no more than the share's current size limits allow.
 async fn limited_statistics(
     ctx: &RequestContext,
     open: &LocalOpen,
 ) -> Result<VolumeStatistics, RequestFailure> {
-    let storage = statistics(ctx, open).await?;
-    let limit = ctx
-        .node
-        .cluster
-        .state()
-        .share(ctx.tree.share)
-        .and_then(|share| share.settings.policy.size_limit);
-    let Some(limit) = limit else { return Ok(storage) };
-    let used = match ctx
-        .tree
-        .volume
-        .quota(ctx.node.issuer(), &VolumePath::parse(&ctx.tree.settings.path)?)
-        .await
-    {
-        Ok(quota) => quota.used,
-        Err(QuotaError::Storage(error)) => return Err(error.into()),
+    let mut sizes = statistics(ctx, open).await?;
+    let limits = ctx.node.cluster.state().share(ctx.tree.share).map(|share| {
+        let policy = &share.settings.policy;
+        (policy.size_limit, policy.time_machine_limit)
+    });
+    let (size_limit, time_machine_limit) = limits.unwrap_or_default();
+    if let Some(limit) = size_limit {
+        sizes = within_limit(sizes, limit, quota_usage(ctx).await?);
+    }
+    if let Some(limit) = time_machine_limit {
+        sizes = within_limit(sizes, limit, time_machine::backup_usage(&ctx.node, &ctx.tree).await?);
+    }
+    Ok(sizes)
+}
+
+/// Bytes that the share uses, as the storage's quota counts them.
+async fn quota_usage(ctx: &RequestContext) -> Result<u64, VfsError> {
+    let path = VolumePath::parse(&ctx.tree.settings.path)?;
+    match ctx.tree.volume.quota(ctx.node.issuer(), &path).await {
+        Ok(quota) => Ok(quota.used),
+        Err(QuotaError::Storage(error)) => Err(error),
         // Without a quota, only a walk of the whole tree could measure it.
-        Err(_) => 0,
-    };
+        Err(_) => Ok(0),
+    }
+}
+
+fn within_limit(sizes: VolumeStatistics, limit: u64, used: u64) -> VolumeStatistics {
     let remaining = limit.saturating_sub(used);
-    Ok(VolumeStatistics {
-        total: storage.total.min(limit),
-        free: storage.free.min(remaining),
-        available: storage.available.min(remaining),
-        ..storage
-    })
+    VolumeStatistics {
+        total: sizes.total.min(limit),
+        free: sizes.free.min(remaining),
+        available: sizes.available.min(remaining),
+        ..sizes
+    }
 }
 
 /// Sizes of the file system that contains the open file. Other file systems may be mounted below a

@@ -9,8 +9,9 @@ mod security;
 use std::sync::Arc;
 
 use bytes::Bytes;
+pub(super) use file::client_path;
 pub use file::needs_only_entry;
-pub(super) use filesystem::serial_number;
+pub(super) use filesystem::{LOGICAL_SECTOR, serial_number};
 use holdfast_node::limits;
 use holdfast_node::opens::descriptors;
 use holdfast_node::opens::gate::IoKind;
