@@ -65,7 +65,8 @@ pub(super) async fn explain(
     resolver.look_up(node, [&request.user].into_iter(), [].iter()).await;
     let user = find_user(node, &resolver, &request.user).await?;
     let primary_group = user.primary_group.as_ref();
-    let token = AccessToken { primary_group, ..AccessToken::new(&user.sid, &user.groups) };
+    let token = AccessToken { primary_group, ..AccessToken::new(&user.sid, &user.groups) }
+        .with_grants(access::privilege_grants(&state));
     let path = request.path.trim_matches('/');
     let (share, relative_path) = path.split_once('/').unwrap_or((path, ""));
     let record = state

@@ -4,7 +4,7 @@ use holdfast_cluster::command::{Command, ShareEntry};
 use holdfast_cluster::outcome::CommandRefusal;
 use holdfast_cluster::state::ClusterState;
 use holdfast_node::Node;
-use holdfast_node::access::{AccessToken, granted_by_share};
+use holdfast_node::access::{AccessToken, granted_by_share, privilege_grants};
 use holdfast_node::auth::{DomainNameCache, cluster_sid, groups_of_user, sid_of_user};
 use holdfast_node::rpc::{RpcContext, principals};
 use holdfast_node::server_identity::ServerIdentity;
@@ -181,7 +181,7 @@ pub(super) async fn list(node: &Node, share: &str) -> Result<pb::ShareAccessRepl
     let users = state.users().map(|user| {
         let sid = sid_of_user(cluster_id, user);
         let groups = groups_of_user(&state, cluster_id, user);
-        let token = AccessToken::new(&sid, &groups);
+        let token = AccessToken::new(&sid, &groups).with_grants(privilege_grants(&state));
         let applies =
             share.access.iter().zip(1..).filter(|(entry, _)| token.contains_sid(&entry.sid));
         pb::UserAccess {

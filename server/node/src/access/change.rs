@@ -2,10 +2,10 @@
 //! 2.1.5.17).
 
 use holdfast_proto::msg::query_info::SecurityInformation;
-use holdfast_proto::types::Sid;
 use holdfast_proto::types::security_descriptor::{
     Ace, AceBody, AceFlags, AclField, SecurityControl, SecurityDescriptor,
 };
+use holdfast_proto::types::{Privileges, Sid};
 use thiserror::Error;
 
 use super::AccessToken;
@@ -31,7 +31,7 @@ const SACL_CONTROL_BITS: SecurityControl = SecurityControl(
         | SecurityControl::SACL_DEFAULTED.0,
 );
 
-/// A user who is no administrator tries to give a file to another owner.
+/// A user without the restore privilege tries to give a file to another owner.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 #[error("only the user or one of the user's groups can own the user's files")]
 pub struct InvalidOwnerError;
@@ -65,10 +65,9 @@ pub fn merge_descriptor(
     }
 }
 
-/// True if this user may make `owner` the owner of a file. Administrators may choose any owner,
-/// because they have SeRestorePrivilege.
+/// True if this user may make `owner` the owner of a file. SeRestorePrivilege allows any owner.
 pub(super) fn may_own(token: AccessToken<'_>, owner: &Sid) -> bool {
-    token.contains_sid(owner) || token.is_administrator()
+    token.contains_sid(owner) || token.has_privilege(Privileges::RESTORE)
 }
 
 /// The descriptor `new` with the DACL of `requested`. A missing DACL means that access is not

@@ -25,7 +25,7 @@ pub use check::{granted_access, trustee};
 pub use explain::{AccessRule, deciding_rule};
 pub use inherit::{add_fallback_inheritance, descriptor_for_new_file};
 pub use share::{SHARE_CHANGE, SHARE_READ, granted_by_share};
-pub use token::AccessToken;
+pub use token::{AccessToken, privilege_grants};
 
 /// Decodes the descriptor that is stored with a file, or returns the default.
 ///

@@ -9,7 +9,7 @@ mod recycling;
 
 use std::time::Duration;
 
-use holdfast_proto::types::{DateTime, FileTime, Sid, fold_char};
+use holdfast_proto::types::{DateTime, FileTime, Privileges, Sid, fold_char};
 pub(crate) use recycling::{RecycleResult, recycle};
 
 use crate::access::AccessToken;
@@ -26,12 +26,13 @@ pub fn contains(path: &str) -> bool {
     path.split('/').any(is_bin_name)
 }
 
-/// False if the components of a path lead into another user's part of a recycle bin.
+/// False if the components of a path lead into another user's part of a recycle bin. Backups and restores reach all.
 pub fn is_reachable<'a>(path: impl Iterator<Item = &'a str>, token: AccessToken<'_>) -> bool {
     let Some(user_directory) = path.skip_while(|name| !is_bin_name(name)).nth(1) else {
         return true;
     };
-    token.is_administrator()
+    token.has_privilege(Privileges::BACKUP)
+        || token.has_privilege(Privileges::RESTORE)
         || owner_of(user_directory).is_some_and(|owner| token.contains_sid(&owner))
 }
 

@@ -4,20 +4,47 @@ use std::iter::successors;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use holdfast_proto::types::Sid;
+use holdfast_cluster::state::PrivilegeGrant;
+use holdfast_proto::types::{Privileges, Sid};
 
-use super::SessionFullError;
+use super::{LoggedOnUser, SessionFullError};
+use crate::access::AccessToken;
 
 /// The most different sets of groups that one session has while it lasts.
 const VERSIONS_MAX: usize = 64;
 
-/// The groups that one authentication has named.
+/// The groups that one authentication has named, and the privileges that the user had then.
 #[derive(PartialEq, Eq, Debug)]
 pub(super) struct GroupMemberships {
-    pub(super) groups: Vec<Sid>,
+    groups: Vec<Sid>,
     /// Groups to which only entries apply that deny rights.
-    pub(super) deny_only: Vec<Sid>,
-    pub(super) primary_group: Option<Sid>,
+    deny_only: Vec<Sid>,
+    primary_group: Option<Sid>,
+    privileges: Privileges,
+}
+
+impl GroupMemberships {
+    pub(super) fn new(user: &LoggedOnUser, grants: &[PrivilegeGrant]) -> GroupMemberships {
+        let mut memberships = GroupMemberships {
+            groups: user.groups.clone(),
+            deny_only: user.deny_only.clone(),
+            primary_group: user.primary_group.clone(),
+            privileges: Privileges::NONE,
+        };
+        memberships.privileges =
+            memberships.token(&user.sid).with_grants(grants).granted_privileges;
+        memberships
+    }
+
+    pub(super) fn token<'a>(&'a self, user: &'a Sid) -> AccessToken<'a> {
+        AccessToken {
+            user,
+            groups: &self.groups,
+            deny_only: &self.deny_only,
+            primary_group: self.primary_group.as_ref(),
+            granted_privileges: self.privileges,
+        }
+    }
 }
 
 /// The current memberships of a session. Earlier ones stay until the session ends, because requests
@@ -82,7 +109,12 @@ mod tests {
 
     fn of_group(number: usize) -> GroupMemberships {
         let groups = vec![Sid::unix_group(number as u32)];
-        GroupMemberships { groups, deny_only: Vec::new(), primary_group: None }
+        GroupMemberships {
+            groups,
+            deny_only: Vec::new(),
+            primary_group: None,
+            privileges: Privileges::NONE,
+        }
     }
 
     #[test]

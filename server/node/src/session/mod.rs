@@ -23,7 +23,7 @@ use std::time::Duration;
 use holdfast_cluster::command::OpenRef;
 use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_cluster::signal::OnceSignal;
-use holdfast_cluster::state::ClusterState;
+use holdfast_cluster::state::{ClusterState, PrivilegeGrant};
 use holdfast_proto::types::{ClientGuid, SessionId, Sid, VolumeId};
 use parking_lot::Mutex;
 
@@ -139,20 +139,18 @@ impl Session {
     pub fn new(
         id: SessionId,
         user: LoggedOnUser,
+        grants: &[PrivilegeGrant],
         now: Duration,
         security: Arc<SessionSecurity>,
         connection: &Arc<Connection>,
     ) -> Session {
-        let LoggedOnUser { name, account, sid, groups, deny_only, primary_group, expires } = user;
+        let memberships = MembershipHistory::new(GroupMemberships::new(&user, grants));
+        let LoggedOnUser { name, account, sid, expires, .. } = user;
         Session {
             id,
             user: name,
             sid,
-            memberships: MembershipHistory::new(GroupMemberships {
-                groups,
-                deny_only,
-                primary_group,
-            }),
+            memberships,
             client_guid: connection.client_guid(),
             security,
             signing: ClientSigning::default(),
@@ -211,11 +209,14 @@ impl Session {
     /// Records that the user has authenticated again. New requests are checked against the groups
     /// of this authentication. Opens keep the access that they were granted. Fails if the groups
     /// have changed too often.
-    pub fn reauthenticate(&self, user: LoggedOnUser) -> Result<(), SessionFullError> {
-        let LoggedOnUser { groups, deny_only, primary_group, expires, .. } = user;
+    pub fn reauthenticate(
+        &self,
+        user: &LoggedOnUser,
+        grants: &[PrivilegeGrant],
+    ) -> Result<(), SessionFullError> {
         let mut logon = self.logon.lock();
-        self.memberships.replace(GroupMemberships { groups, deny_only, primary_group })?;
-        logon.renew(expires);
+        self.memberships.replace(GroupMemberships::new(user, grants))?;
+        logon.renew(user.expires);
         Ok(())
     }
 
@@ -255,8 +256,7 @@ impl Session {
 
     /// The user and groups that the session acts for.
     pub fn token(&self) -> AccessToken<'_> {
-        let GroupMemberships { groups, deny_only, primary_group } = self.memberships.current();
-        AccessToken { user: &self.sid, groups, deny_only, primary_group: primary_group.as_ref() }
+        self.memberships.current().token(&self.sid)
     }
 
     /// True once the session has begun to end: nothing is added to it any more.

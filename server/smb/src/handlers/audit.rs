@@ -13,7 +13,9 @@ use holdfast_proto::info::file::{
 use holdfast_proto::info::{FileInformationClass as Class, Information};
 use holdfast_proto::msg::set_info::{InfoType, SetInfoRequest};
 use holdfast_proto::msg::{CreateRequest, Response};
-use holdfast_proto::types::{AccessMask, CompletionFilter, CreateAction, CreateOptions};
+use holdfast_proto::types::{
+    AccessMask, CompletionFilter, CreateAction, CreateOptions, Privileges,
+};
 use holdfast_proto::wire::Reader;
 
 /// What a CREATE requests, kept for its event.
@@ -21,6 +23,7 @@ pub(super) struct AuditedCreate {
     path: String,
     access: AccessMask,
     delete_on_close: bool,
+    backup_intent: bool,
 }
 
 impl AuditedCreate {
@@ -29,6 +32,7 @@ impl AuditedCreate {
             path: request.name.replace('\\', "/"),
             access: request.desired_access,
             delete_on_close: request.create_options.contains(CreateOptions::DELETE_ON_CLOSE),
+            backup_intent: request.create_options.contains(CreateOptions::OPEN_FOR_BACKUP_INTENT),
         }
     }
 }
@@ -57,8 +61,14 @@ fn record(
 /// Records the result of a CREATE.
 pub(super) fn record_create(ctx: &RequestContext, create: AuditedCreate, result: &HandlerResult) {
     const REFUSALS: [NtStatus; 2] = [NtStatus::ACCESS_DENIED, NtStatus::PRIVILEGE_NOT_HELD];
-    let AuditedCreate { path, access, delete_on_close } = create;
-    let access = format!("access {:#010x}", access.0);
+    let AuditedCreate { path, access, delete_on_close, backup_intent } = create;
+    let mut access = format!("access {:#010x}", access.0);
+    let token = ctx.session.token();
+    if backup_intent
+        && (token.has_privilege(Privileges::BACKUP) || token.has_privilege(Privileges::RESTORE))
+    {
+        access.push_str(", backup intent");
+    }
     match result {
         Ok(reply) => {
             let Response::Create(created) = &reply.response else { return };

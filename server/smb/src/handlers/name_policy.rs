@@ -4,7 +4,7 @@ use holdfast_node::request::RequestContext;
 use holdfast_node::session::{DiskTree, LocalOpen};
 use holdfast_node::{recycle_bin, wildcard};
 use holdfast_proto::NtStatus;
-use holdfast_proto::types::FileAttributes;
+use holdfast_proto::types::{FileAttributes, Privileges};
 use holdfast_vfs::{FileStat, ResolvedPath};
 
 /// Refuses a path below the share that the user must not reach. `creates`: the request may create the last name.
@@ -40,11 +40,11 @@ pub fn check_resolved(
     )
 }
 
-/// Only deletions add names to a recycle bin, and administrators who restore a backup.
+/// Only deletions add names to a recycle bin, and users who may restore a backup.
 pub fn check_new_name(ctx: &RequestContext, resolved: &ResolvedPath) -> Result<(), NtStatus> {
     let is_in_bin = recycle_bin::contains(resolved.parent.path.as_str())
         || recycle_bin::contains(&resolved.name);
-    if is_in_bin && !ctx.session.token().is_administrator() {
+    if is_in_bin && !ctx.session.token().has_privilege(Privileges::RESTORE) {
         Err(NtStatus::ACCESS_DENIED)
     } else {
         Ok(())

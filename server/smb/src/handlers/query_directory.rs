@@ -23,7 +23,7 @@ use holdfast_proto::info::directory::{DirectoryClass, DirectoryEntry, Listing};
 use holdfast_proto::msg::query_directory::{
     QueryDirectoryFlags, QueryDirectoryRequest, QueryDirectoryResponse,
 };
-use holdfast_proto::types::AccessMask;
+use holdfast_proto::types::{AccessMask, Privileges};
 use holdfast_vfs::short_names::short_name;
 use holdfast_vfs::{
     DirEntry, FileKind, FileStat, NameFilter, VfsFile, VfsResult, check_name, ea_size,
@@ -217,7 +217,7 @@ async fn entries_for_client(
 }
 
 /// Returns for each entry whether the share hides it from the user, who may not read it. None if
-/// the share hides nothing. Administrators see everything, because they may back up everything.
+/// the share hides nothing. Users who may back up everything see everything.
 async fn hidden_flags(
     ctx: &RequestContext,
     open: &LocalOpen,
@@ -227,7 +227,7 @@ async fn hidden_flags(
     let token = ctx.session.token();
     let hides_unreadable =
         ctx.tree.settings.hide_unreadable || name_policy::is_in_recycle_bin(open);
-    if !hides_unreadable || token.is_administrator() {
+    if !hides_unreadable || token.has_privilege(Privileges::BACKUP) {
         return Ok(None);
     }
     let is_dots = |entry: &DirEntry| matches!(&*entry.name, "." | "..");

@@ -57,7 +57,11 @@ pub(super) async fn add_and_connect_user(
     client
 }
 
-fn shared(name: &str, desired_access: AccessMask, disposition: CreateDisposition) -> CreateRequest {
+pub(super) fn shared(
+    name: &str,
+    desired_access: AccessMask,
+    disposition: CreateDisposition,
+) -> CreateRequest {
     CreateRequest {
         desired_access,
         create_disposition: disposition,
@@ -66,18 +70,21 @@ fn shared(name: &str, desired_access: AccessMask, disposition: CreateDisposition
     }
 }
 
-fn with_descriptor(request: CreateRequest, descriptor: &SecurityDescriptor) -> CreateRequest {
+pub(super) fn with_descriptor(
+    request: CreateRequest,
+    descriptor: &SecurityDescriptor,
+) -> CreateRequest {
     let buffer = SecurityDescriptorBuffer { data: descriptor.to_bytes() };
     let contexts =
         CreateContexts { security_descriptor: Some(buffer), ..CreateContexts::default() };
     CreateRequest { contexts, ..request }
 }
 
-fn descriptor_with(aces: Vec<Ace>) -> SecurityDescriptor {
+pub(super) fn descriptor_with(aces: Vec<Ace>) -> SecurityDescriptor {
     SecurityDescriptor { dacl: AclField::List(Acl::new(aces)), ..SecurityDescriptor::default() }
 }
 
-async fn open_and_close(client: &mut WireClient, request: CreateRequest) -> NtStatus {
+pub(super) async fn open_and_close(client: &mut WireClient, request: CreateRequest) -> NtStatus {
     let (header, response) = client.call(request).await;
     if let Response::Create(created) = response {
         close(client, created.file_id).await;
@@ -120,7 +127,7 @@ async fn query_descriptor(
     SecurityDescriptor::decode(&info.output).expect("a descriptor")
 }
 
-fn set_security_request(
+pub(super) fn set_security_request(
     file_id: FileId,
     parts: SecurityInformation,
     new: &SecurityDescriptor,

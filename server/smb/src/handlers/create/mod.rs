@@ -18,7 +18,7 @@ mod owner_requests;
 mod parameters;
 mod plan;
 mod previous_version;
-mod privileges;
+pub(super) mod privileges;
 mod reconnect;
 mod register_open;
 pub mod replay;
@@ -73,7 +73,7 @@ async fn serve(ctx: RequestContext, mut request: CreateRequest) -> HandlerResult
         session: ctx.session.id,
         client_guid: ctx.session.client_guid,
         owner: &ctx.session.sid,
-        is_administrator: ctx.session.token().is_administrator(),
+        token: ctx.session.token(),
         supports_leasing: negotiated.as_ref().is_some_and(|negotiated| negotiated.leasing),
         supports_persistent_handles: negotiated
             .as_ref()

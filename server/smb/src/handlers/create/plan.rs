@@ -5,6 +5,7 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 use holdfast_cluster::command::{LeaseRequest, OpenDurability, OpenTerms};
+use holdfast_node::access::AccessToken;
 use holdfast_node::session::DiskTree;
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::CreateRequest;
@@ -37,7 +38,7 @@ pub struct CreateCaller<'a> {
     pub client_guid: ClientGuid,
     /// The SID of the user.
     pub owner: &'a Sid,
-    pub is_administrator: bool,
+    pub token: AccessToken<'a>,
     /// The server has granted the client SMB2_GLOBAL_CAP_LEASING.
     pub supports_leasing: bool,
     /// The client offered SMB2_GLOBAL_CAP_PERSISTENT_HANDLES.
@@ -188,10 +189,7 @@ pub fn plan(
         return Ok(CreatePlan::Reconnect(Box::new(reconnect)));
     }
     let ParsedName { components, ending } = name::parse(&request.name)?;
-    let privileges = match caller.is_administrator {
-        true => privileges::of_administrator(request, tree.maximal_access),
-        false => AccessMask::NONE,
-    };
+    let privileges = privileges::for_create(request, caller.token, tree.maximal_access);
     let desired_access = parameters::desired_access(request, privileges)?;
     parameters::check(request)?;
     let access = granted_access(desired_access, tree.maximal_access, privileges)?;

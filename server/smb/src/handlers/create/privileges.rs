@@ -1,9 +1,9 @@
-//! What administrators may do regardless of a file's descriptor ([MS-DTYP] 2.5.3.2, [MS-FSA]
-//! 2.1.5.1, phase 4). They may read and set audit lists, take ownership, and back up and restore
-//! all files. Pure.
+//! Access that privileges grant regardless of a file's descriptor ([MS-DTYP] 2.5.3.2, [MS-FSA]
+//! 2.1.5.1, phase 4). The rights to the share still limit it. Pure.
 
+use holdfast_node::access::AccessToken;
 use holdfast_proto::msg::CreateRequest;
-use holdfast_proto::types::{AccessMask, CreateDisposition, CreateOptions};
+use holdfast_proto::types::{AccessMask, CreateDisposition, CreateOptions, Privileges};
 
 const BACKUP: AccessMask =
     AccessMask(AccessMask::FILE_GENERIC_READ.0 | AccessMask::FILE_GENERIC_EXECUTE.0);
@@ -14,24 +14,42 @@ const RESTORE: AccessMask = AccessMask(
         | AccessMask::DELETE.0,
 );
 
-/// Rights that the request gives an administrator. `share` is the access that the share grants its
-/// users.
-pub fn of_administrator(request: &CreateRequest, share: AccessMask) -> AccessMask {
-    let disposition = request.create_disposition;
-    let mut privileges = AccessMask::WRITE_OWNER;
-    if request.create_options.contains(CreateOptions::OPEN_FOR_BACKUP_INTENT) {
-        privileges |= RESTORE;
-        if [CreateDisposition::OPEN, CreateDisposition::OPEN_IF, CreateDisposition::OVERWRITE_IF]
-            .contains(&disposition)
-        {
-            privileges |= BACKUP;
+/// Rights that the user's privileges give to a CREATE. `share` is the access that the share grants
+/// the user.
+pub fn for_create(
+    request: &CreateRequest,
+    token: AccessToken<'_>,
+    share: AccessMask,
+) -> AccessMask {
+    let mut access = for_restore(request.create_options, token);
+    let restores = !access.is_empty();
+    let backs_up = request.create_options.contains(CreateOptions::OPEN_FOR_BACKUP_INTENT)
+        && [CreateDisposition::OPEN, CreateDisposition::OPEN_IF, CreateDisposition::OVERWRITE_IF]
+            .contains(&request.create_disposition)
+        && token.has_privilege(Privileges::BACKUP);
+    if backs_up {
+        access |= BACKUP;
+    }
+    // SeTakeOwnershipPrivilege.
+    if token.is_administrator() {
+        access |= AccessMask::WRITE_OWNER;
+    }
+    access = access & share;
+    // Access to a share never includes the right to the audit list. A backup only reads that list.
+    if request.desired_access.contains(AccessMask::ACCESS_SYSTEM_SECURITY) {
+        let may_read = backs_up && share.contains(AccessMask::READ_CONTROL);
+        let may_change = (restores || token.has_privilege(Privileges::SECURITY))
+            && share.contains(AccessMask::WRITE_DAC);
+        if may_read || may_change {
+            access |= AccessMask::ACCESS_SYSTEM_SECURITY;
         }
     }
-    privileges = privileges & share;
-    // Access to a share never includes this right. Users who may change access control lists get
-    // it, too.
-    if share.contains(AccessMask::WRITE_DAC) {
-        privileges |= request.desired_access & AccessMask::ACCESS_SYSTEM_SECURITY;
-    }
-    privileges
+    access
+}
+
+/// Rights that the restore privilege gives to an open with these options.
+pub fn for_restore(options: CreateOptions, token: AccessToken<'_>) -> AccessMask {
+    let restores = options.contains(CreateOptions::OPEN_FOR_BACKUP_INTENT)
+        && token.has_privilege(Privileges::RESTORE);
+    if restores { RESTORE } else { AccessMask::NONE }
 }

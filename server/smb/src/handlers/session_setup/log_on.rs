@@ -6,6 +6,7 @@ use std::sync::Arc;
 use holdfast_cluster::command::{Command, SessionEndReason};
 use holdfast_cluster::outcome::Outcome;
 use holdfast_node::Node;
+use holdfast_node::access::privilege_grants;
 use holdfast_node::active_work::WorkItem;
 use holdfast_node::auth::UnixIds;
 use holdfast_node::connection::SessionChannel;
@@ -78,7 +79,9 @@ pub(super) async fn log_on(
     }
     let mut user = logged_on.user;
     user.groups.extend(unix_sids);
-    let session = Session::new(id, user, node.clock.boot(), security.clone(), connection);
+    let state = node.cluster.state();
+    let grants = privilege_grants(&state);
+    let session = Session::new(id, user, grants, node.clock.boot(), security.clone(), connection);
     let session = Arc::new(session);
     let channel = SessionChannel { session: session.clone(), security };
     let is_added = node.sessions.insert(session.clone()) && connection.add_session(channel);

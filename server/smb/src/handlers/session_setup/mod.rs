@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_cluster::command::SessionEndReason;
+use holdfast_node::access::privilege_grants;
 use holdfast_node::auth::{AuthAcceptor, AuthError, AuthStep};
 use holdfast_node::connection::PendingAuth;
 use holdfast_node::framing::{ClientMisuse, SecurityTerms};
@@ -168,7 +169,7 @@ async fn reauthenticate(
         return Err(NtStatus::ACCESS_DENIED.into());
     }
     user.groups.extend(log_on::unix_sids(context, &user.name).await?);
-    if session.reauthenticate(user).is_err() {
+    if session.reauthenticate(&user, privilege_grants(&node.cluster.state())).is_err() {
         // Durable opens survive this, and the client reclaims them in a new session.
         warn!(%peer, session = %session.id, user = %session.user,
             "ending a session: the groups of its user have changed too often");

@@ -28,7 +28,7 @@ use tracing::debug;
 use super::require_access;
 use crate::handlers::create::open_path::check_share_writable;
 use crate::handlers::create::rights::EffectiveRights;
-use crate::handlers::create::{links, name};
+use crate::handlers::create::{links, name, privileges};
 use crate::handlers::name_policy;
 
 /// State machine version from which on a file may have several names.
@@ -184,7 +184,10 @@ async fn look_up_path(
     drop(permit);
     name_policy::check_resolved(ctx, &resolved, true)?;
     name_policy::check_new_name(ctx, &resolved)?;
-    let rights = EffectiveRights::below_root(&resolved.security, ctx.session.token())?;
+    let token = ctx.session.token();
+    let privileged = privileges::for_restore(open.create_options, token) & ctx.tree.maximal_access;
+    let rights =
+        EffectiveRights::below_root(&resolved.security, token)?.with_privileges(privileged);
     rights.check_may_add_entry(open.directory)?;
     let is_own = resolved.leaf.as_ref().is_some_and(|leaf| {
         // Another open may have renamed the file, and this node's replica may not show that yet.

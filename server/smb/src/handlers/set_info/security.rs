@@ -10,7 +10,7 @@ use holdfast_proto::NtStatus;
 use holdfast_proto::msg::query_info::SecurityInformation;
 use holdfast_proto::msg::set_info::SetInfoRequest;
 use holdfast_proto::types::security_descriptor::SecurityDescriptor;
-use holdfast_proto::types::{AccessMask, CompletionFilter, FileAttributes};
+use holdfast_proto::types::{AccessMask, CompletionFilter, FileAttributes, Privileges};
 use holdfast_vfs::{VfsFile, VfsResult};
 
 use super::require_access;
@@ -31,7 +31,7 @@ pub(super) async fn set(
     request: &SetInfoRequest,
 ) -> Result<(), RequestFailure> {
     let parts = SecurityInformation(request.additional_information);
-    check_access(open, parts)?;
+    check_access(ctx, open, parts)?;
     let requested = SecurityDescriptor::decode(&request.buffer)
         .map_err(|_| NtStatus::INVALID_SECURITY_DESCR)?;
     if !parts.intersects(SUPPORTED_PARTS) {
@@ -45,7 +45,11 @@ pub(super) async fn set(
     result
 }
 
-fn check_access(open: &LocalOpen, parts: SecurityInformation) -> Result<(), NtStatus> {
+fn check_access(
+    ctx: &RequestContext,
+    open: &LocalOpen,
+    parts: SecurityInformation,
+) -> Result<(), NtStatus> {
     let of_owner = SecurityInformation::OWNER | SecurityInformation::GROUP;
     if parts.intersects(of_owner | SecurityInformation::LABEL) {
         require_access(open, AccessMask::WRITE_OWNER)?;
@@ -57,6 +61,13 @@ fn check_access(open: &LocalOpen, parts: SecurityInformation) -> Result<(), NtSt
         SecurityInformation::SACL | SecurityInformation::SCOPE | SecurityInformation::BACKUP;
     if parts.intersects(audited) {
         require_access(open, AccessMask::ACCESS_SYSTEM_SECURITY)?;
+        // The backup privilege grants that right, too, but only for reading.
+        let token = ctx.session.token();
+        let is_privileged =
+            token.has_privilege(Privileges::SECURITY) || token.has_privilege(Privileges::RESTORE);
+        if !is_privileged || !ctx.tree.maximal_access.contains(AccessMask::WRITE_DAC) {
+            return Err(NtStatus::ACCESS_DENIED);
+        }
     }
     Ok(())
 }

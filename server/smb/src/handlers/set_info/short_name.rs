@@ -5,7 +5,7 @@ use holdfast_node::request::RequestContext;
 use holdfast_node::session::LocalOpen;
 use holdfast_proto::NtStatus;
 use holdfast_proto::info::file::FileNameInformation;
-use holdfast_proto::types::{AccessMask, CreateOptions};
+use holdfast_proto::types::{AccessMask, CreateOptions, Privileges};
 use holdfast_vfs::short_names::is_8_3_name;
 
 /// The status with which the request is refused. The checks are in the order of the specification.
@@ -30,8 +30,7 @@ pub(super) fn refusal_status(
     {
         return NtStatus::ACCESS_DENIED;
     }
-    // Only administrators have SeRestorePrivilege.
-    if !ctx.session.token().is_administrator() {
+    if !ctx.session.token().has_privilege(Privileges::RESTORE) {
         return NtStatus::PRIVILEGE_NOT_HELD;
     }
     NtStatus::SHORT_NAMES_NOT_ENABLED_ON_VOLUME

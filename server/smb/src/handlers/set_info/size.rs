@@ -9,7 +9,7 @@ use holdfast_proto::NtStatus;
 use holdfast_proto::info::file::{
     FileAllocationInformation, FileEndOfFileInformation, FileValidDataLengthInformation,
 };
-use holdfast_proto::types::{AccessMask, FileAttributes};
+use holdfast_proto::types::{AccessMask, FileAttributes, Privileges};
 use holdfast_vfs::{VfsFile, VfsResult};
 
 use super::require_access;
@@ -54,8 +54,7 @@ pub(super) async fn set_valid_data_length(
     information: FileValidDataLengthInformation,
 ) -> Result<(), RequestFailure> {
     require_access(open, AccessMask::WRITE_DATA)?;
-    // Only administrators have SeManageVolumePrivilege.
-    if !ctx.session.token().is_administrator() {
+    if !ctx.session.token().has_privilege(Privileges::MANAGE_VOLUME) {
         return Err(NtStatus::PRIVILEGE_NOT_HELD.into());
     }
     let length = to_unsigned(information.valid_data_length)?;
