@@ -11,7 +11,7 @@ use holdfast_cluster::version::WINDOWS_SERVICES;
 use holdfast_host::audit::AuditKind;
 use holdfast_proto::rpc::fsrvp::{FsrvpStatus, MAPPING_LEVEL, Request, Response};
 use holdfast_proto::rpc::pdu::{AuthLevel, FaultStatus};
-use holdfast_proto::types::{FoldedName, Guid, Sid};
+use holdfast_proto::types::{FoldedName, Guid, Privileges};
 use holdfast_vfs::{SnapshotAccess, SnapshotError, VolumePath};
 use tracing::warn;
 
@@ -43,8 +43,7 @@ pub(super) async fn handle_call(call: &PipeCall<'_>) -> CallResult {
 /// The specification demands packet integrity of the bind. The signature of the SMB request protects the same bytes, and
 /// Samba's clients rely on it.
 fn authorize(call: &PipeCall<'_>) -> Result<(), &'static str> {
-    let caller = call.caller();
-    if !caller.is_administrator() && !caller.contains_sid(&Sid::new(5, &[32, 551])) {
+    if !call.caller().has_privilege(Privileges::BACKUP_OPERATOR) {
         return Err("the user is neither an administrator nor a backup operator");
     }
     let is_protected =
