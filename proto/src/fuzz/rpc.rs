@@ -1,7 +1,9 @@
 //! Packets of DCE/RPC and the arguments in them.
 
 use crate::rpc::pdu::{PduFlags, Verifier};
-use crate::rpc::{Pdu, PduBody, RequestAssembler, epm, lsarpc, srvsvc, witness, wkssvc};
+use crate::rpc::{
+    Pdu, PduBody, RequestAssembler, dssetup, epm, fsrvp, lsarpc, samr, srvsvc, witness, wkssvc,
+};
 
 /// Removes what encoding does not preserve: the trailer, and a flag that follows from the content.
 fn canonical(mut pdu: Pdu<'_>) -> Pdu<'_> {
@@ -25,6 +27,9 @@ pub(super) fn packets(mut bytes: &[u8]) {
             if let Ok(Some(call)) = call {
                 assert!(call.stub.len() <= 4096);
             }
+            let _ = dssetup::decode_level(request.stub);
+            let _ = samr::Request::decode(request.opnum, request.stub);
+            let _ = fsrvp::Request::decode(request.opnum, request.stub);
             let _ = lsarpc::Request::decode(request.opnum, request.stub);
             let _ = srvsvc::Request::decode(request.opnum, request.stub);
             let _ = wkssvc::Request::decode(request.opnum, request.stub);

@@ -2,16 +2,17 @@
 //! 12, [MS-RPCE] 2.2.2), NDR for their stubs, and the interfaces that clients use on file servers.
 //!
 //! This is a codec, not a service: the server computes the results of calls. Little-endian NDR with
-//! 32-bit pointers is the only transfer syntax. Security trailers are needed over TCP only: the session of
-//! a pipe is authenticated already.
+//! 32-bit pointers is the only transfer syntax.
 
 mod assembly;
 pub(crate) mod ndr;
 
+pub mod dssetup;
 pub mod epm;
 pub mod fsrvp;
 pub mod lsarpc;
 pub mod pdu;
+pub mod samr;
 pub mod srvsvc;
 pub mod witness;
 pub mod wkssvc;
@@ -39,8 +40,11 @@ open_enum! {
         NO_SYSTEM_RESOURCES = 1450;
         TIMEOUT = 1460;
         BUF_TOO_SMALL = 2123;
+        USER_NOT_FOUND = 2221;
         NET_NAME_NOT_FOUND = 2310;
+        CLIENT_NAME_NOT_FOUND = 2312;
         FILE_ID_NOT_FOUND = 2314;
+        INVALID_COMPUTER = 2351;
         INVALID_STATE = 5023;
     }
 }

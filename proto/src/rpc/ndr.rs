@@ -30,6 +30,24 @@ impl<'a> NdrReader<'a> {
         self.0.array()
     }
 
+    /// Skips the padding before a value or a structure with this alignment.
+    pub(crate) fn align(&mut self, alignment: usize) {
+        self.0.align(alignment);
+    }
+
+    /// Reads a conformant array of bytes, whose `length` a field has announced.
+    pub(crate) fn sized_octets(&mut self, length: u32) -> Result<&'a [u8], DecodeError> {
+        if self.u32()? != length {
+            return Err(DecodeError::Length);
+        }
+        self.octets(length as usize)
+    }
+
+    /// Reads an RPC_UNICODE_STRING with its characters, for a top-level parameter.
+    pub(crate) fn unicode_string(&mut self) -> Result<String, DecodeError> {
+        if self.unicode()? { self.characters() } else { Ok(String::new()) }
+    }
+
     /// Reads bytes that need no alignment.
     pub(crate) fn octets(&mut self, length: usize) -> Result<&'a [u8], DecodeError> {
         self.0.take(length)

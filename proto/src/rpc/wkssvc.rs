@@ -1,6 +1,7 @@
-//! The workstation service, wkssvc ([MS-WKST]): NetrWkstaGetInfo with levels 100 and 101, by which
-//! a client identifies the server.
+//! The workstation service, wkssvc ([MS-WKST]): the calls by which a client identifies the server
+//! and its domain.
 
+use super::lsarpc::PrimaryDomain;
 use super::ndr::{NdrReader, NdrWriter};
 use super::{NetStatus, SyntaxId};
 use crate::types::Guid;
@@ -20,6 +21,7 @@ open_enum! {
     /// The supported methods, by number.
     Opnum: u16 {
         NETR_WKSTA_GET_INFO = 0;
+        NETR_GET_JOIN_INFORMATION = 20;
     }
 }
 
@@ -28,6 +30,8 @@ open_enum! {
 pub enum Request {
     /// Requests information about the machine.
     WkstaGetInfo(WkstaGetInfoRequest),
+    /// Asks whether the machine is in a domain or a workgroup.
+    GetJoinInformation,
     /// An unsupported method, which is answered with OP_RANGE_ERROR.
     Unknown(Opnum),
 }
@@ -39,6 +43,8 @@ impl Request {
             Opnum::NETR_WKSTA_GET_INFO => {
                 WkstaGetInfoRequest::decode(stub).map(Request::WkstaGetInfo)
             }
+            // The arguments have no meaning ([MS-WKST] 3.2.4.12).
+            Opnum::NETR_GET_JOIN_INFORMATION => Ok(Request::GetJoinInformation),
             other => Ok(Request::Unknown(other)),
         }
     }
@@ -121,6 +127,18 @@ impl WkstaGetInfoResponse {
         w.u32(status.0);
         w.finish()
     }
+}
+
+/// Encodes the results of NetrGetJoinInformation ([MS-WKST] 3.2.4.12).
+pub fn join_information(domain: &PrimaryDomain) -> Vec<u8> {
+    const NET_SETUP_WORKGROUP_NAME: u16 = 2;
+    const NET_SETUP_DOMAIN_NAME: u16 = 3;
+    let mut w = NdrWriter::new();
+    w.pointer(true);
+    w.string(&domain.name);
+    w.u16(if domain.is_workgroup() { NET_SETUP_WORKGROUP_NAME } else { NET_SETUP_DOMAIN_NAME });
+    w.u32(NetStatus::SUCCESS.0);
+    w.finish()
 }
 
 #[cfg(test)]

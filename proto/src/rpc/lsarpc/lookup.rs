@@ -120,6 +120,8 @@ impl LookupNamesResponse {
             w.u16(found.used_for.0);
             match self.form {
                 SidForm::Whole => w.pointer(found.sid.is_some()),
+                // [MS-LSAT] 2.2.14: a domain has no relative id.
+                _ if found.used_for == SidUse::DOMAIN => w.u32(u32::MAX),
                 SidForm::Relative | SidForm::RelativeWithFlags => {
                     let last = found.sid.as_ref().and_then(|sid| sid.sub_authorities.last());
                     w.u32(last.copied().unwrap_or(0));

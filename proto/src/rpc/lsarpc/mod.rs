@@ -12,7 +12,10 @@ use crate::wire::{DecodeError, open_enum};
 pub use lookup::{
     Domain, LookupNamesResponse, LookupSidsResponse, SidForm, SidUse, TranslatedName, TranslatedSid,
 };
-pub use policy::{HandleResponse, PolicyHandle, PolicyInformation, QueryPolicyResponse};
+pub use policy::{
+    HandleResponse, PolicyHandle, PolicyInformation, PrimaryDomain, QueryPolicyResponse,
+    no_trusted_domains, user_name,
+};
 
 /// 12345778-1234-abcd-ef00-0123456789ab version 0.0.
 pub const INTERFACE: SyntaxId = SyntaxId {
@@ -33,9 +36,11 @@ open_enum! {
         LSAR_CLOSE = 0;
         LSAR_OPEN_POLICY = 6;
         LSAR_QUERY_INFORMATION_POLICY = 7;
+        LSAR_ENUMERATE_TRUSTED_DOMAINS = 13;
         LSAR_LOOKUP_NAMES = 14;
         LSAR_LOOKUP_SIDS = 15;
         LSAR_OPEN_POLICY2 = 44;
+        LSAR_GET_USER_NAME = 45;
         LSAR_QUERY_INFORMATION_POLICY2 = 46;
         LSAR_LOOKUP_SIDS2 = 57;
         LSAR_LOOKUP_NAMES2 = 58;
@@ -56,6 +61,10 @@ pub enum Request {
     LookupSids { policy: PolicyHandle, sids: Vec<Sid>, flags: bool },
     /// Translates names to SIDs.
     LookupNames { policy: PolicyHandle, names: Vec<String>, form: SidForm },
+    /// Lists the domains that the machine trusts.
+    EnumerateTrustedDomains(PolicyHandle),
+    /// Requests the name of the caller.
+    GetUserName { with_domain: bool },
     /// An unsupported method, which is answered with OP_RANGE_ERROR.
     Unknown(Opnum),
 }
@@ -72,9 +81,18 @@ impl Request {
         if !Opnum::ALL.contains(&opnum) {
             return Ok(Request::Unknown(opnum));
         }
+        if opnum == Opnum::LSAR_GET_USER_NAME {
+            // The name of the server, and a value that the user's name replaces.
+            r.unique_string()?;
+            if r.pointer()? {
+                r.unicode_string()?;
+            }
+            return Ok(Request::GetUserName { with_domain: r.pointer()? });
+        }
         let policy = PolicyHandle(r.bytes()?);
         Ok(match opnum {
             Opnum::LSAR_CLOSE => Request::Close(policy),
+            Opnum::LSAR_ENUMERATE_TRUSTED_DOMAINS => Request::EnumerateTrustedDomains(policy),
             Opnum::LSAR_LOOKUP_SIDS => {
                 Request::LookupSids { policy, sids: sids(&mut r)?, flags: false }
             }

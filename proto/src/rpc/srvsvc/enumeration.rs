@@ -2,7 +2,7 @@
 
 use crate::rpc::NetStatus;
 use crate::rpc::ndr::{NdrReader, NdrWriter};
-use crate::wire::DecodeError;
+use crate::wire::{DecodeError, utf16_len};
 
 /// Reads the container in the arguments, and returns its level. Only the levels in `arms` have one.
 pub(super) fn read_level(r: &mut NdrReader<'_>, arms: &[u32]) -> Result<u32, DecodeError> {
@@ -17,6 +17,44 @@ pub(super) fn read_level(r: &mut NdrReader<'_>, arms: &[u32]) -> Result<u32, Dec
         }
     }
     Ok(level)
+}
+
+/// The part of a list that a client requests.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct PageRequest {
+    /// The level of information.
+    pub level: u32,
+    /// The most bytes of entries. All ones stand for no limit.
+    pub preferred_maximum_length: u32,
+    /// Position at which to continue. `None` if the client cannot continue.
+    pub resume_handle: Option<u32>,
+}
+
+impl PageRequest {
+    pub(super) fn decode(r: &mut NdrReader<'_>, arms: &[u32]) -> Result<PageRequest, DecodeError> {
+        Ok(PageRequest {
+            level: read_level(r, arms)?,
+            preferred_maximum_length: r.u32()?,
+            resume_handle: r.unique_u32()?,
+        })
+    }
+}
+
+/// A field of an entry that consists of numbers and strings.
+#[derive(Clone, Copy)]
+pub(super) enum EntryField<'a> {
+    Number(u32),
+    Text(&'a str),
+}
+
+impl EntryField<'_> {
+    /// Number of bytes on the wire.
+    pub(super) fn size(self) -> usize {
+        match self {
+            EntryField::Number(_) => 4,
+            EntryField::Text(text) => 16 + (utf16_len(text) + 2).next_multiple_of(4),
+        }
+    }
 }
 
 /// Results of an enumeration.
@@ -35,6 +73,35 @@ pub struct EnumerationResult<T> {
 }
 
 impl<T> EnumerationResult<T> {
+    /// Results of a call that has failed.
+    pub fn failed(level: u32, resume_handle: Option<u32>, status: NetStatus) -> Self {
+        EnumerationResult { level, entries: Vec::new(), total_entries: 0, resume_handle, status }
+    }
+
+    /// Encodes the stub from the `fields` that entries have at a level.
+    pub(super) fn encode_fields(
+        &self,
+        arms: &[u32],
+        fields: fn(&T, u32) -> Vec<EntryField<'_>>,
+    ) -> Vec<u8> {
+        let fixed = |entry: &T, w: &mut NdrWriter| {
+            for field in fields(entry, self.level) {
+                match field {
+                    EntryField::Number(number) => w.u32(number),
+                    EntryField::Text(_) => w.pointer(true),
+                }
+            }
+        };
+        let deferred = |entry: &T, w: &mut NdrWriter| {
+            for field in fields(entry, self.level) {
+                if let EntryField::Text(text) = field {
+                    w.string(text);
+                }
+            }
+        };
+        self.encode_by(arms, arms.contains(&self.level), fixed, deferred)
+    }
+
     /// Encodes the stub: first the fixed parts of all entries, and then the targets of their
     /// pointers. `is_known` is true if the level is supported. `arms` are the levels of the union.
     pub(super) fn encode_by(

@@ -21,8 +21,8 @@ impl FileCloseRequest {
     }
 }
 
-/// Encodes the results of NetrFileClose.
-pub fn file_closed(status: NetStatus) -> Vec<u8> {
+/// Encodes the results of NetrFileClose and NetrSessionDel.
+pub fn status_only(status: NetStatus) -> Vec<u8> {
     let mut w = NdrWriter::new();
     w.u32(status.0);
     w.finish()
@@ -45,6 +45,6 @@ pub(super) mod tests {
         let request = FileCloseRequest::decode(&stub(7)).unwrap();
         let server_name = Some("\\\\server".to_owned());
         assert_eq!(request, FileCloseRequest { server_name, file_id: 7 });
-        assert_eq!(file_closed(NetStatus::FILE_ID_NOT_FOUND), 2314u32.to_le_bytes());
+        assert_eq!(status_only(NetStatus::FILE_ID_NOT_FOUND), 2314u32.to_le_bytes());
     }
 }

@@ -1,28 +1,35 @@
 //! The server service, srvsvc ([MS-SRVS]), which `net view`, `smbclient -L`, the Explorer and administrators use.
 
+mod connection_enum;
 mod enumeration;
 mod file_close;
 mod file_enum;
 mod remote_tod;
 mod server_get_info;
+mod sessions;
 mod share_enum;
 mod share_get_info;
 mod share_info;
+mod share_set_info;
 
 use super::SyntaxId;
+use super::ndr::NdrReader;
 use crate::types::Guid;
 use crate::wire::{DecodeError, open_enum};
 
-pub use enumeration::EnumerationResult;
-pub use file_close::{FileCloseRequest, file_closed};
+pub use connection_enum::{ConnectionEnumRequest, ConnectionEnumResponse, ConnectionInfo};
+pub use enumeration::{EnumerationResult, PageRequest};
+pub use file_close::{FileCloseRequest, status_only};
 pub use file_enum::{FileEnumRequest, FileEnumResponse, FileInfo};
 pub use remote_tod::time_of_day;
 pub use server_get_info::{
     PLATFORM_ID_NT, ServerGetInfoRequest, ServerGetInfoResponse, ServerInfo, ServerType,
 };
+pub use sessions::{SessionEnumRequest, SessionEnumResponse, SessionFilter, SessionInfo};
 pub use share_enum::{ShareEnumRequest, ShareEnumResponse};
 pub use share_get_info::{ShareGetInfoRequest, ShareGetInfoResponse};
 pub use share_info::{Share1005Flags, ShareInfo, ShareType};
+pub use share_set_info::{ShareSetInfoRequest, ShareUpdate};
 
 /// 4b324fc8-1670-01d3-1278-5a47bf6ee188 version 3.0.
 pub const INTERFACE: SyntaxId = SyntaxId {
@@ -37,12 +44,17 @@ pub const INTERFACE: SyntaxId = SyntaxId {
 open_enum! {
     /// The supported methods, by number.
     Opnum: u16 {
+        NETR_CONNECTION_ENUM = 8;
         NETR_FILE_ENUM = 9;
         NETR_FILE_CLOSE = 11;
+        NETR_SESSION_ENUM = 12;
+        NETR_SESSION_DEL = 13;
         NETR_SHARE_ENUM = 15;
         NETR_SHARE_GET_INFO = 16;
+        NETR_SHARE_SET_INFO = 17;
         NETR_SERVER_GET_INFO = 21;
         NETR_REMOTE_TOD = 28;
+        NETR_SHARE_ENUM_STICKY = 36;
     }
 }
 
@@ -53,6 +65,14 @@ pub enum Request {
     FileEnum(FileEnumRequest),
     /// Closes an open.
     FileClose(FileCloseRequest),
+    /// Lists tree connects.
+    ConnectionEnum(ConnectionEnumRequest),
+    /// Lists sessions.
+    SessionEnum(SessionEnumRequest),
+    /// Ends sessions.
+    SessionDel(SessionFilter),
+    /// Changes a share.
+    ShareSetInfo(ShareSetInfoRequest),
     /// Lists the shares.
     ShareEnum(ShareEnumRequest),
     /// Requests information about a share.
@@ -72,7 +92,19 @@ impl Request {
             Opnum::NETR_FILE_ENUM => FileEnumRequest::decode(stub).map(Request::FileEnum),
             Opnum::NETR_FILE_CLOSE => FileCloseRequest::decode(stub).map(Request::FileClose),
             Opnum::NETR_REMOTE_TOD => remote_tod::decode(stub).map(|()| Request::RemoteTod),
-            Opnum::NETR_SHARE_ENUM => ShareEnumRequest::decode(stub).map(Request::ShareEnum),
+            Opnum::NETR_CONNECTION_ENUM => {
+                ConnectionEnumRequest::decode(stub).map(Request::ConnectionEnum)
+            }
+            Opnum::NETR_SESSION_ENUM => SessionEnumRequest::decode(stub).map(Request::SessionEnum),
+            Opnum::NETR_SESSION_DEL => {
+                SessionFilter::decode(&mut NdrReader::new(stub)).map(Request::SessionDel)
+            }
+            Opnum::NETR_SHARE_SET_INFO => {
+                ShareSetInfoRequest::decode(stub).map(Request::ShareSetInfo)
+            }
+            Opnum::NETR_SHARE_ENUM | Opnum::NETR_SHARE_ENUM_STICKY => {
+                ShareEnumRequest::decode(stub).map(Request::ShareEnum)
+            }
             Opnum::NETR_SHARE_GET_INFO => {
                 ShareGetInfoRequest::decode(stub).map(Request::ShareGetInfo)
             }

@@ -1,4 +1,4 @@
-//! NetrServerGetInfo ([MS-SRVS] 3.1.4.17), levels 100 and 101.
+//! NetrServerGetInfo ([MS-SRVS] 3.1.4.17), levels 100 to 102.
 
 use crate::rpc::NetStatus;
 use crate::rpc::ndr::{NdrReader, NdrWriter};
@@ -16,11 +16,16 @@ const UNION_ARMS: [u32; 51] = [
     1555, 1556,
 ];
 
+/// sv102_users to sv102_licenses of a server without a limit of users, which keeps idle sessions,
+/// is not hidden, and does not announce itself ([MS-SRVS] 2.2.4.42).
+const LEVEL_102_NUMBERS: [u32; 6] = [u32::MAX, u32::MAX, 0, 0, 0, 0];
+
 wire_flags! {
     /// Software types ([MS-SRVS] 2.2.2.7).
     ServerType: u32 {
         WORKSTATION = 0x0000_0001;
         SERVER = 0x0000_0002;
+        DOMAIN_MEMBER = 0x0000_0100;
         NT = 0x0000_1000;
         SERVER_NT = 0x0000_8000;
         CLUSTER_NT = 0x0100_0000;
@@ -63,7 +68,7 @@ pub struct ServerInfo {
 /// Results of NetrServerGetInfo.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ServerGetInfoResponse {
-    /// The requested level. All except 100 and 101 are INVALID_LEVEL.
+    /// The requested level. All except 100 to 102 are INVALID_LEVEL.
     pub level: u32,
     /// The properties, or the status of the failure.
     pub info: Result<ServerInfo, NetStatus>,
@@ -75,23 +80,31 @@ impl ServerGetInfoResponse {
         let mut w = NdrWriter::new();
         w.u32(self.level);
         let status = match (&self.info, self.level) {
-            (Ok(info), 100 | 101) => {
+            (Ok(info), 100..=102) => {
                 w.pointer(true);
                 w.u32(PLATFORM_ID_NT);
                 w.pointer(true);
-                if self.level == 101 {
+                if self.level >= 101 {
                     w.u32(info.version_major);
                     w.u32(info.version_minor);
                     w.u32(info.server_type.0);
                     w.pointer(true);
                 }
+                if self.level == 102 {
+                    LEVEL_102_NUMBERS.into_iter().for_each(|number| w.u32(number));
+                    w.pointer(true);
+                }
                 w.string(&info.name);
-                if self.level == 101 {
+                if self.level >= 101 {
                     w.string(&info.comment);
+                }
+                if self.level == 102 {
+                    // There is no directory of users.
+                    w.string("");
                 }
                 NetStatus::SUCCESS
             }
-            (Err(status), 100 | 101) => {
+            (Err(status), 100..=102) => {
                 w.pointer(false);
                 *status
             }
@@ -140,9 +153,9 @@ pub(super) mod tests {
         assert_eq!(r.string().as_deref(), Ok("HOLDFAST"));
         assert_eq!(r.string().as_deref(), Ok("c"));
         assert_eq!(r.u32(), Ok(0));
-        let stub = encode(102);
+        let stub = encode(502);
         let mut r = NdrReader::new(&stub);
         let read: Vec<u32> = (0..3).map(|_| r.u32().unwrap()).collect();
-        assert_eq!(read, [102, 0, 124]);
+        assert_eq!(read, [502, 0, 124]);
     }
 }

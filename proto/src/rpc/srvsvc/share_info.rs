@@ -57,6 +57,20 @@ pub struct ShareInfo {
     pub path: String,
     /// Further properties of the share.
     pub flags: Share1005Flags,
+    /// Who may use the share, in self-relative form. Empty if it is not disclosed.
+    pub security_descriptor: Vec<u8>,
+}
+
+impl ShareInfo {
+    /// Size of the share in a list of this level, in bytes.
+    pub fn size(&self, level: u32) -> usize {
+        let mut w = NdrWriter::new();
+        if let Some(level) = ShareLevel::from_wire(level) {
+            level.encode_fixed(self, &mut w);
+            level.encode_deferred(self, &mut w);
+        }
+        w.finish().len()
+    }
 }
 
 /// The levels of information about a share.
@@ -104,9 +118,8 @@ impl ShareLevel {
                 w.pointer(true);
                 w.pointer(false);
                 if self == ShareLevel::Permissions {
-                    // No security descriptor: files have their own, and all users may connect.
-                    w.u32(0);
-                    w.pointer(false);
+                    w.u32(share.security_descriptor.len() as u32);
+                    w.pointer(!share.security_descriptor.is_empty());
                 }
             }
             ShareLevel::Flags501 => w.u32(share.flags.0 & Share1005Flags::CSC_MASK_EXT.0),
@@ -127,6 +140,10 @@ impl ShareLevel {
                 w.string(&share.name);
                 w.string(&share.remark);
                 w.string(&share.path);
+                if self == ShareLevel::Permissions && !share.security_descriptor.is_empty() {
+                    w.u32(share.security_descriptor.len() as u32);
+                    w.bytes(&share.security_descriptor);
+                }
             }
         }
     }

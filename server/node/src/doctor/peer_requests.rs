@@ -18,6 +18,7 @@ use super::coherence::{ExaminationError, ExaminationSides};
 use crate::Node;
 use crate::faults::{FREEZE_MAX, NodeFault};
 use crate::ports::PeerReply;
+use crate::rpc::{cluster_sessions, password_attempts};
 use crate::session::{Session, end_session};
 use crate::witness;
 
@@ -235,6 +236,12 @@ pub async fn handle_request(
         }
         Some(request::Kind::BeginFault(arguments)) => {
             reply::Kind::FaultAnswer(inject_fault(node, arguments))
+        }
+        Some(request::Kind::DescribeSessions(arguments)) => {
+            reply::Kind::SessionPage(cluster_sessions::local_page(node, arguments.start))
+        }
+        Some(request::Kind::PasswordAttempt(attempt)) => {
+            reply::Kind::PasswordAttemptAdmitted(password_attempts::count(node, &attempt).await)
         }
         None => return PeerReply::NotNow,
     };

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use holdfast_host::audit::{AuditEvent, AuditKind};
+use holdfast_proto::rpc::NetStatus;
 use holdfast_proto::rpc::pdu::{AuthLevel, FaultStatus};
 use holdfast_proto::types::FileTime;
 
@@ -47,6 +48,15 @@ impl PipeCall<'_> {
             now: FileTime::from_unix(wall.as_secs() as i64, wall.subsec_nanos()),
             domain_names: state.domain().map(|_| &self.node.domain_names),
         })
+    }
+
+    /// Refuses the call and records that, unless an administrator makes it.
+    pub fn require_administrator(&self, event: &'static str, share: &str) -> Result<(), NetStatus> {
+        if self.caller().is_administrator() {
+            return Ok(());
+        }
+        self.audit(AuditKind::Refusals, event, share, "the user is no administrator");
+        Err(NetStatus::ACCESS_DENIED)
     }
 
     /// Records the call, if the cluster or the share audits this kind. `share` may be empty.

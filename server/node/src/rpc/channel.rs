@@ -251,6 +251,8 @@ impl PipeChannel {
             opnum: call.opnum,
             stub: &call.stub,
         };
+        let detail = format!("pipe {}, method {}", self.name, call.opnum);
+        call.audit(AuditKind::Opens, "call", "", &detail);
         (service.handle_call)(&call).await
     }
 

@@ -5,6 +5,7 @@ use holdfast_proto::NtStatus;
 use holdfast_proto::rpc::lsarpc::{
     Domain, HandleResponse, LookupNamesResponse, LookupSidsResponse, PolicyHandle,
     PolicyInformation, QueryPolicyResponse, Request, SidUse, TranslatedName, TranslatedSid,
+    no_trusted_domains, user_name,
 };
 use holdfast_proto::rpc::pdu::FaultStatus;
 use holdfast_proto::types::Sid;
@@ -19,12 +20,14 @@ const POLICY: PolicyHandle = PolicyHandle(*b"\0\0\0\0holdfast, policy");
 
 /// Carries out one call.
 pub(super) async fn handle_call(call: &PipeCall<'_>) -> CallResult {
-    let request = Request::decode(call.opnum, call.stub).map_err(|_| FaultStatus::BAD_STUB_DATA)?;
-    let queries: Vec<DomainQuery> = call.with_context(|context| match &request {
+    let mut request =
+        Request::decode(call.opnum, call.stub).map_err(|_| FaultStatus::BAD_STUB_DATA)?;
+    let queries: Vec<DomainQuery> = call.with_context(|context| match &mut request {
         Request::LookupSids { sids, .. } => {
             sids.iter().filter_map(|sid| principals::query_for_sid(context, sid)).collect()
         }
         Request::LookupNames { names, .. } => {
+            names.iter_mut().for_each(|name| principals::qualify(context, name));
             names.iter().filter_map(|name| principals::query_for_name(context, name)).collect()
         }
         _ => Vec::new(),
@@ -33,10 +36,10 @@ pub(super) async fn handle_call(call: &PipeCall<'_>) -> CallResult {
         call.request.pending.announce_wait();
         call.node.look_up_in_domain(queries).await;
     }
-    call.with_context(|context| results(request, context))
+    call.with_context(|context| results(request, context, &call.request.session.user))
 }
 
-fn results(request: Request, context: &RpcContext<'_>) -> Result<Vec<u8>, FaultStatus> {
+fn results(request: Request, context: &RpcContext<'_>, user: &str) -> CallResult {
     match request {
         Request::OpenPolicy => {
             Ok(HandleResponse { policy: POLICY, status: NtStatus::SUCCESS }.encode())
@@ -61,6 +64,15 @@ fn results(request: Request, context: &RpcContext<'_>) -> Result<Vec<u8>, FaultS
             let sids = names.iter().map(|name| domains.sid_of(context, name)).collect();
             Ok(LookupNamesResponse { domains: domains.0, sids, form }.encode())
         }
+        Request::EnumerateTrustedDomains(policy) => {
+            check_policy_handle(policy)?;
+            Ok(no_trusted_domains())
+        }
+        Request::GetUserName { with_domain } => {
+            let own = context.identity.names.netbios.as_str();
+            let (domain, name) = user.split_once('\\').unwrap_or((own, user));
+            Ok(user_name(name, with_domain.then_some(domain)))
+        }
         Request::Unknown(_) => Err(FaultStatus::OP_RANGE_ERROR),
     }
 }
@@ -70,13 +82,13 @@ fn check_policy_handle(policy: PolicyHandle) -> Result<(), FaultStatus> {
 }
 
 fn policy_information(class: u16, context: &RpcContext<'_>) -> Result<PolicyInformation, NtStatus> {
-    let domain = principals::own_domain(context);
+    let primary = principals::primary_domain(context);
+    let own = principals::own_domain(context);
     match class {
-        // A server without a domain is a workgroup of its own, as in wkssvc.
-        PolicyInformation::PRIMARY_DOMAIN => {
-            Ok(PolicyInformation::PrimaryDomain { name: domain.name })
-        }
-        PolicyInformation::ACCOUNT_DOMAIN => Ok(PolicyInformation::AccountDomain(domain)),
+        PolicyInformation::PRIMARY_DOMAIN => Ok(PolicyInformation::PrimaryDomain(primary)),
+        PolicyInformation::ACCOUNT_DOMAIN => Ok(PolicyInformation::AccountDomain(own)),
+        PolicyInformation::SERVER_ROLE => Ok(PolicyInformation::PrimaryRole),
+        PolicyInformation::DNS_DOMAIN => Ok(PolicyInformation::DnsDomain(primary)),
         _ => Err(NtStatus::INVALID_PARAMETER),
     }
 }
@@ -95,7 +107,8 @@ impl ReferencedDomains {
     }
 
     fn name_of(&mut self, context: &RpcContext<'_>, sid: &Sid) -> TranslatedName {
-        match principals::by_sid(context, sid) {
+        let domain = || principals::domains(context).find(|domain| domain.sid == *sid);
+        match principals::by_sid(context, sid).or_else(domain) {
             Some(SecurityPrincipal { used_for, name, domain, .. }) => {
                 TranslatedName { used_for, name, domain: Some(self.index(domain)) }
             }
@@ -107,7 +120,9 @@ impl ReferencedDomains {
     }
 
     fn sid_of(&mut self, context: &RpcContext<'_>, name: &str) -> TranslatedSid {
-        match principals::by_name(context, name) {
+        match principals::by_name(context, name)
+            .or_else(|| principals::domain_by_name(context, name))
+        {
             Some(SecurityPrincipal { sid, used_for, domain, .. }) => {
                 TranslatedSid { used_for, sid: Some(sid), domain: Some(self.index(domain)) }
             }

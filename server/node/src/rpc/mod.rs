@@ -1,17 +1,27 @@
 //! Named pipes of IPC$, and the services behind them. With `srvsvc` and `wkssvc`, clients list
 //! shares ([MS-SRVS], [MS-WKST]). With `lsarpc`, they translate between SIDs and names ([MS-LSAT]).
+//! `dssetup` reports the domain ([MS-DSSP]), and `samr` changes passwords ([MS-SAMR]).
 //!
 //! Pipes exist on one node only: they are never durable, are not in the replicated state, and end
 //! with their session.
 
 mod call;
 pub mod channel;
+pub mod cluster_sessions;
+mod dssetup;
 mod fsrvp;
 mod lsarpc;
 mod open_files;
+mod paging;
 pub mod password_attempts;
+mod peer_calls;
 pub mod principals;
+/// The simulation lacks the library that derives keys from passwords.
+#[cfg(not(madsim))]
+mod samr;
 pub mod security;
+mod sessions;
+mod share_permissions;
 mod srvsvc;
 mod wkssvc;
 
@@ -62,6 +72,17 @@ static SERVICES: &[PipeService] = &[
         pipe: "lsarpc",
         interface: holdfast_proto::rpc::lsarpc::INTERFACE,
         handle_call: |call| Box::pin(lsarpc::handle_call(call)),
+    },
+    PipeService {
+        pipe: "lsarpc",
+        interface: holdfast_proto::rpc::dssetup::INTERFACE,
+        handle_call: |call| Box::pin(dssetup::handle_call(call)),
+    },
+    #[cfg(not(madsim))]
+    PipeService {
+        pipe: "samr",
+        interface: holdfast_proto::rpc::samr::INTERFACE,
+        handle_call: |call| Box::pin(samr::handle_call(call)),
     },
     PipeService {
         pipe: "srvsvc",

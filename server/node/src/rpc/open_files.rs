@@ -3,75 +3,46 @@
 use std::collections::BTreeMap;
 
 use holdfast_cluster::state::Open;
+use holdfast_host::audit::AuditKind;
 use holdfast_proto::rpc::NetStatus;
-use holdfast_proto::rpc::srvsvc::{FileEnumRequest, FileEnumResponse, FileInfo};
+use holdfast_proto::rpc::srvsvc::{FileEnumRequest, FileEnumResponse, FileInfo, PageRequest};
 use holdfast_proto::types::{FileKey, OpenId, Sid};
 use holdfast_vfs::name_translation;
 
-use super::{PipeCall, RpcContext, principals, srvsvc};
-use crate::limits::PIPE_BUFFER_MAX;
-use crate::open_files::{self, CloseOpenError};
-
-/// Filters for a path or a user must be shorter than this, in UTF-16 units ([MS-SRVS] 3.1.4.2).
-const FILTER_MAX: usize = 1024;
+use super::{PipeCall, RpcContext, paging, principals, srvsvc};
+use crate::open_files::{self, CloseOpenError, SuspectedHolderPolicy};
 
 /// Lists the open files that match a request.
-pub(super) fn enumerate(request: &FileEnumRequest, context: &RpcContext<'_>) -> FileEnumResponse {
-    let level = request.level;
-    if let Err(status) = check(request, context) {
-        let entries = Vec::new();
-        let resume_handle = request.resume_handle;
-        return FileEnumResponse { level, entries, total_entries: 0, resume_handle, status };
-    }
-    // The pipe has no room for more. A client that wants the rest calls again.
-    let mut remaining = (request.preferred_maximum_length as usize).min(PIPE_BUFFER_MAX / 2);
-    let mut owners = BTreeMap::new();
-    let mut entries = Vec::new();
-    let mut total_entries = 0;
-    let mut next = None;
-    let start = request.resume_handle.unwrap_or(0) as usize;
-    for (index, (key, open)) in context.state.opens().enumerate().skip(start) {
-        let owner = owners.entry(&open.owner).or_insert_with(|| name_of(context, &open.owner));
-        let file = info(context, key, open, owner);
-        if !matches_filters(&file, request) {
-            continue;
-        }
-        total_entries += 1;
-        match remaining.checked_sub(file.size(level)).filter(|_| next.is_none()) {
-            Some(rest) => {
-                remaining = rest;
-                entries.push(file);
-            }
-            None => next = next.or(u32::try_from(index).ok()),
-        }
-    }
-    let status = match next {
-        None => NetStatus::SUCCESS,
-        Some(_) if entries.is_empty() => NetStatus::BUF_TOO_SMALL,
-        Some(_) => NetStatus::MORE_DATA,
-    };
-    let resume_handle = request.resume_handle.map(|_| next.unwrap_or(0));
-    FileEnumResponse { level, entries, total_entries, resume_handle, status }
+pub(super) async fn enumerate(call: &PipeCall<'_>, request: &FileEnumRequest) -> FileEnumResponse {
+    let FileEnumRequest { level, preferred_maximum_length, resume_handle, .. } = *request;
+    let page = PageRequest { level, preferred_maximum_length, resume_handle };
+    let prepared = prepare_list(call, request).await;
+    call.with_context(|context| {
+        let mut owners = BTreeMap::new();
+        let files = context.state.opens().map(|(key, open)| {
+            let owner = owners.entry(&open.owner).or_insert_with(|| name_of(context, &open.owner));
+            info(context, key, open, owner)
+        });
+        let files = files.filter(|file| matches_filters(file, request));
+        paging::page(page, prepared.map(|()| files), FileInfo::size)
+    })
 }
 
-fn check(request: &FileEnumRequest, context: &RpcContext<'_>) -> Result<(), NetStatus> {
-    let filters = [&request.base_path, &request.user_name];
-    let is_long = |filter: &String| filter.encode_utf16().count() >= FILTER_MAX;
+/// Checks the request, and has other nodes record the opens that only they know.
+async fn prepare_list(call: &PipeCall<'_>, request: &FileEnumRequest) -> Result<(), NetStatus> {
     if !FileEnumResponse::supports(request.level) {
         return Err(NetStatus::INVALID_LEVEL);
     }
-    if !context.caller.contains_sid(&Sid::administrators()) {
-        return Err(NetStatus::ACCESS_DENIED);
-    }
-    match filters.into_iter().flatten().any(is_long) {
-        true => Err(NetStatus::INVALID_PARAMETER),
-        false => Ok(()),
-    }
+    call.require_administrator("list files", "")?;
+    paging::check_filter(request.base_path.as_deref().unwrap_or_default())?;
+    paging::check_filter(request.user_name.as_deref().unwrap_or_default())?;
+    let recalled = open_files::recall_all_delegations(call.node, SuspectedHolderPolicy::Skip).await;
+    recalled.map_err(|_| NetStatus::TIMEOUT)
 }
 
 fn matches_filters(file: &FileInfo, request: &FileEnumRequest) -> bool {
     let has_prefix = |base: &String| file.path.to_lowercase().starts_with(&base.to_lowercase());
-    let is_user = |user: &String| file.user.eq_ignore_ascii_case(user);
+    let is_user = |user: &String| user.is_empty() || file.user.eq_ignore_ascii_case(user);
     request.base_path.as_ref().is_none_or(has_prefix)
         && request.user_name.as_ref().is_none_or(is_user)
 }
@@ -106,7 +77,10 @@ fn path(context: &RpcContext<'_>, open: &Open) -> String {
 
 /// Closes an open for good, whichever node serves it.
 pub(super) async fn close(call: &PipeCall<'_>, id: u32) -> Result<(), NetStatus> {
+    call.require_administrator("close file", "")?;
     let open = call.with_context(|context| find_open_to_close(id, context))?;
+    let path = call.with_context(|context| Some(path(context, context.state.open(open)?)));
+    call.audit(AuditKind::Administration, "close file", "", &path.unwrap_or_default());
     call.request.pending.announce_wait();
     open_files::close(call.node, open).await.map_err(|error| match error {
         CloseOpenError::NotFound => NetStatus::FILE_ID_NOT_FOUND,
@@ -117,9 +91,6 @@ pub(super) async fn close(call: &PipeCall<'_>, id: u32) -> Result<(), NetStatus>
 
 /// Finds the open that a client wants to close ([MS-SRVS] 3.1.4.4).
 fn find_open_to_close(id: u32, context: &RpcContext<'_>) -> Result<OpenId, NetStatus> {
-    if !context.caller.contains_sid(&Sid::administrators()) {
-        return Err(NetStatus::ACCESS_DENIED);
-    }
     let mut matching =
         context.state.opens().map(|(_, open)| open.id).filter(|open| file_id(*open) == id);
     match (matching.next(), matching.next()) {

@@ -6,7 +6,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use futures::future::join_all;
+use holdfast_proto::NtStatus;
+use holdfast_proto::pb::doctor::{self as pb, reply, request};
 use parking_lot::Mutex;
+
+use super::peer_calls;
+use crate::Node;
 
 /// The most attempts to change one password within [`ATTEMPT_WINDOW`].
 pub const ATTEMPTS_MAX: usize = 5;
@@ -27,7 +33,7 @@ struct UserAttempts {
 
 impl PasswordAttempts {
     /// Counts an attempt to change the password with this hash. False if there were too many.
-    pub fn admit(&self, rid: u32, nt_hash: [u8; 16], now: Duration) -> bool {
+    fn admit(&self, rid: u32, nt_hash: [u8; 16], now: Duration) -> bool {
         let mut users = self.0.lock();
         users.retain(|_, user| {
             user.times.retain(|time| now.saturating_sub(*time) < ATTEMPT_WINDOW);
@@ -43,6 +49,30 @@ impl PasswordAttempts {
         }
         is_admitted
     }
+}
+
+/// Has every live node count an attempt. The old password may be checked only if this succeeds.
+pub async fn reserve(node: &Node, user: &str) -> Result<(), NtStatus> {
+    let attempt =
+        pb::PasswordAttempt { user: user.to_owned(), index: node.cluster.applied_index() };
+    if !count(node, &attempt).await {
+        return Err(NtStatus::ACCOUNT_LOCKED_OUT);
+    }
+    let send = |peer| peer_calls::send(node, peer, request::Kind::PasswordAttempt(attempt.clone()));
+    let replies = join_all(peer_calls::live_peers(node).into_iter().map(send)).await;
+    replies.into_iter().try_for_each(|reply| match reply {
+        Some(reply::Kind::PasswordAttemptAdmitted(true)) => Ok(()),
+        Some(reply::Kind::PasswordAttemptAdmitted(false)) => Err(NtStatus::ACCOUNT_LOCKED_OUT),
+        _ => Err(NtStatus::IO_TIMEOUT),
+    })
+}
+
+/// Counts an attempt on this node. False if it is refused.
+pub(crate) async fn count(node: &Node, attempt: &pb::PasswordAttempt) -> bool {
+    node.cluster.wait_applied(attempt.index).await;
+    node.cluster.state().user_by_name(&attempt.user).is_some_and(|user| {
+        node.password_attempts.admit(user.rid, user.settings.nt_hash, node.clock.boot())
+    })
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 //! those of every Windows machine ([MS-DTYP] 2.4.2.4).
 
 use holdfast_cluster::state::{GroupRecord, UserRecord};
-use holdfast_proto::rpc::lsarpc::{Domain, SidUse};
+use holdfast_proto::rpc::lsarpc::{Domain, PrimaryDomain, SidUse};
 use holdfast_proto::types::{FoldedName, Sid};
 
 use super::RpcContext;
@@ -47,6 +47,54 @@ pub(super) fn own_domain(context: &RpcContext<'_>) -> Domain {
     let mut sid = cluster_sid(context.identity.cluster_id, 0);
     sid.sub_authorities.pop();
     Domain { name: context.identity.names.netbios.clone(), sid }
+}
+
+/// The domain of groups such as Administrators.
+pub(super) fn builtin_domain() -> Domain {
+    Domain { name: "BUILTIN".to_owned(), sid: Sid::new(5, &[32]) }
+}
+
+/// The Windows domain of which the cluster is a member. Without one, it is a workgroup of its own.
+pub(super) fn primary_domain(context: &RpcContext<'_>) -> PrimaryDomain {
+    match context.state.domain_info() {
+        Some(info) => PrimaryDomain {
+            name: info.netbios_name.clone(),
+            dns_name: info.dns_name.clone(),
+            forest: info.forest_name.clone(),
+            guid: info.guid,
+            sid: Some(info.sid.clone()),
+        },
+        None => PrimaryDomain { name: own_domain(context).name, ..PrimaryDomain::default() },
+    }
+}
+
+/// The domains themselves, which clients look up like accounts ([MS-LSAT] 3.1.1.1).
+pub(super) fn domains(context: &RpcContext<'_>) -> impl Iterator<Item = SecurityPrincipal> {
+    let PrimaryDomain { name, sid, .. } = primary_domain(context);
+    let primary = sid.map(|sid| Domain { name, sid });
+    [builtin_domain(), own_domain(context)].into_iter().chain(primary).map(|domain| {
+        let sid = domain.sid.clone();
+        SecurityPrincipal { sid, used_for: SidUse::DOMAIN, name: domain.name.clone(), domain }
+    })
+}
+
+/// Finds a domain by its name, which may end with a separator.
+pub(super) fn domain_by_name(context: &RpcContext<'_>, name: &str) -> Option<SecurityPrincipal> {
+    let name = name.strip_suffix('\\').unwrap_or(name);
+    let info = context.state.domain_info().filter(|info| info.dns_name.eq_ignore_ascii_case(name));
+    let name = info.map_or(name, |info| &info.netbios_name);
+    domains(context).find(|domain| domain.name.eq_ignore_ascii_case(name))
+}
+
+/// Puts the cluster's domain before a name that has none and is unknown here ([MS-LSAT] 3.1.4.5).
+pub(super) fn qualify(context: &RpcContext<'_>, name: &mut String) {
+    if let Some(info) = context.state.domain_info()
+        && !name.is_empty()
+        && parts(name).0.is_none()
+        && by_name(context, name).or_else(|| domain_by_name(context, name)).is_none()
+    {
+        *name = format!(r"{}\{name}", info.netbios_name);
+    }
 }
 
 /// Finds the user or group with this SID.

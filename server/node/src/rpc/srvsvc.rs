@@ -1,17 +1,23 @@
-//! The server service: lists shares and open files, and describes the server ([MS-SRVS] 3.1.4).
+//! The server service: describes the server and its shares, and passes on the calls about sessions
+//! and open files ([MS-SRVS] 3.1.4).
+
+use std::collections::BTreeMap;
 
 use holdfast_cluster::command::ShareSettings;
 use holdfast_cluster::state::ShareRecord;
 use holdfast_proto::rpc::NetStatus;
 use holdfast_proto::rpc::pdu::FaultStatus;
 use holdfast_proto::rpc::srvsvc::{
-    FileCloseRequest, Request, ServerGetInfoResponse, ServerInfo, ServerType, Share1005Flags,
-    ShareEnumRequest, ShareEnumResponse, ShareGetInfoResponse, ShareInfo, ShareType, file_closed,
-    time_of_day,
+    ConnectionInfo, PageRequest, Request, ServerGetInfoResponse, ServerInfo, ServerType,
+    SessionInfo, Share1005Flags, ShareEnumRequest, ShareEnumResponse, ShareGetInfoRequest,
+    ShareGetInfoResponse, ShareInfo, ShareSetInfoRequest, ShareType, status_only, time_of_day,
 };
-use holdfast_proto::types::AccessMask;
+use holdfast_proto::types::{AccessMask, ShareId};
 
-use super::{CallResult, IPC_SHARE, PipeCall, RpcContext, open_files};
+use super::{
+    CallResult, IPC_SHARE, PipeCall, RpcContext, cluster_sessions, open_files, paging, sessions,
+    share_permissions,
+};
 use crate::access;
 
 /// Version that the server reports. Samba reports the same one.
@@ -20,91 +26,150 @@ pub(super) const VERSION: (u32, u32) = (6, 1);
 /// Carries out one call.
 pub(super) async fn handle_call(call: &PipeCall<'_>) -> CallResult {
     let request = Request::decode(call.opnum, call.stub).map_err(|_| FaultStatus::BAD_STUB_DATA)?;
-    if let Request::FileClose(FileCloseRequest { file_id, .. }) = request {
-        let closed = open_files::close(call, file_id).await;
-        return Ok(file_closed(closed.err().unwrap_or(NetStatus::SUCCESS)));
-    }
-    call.with_context(|context| results(request, context))
-}
-
-fn results(request: Request, context: &RpcContext<'_>) -> Result<Vec<u8>, FaultStatus> {
-    match request {
-        Request::FileEnum(request) => Ok(open_files::enumerate(&request, context).encode()),
-        Request::RemoteTod => Ok(time_of_day(context.now)),
-        Request::ShareEnum(request) => Ok(share_enum(&request, context).encode()),
-        Request::ShareGetInfo(request) => {
-            let found = shares(context)
-                .into_iter()
-                .find(|share| share.name.eq_ignore_ascii_case(&request.net_name));
-            let share = match found {
-                _ if !ShareGetInfoResponse::supports(request.level) => {
-                    Err(NetStatus::INVALID_LEVEL)
-                }
-                Some(share) => Ok(share),
-                None => Err(NetStatus::NET_NAME_NOT_FOUND),
-            };
-            Ok(ShareGetInfoResponse { level: request.level, share }.encode())
+    let status = |result: Result<(), NetStatus>| result.err().unwrap_or(NetStatus::SUCCESS);
+    Ok(match request {
+        Request::FileEnum(request) => open_files::enumerate(call, &request).await.encode(),
+        Request::FileClose(request) => {
+            status_only(status(open_files::close(call, request.file_id).await))
         }
+        Request::SessionEnum(request) => {
+            let sessions = sessions::list(call, &request).await;
+            paging::page(request.page, sessions, SessionInfo::size).encode()
+        }
+        Request::SessionDel(filter) => status_only(status(sessions::close(call, &filter).await)),
+        Request::ConnectionEnum(request) => {
+            let connections = sessions::list_connections(call, &request).await;
+            paging::page(request.page, connections, ConnectionInfo::size).encode()
+        }
+        Request::ShareEnum(request) => list_shares(call, &request).await.encode(),
+        Request::ShareGetInfo(request) => get_share(call, &request).await.encode(),
+        Request::ShareSetInfo(request) => request.results(status(set_share(call, &request).await)),
         Request::ServerGetInfo(request) => {
-            let info = ServerInfo {
-                name: context.identity.names.netbios.clone(),
-                version_major: VERSION.0,
-                version_minor: VERSION.1,
-                server_type: ServerType::WORKSTATION
-                    | ServerType::SERVER
-                    | ServerType::NT
-                    | ServerType::SERVER_NT,
-                comment: String::new(),
-            };
-            Ok(ServerGetInfoResponse { level: request.level, info: Ok(info) }.encode())
+            let info = Ok(call.with_context(server_info));
+            ServerGetInfoResponse { level: request.level, info }.encode()
         }
-        Request::FileClose(_) | Request::Unknown(_) => Err(FaultStatus::OP_RANGE_ERROR),
+        Request::RemoteTod => call.with_context(|context| time_of_day(context.now)),
+        Request::Unknown(_) => return Err(FaultStatus::OP_RANGE_ERROR),
+    })
+}
+
+fn server_info(context: &RpcContext<'_>) -> ServerInfo {
+    let mut server_type =
+        ServerType::WORKSTATION | ServerType::SERVER | ServerType::NT | ServerType::SERVER_NT;
+    if context.state.domain_info().is_some() {
+        server_type |= ServerType::DOMAIN_MEMBER;
+    }
+    ServerInfo {
+        name: context.identity.names.netbios.clone(),
+        version_major: VERSION.0,
+        version_minor: VERSION.1,
+        server_type,
+        comment: String::new(),
     }
 }
 
-fn share_enum(request: &ShareEnumRequest, context: &RpcContext<'_>) -> ShareEnumResponse {
-    let level = request.level;
+/// Lists shares in the order of their names, IPC$ last.
+async fn list_shares(call: &PipeCall<'_>, request: &ShareEnumRequest) -> ShareEnumResponse {
+    let ShareEnumRequest { level, resume_handle, .. } = *request;
     if !ShareEnumResponse::supports(level) {
-        return ShareEnumResponse {
-            level,
-            entries: Vec::new(),
-            total_entries: 0,
-            resume_handle: request.resume_handle,
-            status: NetStatus::INVALID_LEVEL,
-        };
+        return ShareEnumResponse::failed(level, resume_handle, NetStatus::INVALID_LEVEL);
     }
-    let start = request.resume_handle.unwrap_or(0) as usize;
-    let is_listed = |info: &ShareInfo| {
-        context.state.share_by_name(&info.name).is_none_or(|share| !share.settings.policy.unlisted)
-    };
-    let shares: Vec<_> = shares(context).into_iter().filter(is_listed).skip(start).collect();
-    ShareEnumResponse {
-        level,
-        total_entries: u32::try_from(shares.len()).unwrap_or(u32::MAX),
-        entries: shares,
-        // All shares are returned at once, so that there is nothing to resume.
-        resume_handle: request.resume_handle.map(|_| 0),
-        status: NetStatus::SUCCESS,
+    let view = ShareView::new(call, level).await;
+    // The response is as long as the pipe allows, so that clients rarely have to resume.
+    let page = PageRequest { level, preferred_maximum_length: u32::MAX, resume_handle };
+    call.with_context(|context| {
+        let listed = context.state.shares().filter(|share| {
+            view.is_administrative || !share.settings.policy.unlisted && may_use(context, share)
+        });
+        let shares = listed.map(|share| view.share(context, share)).chain([view.ipc()]);
+        paging::page(page, Ok(shares), ShareInfo::size)
+    })
+}
+
+async fn get_share(call: &PipeCall<'_>, request: &ShareGetInfoRequest) -> ShareGetInfoResponse {
+    let view = ShareView::new(call, request.level).await;
+    let share = call.with_context(|context| {
+        if request.net_name.eq_ignore_ascii_case(IPC_SHARE) {
+            return Some(view.ipc());
+        }
+        let share = context.state.share_by_name(&request.net_name)?;
+        let is_visible = context.caller.is_administrator() || may_use(context, share);
+        is_visible.then(|| view.share(context, share))
+    });
+    ShareGetInfoResponse { level: request.level, share: share.ok_or(NetStatus::NET_NAME_NOT_FOUND) }
+}
+
+/// Changes the permissions of a share. Clients send its other properties along, which must stay.
+async fn set_share(call: &PipeCall<'_>, request: &ShareSetInfoRequest) -> Result<(), NetStatus> {
+    let name = &request.net_name;
+    paging::check_filter(name)?;
+    call.require_administrator(share_permissions::CHANGE_EVENT, name)?;
+    let update = request.update.clone()?;
+    if name.is_empty() || name.eq_ignore_ascii_case(IPC_SHARE) {
+        return Err(NetStatus::INVALID_PARAMETER);
+    }
+    call.node.cluster.read_index().await.map_err(|_| NetStatus::TIMEOUT)?;
+    let state = call.node.cluster.state();
+    let settings = &state.share_by_name(name).ok_or(NetStatus::NET_NAME_NOT_FOUND)?.settings;
+    let current = info(settings, state.is_continuously_available(settings));
+    if update.remark.is_some_and(|remark| remark != current.remark)
+        || update.max_uses.is_some_and(|max_uses| max_uses != current.max_uses)
+        || update.flags.is_some_and(|flags| flags != current.flags)
+    {
+        return Err(NetStatus::NOT_SUPPORTED);
+    }
+    match update.security_descriptor {
+        Some(descriptor) => share_permissions::replace(call, &current.name, &descriptor).await,
+        None => Ok(()),
     }
 }
 
-/// The shares that the caller may use in the order of their names, IPC$ last.
-fn shares(context: &RpcContext<'_>) -> Vec<ShareInfo> {
-    let ipc = ShareInfo {
-        name: IPC_SHARE.to_owned(),
-        share_type: ShareType::IPC | ShareType::SPECIAL,
-        remark: "IPC service".to_owned(),
-        max_uses: u32::MAX,
-        current_uses: 0,
-        path: String::new(),
-        flags: Share1005Flags::NONE,
-    };
-    let available = |share: &ShareSettings| context.state.is_continuously_available(share);
-    let may_use = |share: &&ShareRecord| {
-        access::granted_by_share(&share.access, context.caller) != AccessMask::NONE
-    };
-    let shares = context.state.shares().filter(may_use).map(|share| &share.settings);
-    shares.map(|share| info(share, available(share))).chain([ipc]).collect()
+fn may_use(context: &RpcContext<'_>, share: &ShareRecord) -> bool {
+    access::granted_by_share(&share.access, context.caller) != AccessMask::NONE
+}
+
+/// What a caller gets to see of shares.
+struct ShareView {
+    /// An administrator requests a level that management tools use. The response then has all
+    /// shares, with their permissions and numbers of connections.
+    is_administrative: bool,
+    /// Numbers of tree connects in the cluster. `None` stands for IPC$.
+    uses: BTreeMap<Option<ShareId>, u32>,
+}
+
+impl ShareView {
+    async fn new(call: &PipeCall<'_>, level: u32) -> ShareView {
+        let is_administrative = matches!(level, 2 | 502) && call.caller().is_administrator();
+        let mut uses = BTreeMap::new();
+        // Shares stay manageable while a node is silent or too old. Their numbers are 0 then.
+        if is_administrative && let Ok(sessions) = cluster_sessions::list(call.node).await {
+            for tree in sessions.iter().flat_map(|(_, session)| &session.trees) {
+                *uses.entry(tree.share.map(ShareId)).or_default() += 1;
+            }
+        }
+        ShareView { is_administrative, uses }
+    }
+
+    fn share(&self, context: &RpcContext<'_>, share: &ShareRecord) -> ShareInfo {
+        let available = context.state.is_continuously_available(&share.settings);
+        let mut info = info(&share.settings, available);
+        if self.is_administrative {
+            info.current_uses = self.uses.get(&Some(share.id)).copied().unwrap_or(0);
+            info.security_descriptor = share_permissions::descriptor(context, &share.access);
+        }
+        info
+    }
+
+    fn ipc(&self) -> ShareInfo {
+        ShareInfo {
+            name: IPC_SHARE.to_owned(),
+            share_type: ShareType::IPC | ShareType::SPECIAL,
+            remark: "IPC service".to_owned(),
+            max_uses: u32::MAX,
+            current_uses: self.uses.get(&None).copied().unwrap_or(0),
+            ..ShareInfo::default()
+        }
+    }
 }
 
 fn info(settings: &ShareSettings, available: bool) -> ShareInfo {
@@ -114,6 +179,9 @@ fn info(settings: &ShareSettings, available: bool) -> ShareInfo {
     }
     if settings.hide_unreadable {
         flags |= Share1005Flags::ACCESS_BASED_DIRECTORY_ENUM;
+    }
+    if !settings.policy.dfs_links.is_empty() {
+        flags |= Share1005Flags::DFS | Share1005Flags::DFS_ROOT;
     }
     if settings.encrypt {
         flags |= Share1005Flags::ENCRYPT_DATA;
@@ -126,6 +194,7 @@ fn info(settings: &ShareSettings, available: bool) -> ShareInfo {
         current_uses: 0,
         path: path_of(&settings.name),
         flags,
+        security_descriptor: Vec::new(),
     }
 }
 

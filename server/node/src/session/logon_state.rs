@@ -25,8 +25,11 @@ pub(super) struct LogonState {
     /// begin.
     pub(super) is_anonymous: bool,
     expired: bool,
-    /// Time of the last check, by the boot clock.
-    checked_at: Duration,
+    /// Time of the first logon, by the boot clock.
+    pub(super) started_at: Duration,
+    /// Time of the last check, by the boot clock. Requests cause the checks, so that this is also
+    /// when the session was last used, to within [`RECHECK_INTERVAL`].
+    pub(super) checked_at: Duration,
 }
 
 impl LogonState {
@@ -36,7 +39,14 @@ impl LogonState {
         expires: Option<Duration>,
         now: Duration,
     ) -> LogonState {
-        LogonState { account, expires, is_anonymous: false, expired: false, checked_at: now }
+        LogonState {
+            account,
+            expires,
+            is_anonymous: false,
+            expired: false,
+            started_at: now,
+            checked_at: now,
+        }
     }
 
     /// The account with which the user logged on.

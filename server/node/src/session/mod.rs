@@ -4,6 +4,7 @@
 //! cluster's state. Invariant: a [`Session`] exists only after a logon succeeded and its `LogOn` is
 //! in the log.
 
+mod activity;
 mod channel_sequence;
 mod client_signing;
 mod end;
@@ -129,6 +130,8 @@ struct SessionTables {
     /// Session.ChannelList: the session's connections, oldest first.
     channels: Vec<Weak<Connection>>,
     trees: BTreeMap<u32, TreeConnect>,
+    /// When each tree connect was made, by the boot clock.
+    tree_times: BTreeMap<u32, Duration>,
     opens: BTreeMap<u64, SessionOpen>,
     /// Volatile ids of the opens of files.
     volatile_ids: BTreeMap<OpenRef, u64>,
@@ -204,6 +207,11 @@ impl Session {
             AccountKind::Domain => self.sid == user.sid,
         };
         same && self.logon.lock().account() == user.account
+    }
+
+    /// True if the session belongs to the cluster's own user with this relative id.
+    pub fn is_cluster_user(&self, rid: u32) -> bool {
+        self.logon.lock().account() == AccountKind::Cluster { rid }
     }
 
     /// Records that the user has authenticated again. New requests are checked against the groups
@@ -304,6 +312,7 @@ impl Session {
         &self,
         make: impl FnOnce(u32) -> TreeConnect,
     ) -> Result<TreeConnect, SessionFullError> {
+        let now = self.logon.lock().checked_at;
         let mut tables = self.tables.lock();
         if tables.closing || tables.trees.len() >= limits::TREES_PER_SESSION_MAX {
             return Err(SessionFullError);
@@ -317,12 +326,15 @@ impl Session {
         };
         let tree = make(id);
         tables.trees.insert(id, tree.clone());
+        tables.tree_times.insert(id, now);
         Ok(tree)
     }
 
     /// Removes a tree connect and returns it.
     pub fn remove_tree(&self, id: u32) -> Option<TreeConnect> {
-        self.tables.lock().trees.remove(&id)
+        let mut tables = self.tables.lock();
+        tables.tree_times.remove(&id);
+        tables.trees.remove(&id)
     }
 
     /// True if a tree connect leads to a share on the volume.
