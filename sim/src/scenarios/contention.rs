@@ -12,7 +12,7 @@ use tokio::time::{sleep, timeout};
 
 use super::initial_setup::set_up;
 
-use super::{final_checks, histories, machine_password, upgrade_probe, view_recorder};
+use super::{final_checks, histories, upgrade_probe, view_recorder};
 use crate::clients::{ClientContext, SimClient};
 use crate::event::{
     BlockAddress, ClientEvent, FINAL_CHECK_CLIENT, SimClientId, SimHandleId, Stamp,
@@ -21,7 +21,7 @@ use crate::faults::{PowerCutTrigger, SimFaultInjector};
 use crate::plan::Plan;
 use crate::shared_recorder::SharedRecorder;
 use crate::world::address::client_ip;
-use crate::world::{SimStorage, SimWorld};
+use crate::world::{SimStorage, SimWorld, machine_password};
 
 /// Time limit for a cluster without faults to start.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(20);

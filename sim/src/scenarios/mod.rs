@@ -4,7 +4,6 @@ mod contention;
 mod final_checks;
 mod histories;
 mod initial_setup;
-mod machine_password;
 mod upgrade_probe;
 mod view_recorder;
 

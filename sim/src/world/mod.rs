@@ -9,11 +9,12 @@ mod disks;
 mod fencer;
 mod freezer;
 mod machine;
+pub mod machine_password;
 mod mounts;
 mod network;
 mod node;
 mod observer;
-pub mod random;
+mod random;
 mod replacement;
 mod reply_faults;
 mod snapshots;
@@ -66,6 +67,7 @@ pub struct SimWorld {
     pub storages: Vec<SimStorage>,
     storage_stalls: StorageStalls,
     pub mounts: MountTable,
+    controller_account: Arc<Mutex<machine_password::ControllerAccount>>,
     /// A power cut that waits for a saved vote: how many votes to skip, and how long it lasts.
     power_cut_at_vote: Mutex<Option<(u32, Duration)>>,
     /// A power cut that waits until a node removes a segment of its log: how many times to skip, how long after
@@ -102,6 +104,7 @@ impl SimWorld {
                 machines,
                 storages,
                 mounts: MountTable::default(),
+                controller_account: Arc::default(),
                 storage_stalls: StorageStalls::default(),
                 active_disk_faults: Mutex::default(),
                 supervisor,

@@ -126,13 +126,7 @@ async fn serve(world: &Arc<SimWorld>, number: u64, boot: u64) -> Result<String, 
     let operations = node.gate.operation_count();
     let address = SocketAddr::new(node_ip(number), SMB_PORT);
     let server = ServingIncarnation::start(node.clone(), &peers, started.effects, &[address], None);
-    // With a planted bug, storage probes stay off: the recorded seeds are those of runs without them.
-    if world.plan.planted.is_none() {
-        tokio::spawn(storage_monitor::run(node.clone()));
-    }
-    if world.plan.options.backups {
-        tokio::spawn(super::backups::run(world.clone(), node.clone()));
-    }
+    spawn_optional_tasks(world, &node);
     let lease = raft_node.node_lease().clone();
     let watchdog_kill = async {
         loop {
@@ -159,6 +153,19 @@ async fn serve(world: &Arc<SimWorld>, number: u64, boot: u64) -> Result<String, 
         kill_reason = watchdog_kill => Ok(kill_reason),
         () = server.end(&raft_node), if has_storage => Ok("it was asked to".to_owned()),
         () = server.end_without_storage(&raft_node), if !has_storage => Ok("its mount is dead".to_owned()),
+    }
+}
+
+fn spawn_optional_tasks(world: &Arc<SimWorld>, node: &Arc<Node>) {
+    // With a planted bug, storage probes stay off: the recorded seeds are those of runs without them.
+    if world.plan.planted.is_none() {
+        tokio::spawn(storage_monitor::run(node.clone()));
+    }
+    if world.plan.options.backups {
+        tokio::spawn(super::backups::run(world.clone(), node.clone()));
+    }
+    if world.plan.options.machine_password {
+        tokio::spawn(super::machine_password::run_on_node(world.clone(), node.clone()));
     }
 }
 

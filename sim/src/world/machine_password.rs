@@ -1,7 +1,7 @@
 //! The nodes change the machine password again and again during the faults of a run, at a domain controller that loses
 //! requests and replies. The keytab must always have the controller's key, without an expiry.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -10,7 +10,6 @@ use holdfast_cluster::command::{
     Command, DomainSettings, Keytab, MachineAccountUpdate, MachinePassword,
 };
 use holdfast_cluster::handle::Cluster;
-use holdfast_cluster::ports::RandomSource;
 use holdfast_node::Node;
 use holdfast_node::auth::keytab::{self, PasswordKey};
 use holdfast_node::auth::{
@@ -21,7 +20,6 @@ use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
 use crate::world::SimWorld;
-use crate::world::random::NodeRandom;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Time limit for the last change after the faults have ended.
@@ -35,11 +33,17 @@ const KEYTAB_HEADER: &[u8] =
     b"\x05\x02\0\0\0\x36\0\x01\0\x01R\0\x02F$\0\0\0\x01\0\0\0\0\x01\0\x12\0\x20";
 
 /// The cluster's account, as the controller has it.
-struct ControllerAccount {
+pub(super) struct ControllerAccount {
     key: Vec<u8>,
     version: u32,
     /// Replicas must have the key from this generation of the keytab on.
     key_generation: u64,
+}
+
+impl Default for ControllerAccount {
+    fn default() -> ControllerAccount {
+        ControllerAccount { key: FIRST_KEY.to_vec(), version: 1, key_generation: 0 }
+    }
 }
 
 /// The controller, as one node reaches it.
@@ -50,9 +54,8 @@ struct FakeController {
     caller: Arc<Node>,
 }
 
-/// Joins the domain, runs the task on every node, and requests changes until the faults end.
+/// Joins the domain, and requests changes until the faults end.
 pub fn spawn(world: &Arc<SimWorld>) {
-    world.spawn_outside_nodes(supervise_nodes(world.clone()));
     let task_world = world.clone();
     world.spawn_outside_nodes(async move {
         for machine in task_world.machines.iter().cycle() {
@@ -106,30 +109,18 @@ fn has_ended_faults(world: &SimWorld) -> bool {
     world.recorder.now() >= world.plan.fault_phase
 }
 
-/// Starts the task in each new process, with which it crashes and freezes, and checks every replica.
-async fn supervise_nodes(world: Arc<SimWorld>) {
-    let account = ControllerAccount { key: FIRST_KEY.to_vec(), version: 1, key_generation: 0 };
-    let account = Arc::new(Mutex::new(account));
-    let mut started = BTreeSet::new();
+/// Runs the node's task, and checks its replica.
+pub(super) async fn run_on_node(world: Arc<SimWorld>, node: Arc<Node>) {
+    let account = world.controller_account.clone();
+    let controller = FakeController {
+        world: Arc::downgrade(&world),
+        account: account.clone(),
+        caller: node.clone(),
+    };
+    tokio::spawn(MachinePasswordKeeper::new(node.clone(), Arc::new(controller)).run());
     loop {
         sleep(POLL_INTERVAL).await;
-        for (number, machine) in (1..).zip(&world.machines) {
-            let Some(raft_node) = machine.raft_node() else { continue };
-            check_replica(&*raft_node, &account.lock());
-            if started.insert((number, machine.boot_count())) {
-                let clock = Arc::new(machine.clock.clone());
-                let random: Arc<dyn RandomSource> =
-                    Arc::new(NodeRandom::new(world.plan.seed, number, machine.boot_count()));
-                let node = Arc::new(Node::new(raft_node, BTreeMap::new(), clock, random, 1));
-                let controller = FakeController {
-                    world: Arc::downgrade(&world),
-                    account: account.clone(),
-                    caller: node.clone(),
-                };
-                let process = world.handle.get_node(machine.id()).expect("the machine exists");
-                process.spawn(MachinePasswordKeeper::new(node, Arc::new(controller)).run());
-            }
-        }
+        check_replica(&*node.cluster, &account.lock());
     }
 }
 
