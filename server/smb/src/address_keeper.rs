@@ -319,12 +319,21 @@ impl AddressKeeper {
     /// Where the node has to listen for clients of an address. `None` if it listens on all
     /// addresses anyway.
     fn dedicated_listen_address(&self, address: IpAddr) -> Option<SocketAddr> {
-        let covers = |listen_address: &SocketAddr| {
-            listen_address.ip().is_unspecified() && (listen_address.is_ipv6() || address.is_ipv4())
-        };
         let port = self.listen_addresses.first()?.port();
-        let is_covered = self.listen_addresses.iter().any(covers);
+        let is_covered = self.wildcard_for(address).is_some();
         (!is_covered).then(|| SocketAddr::new(address, port))
+    }
+
+    /// The wildcard address whose listener accepts the clients of a floating address.
+    fn wildcard_for(&self, address: IpAddr) -> Option<&SocketAddr> {
+        self.listen_addresses.iter().find(|listen_address| {
+            listen_address.ip().is_unspecified() && (listen_address.is_ipv6() || address.is_ipv4())
+        })
+    }
+
+    /// The TCP port at which a floating address is served.
+    fn floating_tcp_port(&self, address: IpAddr) -> Option<u16> {
+        self.wildcard_for(address).or(self.listen_addresses.first()).map(SocketAddr::port)
     }
 
     /// Releases an address: removes it from the interface, waits for the sessions of its
@@ -341,6 +350,7 @@ impl AddressKeeper {
                 connections.iter().filter_map(|connection| connection.path).collect();
             self.tickle_tasks.push(task::spawn(moved_clients::tickle_once_served(
                 Arc::clone(&self.port),
+                self.floating_tcp_port(address),
                 clients,
             )));
         }

@@ -9,6 +9,7 @@ const BROADCAST: HardwareAddress = [0xff; 6];
 const TYPE_ARP: u16 = 0x0806;
 const TYPE_IPV6: u16 = 0x86dd;
 const TCP: u8 = 6;
+const UDP: u8 = 17;
 const ICMPV6: u8 = 58;
 const SOLICITATION: u8 = 135;
 const ADVERTISEMENT: u8 = 136;
@@ -140,6 +141,21 @@ pub fn tickle_ack(from: (IpAddr, u16), to: (IpAddr, u16)) -> Vec<u8> {
     let sum = checksum(from.0, to.0, TCP, &segment);
     segment[16..18].copy_from_slice(&sum.to_be_bytes());
     segment
+}
+
+/// Creates a UDP datagram (RFC 768) with a payload that fits into one packet.
+pub fn udp_datagram(from: (IpAddr, u16), to: (IpAddr, u16), payload: &[u8]) -> Vec<u8> {
+    const HEADER_SIZE: u16 = 8;
+    let header = [from.1, to.1, HEADER_SIZE + payload.len() as u16, 0];
+    let mut datagram = header.map(u16::to_be_bytes).concat();
+    datagram.extend_from_slice(payload);
+    let sum = match checksum(from.0, to.0, UDP, &datagram) {
+        // Zero would mean that there is no checksum.
+        0 => u16::MAX,
+        sum => sum,
+    };
+    datagram[6..8].copy_from_slice(&sum.to_be_bytes());
+    datagram
 }
 
 /// Checksum of a body, which has zeros in place of it, and of the pseudo-header (RFC 9293, 3.1; RFC 8200, 8.1).

@@ -28,9 +28,14 @@ const NEXT_HOLDER_TIMEOUT: Duration = Duration::from_secs(2);
 const TICKLE_REPEAT_DELAY: Duration = Duration::from_millis(600);
 
 /// Makes clients of one address notice that it has moved, as soon as its next holder serves it.
-pub async fn tickle_once_served(port: Arc<dyn FloatingAddressPort>, clients: Vec<ClientPath>) {
+/// `tcp_port` is where nodes listen; the port of a client's path may be that of QUIC.
+pub async fn tickle_once_served(
+    port: Arc<dyn FloatingAddressPort>,
+    tcp_port: Option<u16>,
+    clients: Vec<ClientPath>,
+) {
     let Some(first) = clients.first() else { return };
-    let address = SocketAddr::new(first.address, first.port);
+    let address = SocketAddr::new(first.address, tcp_port.unwrap_or(first.port));
     let started_at = Instant::now();
     while !is_served(address).await && started_at.elapsed() < NEXT_HOLDER_TIMEOUT {
         sleep(RETRY_PAUSE).await;

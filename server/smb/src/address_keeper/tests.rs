@@ -193,10 +193,13 @@ async fn clients_of_a_moved_address_are_told_when_somebody_answers_there() {
     let next_holder = tokio::net::TcpSocket::new_v4().unwrap();
     next_holder.bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
     let at = next_holder.local_addr().unwrap();
-    let client =
-        ClientPath { address: at.ip(), port: at.port(), client: address(), client_port: 9 };
+    let client = ClientPath { address: at.ip(), port: 443, client: address(), client_port: 9 };
     let port = Arc::<MockInterface>::default();
-    let telling = tokio::spawn(moved_clients::tickle_once_served(port.clone(), vec![client]));
+    let telling = tokio::spawn(moved_clients::tickle_once_served(
+        port.clone(),
+        Some(at.port()),
+        vec![client],
+    ));
     sleep(Duration::from_millis(20)).await;
     assert!(port.0.lock().calls.is_empty(), "nobody answers yet");
     let _listening = next_holder.listen(1).unwrap();

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use holdfast_cluster::command::ClientPath;
 use parking_lot::Mutex;
-use rustix::net::{AddressFamily, SendFlags, SocketFlags, SocketType, ipproto};
+use rustix::net::{AddressFamily, Protocol, SendFlags, SocketFlags, SocketType, ipproto};
 use rustix::thread::{CapabilitySet, capabilities};
 use socket2::Socket;
 
@@ -164,24 +164,36 @@ impl FloatingAddressPort for HostInterface {
     }
 
     fn send_tickle_ack(&self, path: ClientPath) -> io::Result<()> {
-        let family = match path.address {
-            IpAddr::V4(_) => AddressFamily::INET,
-            IpAddr::V6(_) => AddressFamily::INET6,
-        };
-        let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
-        let socket = rustix::net::socket_with(family, SocketType::RAW, flags, Some(ipproto::TCP))?;
-        // The address may have moved to another host already.
-        let socket = Socket::from(socket);
-        match path.address {
-            IpAddr::V4(_) => socket.set_ip_transparent_v4(true)?,
-            IpAddr::V6(_) => socket.set_ip_transparent_v6(true)?,
-        }
-        // The kernel writes the IP header, with the address to which the socket is bound.
-        rustix::net::bind(&socket, &SocketAddr::new(path.address, 0))?;
         let segment =
             frames::tickle_ack((path.address, path.port), (path.client, path.client_port));
-        let to = SocketAddr::new(path.client, 0);
-        rustix::net::sendto(&socket, &segment, SendFlags::empty(), &to)?;
-        Ok(())
+        send_raw(path, ipproto::TCP, &segment)
     }
+}
+
+/// Sends a small UDP datagram from a floating address to a client, whether or not this host has the address.
+pub fn send_udp_datagram(path: ClientPath, payload: &[u8]) -> io::Result<()> {
+    let datagram =
+        frames::udp_datagram((path.address, path.port), (path.client, path.client_port), payload);
+    send_raw(path, ipproto::UDP, &datagram)
+}
+
+/// Sends an IP packet from a floating address to a client.
+fn send_raw(path: ClientPath, protocol: Protocol, body: &[u8]) -> io::Result<()> {
+    let family = match path.address {
+        IpAddr::V4(_) => AddressFamily::INET,
+        IpAddr::V6(_) => AddressFamily::INET6,
+    };
+    let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
+    let socket = rustix::net::socket_with(family, SocketType::RAW, flags, Some(protocol))?;
+    // The address may have moved to another host already.
+    let socket = Socket::from(socket);
+    match path.address {
+        IpAddr::V4(_) => socket.set_ip_transparent_v4(true)?,
+        IpAddr::V6(_) => socket.set_ip_transparent_v6(true)?,
+    }
+    // The kernel writes the IP header, with the address to which the socket is bound.
+    rustix::net::bind(&socket, &SocketAddr::new(path.address, 0))?;
+    let to = SocketAddr::new(path.client, 0);
+    rustix::net::sendto(&socket, body, SendFlags::empty(), &to)?;
+    Ok(())
 }
