@@ -7,9 +7,12 @@ use anyhow::bail;
 use clap::Subcommand;
 use holdfast_cli::node_selector::{ConfigFileArgument, print_success};
 use holdfast_cli::{CommandResult, block_on};
+use holdfast_cluster::clock::HostClock;
+use holdfast_cluster::ports::Clock;
 use holdfast_host::certificates::CertificateDirectory;
 use holdfast_host::config::NodeConfig;
 use holdfast_host::fence::{FenceContext, NodeFencer};
+use holdfast_smb::transport::quic::QuicService;
 
 /// Commands for configuration files.
 #[derive(Subcommand)]
@@ -37,6 +40,15 @@ pub(crate) const EXAMPLE_CONFIG: &str = r#"A configuration file:
 
   [smb]                            # optional
   listen = ["192.0.2.1:445"]       # for clients; default: 0.0.0.0:445
+
+  [quic]                           # optional: SMB over QUIC; see docs/quic.md
+  listen = ["192.0.2.1:443"]       # UDP; default: 0.0.0.0:443
+  certificate = "quic.crt"         # PEM files, for the name that clients use;
+  key = "quic.key"                 # read again when they change
+  reset_key = "quic-reset.key"     # a secret, the same on all nodes, with which
+                                   # they reset the connections of a lost node
+  named_pipes = false              # default: no list of shares and no remote
+                                   # administration over QUIC
 
   [cluster]
   listen = "192.0.2.1:14451"       # for the other nodes
@@ -182,6 +194,11 @@ pub fn run(command: ConfigCommand) -> CommandResult {
         eprintln!("warning: {missing}");
     }
     if is_for_this_host(&config) {
+        if let Some(quic) = &config.quic
+            && let Some(warning) = QuicService::check(quic, HostClock.wall())?
+        {
+            eprintln!("warning: {warning}");
+        }
         let problems = block_on(fence_problems(&config))?;
         if !problems.is_empty() {
             let problems = problems.join("\n");
@@ -238,6 +255,8 @@ fn format_summary(config: &NodeConfig) -> String {
         true => "an arbiter, for no clients".to_owned(),
         false => format!("for clients on {}", format_addresses(&config.smb_listen)),
     };
+    let quic = config.quic.as_ref().map(|quic| format_addresses(&quic.listen));
+    let quic = quic.map(|addresses| format!(" and over QUIC on {addresses}")).unwrap_or_default();
     let joins = match config.peers.len() {
         1 => ", unless `holdfast cluster init --join` has it join one that is there",
         _ => "",
@@ -249,7 +268,7 @@ fn format_summary(config: &NodeConfig) -> String {
         false => "",
     };
     format!(
-        "node {}, {clients}: good\nThe cluster begins with {}{joins}{faults}",
+        "node {}, {clients}{quic}: good\nThe cluster begins with {}{joins}{faults}",
         config.id.0,
         describe_initial_members(config)
     )

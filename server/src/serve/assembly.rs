@@ -42,6 +42,7 @@ use holdfast_node::tasks::peer_responder::PeerResponder;
 use holdfast_node::tasks::storage_monitor;
 use holdfast_proto::types::{Guid, NodeId};
 use holdfast_smb::incarnation::{LEAVE_TIMEOUT, ServingIncarnation, leave};
+use holdfast_smb::transport::quic::QuicService;
 use holdfast_smb::witness::WitnessService;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -79,7 +80,8 @@ pub async fn run(
     let random: Arc<dyn RandomSource> = Arc::new(HostRandom);
     let fence_log = Arc::<FenceHistory>::default();
     let peers = Arc::<PeerResponder>::default();
-    let address_port = open_interface(config)?;
+    let quic = start_quic(config, &clock, &random)?;
+    let address_port = open_interface(config, quic.as_deref())?;
     let descriptor_limit = process::raise_descriptor_limit();
 
     let view = Arc::<raft::StartupView>::default();
@@ -122,6 +124,7 @@ pub async fn run(
         descriptor_limit,
         fence_log,
         joined_slot,
+        quic,
     };
     if joined.raft_node.is_arbiter() {
         joined.build_node(VolumeMap::new());
@@ -137,10 +140,7 @@ pub async fn run(
     let feeder = joined.start_watchdogs(&node).await?;
     let _keeper = start_domain_keeper(&node, &resources.data_directory);
     start_coherence_tests(config, &node);
-    let listen = &config.smb_listen;
-    let incarnation =
-        ServingIncarnation::start(node.clone(), &peers, started.effects, listen, address_port);
-    let services = ClientServices::new(config, &node, incarnation);
+    let services = ClientServices::start(config, &node, &peers, started.effects, address_port);
     joined.serve(&node, &services, &storage, feeder, shutdown_requested, admin).await
 }
 
@@ -212,11 +212,16 @@ struct ClientServices {
 }
 
 impl ClientServices {
-    fn new(
+    fn start(
         config: &NodeConfig,
         node: &Arc<Node>,
-        incarnation: ServingIncarnation,
+        peers: &PeerResponder,
+        effects: raft::EffectReceiver,
+        address_port: Option<Arc<dyn FloatingAddressPort>>,
     ) -> ClientServices {
+        let listen = &config.smb_listen;
+        let incarnation =
+            ServingIncarnation::start(node.clone(), peers, effects, listen, address_port);
         let start_witness = |settings| WitnessService::start(node.clone(), &settings);
         ClientServices { incarnation, witness: config.witness.map(start_witness) }
     }
@@ -234,6 +239,7 @@ struct JoinedProcess<'a> {
     fence_log: Arc<FenceHistory>,
     /// Set once the node is built, for the admin service.
     joined_slot: Arc<OnceLock<JoinedNode>>,
+    quic: Option<Arc<QuicService>>,
 }
 
 impl JoinedProcess<'_> {
@@ -277,8 +283,12 @@ impl JoinedProcess<'_> {
             self.raft_node.clone(),
             self.credentials.clone(),
             self.fence_log.clone(),
+            self.quic.clone(),
         );
         node.set_problem_reporter(report);
+        if let Some(quic) = &self.quic {
+            quic.serve(node.clone());
+        }
         let joined = joined_node(
             self.config,
             &self.raft_node,
@@ -348,6 +358,9 @@ impl JoinedProcess<'_> {
         if let Some(witness) = &services.witness {
             witness.leave().await;
         }
+        if let Some(quic) = &self.quic {
+            quic.stop_accepting();
+        }
         let result = match result {
             // Storage calls that hang can delay this shutdown indefinitely.
             Ok(ShutdownReason::StorageLost) => tokio::select! {
@@ -362,6 +375,9 @@ impl JoinedProcess<'_> {
             }
         };
         watchdog_device::disarm(feeder, self.config, node).await;
+        if let Some(quic) = &self.quic {
+            quic.flush().await;
+        }
         result
     }
 }
@@ -419,6 +435,7 @@ fn trouble_report(
     raft_node: Arc<raft::ClusterMember>,
     credentials: Option<Arc<PeerCredentials>>,
     fence_log: Arc<FenceHistory>,
+    quic: Option<Arc<QuicService>>,
 ) -> ProblemReporter {
     Arc::new(move || {
         let log = raft_node.log_trouble().map(|reason| format!("log: {reason}"));
@@ -428,7 +445,8 @@ fn trouble_report(
             until.filter(|until| *until < HostClock.wall() + EXPIRY_WARNING_PERIOD);
         let expiry_warning = expiry_warning
             .map(|until| format!("its certificate is valid until {}", format_date(until)));
-        log.into_iter().chain(expiry_warning).chain(fence_log.troubles()).collect()
+        let quic = quic.as_ref().and_then(|quic| quic.problem(HostClock.wall()));
+        log.into_iter().chain(expiry_warning).chain(quic).chain(fence_log.troubles()).collect()
     })
 }
 
@@ -591,9 +609,29 @@ fn peer_security(
     Ok(PeerSecurity::Certificates(credentials))
 }
 
-fn open_interface(config: &NodeConfig) -> anyhow::Result<Option<Arc<dyn FloatingAddressPort>>> {
+/// Opens the QUIC sockets. This comes before the join, so that clients of a killed process can turn to other nodes.
+fn start_quic(
+    config: &NodeConfig,
+    clock: &Arc<dyn Clock>,
+    random: &Arc<dyn RandomSource>,
+) -> anyhow::Result<Option<Arc<QuicService>>> {
+    let Some(settings) = &config.quic else { return Ok(None) };
+    let directory = &config.data_directory;
+    let service =
+        QuicService::start(settings, config.id, directory, clock.clone(), random.clone())?;
+    Ok(Some(Arc::new(service)))
+}
+
+fn open_interface(
+    config: &NodeConfig,
+    quic: Option<&QuicService>,
+) -> anyhow::Result<Option<Arc<dyn FloatingAddressPort>>> {
     let Some(name) = &config.address_interface else { return Ok(None) };
     let interface =
         HostInterface::open(name).map_err(|reason| anyhow!("addresses.interface: {reason}"))?;
-    Ok(Some(Arc::new(interface)))
+    let interface: Arc<dyn FloatingAddressPort> = Arc::new(interface);
+    Ok(Some(match quic {
+        Some(quic) => quic.extend_address_port(interface),
+        None => interface,
+    }))
 }

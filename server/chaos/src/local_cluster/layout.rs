@@ -196,6 +196,7 @@ impl ClusterLayout {
             name: format!("node{}", node.0),
             data_directory: self.data_directory(node).path().to_owned(),
             smb_listen: vec![self.address(node)],
+            quic: None,
             address_interface: None,
             metrics: None,
             console: None,

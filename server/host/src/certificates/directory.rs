@@ -89,7 +89,7 @@ impl CertificateDirectory {
 }
 
 /// Reads a file that contains a key. Fails if other users may read it.
-pub(super) fn read_private(path: &Path) -> Result<String, CertificateError> {
+pub fn read_private(path: &Path) -> Result<String, CertificateError> {
     let file = File::open(path).map_err(io_error_at(path))?;
     let mode = file.metadata().map_err(io_error_at(path))?.mode() & 0o777;
     if mode & 0o077 != 0 {
@@ -99,7 +99,7 @@ pub(super) fn read_private(path: &Path) -> Result<String, CertificateError> {
 }
 
 /// Reads a file that contains certificates only.
-pub(super) fn read_public(path: &Path) -> Result<String, CertificateError> {
+pub fn read_public(path: &Path) -> Result<String, CertificateError> {
     let file = File::open(path).map_err(io_error_at(path))?;
     holdfast_input::read_pem(file).map_err(|error| io_error_at(path)(error.into()))
 }

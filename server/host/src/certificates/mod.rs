@@ -29,8 +29,10 @@ use holdfast_cluster::raft::CredentialsError;
 use crate::data_directory::create_private_directory;
 
 pub use ca::{CA_VALIDITY_DAYS, CaFileDefect, CertificateAuthority, NODE_VALIDITY_DAYS};
-pub use directory::CertificateDirectory;
-pub use info::{CertificateInfo, InvalidCertificate, format_date, parse_pem_certificates};
+pub use directory::{CertificateDirectory, read_private, read_public};
+pub use info::{
+    CertificateInfo, InvalidCertificate, format_date, parse_der_certificate, parse_pem_certificates,
+};
 pub use parcels::ParcelDirectory;
 pub use token::{CertificateParcel, JoinToken, JoinTokenError};
 pub use validity::CertificateExpiry;

@@ -15,6 +15,7 @@ mod console;
 mod fence;
 mod metrics;
 mod problem;
+mod quic;
 mod reader;
 mod snapshots;
 mod suggestion;
@@ -37,6 +38,7 @@ use holdfast_proto::types::{NodeId, VolumeId};
 pub use metrics::MetricsSettings;
 use problem::invalid_setting;
 pub use problem::{ConfigError, ConfigProblem, InvalidSetting};
+pub use quic::QuicSettings;
 use reader::{ConfigDocument, ConfigSection};
 pub use snapshots::SnapshotSettings;
 pub use suggestion::closest_match;
@@ -59,6 +61,8 @@ pub struct NodeConfig {
     pub data_directory: PathBuf,
     /// Addresses at which clients connect.
     pub smb_listen: Vec<SocketAddr>,
+    /// SMB over QUIC. `None`: it is not offered.
+    pub quic: Option<QuicSettings>,
     /// Address at which other nodes connect.
     pub peer_listen: SocketAddr,
     /// Every node of the cluster at its bootstrap, including this one.
@@ -176,6 +180,7 @@ impl NodeConfig {
         rest += &self.console.as_ref().map(ConsoleSettings::to_toml).unwrap_or_default();
         rest += &self.metrics.as_ref().map(MetricsSettings::to_toml).unwrap_or_default();
         rest += &self.witness.map(WitnessSettings::to_toml).unwrap_or_default();
+        rest += &self.quic.as_ref().map(QuicSettings::to_toml).unwrap_or_default();
         if self.allow_faults {
             rest += "\n[testing]\nallow_faults = true\n";
         }
@@ -225,6 +230,7 @@ fn read_config(root: &ConfigSection<'_>, base: &Path) -> Option<NodeConfig> {
     let console = ConsoleSettings::read(&root.section("console"), base);
     let metrics = MetricsSettings::read(&root.section("metrics"));
     let witness = WitnessSettings::read(&root.section("witness"));
+    let quic = QuicSettings::read(root, base, is_arbiter);
     let testing = root.section("testing");
     let allow_faults = testing.optional("allow_faults", |value| value.flag()).unwrap_or(false);
     testing.reject_unknown_keys();
@@ -240,6 +246,7 @@ fn read_config(root: &ConfigSection<'_>, base: &Path) -> Option<NodeConfig> {
         name: name.unwrap_or_else(|| format!("node{}", id.0)),
         data_directory: data_directory?,
         smb_listen: if is_arbiter { Vec::new() } else { smb_listen? },
+        quic: quic?.into_option(),
         peer_listen: peer_listen?,
         peers: peers?,
         arbiters,
@@ -271,6 +278,10 @@ fn check_paths_disjoint(config: &NodeConfig, root: &ConfigSection<'_>) {
     paths.push((&config.data_directory, None, "node.folder".to_owned()));
     if let Some(path) = &config.certificates {
         paths.push((path, None, "cluster.certificates".to_owned()));
+    }
+    if let Some(quic) = &config.quic {
+        paths.push((&quic.key, None, "quic.key".to_owned()));
+        paths.push((&quic.reset_key, None, "quic.reset_key".to_owned()));
     }
     paths.sort_by_key(|(path, ..)| *path);
     let mut outer: Option<(&Path, VolumeId)> = None;

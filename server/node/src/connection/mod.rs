@@ -11,8 +11,8 @@ mod tests;
 mod unacked_timeout;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use holdfast_cluster::command::{ClientPath, OpenRef};
@@ -81,6 +81,13 @@ pub struct SessionChannel {
     pub security: Arc<SessionSecurity>,
 }
 
+/// What clients may do over QUIC, which often is reachable from the Internet.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct QuicPolicy {
+    /// AllowNamedPipeAccessOverQUIC ([MS-SMB2] 3.3.1.5).
+    pub allows_named_pipes: bool,
+}
+
 /// A client's connection to this node.
 #[derive(Debug)]
 pub struct Connection {
@@ -89,6 +96,8 @@ pub struct Connection {
     pub peer: String,
     /// Local address and the client's address, if the connection runs over the network.
     pub path: Option<ClientPath>,
+    /// Set if the connection runs over QUIC.
+    quic_policy: OnceLock<QuicPolicy>,
     core: Mutex<ProtocolState>,
     sessions: Mutex<BTreeMap<SessionId, SessionChannel>>,
     pending_auths: Mutex<BTreeMap<SessionId, PendingAuth>>,
@@ -153,6 +162,7 @@ impl Connection {
             id,
             peer,
             path,
+            quic_policy: OnceLock::new(),
             core: Mutex::default(),
             sessions: Mutex::default(),
             pending_auths: Mutex::default(),
@@ -166,6 +176,21 @@ impl Connection {
             closed: OnceSignal::new(),
             unacked_timeout: UnackedTimeout::default(),
         }
+    }
+
+    /// Records that the connection runs over QUIC. Must be called only once, before its first request.
+    pub fn set_quic_policy(&self, policy: QuicPolicy) {
+        assert!(self.quic_policy.set(policy).is_ok(), "a connection has one transport");
+    }
+
+    /// True if the connection runs over QUIC.
+    pub fn is_quic(&self) -> bool {
+        self.quic_policy.get().is_some()
+    }
+
+    /// Whether the transport permits opening named pipes ([MS-SMB2] 3.3.5.9).
+    pub fn allows_named_pipes(&self) -> bool {
+        self.quic_policy.get().is_none_or(|policy| policy.allows_named_pipes)
     }
 
     /// ClientGuid of the NEGOTIATE; zeros before it.

@@ -17,7 +17,11 @@ pub async fn handle(context: ConnectionContext, request: IoctlRequest) -> Handle
     if !negotiated.is_some_and(|negotiated| negotiated.capabilities.contains(multi_channel)) {
         return Err(NtStatus::NOT_SUPPORTED.into());
     }
-    let interfaces = context.node.multichannel_addresses(&context.connection);
+    let mut interfaces = context.node.multichannel_addresses(&context.connection);
+    if context.connection.is_quic() {
+        // The first is the address that the client has reached. The others may serve only TCP.
+        interfaces.truncate(1);
+    }
     let output = encode(interfaces, request.max_output_response as usize)?;
     Ok(HandlerResponse::success(IoctlResponse {
         ctl_code: request.ctl_code,

@@ -257,7 +257,7 @@ pub(crate) fn explain_bind_error(error: &io::Error) -> String {
 
 /// Both ends of a connection. An IPv4 client of a listener on all IPv6 addresses gets its IPv4
 /// address.
-fn client_path(local: SocketAddr, peer: SocketAddr) -> ClientPath {
+pub(super) fn client_path(local: SocketAddr, peer: SocketAddr) -> ClientPath {
     ClientPath {
         address: local.ip().to_canonical(),
         port: local.port(),

@@ -6,6 +6,8 @@ mod client_threads;
 mod connection_task;
 mod listener;
 #[cfg(not(madsim))]
+pub mod quic;
+#[cfg(not(madsim))]
 mod quick_ack;
 
 pub use connection_task::serve;
