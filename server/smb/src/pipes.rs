@@ -36,6 +36,9 @@ const PIPE_ALLOCATION: u64 = 4096;
 
 /// Opens a pipe by name.
 pub async fn create(context: PipeContext, request: CreateRequest) -> HandlerResult {
+    if !context.connection.allows_named_pipes() {
+        return Err(NtStatus::ACCESS_DENIED.into());
+    }
     // 3.3.5.9: delegation is not supported.
     if request.impersonation_level.0 >= ImpersonationLevel::DELEGATE.0 {
         return Err(NtStatus::BAD_IMPERSONATION_LEVEL.into());
