@@ -47,7 +47,6 @@ pub fn role_information(level: RoleInfoLevel, domain: &PrimaryDomain) -> Vec<u8>
         return w.finish();
     }
     w.u16(level.0);
-    w.structure();
     match level {
         RoleInfoLevel::BASIC => encode_basic(domain, &mut w),
         // No upgrade is in progress, and there is no previous role.
@@ -64,6 +63,7 @@ pub fn role_information(level: RoleInfoLevel, domain: &PrimaryDomain) -> Vec<u8>
 
 /// DSROLER_PRIMARY_DOMAIN_INFO_BASIC ([MS-DSSP] 2.2.1).
 fn encode_basic(domain: &PrimaryDomain, w: &mut NdrWriter) {
+    w.structure();
     w.u16(if domain.is_workgroup() { ROLE_STANDALONE_SERVER } else { ROLE_MEMBER_SERVER });
     w.u32(if domain.guid == Guid::ZERO { 0 } else { DOMAIN_GUID_PRESENT });
     let names = [&domain.name, &domain.dns_name, &domain.forest];
