@@ -44,6 +44,8 @@ def expect(output, *patterns):
 
 def rpcclient(cluster, command, user=ADMIN, password=PASSWORD, node=1, options=""):
     binding = f"ncacn_np:{cluster.address(node)}{options}"
+    # With chgpasswd4, rpcclient asks for up to a million iterations of PBKDF2.
+    command = f"timeout 60000; {command}" if "chgpasswd4" in command else command
     return run("rpcclient", binding, "-U", f"{user}%{password}", "-c", command, good=False)
 
 
