@@ -13,7 +13,7 @@ use holdfast_proto::header::Header;
 use holdfast_proto::info::directory::{DirectoryClass, decode_listing};
 use holdfast_proto::info::{self, Information};
 use holdfast_proto::msg::{self, Message};
-use holdfast_proto::rpc::{Pdu, PduBody, epm, srvsvc, witness};
+use holdfast_proto::rpc::{Pdu, PduBody, epm, samr, srvsvc, witness};
 use holdfast_proto::types::SecurityDescriptor;
 use holdfast_proto::wire::{DecodeError, Reader};
 use holdfast_proto::{for_each_fsctl_payload, for_each_information, for_each_message};
@@ -99,6 +99,11 @@ fn rpc_packet(bytes: &Bytes) -> Result<String, DecodeError> {
     Ok(told)
 }
 
+fn samr_call(bytes: &Bytes) -> Result<String, DecodeError> {
+    let PduBody::Request(call) = Pdu::decode(bytes)?.body else { return Err(DecodeError::Value) };
+    Ok(format!("{:#?}", samr::Request::decode(call.opnum, call.stub)?))
+}
+
 /// "CreateRequest" becomes "create_request".
 fn snake_case(name: &str) -> String {
     let mut snake = String::new();
@@ -114,6 +119,7 @@ fn snake_case(name: &str) -> String {
 static DECODERS: LazyLock<Vec<(String, Decoder)>> = LazyLock::new(|| {
     let mut decoders: Vec<(String, Decoder)> = vec![
         ("error_response".into(), message::<msg::ErrorResponse>),
+        ("rpc_samr".into(), samr_call),
         ("frame_transform".into(), transform),
         ("frame_smb1_negotiate".into(), smb1_negotiate),
     ];
