@@ -26,7 +26,7 @@ pub fn describe_missing_features(topology: &ServerTopology) -> String {
         (features.leases, "leases"),
         (features.directory_leases, "directory leases"),
         (features.durable_handles, "durable handles"),
-        (topology.shares.contains(&true), "persistent handles"),
+        (topology.shares.iter().any(|share| share.continuously_available), "persistent handles"),
         (features.streams, "named streams"),
         (features.hard_links, "hard links"),
         (features.zero_data, "FSCTL_SET_ZERO_DATA"),

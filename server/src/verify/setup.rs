@@ -9,6 +9,7 @@ use holdfast_cluster::ports::RandomSource;
 use holdfast_host::random::HostRandom;
 use holdfast_model::campaign::HistoryCampaign;
 use holdfast_model::deviation::ModelTolerances;
+use holdfast_model::operation::ShareKind;
 use holdfast_model::player::{DirectorySession, PlayerTimeouts, TargetServer, TargetShare};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -31,7 +32,7 @@ pub async fn prepare_campaign(
     let mut target = TargetServer {
         nodes,
         shares: names
-            .map(|name| TargetShare { name: name.clone(), continuously_available: false })
+            .map(|name| TargetShare { name: name.clone(), kind: ShareKind::default() })
             .collect(),
         user: user.to_owned(),
         domain: domain.to_owned(),
@@ -48,9 +49,9 @@ pub async fn prepare_campaign(
         let workspace = DirectorySession::connect(&target, 0, index).await;
         let workspace = workspace
             .map_err(|error| anyhow!("{error}; check the share, the user and the password"))?;
-        let is_available = workspace.is_continuously_available();
+        let kind = workspace.share_kind();
         drop(workspace);
-        target.shares[index].continuously_available = is_available;
+        target.shares[index].kind = kind;
     }
     let mut directory = format!("holdfast-verify-{:08x}", HostRandom.next_u64() as u32);
     if let Some(parent) = &arguments.directory {

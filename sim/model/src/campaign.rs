@@ -44,10 +44,9 @@ impl HistoryCampaign {
     }
 
     pub fn topology(&self, mut features: ServerFeatures) -> ServerTopology {
-        let shares: Vec<bool> =
-            self.target.shares.iter().map(|share| share.continuously_available).collect();
+        let shares: Vec<_> = self.target.shares.iter().map(|share| share.kind).collect();
         // Application instances count within one share, and the model distinguishes shares only by their kind.
-        features.app_instances &= matches!(shares[..], [_] | [true, false] | [false, true]);
+        features.app_instances &= shares.len() == 1 || matches!(shares[..], [a, b] if a != b);
         ServerTopology { nodes: self.target.nodes.len() as u8, shares, features }
     }
 

@@ -179,12 +179,19 @@ pub enum HandleOperation {
     },
 }
 
+/// The capabilities in a TREE_CONNECT response that change what a server must do.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub struct ShareKind {
+    pub continuously_available: bool,
+    pub scale_out: bool,
+}
+
 /// One request, or one compound.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum ClientOperation {
     /// A new connection and session that names the last one as its previous session, and a tree connect.
     LogOn {
-        continuously_available: bool,
+        share: ShareKind,
     },
     LogOff,
     DisconnectTree,

@@ -2,6 +2,7 @@
 
 mod other_servers;
 mod reclaims;
+mod scale_out;
 
 use fastrand::Rng;
 use holdfast_proto::NtStatus;
@@ -19,9 +20,10 @@ use crate::history::{
 use crate::judge::{JudgeRejection, LinearizabilityJudge};
 use crate::model::ServerModel;
 use crate::operation::{
-    ClientOperation, HistoryClientId, LeaseNumber, ModelDurability, ModelLeaseId,
+    ClientOperation, HistoryClientId, LeaseNumber, ModelDurability, ModelLeaseId, ShareKind,
 };
 
+const AVAILABLE_SHARE: ShareKind = ShareKind { continuously_available: true, scale_out: false };
 const SHARING_VIOLATION: ModelResponse = ModelResponse::Status(NtStatus::SHARING_VIOLATION);
 
 /// Events as a server under test might produce them.
@@ -46,10 +48,8 @@ impl TestDialogue {
     }
 
     fn log_on(&mut self, client: u8) -> &mut TestDialogue {
-        let id = self.submit(
-            HistoryClientId(client),
-            ClientOperation::LogOn { continuously_available: true },
-        );
+        let id =
+            self.submit(HistoryClientId(client), ClientOperation::LogOn { share: AVAILABLE_SHARE });
         self.respond(id, ModelResponse::SUCCESS)
     }
 
@@ -380,7 +380,9 @@ fn a_failure_may_lose_an_unflushed_write_only_with_its_open() {
     let is_accepted = |continuously_available, is_flushed, is_reclaimed| {
         let mut dialogue = TestDialogue::new();
         let writer = HistoryClientId(2);
-        let log_on = ClientOperation::LogOn { continuously_available };
+        let log_on = ClientOperation::LogOn {
+            share: ShareKind { continuously_available, scale_out: false },
+        };
         let id = dialogue.submit(writer, log_on.clone());
         dialogue.respond(id, ModelResponse::SUCCESS);
         let durable = created_with(LeaseState::RH, ModelDurability::Durable);
@@ -445,8 +447,11 @@ fn the_guarantees_list_each_deviation_of_holdfast() {
 }
 
 fn history_of(seed: u64) -> History {
-    let topology =
-        ServerTopology { nodes: 3, shares: vec![true, false], features: ServerFeatures::ALL };
+    let topology = ServerTopology {
+        nodes: 3,
+        shares: vec![AVAILABLE_SHARE, ShareKind::default()],
+        features: ServerFeatures::ALL,
+    };
     generate(seed, GenerationMode::of_seed(seed), &topology)
 }
 
@@ -488,9 +493,7 @@ fn submit_step(
 ) {
     let HistoryStep::Act(client, command, _) = step else { return };
     let operation = match command {
-        ClientCommand::LogOn { .. } => {
-            Some(ClientOperation::LogOn { continuously_available: true })
-        }
+        ClientCommand::LogOn { .. } => Some(ClientOperation::LogOn { share: AVAILABLE_SHARE }),
         command => clients.operation_for(client, &command, model),
     };
     let Some(operation) = operation else { return };

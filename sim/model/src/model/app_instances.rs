@@ -19,7 +19,7 @@ impl ModelStep<'_> {
         stream: StreamId,
     ) -> StepResult {
         // Histories with application instances have one share of each kind at most.
-        let share_of = |client| self.sessions[&client].continuously_available;
+        let share_of = |client| self.sessions[&client].share;
         let earlier = self.opens_where(|open| {
             open.app_instance.is_some()
                 && open.link == link

@@ -59,7 +59,7 @@ impl ModelStep<'_> {
             self.set_delete_pending_flag(&open, true);
         }
         if self.tolerances.failures
-            && !self.sessions[&open.client].continuously_available
+            && !self.sessions[&open.client].share.continuously_available
             && (open.delete_on_close || self.tree.links[&open.link].delete_pending)
             && self.deviates(Deviation::DeletionLostWithNode)
         {

@@ -318,7 +318,7 @@ impl ModelStep<'_> {
         let excludes_writers = |open: &Open| {
             open.stream == mode.stream
                 && !open.share.contains(ShareAccess::WRITE)
-                && self.sessions[&open.client].continuously_available
+                && self.sessions[&open.client].share.continuously_available
         };
         !mode.access.contains(AccessMask::WRITE_DATA)
             && self.opens.values().any(excludes_writers)

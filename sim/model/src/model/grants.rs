@@ -10,8 +10,8 @@ use super::{RequestStatus, ServerModel};
 use crate::deviation::Deviation;
 use crate::event::{CacheGrant, CreateGrant, ModelValue, ServerMessage};
 use crate::operation::{
-    CachingRequest, ClientOperation, HistoryHandleId, ModelDurability, ModelFileKind, ModelLeaseId,
-    OpenParameters,
+    CachingRequest, ClientOperation, HistoryClientId, HistoryHandleId, ModelDurability,
+    ModelFileKind, ModelLeaseId, OpenParameters,
 };
 
 impl ServerModel {
@@ -74,6 +74,7 @@ impl ModelStep<'_> {
                 return;
             }
         };
+        let requested = self.limit_to_share(open.client, id, requested);
         self.open_mut(handle).lease = Some(id);
         // [MS-SMB2] 3.3.5.9.11 marks a new open as held, even if its lease is breaking.
         self.open_mut(handle).outlasts_break =
@@ -117,6 +118,19 @@ impl ModelStep<'_> {
             self.leases.insert(id, lease);
         }
         self.lease_mut(id).file_delete_on_close |= request.delete_on_close;
+    }
+
+    /// [MS-SMB2] 3.3.5.9, 3.3.5.9.11: on a scale-out share, leases and batch oplocks are reduced to read caching.
+    /// Exclusive oplocks are not.
+    fn limit_to_share(
+        &self,
+        client: HistoryClientId,
+        id: ModelLeaseId,
+        requested: LeaseState,
+    ) -> LeaseState {
+        let is_limited = self.sessions[&client].share.scale_out
+            && (matches!(id, ModelLeaseId::Key(..)) || requested.contains(LeaseState::HANDLE));
+        if is_limited { requested & LeaseState::READ } else { requested }
     }
 
     /// True if the server does not upgrade a lease because the notification of its last break may be on its way.
@@ -186,7 +200,7 @@ impl ModelStep<'_> {
         let is_file = self.tree.kind(open.stream) == ModelFileKind::File;
         // The specification does not say what a persistent open does with an oplock.
         let is_persistent = request.durability == ModelDurability::Persistent
-            && self.sessions[&open.client].continuously_available
+            && self.sessions[&open.client].share.continuously_available
             && (is_file && !matches!(request.caching, CachingRequest::Oplock(_))
                 || self.either_way());
         let is_durable = request.durability != ModelDurability::Volatile

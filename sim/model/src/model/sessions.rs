@@ -11,7 +11,7 @@ use crate::deviation::ModelTolerances;
 use crate::event::{HistoryRequestId, ModelResponse, ServerMessage};
 use crate::operation::{
     ClientOperation, HistoryClientId, HistoryHandleId, ModelDurability, ModelLeaseId,
-    OpenParameters,
+    OpenParameters, ShareKind,
 };
 use crate::path::ModelPath;
 
@@ -19,7 +19,7 @@ use crate::path::ModelPath;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct ModelSession {
     phase: SessionPhase,
-    pub continuously_available: bool,
+    pub share: ShareKind,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -102,7 +102,7 @@ impl ServerModel {
     }
 
     fn set_phase(&mut self, client: HistoryClientId, phase: SessionPhase) {
-        let session = ModelSession { phase, continuously_available: false };
+        let session = ModelSession { phase, share: ShareKind::default() };
         self.sessions.entry(client).or_insert(session).phase = phase;
     }
 
@@ -161,11 +161,10 @@ impl ModelStep<'_> {
     pub fn log_on(
         &mut self,
         client: HistoryClientId,
-        continuously_available: bool,
+        share: ShareKind,
     ) -> StepResult<ModelResponse> {
         self.await_session_end(client)?;
-        self.sessions
-            .insert(client, ModelSession { phase: SessionPhase::Active, continuously_available });
+        self.sessions.insert(client, ModelSession { phase: SessionPhase::Active, share });
         Ok(ModelResponse::SUCCESS)
     }
 

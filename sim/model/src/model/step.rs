@@ -236,9 +236,7 @@ impl ModelStep<'_> {
     ) -> StepResult<ModelResponse> {
         let client = request.client;
         match &*request.operation {
-            ClientOperation::LogOn { continuously_available } => {
-                self.log_on(client, *continuously_available)
-            }
+            ClientOperation::LogOn { share } => self.log_on(client, *share),
             ClientOperation::LogOff | ClientOperation::DisconnectTree => {
                 self.await_session_end(client)
             }

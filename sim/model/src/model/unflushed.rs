@@ -31,7 +31,7 @@ impl ModelStep<'_> {
             return;
         }
         let open = self.opens[&handle].clone();
-        let is_stable = self.sessions[&open.client].continuously_available;
+        let is_stable = self.sessions[&open.client].share.continuously_available;
         let stream = self.tree.stream_mut(open.stream);
         let write = UnflushedWrite { writer: handle, blocks_before: stream.blocks.clone() };
         match is_stable {

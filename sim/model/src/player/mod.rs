@@ -263,8 +263,8 @@ impl HistoryPlayer<'_> {
     async fn log_on(&mut self, client: HistoryClientId, mut logon: LogonTarget) {
         self.record_departure(client);
         self.failed_clients.remove(&client);
-        let continuously_available = self.target.share(logon.share.into()).continuously_available;
-        let id = self.submit(client, ClientOperation::LogOn { continuously_available });
+        let share = self.target.share(logon.share.into()).kind;
+        let id = self.submit(client, ClientOperation::LogOn { share });
         while let Err(error) =
             self.connections.log_on(client, logon.node.into(), logon.share.into()).await
         {

@@ -15,6 +15,8 @@ use holdfast_proto::types::{ClientGuid, FileTime, Guid, SessionId};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
+use crate::operation::ShareKind;
+
 /// A server, and how long its clients wait.
 #[derive(Clone)]
 pub struct TargetServer {
@@ -32,7 +34,7 @@ pub struct TargetServer {
 #[derive(Clone, Debug)]
 pub struct TargetShare {
     pub name: String,
-    pub continuously_available: bool,
+    pub kind: ShareKind,
 }
 
 #[derive(Clone, Copy, Debug)]

@@ -19,7 +19,7 @@ use super::target::{ConnectError, LoggedOnConnection, LogonParameters, TargetSer
 use crate::history::ServerFeatures;
 use crate::operation::{
     BLOCKS_MAX, BlockRange, CachingRequest, HandleOperation, HistoryClientId, HistoryHandleId,
-    LeaseNumber, ModelAppInstance, ModelDurability, ModelFileKind, OpenParameters,
+    LeaseNumber, ModelAppInstance, ModelDurability, ModelFileKind, OpenParameters, ShareKind,
 };
 use crate::path::ModelPath;
 
@@ -77,10 +77,15 @@ impl<'a> DirectorySession<'a> {
         Ok(DirectorySession { target, link })
     }
 
-    pub fn is_continuously_available(&self) -> bool {
+    /// What the server has announced for the share.
+    pub fn share_kind(&self) -> ShareKind {
         let logged_on = &self.link.logged_on;
-        logged_on.share.capabilities.contains(ShareCapabilities::CONTINUOUS_AVAILABILITY)
-            && logged_on.server.capabilities.contains(GlobalCapabilities::PERSISTENT_HANDLES)
+        let has = |capability| logged_on.share.capabilities.contains(capability);
+        ShareKind {
+            continuously_available: has(ShareCapabilities::CONTINUOUS_AVAILABILITY)
+                && logged_on.server.capabilities.contains(GlobalCapabilities::PERSISTENT_HANDLES),
+            scale_out: has(ShareCapabilities::SCALEOUT),
+        }
     }
 
     /// Creates a directory.
@@ -221,13 +226,15 @@ impl<'a> DirectorySession<'a> {
         let is_leased = |open: &CreateResponse| {
             open.contexts.lease.is_some_and(|lease| !lease.lease_state.is_empty())
         };
+        // A scale-out share caches no handles, so its only durable opens are persistent ones.
+        let share = self.share_kind();
         Ok(ServerFeatures {
-            oplocks: with_oplock.oplock_level == OplockLevel::BATCH,
+            oplocks: with_oplock.oplock_level == OplockLevel::BATCH
+                || share.scale_out && with_oplock.oplock_level == OplockLevel::LEVEL_II,
             leases: is_leased(&with_lease),
             directory_leases: is_leased(&leased_root),
-            durable_handles: [with_oplock, with_lease]
-                .iter()
-                .any(|open| open.contexts.durable_v2.is_some()),
+            durable_handles: share.scale_out && share.continuously_available
+                || [with_oplock, with_lease].iter().any(|open| open.contexts.durable_v2.is_some()),
             streams,
             hard_links,
             zero_data,

@@ -11,7 +11,9 @@ use super::{ClientCommand, ClientTracker, HandleState, History, HistoryStep, Ste
 use crate::deviation::ModelTolerances;
 use crate::event::{HistoryEvent, HistoryRequestId};
 use crate::model::ServerModel;
-use crate::operation::{ClientOperation, HandleOperation, HistoryClientId, HistoryHandleId};
+use crate::operation::{
+    ClientOperation, HandleOperation, HistoryClientId, HistoryHandleId, ShareKind,
+};
 use fastrand::Rng;
 use profile::GeneratorProfile;
 
@@ -67,8 +69,8 @@ impl ServerFeatures {
 #[derive(Clone, Debug)]
 pub struct ServerTopology {
     pub nodes: u8,
-    /// For each share, whether it is continuously available. All have the same directory.
-    pub shares: Vec<bool>,
+    /// All shares have the same directory.
+    pub shares: Vec<ShareKind>,
     pub features: ServerFeatures,
 }
 
@@ -89,7 +91,7 @@ pub fn generate(seed: u64, mode: GenerationMode, topology: &ServerTopology) -> H
     let mut random = Rng::with_seed(seed);
     let profile = GeneratorProfile::draw(&mut random, topology);
     let share_count = topology.shares.len() as u8;
-    let ordinary_share = topology.shares.iter().position(|is_available| !is_available);
+    let ordinary_share = topology.shares.iter().position(|share| !share.continuously_available);
     let usual_share = match ordinary_share {
         Some(share) if profile.favours_one_node && random.u8(..4) > 0 => share as u8,
         _ => random.u8(..share_count),
@@ -252,8 +254,8 @@ impl HistoryGenerator<'_> {
     ) -> bool {
         match &command {
             ClientCommand::LogOn { share, .. } => {
-                let continuously_available = self.topology.shares[usize::from(*share)];
-                self.submit(client, ClientOperation::LogOn { continuously_available });
+                let share = self.topology.shares[usize::from(*share)];
+                self.submit(client, ClientOperation::LogOn { share });
             }
             ClientCommand::Drop => {
                 self.clients.observe(&HistoryEvent::Disconnected(client));
