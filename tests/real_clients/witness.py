@@ -21,10 +21,12 @@ from impacket.dcerpc.v5.dtypes import LPWSTR, ULONG
 from impacket.dcerpc.v5.ndr import NDRCALL, NDRSTRUCT
 from impacket.uuid import uuidtup_to_bin
 from runner import check, new_client
+from smbtools import run
 
 WITNESS = uuidtup_to_bin(("ccd8c074-d0e5-4a40-92b4-d074faa6ba28", "1.1"))
 VERSION_1, VERSION_2 = 0x00010001, 0x00020000
-RESOURCE_CHANGE, CLIENT_MOVE = 1, 2
+RESOURCE_CHANGE, CLIENT_MOVE, SHARE_MOVE = 1, 2, 3
+ERROR_INVALID_STATE = 0x139F
 AVAILABLE, UNAVAILABLE = 1, 0xFF
 IS_WITNESS = 4
 # WITNESS_INTERFACE_INFO: group, version, state, IPv4 and IPv6 address, flags.
@@ -46,6 +48,18 @@ class Register(NDRCALL):
 
 class RegisterResponse(NDRCALL):
     structure = (("Handle", Handle), ("ErrorCode", ULONG))
+
+
+class RegisterEx(NDRCALL):
+    opnum = 4
+    structure = (
+        ("Version", ULONG), ("NetName", LPWSTR), ("ShareName", LPWSTR), ("IpAddress", LPWSTR), ("ClientName", LPWSTR),
+        ("Flags", ULONG), ("KeepAliveTimeout", ULONG),
+    )
+
+
+class RegisterExResponse(RegisterResponse):
+    pass
 
 
 class Client:
@@ -78,10 +92,20 @@ class Client:
         self.handle = self.rpc.request(call)["Handle"].getData()
         return self
 
+    def register_for_share(self, share, address):
+        """Returns the status."""
+        call = RegisterEx()
+        call["Version"], call["NetName"], call["ShareName"] = VERSION_2, "files\0", share + "\0"
+        call["IpAddress"], call["ClientName"] = address + "\0", "tester\0"
+        call["KeepAliveTimeout"] = 20
+        response = self.rpc.request(call, checkError=False)
+        self.handle = response["Handle"].getData()
+        return response["ErrorCode"]
+
     def notification(self):
         """Waits for the next one: its kind, and its messages."""
         self.rpc.call(3, self.handle)
-        answer = self.rpc.recv()
+        answer = self.last_response = self.rpc.recv()
         status = struct.unpack("<L", answer[-4:])[0]
         if status:
             raise AssertionError(f"status {status}")
@@ -226,6 +250,29 @@ def samba_agrees(cluster, port):
     check("127.0.0.2" in told.stdout and told.returncode == 0, told.stdout + told.stderr)
 
 
+def a_scale_out_share_moves_from_a_drained_node(cluster, port):
+    holdfast(cluster, "share", "add", "vms", "--scale-out", node=2)
+    client = Client(cluster, port, 2)
+    for share, address, expected in (
+        ("unknown", cluster.address(3), ERROR_INVALID_STATE),
+        ("vms", "127.0.0.99", ERROR_INVALID_STATE),
+        (cluster.share, "127.0.0.99", 0),
+        ("VMS", cluster.address(3), 0),
+    ):
+        status = client.register_for_share(share, address)
+        check(status == expected, f"{share} at {address}: {status:#x}")
+    holdfast(cluster, "node", "drain", "3")
+    kind, messages = client.notification()
+    destination = moved(messages)
+    check(kind == SHARE_MOVE and destination in (["127.0.0.1"], ["127.0.0.2"]), f"{kind}: {messages}")
+    response = cluster.dir / "share-move"
+    response.write_bytes(client.last_response)
+    kind, messages = client.notification()
+    check((kind, moved(messages)) == (CLIENT_MOVE, destination), f"{kind}: {messages}")
+    dump = run("ndrdump", "--validate", "witness", "witness_AsyncNotify", "out", response)
+    check("WITNESS_NOTIFY_SHARE_MOVE" in dump and "WARNING" not in dump, dump)
+
+
 def is_free(port):
     """True if this process may listen on a port, and nobody else does."""
     with socket.socket() as probe:
@@ -246,7 +293,7 @@ def main():
     port = free_port()
     tests = [
         strangers_are_refused, addresses_are_listed, a_client_is_moved, clients_of_a_drained_node_are_moved,
-        a_killed_node_is_told, samba_agrees,
+        a_killed_node_is_told, samba_agrees, a_scale_out_share_moves_from_a_drained_node,
     ]
     extra = ["--witness-port", str(port)]
     if is_free(135):

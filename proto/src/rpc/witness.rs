@@ -200,6 +200,8 @@ pub enum Notification {
     ResourceChange(Vec<(String, bool)>),
     /// CLIENT_MOVE_NOTIFICATION: the addresses that the client is to use instead of its own.
     ClientMove(Vec<IpAddr>),
+    /// SHARE_MOVE_NOTIFICATION: the addresses at which the client is to use its share.
+    ShareMove(Vec<IpAddr>),
     /// IP_CHANGE_NOTIFICATION: addresses of the client's node, and whether each is available now.
     IpChange(Vec<(IpAddr, bool)>),
 }
@@ -218,10 +220,16 @@ pub fn notified(result: Result<&Notification, NetStatus>) -> Vec<u8> {
     let (kind, count, messages) = match notification {
         Notification::ResourceChange(changes) => (1, changes.len(), changed_resources(changes)),
         Notification::ClientMove(addresses) => {
-            let addresses: Vec<_> = addresses.iter().map(|address| (*address, true)).collect();
-            (2, 1, address_list(&addresses))
+            (2, 1, address_list(addresses.iter().map(|address| (*address, ONLINE))))
         }
-        Notification::IpChange(addresses) => (4, 1, address_list(addresses)),
+        // 3.1.4.4 gives these addresses no state.
+        Notification::ShareMove(addresses) => {
+            (3, 1, address_list(addresses.iter().map(|address| (*address, 0))))
+        }
+        Notification::IpChange(changes) => {
+            let with_state = |&(address, online)| (address, if online { ONLINE } else { OFFLINE });
+            (4, 1, address_list(changes.iter().map(with_state)))
+        }
     };
     w.pointer(true);
     w.u32(kind);
@@ -246,15 +254,15 @@ fn changed_resources(changes: &[(String, bool)]) -> Vec<u8> {
     w.into_bytes().to_vec()
 }
 
-/// An IPADDR_INFO_LIST.
-fn address_list(addresses: &[(IpAddr, bool)]) -> Vec<u8> {
+/// An IPADDR_INFO_LIST of addresses, each with the flag of its state.
+fn address_list(addresses: impl ExactSizeIterator<Item = (IpAddr, u32)>) -> Vec<u8> {
     let mut w = Writer::with_capacity(64);
     w.u32((12 + 24 * addresses.len()) as u32);
     w.u32(0);
     w.u32(addresses.len() as u32);
-    for (address, online) in addresses {
-        let (v4, v6, family) = both_forms(*address);
-        w.u32(family | if *online { ONLINE } else { OFFLINE });
+    for (address, state) in addresses {
+        let (v4, v6, family) = both_forms(address);
+        w.u32(family | state);
         w.bytes(&v4);
         w.bytes(&v6);
     }

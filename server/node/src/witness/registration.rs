@@ -33,6 +33,8 @@ pub struct WitnessClient {
     pub keep_alive: Option<Duration>,
     /// The client has requested notifications of new addresses of its node.
     pub wants_addresses: bool,
+    /// The client has registered for a scale-out share.
+    pub wants_share_moves: bool,
 }
 
 /// A registration with its pending notifications.
@@ -52,6 +54,9 @@ pub(super) struct WitnessRegistration {
     availability_changes: Vec<bool>,
     /// Where the client is to move. Empty once the notification was taken.
     moves_to: Option<Vec<IpAddr>>,
+    /// The node stops serving the client's scale-out share, which was not reported yet. A client
+    /// move follows the share move, because not every client acts on both.
+    has_pending_share_move: bool,
     /// Addresses that were added (true) or removed (false), and not reported yet.
     address_changes: Vec<(IpAddr, bool)>,
     /// Calls that wait for notifications.
@@ -80,6 +85,7 @@ impl WitnessRegistration {
             known_addresses,
             availability_changes: Vec::new(),
             moves_to: None,
+            has_pending_share_move: false,
             address_changes: Vec::new(),
             waiting_calls: 0,
             last_used_at: now,
@@ -117,7 +123,9 @@ impl WitnessRegistration {
         });
         if self.available && availability == NodeAvailability::Leaving && node == self.node {
             let addresses = node.map(destination).unwrap_or_default();
-            return self.move_to(addresses);
+            let is_moved = self.move_to(addresses);
+            self.has_pending_share_move = is_moved && self.registrant.wants_share_moves;
+            return is_moved;
         }
         let available = availability == NodeAvailability::Serving;
         // An address that has moved to another node has left its connections behind.
@@ -150,7 +158,11 @@ impl WitnessRegistration {
         let new = current.iter().filter(|address| !self.known_addresses.contains(address));
         let availability_changes =
             gone.map(|address| (*address, false)).chain(new.map(|address| (*address, true)));
-        self.address_changes = availability_changes.collect();
+        for (address, available) in availability_changes {
+            // Earlier changes of other addresses may not have been fetched yet.
+            self.address_changes.retain(|(pending, _)| *pending != address);
+            self.address_changes.push((address, available));
+        }
         self.known_addresses = current;
         true
     }
@@ -178,6 +190,9 @@ impl WitnessRegistration {
         }
         if let Some(addresses) = self.moves_to.as_mut().filter(|addresses| !addresses.is_empty()) {
             self.expires_at = Some(now + LIFETIME_AFTER_MOVE);
+            if std::mem::take(&mut self.has_pending_share_move) {
+                return Some(Notification::ShareMove(addresses.clone()));
+            }
             return Some(Notification::ClientMove(std::mem::take(addresses)));
         }
         let addresses = std::mem::take(&mut self.address_changes);

@@ -31,6 +31,7 @@ fn client_of(address: IpAddr) -> WitnessClient {
         address,
         keep_alive: Some(Duration::from_millis(20)),
         wants_addresses: false,
+        wants_share_moves: false,
     }
 }
 
@@ -182,4 +183,18 @@ async fn an_unknown_address_is_reported_only_after_a_node_has_had_it() {
     assert_eq!(next_notification(&node).await, Err(NetStatus::TIMEOUT));
     cluster.apply(Command::SuspectNode { incarnation: peer, fencer: NodeId(1) });
     assert_eq!(next_notification(&node).await, changed(unknown, false));
+}
+
+#[tokio::test]
+async fn changes_of_addresses_accumulate_until_the_client_fetches_them() {
+    let (node, cluster) = cluster();
+    register(&node, WitnessClient { wants_addresses: true, ..client_of(address(OTHER)) }).unwrap();
+    let incarnation = cluster.state().node(OTHER).unwrap().incarnation;
+    let kept = ip("192.0.2.200");
+    let removed = ip("192.0.2.201");
+    node.witness.record_report(OTHER, report(incarnation, &[address(OTHER), kept, removed]));
+    node.witness.update_registrations(&cluster.state(), node.clock.boot());
+    node.witness.record_report(OTHER, report(incarnation, &[address(OTHER), kept]));
+    let changes = vec![(kept, true), (removed, false)];
+    assert_eq!(next_notification(&node).await, Ok(Notification::IpChange(changes)));
 }

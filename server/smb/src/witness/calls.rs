@@ -3,9 +3,11 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use holdfast_node::Node;
+use holdfast_cluster::state::ClusterState;
+use holdfast_node::rpc::IPC_SHARE;
 use holdfast_node::session::LoggedOnUser;
 use holdfast_node::witness::{NodeAvailability, WitnessClient, WitnessInterface};
+use holdfast_node::{Node, home_directories};
 use holdfast_proto::rpc::pdu::FaultStatus;
 use holdfast_proto::rpc::witness::{
     InterfaceInfo, RegisterFlags, RegisterRequest, Request, VERSION_1, VERSION_2, interface_list,
@@ -104,9 +106,7 @@ fn interfaces(node: &Node) -> Vec<InterfaceInfo> {
     listed.map(info).collect()
 }
 
-/// Registers a client. Any name is accepted for the cluster, as in SMB. The share is ignored and
-/// the address need not be known, because no share is a scale-out share ([MS-SWN] 3.1.4.2,
-/// 3.1.4.5).
+/// Registers a client. Any name is accepted for the cluster, as in SMB.
 fn register(
     node: &Node,
     endpoints: ConnectionEndpoints,
@@ -126,20 +126,47 @@ fn register(
     let address = name(&request.ip_address)?;
     let client_name = name(&request.client_name)?;
     let address: IpAddr = address.parse().map_err(|_| NetStatus::INVALID_STATE)?;
+    let address = address.to_canonical();
+    let state = node.cluster.state();
+    let is_scale_out = concerns_scale_out_share(&state, request, user)?;
+    if is_scale_out && !node.witness.interfaces(&state).iter().any(|it| it.address == address) {
+        return Err(NetStatus::INVALID_STATE);
+    }
     let keep_alive = Some(request.keep_alive_seconds).filter(|seconds| *seconds > 0);
     let registrant = WitnessClient {
         group,
         client: endpoints.client,
         client_name,
         user: user.sid.clone(),
-        address: address.to_canonical(),
+        address,
         keep_alive: keep_alive.map(|seconds| Duration::from_secs(seconds.into())),
         wants_addresses: request.flags.contains(RegisterFlags::IP_NOTIFICATION),
+        wants_share_moves: is_scale_out && request.share_name.is_some(),
     };
     let mut key = Guid::ZERO;
     node.random.fill(&mut key.0);
-    node.witness.register(&node.cluster.state(), key, registrant, node.clock.boot())?;
+    node.witness.register(&state, key, registrant, node.clock.boot())?;
     Ok(key)
+}
+
+/// True if a registration is for a scale-out share, and so needs an address of the cluster. One of
+/// version 1 names no share, and counts for all. Only a cluster with such shares refuses the name of
+/// an unknown share ([MS-SWN] 3.1.4.2, 3.1.4.5).
+fn concerns_scale_out_share(
+    state: &ClusterState,
+    request: &RegisterRequest,
+    user: &LoggedOnUser,
+) -> Result<bool, NetStatus> {
+    if !state.shares().any(|share| share.settings.policy.scale_out) {
+        return Ok(false);
+    }
+    match &request.share_name {
+        None => Ok(request.version == VERSION_1),
+        Some(name) if name.eq_ignore_ascii_case(IPC_SHARE) => Ok(false),
+        Some(name) => home_directories::share_for(state, name, &user.name)
+            .map(|share| share.settings.policy.scale_out)
+            .ok_or(NetStatus::INVALID_STATE),
+    }
 }
 
 fn unregister(node: &Node, key: Guid, user: &LoggedOnUser) -> NetStatus {
