@@ -1,7 +1,7 @@
 //! Information classes and listings. All decode the same bytes.
 
 use crate::for_each_information;
-use crate::info::directory::{DirectoryClass, Listing, decode_listing};
+use crate::info::directory::{DirectoryClass, FinderInfo, Listing, decode_listing};
 use crate::info::notify::{ChangeList, decode_changes};
 use crate::info::{self, Information};
 use crate::wire::Reader;
@@ -26,6 +26,7 @@ pub(super) fn classes(bytes: &[u8]) {
         assert!(entries.iter().all(|entry| listing.push(entry)));
         assert_eq!(decode_listing(class, &listing.finish()), Ok(entries));
     }
+    let _ = FinderInfo::from_afp_info(bytes);
     if let Ok(changes) = decode_changes(bytes) {
         let mut list = ChangeList::default();
         assert!(changes.iter().all(|change| list.push(usize::MAX, change)));

@@ -3,6 +3,7 @@
 //! Each class contains some fields of a [`DirectoryEntry`]. A [`Listing`] accepts whole entries
 //! until one does not fit.
 
+mod apple;
 mod both;
 mod full;
 mod id_both;
@@ -13,6 +14,8 @@ mod names;
 mod plain;
 
 use bytes::Bytes;
+
+pub use apple::{AFP_INFO_SIZE, AppleAttributes, FinderInfo};
 
 use super::FileInformationClass;
 use crate::types::{FileAttributes, FileTime};
@@ -177,7 +180,17 @@ impl Listing {
     #[must_use]
     pub fn push(&mut self, entry: &DirectoryEntry) -> bool {
         let class = self.class;
-        let fits = self.list.try_push(&mut self.writer, self.limit, |w| class.encode(entry, w));
+        self.push_encoded(|w| class.encode(entry, w))
+    }
+
+    /// Like [`Listing::push`], in Apple's variant of [`DirectoryClass::IdBoth`].
+    #[must_use]
+    pub fn push_apple(&mut self, entry: &DirectoryEntry, attributes: &AppleAttributes) -> bool {
+        self.push_encoded(|w| apple::encode(entry, attributes, w))
+    }
+
+    fn push_encoded(&mut self, encode: impl FnOnce(&mut Writer)) -> bool {
+        let fits = self.list.try_push(&mut self.writer, self.limit, encode);
         self.count += usize::from(fits);
         fits
     }
