@@ -10,6 +10,7 @@ import time
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "clients"))
 
+from administration import holdfast
 from devcluster import DevCluster, binary
 from runner import check, run_each
 from smbtools import Smbclient
@@ -52,6 +53,13 @@ def saved_dialogues_pass(cluster):
 def random_histories_pass_on_both_kinds_of_share(cluster):
     options = ["--second-share", ORDINARY_SHARE, "--mode", "stepwise", "--seed", "1", "--histories", "12"]
     # A busy machine can leave single histories undecided.
+    output = finish(start(cluster, *options, "--jobs", "2"), 0, NOT_DECIDED)
+    check(re.search(r": [1-9]\d* histories passed", output), output)
+
+
+def random_histories_pass_beside_a_scale_out_share(cluster):
+    holdfast(cluster, "share", "add", "vms", "--scale-out")
+    options = ["--second-share", "vms", "--mode", "stepwise", "--seed", "1", "--histories", "6"]
     output = finish(start(cluster, *options, "--jobs", "2"), 0, NOT_DECIDED)
     check(re.search(r": [1-9]\d* histories passed", output), output)
 
@@ -123,6 +131,7 @@ def main():
             wrong_answers_are_saved_and_do_not_end_a_run_that_keeps_going,
             a_directory_that_is_not_empty_is_refused,
             random_histories_pass_on_both_kinds_of_share,
+            random_histories_pass_beside_a_scale_out_share,
             clients_reclaim_their_opens_when_a_node_is_killed,
         ]
         return run_each(tests, cluster, cluster) > 0

@@ -27,7 +27,7 @@ pub mod validate_negotiate_info;
 use bytes::Bytes;
 
 pub use compression::{CompressionFormat, CompressionState};
-pub use dfs_get_referrals::DfsGetReferralsRequest;
+pub use dfs_get_referrals::{DfsGetReferralsExRequest, DfsGetReferralsRequest};
 pub use duplicate_extents::{DuplicateExtents, DuplicateExtentsEx};
 pub use file_level_trim::{FileLevelTrim, FileLevelTrimOutput};
 pub use file_range::FileRange;
@@ -134,6 +134,7 @@ macro_rules! for_each_fsctl_payload {
         $callback! {
             AllocatedRanges
             CompressionState
+            DfsGetReferralsExRequest
             DfsGetReferralsRequest
             DuplicateExtents
             DuplicateExtentsEx

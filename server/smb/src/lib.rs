@@ -3,6 +3,7 @@
 //! `transport` reads and writes frames, `dispatch` checks requests, and `handlers` carry them out.
 
 pub mod address_keeper;
+mod dfs;
 pub mod dispatch;
 pub mod handlers;
 pub mod incarnation;

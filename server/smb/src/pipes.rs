@@ -130,10 +130,6 @@ pub async fn ioctl(
             Ok(if more { reply.with_status(NtStatus::BUFFER_OVERFLOW) } else { reply })
         }
         (CtlCode::PIPE_WAIT, _) => Ok(ioctl_reply(&request, Bytes::new())),
-        // 3.3.5.15.2: there is no DFS here.
-        (CtlCode::DFS_GET_REFERRALS | CtlCode::DFS_GET_REFERRALS_EX, _) => {
-            Err(NtStatus::FS_DRIVER_REQUIRED.into())
-        }
         (code, _) => Err(unsupported_control_status(code).into()),
     }
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use holdfast_model::campaign::HistoryCampaign;
 use holdfast_model::deviation::{Deviation, ModelTolerances};
 use holdfast_model::history::{GenerationMode, ServerFeatures, generate};
+use holdfast_model::operation::ShareKind;
 use holdfast_model::player::{
     DirectorySession, HistoryVerdict, PlayerTimeouts, TargetServer, TargetShare, UndecidedReason,
     WorkspaceError,
@@ -111,14 +112,12 @@ async fn play_all(
 }
 
 fn target(plan: &Plan) -> TargetServer {
-    let mut shares =
-        vec![TargetShare { name: share_of(VolumeId(1)), continuously_available: true }];
+    let kind = ShareKind { continuously_available: true, scale_out: plan.options.scale_out };
+    let mut shares = vec![TargetShare { name: share_of(VolumeId(1)), kind }];
     // Other shares may lose acknowledged changes at a power cut, which the model does not describe.
     if !plan.cuts_storage_power() {
-        shares.push(TargetShare {
-            name: ordinary_share_of(VolumeId(1)),
-            continuously_available: false,
-        });
+        shares
+            .push(TargetShare { name: ordinary_share_of(VolumeId(1)), kind: ShareKind::default() });
     }
     TargetServer {
         nodes: (1..=plan.nodes).map(|node| SocketAddr::new(node_ip(node), SMB_PORT)).collect(),

@@ -79,6 +79,8 @@ pub fn samples() -> Vec<Sample> {
     let forever = PipeWaitRequest { timeout: None, name: "wkssvc".into() };
     let referral =
         DfsGetReferralsRequest { max_referral_level: 4, request_file_name: "\\files\\demo".into() };
+    let with_site =
+        DfsGetReferralsExRequest { request: referral.clone(), site_name: Some("Oslo".into()) };
     let progress = SrvCopychunkResponse {
         chunks_written: 2,
         chunk_bytes_written: 0,
@@ -145,6 +147,7 @@ pub fn samples() -> Vec<Sample> {
         payload("fsctl_pipe_wait_request", "forever", "without a time-out", forever),
         payload("fsctl_reparse_point", "link", "a symbolic link", link),
         payload("fsctl_reparse_point", "foreign", "somebody's own", foreign),
+        payload("fsctl_dfs_get_referrals_ex_request", "site", "a path and a site", with_site),
         payload("fsctl_dfs_get_referrals_request", "plain", "a path", referral),
         payload(
             "fsctl_resiliency_request",

@@ -19,6 +19,8 @@ pub struct RequestInfo {
     pub channel_sequence: u16,
     /// SMB2_FLAGS_REPLAY_OPERATION.
     pub replay: bool,
+    /// SMB2_FLAGS_DFS_OPERATIONS.
+    pub dfs_operation: bool,
     /// SMB2_FLAGS_RELATED_OPERATIONS.
     pub related: bool,
     /// Another request of the same compound follows.

@@ -25,6 +25,7 @@ use holdfast_cluster::command::OpenRef;
 use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_cluster::signal::OnceSignal;
 use holdfast_cluster::state::{ClusterState, PrivilegeGrant};
+use holdfast_proto::msg::create::AppleCapabilities;
 use holdfast_proto::types::{ClientGuid, SessionId, Sid, VolumeId};
 use parking_lot::Mutex;
 
@@ -120,6 +121,8 @@ pub struct Session {
     pub pending_renames: PendingRenames,
     /// The client has sent Apple's create context AAPL, on any channel.
     negotiated_aapl: AtomicBool,
+    /// READ_DIR_ATTR was agreed on in that context.
+    lists_apple_attributes: AtomicBool,
     ended: OnceSignal,
 }
 
@@ -165,13 +168,22 @@ impl Session {
             next_tree_id: AtomicU32::new(1),
             pending_renames: PendingRenames::default(),
             negotiated_aapl: AtomicBool::new(false),
+            lists_apple_attributes: AtomicBool::new(false),
             ended: OnceSignal::new(),
         }
     }
 
     /// Records that the client has sent the create context AAPL. macOS does so once for a session.
-    pub fn record_aapl(&self) {
+    pub fn record_aapl(&self, common: AppleCapabilities) {
         self.negotiated_aapl.store(true, Ordering::Relaxed);
+        if common.contains(AppleCapabilities::READ_DIR_ATTR) {
+            self.lists_apple_attributes.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// True if the client expects Apple's variant of directory listings.
+    pub fn lists_apple_attributes(&self) -> bool {
+        self.lists_apple_attributes.load(Ordering::Relaxed)
     }
 
     /// True if the client has identified itself as macOS by the create context AAPL.

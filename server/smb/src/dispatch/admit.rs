@@ -192,6 +192,7 @@ fn request_info(request: &InboundRequest, sender: &RequestSender, smb3: bool) ->
         // 3.3.5.2.10: before 3.0 there are no channels, and the field has no meaning.
         channel_sequence: if smb3 { header.channel_sequence() } else { 0 },
         replay: smb3 && header.flags.contains(HeaderFlags::REPLAY_OPERATION),
+        dfs_operation: header.flags.contains(HeaderFlags::DFS_OPERATIONS),
         related: request.is_related(),
         has_next_in_compound: header.next_command != 0,
         // Set by `CompoundRunner`, which has the following requests.

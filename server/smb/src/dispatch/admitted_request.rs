@@ -24,6 +24,7 @@ use holdfast_proto::msg::{FileId, IoctlRequest, Message};
 use holdfast_proto::types::OpenId;
 
 use super::RequestWithFileId;
+use crate::dfs;
 #[cfg(feature = "smbtorture")]
 use crate::handlers::force_unacked_timeout;
 use crate::handlers::{flush, network_interfaces, validate_negotiate};
@@ -202,6 +203,9 @@ impl AdmittedRequest {
             CtlCode::VALIDATE_NEGOTIATE_INFO => {
                 let context = self.connection_context();
                 return Ok(StartedHandler::new(validate_negotiate::handle(context, request)));
+            }
+            CtlCode::DFS_GET_REFERRALS | CtlCode::DFS_GET_REFERRALS_EX => {
+                return self.start_with_session(dfs::referrals::handle);
             }
             CtlCode::QUERY_NETWORK_INTERFACE_INFO => {
                 let context = self.connection_context();

@@ -25,11 +25,7 @@ pub async fn handle(
     if !request.flags.contains(IoctlFlags::IS_FSCTL) {
         return Err(NtStatus::NOT_SUPPORTED.into());
     }
-    if matches!(request.ctl_code, CtlCode::DFS_GET_REFERRALS | CtlCode::DFS_GET_REFERRALS_EX) {
-        // 3.3.5.15.2: there is no distributed namespace here.
-        return Err(NtStatus::FS_DRIVER_REQUIRED.into());
-    }
-    // Every other control needs an open.
+    // Controls that need no open are served by the dispatcher.
     let open = open.ok_or(NtStatus::FILE_CLOSED)?;
     let result = match request.ctl_code {
         CtlCode::LMR_REQUEST_RESILIENCY => resiliency::handle(&ctx, &open, &request).await,

@@ -1,11 +1,13 @@
-//! What a share's hidden and forbidden names, and recycle bins, mean for requests.
+//! What a share's hidden and forbidden names, DFS links, and recycle bins, mean for requests.
 
 use holdfast_node::request::RequestContext;
 use holdfast_node::session::{DiskTree, LocalOpen};
 use holdfast_node::{recycle_bin, wildcard};
 use holdfast_proto::NtStatus;
 use holdfast_proto::types::{FileAttributes, Privileges};
-use holdfast_vfs::{FileStat, ResolvedPath};
+use holdfast_vfs::{FileStat, ResolvedPath, VolumePath};
+
+use crate::dfs::DfsNamespace;
 
 /// Refuses a path below the share that the user must not reach. `creates`: the request may create the last name.
 pub fn check_path<'a>(
@@ -14,6 +16,11 @@ pub fn check_path<'a>(
     creates: bool,
 ) -> Result<(), NtStatus> {
     if !recycle_bin::is_reachable(path.clone(), ctx.session.token()) {
+        return Err(NtStatus::ACCESS_DENIED);
+    }
+    // Renames, short names and symbolic links do not reach what a DFS link covers.
+    let state = ctx.node.cluster.state();
+    if DfsNamespace::of_share(&state, ctx.tree.share).link_on(path.clone()).is_some() {
         return Err(NtStatus::ACCESS_DENIED);
     }
     match path.rev().position(|name| is_forbidden(&ctx.tree, name)) {
@@ -30,18 +37,43 @@ pub fn check_resolved(
     resolved: &ResolvedPath,
     creates: bool,
 ) -> Result<(), NtStatus> {
-    let parent = resolved.parent.path.as_str();
-    let below_root = parent.strip_prefix(ctx.tree.root.path.as_str()).unwrap_or(parent);
+    check_path(ctx, resolved_components(&ctx.tree, resolved), creates)
+}
+
+/// The components of a path of the volume that follow those of `root`.
+pub fn components_below<'a>(
+    root: &VolumePath,
+    path: &'a str,
+) -> impl DoubleEndedIterator<Item = &'a str> + Clone {
+    path.strip_prefix(root.as_str()).unwrap_or(path).split('/').filter(|name| !name.is_empty())
+}
+
+fn resolved_components<'a>(
+    tree: &DiskTree,
+    resolved: &'a ResolvedPath,
+) -> impl DoubleEndedIterator<Item = &'a str> + Clone {
     let name = resolved.leaf.as_ref().map_or(&resolved.name, |leaf| &leaf.name);
-    check_path(
-        ctx,
-        below_root.split('/').filter(|name| !name.is_empty()).chain([name.as_str()]),
-        creates,
-    )
+    components_below(&tree.root.path, resolved.parent.path.as_str()).chain([name.as_str()])
+}
+
+/// True if there are DFS links beneath a name. Clients find them only while it is a directory.
+pub fn leads_to_dfs_link(ctx: &RequestContext, resolved: &ResolvedPath) -> bool {
+    let state = ctx.node.cluster.state();
+    let namespace = DfsNamespace::of_share(&state, ctx.tree.share);
+    namespace.links_beneath(resolved_components(&ctx.tree, resolved)).next().is_some()
+}
+
+/// Refuses a name for a new file, a rename or a hard link. On the way to a DFS link, a file would
+/// hide the link, and the link could hide the content of a directory that is moved there.
+pub fn check_new_name(ctx: &RequestContext, resolved: &ResolvedPath) -> Result<(), NtStatus> {
+    if leads_to_dfs_link(ctx, resolved) {
+        return Err(NtStatus::ACCESS_DENIED);
+    }
+    check_new_directory(ctx, resolved)
 }
 
 /// Only deletions add names to a recycle bin, and users who may restore a backup.
-pub fn check_new_name(ctx: &RequestContext, resolved: &ResolvedPath) -> Result<(), NtStatus> {
+pub fn check_new_directory(ctx: &RequestContext, resolved: &ResolvedPath) -> Result<(), NtStatus> {
     let is_in_bin = recycle_bin::contains(resolved.parent.path.as_str())
         || recycle_bin::contains(&resolved.name);
     if is_in_bin && !ctx.session.token().has_privilege(Privileges::RESTORE) {

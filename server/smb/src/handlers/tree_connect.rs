@@ -206,6 +206,13 @@ fn respond(
     if available && dialect >= Dialect::SMB_3_0 {
         response.capabilities |= ShareCapabilities::CONTINUOUS_AVAILABILITY;
     }
+    if settings.policy.scale_out && dialect >= Dialect::SMB_3_0 {
+        response.capabilities |= ShareCapabilities::SCALEOUT | ShareCapabilities::CLUSTER;
+    }
+    if !settings.policy.dfs_links.is_empty() {
+        response.share_flags |= ShareFlags::DFS | ShareFlags::DFS_ROOT;
+        response.capabilities |= ShareCapabilities::DFS;
+    }
     response
 }
 

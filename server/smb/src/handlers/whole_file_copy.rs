@@ -184,7 +184,12 @@ impl StreamOpen {
             // The file is a previous version, to which no path of the share leads.
             return Err(NtStatus::NOT_SUPPORTED.into());
         }
-        let info = RequestInfo { replay: false, open_use: CompoundOpenUse::Other, ..ctx.info };
+        let info = RequestInfo {
+            replay: false,
+            dfs_operation: false,
+            open_use: CompoundOpenUse::Other,
+            ..ctx.info
+        };
         let ctx = RequestContext { tree, info, ..ctx.clone() };
         // The file may have been renamed through another node.
         ctx.node.cluster.read_index().await?;

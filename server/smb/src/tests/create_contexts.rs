@@ -148,7 +148,7 @@ async fn execute_access_permits_reading() {
     assert_eq!(client.call(write).await.0.status, NtStatus::ACCESS_DENIED);
 }
 
-/// No share belongs to a distributed namespace, and pipes have no attributes.
+/// The share has no DFS links, and pipes have no attributes.
 #[tokio::test]
 async fn dfs_flags_and_attributes_of_pipes_are_ignored() {
     let (node, _) = node();

@@ -10,7 +10,7 @@ use holdfast_node::session::{DiskTree, LocalOpen};
 use holdfast_proto::fsctl::ReparseTag;
 use holdfast_proto::types::FileAttributes;
 use holdfast_vfs::{
-    DirEntry, FileKind, FileStat, IoIssuer, LinkTarget, ResolvedPath, VfsError, VfsResult,
+    DirEntry, FileKind, FileRef, FileStat, IoIssuer, LinkTarget, ResolvedPath, VfsError, VfsResult,
     VolumePath, name_translation,
 };
 
@@ -105,26 +105,31 @@ pub async fn resolve_new_name(
     }
 }
 
-/// Returns what a link in a directory leads to, under the link's own name. None if it leads to
-/// nothing within the share. `dir` is the directory's path from the root of the volume.
+/// Returns what a link in a directory leads to, under the link's own name, and where that is. None
+/// if it leads to nothing within the share. `dir` is the directory's path from the root of the
+/// volume.
 pub async fn target_entry(
     tree: &DiskTree,
     issuer: IoIssuer,
     dir: &str,
     link: &DirEntry,
-) -> Option<DirEntry> {
+) -> Option<(DirEntry, FileRef)> {
     let dir = VolumePath::parse(dir).ok()?;
     let mut path = relative_to_share(tree, dir.as_str())?;
     path.push(name_translation::to_client_name(&link.name).into_owned());
     let path = follow(tree, issuer, &path, FinalLink::Follow).await.ok()?.path;
-    let found = match path.is_empty() {
+    let (found, location) = match path.is_empty() {
         true => {
             let stat = tree.volume.stat(issuer, &tree.root.file_ref()).await.ok()?;
-            DirEntry { name: String::new(), stat, ea_size: 0 }
+            (DirEntry { name: String::new(), stat, ea_size: 0 }, tree.root.file_ref())
         }
-        false => resolve(tree, issuer, &path).await.ok()?.leaf?,
+        false => {
+            let resolved = resolve(tree, issuer, &path).await.ok()?;
+            let location = resolved.file_ref()?;
+            (resolved.leaf?, location)
+        }
     };
-    Some(DirEntry { name: link.name.clone(), ..found })
+    Some((DirEntry { name: link.name.clone(), ..found }, location))
 }
 
 /// True if a path leads to a directory, through any number of links.

@@ -24,6 +24,7 @@ mod register_open;
 pub mod replay;
 mod respond;
 pub(super) mod rights;
+mod scale_out;
 mod storage_step;
 mod stream;
 mod submit;
@@ -35,14 +36,19 @@ use holdfast_proto::NtStatus;
 use holdfast_proto::msg::CreateRequest;
 use holdfast_proto::types::{AccessMask, Dialect};
 
+use crate::dfs;
 use crate::handlers::audit;
 use plan::{CreateCaller, CreatePlan};
 
 /// Serves a CREATE on a share of files, with the rights that the share grants now. Each future has
 /// its own allocation, so that requests are not copied once more for the audit log.
-pub fn handle(ctx: RequestContext, request: CreateRequest) -> BoxFuture<'static, HandlerResult> {
+pub fn handle(
+    ctx: RequestContext,
+    mut request: CreateRequest,
+) -> BoxFuture<'static, HandlerResult> {
     let tree = ctx.session.with_current_access(ctx.tree, &ctx.node.cluster.state());
     let ctx = RequestContext { tree, ..ctx };
+    dfs::normalize_name(&ctx, &mut request.name);
     match ctx.tree.audit {
         0 => Box::pin(serve(ctx, request)),
         _ => Box::pin(serve_audited(ctx, request)),
@@ -60,13 +66,20 @@ async fn serve(ctx: RequestContext, mut request: CreateRequest) -> HandlerResult
     if ctx.tree.maximal_access == AccessMask::NONE {
         return Err(NtStatus::ACCESS_DENIED.into());
     }
-    if request.contexts.apple.is_some() {
-        ctx.session.record_aapl();
+    let contexts = &request.contexts;
+    // An open may be older than a DFS link above it.
+    if contexts.durable_reconnect.is_none() && contexts.durable_reconnect_v2.is_none() {
+        dfs::check_covered(&ctx, &request.name)?;
+    }
+    if let Some(query) = contexts.apple {
+        ctx.session.record_aapl(apple::common_capabilities(query).unwrap_or_default());
     }
     let negotiated = ctx.connection.negotiated();
     if negotiated.is_none_or(|negotiated| !negotiated.is_smb3()) {
         // 3.3.5.9.11: before 3.0 there is no version 2 of a lease.
         request.contexts.lease.take_if(|lease| lease.v2.is_some());
+    } else if ctx.tree.settings.policy.scale_out {
+        scale_out::limit_caching(&mut request);
     }
     let ctx = previous_version::switch_to_snapshot(ctx, &mut request).await?;
     let caller = CreateCaller {

@@ -263,9 +263,14 @@ pub(super) async fn open_or_overwrite(
         }
         return Err(NtStatus::OBJECT_NAME_COLLISION.into());
     }
+    let mut maximal_access = ctx.tree.maximal_access;
+    if leaf.stat.kind == FileKind::Directory && name_policy::leads_to_dfs_link(ctx, resolved) {
+        // The storage would delete or move the directory without its links.
+        maximal_access = maximal_access.without(AccessMask::DELETE);
+    }
     let granted = check_attributes(&leaf.stat, plan).and_then(|()| {
         let rights = EffectiveRights::below_root(&resolved.security, ctx.session.token())?;
-        Ok(rights::grant_access(rights, &leaf.stat, plan, ctx.tree.maximal_access)?)
+        Ok(rights::grant_access(rights, &leaf.stat, plan, maximal_access)?)
     });
     let plan = match granted {
         Ok(access) => plan.with_access(access),
@@ -364,7 +369,10 @@ pub(super) fn check_creation(
     }
     plan.check_trailing_backslash()?;
     check_share_writable(&ctx.tree)?;
-    name_policy::check_new_name(ctx, resolved)?;
+    match plan.wants_directory() {
+        true => name_policy::check_new_directory(ctx, resolved)?,
+        false => name_policy::check_new_name(ctx, resolved)?,
+    }
     let attributes = plan.terms.file_attributes;
     if attributes.contains(FileAttributes::READONLY)
         && plan.terms.create_options.contains(CreateOptions::DELETE_ON_CLOSE)

@@ -26,6 +26,7 @@ use holdfast_proto::opcode::Opcode;
 use holdfast_proto::types::{ClientGuid, Dialect, FileTime, Guid};
 
 use self::algorithms::ConnectionAlgorithms;
+use crate::dfs;
 
 /// Length in bytes of the salt that makes this negotiation's hash chain unique.
 const SALT_LENGTH: usize = 32;
@@ -53,7 +54,8 @@ struct NegotiatePlan {
 
 /// Agrees on dialect and algorithms.
 pub async fn handle(context: ConnectionContext, request: NegotiateRequest) -> HandlerResult {
-    let plan = plan(&request)?;
+    let mut plan = plan(&request)?;
+    plan.capabilities |= dfs_capability(&context.node);
     let identity = ServerIdentity::from_state(&context.node.cluster.state())
         .ok_or(RequestFailure::NotReady)?;
     let response = respond(&context.node, &identity, &plan);
@@ -61,6 +63,13 @@ pub async fn handle(context: ConnectionContext, request: NegotiateRequest) -> Ha
     let negotiation = (plan.dialect < Dialect::SMB_3_1_1).then(|| negotiation(&request, &response));
     context.connection.core(|core| core.set_negotiated(negotiated, negotiation, &context.message));
     Ok(HandlerResponse::success(response))
+}
+
+fn dfs_capability(node: &Node) -> GlobalCapabilities {
+    match dfs::is_capable(&node.cluster.state()) {
+        true => GlobalCapabilities::DFS,
+        false => GlobalCapabilities::NONE,
+    }
 }
 
 fn plan(request: &NegotiateRequest) -> Result<NegotiatePlan, NtStatus> {
@@ -195,7 +204,8 @@ pub(crate) fn respond_to_smb1(
         return None;
     };
     let identity = ServerIdentity::from_state(&node.cluster.state())?;
-    let capabilities = server_identity::capabilities(dialect, GlobalCapabilities::NONE);
+    let capabilities =
+        server_identity::capabilities(dialect, GlobalCapabilities::NONE) | dfs_capability(node);
     if dialect == Dialect::SMB_2_0_2 {
         let algorithms = ConnectionAlgorithms::for_dialect(dialect, GlobalCapabilities::NONE);
 

@@ -1,6 +1,9 @@
 //! QUERY_DIRECTORY ([MS-SMB2] 3.3.5.18): a listing resumes by name, so that another node can
 //! continue it.
 
+mod apple;
+mod dfs_links;
+
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -18,15 +21,16 @@ use holdfast_node::session::{LocalOpen, SearchState};
 use holdfast_node::wildcard;
 use holdfast_proto::NtStatus;
 use holdfast_proto::fsctl::ReparseTag;
+use holdfast_proto::fsctl::dfs_get_referrals::DFS_REPARSE_TAG;
 use holdfast_proto::info::FileInformationClass;
-use holdfast_proto::info::directory::{DirectoryClass, DirectoryEntry, Listing};
+use holdfast_proto::info::directory::{AppleAttributes, DirectoryClass, DirectoryEntry, Listing};
 use holdfast_proto::msg::query_directory::{
     QueryDirectoryFlags, QueryDirectoryRequest, QueryDirectoryResponse,
 };
 use holdfast_proto::types::{AccessMask, Privileges};
 use holdfast_vfs::short_names::short_name;
 use holdfast_vfs::{
-    DirEntry, FileKind, FileStat, NameFilter, VfsFile, VfsResult, check_name, ea_size,
+    DirEntry, FileKind, FileRef, FileStat, NameFilter, VfsFile, VfsResult, check_name, ea_size,
     name_translation,
 };
 use tokio::time::Instant;
@@ -54,6 +58,22 @@ const COMPARISONS_PER_NAME: usize = 256;
 /// The rights without which a share can hide an entry. Windows also demands the right to read
 /// attributes, although whoever may list the directory has it.
 const VISIBILITY_ACCESS: AccessMask = AccessMask::FILE_GENERIC_READ;
+
+/// An entry as the share shows it.
+struct ListedEntry {
+    entry: DirEntry,
+    /// The entry is left out, and only advances the position of the listing.
+    is_hidden: bool,
+    /// The file that the entry describes, if its name is a symbolic link that the server follows.
+    link_target: Option<FileRef>,
+    apple: Option<AppleAttributes>,
+}
+
+impl ListedEntry {
+    fn new(entry: DirEntry) -> ListedEntry {
+        ListedEntry { entry, is_hidden: false, link_target: None, apple: None }
+    }
+}
 
 /// Serves a QUERY_DIRECTORY.
 pub async fn handle(
@@ -149,7 +169,7 @@ async fn fill_listing(
     let mut entered_at = Instant::now();
     let mut comparisons = 0;
     // Entries that were read ahead are not kept for the next request: there may be very many opens.
-    let mut ahead: VecDeque<(DirEntry, bool)> = VecDeque::new();
+    let mut ahead: VecDeque<ListedEntry> = VecDeque::new();
     let batch = match single {
         true => SINGLE_ENTRY_BATCH_SIZE,
         false => (request.output_buffer_length as usize / class.fixed_size()).clamp(1, BATCH_SIZE),
@@ -159,7 +179,7 @@ async fn fill_listing(
             comparisons = 0;
             tokio::task::yield_now().await;
         }
-        let Some((entry, is_hidden)) = ahead.front() else {
+        let Some(ListedEntry { entry, is_hidden, apple, .. }) = ahead.front() else {
             if ctx.pending.is_cancelled() {
                 break Err(NtStatus::CANCELLED.into());
             }
@@ -168,10 +188,10 @@ async fn fill_listing(
                 directory = descriptors::enter(&ctx.node, open, &IoKind::Other).await?;
                 entered_at = Instant::now();
             }
-            match read_ahead(&*directory, search, batch).await {
+            match next_batch(ctx, open, &*directory, search, class, batch).await {
                 Ok(entries) if entries.is_empty() => break Ok(()),
                 Ok(entries) => {
-                    ahead = entries_for_client(ctx, open, &*directory, entries).await?;
+                    ahead = entries.into();
                     continue;
                 }
                 Err(error) => break Err(error),
@@ -183,7 +203,11 @@ async fn fill_listing(
             ahead.pop_front();
             continue;
         }
-        if !listing.push(&directory_entry(entry, class)) {
+        let fits = match apple {
+            Some(attributes) => listing.push_apple(&directory_entry(entry, class), attributes),
+            None => listing.push(&directory_entry(entry, class)),
+        };
+        if !fits {
             break if listing.is_empty() { Err(NtStatus::BUFFER_OVERFLOW.into()) } else { Ok(()) };
         }
         search.last_name = Some(entry.name.clone());
@@ -197,21 +221,48 @@ async fn fill_listing(
     filled.map(|()| listing)
 }
 
-/// The entries as the share shows them, each with whether it is left out.
+/// The next entries with all that the response needs, about `batch_size`; none at the end.
+async fn next_batch(
+    ctx: &RequestContext,
+    open: &LocalOpen,
+    directory: &dyn VfsFile,
+    search: &mut SearchState,
+    class: DirectoryClass,
+    batch_size: usize,
+) -> Result<Vec<ListedEntry>, RequestFailure> {
+    let stored = read_ahead(directory, search, batch_size).await?;
+    let mut batch = match stored.is_empty() {
+        true => Vec::new(),
+        false => entries_for_client(ctx, open, directory, stored).await?,
+    };
+    dfs_links::merge(ctx, open, directory, search, &mut batch).await?;
+    if class == DirectoryClass::IdBoth && ctx.session.lists_apple_attributes() && !batch.is_empty()
+    {
+        Box::pin(apple::add_attributes(ctx, open, directory, &mut batch)).await?;
+    }
+    Ok(batch)
+}
+
+fn is_dot_entry(name: &str) -> bool {
+    matches!(name, "." | "..")
+}
+
+/// Applies the share's rules for rights, names and symbolic links to entries of the storage.
 async fn entries_for_client(
     ctx: &RequestContext,
     open: &LocalOpen,
     directory: &dyn VfsFile,
     entries: Vec<DirEntry>,
-) -> Result<VecDeque<(DirEntry, bool)>, RequestFailure> {
+) -> Result<Vec<ListedEntry>, RequestFailure> {
     let unreadable = hidden_flags(ctx, open, directory, &entries).await?;
-    let mut shown = VecDeque::with_capacity(entries.len());
+    let mut shown = Vec::with_capacity(entries.len());
     for (index, entry) in entries.into_iter().enumerate() {
-        let is_left_out = unreadable.as_ref().is_some_and(|flags| flags[index])
+        let is_hidden = unreadable.as_ref().is_some_and(|flags| flags[index])
             || name_policy::is_forbidden(&ctx.tree, &entry.name);
-        let mut entry = follow_link(ctx, open, entry).await;
+        let mut listed = follow_link(ctx, open, entry).await;
+        let entry = &mut listed.entry;
         entry.stat = name_policy::stat_of_entry(&ctx.tree, &entry.name, entry.stat);
-        shown.push_back((entry, is_left_out));
+        shown.push(ListedEntry { is_hidden, ..listed });
     }
     Ok(shown)
 }
@@ -230,7 +281,6 @@ async fn hidden_flags(
     if !hides_unreadable || token.has_privilege(Privileges::BACKUP) {
         return Ok(None);
     }
-    let is_dots = |entry: &DirEntry| matches!(&*entry.name, "." | "..");
     let names = entries.iter().map(|entry| entry.name.clone()).collect();
     let stored = directory.entry_security_descriptors(names).await?;
     let is_hidden = |(entry, stored): (&DirEntry, VfsResult<Option<Bytes>>)| {
@@ -239,20 +289,24 @@ async fn hidden_flags(
             .and_then(|stored| access::stored_or_default_descriptor(stored.as_ref()).ok());
         let may_read = descriptor
             .is_some_and(|it| access::granted_access(&it, token).contains(VISIBILITY_ACCESS));
-        !is_dots(entry) && !may_read
+        !is_dot_entry(&entry.name) && !may_read
     };
     Ok(Some(entries.iter().zip(stored).map(is_hidden).collect()))
 }
 
 /// Replaces a link by what it leads to, if the server follows links on this share. A link that
 /// leads out of the share, or nowhere, is listed itself, so that it can be deleted.
-async fn follow_link(ctx: &RequestContext, open: &LocalOpen, entry: DirEntry) -> DirEntry {
+async fn follow_link(ctx: &RequestContext, open: &LocalOpen, entry: DirEntry) -> ListedEntry {
     if !ctx.tree.settings.follow_links || entry.stat.kind != FileKind::Symlink {
-        return entry;
+        return ListedEntry::new(entry);
     }
     let dir = open.state.lock().location.path.clone();
-    let target = links::target_entry(&ctx.tree, ctx.node.issuer(), &dir, &entry).await;
-    target.unwrap_or(entry)
+    match links::target_entry(&ctx.tree, ctx.node.issuer(), &dir, &entry).await {
+        Some((target, location)) => {
+            ListedEntry { link_target: Some(location), ..ListedEntry::new(target) }
+        }
+        None => ListedEntry::new(entry),
+    }
 }
 
 /// Reads the next entries, about `batch_size`; none at the end. `.` and `..` come first, and both
@@ -286,7 +340,7 @@ async fn read_ahead(
         let dots = dots.iter().map(|name| DirEntry { name: (*name).to_owned(), stat, ea_size });
         return Ok(dots.collect());
     }
-    let after = search.last_name.as_deref().filter(|name| !matches!(*name, "." | ".."));
+    let after = search.last_name.as_deref().filter(|name| !is_dot_entry(name));
     let batch = directory
         .list_filtered(after, batch_size, &NameFilter::from_pattern(&search.pattern))
         .await?;
@@ -305,8 +359,9 @@ fn matches_pattern(pattern: &str, name: &str) -> bool {
 
 fn directory_entry(entry: &DirEntry, class: DirectoryClass) -> DirectoryEntry {
     let stat: &FileStat = &entry.stat;
-    let short = if class.has_short_name() { short_name(&entry.name) } else { None };
     let tag = stat.reparse_tag;
+    let has_short_name = class.has_short_name() && tag != DFS_REPARSE_TAG;
+    let short = if has_short_name { short_name(&entry.name) } else { None };
     DirectoryEntry {
         name: name_translation::to_client_name(&entry.name).into_owned(),
         short_name: short.unwrap_or_default(),
