@@ -27,6 +27,7 @@ DATA = os.urandom(9 * MIB + 700)
 READ_DATA, WRITE_DATA = 1, 2
 INVALID_PARAMETER, ACCESS_DENIED, PRIVILEGE_NOT_HELD, INVALID_TOKEN = 0xC000000D, 0xC0000022, 0xC0000061, 0xC0000465
 SUPPORTS_BLOCK_REFCOUNTING = 0x08000000
+INTEGRITY_STREAM = 0x8000
 FS_IOC_FIEMAP, FIEMAP_FLAG_SYNC, FIEMAP_EXTENT_SHARED = 0xC020660B, 1, 0x2000
 
 
@@ -43,6 +44,10 @@ def open_file(client, name, size=None, **how):
 
 def stored(cluster, name):
     return volume_of(cluster) / name
+
+
+def is_btrfs(cluster):
+    return run("stat", "-f", "-c", "%T", volume_of(cluster)).strip() == "btrfs"
 
 
 def assert_clone(path):
@@ -68,6 +73,8 @@ def fast_clone(cluster):
     reader = open_file(client, "full.vbk", access=READ_DATA)
     integrity = fs.control(reader, fs.GET_INTEGRITY)
     assert struct.unpack("<HHIII", integrity) == (2, 0, 1, 4096, 4096)
+    (attributes,) = struct.unpack("<32xI4x", fs.query_info(first, fs.FILE, fs.BASIC))
+    assert bool(attributes & INTEGRITY_STREAM) == is_btrfs(cluster)
     refused(lambda: fs.control(reader, fs.SET_INTEGRITY, bytes(8)), ACCESS_DENIED)
     for name, code in (("plain.vbk", fs.DUPLICATE_EXTENTS), ("atomic.vbk", fs.DUPLICATE_EXTENTS_EX)):
         # The clone is the first use of this open.
@@ -89,7 +96,7 @@ def fast_clone(cluster):
 def token_keeps_the_data_of_its_moment(cluster):
     directory = stored(cluster, "vm")
     directory.mkdir()
-    if run("stat", "-f", "-c", "%T", directory).strip() == "btrfs":
+    if is_btrfs(cluster):
         run("chattr", "+C", directory)
     (directory / "disk").write_bytes(DATA)
     source = open_file(connect(cluster, 1), r"vm\disk")

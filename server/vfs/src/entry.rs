@@ -167,8 +167,11 @@ pub const SETTABLE_ATTRIBUTES: FileAttributes = FileAttributes(
 );
 
 /// Stored attributes that clients set by an FSCTL, not by SET_INFO.
-pub const FSCTL_ATTRIBUTES: FileAttributes =
-    FileAttributes(FileAttributes::SPARSE_FILE.0 | FileAttributes::REPARSE_POINT.0);
+pub const FSCTL_ATTRIBUTES: FileAttributes = FileAttributes(
+    FileAttributes::SPARSE_FILE.0
+        | FileAttributes::REPARSE_POINT.0
+        | FileAttributes::INTEGRITY_STREAM.0,
+);
 
 /// The attributes that a client sees for an object of this kind with the stored attributes `stored`.
 pub fn client_attributes(kind: FileKind, stored: FileAttributes) -> FileAttributes {

@@ -68,7 +68,8 @@ pub trait VfsFile: Send + Sync + fmt::Debug {
         Ok(IntegritySetting::OFF)
     }
 
-    /// Stores the integrity setting. Whether the storage has checksums does not depend on it.
+    /// Stores the integrity setting. Whether the storage has checksums does not depend on it. The file has the
+    /// attribute INTEGRITY_STREAM if the setting asks for checksums, and the storage has them.
     async fn set_integrity(&self, _setting: IntegritySetting) -> VfsResult<()> {
         Err(VfsError::NotSupported)
     }

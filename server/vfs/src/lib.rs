@@ -546,6 +546,11 @@ pub trait Vfs: Send + Sync + fmt::Debug {
         false
     }
 
+    /// True if the file system is of a kind that verifies data by checksums.
+    fn has_data_checksums(&self) -> bool {
+        false
+    }
+
     /// Keeps the current data of `range`, which must exist in `source`, at the same offsets in a stable, hidden file.
     /// [`VfsError::NotSupported`] if the storage cannot copy from this source.
     async fn create_range_clone(

@@ -2,7 +2,7 @@
 //!
 //! ReFS clones blocks only between files with the same integrity setting, so programs copy the
 //! setting first, and give up if they cannot. Volumes that clone blocks therefore store it. Checksums
-//! are up to the storage, and FILE_SUPPORTS_INTEGRITY_STREAMS is not reported.
+//! are up to the storage: attributes report integrity only where it has them.
 
 use bytes::Bytes;
 use holdfast_node::opens::descriptors::{self, FileGuard};
@@ -16,7 +16,7 @@ use holdfast_proto::fsctl::{
     SetIntegrityEx,
 };
 use holdfast_proto::msg::ioctl::IoctlRequest;
-use holdfast_proto::types::AccessMask;
+use holdfast_proto::types::{AccessMask, CompletionFilter};
 
 use super::duplicate_extents::{cluster_size, require_block_cloning};
 use super::ioctl::reply;
@@ -89,6 +89,8 @@ async fn apply(
     let flags = if open.directory { 0 } else { flags };
     file.wait_for_node_lease().await?;
     file.set_integrity(IntegritySetting { algorithm, flags }).await?;
+    open.descriptor.mark_listing_stale();
+    open.descriptor.record_changes(CompletionFilter::ATTRIBUTES);
     if open.stable_writes {
         file.sync().await?;
     }

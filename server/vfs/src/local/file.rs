@@ -327,7 +327,7 @@ impl VfsFile for LocalFile {
 
     async fn set_integrity(&self, setting: IntegritySetting) -> VfsResult<()> {
         self.require_metadata_support()?;
-        self.run(move |opened| integrity::store(&opened.target(), setting)).await
+        self.run(move |opened| integrity::store(opened, setting)).await
     }
 
     fn backend_handle(&self) -> Option<Arc<dyn Any + Send + Sync>> {

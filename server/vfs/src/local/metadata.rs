@@ -149,7 +149,11 @@ impl VolumeState {
             target.remove_attribute(&full_name).map_err(os_error("remove an attribute"))?;
         }
         self.update_dos_attributes(&target, None, |stored| {
-            stored.attributes = Some(params.attributes.intersection(SETTABLE_ATTRIBUTES));
+            // The integrity setting stays, and so does its attribute.
+            let integrity =
+                stored.attributes.unwrap_or_default() & FileAttributes::INTEGRITY_STREAM;
+            stored.attributes =
+                Some(params.attributes.intersection(SETTABLE_ATTRIBUTES) | integrity);
             stored.creation = params.supersede.then(now).or(stored.creation);
             stored.allocation = self.uncounted_allocation(params.allocation);
         })?;

@@ -631,6 +631,10 @@ impl Vfs for LocalVolume {
         self.state.supports_block_cloning
     }
 
+    fn has_data_checksums(&self) -> bool {
+        self.state.has_data_checksums
+    }
+
     async fn create_range_clone(
         &self,
         _issuer: IoIssuer,

@@ -19,6 +19,8 @@ pub(in crate::handlers) const LOGICAL_SECTOR: u32 = 512;
 /// damage all of a page. Databases pad their log records to this size, to keep a later write from
 /// tearing a committed one.
 const PHYSICAL_SECTOR: u32 = 4096;
+/// FILE_SUPPORTS_INTEGRITY_STREAMS ([MS-FSCC] 2.5.1).
+const INTEGRITY_STREAMS: FileSystemAttributes = FileSystemAttributes(0x0400_0000);
 const VOLUME_CREATED: FileTime = FileTime(132_000_000_000_000_000);
 
 pub(super) async fn query(
@@ -158,6 +160,9 @@ fn device(ctx: &RequestContext) -> FileFsDeviceInformation {
 /// Attributes of the file system. Only supported features are reported: no quotas, no compression.
 fn attribute(ctx: &RequestContext, name_max: u32) -> FileFsAttributeInformation {
     let shared = match ctx.tree.volume.supports_block_cloning() {
+        true if ctx.tree.volume.has_data_checksums() => {
+            FileSystemAttributes::SUPPORTS_BLOCK_REFCOUNTING | INTEGRITY_STREAMS
+        }
         true => FileSystemAttributes::SUPPORTS_BLOCK_REFCOUNTING,
         false => FileSystemAttributes::NONE,
     };
