@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use holdfast_cluster::command::{Command, Keytab, MachineAccountUpdate, MachinePassword};
-use holdfast_cluster::outcome::Outcome;
+use holdfast_cluster::outcome::{CommandRefusal, Outcome};
 use holdfast_cluster::state::limits;
 
 use crate::Node;
@@ -41,6 +41,8 @@ pub enum PasswordChangeError {
     Unconfirmed,
     #[error("another node or an administrator has changed the keys")]
     Superseded,
+    #[error("the cluster does not record the step ({0:?}): see `holdfast status --check`")]
+    NotRecorded(Box<Outcome>),
     #[error(transparent)]
     Keytab(#[from] KeytabError),
     #[error(transparent)]
@@ -87,7 +89,10 @@ pub(super) async fn submit(
 ) -> Result<(), PasswordChangeError> {
     match node.cluster.submit(Command::UpdateMachineAccount { update }).await? {
         Outcome::Done => Ok(()),
-        _ => Err(PasswordChangeError::Superseded),
+        Outcome::Refused(
+            CommandRefusal::InUse | CommandRefusal::Exists | CommandRefusal::NotFound,
+        ) => Err(PasswordChangeError::Superseded),
+        other => Err(PasswordChangeError::NotRecorded(Box::new(other))),
     }
 }
 

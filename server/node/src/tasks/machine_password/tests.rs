@@ -44,12 +44,12 @@ struct DomainState {
     days_passed: u32,
 }
 
-/// The controller, the calendar and the cluster.
+/// The controller and the cluster.
 #[derive(Clone)]
 struct TestDomain {
     state: Arc<Mutex<DomainState>>,
     cluster: Arc<SingleNodeCluster>,
-    random: Arc<DeterministicRandom>,
+    node: Arc<Node>,
     crash: Arc<Notify>,
 }
 
@@ -69,18 +69,18 @@ impl TestDomain {
         cluster.apply(Command::SetDomain { settings: Some(settings) });
         let state = DomainState { key: vec![1; 32], version: 1, ..DomainState::default() };
         let state = Arc::new(Mutex::new(state));
-        TestDomain { state, cluster, random: Arc::default(), crash: Arc::default() }
+        let clock = Arc::new(Calendar(state.clone()));
+        let random = Arc::new(DeterministicRandom::default());
+        let node = Arc::new(Node::new(cluster.clone(), BTreeMap::new(), clock, random, 1));
+        TestDomain { state, cluster, node, crash: Arc::default() }
     }
 
     fn keeper(&self) -> MachinePasswordKeeper {
-        let this = Arc::new(self.clone());
-        let node =
-            Node::new(self.cluster.clone(), BTreeMap::new(), this.clone(), self.random.clone(), 1);
-        let keeper = MachinePasswordKeeper::new(Arc::new(node), this);
+        let keeper = MachinePasswordKeeper::new(self.node.clone(), Arc::new(self.clone()));
         MachinePasswordKeeper { distribution_delay: Duration::ZERO, ..keeper }
     }
 
-    /// Starts a node, which polls once unless it crashes.
+    /// Starts a keeper as a new process does. It polls once, unless it crashes.
     async fn run_node(&self) {
         let mut keeper = self.keeper();
         tokio::select! {
@@ -99,7 +99,7 @@ impl TestDomain {
     }
 
     fn is_changing(&self) -> bool {
-        is_change_wanted(&self.cluster.state(), self.wall())
+        is_change_wanted(&self.cluster.state(), self.node.clock.wall())
     }
 
     fn failure(&self) -> Option<String> {
@@ -109,7 +109,7 @@ impl TestDomain {
     /// True if a ticket for this key is accepted after some days without further changes.
     fn accepts(&self, key: &[u8], days: u32) -> bool {
         let stored = self.cluster.state().domain().unwrap().keytab.clone();
-        let valid = keytab::valid_entries(&stored.0, self.wall() + days * DAY).unwrap();
+        let valid = keytab::valid_entries(&stored.0, self.node.clock.wall() + days * DAY).unwrap();
         valid.iter().any(|entry| entry.principal == "cifs/files" && entry.key == key)
     }
 
@@ -143,13 +143,15 @@ impl TestDomain {
     }
 }
 
-impl Clock for TestDomain {
+struct Calendar(Arc<Mutex<DomainState>>);
+
+impl Clock for Calendar {
     fn boot(&self) -> Duration {
         ManualClock.boot()
     }
 
     fn wall(&self) -> Duration {
-        (1 + self.state.lock().days_passed) * DAY
+        (1 + self.0.lock().days_passed) * DAY
     }
 }
 
@@ -324,6 +326,11 @@ async fn a_handover_during_a_change_is_not_undone() {
 #[tokio::test]
 async fn a_full_keytab_stops_a_change_before_it_begins() {
     let domain = TestDomain::new(0);
+    // A long name fills it with few changes.
+    let long_name = keytab(&[TestKey { principal: "x".repeat(8_000).leak(), ..key(1, 1) }]);
+    let keytab = Keytab(keytab::merge(&account_keytab(1), &long_name).unwrap());
+    let settings = DomainSettings { keytab, ..DomainSettings::default() };
+    domain.cluster.apply(Command::SetDomain { settings: Some(settings) });
     while !domain.is_changing() {
         domain.request();
         domain.run_node().await;
@@ -333,6 +340,16 @@ async fn a_full_keytab_stops_a_change_before_it_begins() {
     domain.state.lock().days_passed = 7;
     domain.run_node().await;
     assert!(!domain.is_changing() && domain.accepts_new_tickets_forever());
+}
+
+#[tokio::test]
+async fn a_step_that_the_cluster_refuses_is_reported() {
+    let domain = TestDomain::new(0);
+    domain.request();
+    domain.cluster.forget_next_outcome();
+    domain.run_node().await;
+    assert!(domain.failure().unwrap().contains("InsufficientResources"));
+    assert!(domain.state.lock().received_passwords.is_empty());
 }
 
 #[test]
