@@ -136,6 +136,7 @@ fn the_page_of_limits_is_current() {
         ("credits of a connection", node::CREDITS_MAX.into()),
         ("witness registrations", node::WITNESS_REGISTRATIONS_MAX),
         ("witness registrations from one address", node::WITNESS_REGISTRATIONS_PER_CLIENT_MAX),
+        ("offload tokens of one user", node::OFFLOAD_TOKENS_PER_USER_MAX),
     ];
     let of_session = [
         ("channels", node::CHANNELS_PER_SESSION_MAX),

@@ -165,7 +165,8 @@ const REMEDIES: &[(&str, &str)] = &[
         "unix password sync, passwd *, pam password change",
         "`holdfast user passwd` changes no Unix password",
     ),
-    ("max disk size, dfree command, fruit:time machine max size", "set size_limit"),
+    ("max disk size, dfree command", "set size_limit"),
+    ("fruit:time machine max size", "set time_machine_limit"),
     ("fruit:time machine", "see `holdfast share announce`"),
     ("fruit:metadata, fruit:resource", "convert the metadata with `holdfast import-mac-metadata`"),
     (
