@@ -9,6 +9,7 @@ use holdfast_admin::pb::node::Standing;
 use holdfast_host::certificates::{EXPIRY_WARNING_PERIOD, format_date};
 use holdfast_host::fence::FENCE_TROUBLE_PREFIX;
 use holdfast_node::coherence_status::COHERENCE_PROBLEM_PREFIX;
+use holdfast_smb::transport::quic::QUIC_PROBLEM_PREFIX;
 use serde_json::{Value, json};
 
 use super::listing::replace_control_characters;
@@ -103,12 +104,13 @@ fn format_troubles(status: &pb::StatusReply) -> String {
 }
 
 /// The problems that nodes report, by node id. The local node's are omitted because the status has
-/// more detailed fields, except for its fence and the coherence of its volumes.
+/// more detailed fields, except for its fence, QUIC and the coherence of its volumes.
 pub fn reported_troubles(status: &pb::StatusReply) -> impl Iterator<Item = (u64, &String)> {
     let all = status.nodes.iter().flat_map(|node| node.troubles.iter().map(|it| (node.id, it)));
     all.filter(|(node, trouble)| {
         *node != status.node
             || trouble.starts_with(FENCE_TROUBLE_PREFIX)
+            || trouble.starts_with(QUIC_PROBLEM_PREFIX)
             || trouble.starts_with(COHERENCE_PROBLEM_PREFIX)
     })
 }
