@@ -15,6 +15,7 @@ use rustls::server::ResolvesServerCert;
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::time::{sleep, timeout};
 
+use super::QuicContext;
 use super::client_registry::ClientRegistration;
 use crate::transport::serve;
 
@@ -70,6 +71,7 @@ pub(super) fn server_config(certificate: Arc<dyn ResolvesServerCert>) -> ServerC
 
 /// Serves a connection from its handshake to its end, and removes it from the node.
 pub(super) async fn run(
+    context: Arc<QuicContext>,
     node: Arc<Node>,
     connection: Arc<Connection>,
     registration: ClientRegistration,
@@ -97,9 +99,13 @@ pub(super) async fn run(
     let closing = async {
         tokio::select! {
             biased;
-            // Acknowledged or not, the connection ends next.
-            () = connection.wait_closed() => drop(timeout(LINGER_TIMEOUT, acknowledged).await),
+            () = connection.wait_closed() => {}
             error = quic.closed() => connection.close(&format!("QUIC: {error}")),
+        }
+        // A node that stops serving is about to lose its floating addresses, and could not send the close later.
+        if context.serving_node().is_some() {
+            // Acknowledged or not, the connection ends next.
+            let _ = timeout(LINGER_TIMEOUT, acknowledged).await;
         }
         quic.close(NO_ERROR, b"");
     };

@@ -88,7 +88,7 @@ impl Drop for QuicListener {
 }
 
 /// Decides about an attempt to connect. Its handshake already counts as one of the node's connections.
-fn admit(context: &QuicContext, address: SocketAddr, keys: &ResetKeys, incoming: Incoming) {
+fn admit(context: &Arc<QuicContext>, address: SocketAddr, keys: &ResetKeys, incoming: Incoming) {
     let peer = incoming.remote_address();
     let local = SocketAddr::new(incoming.local_ip().unwrap_or(address.ip()), address.port());
     let path = client_path(local, peer);
@@ -114,7 +114,8 @@ fn admit(context: &QuicContext, address: SocketAddr, keys: &ResetKeys, incoming:
     let keys = keys.clone();
     // quinn encrypts and sends on the runtime that accepts, so this is left to the connection's thread.
     let handshake = async move { keys.accept(incoming, path)?.await };
-    let serving = connection::run(node.clone(), connection, registration, handshake);
+    let serving =
+        connection::run(context.clone(), node.clone(), connection, registration, handshake);
     if let Err(error) = client_threads::spawn(serving) {
         warn!(%peer, %error, "cannot serve a connection");
         node.remove_connection(id);
