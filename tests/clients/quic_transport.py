@@ -90,8 +90,6 @@ class QuicTransport(Tcp):
                 self.handshake_over.set()
             elif isinstance(event, events.StreamDataReceived):
                 self.relay.sendall(event.data)
-                if event.end_stream:
-                    self.end_reason = "end of stream"
 
 
 class QuicClient(Client):

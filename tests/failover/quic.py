@@ -145,6 +145,9 @@ def named_pipes_need_the_setting(stage):
 
 def a_renewed_certificate_is_used_without_a_restart(stage):
     earlier = stage.connect(own_address(1))
+    stage.key.write_text("damaged")
+    until("the status reports it", TIME_LIMIT, lambda: "TROUBLE   node 1: quic.key" in stage.cluster.status(1))
+    stage.new_client().connect(own_address(1)).drop()
     stage.issue("ec -pkeyopt ec_paramgen_curve:P-256")
     for node in stage.nodes:
         log = stage.cluster.node_dir(node) / "log"
@@ -159,7 +162,7 @@ def a_drained_node_disconnects_and_refuses(stage):
     handle = client.open("drained")
     asked = ["--node-dir", stage.cluster.node_dir(3)]
     run(binary(), "node", "drain", 3, *asked)
-    assert wait_disconnected(client).end_reason.strip() in ("end of stream", "closed with code 0")
+    assert wait_disconnected(client).end_reason.strip() == "closed with code 0"
     try:
         client.connect(own_address(3))
         raise AssertionError("a drained node has accepted a client")
@@ -213,7 +216,8 @@ def smbclient_copies_and_notices_a_killed_node(stage):
     run(*command, "-c", f"put {sent} copy; get copy {received}; mkdir watched")
     assert sent.read_bytes() == received.read_bytes()
 
-    with subprocess.Popen([*command, "-c", "notify watched"], stdout=subprocess.PIPE, text=True) as watcher:
+    command += ["-d1", "-c", "notify watched"]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as watcher:
         try:
             opens = [binary(), "file", "list", "--node-dir", cluster.node_dir(node)]
             until("smbclient watches", TIME_LIMIT, lambda: "watched" in run(*opens))
@@ -224,10 +228,10 @@ def smbclient_copies_and_notices_a_killed_node(stage):
             noticed = time.monotonic() - killed_at
         finally:
             watcher.kill()
-    assert "NT_STATUS_CONNECTION_" in output, output
+    assert "stateless_reset" in output, output
     stage.start(node)
     stage.wait_serving(node)
-    return f"4 MiB equal; {noticed:.2f} s after the kill: {output}"
+    return f"4 MiB equal; reset {noticed:.2f} s after the kill"
 
 
 def a_wildcard_serves_fixed_and_floating_addresses(stage):

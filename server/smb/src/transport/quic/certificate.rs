@@ -24,7 +24,7 @@ use zeroize::Zeroizing;
 use super::QuicError;
 
 /// How often the files are read.
-const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
+const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The certificate that new connections get.
 #[derive(Debug)]
