@@ -18,6 +18,7 @@ from devcluster import DevCluster
 from holdclient import STATUS_FILE_LOCK_CONFLICT, STATUS_SHARING_VIOLATION, Client, refused
 from smbprotocol.create_contexts import SMB2CreateContextRequest
 from smbprotocol.open import CreateDisposition, CreateOptions, ImpersonationLevel, Open
+from impacket.smbconnection import SMBConnection
 from smbtools import run
 from storages import mounted
 
@@ -75,6 +76,11 @@ def fast_clone(cluster):
     assert struct.unpack("<HHIII", integrity) == (2, 0, 1, 4096, 4096)
     (attributes,) = struct.unpack("<32xI4x", fs.query_info(first, fs.FILE, fs.BASIC))
     assert bool(attributes & INTEGRITY_STREAM) == is_btrfs(cluster)
+    creator = SMBConnection("files", cluster.address(3), sess_port=cluster.port)
+    creator.login(cluster.user, cluster.password)
+    tree = creator.connectTree(cluster.share)
+    creator.closeFile(tree, creator.createFile(tree, "protected", fileAttributes=INTEGRITY_STREAM))
+    assert bool(fs.control(open_file(client, "protected"), fs.GET_INTEGRITY)[0]) == is_btrfs(cluster)
     refused(lambda: fs.control(reader, fs.SET_INTEGRITY, bytes(8)), ACCESS_DENIED)
     for name, code in (("plain.vbk", fs.DUPLICATE_EXTENTS), ("atomic.vbk", fs.DUPLICATE_EXTENTS_EX)):
         # The clone is the first use of this open.

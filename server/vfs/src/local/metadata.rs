@@ -34,8 +34,9 @@ impl VolumeState {
         params: &CreateParams,
     ) -> VfsResult<()> {
         let target = FsObject::Open(fd.as_fd());
+        let integrity = super::integrity::initialize(fd.as_fd(), params.attributes)?;
         let dos = DosAttributes {
-            attributes: Some(params.attributes.intersection(SETTABLE_ATTRIBUTES)),
+            attributes: Some(params.attributes.intersection(SETTABLE_ATTRIBUTES) | integrity),
             creation: params.creation.or_else(|| Some(birth_time(statx))),
             change: Some(StoredChangeTime {
                 change_time: now(),

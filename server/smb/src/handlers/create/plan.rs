@@ -14,8 +14,8 @@ use holdfast_proto::msg::create::{
     QueryMaximalAccess,
 };
 use holdfast_proto::types::{
-    AccessMask, ClientGuid, CreateDisposition, CreateGuid, CreateOptions, Dialect, FileId,
-    LeaseState, OplockLevel, SessionId, Sid,
+    AccessMask, ClientGuid, CreateDisposition, CreateGuid, CreateOptions, Dialect, FileAttributes,
+    FileId, LeaseState, OplockLevel, SessionId, Sid,
 };
 use holdfast_vfs::{SETTABLE_ATTRIBUTES, is_stream};
 
@@ -212,7 +212,8 @@ pub fn plan(
         disposition: request.create_disposition,
         create_options_raw: request.create_options,
         create_options: effective_options(request.create_options, tree, ending),
-        file_attributes: request.file_attributes & SETTABLE_ATTRIBUTES,
+        file_attributes: request.file_attributes
+            & (SETTABLE_ATTRIBUTES | FileAttributes::INTEGRITY_STREAM),
         durability: match durable_v1 {
             true => OpenDurability::Durable { timeout_millis: DURABLE_V1_MILLIS },
             false => durability(durable, caller, tree),
