@@ -113,6 +113,8 @@ def check_failover(servers, kill_first):
     kill_first()
     original = Smbclient(*third, SHARE)
     write(original, "journal", "frozen")
+    stream = "s" * 100_000
+    write(original, "journal:stream", stream)
     Agent(second).commit_and_expose(set_id)
     write(original, "database", "thawed")
     original.do("del journal")
@@ -122,6 +124,7 @@ def check_failover(servers, kill_first):
     for server in (second, third):
         shadow = Smbclient(*server, name)
         assert [read(shadow, "database"), read(shadow, "journal")] == ["frozen", "frozen"]
+        assert read(shadow, "journal:stream") == stream and "journal" in shadow.do("ls")
         expect_status(shadow, "del database", "ACCESS_DENIED")
     agent.call(DELETE, set_id, copy, unc(SHARE))
     expect_status(Smbclient(*third, name), "ls", "BAD_NETWORK_NAME")

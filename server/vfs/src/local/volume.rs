@@ -235,6 +235,9 @@ impl VolumeState {
 
     /// The key of an object.
     pub(super) fn key_of(&self, target: &FsObject<'_>, statx: &Statx) -> VfsResult<FileKey> {
+        if let Some(inode) = self.untagged_inode(statx) {
+            return self.key_by_snapshot_path(target, inode);
+        }
         let id = self
             .id_scheme_of(statx)
             .file_id(target, statx)
@@ -270,7 +273,8 @@ impl VolumeState {
     /// a snapshot. Streams that were stored under this id belong to the object.
     pub(super) fn was_identified_as(&self, target: &FsObject<'_>, id: u128) -> VfsResult<bool> {
         const OPERATION: &str = "read a file's id";
-        let statx = target.statx().map_err(os_error(OPERATION))?;
+        let mut statx = target.statx().map_err(os_error(OPERATION))?;
+        statx.stx_ino = self.untagged_inode(&statx).unwrap_or(statx.stx_ino);
         // In a snapshot, subvolumes have other numbers.
         let ignored = match self.view {
             VolumeView::Snapshots => SNAPSHOT_BIT | u128::from(u32::MAX) << 96,

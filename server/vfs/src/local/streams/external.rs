@@ -73,7 +73,7 @@ impl VolumeState {
     }
 
     /// The path of an open file below the root, as the kernel reports it.
-    pub(super) fn path_below_root(&self, file: BorrowedFd<'_>) -> Result<Vec<u8>, Errno> {
+    pub(in crate::local) fn path_below_root(&self, file: BorrowedFd<'_>) -> Result<Vec<u8>, Errno> {
         let path = |fd| {
             let link = rustix::fs::readlink(FsObject::Open(fd).proc_path(), Vec::new())?;
             Ok::<_, Errno>(link.into_bytes())
