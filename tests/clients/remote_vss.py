@@ -123,7 +123,8 @@ def check_failover(servers, kill_first):
     agent.call(RECOVER, set_id)
     for server in (second, third):
         shadow = Smbclient(*server, name)
-        assert [read(shadow, "database"), read(shadow, "journal")] == ["frozen", "frozen"]
+        contents = [read(shadow, "database"), read(shadow, "journal")]
+        assert contents == ["frozen", "frozen"], contents
         assert read(shadow, "journal:stream") == stream and "journal" in shadow.do("ls")
         expect_status(shadow, "del database", "ACCESS_DENIED")
     agent.call(DELETE, set_id, copy, unc(SHARE))

@@ -22,7 +22,7 @@ from first_day import by, manual, said
 from hosts import until
 from linux_client import LINK
 from remote_vss import SHARE as VSS_SHARE
-from remote_vss import check_failover, check_samba_clients
+from remote_vss import check_failover, check_samba_clients, write
 from size_limit import LIMIT, check_size_limit, check_size_on_mount
 from smbtools import Smbclient, run
 from speed import measure_speed
@@ -168,6 +168,13 @@ def take_shadow_copies(lab):
     first.run(f"holdfast share add {VSS_SHARE} --path {VSS_SHARE}")
     first.run(f"echo {PASSWORD} | holdfast user add operator --sid S-1-5-21-1-2-3-500 --group S-1-5-32-544")
     servers = [(host.address, 445, "operator", PASSWORD) for host in lab.hosts]
+    write(Smbclient(*servers[2], VSS_SHARE), "new", "acknowledged")
+    # With the mount goes every size that the metadata server has not recorded.
+    HOST_FAULTS["mount-death"].begin(lab, lab.hosts[2])
+    content = first.run(f"cd /srv/holdfast/.snap; mkdir now; cat now/{VSS_SHARE}/new; rmdir now").stdout
+    assert content == "acknowledged", f"a snapshot after the loss of a mount has {content!r}"
+    until("the third host serves again", lambda: serves(lab.hosts[2].address), RETURN_LIMIT)
+    lab.await_health()
     check_failover(servers, lambda: first.service.signal(signal.SIGKILL))
     until(f"{first.name} serves again", lambda: serves(first.address), RETURN_LIMIT)
     lab.await_health()

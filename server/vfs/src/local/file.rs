@@ -184,10 +184,10 @@ impl LocalFile {
         .await
     }
 
-    /// Makes a change of data stable if `stable` is true. If the change has set the ARCHIVE
-    /// attribute, that becomes stable, too.
-    async fn sync_change(&self, stable: bool, archive_was_set: bool) -> VfsResult<()> {
-        match (stable, archive_was_set) {
+    /// Makes a change of data stable if `stable` is true. `with_metadata` is for a change that has set the ARCHIVE
+    /// attribute, or needs more than `fdatasync` for another reason.
+    async fn sync_change(&self, stable: bool, with_metadata: bool) -> VfsResult<()> {
+        match (stable, with_metadata) {
             (false, _) => Ok(()),
             (true, false) => self.sync_data().await,
             (true, true) => self.sync().await,
@@ -261,12 +261,18 @@ impl VfsFile for LocalFile {
 
     async fn write_at(&self, offset: u64, data: Bytes, stable: bool) -> VfsResult<()> {
         self.require_writable()?;
-        checked_end(offset, data.len())?;
-        let mut archive_was_set = false;
-        if !data.is_empty() {
-            archive_was_set = self.modify_data(move |opened| opened.write(offset, &data)).await?.1;
+        let end = checked_end(offset, data.len())?;
+        if data.is_empty() {
+            return self.sync_change(stable, false).await;
         }
-        self.sync_change(stable, archive_was_set).await
+        let checks_size = stable && self.0.volume.profile.needs_fsync_for_size();
+        let write = move |opened: &OpenFd| {
+            opened.write(offset, &data)?;
+            Ok(checks_size
+                && rustix::fs::fstat(opened.fd()).map_err(os_error("stat"))?.st_size as u64 <= end)
+        };
+        let (may_have_grown, archive_was_set) = self.modify_data(write).await?;
+        self.sync_change(stable, may_have_grown || archive_was_set).await
     }
 
     async fn append_at(&self, offset: u64, data: Bytes, stable: bool) -> VfsResult<u64> {
@@ -278,7 +284,8 @@ impl VfsFile for LocalFile {
                 Ok((at, opened.volume.set_archive_flag(&opened.target())?))
             })
             .await?;
-        self.sync_change(stable, archive_was_set).await?;
+        self.sync_change(stable, archive_was_set || self.0.volume.profile.needs_fsync_for_size())
+            .await?;
         Ok(at)
     }
 

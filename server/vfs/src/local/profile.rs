@@ -106,6 +106,12 @@ impl FileSystemProfile {
         }
     }
 
+    /// True if `fdatasync` leaves a new size in the mount. After the loss of the mount, CephFS recovers the size of the
+    /// current file from its objects, but a snapshot that was taken meanwhile keeps the old size.
+    pub(super) fn needs_fsync_for_size(self) -> bool {
+        self.is_cephfs()
+    }
+
     /// See [`Vfs::has_silly_rename`](crate::Vfs::has_silly_rename).
     pub(super) fn has_silly_rename(self) -> bool {
         self == FileSystemProfile::Nfs
