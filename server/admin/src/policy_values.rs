@@ -52,11 +52,13 @@ pub fn parse_network(text: &str) -> Result<IpNet, InvalidValue> {
 
 /// Parses the interval of a schedule, and returns its seconds.
 pub fn parse_interval(text: &str) -> Result<u64, InvalidValue> {
-    let interval =
-        holdfast_input::parse_duration(text).filter(|it| !it.is_zero() && it.subsec_nanos() == 0);
-    interval
-        .map(|interval| interval.as_secs())
-        .ok_or_else(|| InvalidValue::Interval(text.to_owned()))
+    let seconds = match text.trim().strip_suffix('d') {
+        Some(days) => days.parse::<u32>().ok().map(|days| u64::from(days) * 86_400),
+        None => holdfast_input::parse_duration(text)
+            .filter(|it| it.subsec_nanos() == 0)
+            .map(|it| it.as_secs()),
+    };
+    seconds.filter(|seconds| *seconds > 0).ok_or_else(|| InvalidValue::Interval(text.to_owned()))
 }
 
 /// The inverse of [`parse_interval`].
@@ -77,6 +79,16 @@ pub(crate) fn parse_privileges(names: &[String]) -> Result<Privileges, InvalidVa
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_interval_has_a_unit_and_whole_seconds() {
+        for text in ["90s", "15m", "36h", "7d"] {
+            assert_eq!(format_interval(parse_interval(text).unwrap()), text);
+        }
+        for text in ["", "5", "0d", "1500ms", "-1d"] {
+            assert!(parse_interval(text).is_err(), "{text}");
+        }
+    }
 
     #[test]
     fn a_formatted_size_parses_to_the_same_number() {

@@ -31,7 +31,6 @@ fn nanos_per_unit(unit: &str) -> Option<u128> {
         "s" => NANOS_PER_SECOND,
         "m" | "min" => 60 * NANOS_PER_SECOND,
         "h" => 3_600 * NANOS_PER_SECOND,
-        "d" => 86_400 * NANOS_PER_SECOND,
         _ => return None,
     })
 }

@@ -60,14 +60,19 @@ mod tests {
     fn a_snapshot_may_be_erased_only_after_its_set_is_released() {
         let snapshot = SnapshotId { volume: VolumeId(1), time: FileTime(1) };
         let set = Guid([1; 16]);
-        let check = |third, fourth| {
-            let events = [SnapshotStored(snapshot), SetCommitted { set, snapshot }, third, fourth];
+        let check = |released| {
+            let events = [
+                SnapshotStored(snapshot),
+                SetCommitted { set, snapshot },
+                SetReleased(released),
+                SnapshotErased(snapshot),
+            ];
             check_events(
                 &mut ShadowCopyChecker::default(),
                 &events.map(|event| (1, SimEvent::Backup(event))),
             )
         };
-        assert!(check(SetReleased(set), SnapshotErased(snapshot)).is_ok());
-        assert!(check(SnapshotErased(snapshot), SetReleased(set)).is_err());
+        assert!(check(set).is_ok());
+        assert!(check(Guid::ZERO).is_err());
     }
 }

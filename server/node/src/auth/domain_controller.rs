@@ -13,7 +13,7 @@ use super::keytab::{self, AES_256, KeytabEntry, PasswordKey};
 /// The name of the cluster's computer account.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct MachinePrincipal {
-    /// Such as `FILES$`.
+    /// The name of the account, such as `FILES$`.
     pub name: String,
     pub realm: String,
 }

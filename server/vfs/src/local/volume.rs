@@ -184,11 +184,10 @@ impl VolumeState {
             has_file_system_type(root.as_fd(), &[EXT4_MAGIC, XFS_MAGIC, BTRFS_MAGIC]);
         let is_multigrain = has_exact_change_time
             && has_multigrain_timestamps(&FsObject::Open(staging.as_fd()), PROBE_ATTRIBUTE);
-        let absolute_path = std::path::absolute(path).unwrap_or_else(|_| root_path());
         let close_queues = CloseQueues::default();
         Ok(VolumeState {
             id,
-            path: decode_name(absolute_path.as_os_str().as_encoded_bytes()).into_owned(),
+            path: absolute_path(path),
             view,
             snapshot_depth: 0,
             has_metadata_in_memory,
@@ -582,6 +581,11 @@ fn open_root(path: &Path) -> Result<OwnedFd, VolumeOpenError> {
         .attribute_names()
         .map_err(|errno| VolumeOpenError::NoProc { reason: errno.to_string() })?;
     Ok(root)
+}
+
+fn absolute_path(path: &Path) -> String {
+    let absolute = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+    decode_name(absolute.as_os_str().as_encoded_bytes()).into_owned()
 }
 
 fn require_directory((handle, statx): (OwnedFd, Statx)) -> VfsResult<(OwnedFd, Statx)> {
