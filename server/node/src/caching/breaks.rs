@@ -4,6 +4,7 @@
 //! it. A notification waits for the response that granted its lease. An operation that needs the
 //! break can wait until the notification was sent.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,11 +23,12 @@ use holdfast_proto::msg::oplock_break::{
     LeaseBreakFlags, LeaseBreakNotification, OplockBreak, OplockBreakResponse,
 };
 use holdfast_proto::types::{ClientGuid, FileId, LeaseKey, SessionId};
+use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
 use tracing::{debug, warn};
 
 use crate::Node;
-use crate::connection::Connection;
+use crate::connection::{Connection, ConnectionId};
 use crate::framing::{OutgoingProtection, OutgoingResponse, encode_frames};
 use crate::limits;
 use crate::request::submit::submit_until_decided;
@@ -43,13 +45,16 @@ const DELIVERY_TIMEOUT: Duration = limits::TCP_USER_TIMEOUT.saturating_add(Durat
 const MONITORED_DELIVERIES_MAX: usize = 16_384;
 
 /// Sends the break notifications of one node. Which client was notified is recorded in the
-/// replicated state alone. A record here could belong to an earlier lease of that name, or to a
+/// replicated state alone. A lasting record here could belong to an earlier lease of that name, or to a
 /// closed connection.
 pub struct BreakSender {
     /// Signalled whenever the log has recorded that a notification was sent.
     delivered: Notify,
     /// Limits the notifications that [`BreakSender::resend_if_connection_closes`] monitors.
     monitor_permits: Semaphore,
+    /// Notifications between their sending and its record. The log still shows them as due, and the installation of a
+    /// snapshot starts their delivery again.
+    unrecorded: Mutex<BTreeSet<(ConnectionId, LeaseName, u16)>>,
 }
 
 impl Default for BreakSender {
@@ -57,6 +62,7 @@ impl Default for BreakSender {
         BreakSender {
             delivered: Notify::new(),
             monitor_permits: Semaphore::new(MONITORED_DELIVERIES_MAX),
+            unrecorded: Mutex::default(),
         }
     }
 }
@@ -76,18 +82,37 @@ impl BreakSender {
             return;
         }
         while is_still_due(node, &notification) {
-            if let Some(connection) = send(node, &notification).await {
-                if notification.ack_required {
-                    node.metrics.break_sent(notification.client_guid, notification.key);
-                }
-                record_sent(node, &notification).await;
-                self.delivered.notify_waiters();
+            if let Some(connection) = self.send_and_record(node, &notification).await {
                 return self.resend_if_connection_closes(node, connection, &notification).await;
             }
             // The log has a session of the client that is not, or no longer, served on a connection
-            // here.
+            // here. Or another task is delivering the notification.
             tokio::time::sleep(POLL_INTERVAL).await;
         }
+    }
+
+    /// `None` if no connection has taken the notification, or another task is sending it over the same one.
+    async fn send_and_record(
+        &self,
+        node: &Arc<Node>,
+        notification: &BreakNotification,
+    ) -> Option<Arc<Connection>> {
+        let routes = routes(node, notification);
+        let delivery = (routes.first()?.0.id, notification.key, notification.epoch);
+        let is_first = self.unrecorded.lock().insert(delivery);
+        if !is_first && !is_reclaimed(node, notification) {
+            return None;
+        }
+        let connection = send_over(routes, notification).await;
+        if connection.is_some() {
+            if notification.ack_required {
+                node.metrics.break_sent(notification.client_guid, notification.key);
+            }
+            record_sent(node, notification).await;
+            self.delivered.notify_waiters();
+        }
+        self.unrecorded.lock().remove(&delivery);
+        connection
     }
 
     /// Sends the notification again over another connection if its connection closes before TCP's
@@ -129,7 +154,14 @@ impl BreakSender {
 
 /// Writes the notification to the first connection that takes it.
 async fn send(node: &Node, notification: &BreakNotification) -> Option<Arc<Connection>> {
-    for (connection, message) in routes(node, notification) {
+    send_over(routes(node, notification), notification).await
+}
+
+async fn send_over(
+    routes: Vec<(Arc<Connection>, Bytes)>,
+    notification: &BreakNotification,
+) -> Option<Arc<Connection>> {
+    for (connection, message) in routes {
         if connection.send_unsolicited(message).await.is_ok() {
             debug!(client = %notification.client_guid, key = ?notification.key,
                 new = ?notification.new, epoch = notification.epoch, "sent a lease break");
@@ -179,15 +211,19 @@ fn is_recorded_as_sent(node: &Node, client_guid: ClientGuid, key: LeaseName, epo
 fn is_still_due(node: &Node, notification: &BreakNotification) -> bool {
     let state = node.cluster.state();
     let id = LeaseId { client_guid: notification.client_guid, key: notification.key };
-    let is_reclaimed = || {
-        let opens = local_opens_of_lease(&state, notification, node.cluster.incarnation());
-        opens.iter().any(|(open, _)| open.generation > 1)
-    };
     let due = state.lease(id).is_some_and(|(_, lease)| {
         let is_sent = lease.breaking.is_some_and(|breaking| breaking.timer.is_some());
-        lease.pending_notification() == Some(notification) && (!is_sent || is_reclaimed())
+        lease.pending_notification() == Some(notification)
+            && (!is_sent || is_reclaimed(node, notification))
     });
     due && state.can_send_break(id, node.cluster.incarnation())
+}
+
+/// True if an open of the lease on this node has been reconnected.
+fn is_reclaimed(node: &Node, notification: &BreakNotification) -> bool {
+    let opens =
+        local_opens_of_lease(&node.cluster.state(), notification, node.cluster.incarnation());
+    opens.iter().any(|(open, _)| open.generation > 1)
 }
 
 /// The connections over which the notification can be sent, each with its message. A lease break

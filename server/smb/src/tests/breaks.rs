@@ -62,6 +62,22 @@ async fn next_notification(client: &mut WireClient) -> (Header, OplockBreakRespo
     (header, lease_break)
 }
 
+#[tokio::test]
+async fn a_break_whose_record_is_late_is_not_sent_again_when_effects_are_repeated() {
+    let (node, cluster) = node();
+    let mut holder = WireClient::on_share(&node, "data").await;
+    expect_created(&mut holder, leased("f", LeaseState::RH, true)).await;
+    let mut writer = client_with_guid(&node, 0xC2).await;
+    expect_created(&mut writer, shared("f", OplockLevel::NONE)).await;
+    let open = node.sessions.get(writer.session).unwrap().file_opens()[0].open_ref;
+    cluster.set_leaderless(true);
+    cluster.apply(Command::BreakForIo { open });
+    next_notification(&mut holder).await;
+    holdfast_node::tasks::effects::start_due(&node);
+    let repeated = tokio::time::timeout(Duration::from_millis(200), holder.receive()).await;
+    assert!(repeated.is_err(), "{repeated:?}");
+}
+
 /// The log has room for a limited number of requests that wait for one file. Further requests wait
 /// for that room.
 #[tokio::test]
