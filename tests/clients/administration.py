@@ -1,6 +1,8 @@
 """Commands of `holdfast` and smbclient whose refusals a test wants to look at."""
 
+import os
 import re
+import signal
 import subprocess
 import time
 
@@ -33,3 +35,10 @@ def wait_until(what, condition, seconds=60):
     while not condition():
         assert time.monotonic() < deadline, f"not within {seconds} s: {what}"
         time.sleep(0.05)
+
+
+def restart(cluster, node):
+    pid = cluster.pid(node)
+    os.kill(pid, signal.SIGKILL)
+    wait_until("the node restarts", lambda: cluster.pid(node) != pid)
+    cluster.wait_all()

@@ -4,7 +4,6 @@ import json
 import os
 import pathlib
 import re
-import signal
 import subprocess
 import sys
 import threading
@@ -15,7 +14,7 @@ sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "clients"))
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "linux_client"))
 import runner
 import size_limit
-from administration import attempt, expect_status, holdfast, volume_of, wait_until
+from administration import attempt, expect_status, holdfast, restart, volume_of, wait_until
 from devcluster import DevCluster, binary
 from smbtools import Smbclient, run
 from storages import mounted
@@ -115,13 +114,6 @@ def a_node_killed_during_deletions_loses_no_file(cluster):
         deleting.join()
     client(cluster, "killed").do("del file*")
     assert sorted(path.read_text() for path in directory.glob(f"{BIN}/*/*/*")) == names
-
-
-def restart(cluster, node):
-    pid = cluster.pid(node)
-    os.kill(pid, signal.SIGKILL)
-    wait_until("the node restarts", lambda: cluster.pid(node) != pid)
-    cluster.wait_all()
 
 
 def access_control_lists(cluster):

@@ -11,12 +11,12 @@ from unittest import mock
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "clients"))
 import remote_vss as vss
 import runner
-from administration import holdfast, volume_of, wait_until
+from administration import holdfast, restart, volume_of, wait_until
 from devcluster import DevCluster
 from impacket.smbconnection import SessionError, SMBConnection
 from impacket.nmb import NetBIOSError
 from remote_vss import SHARE, Agent, read, unc, write
-from share_settings import add_share, client, restart
+from share_settings import add_share, client
 from smbtools import run
 from storages import mounted
 

@@ -9,13 +9,13 @@ import json
 import os
 import pathlib
 import re
-import signal
 import sys
 import tempfile
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "clients"))
 
 import ndr
+from administration import restart
 from devcluster import DevCluster, binary
 from holdclient import Client, refused
 from impacket.dcerpc.v5 import rpcrt, samr, srvs, transport
@@ -183,8 +183,7 @@ def attempts_are_limited_in_the_cluster(cluster):
     with concurrent.futures.ThreadPoolExecutor(9) as pool:
         errors = list(pool.map(change, [1, 2, 3] * 3))
     check(sum("LOCKED_OUT" not in error for error in errors) < ATTEMPTS_MAX, f"too many attempts: {errors}")
-    os.kill(cluster.pid(3), signal.SIGKILL)
-    cluster.wait_all()
+    restart(cluster, 3)
     for node in 1, 2, 3:
         expect(change(node, PASSWORD), "LOCKED_OUT")
     connect(cluster, "lee", 2).drop()
