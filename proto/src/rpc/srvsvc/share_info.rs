@@ -57,7 +57,7 @@ pub struct ShareInfo {
     pub path: String,
     /// Further properties of the share.
     pub flags: Share1005Flags,
-    /// Who may use the share, in self-relative form. Empty if it is not disclosed.
+    /// The security descriptor of the share, in self-relative form. Empty if it is not disclosed.
     pub security_descriptor: Vec<u8>,
 }
 
