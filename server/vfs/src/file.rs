@@ -119,6 +119,12 @@ pub trait VfsFile: Send + Sync + fmt::Debug {
     /// Sets times.
     async fn set_times(&self, times: SetTimes) -> VfsResult<()>;
 
+    /// Sets the access time to now, with a precision of a second. Does nothing on storage where that would be a request
+    /// to another host, and for a file whose times this process may not set.
+    async fn touch_access_time(&self) -> VfsResult<()> {
+        Ok(())
+    }
+
     /// Sets the attributes. DIRECTORY and NORMAL are ignored, because they follow from the kind of the object.
     async fn set_attributes(&self, attributes: FileAttributes) -> VfsResult<()>;
 

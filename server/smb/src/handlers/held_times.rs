@@ -4,7 +4,7 @@
 use std::future::Future;
 
 use holdfast_node::opens::descriptors::FileGuard;
-use holdfast_node::session::{FrozenTimes, LocalOpen};
+use holdfast_node::session::LocalOpen;
 use holdfast_vfs::{SetTimes, VfsError, VfsResult};
 
 /// Changes a file, and then restores the times that the open holds.
@@ -14,7 +14,7 @@ pub(super) async fn preserve_during<T>(
     change: impl Future<Output = VfsResult<T>>,
 ) -> VfsResult<T> {
     let held = open.state.lock().frozen_times;
-    if held == FrozenTimes::default() {
+    if !held.write && !held.change {
         return change.await;
     }
     // One change at a time: of two at once, the second would restore the time that the first has
@@ -34,4 +34,21 @@ pub(super) async fn preserve_during<T>(
         file.sync().await?;
     }
     Ok(result)
+}
+
+/// Like [`preserve_during`], for a write. That also sets the access time, which Linux does not do by itself.
+pub(super) async fn preserve_during_write<T>(
+    open: &LocalOpen,
+    file: &FileGuard<'_>,
+    write: impl Future<Output = VfsResult<T>>,
+) -> VfsResult<T> {
+    let is_access_time_held = open.state.lock().frozen_times.access;
+    let change = async {
+        let result = write.await?;
+        if !is_access_time_held {
+            file.touch_access_time().await?;
+        }
+        Ok(result)
+    };
+    preserve_during(open, file, change).await
 }

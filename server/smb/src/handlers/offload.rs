@@ -103,7 +103,7 @@ pub(super) async fn write(
     let stat = file.stat().await;
     file.leave().await?;
     broken.wait_until_breaks_sent(ctx).await;
-    let target = existing_part(&range, &stat?, NtStatus::OFFLOAD_WRITE_FILE_NOT_SUPPORTED)?;
+    let target = written_part(&range, stat?, &requested)?;
     let written = match &requested.token {
         OffloadToken::Zero => {
             sparse::zero_range(ctx, open, target.clone()).await?;
@@ -116,6 +116,22 @@ pub(super) async fn write(
     };
     let output = OffloadWriteOutput { length_written: written.next_multiple_of(SECTOR) };
     Ok(reply(open, request, output.to_bytes()))
+}
+
+/// The part of a range that a token may fill. An empty file grows to the token's data: [MS-FSA] demands END_OF_FILE,
+/// but Microsoft's test of storage for Hyper-V relies on the copy.
+fn written_part(
+    range: &Range<u64>,
+    mut stat: FileStat,
+    requested: &OffloadWrite,
+) -> Result<Range<u64>, NtStatus> {
+    if let OffloadToken::Range(token) = &requested.token
+        && stat.len == 0
+        && range.start == 0
+    {
+        stat.len = token.length.saturating_sub(requested.transfer_offset);
+    }
+    existing_part(range, &stat, NtStatus::OFFLOAD_WRITE_FILE_NOT_SUPPORTED)
 }
 
 /// Fills `target` as far as the token's data reaches, and returns the number of bytes.

@@ -166,7 +166,7 @@ async fn write_range(
     let offset = range.start;
     let (file, broken) = gated_io::begin_io(ctx, open, &IoKind::Write(range)).await?;
     let written =
-        held_times::preserve_during(open, &file, file.write_at(offset, data, stable)).await;
+        held_times::preserve_during_write(open, &file, file.write_at(offset, data, stable)).await;
     open.descriptor.record_data_change(stable && written.is_ok());
     file.leave().await?;
     written?;
@@ -202,7 +202,7 @@ async fn append_at(
     let offset = range.start;
     let (file, broken) = gated_io::begin_io(ctx, open, &IoKind::Write(range)).await?;
     let written =
-        held_times::preserve_during(open, &file, file.append_at(offset, data, stable)).await;
+        held_times::preserve_during_write(open, &file, file.append_at(offset, data, stable)).await;
     open.descriptor.record_data_change(stable && written.is_ok());
     file.leave().await?;
     let offset = match written {

@@ -21,6 +21,8 @@ use super::connection::ConnectionEndpoints;
 
 /// The longest name of a client or of the cluster.
 const NAME_MAX: usize = 255;
+/// How often a waiting call checks whether another node is back.
+const WITNESS_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The response to a call.
 #[derive(Debug)]
@@ -29,6 +31,8 @@ pub(super) enum CallResponse {
     Immediate(Vec<u8>),
     /// With the next notification of a registration.
     Notification { key: Guid, user: Sid },
+    /// With the result of [`wait_for_witness`].
+    InterfaceList,
 }
 
 /// Carries out a method of an interface. Only the endpoint mapper serves clients without a logon.
@@ -45,7 +49,10 @@ pub(super) fn execute_call(
     let user = association.user().ok_or(FaultStatus::ACCESS_DENIED)?;
     let request = Request::decode(opnum, stub).map_err(|_| FaultStatus::BAD_STUB_DATA)?;
     Ok(CallResponse::Immediate(match request {
-        Request::GetInterfaceList => interface_list(&interfaces(node)),
+        Request::GetInterfaceList => match usable_interface_list(&interfaces(node)) {
+            Some(list) => list,
+            None => return Ok(CallResponse::InterfaceList),
+        },
         Request::Register(request) => {
             registered(register(node, endpoints, association.group(), user, &request, VERSION_1))
         }
@@ -85,6 +92,23 @@ fn map_endpoint(
         .filter(is_known)
         .map(|requested| (requested, endpoints.local, endpoints.port));
     Ok(epm::MapResponse { found }.encode(&request))
+}
+
+/// None while no other node can be a witness, and one that is down may become one.
+fn usable_interface_list(interfaces: &[InterfaceInfo]) -> Option<Vec<u8>> {
+    let is_usable =
+        interfaces.iter().any(|it| it.witness) || interfaces.iter().all(|it| it.available);
+    is_usable.then(|| interface_list(interfaces))
+}
+
+/// Lists the interfaces once the client can register with another node, as Windows does.
+pub(super) async fn wait_for_witness(node: &Node) -> Vec<u8> {
+    loop {
+        tokio::time::sleep(WITNESS_POLL_INTERVAL).await;
+        if let Some(list) = usable_interface_list(&interfaces(node)) {
+            return list;
+        }
+    }
 }
 
 /// The addresses of the cluster for clients. Floating ones replace the fixed ones of their node.

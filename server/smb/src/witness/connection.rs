@@ -173,22 +173,33 @@ impl RpcConnection {
         match response {
             Err(status) => self.association.fault(id, status),
             Ok(CallResponse::Immediate(stub)) => self.association.respond(id, &stub)?,
-            Ok(CallResponse::Notification { .. })
-                if self.waiting.len() >= limits::RPC_CALLS_WAITING_MAX =>
-            {
+            // The failures of both methods are encoded alike: a null pointer and the status.
+            Ok(_) if self.waiting.len() >= limits::RPC_CALLS_WAITING_MAX => {
                 let stub = notified(Err(NetStatus::NO_SYSTEM_RESOURCES));
                 self.association.respond(id, &stub)?;
             }
             Ok(CallResponse::Notification { key, user }) => {
                 let node = Arc::clone(&self.node);
-                let (results, cancel) = abortable(async move {
+                self.respond_later(id, async move {
                     let notification = node.witness.notification(key, &user, &*node.clock).await;
                     notified(notification.as_ref().map_err(|status| *status))
                 });
-                self.cancels.push((id, cancel));
-                self.waiting.push(Box::pin(async move { (id, results.await.ok()) }));
+            }
+            Ok(CallResponse::InterfaceList) => {
+                let node = Arc::clone(&self.node);
+                self.respond_later(id, async move { super::calls::wait_for_witness(&node).await });
             }
         }
         Ok(())
+    }
+
+    fn respond_later(
+        &mut self,
+        id: CallId,
+        results: impl Future<Output = Vec<u8>> + Send + 'static,
+    ) {
+        let (results, cancel) = abortable(results);
+        self.cancels.push((id, cancel));
+        self.waiting.push(Box::pin(async move { (id, results.await.ok()) }));
     }
 }

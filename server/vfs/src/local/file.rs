@@ -413,6 +413,17 @@ impl VfsFile for LocalFile {
         .await
     }
 
+    async fn touch_access_time(&self) -> VfsResult<()> {
+        if !self.0.is_local {
+            return Ok(());
+        }
+        let is_current = |opened: &OpenFd| metadata::is_access_time_current(opened.fd());
+        if self.run_read_only(is_current).await? {
+            return Ok(());
+        }
+        self.run(|opened| metadata::touch_access_time(opened.fd())).await
+    }
+
     async fn set_attributes(&self, attributes: FileAttributes) -> VfsResult<()> {
         if self.0.kind.is_link_or_special() && !attributes.intersects(SETTABLE_ATTRIBUTES) {
             // A link or device has no attributes. Clients clear them to be sure that it can be removed.

@@ -198,6 +198,22 @@ fn store_dos_attributes(target: &FsObject<'_>, dos: DosAttributes) -> VfsResult<
         .map_err(attribute_error("store attributes"))
 }
 
+/// True if the access time lies in the current second.
+pub(super) fn is_access_time_current(fd: BorrowedFd<'_>) -> VfsResult<bool> {
+    let statx = FsObject::Open(fd).statx().map_err(os_error("statx"))?;
+    Ok(statx.stx_atime.tv_sec == timespec(Some(now())).tv_sec)
+}
+
+pub(super) fn touch_access_time(fd: BorrowedFd<'_>) -> VfsResult<()> {
+    let timestamps =
+        Timestamps { last_access: timespec(Some(now())), last_modification: timespec(None) };
+    match rustix::fs::futimens(fd, &timestamps) {
+        // Others than the owner may write a file, but not set its times.
+        Err(rustix::io::Errno::PERM) => Ok(()),
+        result => result.map_err(os_error("set the access time")),
+    }
+}
+
 /// Sets the times of a link. Only those that the file system itself stores can be set.
 pub(super) fn set_link_times(link: BorrowedFd<'_>, times: SetTimes) -> VfsResult<()> {
     let timestamps = Timestamps {

@@ -20,7 +20,11 @@ pub(super) async fn set(
     check(open, &information)?;
     let file = descriptors::enter(&ctx.node, open, &IoKind::Other).await?;
     let before = open.state.lock().frozen_times;
-    let held = before.after(information.last_write_time, information.change_time);
+    let held = before.after(
+        information.last_access_time,
+        information.last_write_time,
+        information.change_time,
+    );
     let result = apply(&*file, &information, held.change, open.stable_writes).await;
     open.descriptor.record_changes(changes(&information));
     if result.is_ok() {

@@ -309,6 +309,10 @@ impl VfsFile for LocalStream {
         self.0.file.set_times(times).await
     }
 
+    async fn touch_access_time(&self) -> VfsResult<()> {
+        self.0.file.touch_access_time().await
+    }
+
     async fn set_attributes(&self, attributes: FileAttributes) -> VfsResult<()> {
         self.0.file.set_attributes(attributes).await
     }
