@@ -506,6 +506,11 @@ pub enum Command {
         reason: SessionEndReason,
     },
 
+    /// Ends sessions of incarnations that have ended ([`crate::state::LostIncarnation`]): the given one, or the next few.
+    EndLostSessions {
+        session: Option<SessionId>,
+    },
+
     // Opens.
     /// Opens an existing file without changing its content.
     OpenFile {
@@ -556,6 +561,16 @@ pub enum Command {
         /// Path of the request from the root of the volume, with `/` between components. Compared without case.
         path: String,
         channel_sequence: u16,
+    },
+    /// Binds disconnected opens provisionally to a session of their client. Skips those that are not eligible any more.
+    BeginTakeover {
+        session: SessionId,
+        opens: Vec<OpenRef>,
+    },
+    /// Records which provisional opens their client has reclaimed. The `unclaimed` ones are sealed, and wait for it again.
+    EndTakeover {
+        reclaimed: Vec<OpenRef>,
+        unclaimed: Vec<OpenRef>,
     },
     /// Detaches an open from the node that served it, after the node has sealed it and drained its I/O. A durable open
     /// stays for its client.

@@ -35,7 +35,8 @@ pub const FIRST: u32 = 1;
 ///   lease is revoked.
 /// - 13: privileges, changes of passwords, snapshots of volumes, shadow copy sets. Shares with scale-out, DFS links or a
 ///   limit for Time Machine.
-pub const NEWEST: u32 = 13;
+/// - 14: ends of nodes in steps, takeovers by client, staged creates, shared delegations.
+pub const NEWEST: u32 = 14;
 
 /// The version since which a deletion or rename concerns one name of a file instead of the file.
 pub(crate) const PER_NAME_DELETION: u32 = 4;
@@ -94,6 +95,9 @@ pub(crate) const RECHECK_AFTER_REVOCATION: u32 = 12;
 
 /// The version since which the cluster has privileges, snapshots, DFS links and the other services of a Windows server.
 pub const WINDOWS_SERVICES: u32 = 13;
+
+/// The version since which the sessions of a lost node end in steps, and one entry moves many opens of a client.
+pub const TAKEOVER_BY_CLIENT: u32 = 14;
 
 /// The version since which shares have a minimum dialect, and the rules of Samba's `acl_xattr`.
 const SAMBA_POLICIES: u32 = 11;
@@ -168,6 +172,9 @@ impl Command {
     #[expect(clippy::too_many_lines, reason = "a table with one line for each command")]
     fn introduced_in(&self) -> u32 {
         match self {
+            Command::EndLostSessions { .. }
+            | Command::BeginTakeover { .. }
+            | Command::EndTakeover { .. } => TAKEOVER_BY_CLIENT,
             Command::CloseDisconnected { .. } => 3,
             Command::RecordVolumeGuid { .. } => 4,
             Command::RecordCoherence { .. } => COHERENCE,

@@ -514,6 +514,7 @@ fn bootstrap(state: &mut ClusterState) {
         persistent_millis: 2_000,
         durable_millis: 1_000,
         durable_max_millis: 3_000,
+        lost_opens_per_entry: 0,
     };
     let share = |name: &str, volume, timed| ShareSettings {
         name: name.to_owned(),

@@ -378,6 +378,7 @@ mod tests {
             persistent_millis: 1,
             durable_millis: 1,
             durable_max_millis: 1,
+            lost_opens_per_entry: 0,
         }
     }
 

@@ -63,11 +63,17 @@ impl ActiveWork {
             // Registered before the check, so that a release in between is not missed.
             let mut released = std::pin::pin!(self.released.notified());
             released.as_mut().enable();
-            if self.items.lock().insert(item) {
-                return WorkGuard { active_work: Arc::clone(self), item };
+            if let Some(guard) = self.try_claim(item) {
+                return guard;
             }
             released.await;
         }
+    }
+
+    /// Takes the work item, unless another task has it.
+    pub fn try_claim(self: &Arc<Self>, item: WorkItem) -> Option<WorkGuard> {
+        let is_free = self.items.lock().insert(item);
+        is_free.then(|| WorkGuard { active_work: Arc::clone(self), item })
     }
 
     /// True if a task is finishing the work item.

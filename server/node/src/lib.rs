@@ -32,6 +32,7 @@ pub mod service;
 pub mod session;
 pub mod snapshots;
 pub mod storage_health;
+pub mod takeover;
 pub mod tasks;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
@@ -123,6 +124,7 @@ pub struct Node {
     pub password_attempts: rpc::password_attempts::PasswordAttempts,
     offload_budget: TokenBudget,
     backup_usage: BackupUsageCache,
+    takeovers: takeover::NodeTakeovers,
     connections: Mutex<BTreeMap<ConnectionId, Arc<Connection>>>,
     load: Arc<NodeLoad>,
     next_connection_id: AtomicU64,
@@ -184,6 +186,7 @@ impl Node {
             sessions: SessionTable::default(),
             offload_budget: TokenBudget::default(),
             backup_usage: BackupUsageCache::default(),
+            takeovers: takeover::NodeTakeovers::default(),
             connections: Mutex::default(),
             load: Arc::default(),
             next_connection_id: AtomicU64::new(1),

@@ -14,7 +14,7 @@ use holdfast_cluster::task;
 use holdfast_host::addresses::FloatingAddressPort;
 use holdfast_node::tasks::peer_responder::PeerResponder;
 use holdfast_node::tasks::{effects, reconciler};
-use holdfast_node::{Node, offload_tokens, service};
+use holdfast_node::{Node, offload_tokens, service, takeover};
 use tokio::task::JoinHandle;
 
 use crate::address_keeper::AddressKeeper;
@@ -127,5 +127,6 @@ async fn run_effects(node: Arc<Node>, mut effects: EffectReceiver) {
         () = handle_effects => {}
         () = reconciler::run(Arc::clone(&node)) => {}
         () = offload_tokens::run_expiry(&node) => {}
+        () = takeover::run(&node) => {}
     }
 }

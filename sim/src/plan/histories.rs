@@ -32,6 +32,8 @@ impl Plan {
             persistent_millis: TIMEOUT_MILLIS,
             durable_millis: TIMEOUT_MILLIS,
             durable_max_millis: TIMEOUT_MILLIS,
+            // With few opens, a node would never end in steps.
+            lost_opens_per_entry: u32::from(self.seed.is_multiple_of(2)),
         };
         self.fault_phase = self.fault_phase.min(PLAY_DURATION);
         // Leaves time to shrink a violation.

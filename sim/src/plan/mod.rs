@@ -411,6 +411,7 @@ fn draw_timers(random: &mut SimRandom) -> ClusterTimers {
         persistent_millis,
         durable_millis,
         durable_max_millis: persistent_millis.max(durable_millis),
+        lost_opens_per_entry: 0,
     }
 }
 

@@ -268,6 +268,8 @@ pub struct TimersInFile {
     persistent_millis: u64,
     durable_millis: u64,
     durable_max_millis: u64,
+    #[serde(default)]
+    lost_opens_per_entry: u32,
 }
 
 /// The fields of [`Elections`] for plan files.

@@ -281,6 +281,11 @@ impl<'a> StateTransition<'a> {
             Command::RecordFiles { files, returned_directory } => {
                 self.record_files(files, *returned_directory)
             }
+            Command::EndLostSessions { session } => self.end_lost_sessions(*session),
+            Command::BeginTakeover { session, opens } => self.begin_takeover(*session, opens),
+            Command::EndTakeover { reclaimed, unclaimed } => {
+                self.end_takeover(reclaimed, unclaimed)
+            }
             Command::WatchTree { open } => self.watch_tree(*open),
             Command::RecordSearchPosition { open, pattern, last_name } => {
                 self.record_search_position(*open, pattern, last_name)

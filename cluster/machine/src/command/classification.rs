@@ -61,6 +61,7 @@ impl Command {
             | Command::RecordFencing { .. }
             | Command::ClearSuspicion { .. }
             | Command::ReportVolumes { .. }
+            | Command::EndLostSessions { .. }
             | Command::FenceNode { .. } => WINDS_DOWN | INTERNAL | ADMINISTRATIVE,
             Command::RemoveShare { .. }
             | Command::RemoveUser { .. }
@@ -74,6 +75,7 @@ impl Command {
             | Command::FailCreate { .. }
             | Command::EndCreate { .. }
             | Command::ReleaseOpen { .. }
+            | Command::EndTakeover { .. }
             | Command::CloseOpen { .. }
             | Command::CloseDisconnected { .. }
             | Command::ReportChanges { .. }
@@ -94,6 +96,7 @@ impl Command {
             Command::RecordAuthenticator { .. }
             | Command::RecordCoherence { .. }
             | Command::LogOn { .. }
+            | Command::BeginTakeover { .. }
             | Command::ReconnectOpen { .. } => RESTORES_STATE,
         }
     }

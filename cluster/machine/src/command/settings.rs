@@ -92,6 +92,8 @@ pub struct ClusterTimers {
     pub durable_millis: u64,
     /// The longest timeout that a CREATE may request.
     pub durable_max_millis: u64,
+    /// Replaces [`crate::state::limits::LOST_OPENS_PER_ENTRY`] unless it is 0, so that simulations reach that limit.
+    pub lost_opens_per_entry: u32,
 }
 
 impl ClusterTimers {
@@ -120,6 +122,7 @@ impl Default for ClusterTimers {
             persistent_millis: 180_000,
             durable_millis: 60_000,
             durable_max_millis: 300_000,
+            lost_opens_per_entry: 0,
         }
     }
 }

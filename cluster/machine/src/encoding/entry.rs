@@ -105,6 +105,9 @@ choice!(Command => pb::Command, pb::command::Kind {
     EndDuty(pb::EndDuty) { duty: bare, done: bare },
     Delegate(pb::Delegate) { dir: msg, location: msg },
     RecordFiles(pb::RecordFiles) { files: many, returned_directory: opt },
+    EndLostSessions(pb::EndLostSessions) { session: opt },
+    BeginTakeover(pb::BeginTakeover) { session: bare, opens: many },
+    EndTakeover(pb::EndTakeover) { reclaimed: many, unclaimed: many },
     WatchTree(pb::WatchTree) { open: msg },
     RecordSearchPosition(pb::RecordSearchPosition) { open: msg, pattern: bare, last_name: bare },
 });

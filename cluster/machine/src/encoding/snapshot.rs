@@ -1,12 +1,13 @@
 //! Encoding of snapshots: the tables of the state, each in its own order. Indexes, reservations and the waiting
 //! requests of each file are derived again, so that they cannot contradict the tables.
 
+use std::convert::identity;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_proto::pb::snapshot as pb;
-use holdfast_proto::types::{FileKey, FoldedName, NodeId, SessionId, Sid};
-use imbl::OrdSet;
+use holdfast_proto::types::{FileKey, FoldedName, NodeId, OpenId, SessionId, Sid};
+use imbl::{OrdMap, OrdSet};
 use prost::Message;
 
 use super::file::{file_from_pb, file_to_pb};
@@ -14,12 +15,13 @@ use super::record::record;
 use super::value::ProtobufCodec;
 use super::{EncodingError, SNAPSHOT_FORMAT};
 use crate::command::{IntentId, MachineAccount, NodeIncarnation};
+use crate::log_time::LogTime;
 use crate::outcome::Outcome;
 use crate::state::{
     ClusterInfo, ClusterState, CoherenceRecord, Delegation, DutyRecord, GroupRecord, IdCounters,
-    IncarnationEnd, Intent, NameKey, NodeRecord, NodeStatus, ReplayCache, SessionRecord,
-    ShareRecord, StateIndexes, SubmitHistory, SubmitHistoryParts, UnfitVolume, UserRecord,
-    VolumeGuidRecord, WaitNumber, WaitTarget, WaitingRequest,
+    IncarnationEnd, Intent, LostIncarnation, NameKey, NodeRecord, NodeStatus, ReplayCache,
+    SessionRecord, ShareRecord, StateIndexes, SubmitHistory, SubmitHistoryParts, UnfitVolume,
+    UserRecord, VolumeGuidRecord, WaitNumber, WaitTarget, WaitingRequest,
 };
 use crate::state::{PrivilegeGrant, StagedSettings};
 
@@ -44,6 +46,7 @@ record!(IdCounters => pb::Counters {
 record!(ShareRecord => pb::Share { id: bare, settings: msg, access: many, audit: bare });
 record!(UserRecord => pb::User { rid: bare, settings: msg, member_of: many });
 record!(GroupRecord => pb::Group { rid: bare, name: bare, sid: opt });
+record!(LostIncarnation => pb::LostIncarnation { incarnation: msg, was_fenced: bare, lost_page_cache: bare });
 record!(NameKey => pb::NameKey { parent: msg, name: bare });
 record!(DutyRecord => pb::DutyRecord { owner: msg, duty: msg });
 
@@ -291,6 +294,37 @@ fn replay_cache_from_pb(
     Ok(ReplayCache { authenticators, forgotten_before })
 }
 
+fn provisional_opens_to_pb(
+    (session, opens): (&SessionId, &OrdMap<OpenId, LogTime>),
+) -> impl Iterator<Item = pb::ProvisionalOpen> {
+    opens.iter().map(|(open, deadline)| pb::ProvisionalOpen {
+        session: session.0,
+        open: open.0,
+        deadline: deadline.0,
+    })
+}
+
+fn provisional_opens_from_pb(
+    rows: Vec<pb::ProvisionalOpen>,
+) -> OrdMap<SessionId, OrdMap<OpenId, LogTime>> {
+    let mut sessions: OrdMap<_, OrdMap<_, _>> = OrdMap::new();
+    for row in rows {
+        sessions
+            .entry(SessionId(row.session))
+            .or_default()
+            .insert(OpenId(row.open), LogTime(row.deadline));
+    }
+    sessions
+}
+
+/// Decodes the rows of a table. `entry` returns the key and the value of a row.
+fn table<R: ProtobufCodec, K: Ord + Clone, V: Clone>(
+    rows: Vec<R::Pb>,
+    entry: impl Fn(R) -> (K, V),
+) -> Result<OrdMap<K, V>, EncodingError> {
+    rows.into_iter().map(|row| R::from_pb(row).map(&entry)).collect()
+}
+
 /// The number of `Snapshot.files`.
 const FILES_FIELD: u32 = 9;
 
@@ -338,6 +372,12 @@ pub fn encode_snapshot(state: &ClusterState) -> Bytes {
         groups: state.groups.values().map(ProtobufCodec::to_pb).collect(),
         authenticators: state.replay_cache.authenticators.iter().map(authenticator_to_pb).collect(),
         authenticators_forgotten_before: state.replay_cache.forgotten_before,
+        lost_incarnations: state.lost_incarnations.values().map(ProtobufCodec::to_pb).collect(),
+        provisional_opens: state
+            .provisional_opens
+            .iter()
+            .flat_map(provisional_opens_to_pb)
+            .collect(),
         ..pb::Snapshot::default()
     };
     bytes.extend(after_files.encode_to_vec());
@@ -366,12 +406,16 @@ fn state_from_pb(message: pb::Snapshot) -> Result<ClusterState, EncodingError> {
         cluster: message.cluster.map(ProtobufCodec::from_pb).transpose()?,
         counters: required(message.counters, "counters")?,
         replay_cache: replay_cache_from_pb(message.authenticators, forgotten_before)?,
+        provisional_opens: provisional_opens_from_pb(message.provisional_opens),
+        lost_incarnations: table(message.lost_incarnations, |lost: LostIncarnation| {
+            (lost.incarnation, lost)
+        })?,
+        nodes: table(message.nodes, identity)?,
+        sessions: table(message.sessions, identity)?,
+        intents: table(message.intents, identity)?,
+        delegations: table(message.delegations, identity)?,
         ..ClusterState::default()
     };
-    for node in message.nodes {
-        let (id, node) = ProtobufCodec::from_pb(node)?;
-        state.nodes.insert(id, node);
-    }
     for node in message.removed_nodes {
         state.removed_nodes.insert(ProtobufCodec::from_pb(node)?);
     }
@@ -390,17 +434,9 @@ fn state_from_pb(message: pb::Snapshot) -> Result<ClusterState, EncodingError> {
         let group = GroupRecord::from_pb(group)?;
         state.groups.insert(FoldedName::new(&group.name), group);
     }
-    for session in message.sessions {
-        let (id, session) = ProtobufCodec::from_pb(session)?;
-        state.sessions.insert(id, session);
-    }
     for file in message.files {
         let (key, file) = file_from_pb(file)?;
         state.files.insert(key, Arc::new(file));
-    }
-    for intent in message.intents {
-        let (id, intent) = ProtobufCodec::from_pb(intent)?;
-        state.intents.insert(id, intent);
     }
     for duty in message.duties {
         let record = DutyRecord::from_pb(duty)?;
@@ -416,10 +452,6 @@ fn state_from_pb(message: pb::Snapshot) -> Result<ClusterState, EncodingError> {
     }
     for incarnation in message.carriers {
         state.addresses.set_eligible(ProtobufCodec::from_pb(incarnation)?, true);
-    }
-    for delegation in message.delegations {
-        let (dir, delegation) = ProtobufCodec::from_pb(delegation)?;
-        state.delegations.insert(dir, delegation);
     }
     for wait in message.waits {
         let (number, wait) = ProtobufCodec::from_pb(wait)?;

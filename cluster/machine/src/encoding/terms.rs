@@ -69,7 +69,7 @@ choice!(MachineAccountUpdate => pb::MachineAccountUpdate, pb::machine_account_up
 });
 record!(ClusterTimers => pb::Timers {
     break_ack_millis: bare, break_ack_persistent_millis: bare, contender_wait_millis: bare,
-    persistent_millis: bare, durable_millis: bare, durable_max_millis: bare
+    persistent_millis: bare, durable_millis: bare, durable_max_millis: bare, lost_opens_per_entry: bare
 });
 record!(OpenTerms => pb::OpenTerms {
     session: bare, client_guid: bare, owner: msg, share: bare, desired_access_raw: bare,

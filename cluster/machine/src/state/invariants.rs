@@ -47,6 +47,7 @@ impl ClusterState {
         self.check_addresses()?;
         self.check_partial_fences()?;
         self.check_delegations()?;
+        self.check_provisional_opens()?;
         for (incarnation, _) in &self.submit_histories {
             if !self.is_active(*incarnation) {
                 return Err(violation!("{incarnation:?} is not active, and has a submit history"));
@@ -58,7 +59,9 @@ impl ClusterState {
             }
         }
         for (id, session) in self.sessions() {
-            if !self.is_current(session.incarnation) {
+            if !self.is_current(session.incarnation)
+                && !self.lost_incarnations.contains_key(&session.incarnation)
+            {
                 return Err(violation!("{id} is served by an incarnation that ended"));
             }
         }
@@ -149,10 +152,9 @@ impl ClusterState {
             let serves = self.session(session).is_some_and(|session| {
                 session.incarnation == incarnation && session.client_guid == open.client_guid
             });
-            if !serves
-                || !self.is_current(incarnation)
-                || self.is_fenced_on(incarnation, key.volume)
-            {
+            let has_access =
+                self.is_current(incarnation) && !self.is_fenced_on(incarnation, key.volume);
+            if !serves || !(has_access || self.lost_incarnations.contains_key(&incarnation)) {
                 return Err(violation!(
                     "it is bound to {session} on {incarnation:?}, which does not serve it"
                 ));

@@ -43,6 +43,10 @@ pub const DELEGATED_LOCATION_BYTES: usize = 2_048;
 pub const DELEGATION_SCAN_ITEMS: usize = 4_096;
 /// Files whose state one entry records.
 pub const RECORDED_FILES: usize = 1_024;
+/// Opens of a lost node after which one entry ends no further session.
+pub const LOST_OPENS_PER_ENTRY: usize = 1_024;
+/// Opens in one entry of a takeover.
+pub const TAKEOVER_OPENS: usize = 256;
 /// Users.
 pub const USERS: usize = 65_536;
 /// Groups of a user.

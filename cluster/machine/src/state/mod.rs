@@ -27,6 +27,7 @@ mod session;
 mod settings;
 mod shadow_copy;
 mod submit_history;
+mod takeover;
 mod transient_open;
 mod volume_health;
 mod volume_snapshots;
@@ -34,7 +35,7 @@ mod wait;
 
 use std::sync::Arc;
 
-use holdfast_proto::types::{FileKey, FoldedName, NodeId, SessionId, Sid};
+use holdfast_proto::types::{FileKey, FoldedName, NodeId, OpenId, SessionId, Sid};
 use imbl::{OrdMap, OrdSet};
 
 use crate::apply::StateTransition;
@@ -59,7 +60,7 @@ pub(crate) use file_state::{DeletePendingName, SortedLocks};
 pub use indexes::{GuidUse, SubtreeItem};
 pub use intent::{DutyRecord, Intent, NameHolder};
 pub use invariants::InvariantViolation;
-pub use node::{IncarnationEnd, NodeRecord, NodeStatus};
+pub use node::{IncarnationEnd, LostIncarnation, NodeRecord, NodeStatus};
 pub(crate) use partial_fence::ScopedProof;
 pub(crate) use path_quota::excess_path_bytes;
 pub use replay_cache::ReplayCache;
@@ -123,6 +124,9 @@ pub struct ClusterState {
     pub(crate) indexes: StateIndexes,
     /// The delegated directories, by key.
     pub(crate) delegations: OrdMap<FileKey, Delegation>,
+    pub(crate) lost_incarnations: OrdMap<NodeIncarnation, LostIncarnation>,
+    /// Opens that a takeover has bound to each session, with the deadlines that they had before.
+    pub(crate) provisional_opens: OrdMap<SessionId, OrdMap<OpenId, LogTime>>,
     /// A second state in which queries also find files, intents and duties. In the copies that a node publishes to
     /// itself, this is its delegated state. During a [`DelegatedStep`], it is the replicated state. Never replicated.
     pub(crate) overlay: Option<Arc<ClusterState>>,

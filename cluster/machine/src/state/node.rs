@@ -58,3 +58,14 @@ impl NodeRecord {
         matches!(self.status, NodeStatus::Ended(_))
     }
 }
+
+/// An incarnation that has ended with too many opens for one entry. Its sessions stay until later entries end them. To
+/// other clients they look like sessions whose loss the server has not noticed yet.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub struct LostIncarnation {
+    pub incarnation: NodeIncarnation,
+    /// The node may not have reported all changes to watching clients.
+    pub was_fenced: bool,
+    /// Writes that were not stable may be lost.
+    pub lost_page_cache: bool,
+}

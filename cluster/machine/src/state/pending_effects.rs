@@ -16,6 +16,7 @@ impl ClusterState {
             .file(file)?
             .lease_opens(id)
             .filter_map(Open::bound_to)
+            .filter(|(incarnation, _)| !self.has_ended(*incarnation))
             .map(|(incarnation, session)| (session, incarnation))
             .min();
         let client = || self.unfenced_client_sessions(id.client_guid, file.volume).next();

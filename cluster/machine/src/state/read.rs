@@ -85,6 +85,11 @@ impl ClusterState {
         })
     }
 
+    /// True while incarnations that have ended still have sessions.
+    pub fn has_lost_sessions(&self) -> bool {
+        !self.lost_incarnations.is_empty()
+    }
+
     /// Planted bug: the opens of a suspected node are taken over before there is a proof of its end.
     pub fn is_reclaimable_before_fence(&self, owner: NodeIncarnation) -> bool {
         planted::is(PlantedBug::ReclaimBeforeFence)

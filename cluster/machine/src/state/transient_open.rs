@@ -94,16 +94,17 @@ impl ClusterState {
         let mode = ShareMode::of_contender(terms.access, terms.share_access, false);
         let contender = Contender { lease: None, mode, overwrites: false };
         let reachable = |lease| self.is_lease_reachable(lease);
-        let is_partially_fenced = |incarnation| self.is_partially_fenced(incarnation);
+        let is_ending = |incarnation| !self.is_active(incarnation);
         let has_no_conflict = |state: &FileState| {
             !state.is_delete_pending_at(location)
                 && !state.is_being_overwritten()
-                && state.resolve_open_conflicts(&contender, &reachable, &is_partially_fenced)
+                && state.resolve_open_conflicts(&contender, &reachable, &is_ending)
                     == ConflictResolution::default()
         };
         (is_state_visible || planted::is(PlantedBug::TransientOpenIgnoresHolder))
             && self.share(terms.share).is_some()
             && self.name_blocker(location).is_none()
+            && self.takeover_of(file).is_none()
             && self.file(file).is_none_or(has_no_conflict)
     }
 }

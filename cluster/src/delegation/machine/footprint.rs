@@ -116,6 +116,10 @@ impl FootprintBuilder<'_> {
             | Command::EndDuty { .. }
             | Command::CancelWait { .. }
             | Command::BreakDirectoryLeases { .. }
+            // These commands concern only opens that are in the log.
+            | Command::EndLostSessions { .. }
+            | Command::BeginTakeover { .. }
+            | Command::EndTakeover { .. }
             // These commands refer to no file.
             | Command::Delegate { .. }
             | Command::RecordFiles { .. }

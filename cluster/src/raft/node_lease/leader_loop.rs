@@ -128,7 +128,9 @@ impl LeaderLoop {
             let joined = self.submitter.replica.incarnation().is_some();
             let pause = state.next_deadline().map(|next| tick_interval(next, state.time()));
             let is_due = pause.is_some_and(|pause| now.saturating_sub(last_tick_at) >= pause);
-            if joined && is_due && self.submit_tick() {
+            if joined && state.has_lost_sessions() {
+                self.submit_periodic(Command::EndLostSessions { session: None });
+            } else if joined && is_due && self.submit_periodic(Command::Tick) {
                 last_tick_at = now;
             }
             if !self.has_quorum().await {
@@ -219,16 +221,16 @@ impl LeaderLoop {
         });
     }
 
-    /// Proposes a tick. False while an earlier one is under way.
-    fn submit_tick(&self) -> bool {
+    /// Proposes a tick, or the next step of the end of a node. False while an earlier one is under way.
+    fn submit_periodic(&self, command: Command) -> bool {
         if self.in_flight.tick.swap(true, Ordering::AcqRel) {
             return false;
         }
         let submitter = self.submitter.clone();
         let in_flight = self.in_flight.clone();
         task::spawn(async move {
-            if let Err(error) = submitter.submit(Command::Tick, SUBMIT_TIMEOUT).await {
-                tracing::debug!(%error, "cannot submit the leader's time to the log");
+            if let Err(error) = submitter.submit(command, SUBMIT_TIMEOUT).await {
+                tracing::debug!(%error, "cannot submit the leader's periodic entry to the log");
             }
             in_flight.tick.store(false, Ordering::Release);
         });

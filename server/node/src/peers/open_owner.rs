@@ -5,10 +5,10 @@ use std::time::Duration;
 use holdfast_cluster::command::{NodeIncarnation, OpenRef};
 use holdfast_proto::types::SessionId;
 
-use crate::Node;
 use crate::limits;
 use crate::peers::peer_silence::PeerSilenceTracker;
 use crate::ports::{PeerReply, PeerRequest};
+use crate::{Node, takeover};
 
 /// An open that is still bound to a session somewhere.
 #[derive(Clone, Copy)]
@@ -46,6 +46,10 @@ pub async fn request_release(
     loop {
         if !is_still_bound(node, &bound) {
             return Some(ReleaseReply::Released);
+        }
+        if node.cluster.state().has_ended(bound.owner) {
+            takeover::end_lost_session(node, bound.session).await.ok()?;
+            continue;
         }
         // The owner may be this node, whose storage may hang, too.
         match silence

@@ -13,10 +13,10 @@ use holdfast_proto::types::{CompletionFilter, SessionId};
 use tracing::info;
 
 use super::{LocalOpen, Session};
-use crate::Node;
 use crate::limits;
 use crate::opens::teardown;
 use crate::request::submit::submit_until_decided;
+use crate::{Node, takeover};
 
 /// Ends a session of this node. Returns once the end is in the log, or once this incarnation has
 /// ended itself. The end goes on even if the caller stops waiting. Later callers wait for the first
@@ -43,6 +43,8 @@ async fn run_session_end(node: Arc<Node>, session: Arc<Session>, reason: Session
     let opens = session.file_opens();
     let unsynced = teardown::seal_and_sync(node, &opens).await;
     drain_unregistered_opens(node, session).await;
+    // The end of the session must not close or prolong opens that it has never reclaimed.
+    takeover::end(node, session).await;
     for chunk in unsynced.chunks(limits::CLOSES_PER_ENTRY_MAX) {
         let opens = chunk.to_vec();
         let outcome = submit_end(node, Command::CloseOpens { session: session.id, opens }).await;

@@ -49,6 +49,7 @@ use crate::connection::Connection;
 use crate::framing::SessionSecurity;
 use crate::limits;
 use crate::rpc::PipeOpen;
+use crate::takeover::SessionTakeover;
 
 /// An entry of Session.OpenTable.
 #[derive(Clone, Debug)]
@@ -119,6 +120,7 @@ pub struct Session {
     next_tree_id: AtomicU32,
     /// Names that renames in progress are about to give.
     pub pending_renames: PendingRenames,
+    pub(crate) takeover: SessionTakeover,
     /// The client has sent Apple's create context AAPL, on any channel.
     negotiated_aapl: AtomicBool,
     /// READ_DIR_ATTR was agreed on in that context.
@@ -167,6 +169,7 @@ impl Session {
             }),
             next_tree_id: AtomicU32::new(1),
             pending_renames: PendingRenames::default(),
+            takeover: SessionTakeover::default(),
             negotiated_aapl: AtomicBool::new(false),
             lists_apple_attributes: AtomicBool::new(false),
             ended: OnceSignal::new(),

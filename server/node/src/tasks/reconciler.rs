@@ -24,7 +24,7 @@ use tracing::{info, warn};
 
 use crate::active_work::WorkItem;
 use crate::session::{end_session, end_unserved_session};
-use crate::{Node, duties};
+use crate::{Node, duties, takeover};
 
 /// Pause between two scans.
 const SCAN_INTERVAL: Duration = Duration::from_secs(2);
@@ -56,6 +56,7 @@ impl WorkReconciler {
     pub fn scan(&mut self, node: &Arc<Node>) {
         node.gate.prune_seals();
         end_revoked_sessions(node);
+        takeover::resume_unattended(node);
         let before = std::mem::take(&mut self.scan_counts);
         for (item, scans_required) in unattended_items(node) {
             let scans = before.get(&item).map_or(1, |scans| scans + 1);

@@ -12,6 +12,10 @@ const DEADLINES_PER_TICK_MAX: usize = 8_192;
 
 impl StateTransition<'_> {
     pub(in crate::apply) fn tick(&mut self) -> CommandResult {
+        if self.state.has_lost_sessions() {
+            // Their clients still count as connected, so their lease breaks would time out.
+            return Ok(Outcome::Done);
+        }
         let mut expired = Vec::new();
         for _ in 0..DEADLINES_PER_TICK_MAX {
             let Some(&(at, action)) = self.state.indexes.deadlines.get_min() else { break };

@@ -142,7 +142,8 @@ impl StateTransition<'_> {
         })
     }
 
-    /// What the rename has to wait for: a reservation of one of its names, or another duty about one of its files.
+    /// What the rename has to wait for: a reservation of one of its names, another duty about one of its files,
+    /// or the takeover of an open that it concerns.
     fn rename_blocker(
         &self,
         from: &FileLocation,
@@ -153,10 +154,15 @@ impl StateTransition<'_> {
         let is_moving =
             |file: &FileKey| self.state.file(*file).is_some_and(|state| state.duty().is_some());
         let moving = || [Some(file), replaced_open_file].into_iter().flatten().find(is_moving);
+        let taken_over = || {
+            replaced_open_file
+                .filter(|file| self.state.takeover_of(*file).is_some())
+                .or_else(|| self.state.takeover_beneath(file))
+        };
         self.state
             .name_blocker(from)
             .or_else(|| self.state.name_blocker(to))
-            .or_else(|| moving().map(WaitTarget::File))
+            .or_else(|| moving().or_else(taken_over).map(WaitTarget::File))
     }
 
     /// Checks the opens of the file that loses its name. They stay without a name, or prevent the rename. `None`: none

@@ -1,4 +1,4 @@
-//! The end of an incarnation, by a fence proof or gracefully: one entry releases everything that it served.
+//! The end of an incarnation, by a fence proof or gracefully: everything that it served is released.
 
 use holdfast_proto::types::{ClientGuid, OpenId, VolumeId};
 
@@ -7,7 +7,7 @@ use crate::apply::opens::open_end::SurvivalRule;
 use crate::apply::wait_resolution::in_deterministic_order;
 use crate::apply::*;
 use crate::command::FenceProof;
-use crate::state::{IncarnationEnd, NodeStatus, OpenBinding};
+use crate::state::{IncarnationEnd, LostIncarnation, NodeStatus, OpenBinding};
 
 impl StateTransition<'_> {
     /// Ends an incarnation. Its opens wait for their clients or are closed, its sessions and waiting requests end, and
@@ -32,15 +32,12 @@ impl StateTransition<'_> {
         record.volume_troubles.clear();
         self.deactivate(incarnation, proof.as_ref());
         self.end_delegations(incarnation);
-        let opens = in_deterministic_order(self.state.node_opens(incarnation).collect());
-        if proof.is_some() {
-            self.report_lost_changes(&opens);
-        }
-        let (_, duties) = self.detach_or_close(opens, survival);
-        self.remove_sessions(&self.state.node_sessions(incarnation).collect());
-        for duty in duties {
-            self.dispatch_duty(duty);
-        }
+        let lost = LostIncarnation {
+            incarnation,
+            was_fenced: proof.is_some(),
+            lost_page_cache: survival == SurvivalRule::ReclaimableIfStable,
+        };
+        self.end_or_defer_sessions(lost);
         self.reassign_orphaned_steps();
         self.emit(Effect::IncarnationEnded { incarnation });
     }

@@ -5,6 +5,7 @@ pub mod fence_node;
 pub mod incarnation_end;
 pub mod join_node;
 pub mod leave_node;
+pub mod lost_sessions;
 pub mod record_fencing;
 pub mod remove_node;
 pub mod report_volumes;

@@ -19,3 +19,4 @@ pub mod record_search_position;
 pub mod release_open;
 pub mod replay;
 pub mod set_position;
+pub mod takeover;

@@ -7,7 +7,7 @@ use super::replay::is_replay_eligible;
 use crate::apply::*;
 use crate::command::{FileLocation, LeaseName, LeaseRequest, OpenDurability, OpenTerms};
 use crate::log_time::LogTime;
-use crate::outcome::{LeaseGrant, OpenGrant};
+use crate::outcome::{GrantBarrier, LeaseGrant, OpenGrant};
 use crate::state::{
     ConflictResolution, Contender, LeaseId, Open, OpenBinding, ShareMode, ShareRecord,
     excess_path_bytes, level_of_state, limits, state_of_level,
@@ -47,8 +47,8 @@ impl ClusterState {
         contender: &Contender,
     ) -> Option<ConflictResolution> {
         let reachable = |lease| self.is_lease_reachable(lease);
-        let is_partially_fenced = |incarnation| self.is_partially_fenced(incarnation);
-        Some(self.file(file)?.resolve_open_conflicts(contender, &reachable, &is_partially_fenced))
+        let is_ending = |incarnation| !self.is_active(incarnation);
+        Some(self.file(file)?.resolve_open_conflicts(contender, &reachable, &is_ending))
     }
 }
 
@@ -72,6 +72,10 @@ impl StateTransition<'_> {
         }
         if let Some(wait_target) = self.state.name_blocker(location) {
             return Some(CommandDecision::Wait(wait_target));
+        }
+        if let Some(file) = target.filter(|file| self.state.takeover_of(*file).is_some()) {
+            sometimes!("open_waits_for_a_takeover");
+            return Some(CommandDecision::Wait(WaitTarget::File(file)));
         }
         // Overwriting a file removes its streams.
         let file = location.is_stream().then_some(location.parent);
@@ -345,6 +349,20 @@ impl StateTransition<'_> {
         {
             open.barrier_passed = true;
         }
+        self.state.describe_grant(file, id, kind, barrier)
+    }
+}
+
+impl ClusterState {
+    /// The open as the response describes it.
+    pub(super) fn describe_grant(
+        &self,
+        file: FileKey,
+        id: OpenId,
+        kind: GrantKind,
+        barrier: GrantBarrier,
+    ) -> OpenGrant {
+        let state = self.file(file).expect("a file with an open has a state");
         let directory = state.is_directory();
         let open = state.open(id).expect("an open that is granted is in its file");
         let held = open.lease_id().and_then(|id| state.lease(id));

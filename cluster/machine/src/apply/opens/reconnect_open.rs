@@ -5,9 +5,9 @@ use holdfast_proto::types::{CreateAction, FoldedName, LeaseState, OpenId};
 use super::new_open::GrantKind;
 use crate::apply::*;
 use crate::command::{LeaseRequest, OpenDurability};
-use crate::outcome::DutyKind;
+use crate::outcome::{DutyKind, GrantBarrier, OpenGrant};
 use crate::planted::{self, PlantedBug};
-use crate::state::{GuidUse, NodeStatus, Open};
+use crate::state::{ClusterState, GuidUse, NodeStatus, Open};
 use crate::version::RECLAIMED_BY_OLD_NAME;
 
 impl StateTransition<'_> {
@@ -33,13 +33,14 @@ impl StateTransition<'_> {
         {
             return Err(CommandRefusal::NoSession);
         }
-        let id = self.find_for_reconnect(command).ok_or(CommandRefusal::ObjectNameNotFound)?;
+        let id =
+            self.state.find_for_reconnect(command).ok_or(CommandRefusal::ObjectNameNotFound)?;
         let open = self.state.open(id).ok_or(CommandRefusal::ObjectNameNotFound)?;
-        if let Some(wait_target) = self.rename_in_progress(id) {
+        if let Some(wait_target) = self.state.reattachment_blocker(id) {
             sometimes!("reclaim_waits_for_a_rename");
             return Ok(CommandDecision::Wait(wait_target));
         }
-        self.check_reconnect(open, command)?;
+        self.state.check_reconnect(open, command)?;
         match open.bound_to() {
             // An earlier attempt of the request got the open, and its response was lost.
             Some((_, bound)) if bound == *session => sometimes!("reclaim_sent_again"),
@@ -57,15 +58,41 @@ impl StateTransition<'_> {
         grant.action = CreateAction::Opened;
         Ok(CommandDecision::Now(Outcome::Granted(Box::new(grant))))
     }
+}
+
+impl ClusterState {
+    /// The grant for a valid reconnect of an open that a takeover has bound to the same session. That needs no log entry.
+    pub fn provisional_grant(&self, command: &Command) -> Option<OpenGrant> {
+        let Command::ReconnectOpen { open, session, channel_sequence, .. } = command else {
+            return None;
+        };
+        let file =
+            self.file_of_open(*open).filter(|file| self.takeover_of(*file) == Some(*session))?;
+        self.check_reconnect(self.open(*open)?, command).ok()?;
+        let grant =
+            self.describe_grant(file, *open, GrantKind::Reattached, GrantBarrier::default());
+        Some(OpenGrant {
+            action: CreateAction::Opened,
+            channel_sequence: *channel_sequence,
+            ..grant
+        })
+    }
+
+    /// What must end before the open can be reattached.
+    pub(crate) fn reattachment_blocker(&self, open: OpenId) -> Option<WaitTarget> {
+        let file = self.file_of_open(open)?;
+        self.rename_in_progress(open)
+            .or_else(|| self.takeover_of(file).map(|_| WaitTarget::File(file)))
+    }
 
     /// The rename of the open's file, or of a directory above it, that is under way. Until it ends, the open cannot be
     /// reattached: its new node would look for the file at the old path.
-    pub(in crate::apply) fn rename_in_progress(&self, open: OpenId) -> Option<WaitTarget> {
-        if let Some(dir) = self.state.moving_directory_above(&self.state.open(open)?.location) {
+    fn rename_in_progress(&self, open: OpenId) -> Option<WaitTarget> {
+        if let Some(dir) = self.moving_directory_above(&self.open(open)?.location) {
             return Some(WaitTarget::File(dir));
         }
-        let file = self.state.file_of_open(open)?;
-        let duty = self.state.duty(self.state.file(file)?.duty()?)?;
+        let file = self.file_of_open(open)?;
+        let duty = self.duty(self.file(file)?.duty()?)?;
         matches!(duty.duty.kind, DutyKind::Rename { .. }).then_some(WaitTarget::File(file))
     }
 
@@ -74,23 +101,27 @@ impl StateTransition<'_> {
         let Command::ReconnectOpen { open, create_guid, persistent, share, .. } = command else {
             return None;
         };
-        if self.state.open(*open).is_some() {
+        if self.open(*open).is_some() {
             return Some(*open);
         }
         let available =
-            self.state.share(*share).is_some_and(|share| share.settings.continuously_available);
+            self.share(*share).is_some_and(|share| share.settings.continuously_available);
         if !persistent || !available {
             return None;
         }
-        self.state.create_guid_uses((*create_guid)?).find_map(|(_, guid_use)| match guid_use {
-            GuidUse::Open(id) if self.state.open(id).is_some_and(Open::is_persistent) => Some(id),
+        self.create_guid_uses((*create_guid)?).find_map(|(_, guid_use)| match guid_use {
+            GuidUse::Open(id) if self.open(id).is_some_and(Open::is_persistent) => Some(id),
             GuidUse::Open(_) | GuidUse::Intent(_) | GuidUse::Wait(_) => None,
         })
     }
 
     /// The refusals of 3.3.5.9.7 and 3.3.5.9.12, in the order that Windows keeps. An open that is still served is not
     /// refused here: the submitter requests it from its owner.
-    fn check_reconnect(&self, open: &Open, command: &Command) -> Result<(), CommandRefusal> {
+    pub(crate) fn check_reconnect(
+        &self,
+        open: &Open,
+        command: &Command,
+    ) -> Result<(), CommandRefusal> {
         let Command::ReconnectOpen {
             client_guid,
             owner,
@@ -139,7 +170,7 @@ impl StateTransition<'_> {
         open: &Open,
         request: Option<&LeaseRequest>,
     ) -> Result<(), CommandRefusal> {
-        let held = open.lease_id().and_then(|id| self.state.lease(id)).map(|(_, lease)| lease);
+        let held = open.lease_id().and_then(|id| self.lease(id)).map(|(_, lease)| lease);
         let version = held.filter(|_| open.lease_key.is_some()).map(|lease| lease.version);
         if open.lease_key != request.map(|request| request.key)
             || version != request.map(|request| request.version)
@@ -162,10 +193,10 @@ impl StateTransition<'_> {
     /// Checks the name in the request. Only an open with a lease must be reclaimed by its name.
     fn check_reconnect_name(&self, open: &Open, path: &str) -> Result<(), CommandRefusal> {
         let lease = open.lease_id().filter(|_| open.lease_key.is_some());
-        let held = lease.and_then(|id| self.state.lease(id)).map(|(_, lease)| lease);
+        let held = lease.and_then(|id| self.lease(id)).map(|(_, lease)| lease);
         // The client uses the name that it knows: the response to its rename may be lost, or others have renamed the
         // file, maybe several times.
-        if open.former_path.is_some() && self.state.version() >= RECLAIMED_BY_OLD_NAME {
+        if open.former_path.is_some() && self.version() >= RECLAIMED_BY_OLD_NAME {
             return Ok(());
         }
         let names = [Some(&open.location.path), open.former_path.as_ref()];

@@ -102,7 +102,7 @@ impl StateTransition<'_> {
         if open.is_persistent() && !is_persistent(terms) {
             return CommandRefusal::InvalidParameter.into();
         }
-        if let Some(wait_target) = self.rename_in_progress(id) {
+        if let Some(wait_target) = self.state.reattachment_blocker(id) {
             return CommandDecision::Wait(wait_target);
         }
         match open.bound_to() {

@@ -38,8 +38,7 @@ pub struct ConflictResolution {
     /// Leases whose client is disconnected and cannot acknowledge a break. They are revoked, and the resilient opens
     /// that hold them stay without a lease (3.3.4.7).
     pub leases_to_revoke: BTreeSet<LeaseId>,
-    /// The contender has to wait: for the end of a break, or for the remaining fence proofs of a partially fenced
-    /// incarnation.
+    /// The contender has to wait: for the end of a break, or for the last sessions of an incarnation that is fenced.
     pub must_wait: bool,
 }
 
@@ -51,13 +50,13 @@ impl ConflictResolution {
 
 impl FileState {
     /// Resolves the conflicts of `contender`. `reachable` returns whether a lease's client can be notified. The opens
-    /// of an incarnation that `is_partially_fenced` are not in use any more: the contender waits for them instead of
+    /// of an incarnation that `is_ending` are not in use any more: the contender waits for them instead of
     /// being refused.
     pub fn resolve_open_conflicts(
         &self,
         contender: &Contender,
         reachable: &dyn Fn(LeaseId) -> bool,
-        is_partially_fenced: &dyn Fn(NodeIncarnation) -> bool,
+        is_ending: &dyn Fn(NodeIncarnation) -> bool,
     ) -> ConflictResolution {
         if self.delete_pending {
             return ConflictResolution::refused(CommandRefusal::DeletePending);
@@ -81,10 +80,7 @@ impl FileState {
                 return ConflictResolution::refused(CommandRefusal::FileNotAvailable);
             } else if open.is_disconnected() && !open.is_resilient() {
                 resolution.opens_to_close.insert(open.id);
-            } else if open
-                .bound_to()
-                .is_some_and(|(incarnation, _)| is_partially_fenced(incarnation))
-            {
+            } else if open.bound_to().is_some_and(|(incarnation, _)| is_ending(incarnation)) {
                 sometimes!("waits_for_the_other_proofs_of_a_life");
                 resolution.must_wait = true;
             } else {

@@ -6,6 +6,7 @@ use holdfast_cluster::outcome::Outcome;
 use holdfast_node::peers::open_owner::{BoundOpen, ReleaseReply};
 use holdfast_node::request::submit::FinalOutcome;
 use holdfast_node::request::{HandlerResult, RequestContext};
+use holdfast_node::takeover;
 use holdfast_proto::NtStatus;
 use holdfast_proto::types::OpenId;
 use holdfast_vfs::name_matches;
@@ -20,7 +21,12 @@ const OWNER_CHANGES_MAX: usize = 16;
 /// Serves a CREATE that reconnects to an open.
 pub async fn run(ctx: &RequestContext, plan: &ReconnectPlan) -> HandlerResult {
     for _ in 0..OWNER_CHANGES_MAX {
-        match submit::submit_once(ctx, reconnect_command(ctx, plan)).await? {
+        let command = reconnect_command(ctx, plan);
+        let outcome = match takeover::reclaim(ctx, &command).await? {
+            Some(grant) => FinalOutcome::Decided(Outcome::Granted(Box::new(grant))),
+            None => submit::submit_once(ctx, command).await?,
+        };
+        match outcome {
             FinalOutcome::Refused(refusal) => {
                 if let Some(bound_open) = open_awaiting_fence(ctx, plan) {
                     owner_requests::request_release(ctx, bound_open).await?;

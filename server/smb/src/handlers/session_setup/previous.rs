@@ -11,7 +11,7 @@ use holdfast_node::peers::peer_silence::PeerSilenceTracker;
 use holdfast_node::ports::{PeerReply, PeerRequest};
 use holdfast_node::request::{ConnectionContext, RequestFailure};
 use holdfast_node::session::LoggedOnUser;
-use holdfast_node::{Node, limits};
+use holdfast_node::{Node, limits, takeover};
 use holdfast_proto::types::{FoldedName, SessionId};
 use tracing::info;
 
@@ -84,6 +84,10 @@ pub(super) async fn end_previous_session(
             return Ok(());
         }
         drop(state);
+        if node.cluster.state().has_ended(owner) {
+            takeover::end_lost_session(node, previous).await?;
+            continue;
+        }
         // This node gets the same request: its storage may hang, too.
         let silence = silence.get_or_insert_with(|| PeerSilenceTracker::new(node, owner));
         let request = PeerRequest::EndSession { session: previous };

@@ -1,0 +1,96 @@
+//! Ends the sessions of an incarnation that has ended. With many opens that takes several entries, so that other commands
+//! are decided in between.
+
+use std::collections::BTreeSet;
+
+use holdfast_proto::types::{ClientGuid, OpenId, SessionId};
+
+use crate::apply::opens::open_end::SurvivalRule;
+use crate::apply::wait_resolution::in_deterministic_order;
+use crate::apply::{CommandResult, StateTransition};
+use crate::outcome::Outcome;
+use crate::sometimes;
+use crate::state::{LostIncarnation, limits};
+use crate::version::TAKEOVER_BY_CLIENT;
+
+impl StateTransition<'_> {
+    pub(super) fn end_or_defer_sessions(&mut self, lost: LostIncarnation) {
+        let incarnation = lost.incarnation;
+        if self.state.version() < TAKEOVER_BY_CLIENT
+            || self.state.node_open_count(incarnation) <= self.lost_opens_per_entry()
+        {
+            return self.end_sessions_of(lost, &self.state.node_sessions(incarnation).collect());
+        }
+        sometimes!("node_ends_in_steps");
+        self.state.lost_incarnations.insert(incarnation, lost);
+        // Writers stop waiting for the notifications of this incarnation now, so other nodes must send them.
+        let pending = self.state.indexes.pending_notifications.iter();
+        let mut clients: BTreeSet<ClientGuid> = pending.map(|lease| lease.client_guid).collect();
+        clients.retain(|client| {
+            self.state.client_sessions(*client).any(|(_, server)| server == incarnation)
+        });
+        for client in clients {
+            self.on_client_disconnected(client, incarnation);
+        }
+    }
+
+    pub(in crate::apply) fn end_lost_sessions(
+        &mut self,
+        session: Option<SessionId>,
+    ) -> CommandResult {
+        let all_lost = &self.state.lost_incarnations;
+        let lost = match session {
+            Some(id) => self.state.session(id).and_then(|record| all_lost.get(&record.incarnation)),
+            None => all_lost.values().next(),
+        };
+        // Another entry may have come first.
+        let Some(&lost) = lost else { return Ok(Outcome::Done) };
+        let sessions =
+            session.map_or_else(|| self.next_sessions_of(lost), |id| BTreeSet::from([id]));
+        self.end_sessions_of(lost, &sessions);
+        if self.state.node_sessions(lost.incarnation).next().is_none() {
+            self.state.lost_incarnations.remove(&lost.incarnation);
+        }
+        Ok(Outcome::Done)
+    }
+
+    /// A session is never divided: clients must not see some of its opens closed, and others still in use.
+    fn next_sessions_of(&self, lost: LostIncarnation) -> BTreeSet<SessionId> {
+        let mut sessions = BTreeSet::new();
+        let mut opens = 0;
+        for session in self.state.node_sessions(lost.incarnation) {
+            sessions.insert(session);
+            opens += self.state.session_open_count(session).max(1);
+            if opens >= self.lost_opens_per_entry() {
+                break;
+            }
+        }
+        sessions
+    }
+
+    fn end_sessions_of(&mut self, lost: LostIncarnation, sessions: &BTreeSet<SessionId>) {
+        let mut opens: Vec<OpenId> =
+            sessions.iter().flat_map(|id| self.state.session_opens(*id)).collect();
+        opens.sort();
+        let opens = in_deterministic_order(opens);
+        if lost.was_fenced {
+            self.report_lost_changes(&opens);
+        }
+        let survival = match lost.lost_page_cache {
+            true => SurvivalRule::ReclaimableIfStable,
+            false => SurvivalRule::Reclaimable,
+        };
+        let (_, duties) = self.detach_or_close(opens, survival);
+        self.remove_sessions(sessions);
+        for duty in duties {
+            self.dispatch_duty(duty);
+        }
+    }
+
+    fn lost_opens_per_entry(&self) -> usize {
+        match self.state.timers().lost_opens_per_entry {
+            0 => limits::LOST_OPENS_PER_ENTRY,
+            opens => opens as usize,
+        }
+    }
+}

@@ -1,0 +1,131 @@
+//! Takeover by client: a client's first reconnect binds its other opens to the new session, too. The node then answers their
+//! reconnects from its replica.
+//!
+//! Until the node reports which of them were reclaimed, these opens are *provisional*: the log cannot tell whether they are
+//! connected. Invariant: a provisional open is the only open of its file, and requests that depend on it wait.
+
+use holdfast_proto::types::{FileKey, OpenId, SessionId};
+
+use super::invariants::{InvariantViolation, violation};
+use super::{ClusterState, Open, OpenBinding};
+use crate::command::{Command, OpenRef};
+use crate::log_time::LogTime;
+use crate::version::TAKEOVER_BY_CLIENT;
+
+/// An open that expires sooner is not taken over, because provisional opens do not expire.
+const REMAINING_MILLIS_MIN: u64 = 10_000;
+
+impl ClusterState {
+    /// The opens that a valid [`Command::ReconnectOpen`] can take over: those of the same client, user and share.
+    pub fn takeover_candidates(&self, reconnect: &Command) -> Vec<OpenRef> {
+        let Command::ReconnectOpen { open, session, client_guid, owner, share, .. } = reconnect
+        else {
+            return Vec::new();
+        };
+        let is_valid = self.open(*open).is_some_and(|open| {
+            self.check_reconnect(open, reconnect).is_ok()
+                && self.deadline_if_eligible(open, *session).is_some()
+        });
+        if !is_valid || self.version() < TAKEOVER_BY_CLIENT {
+            return Vec::new();
+        }
+        let opens =
+            self.indexes.disconnected_opens.values_of(*client_guid).filter_map(|id| self.open(id));
+        opens
+            .filter(|open| {
+                open.owner == *owner
+                    && open.share == *share
+                    && self.deadline_if_eligible(open, *session).is_some()
+            })
+            .map(Open::open_ref)
+            .collect()
+    }
+
+    /// The deadline of a disconnected open whose reconnect by `session` would change nothing but its binding.
+    pub(crate) fn deadline_if_eligible(&self, open: &Open, session: SessionId) -> Option<LogTime> {
+        let OpenBinding::Disconnected { deadline } = open.binding else { return None };
+        let session = self.session(session)?;
+        let key = self.file_of_open(open.id)?;
+        let file = self.file(key)?;
+        let is_uncontended = file.open_count() == 1
+            && file.waiters.is_empty()
+            && file.duty.is_none()
+            && file.overwriting.is_none()
+            && self.reattachment_blocker(open.id).is_none();
+        let keeps_lease = file.leases().all(|(id, lease)| {
+            lease.pending_notification().is_none() && !file.is_lost_to_locks(id)
+        });
+        let is_eligible = open.is_persistent()
+            && open.client_guid == session.client_guid
+            && deadline.millis_since(self.time) >= REMAINING_MILLIS_MIN
+            && !file.directory
+            && !open.location.is_stream()
+            && is_uncontended
+            && keeps_lease
+            && self
+                .delegation_holder_at(&open.location)
+                .is_none_or(|holder| holder == session.incarnation);
+        is_eligible.then_some(deadline)
+    }
+
+    /// The sessions that have provisional opens.
+    pub fn takeovers(&self) -> impl Iterator<Item = SessionId> {
+        self.provisional_opens.keys().copied()
+    }
+
+    pub fn provisional_opens(&self, session: SessionId) -> impl Iterator<Item = OpenRef> {
+        let ids = self.provisional_opens.get(&session).into_iter().flat_map(|opens| opens.keys());
+        ids.filter_map(|id| self.open(*id)).map(Open::open_ref)
+    }
+
+    /// The session that has a provisional open of `file`.
+    pub fn takeover_of(&self, file: FileKey) -> Option<SessionId> {
+        if self.provisional_opens.is_empty() {
+            return None;
+        }
+        let open = self.file(file)?.opens().next()?;
+        let (_, session) = open.bound_to()?;
+        self.provisional_opens.get(&session)?.contains_key(&open.id).then_some(session)
+    }
+
+    /// A file beneath `dir` that has a provisional open.
+    pub(crate) fn takeover_beneath(&self, dir: FileKey) -> Option<FileKey> {
+        if self.provisional_opens.is_empty() {
+            return None;
+        }
+        self.opens_beneath(dir)
+            .filter_map(|open| self.file_of_open(open))
+            .find(|file| self.takeover_of(*file).is_some())
+    }
+
+    /// Makes a provisional open an ordinary one, and returns the deadline that it had before its takeover.
+    pub(crate) fn remove_provisional(&mut self, open: OpenId) -> Option<LogTime> {
+        if self.provisional_opens.is_empty() {
+            return None;
+        }
+        let (_, session) = self.open(open)?.bound_to()?;
+        let opens = self.provisional_opens.get_mut(&session)?;
+        let deadline = opens.remove(&open);
+        if opens.is_empty() {
+            self.provisional_opens.remove(&session);
+        }
+        deadline
+    }
+
+    pub(super) fn check_provisional_opens(&self) -> Result<(), InvariantViolation> {
+        for (session, opens) in &self.provisional_opens {
+            let is_only_open = |key| {
+                self.takeover_of(key) == Some(*session)
+                    && self.file(key).is_some_and(|file| file.open_count() == 1)
+            };
+            if let Some(open) =
+                opens.keys().find(|id| !self.file_of_open(**id).is_some_and(is_only_open))
+            {
+                return Err(violation!(
+                    "{open} is provisional, but is not alone or not bound to {session}"
+                ));
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,204 @@
+//! Moves the opens of a client that comes from another node, with a few log entries for all of them.
+//!
+//! The log binds the opens provisionally to the new session. This node reports which of them were reclaimed as soon as
+//! another request waits for one, or the client has stopped reconnecting.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use holdfast_cluster::command::{Command, OpenRef};
+use holdfast_cluster::handle::SubmitError;
+use holdfast_cluster::outcome::OpenGrant;
+use holdfast_cluster::state::limits::TAKEOVER_OPENS;
+use holdfast_cluster::state::{ClusterState, WaitTarget};
+use holdfast_cluster::{sometimes, task};
+use holdfast_proto::types::{SessionId, ShareId};
+use tokio::sync::{Mutex, Notify, Semaphore};
+
+use crate::Node;
+use crate::active_work::WorkItem;
+use crate::request::RequestContext;
+use crate::request::submit::submit_until_decided;
+use crate::session::Session;
+
+/// How often the node looks for requests that wait for a provisional open.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// A takeover ends when its client has reclaimed nothing for this long.
+const IDLE_MAX: Duration = Duration::from_secs(5);
+/// Polls between two searches for idle takeovers, and the most that one search ends.
+const POLLS_PER_IDLE_SCAN: usize = 10;
+const IDLE_ENDS_PER_SCAN: usize = 32;
+/// Opens that this node's entries move at one time. Commands of other clients wait behind these entries.
+const MOVING_OPENS_MAX: usize = TAKEOVER_OPENS;
+
+/// What all takeovers of a node share.
+pub struct NodeTakeovers {
+    moving_opens: Semaphore,
+    begun: Notify,
+}
+
+impl Default for NodeTakeovers {
+    fn default() -> NodeTakeovers {
+        NodeTakeovers { moving_opens: Semaphore::new(MOVING_OPENS_MAX), begun: Notify::new() }
+    }
+}
+
+/// The takeover by one session.
+#[derive(Debug, Default)]
+pub struct SessionTakeover {
+    /// Locked while opens are being moved, so that further reconnects wait for that.
+    progress: Mutex<TakeoverProgress>,
+    is_ending: AtomicBool,
+}
+
+#[derive(Debug, Default)]
+struct TakeoverProgress {
+    /// Each share is taken over once. Two sessions of a client would otherwise pass its opens back and forth.
+    shares: BTreeSet<ShareId>,
+    /// On the boot clock.
+    last_reclaim_at: Duration,
+}
+
+/// Ends a session whose incarnation has ended, sooner than the leader would reach it.
+pub async fn end_lost_session(node: &Node, session: SessionId) -> Result<(), SubmitError> {
+    let opens = node.cluster.state().session_open_count(session);
+    submit_paced(node, Command::EndLostSessions { session: Some(session) }, opens).await
+}
+
+/// Decides a reconnect by a takeover, which it begins if it is the first. None: the reconnect needs an entry of its own.
+pub async fn reclaim(
+    ctx: &RequestContext,
+    reconnect: &Command,
+) -> Result<Option<OpenGrant>, SubmitError> {
+    let node = &ctx.node;
+    let mut progress = ctx.session.takeover.progress.lock().await;
+    if !progress.shares.contains(&ctx.tree.share) {
+        let opens = node.cluster.state().takeover_candidates(reconnect);
+        if opens.len() > 1 {
+            progress.shares.insert(ctx.tree.share);
+            begin(node, ctx.session.id, &opens).await?;
+            progress.last_reclaim_at = node.clock.boot();
+        }
+    }
+    let grant = node.cluster.state().provisional_grant(reconnect);
+    let grant = grant.filter(|grant| {
+        !node.gate.is_sealed(grant.open) && ctx.session.file_open(grant.open).is_none()
+    });
+    if grant.is_some() {
+        sometimes!("reconnect_is_answered_from_the_replica");
+        progress.last_reclaim_at = node.clock.boot();
+    }
+    Ok(grant)
+}
+
+async fn begin(node: &Node, session: SessionId, opens: &[OpenRef]) -> Result<(), SubmitError> {
+    for chunk in opens.chunks(TAKEOVER_OPENS) {
+        submit_paced(node, Command::BeginTakeover { session, opens: chunk.to_vec() }, chunk.len())
+            .await?;
+        node.takeovers.begun.notify_one();
+    }
+    Ok(())
+}
+
+/// Submits a command that moves that many opens. Callers read its result from the state.
+async fn submit_paced(node: &Node, command: Command, opens: usize) -> Result<(), SubmitError> {
+    // The semaphore is never closed.
+    let _permit =
+        node.takeovers.moving_opens.acquire_many(opens.clamp(1, MOVING_OPENS_MAX) as u32).await;
+    node.cluster.submit(command).await.map(drop)
+}
+
+/// Wakes [`run`] for takeovers whose entry was applied after their request had given up.
+pub fn resume_unattended(node: &Node) {
+    if own_takeovers(node, &node.cluster.state()).next().is_some() {
+        node.takeovers.begun.notify_one();
+    }
+}
+
+fn own_takeovers(node: &Node, state: &ClusterState) -> impl Iterator<Item = Arc<Session>> {
+    let own = state.takeovers().filter(|id| id.prefix() == node.cluster.session_prefix());
+    own.filter_map(|id| node.sessions.get(id))
+}
+
+/// Ends takeovers that are contended or idle, as long as the incarnation lasts.
+pub async fn run(node: &Arc<Node>) {
+    loop {
+        while own_takeovers(node, &node.cluster.state()).next().is_none() {
+            node.takeovers.begun.notified().await;
+        }
+        for _ in 0..POLLS_PER_IDLE_SCAN {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            end_contended(node);
+        }
+        end_idle(node);
+    }
+}
+
+fn end_contended(node: &Arc<Node>) {
+    let state = node.cluster.state();
+    for (_, wait) in state.waits() {
+        if let WaitTarget::File(file) = wait.target
+            && let Some(session) = state.takeover_of(file).and_then(|id| node.sessions.get(id))
+        {
+            end_in_background(node, session);
+        }
+    }
+}
+
+fn end_idle(node: &Arc<Node>) {
+    let now = node.clock.boot();
+    let is_idle = |session: &Arc<Session>| {
+        session
+            .takeover
+            .progress
+            .try_lock()
+            .is_ok_and(|progress| now >= progress.last_reclaim_at + IDLE_MAX)
+    };
+    for session in
+        own_takeovers(node, &node.cluster.state()).filter(is_idle).take(IDLE_ENDS_PER_SCAN)
+    {
+        end_in_background(node, session);
+    }
+}
+
+fn end_in_background(node: &Arc<Node>, session: Arc<Session>) {
+    if session.takeover.is_ending.swap(true, Ordering::AcqRel) {
+        return;
+    }
+    let node = Arc::clone(node);
+    task::spawn(async move {
+        end(&node, &session).await;
+        session.takeover.is_ending.store(false, Ordering::Release);
+    });
+}
+
+/// Records which provisional opens the session has. One that a request is just working on stays provisional.
+pub async fn end(node: &Node, session: &Session) {
+    let opens: Vec<OpenRef> = node.cluster.state().provisional_opens(session.id).collect();
+    for chunk in opens.chunks(TAKEOVER_OPENS) {
+        // The semaphore is never closed.
+        let _permit = node.takeovers.moving_opens.acquire_many(chunk.len() as u32).await;
+        let mut reclaimed = Vec::new();
+        let mut unclaimed = Vec::new();
+        for &open in chunk {
+            let Some(_claim) = node.active_work.try_claim(WorkItem::Open(open)) else { continue };
+            if session.file_open(open).is_some() {
+                reclaimed.push(open);
+            } else {
+                // No I/O is in flight to be drained: that needs the claim, or the session's table.
+                node.gate.seal(open);
+                unclaimed.push(open);
+            }
+        }
+        if !reclaimed.is_empty() || !unclaimed.is_empty() {
+            submit_until_decided(
+                node,
+                Command::EndTakeover { reclaimed, unclaimed },
+                "the end of a takeover",
+            )
+            .await;
+        }
+    }
+}
