@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use futures::future::BoxFuture;
 use holdfast_proto::types::{FileKey, NodeId};
 
 use crate::change::ChangeFeed;
@@ -12,7 +13,7 @@ use crate::command::{Command, DutyId, NodeIncarnation, SubmitId};
 use crate::members::{MemberChange, MemberChangeStatus, MemberInfo};
 use crate::outcome::Outcome;
 use crate::peer::{NoPeerReply, PeerReply, PeerRequest};
-use crate::state::ClusterState;
+use crate::state::{ClusterState, NameHolder};
 
 /// A node lease's length, counted on the boot clock from the moment at which its renewal was sent.
 pub const NODE_LEASE_LENGTH: Duration = Duration::from_millis(1500);
@@ -53,6 +54,10 @@ pub trait Cluster: Send + Sync {
     /// True if the client of a deletion that the storage has carried out may get its response before
     /// [`Command::EndDuty`] is in the log.
     fn may_respond_before_end_duty(&self, duty: DutyId) -> bool;
+
+    /// Lets this node's next command carry the end of a staged create or duty that has succeeded. If the step is still in
+    /// the state when the future resolves, the caller submits its end.
+    fn defer_end(&self, step: NameHolder) -> BoxFuture<'static, ()>;
     /// Returns the delegation of a directory, because another node needs it. What clients of this node
     /// have open there is recorded in the log. If that takes long, fails with [`SubmitError::Unknown`] and goes on.
     async fn return_delegation(&self, dir: FileKey) -> Result<(), SubmitError>;

@@ -92,6 +92,14 @@ pub struct ClientPath {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct IntentId(pub u64);
 
+/// A new file that is complete in a staging directory.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub struct StagedFile {
+    pub file: FileKey,
+    /// Its name in the staging directory.
+    pub name: Guid,
+}
+
 /// Number of a duty: a storage step that the cluster has decided and a node must carry out.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct DutyId(pub u64);
@@ -526,6 +534,8 @@ pub enum Command {
         location: FileLocation,
         target: Option<FileKey>,
         directory: bool,
+        /// The new file, if it exists already without its name. Its open is then granted at once.
+        staged: Option<StagedFile>,
     },
     /// Grants the open of an intent whose storage step is done. Submitted by the intent's owner, which may be a node
     /// that took the intent over. If the session has ended, the open waits for its client
@@ -542,7 +552,7 @@ pub enum Command {
         /// The step has certainly changed nothing, so that watching clients need not list the directory.
         untouched: bool,
     },
-    /// Ends an intent whose storage step is done, without granting an open.
+    /// Ends an intent whose storage step is done, and which needs no open or has one already.
     EndCreate {
         intent: IntentId,
         file: FileKey,
@@ -706,6 +716,12 @@ pub enum Command {
         link: bool,
         /// Opens of the same client beneath a directory move with it, instead of preventing its rename.
         moves_own_opens: bool,
+    },
+    /// Ends staged creates and duties that have succeeded, and then decides `command`. This saves their own entries.
+    AfterSteps {
+        intents: Vec<IntentId>,
+        duties: Vec<DutyId>,
+        command: Box<Command>,
     },
     /// Ends a duty: its storage step was carried out, or could not be.
     EndDuty {

@@ -99,6 +99,9 @@ pub const WINDOWS_SERVICES: u32 = 13;
 /// The version since which the sessions of a lost node end in steps, and one entry moves many opens of a client.
 pub const TAKEOVER_BY_CLIENT: u32 = 14;
 
+/// The version since which one entry reserves a name and grants its open, and commands carry the ends of storage steps.
+pub const STAGED_CREATES: u32 = 14;
+
 /// The version since which shares have a minimum dialect, and the rules of Samba's `acl_xattr`.
 const SAMBA_POLICIES: u32 = 11;
 
@@ -110,6 +113,7 @@ impl Command {
     pub fn required_version(&self) -> u32 {
         match self {
             Command::ActivateVersion { version } => *version,
+            Command::BeginCreate { staged: Some(_), .. } => STAGED_CREATES,
             Command::PutUser { settings, .. } if !settings.kerberos_keys.0.is_empty() => {
                 KERBEROS_KEYS
             }
@@ -175,6 +179,7 @@ impl Command {
             Command::EndLostSessions { .. }
             | Command::BeginTakeover { .. }
             | Command::EndTakeover { .. } => TAKEOVER_BY_CLIENT,
+            Command::AfterSteps { command, .. } => command.required_version().max(STAGED_CREATES),
             Command::CloseDisconnected { .. } => 3,
             Command::RecordVolumeGuid { .. } => 4,
             Command::RecordCoherence { .. } => COHERENCE,

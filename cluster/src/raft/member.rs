@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use holdfast_proto::types::{FileKey, NodeId};
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::{Instant, sleep, timeout};
@@ -40,8 +41,9 @@ use crate::raft::submit::proposer::ProposalResult;
 use crate::raft::submit::read_batches::ReadIndexBatcher;
 use crate::raft::submit::submitter::{CommandSubmitter, LeaderReply};
 use crate::shared_ticks;
-use crate::state::ClusterState;
+use crate::state::{ClusterState, NameHolder};
 use crate::task;
+use crate::version::STAGED_CREATES;
 
 /// How long a submit or a read index is repeated without a result.
 const SUBMIT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -270,6 +272,13 @@ impl Cluster for ClusterMember {
 
     fn may_respond_before_end_duty(&self, duty: DutyId) -> bool {
         self.replica.delegated_satisfies(|machine| machine.may_respond_before_end_duty(duty))
+    }
+
+    fn defer_end(&self, step: NameHolder) -> BoxFuture<'static, ()> {
+        match self.state().version() >= STAGED_CREATES {
+            true => Box::pin(self.submitter.deferred_ends.offer(step)),
+            false => Box::pin(async {}),
+        }
     }
 
     async fn return_delegation(&self, dir: FileKey) -> Result<(), SubmitError> {

@@ -7,16 +7,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use holdfast_cluster::command::{Command, DutyId, FileLocation, IntentId, OpenRef};
+use holdfast_cluster::command::{Command, DutyId, FileLocation, IntentId, OpenRef, StagedFile};
 use holdfast_cluster::gap::{self, Gap};
 use holdfast_cluster::outcome::{Duty, DutyKind, Outcome};
 use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_cluster::sometimes;
+use holdfast_cluster::state::NameHolder;
 use holdfast_proto::types::{CompletionFilter, CreateAction, FileKey, VolumeId};
 use holdfast_vfs::{DirRef, EntryRef, IntentMarker, RenameMode, VfsError};
 use tracing::{debug, info, warn};
 
-use crate::active_work::WorkItem;
+use crate::active_work::{WorkGuard, WorkItem};
 use crate::opens::gate::GateError;
 use crate::ports::{SubmitError, Vfs};
 use crate::recycle_bin::{self, RecycleResult};
@@ -95,16 +96,34 @@ async fn run_and_record(node: &Arc<Node>, duty: &Duty) -> Result<(), VfsError> {
     }
     if result.is_ok() && node.cluster.may_respond_before_end_duty(duty.id) {
         sometimes!("deletion_is_answered_before_its_end_is_recorded");
-        let node = Arc::clone(node);
-        let duty = duty.id;
-        tokio::spawn(async move {
-            record_end(&node, duty, &Ok(())).await;
-            drop(work_guard);
-        });
+        record_end_later(node, NameHolder::Duty(duty.id), work_guard);
     } else {
         record_end(node, duty.id, &result).await;
     }
     result
+}
+
+/// Records in the background that a staged create or a duty has succeeded.
+pub fn record_end_later(node: &Arc<Node>, step: NameHolder, work_guard: WorkGuard) {
+    let deferral = node.cluster.defer_end(step);
+    let node = Arc::clone(node);
+    tokio::spawn(async move {
+        deferral.await;
+        let end = match step {
+            NameHolder::Duty(duty) => {
+                node.cluster.state().duty(duty).map(|_| Command::EndDuty { duty, done: true })
+            }
+            NameHolder::Intent(intent) => {
+                let staged = node.cluster.state().intent(intent).and_then(|record| record.staged);
+                staged.map(|staged| Command::EndCreate { intent, file: staged.file })
+            }
+        };
+        if let Some(command) = end {
+            // If this incarnation ends first, another node repeats the step.
+            submit_until_decided(&node, command, "the end of a storage operation").await;
+        }
+        drop(work_guard);
+    });
 }
 
 /// Waits until another request or node has carried out the deletions of a file that are in
@@ -522,7 +541,7 @@ pub async fn close_undelivered_open(node: &Arc<Node>, open: OpenRef) {
     }
 }
 
-/// The command that ends an intent: `GrantCreate` if the file has its marker, otherwise
+/// The command that ends an intent: `GrantCreate` or `EndCreate` if its file exists, otherwise
 /// `FailCreate`. `None` if the intent has ended already. The caller must have passed the gate.
 pub async fn resolution_of_intent(
     node: &Node,
@@ -536,6 +555,12 @@ pub async fn resolution_of_intent(
     }
     let vfs = node.volume(record.location.parent.volume).ok_or(VfsError::NotSupported)?;
     let dir = locations::parent_dir(&record.location)?;
+    if let Some(staged) = record.staged {
+        return Ok(Some(match has_got_its_name(node, &**vfs, staged, &record.location).await? {
+            true => Command::EndCreate { intent, file: staged.file },
+            false => Command::FailCreate { intent, untouched: false },
+        }));
+    }
     let marker = IntentMarker(u128::from(intent.0));
     let found = match vfs.find_marker(node.issuer(), &dir, record.location.name()).await {
         // An intent does not keep clients from deleting a directory that is still empty.
@@ -565,4 +590,26 @@ pub async fn resolution_of_intent(
             Ok(Some(Command::FailCreate { intent, untouched: false }))
         }
     }
+}
+
+/// Finishes the storage step of an interrupted staged create. True if the file has its name, which is then stable.
+async fn has_got_its_name(
+    node: &Node,
+    vfs: &dyn Vfs,
+    staged: StagedFile,
+    location: &FileLocation,
+) -> Result<bool, VfsError> {
+    let dir = locations::parent_dir(location)?;
+    let found = match vfs.lookup(node.issuer(), &dir, location.name()).await {
+        Err(error) if error.is_gone() => None,
+        found => found?,
+    };
+    let staged_name = IntentMarker(u128::from_le_bytes(staged.name.0));
+    if let Err(error) = vfs.discard_staged(node.issuer(), staged_name).await {
+        warn!(path = location.path, %error, "cannot remove a staged file");
+    }
+    sync_unless_gone(node, vfs, &dir).await?;
+    let has_name = found.is_some_and(|entry| entry.stat.key == staged.file);
+    sometimes!("staged_file_of_a_lost_create_has_its_name", has_name);
+    Ok(has_name)
 }

@@ -41,7 +41,7 @@ pub mod tunnel_cache;
 pub mod wildcard;
 pub mod witness;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
@@ -50,7 +50,7 @@ use std::sync::{Arc, OnceLock};
 use holdfast_cluster::command::{ClientPath, NtlmRule};
 use holdfast_host::addresses::{InterfaceAddress, NodeAddresses};
 use holdfast_host::audit::{AuditEvent, AuditKind, AuditLog};
-use holdfast_proto::types::{ClientGuid, SessionId, VolumeId};
+use holdfast_proto::types::{ClientGuid, SessionId, ShareId, VolumeId};
 use holdfast_vfs::IoIssuer;
 use parking_lot::Mutex;
 
@@ -122,6 +122,8 @@ pub struct Node {
     pub witness: WitnessRegistry,
     /// Recent attempts of users to change their passwords, through any node.
     pub password_attempts: rpc::password_attempts::PasswordAttempts,
+    /// Shares in which a staged file could not be moved into a subvolume, or below a quota.
+    pub shares_without_staging: Mutex<BTreeSet<ShareId>>,
     offload_budget: TokenBudget,
     backup_usage: BackupUsageCache,
     takeovers: takeover::NodeTakeovers,
@@ -184,6 +186,7 @@ impl Node {
             clock,
             random,
             sessions: SessionTable::default(),
+            shares_without_staging: Mutex::default(),
             offload_budget: TokenBudget::default(),
             backup_usage: BackupUsageCache::default(),
             takeovers: takeover::NodeTakeovers::default(),

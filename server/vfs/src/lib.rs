@@ -425,6 +425,18 @@ pub trait Vfs: Send + Sync + fmt::Debug {
         params: &CreateParams,
     ) -> VfsResult<StagedObject>;
 
+    /// Like [`Vfs::stage`], for an object whose key the log records. No marker is stored, and the object is stable only
+    /// after [`Vfs::sync_staged`].
+    async fn stage_unmarked(
+        &self,
+        issuer: IoIssuer,
+        name: IntentMarker,
+        params: &CreateParams,
+    ) -> VfsResult<StagedObject>;
+
+    /// Ensures that a staged object becomes stable no later than its name, if [`CreateParams::stable`] asks for that.
+    async fn sync_staged(&self, issuer: IoIssuer, staged: &StagedObject) -> VfsResult<()>;
+
     /// Moves a staged object to `name` in `dir`, in one step that never replaces another object. On
     /// [`VfsError::AlreadyExists`] the object stays staged.
     async fn publish_staged(

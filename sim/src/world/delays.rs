@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use futures::future::BoxFuture;
 use holdfast_cluster::change::ChangeFeed;
 use holdfast_cluster::command::{Command, DutyId, NodeIncarnation, SubmitId};
 use holdfast_cluster::coverage;
@@ -17,7 +18,7 @@ use holdfast_cluster::handle::{Cluster, NodeLease, SubmitError};
 use holdfast_cluster::members::{MemberChange, MemberChangeStatus, MemberInfo};
 use holdfast_cluster::outcome::Outcome;
 use holdfast_cluster::peer::{NoPeerReply, PeerHandler, PeerReply, PeerRequest};
-use holdfast_cluster::state::ClusterState;
+use holdfast_cluster::state::{ClusterState, NameHolder};
 use holdfast_proto::types::{FileKey, NodeId};
 use parking_lot::Mutex;
 use tokio::time::sleep;
@@ -282,6 +283,10 @@ impl<C: Cluster> Cluster for DelayedCluster<C> {
 
     fn may_respond_before_end_duty(&self, duty: DutyId) -> bool {
         self.inner.may_respond_before_end_duty(duty)
+    }
+
+    fn defer_end(&self, step: NameHolder) -> BoxFuture<'static, ()> {
+        self.inner.defer_end(step)
     }
 
     async fn return_delegation(&self, dir: FileKey) -> Result<(), SubmitError> {

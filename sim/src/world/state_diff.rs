@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use holdfast_cluster::command::{Command, FileLocation, OpenRef};
+use holdfast_cluster::command::{Command, DutyId, FileLocation, OpenRef};
 use holdfast_cluster::log_time::LogTime;
 use holdfast_cluster::outcome::DutyKind;
 use holdfast_cluster::state::{ClusterState, CommandEntry, Lease, LeaseId};
@@ -26,7 +26,13 @@ impl StateDiff {
         events.extend(self.session_events(after));
         events.extend(self.break_events(entry, after));
         events.extend(self.lease_events(after));
-        events.extend(self.duty_event(entry));
+        match &entry.command {
+            Command::EndDuty { duty, done } => events.extend(self.duty_event(*duty, *done)),
+            Command::AfterSteps { duties, .. } => {
+                events.extend(duties.iter().filter_map(|duty| self.duty_event(*duty, true)))
+            }
+            _ => {}
+        }
         if matches!(entry.command, Command::Tick) {
             events.push(SimEvent::LogTimeAdvanced { log: Duration::from_nanos(after.time().0) });
         }
@@ -77,9 +83,8 @@ impl StateDiff {
     }
 
     /// The deletion or rename that the entry ends.
-    fn duty_event(&self, entry: &CommandEntry) -> Option<SimEvent> {
-        let Command::EndDuty { duty, done } = &entry.command else { return None };
-        let step = match &self.before.duty(*duty)?.duty.kind {
+    fn duty_event(&self, duty: DutyId, done: bool) -> Option<SimEvent> {
+        let step = match &self.before.duty(duty)?.duty.kind {
             DutyKind::Delete { file, location, .. } => RecordedStorageOp::Remove {
                 file: *file,
                 dir: location.parent,
@@ -90,7 +95,7 @@ impl StateDiff {
                 RecordedStorageOp::Rename { file: *file, from: name(from), to: name(to) }
             }
         };
-        Some(SimEvent::DutyEnded { step, done: *done })
+        Some(SimEvent::DutyEnded { step, done })
     }
 
     fn session_events(&self, after: &ClusterState) -> Vec<SimEvent> {

@@ -11,6 +11,7 @@ mod tables;
 mod wait_resolution;
 mod waiting;
 
+mod after_steps;
 mod cancel_wait;
 pub mod cluster;
 pub mod delegations;
@@ -138,7 +139,15 @@ impl<'a> StateTransition<'a> {
             Command::OpenFile { terms, file, location, directory } => {
                 self.open_file(submit_id, terms, *file, location, *directory)
             }
-            Command::BeginCreate { terms, location, target, directory } => {
+            Command::BeginCreate {
+                terms,
+                location,
+                target: None,
+                directory: false,
+                staged: Some(staged),
+            } => self.begin_staged_create(submit_id, terms, location, *staged),
+            Command::BeginCreate { staged: Some(_), .. } => CommandRefusal::InvalidParameter.into(),
+            Command::BeginCreate { terms, location, target, directory, staged: None } => {
                 self.begin_create(submit_id, terms, location, *target, *directory)
             }
             Command::ReconnectOpen { .. } => self.reconnect_open(submit_id, command),
@@ -285,6 +294,9 @@ impl<'a> StateTransition<'a> {
             Command::BeginTakeover { session, opens } => self.begin_takeover(*session, opens),
             Command::EndTakeover { reclaimed, unclaimed } => {
                 self.end_takeover(reclaimed, unclaimed)
+            }
+            Command::AfterSteps { intents, duties, command } => {
+                self.after_steps(intents, duties, command)
             }
             Command::WatchTree { open } => self.watch_tree(*open),
             Command::RecordSearchPosition { open, pattern, last_name } => {

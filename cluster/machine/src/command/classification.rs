@@ -16,6 +16,7 @@ impl Command {
     #[expect(clippy::too_many_lines, reason = "a table with one line for each command")]
     fn class_flags(&self) -> u8 {
         match self {
+            Command::AfterSteps { command, .. } => command.class_flags() & WINDS_DOWN,
             Command::Tick => RESTORES_STATE | INTERNAL,
             Command::BootstrapCluster { .. } => INTERNAL | ADMINISTRATIVE,
             Command::ActivateVersion { .. }
@@ -112,6 +113,17 @@ impl Command {
     /// are in this class, because clients may wait for a timeout.
     pub fn restores_state(&self) -> bool {
         self.class_flags() & RESTORES_STATE != 0
+    }
+
+    /// True for the commands that may stand in [`Command::AfterSteps`]: those that usually follow a create or a deletion.
+    pub fn may_carry_step_ends(&self) -> bool {
+        matches!(
+            self,
+            Command::OpenFile { .. }
+                | Command::BeginCreate { .. }
+                | Command::CloseOpen { .. }
+                | Command::BeginRename { .. }
+        )
     }
 
     /// True for commands of the leader, and of nodes that join or leave. They are not limited.

@@ -7,10 +7,11 @@ use prost::Message;
 use super::record::{choice, record};
 use super::value::ProtobufCodec;
 use super::{ENTRY_FORMAT, EncodingError};
-use crate::command::{CoherenceResult, Command, VolumeTrouble};
+use crate::command::{CoherenceResult, Command, StagedFile, VolumeTrouble};
 use crate::state::CommandEntry;
 
 record!(CoherenceResult => pb::CoherenceResult { partner: bare, passed: bare });
+record!(StagedFile => pb::StagedFile { file: msg, name: bare });
 record!(VolumeTrouble => pb::VolumeTrouble { volume: bare, kind: bare, reason: bare });
 
 choice!(Command => pb::Command, pb::command::Kind {
@@ -69,7 +70,7 @@ choice!(Command => pb::Command, pb::command::Kind {
     },
     EndSession(pb::EndSession) { session: bare, reason: bare },
     OpenFile(pb::OpenFile) { terms: msg, file: msg, location: msg, directory: bare },
-    BeginCreate(pb::BeginCreate) { terms: msg, location: msg, target: opt, directory: bare },
+    BeginCreate(pb::BeginCreate) { terms: msg, location: msg, target: opt, directory: bare, staged: opt },
     GrantCreate(pb::GrantCreate) { intent: bare, file: msg, action: bare, location: msg },
     FailCreate(pb::FailCreate) { intent: bare, untouched: bare },
     EndCreate(pb::EndCreate) { intent: bare, file: msg },
@@ -108,6 +109,7 @@ choice!(Command => pb::Command, pb::command::Kind {
     EndLostSessions(pb::EndLostSessions) { session: opt },
     BeginTakeover(pb::BeginTakeover) { session: bare, opens: many },
     EndTakeover(pb::EndTakeover) { reclaimed: many, unclaimed: many },
+    AfterSteps(pb::AfterSteps) { intents: many, duties: many, command: one },
     WatchTree(pb::WatchTree) { open: msg },
     RecordSearchPosition(pb::RecordSearchPosition) { open: msg, pattern: bare, last_name: bare },
 });

@@ -4,7 +4,7 @@
 /// Declares the message of a struct. `bare` is a scalar, `msg` a message that must be there. `opt` is either of them
 /// that may be absent, `many` a list, `map` a map as a list of pairs. `default` is a message that is left out if it
 /// has its default value, so that entries of older versions keep their encoding.
-/// `lazy` is `opt` in a `LazyBox`.
+/// `lazy` is `opt` in a `LazyBox`. `one` is a boxed message of a recursive type, as a list with one element.
 macro_rules! record {
     ($type:ty => $pb:path { $($field:ident: $mode:ident),* $(,)? }) => {
         impl ProtobufCodec for $type {
@@ -25,6 +25,7 @@ macro_rules! record {
     (@to default $field:ident) => { (*$field != Default::default()).then(|| ProtobufCodec::to_pb($field)) };
     (@to opt $field:ident) => { $field.as_ref().map(ProtobufCodec::to_pb) };
     (@to lazy $field:ident) => { record!(@to opt $field) };
+    (@to one $field:ident) => { vec![ProtobufCodec::to_pb(&**$field)] };
     (@to many $field:ident) => { $field.iter().map(ProtobufCodec::to_pb).collect() };
     (@to map $field:ident) => {
         $field.iter().map(|(key, value)| ProtobufCodec::to_pb(&(*key, *value))).collect()
@@ -37,6 +38,10 @@ macro_rules! record {
     (@from opt $field:ident) => { $field.map(ProtobufCodec::from_pb).transpose()? };
     (@from lazy $field:ident) => { record!(@from opt $field).into() };
     (@from map $field:ident) => { crate::encoding::value::decode_map($field)? };
+    (@from one $field:ident) => {{
+        let [only] = <[_; 1]>::try_from($field).map_err(|_| EncodingError::Missing(stringify!($field)))?;
+        Box::new(ProtobufCodec::from_pb(only)?)
+    }};
     (@from many $field:ident) => {
         $field.into_iter().map(ProtobufCodec::from_pb).collect::<Result<_, _>>()?
     };

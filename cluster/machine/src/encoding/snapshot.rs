@@ -188,6 +188,7 @@ impl ProtobufCodec for (IntentId, Arc<Intent>) {
             location: Some(intent.location.to_pb()),
             target: intent.target.as_ref().map(ProtobufCodec::to_pb),
             directory: intent.directory,
+            staged: intent.staged.as_ref().map(ProtobufCodec::to_pb),
         }
     }
     fn from_pb(pb: pb::Intent) -> Result<(IntentId, Arc<Intent>), EncodingError> {
@@ -198,6 +199,7 @@ impl ProtobufCodec for (IntentId, Arc<Intent>) {
             location: required(pb.location, "location")?,
             target: pb.target.map(ProtobufCodec::from_pb).transpose()?,
             directory: pb.directory,
+            staged: pb.staged.map(ProtobufCodec::from_pb).transpose()?,
             waiters: OrdSet::new(),
         };
         Ok((ProtobufCodec::from_pb(pb.id)?, Arc::new(intent)))

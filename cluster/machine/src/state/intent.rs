@@ -8,10 +8,10 @@ use imbl::OrdSet;
 
 use super::path_quota::excess_path_bytes;
 use super::wait::WaitNumber;
-use crate::command::{FileLocation, IntentId, NodeIncarnation, OpenTerms};
+use crate::command::{FileLocation, IntentId, NodeIncarnation, OpenTerms, StagedFile};
 use crate::outcome::{Duty, DutyKind};
 
-/// A CREATE between its decision and its grant.
+/// A CREATE between its decision and the record of its storage step.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Intent {
     pub owner: NodeIncarnation,
@@ -22,6 +22,8 @@ pub struct Intent {
     /// The file to overwrite; none: a new file.
     pub target: Option<FileKey>,
     pub directory: bool,
+    /// The file that is to get the name, if its open is granted already.
+    pub staged: Option<StagedFile>,
     /// Replays of the same CREATE that wait for the intent.
     pub(crate) waiters: OrdSet<WaitNumber>,
 }

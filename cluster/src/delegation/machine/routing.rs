@@ -159,8 +159,9 @@ impl DelegatedMachine {
             Command::OpenFile { terms, location, directory, .. } => {
                 !directory && self.allows_create(terms) && self.is_delegated_here(location)
             }
-            Command::BeginCreate { terms, location, target, directory } => {
+            Command::BeginCreate { terms, location, target, directory, staged } => {
                 !directory
+                    && staged.is_none()
                     && self.allows_create(terms)
                     && self.is_delegated_here(location)
                     && !terms.durability.survives_node()

@@ -281,7 +281,13 @@ fn open_directory(terms: OpenTerms) -> Command {
 }
 
 fn create(terms: OpenTerms) -> Command {
-    Command::BeginCreate { terms, location: in_dir("new"), target: None, directory: false }
+    Command::BeginCreate {
+        terms,
+        location: in_dir("new"),
+        target: None,
+        directory: false,
+        staged: None,
+    }
 }
 
 fn close_of(open: OpenRef) -> Command {

@@ -387,6 +387,7 @@ impl MemberStartup {
             tasks: self.tasks.clone(),
             // Before the join, ids belong to no incarnation, and must differ from those of an earlier boot.
             sequence: AtomicU64::new(self.ports.random.next_u64() >> 1),
+            deferred_ends: Arc::default(),
             delegation_request_lock: Default::default(),
             limiter: SubmitLimiter::new({
                 let log = log.clone();

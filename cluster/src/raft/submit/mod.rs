@@ -1,5 +1,6 @@
 //! Submits commands to the leader and proposes them to Raft, with limits on how many are in flight.
 
+pub mod deferred_ends;
 pub mod proposer;
 pub mod read_batches;
 pub mod reconnect_limiter;

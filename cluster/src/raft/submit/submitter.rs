@@ -14,6 +14,7 @@ use openraft::ReadPolicy;
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::{Instant, sleep, sleep_until};
 
+use super::deferred_ends::DeferredEnds;
 use super::proposer::{EntryProposer, ProposalResult};
 use super::submit_limiter::SubmitLimiter;
 use crate::command::{Command, SubmitId};
@@ -47,6 +48,7 @@ pub struct CommandSubmitter {
     pub tasks: Arc<TaskScope>,
     pub sequence: AtomicU64,
     pub limiter: SubmitLimiter,
+    pub deferred_ends: Arc<DeferredEnds>,
     /// Locked while the outcome of a [`Command::Delegate`] of this node is unknown.
     pub delegation_request_lock: tokio::sync::Mutex<()>,
     pub clock: Arc<dyn Clock>,
@@ -77,6 +79,7 @@ impl CommandSubmitter {
         // Numbered only now, so that the submits under way have close numbers.
         let started_at = Instant::now();
         let remaining = deadline.saturating_duration_since(started_at);
+        let command = self.deferred_ends.attach_to(command);
         let outcome = self.submit_as(self.next_id(), command, remaining).await;
         if outcome.is_ok() {
             self.commit_latencies.record(started_at.elapsed());

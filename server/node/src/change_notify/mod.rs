@@ -99,6 +99,11 @@ pub enum WatchOutcome {
 }
 
 impl DirectoryWatches {
+    /// True if a client of this node watches the directory.
+    pub fn is_watched(&self, dir: FileKey) -> bool {
+        self.table.lock().watches_on(dir).next().is_some()
+    }
+
     /// Handles a request about the directory that `open` has open: returns changes that are already
     /// recorded, or waits for the next ones.
     pub fn request_changes(

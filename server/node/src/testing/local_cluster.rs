@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use futures::future::BoxFuture;
 use holdfast_cluster::command::{
     ClusterTimers, Command, DutyId, FenceProof, NodeIdentity, NodeIncarnation, SubmitId,
 };
@@ -13,7 +14,7 @@ use holdfast_cluster::members::{MemberChange, MemberChangeStatus, MemberInfo};
 use holdfast_cluster::outcome::{CommandRefusal, Outcome};
 use holdfast_cluster::peer::{NoPeerReply, PeerReply, PeerRequest};
 use holdfast_cluster::signal::OnceSignal;
-use holdfast_cluster::state::{ApplyResult, ClusterState, CommandEntry, TransientOpen};
+use holdfast_cluster::state::{ApplyResult, ClusterState, CommandEntry, NameHolder, TransientOpen};
 use holdfast_cluster::version;
 use holdfast_proto::types::{FileKey, Guid, Incarnation, NodeId};
 use parking_lot::Mutex;
@@ -301,6 +302,10 @@ impl Cluster for SingleNodeCluster {
     /// This cluster delegates no directory.
     fn may_respond_before_end_duty(&self, _duty: DutyId) -> bool {
         false
+    }
+
+    fn defer_end(&self, _step: NameHolder) -> BoxFuture<'static, ()> {
+        Box::pin(async {})
     }
 
     /// This cluster decides everything in its log.

@@ -90,8 +90,13 @@ async fn an_interrupted_create_fails_if_its_directory_is_gone() {
         has_hard_links: false,
     };
     let location = FileLocation { path: "gone/new".to_owned(), ..location };
-    let outcome =
-        cluster.apply(Command::BeginCreate { terms, location, target: None, directory: false });
+    let outcome = cluster.apply(Command::BeginCreate {
+        terms,
+        location,
+        target: None,
+        directory: false,
+        staged: None,
+    });
     let Outcome::Intent { intent, .. } = outcome else { panic!("{outcome:?}") };
     assert_eq!(
         resolution_of_intent(&node, intent).await,

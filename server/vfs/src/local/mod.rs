@@ -463,6 +463,26 @@ impl Vfs for LocalVolume {
         self.run(move |volume| volume.stage(issuer.node, marker, &params)).await
     }
 
+    async fn stage_unmarked(
+        &self,
+        issuer: IoIssuer,
+        name: IntentMarker,
+        params: &CreateParams,
+    ) -> VfsResult<StagedObject> {
+        let params = params.clone();
+        self.run(move |volume| volume.stage_unmarked(issuer.node, name, &params)).await
+    }
+
+    async fn sync_staged(&self, issuer: IoIssuer, staged: &StagedObject) -> VfsResult<()> {
+        let volume = self.volume_of(&VolumePath::root());
+        if !staged.stable || volume.journaled_device.is_some() {
+            return Ok(());
+        }
+        let name = staged.marker;
+        let state = Arc::clone(volume);
+        volume.pool.sync(move || state.sync_staged(issuer.node, name)).await
+    }
+
     async fn publish_staged(
         &self,
         issuer: IoIssuer,

@@ -5,7 +5,7 @@
 //!
 //! A marker is bound to the object that carries it, so that it is invalid on a copy of the file.
 
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, OwnedFd};
 
 use holdfast_proto::types::{FileKey, NodeId};
 use rustix::fs::{Mode, OFlags, XattrFlags};
@@ -37,6 +37,31 @@ impl VolumeState {
         marker: IntentMarker,
         params: &CreateParams,
     ) -> VfsResult<StagedObject> {
+        self.stage_as(node, marker, &CreateParams { marker: Some(marker), ..params.clone() })
+    }
+
+    pub(super) fn stage_unmarked(
+        &self,
+        node: NodeId,
+        name: IntentMarker,
+        params: &CreateParams,
+    ) -> VfsResult<StagedObject> {
+        let staged =
+            self.stage_as(node, name, &CreateParams { stable: false, ..params.clone() })?;
+        Ok(StagedObject { stable: params.stable, ..staged })
+    }
+
+    pub(super) fn sync_staged(&self, node: NodeId, name: IntentMarker) -> VfsResult<()> {
+        rustix::fs::fsync(open_staged(&*self.staging_of(node)?, name)?).map_err(sync_failed)
+    }
+
+    /// Creates an object that is named after `marker`. Only the marker in `params` is stored with it.
+    fn stage_as(
+        &self,
+        node: NodeId,
+        marker: IntentMarker,
+        params: &CreateParams,
+    ) -> VfsResult<StagedObject> {
         let name = staged_name(marker);
         let (staging, fd) = match self.create_in_staging(node, &name, params.kind) {
             Err(VfsError::AlreadyExists) => {
@@ -49,7 +74,9 @@ impl VolumeState {
             let target = FsObject::Open(fd.as_fd());
             let statx = target.statx().map_err(os_error("statx"))?;
             let key = self.key_of_new(&target, &statx)?;
-            store_marker(&target, marker, key)?;
+            if let Some(marker) = params.marker {
+                store_marker(&target, marker, key)?;
+            }
             self.store_initial_metadata(&fd, &statx, params)?;
             Ok(StagedObject {
                 marker,
@@ -94,9 +121,7 @@ impl VolumeState {
         staged: &StagedObject,
         parent: ParentDirectory<'_>,
     ) -> VfsResult<()> {
-        let fd =
-            open_beneath(staging.fd(), &staged_name(staged.marker), OFlags::RDONLY, Mode::empty())
-                .map_err(os_error("open a staged file"))?;
+        let fd = open_staged(staging, staged.marker)?;
         let target = FsObject::Open(fd.as_fd());
         let statx = &target.statx().map_err(os_error("statx"))?;
         let found = self.key_of(&target, statx)?;
@@ -199,6 +224,11 @@ impl VolumeState {
             target.attribute(MARKER_ATTRIBUTE).map_err(os_error("read an intent marker"))?;
         Ok(value.and_then(|value| decode_marker(&value, key)))
     }
+}
+
+fn open_staged(staging: &NodeStaging, name: IntentMarker) -> VfsResult<OwnedFd> {
+    open_beneath(staging.fd(), &staged_name(name), OFlags::RDONLY, Mode::empty())
+        .map_err(os_error("open a staged file"))
 }
 
 fn staged_name(marker: IntentMarker) -> String {

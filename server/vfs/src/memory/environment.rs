@@ -83,7 +83,7 @@ pub enum StorageOperation {
         /// The name.
         name: String,
     },
-    /// Creates an object in the staging directory.
+    /// Creates or syncs an object in the staging directory.
     Stage {
         /// The intent.
         marker: IntentMarker,

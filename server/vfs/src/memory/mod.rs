@@ -211,6 +211,26 @@ impl Vfs for MemoryVolume {
         self.submit(issuer, StorageOperation::Stage { marker }, step).await
     }
 
+    async fn stage_unmarked(
+        &self,
+        issuer: IoIssuer,
+        name: IntentMarker,
+        params: &CreateParams,
+    ) -> VfsResult<StagedObject> {
+        let params = params.clone();
+        let step = move |state: &mut StorageState, now| state.stage_unmarked(name, &params, now);
+        self.submit(issuer, StorageOperation::Stage { marker: name }, step).await
+    }
+
+    async fn sync_staged(&self, issuer: IoIssuer, staged: &StagedObject) -> VfsResult<()> {
+        if !staged.stable {
+            return Ok(());
+        }
+        let marker = staged.marker;
+        let step = move |state: &mut StorageState, _| state.sync_staged(marker);
+        self.submit(issuer, StorageOperation::Stage { marker }, step).await
+    }
+
     async fn publish_staged(
         &self,
         issuer: IoIssuer,

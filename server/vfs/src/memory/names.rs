@@ -148,14 +148,34 @@ impl StorageState {
         params: &CreateParams,
         now: FileTime,
     ) -> VfsResult<StagedObject> {
-        let mut inode = new_inode(params, now)?;
-        inode.metadata.marker = Some(marker);
+        let staged = self.stage_unmarked(marker, params, now)?;
+        self.inode_mut(self.staged_inode(marker)?)?.metadata.marker = Some(marker);
+        if params.stable {
+            self.sync_staged(marker)?;
+        }
+        Ok(staged)
+    }
+
+    pub(super) fn sync_staged(&mut self, marker: IntentMarker) -> VfsResult<()> {
+        self.trees.sync(self.staged_inode(marker)?);
+        Ok(())
+    }
+
+    fn staged_inode(&self, marker: IntentMarker) -> VfsResult<InodeId> {
+        self.trees.current.find_exact(STAGING, &staged_name(marker)).ok_or(VfsError::NotFound)
+    }
+
+    /// Creates an object in the staging directory that is only named after `marker`, and is not stable yet.
+    pub(super) fn stage_unmarked(
+        &mut self,
+        marker: IntentMarker,
+        params: &CreateParams,
+        now: FileTime,
+    ) -> VfsResult<StagedObject> {
+        let inode = new_inode(params, now)?;
         self.discard(marker);
         let id = self.add(inode);
         self.current_tree().link(id, STAGING, &staged_name(marker));
-        if params.stable {
-            self.trees.sync(id);
-        }
         Ok(StagedObject {
             marker,
             key: self.key(id),
@@ -175,8 +195,7 @@ impl StorageState {
     ) -> VfsResult<FileKey> {
         let parent = self.dir(dir)?;
         StorageState::check_new_name(parent, name)?;
-        let found = self.trees.current.find_exact(STAGING, &staged_name(staged.marker));
-        let id = found.ok_or(VfsError::NotFound)?;
+        let id = self.staged_inode(staged.marker)?;
         if self.key(id) != staged.key {
             let found = Some(self.key(id));
             return Err(VfsError::Replaced { expected: staged.key, found });

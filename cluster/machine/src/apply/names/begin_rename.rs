@@ -299,13 +299,14 @@ impl StateTransition<'_> {
         wait
     }
 
-    /// A create counts as an open file, unless its session has ended: then it may never have happened.
+    /// A create counts as an open file, unless its session has ended: then it may never have happened. The open of a
+    /// staged create may be closed already.
     fn decide_for_intent_beneath(&self, intent: IntentId) -> CommandDecision {
-        let abandoned = self
-            .state
-            .intent(intent)
-            .filter(|intent| self.state.active_session_server(intent.terms.session).is_none());
-        match abandoned.filter(|_| self.state.version() >= RENAME_AWAITS_ABANDONED_CREATES) {
+        let awaited = self.state.intent(intent).filter(|intent| {
+            intent.staged.is_some()
+                || self.state.active_session_server(intent.terms.session).is_none()
+        });
+        match awaited.filter(|_| self.state.version() >= RENAME_AWAITS_ABANDONED_CREATES) {
             Some(intent) => CommandDecision::Wait(WaitTarget::Name(NameKey::of(&intent.location))),
             None => CommandRefusal::AccessDenied.into(),
         }

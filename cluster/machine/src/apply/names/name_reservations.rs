@@ -41,6 +41,10 @@ impl StateTransition<'_> {
             self.file_mut(target).overwriting = None;
             self.mark_dirty(target);
         }
+        if intent.staged.is_some() {
+            // Opens of the directory may have waited for this.
+            self.mark_dirty(intent.location.parent);
+        }
         self.free_name(&intent.location, name_target);
         // Replays are decided again: they find the open, or become new CREATEs.
         self.freed_names.entry(NameKey::of(&intent.location)).or_default().extend(intent.waiters);

@@ -63,6 +63,7 @@ impl StateTransition<'_> {
             location: location.clone(),
             target,
             directory,
+            staged: None,
             waiters: OrdSet::new(),
         };
         if let Some(file) = target {

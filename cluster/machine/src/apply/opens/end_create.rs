@@ -1,7 +1,8 @@
-//! Ends an intent whose storage step is done, without granting an open.
+//! Ends an intent whose storage step is done, and which needs no open or has one already.
 
 use holdfast_proto::types::CreateAction;
 
+use crate::apply::leases::directory_leases::parent_lease;
 use crate::apply::names::name_reservations::NameTarget;
 use crate::apply::*;
 use crate::command::IntentId;
@@ -11,7 +12,11 @@ impl StateTransition<'_> {
         let intent = self.owned_intent(id)?.clone();
         self.report_create(&intent.location, intent.directory, CreateAction::Created);
         self.end_intent(id, NameTarget::File(file));
-        self.break_listing_leases(intent.location.listing_directory(), None);
+        // Without its session, the client may not have got the response.
+        let is_known_to_client = intent.staged.is_some()
+            && self.state.active_session_server(intent.terms.session).is_some();
+        let exempt_lease = parent_lease(&intent.terms).filter(|_| is_known_to_client);
+        self.break_listing_leases(intent.location.listing_directory(), exempt_lease);
         Ok(Outcome::Done)
     }
 }

@@ -6,7 +6,11 @@ use crate::command::IntentId;
 
 impl StateTransition<'_> {
     pub(in crate::apply) fn fail_create(&mut self, id: IntentId, untouched: bool) -> CommandResult {
-        let location = self.owned_intent(id)?.location.clone();
+        let intent = self.owned_intent(id)?;
+        let location = intent.location.clone();
+        if let Some(staged) = intent.staged {
+            self.withdraw_staged_open(staged.file, &location);
+        }
         // The step may have been executed in part: a file was truncated, or a failed node had created one without
         // notifying any client.
         if !untouched {

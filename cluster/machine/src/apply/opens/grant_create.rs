@@ -21,7 +21,7 @@ impl StateTransition<'_> {
     ) -> CommandResult {
         let intent = self.owned_intent(id)?.clone();
         Self::check_location(location)?;
-        if NameKey::of(location) != NameKey::of(&intent.location) {
+        if intent.staged.is_some() || NameKey::of(location) != NameKey::of(&intent.location) {
             return Err(CommandRefusal::InvalidParameter);
         }
         let reserved_location = intent.location.clone();

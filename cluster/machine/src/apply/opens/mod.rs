@@ -19,4 +19,5 @@ pub mod record_search_position;
 pub mod release_open;
 pub mod replay;
 pub mod set_position;
+pub mod staged_create;
 pub mod takeover;

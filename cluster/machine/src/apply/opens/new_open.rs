@@ -67,8 +67,11 @@ impl StateTransition<'_> {
         if let Some(decision) = self.check_create_guid(submit_id, terms) {
             return Some(decision);
         }
-        if self.is_lease_key_on_other_file(terms, target) {
-            return Some(CommandRefusal::InvalidParameter.into());
+        if let Some(other_file) = self.other_file_with_lease_key(terms, target) {
+            let blocker = self.state.staged_create_blocker(other_file);
+            return Some(
+                blocker.map_or(CommandRefusal::InvalidParameter.into(), CommandDecision::Wait),
+            );
         }
         if let Some(wait_target) = self.state.name_blocker(location) {
             return Some(CommandDecision::Wait(wait_target));
@@ -115,13 +118,16 @@ impl StateTransition<'_> {
         Ok(())
     }
 
-    /// True if the lease key belongs to another file (3.3.5.9.8, 3.3.5.9.11), unless that file is to be deleted.
-    fn is_lease_key_on_other_file(&self, terms: &OpenTerms, target: Option<FileKey>) -> bool {
-        let Some(request) = &terms.lease else { return false };
+    /// The other file to which the lease key belongs (3.3.5.9.8, 3.3.5.9.11), unless that file is to be deleted.
+    fn other_file_with_lease_key(
+        &self,
+        terms: &OpenTerms,
+        target: Option<FileKey>,
+    ) -> Option<FileKey> {
+        let request = terms.lease?;
         let id = LeaseId { client_guid: terms.client_guid, key: request.key.into() };
-        self.state
-            .lease(id)
-            .is_some_and(|(file, lease)| Some(file) != target && !lease.file_delete_on_close)
+        let (file, lease) = self.state.lease(id)?;
+        (Some(file) != target && !lease.file_delete_on_close).then_some(file)
     }
 
     /// Checks a requested open against an existing file. Unless the open is refused, breaks are begun and conflicting

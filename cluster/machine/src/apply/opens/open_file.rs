@@ -5,6 +5,8 @@ use holdfast_proto::types::CreateAction;
 use super::new_open::{ContentChange, GrantKind, NewOpen};
 use crate::apply::*;
 use crate::command::{FileLocation, OpenTerms};
+use crate::sometimes;
+use crate::state::WaitTarget;
 
 impl StateTransition<'_> {
     pub(in crate::apply) fn open_file(
@@ -19,6 +21,10 @@ impl StateTransition<'_> {
             self.check_open_preconditions(submit_id, terms, location, Some(file))
         {
             return decision;
+        }
+        if directory && self.state.has_staged_create_in(file) {
+            sometimes!("directory_open_waits_for_a_staged_create");
+            return CommandDecision::Wait(WaitTarget::File(file));
         }
         if let Some(decision) = self.resolve_stream_conflicts(terms, location, Some(file)) {
             return decision;

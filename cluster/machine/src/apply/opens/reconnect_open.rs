@@ -82,6 +82,7 @@ impl ClusterState {
     pub(crate) fn reattachment_blocker(&self, open: OpenId) -> Option<WaitTarget> {
         let file = self.file_of_open(open)?;
         self.rename_in_progress(open)
+            .or_else(|| self.staged_create_blocker(file))
             .or_else(|| self.takeover_of(file).map(|_| WaitTarget::File(file)))
     }
 

@@ -32,6 +32,10 @@ impl StateTransition<'_> {
                     sometimes!("create_sent_again_before_its_file_is_made");
                     Some(CommandDecision::Wait(WaitTarget::Intent(intent)))
                 }
+                // The client may have got its response, and used or closed the open.
+                GuidUse::Intent(intent) if own && self.state.intent(intent)?.staged.is_some() => {
+                    Some(CommandDecision::Wait(WaitTarget::Intent(intent)))
+                }
                 GuidUse::Intent(_) if own => Some(CommandRefusal::DuplicateObjectId.into()),
                 GuidUse::Wait(number) if own => {
                     self.decide_for_waiting_create(submit_id, terms, number)

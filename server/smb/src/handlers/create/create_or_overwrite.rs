@@ -51,6 +51,7 @@ pub(super) async fn run(
         target,
         directory: existing
             .map_or(plan.wants_directory(), |file| file.stat.kind == FileKind::Directory),
+        staged: None,
     };
     match submit::submit_create(ctx, plan, command).await? {
         FinalOutcome::Refused(refusal) => {
@@ -94,6 +95,7 @@ pub(super) async fn create_without_open(
         location: locations::child(&resolved.parent, &resolved.name),
         target: None,
         directory: false,
+        staged: None,
     };
     let intent = match submit::submit_once(ctx, command).await? {
         // Another request has created it.
@@ -158,7 +160,11 @@ async fn execute_intent(
 /// Resolves an intent that its request could not end, because the storage or the cluster did not
 /// reply. No other node resolves it before this incarnation ends, and other clients wait for the
 /// name.
-fn resolve_intent_in_background(ctx: &RequestContext, intent: IntentId, failure: &RequestFailure) {
+pub(super) fn resolve_intent_in_background(
+    ctx: &RequestContext,
+    intent: IntentId,
+    failure: &RequestFailure,
+) {
     if *failure == RequestFailure::NotReady {
         ctx.node.active_work.record_unknown_create_outcome(ctx.session.id);
     }
@@ -202,13 +208,19 @@ async fn grant_open(
 }
 
 /// Ends an intent whose storage step may have been carried out in part.
-async fn fail_intent(ctx: &RequestContext, intent: IntentId) -> Result<(), RequestFailure> {
+pub(super) async fn fail_intent(
+    ctx: &RequestContext,
+    intent: IntentId,
+) -> Result<(), RequestFailure> {
     ctx.node.cluster.submit(Command::FailCreate { intent, untouched: false }).await?;
     Ok(())
 }
 
 /// Ends an intent whose storage step has changed nothing.
-async fn withdraw_intent(ctx: &RequestContext, intent: IntentId) -> Result<(), RequestFailure> {
+pub(super) async fn withdraw_intent(
+    ctx: &RequestContext,
+    intent: IntentId,
+) -> Result<(), RequestFailure> {
     let untouched = ctx.node.cluster.state().version() >= UNTOUCHED_CREATES;
     ctx.node.cluster.submit(Command::FailCreate { intent, untouched }).await?;
     Ok(())

@@ -5,7 +5,8 @@
 //!
 //! Opening an existing file takes one command (`open_existing`). Creating or overwriting a file
 //! takes three steps (`create_or_overwrite`): the intent, the storage step, the grant. A CREATE
-//! that is refused therefore changes nothing, and no file is created twice.
+//! that is refused therefore changes nothing, and no file is created twice. Most new files need only one
+//! command (`staged_create`).
 
 mod app_instance;
 mod apple;
@@ -25,6 +26,7 @@ pub mod replay;
 mod respond;
 pub(super) mod rights;
 mod scale_out;
+mod staged_create;
 mod storage_step;
 mod stream;
 mod submit;

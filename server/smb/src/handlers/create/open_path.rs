@@ -23,7 +23,7 @@ use super::links::{self, FinalLink};
 use super::open_existing::{self, ExistingFile, ObservedEntry};
 use super::plan::OpenPlan;
 use super::rights::{self, EffectiveRights};
-use super::{create_or_overwrite, stream, symlink};
+use super::{create_or_overwrite, staged_create, stream, symlink};
 use crate::handlers::name_policy;
 
 /// How often a name that keeps changing is looked up.
@@ -347,6 +347,11 @@ async fn create_missing(
         return Ok(CreateAttempt::RetryLookup);
     }
     check_creation(ctx, plan, resolved)?;
+    if staged_create::is_possible(ctx, plan, resolved)
+        && let Some(attempt) = Box::pin(staged_create::run(ctx, plan, resolved)).await?
+    {
+        return Ok(attempt);
+    }
     create_or_overwrite::run(ctx, plan, resolved, None).await
 }
 

@@ -14,11 +14,11 @@ use holdfast_node::locations;
 use holdfast_node::request::{RequestContext, RequestFailure};
 use holdfast_proto::NtStatus;
 use holdfast_proto::types::security_descriptor::SecurityDescriptor;
-use holdfast_proto::types::{CreateAction, CreateDisposition, FileAttributes};
+use holdfast_proto::types::{CreateAction, CreateDisposition, FileAttributes, FileKey};
 use holdfast_vfs::unix_rights::rights_of_everyone;
 use holdfast_vfs::{
     CreateParams, CreatedFile, DirRef, FileKind, IntentMarker, OpenAccess, OverwriteParams,
-    ResolvedPath, VfsError,
+    ResolvedPath, StagedObject, VfsError,
 };
 use tracing::warn;
 
@@ -26,6 +26,8 @@ use tracing::warn;
 pub(super) enum CreateStep<'a> {
     /// Create the file or directory.
     CreateFile(Box<CreateParams>),
+    /// Give a staged file its name.
+    Publish(&'a StagedObject),
     /// Create a stream of an existing file.
     CreateStream,
     /// Empty the existing file.
@@ -62,6 +64,7 @@ pub(super) async fn run_storage_step(
     let result = match step {
         CreateStep::Overwrite(existing) => overwrite(ctx, plan, existing).await,
         CreateStep::CreateFile(params) => create_file(ctx, resolved, &params, staged).await,
+        CreateStep::Publish(object) => publish(ctx, resolved, object).await,
         CreateStep::CreateStream => create_stream(ctx, resolved, staged).await,
     };
     drop(permit);
@@ -101,8 +104,6 @@ pub(super) fn new_file_params(
     if kind == FileKind::File {
         attributes |= FileAttributes::ARCHIVE;
     }
-    let state = ctx.node.cluster.state();
-    let delegation = state.delegation(resolved.parent.key);
     Ok(CreateParams {
         allocation: if kind == FileKind::File { plan.new_file.allocation } else { 0 },
         security: Some(new_security_descriptor(ctx, plan, resolved)?),
@@ -112,9 +113,18 @@ pub(super) fn new_file_params(
         },
         extended_attributes: list.map(extended_attributes::parse).transpose()?.unwrap_or_default(),
         stable: ctx.tree.settings.continuously_available,
-        in_own_directory: delegation.is_some_and(|it| it.holder == ctx.node.cluster.incarnation()),
+        in_own_directory: is_in_own_directory(ctx, resolved),
         ..CreateParams::new(kind, attributes)
     })
+}
+
+/// True if the directory of the path is delegated to this node alone.
+pub(super) fn is_in_own_directory(ctx: &RequestContext, resolved: &ResolvedPath) -> bool {
+    let cluster = &ctx.node.cluster;
+    cluster
+        .state()
+        .delegation(resolved.parent.key)
+        .is_some_and(|it| it.holder == cluster.incarnation())
 }
 
 /// Security descriptor of the new file: the client's, completed by what is inherited.
@@ -163,7 +173,7 @@ async fn create_file(
         match vfs.publish_staged(issuer, &staged, &resolved.parent, &resolved.name).await {
             Ok(key) => CreatedFile::closed(key),
             Err(error) => {
-                discard_staged_file(ctx, intent).await;
+                discard_staged_file(ctx, intent_marker(intent)).await;
                 if error != VfsError::LeavesVolume {
                     return name_changed_or_error(error);
                 }
@@ -192,6 +202,37 @@ async fn create_file(
     Ok(CreateStepResult::Done { file, action: CreateAction::Created, location })
 }
 
+async fn publish(
+    ctx: &RequestContext,
+    resolved: &ResolvedPath,
+    staged: &StagedObject,
+) -> Result<CreateStepResult, VfsError> {
+    let vfs = &ctx.tree.volume;
+    let issuer = ctx.node.issuer();
+    // The name may have been taken in another case before it was reserved.
+    let result = match vfs.lookup(issuer, &resolved.parent, &resolved.name).await {
+        Ok(None) => vfs.publish_staged(issuer, staged, &resolved.parent, &resolved.name).await,
+        Ok(Some(_)) => Err(VfsError::AlreadyExists),
+        Err(error) => Err(error),
+    };
+    finish_new_name(ctx, resolved, result).await
+}
+
+/// Syncs the name that a call to the storage has given to a new file or stream.
+async fn finish_new_name(
+    ctx: &RequestContext,
+    resolved: &ResolvedPath,
+    result: Result<FileKey, VfsError>,
+) -> Result<CreateStepResult, VfsError> {
+    let file = match result {
+        Ok(key) => CreatedFile::closed(key),
+        Err(error) => return name_changed_or_error(error),
+    };
+    sync_new_name(ctx, &resolved.parent).await?;
+    let location = locations::child(&resolved.parent, &resolved.name);
+    Ok(CreateStepResult::Done { file, action: CreateAction::Created, location })
+}
+
 /// Creates a stream. The stream and its intent marker appear atomically.
 async fn create_stream(
     ctx: &RequestContext,
@@ -207,15 +248,7 @@ async fn create_stream(
         Ok(Some(_)) => return Ok(CreateStepResult::NameChanged),
         Err(error) => Err(error),
     };
-    match result {
-        Ok(key) => {
-            sync_new_name(ctx, file).await?;
-            let location = locations::child(file, name);
-            let file = CreatedFile::closed(key);
-            Ok(CreateStepResult::Done { file, action: CreateAction::Created, location })
-        }
-        Err(error) => name_changed_or_error(error),
-    }
+    finish_new_name(ctx, resolved, result).await
 }
 
 fn name_changed_or_error(error: VfsError) -> Result<CreateStepResult, VfsError> {
@@ -227,10 +260,9 @@ fn name_changed_or_error(error: VfsError) -> Result<CreateStepResult, VfsError> 
     }
 }
 
-async fn discard_staged_file(ctx: &RequestContext, intent: IntentId) {
-    let discarded = ctx.tree.volume.discard_staged(ctx.node.issuer(), intent_marker(intent)).await;
-    if let Err(error) = discarded {
-        warn!(?intent, %error, "cannot remove a staged file");
+pub(super) async fn discard_staged_file(ctx: &RequestContext, marker: IntentMarker) {
+    if let Err(error) = ctx.tree.volume.discard_staged(ctx.node.issuer(), marker).await {
+        warn!(?marker, %error, "cannot remove a staged file");
     }
 }
 

@@ -176,6 +176,19 @@ impl Vfs for DefectiveVolume {
         self.inner.stage(issuer, marker, new).await
     }
 
+    async fn stage_unmarked(
+        &self,
+        issuer: IoIssuer,
+        name: IntentMarker,
+        params: &CreateParams,
+    ) -> VfsResult<StagedObject> {
+        self.inner.stage_unmarked(issuer, name, params).await
+    }
+
+    async fn sync_staged(&self, issuer: IoIssuer, staged: &StagedObject) -> VfsResult<()> {
+        self.inner.sync_staged(issuer, staged).await
+    }
+
     async fn publish_staged(
         &self,
         issuer: IoIssuer,
