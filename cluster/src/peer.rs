@@ -35,6 +35,11 @@ pub enum PeerRequest {
     Retire,
     /// Return the delegation of a directory that the peer holds ([`crate::state::Delegation`]).
     RecallDelegation { dir: FileKey },
+    /// Agree that the sender decides about `file` without the log, under its shared delegation of `dir` that was granted at
+    /// `delegation_index`. The reply is [`PeerReply::ClaimGranted`] or [`PeerReply::FileInUse`].
+    ClaimFile { file: FileKey, dir: FileKey, delegation_index: u64 },
+    /// Give up the claim of a file, and record its opens in the log.
+    RecallClaim { file: FileKey },
     /// Carry out a part of an examination of the cluster: clocks, the path between nodes, the storage. Only the server
     /// knows the contents, which have at most [`EXAMINE_BYTES_MAX`] bytes.
     Examine(Bytes),
@@ -55,6 +60,10 @@ pub enum PeerReply {
     NotNow,
     /// The reply to [`PeerRequest::Examine`].
     Examined(Bytes),
+    /// The peer agrees to a claim. Its own commands about the file are in the log up to `applied_index`.
+    ClaimGranted { applied_index: u64 },
+    /// The peer refuses a claim, because it uses the file.
+    FileInUse,
 }
 
 /// No reply came: the peer is dead, cut off or slow. It may have carried the request out.

@@ -737,6 +737,11 @@ pub enum Command {
         /// The location of the directory itself.
         location: FileLocation,
     },
+    /// Lets the submitting node claim single files of a directory, in which other nodes may do the same.
+    DelegateShared {
+        dir: FileKey,
+        location: FileLocation,
+    },
     /// Moves the state of files from the submitting node's delegated state into the log, which decides about them from
     /// then on.
     RecordFiles {

@@ -102,6 +102,9 @@ pub const TAKEOVER_BY_CLIENT: u32 = 14;
 /// The version since which one entry reserves a name and grants its open, and commands carry the ends of storage steps.
 pub const STAGED_CREATES: u32 = 14;
 
+/// The version since which nodes claim single files in directories that several of them use.
+pub const SHARED_DELEGATION: u32 = 14;
+
 /// The version since which shares have a minimum dialect, and the rules of Samba's `acl_xattr`.
 const SAMBA_POLICIES: u32 = 11;
 
@@ -180,6 +183,7 @@ impl Command {
             | Command::BeginTakeover { .. }
             | Command::EndTakeover { .. } => TAKEOVER_BY_CLIENT,
             Command::AfterSteps { command, .. } => command.required_version().max(STAGED_CREATES),
+            Command::DelegateShared { .. } => SHARED_DELEGATION,
             Command::CloseDisconnected { .. } => 3,
             Command::RecordVolumeGuid { .. } => 4,
             Command::RecordCoherence { .. } => COHERENCE,

@@ -2,6 +2,7 @@
 //!
 //! - [`machine`] holds the delegated state, and determines where each command is decided. It does no I/O.
 //! - [`recording`] moves delegated state into the log: single files, or all files of a delegation that is returned.
+//! - [`claiming`] exchanges claims of single files with other nodes, in directories that several of them use.
 //! - [`router`] takes each command to where it is decided, and requests, recalls and returns delegations.
 //!
 //! The replicated state records which incarnation holds which directory ([`crate::state::Delegation`]). The rules and
@@ -11,6 +12,7 @@
 //! creates or overwrites a file) or a duty (a rename or a removal). To *record* a file is to move its opens, leases and
 //! locks from the holder's memory into the log.
 
+pub mod claiming;
 pub mod machine;
 mod recording;
 pub mod router;

@@ -8,9 +8,10 @@ use std::time::Duration;
 use holdfast_proto::types::FileKey;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
+use super::claiming::{self, RETURN_REPLY_TIMEOUT};
 use super::machine::{CommandFootprint, CommandRoute};
 use super::recording;
-use crate::command::{Command, FileLocation, NodeIncarnation, SubmitId};
+use crate::command::{Command, NodeIncarnation, SubmitId};
 use crate::handle::{Cluster, SubmitError};
 use crate::outcome::{CommandRefusal, Outcome};
 use crate::peer::{PeerReply, PeerRequest};
@@ -29,8 +30,6 @@ const RETRY_PAUSE_MAX: Duration = Duration::from_millis(32);
 /// Timeout of one recall request to the holder of a delegation, and the pause before the next request.
 const RECALL_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 const RECALL_RETRY_INTERVAL: Duration = Duration::from_millis(20);
-/// How long a holder works on a return before it replies that it needs more time.
-const RETURN_REPLY_TIMEOUT: Duration = Duration::from_millis(250);
 /// A holder that has not replied for this long is reported to the leader, which may have it fenced.
 const HOLDER_SILENCE_MAX: Duration = Duration::from_secs(5);
 /// Timeout of one attempt to submit [`Command::Delegate`].
@@ -59,6 +58,7 @@ impl CommandRouter<'_> {
         mut command: Command,
         limit: Duration,
     ) -> Result<Outcome, SubmitError> {
+        self.claim_if_useful(&command).await;
         let mut deadline = Instant::now() + limit;
         let mut pause = RETRY_PAUSE;
         loop {
@@ -90,23 +90,15 @@ impl CommandRouter<'_> {
                         self.back_off(&mut pause).await?;
                         deadline = Instant::now() + limit;
                     }
+                    while let Some((file, holder)) = pin.claim_to_recall() {
+                        Box::pin(self.recall_claim(file, holder, limit)).await?;
+                        deadline = Instant::now() + limit;
+                    }
                     let remaining = deadline.saturating_duration_since(Instant::now());
                     let log_outcome =
                         Box::pin(self.submitter.submit(command.clone(), remaining)).await?;
                     pin.release();
-                    // A reconnect that finds no open may have missed one that another node has not recorded yet. That
-                    // delegation is recalled, too.
-                    let blocking_delegation = match log_outcome {
-                        Outcome::Refused(CommandRefusal::Delegated) => {
-                            self.conflicting_delegation(&command)
-                        }
-                        Outcome::Refused(CommandRefusal::ObjectNameNotFound) => self
-                            .submitter
-                            .replica
-                            .state()
-                            .delegation_hiding_open(self.incarnation, &command),
-                        _ => None,
-                    };
+                    let blocking_delegation = self.blocking_delegation(&command, &log_outcome);
                     if blocking_delegation.is_none()
                         && log_outcome != Outcome::Refused(CommandRefusal::Delegated)
                     {
@@ -123,6 +115,25 @@ impl CommandRouter<'_> {
             if Instant::now() >= deadline {
                 return Err(SubmitError::Unknown);
             }
+        }
+    }
+
+    /// The directory to recall after an outcome. A reconnect that finds no open may have missed one that another node has not
+    /// recorded yet.
+    fn blocking_delegation(&self, command: &Command, outcome: &Outcome) -> Option<FileKey> {
+        match outcome {
+            Outcome::Refused(CommandRefusal::Delegated) => self.conflicting_delegation(command),
+            Outcome::Refused(CommandRefusal::ObjectNameNotFound) => {
+                self.submitter.replica.state().delegation_hiding_open(self.incarnation, command)
+            }
+            _ => None,
+        }
+    }
+
+    async fn claim_if_useful(&self, command: &Command) {
+        if claiming::claim_if_useful(self.cluster, self.submitter, command).await {
+            // The other nodes may have left the directory.
+            self.request_delegation_if_due(command);
         }
     }
 
@@ -166,6 +177,14 @@ impl CommandRouter<'_> {
     ) -> Result<bool, SubmitError> {
         let Some(open) = TransientOpen::from_command(command) else { return Ok(false) };
         let is_allowed = || self.submitter.replica.state().allows_transient(self.incarnation, open);
+        // A read index is cheaper than passing a claim back and forth.
+        if self
+            .submitter
+            .replica
+            .delegated_satisfies(|machine| machine.foreign_claimants(open.file).next().is_none())
+        {
+            self.claim_if_useful(command).await;
+        }
         let now = self.submitter.clock.boot();
         if self
             .submitter
@@ -202,21 +221,49 @@ impl CommandRouter<'_> {
         self.submitter.replica.state().conflicting_delegation(submit_id, command)
     }
 
-    /// Recalls the delegation of `dir`, and waits until its holder has returned it. Fails with [`SubmitError::Unknown`]
-    /// if the holder has not replied for `limit`.
+    /// Recalls the delegations of `dir`, and waits until their holders have returned them.
     async fn recall(&self, dir: FileKey, limit: Duration) -> Result<(), SubmitError> {
-        let holder = self.submitter.replica.state().delegation(dir).map(|it| it.holder);
-        let Some(holder) = holder else { return Ok(()) };
-        sometimes!("delegated_directory_is_recalled");
-        let mut last_reply_at = Instant::now();
-        let is_delegated = || {
-            let state = self.submitter.replica.state();
-            state.delegation(dir).is_some_and(|it| it.holder == holder)
+        let holders: Vec<_> = self.submitter.replica.state().delegation_holders(dir).collect();
+        for holder in holders {
+            sometimes!("delegated_directory_is_recalled");
+            let is_held = || self.submitter.replica.state().is_delegated_to(dir, holder);
+            self.request_return(holder, PeerRequest::RecallDelegation { dir }, is_held, limit)
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Recalls the claim of a pinned file.
+    async fn recall_claim(
+        &self,
+        file: FileKey,
+        holder: NodeIncarnation,
+        limit: Duration,
+    ) -> Result<(), SubmitError> {
+        let replica = &self.submitter.replica;
+        let is_held = || {
+            replica.delegated_satisfies(|machine| {
+                machine.foreign_claimants(file).any(|claimant| claimant == holder)
+            })
         };
-        while is_delegated() {
-            let request = PeerRequest::RecallDelegation { dir };
+        self.request_return(holder, PeerRequest::RecallClaim { file }, is_held, limit).await?;
+        replica.with_delegated(|machine| machine.forget_claim(file, holder));
+        Ok(())
+    }
+
+    /// Repeats a recall until it is done or needless. Fails with [`SubmitError::Unknown`] if the holder has not replied for
+    /// `limit`.
+    async fn request_return(
+        &self,
+        holder: NodeIncarnation,
+        request: PeerRequest,
+        is_held: impl Fn() -> bool,
+        limit: Duration,
+    ) -> Result<(), SubmitError> {
+        let mut last_reply_at = Instant::now();
+        while is_held() {
             let pending_reply =
-                self.cluster.request_peer(holder.node, request, RECALL_REQUEST_TIMEOUT);
+                self.cluster.request_peer(holder.node, request.clone(), RECALL_REQUEST_TIMEOUT);
             let reply = tokio::select! {
                 biased;
                 reply = pending_reply => reply,
@@ -245,9 +292,9 @@ impl CommandRouter<'_> {
             .submitter
             .replica
             .with_delegated(|machine| machine.delegation_to_request(command, now));
-        if let Some((dir, location)) = candidate.flatten() {
+        if let Some(request) = candidate.flatten() {
             let submitter = Arc::clone(self.submitter);
-            task::spawn(async move { acquire_delegation(&submitter, dir, location).await });
+            task::spawn(async move { acquire_delegation(&submitter, request).await });
         }
     }
 
@@ -261,14 +308,15 @@ impl CommandRouter<'_> {
 
     /// Returns the delegation of `dir`, or waits for the return that another task has started.
     async fn return_and_wait(&self, dir: FileKey) -> Result<(), SubmitError> {
-        let is_delegated = || {
-            let state = self.submitter.replica.state();
-            state.delegation(dir).is_some_and(|it| it.holder == self.incarnation)
-        };
+        let is_delegated = || self.submitter.replica.state().is_delegated_to(dir, self.incarnation);
         if !is_delegated() {
             return Ok(());
         }
-        if self.submitter.replica.delegated_satisfies(|machine| machine.start_returning(dir)) {
+        if self
+            .submitter
+            .replica
+            .delegated_satisfies(|machine| machine.start_recall(dir, self.submitter.clock.boot()))
+        {
             let submitter = Arc::clone(self.submitter);
             let returning =
                 task::spawn(async move { recording::return_delegation(&submitter, dir).await });
@@ -307,21 +355,22 @@ pub async fn run_maintenance(submitter: Arc<CommandSubmitter>) {
         let renewal = submitter.replica.with_delegated(|machine| machine.delegation_to_renew());
         if let Some((dir, location)) = renewal.flatten() {
             let submitter = Arc::clone(&submitter);
-            task::spawn(async move { acquire_delegation(&submitter, dir, location).await });
+            task::spawn(async move {
+                acquire_delegation(&submitter, Command::Delegate { dir, location }).await
+            });
         }
     }
 }
 
-/// Submits a request for the delegation of `dir`, unless another request is in flight. If it is refused, commands are
+/// Submits a request for a delegation, unless another request is in flight. If it is refused, commands are
 /// still decided in the log. The submit is retried until its outcome is known, because [`FootprintPin`] relies on that.
-async fn acquire_delegation(submitter: &CommandSubmitter, dir: FileKey, location: FileLocation) {
+async fn acquire_delegation(submitter: &CommandSubmitter, command: Command) {
     let Ok(_guard) = submitter.delegation_request_lock.try_lock() else { return };
     let id = submitter.next_id();
-    let command = Command::Delegate { dir, location };
     loop {
         let result = submitter.submit_as(id, command.clone(), DELEGATE_SUBMIT_TIMEOUT).await;
         if result != Err(SubmitError::Unknown) {
-            tracing::debug!(%dir, ?result, "requested the delegation of a directory");
+            tracing::debug!(?command, ?result, "requested the delegation of a directory");
             return;
         }
     }
@@ -343,6 +392,10 @@ impl FootprintPin<'_> {
                 .delegated_satisfies(|machine| machine.is_blocked_by_storage_step(&self.footprint))
     }
 
+    fn claim_to_recall(&self) -> Option<(FileKey, NodeIncarnation)> {
+        self.submitter.replica.with_delegated(|machine| machine.claim_to_recall(&self.footprint))?
+    }
+
     /// Unpins the footprint. Call this only when the outcome of the command is known.
     fn release(mut self) {
         let footprint = std::mem::take(&mut self.footprint);
@@ -360,6 +413,7 @@ impl Drop for FootprintPin<'_> {
         if footprint.is_empty() {
             return;
         }
+        self.submitter.replica.with_delegated(|machine| machine.record_unknown_outcome(&footprint));
         let submitter = Arc::clone(self.submitter);
         task::spawn(async move {
             // Wait for a delegation request that is in flight: it may be older than the command.

@@ -27,6 +27,7 @@ use super::storage::Raft;
 use super::task_scope::TaskScope;
 use crate::change::ChangeFeed;
 use crate::command::{Command, DutyId, NodeIncarnation, SubmitId};
+use crate::delegation::claiming;
 use crate::delegation::router::CommandRouter;
 use crate::durations::DurationHistogram;
 use crate::handle::{Cluster, NodeLease, SubmitError};
@@ -463,6 +464,9 @@ impl PeerServices for MemberServices {
     }
 
     async fn handle_request(&self, from: NodeIncarnation, request: PeerRequest) -> PeerReply {
-        self.peer_handler.handle(from, request).await
+        match claiming::handle_request(&self.submitter, from, &request).await {
+            Some(reply) => reply,
+            None => self.peer_handler.handle(from, request).await,
+        }
     }
 }

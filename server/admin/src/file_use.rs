@@ -55,9 +55,11 @@ fn suspected_holder(state: &ClusterState, path: &str) -> Option<NodeId> {
     let directory = format!("{}/{parent}", share.path.trim_matches('/'));
     let directory = FoldedName::new(directory.trim_matches('/'));
     let (_, delegation) = state.delegations().find(|(key, delegation)| {
-        key.volume == share.volume && FoldedName::new(&delegation.location.path) == directory
+        key.volume == share.volume
+            && FoldedName::new(&delegation.location.path) == directory
+            && is_suspected(state, delegation.holder.node)
     })?;
-    Some(delegation.holder.node).filter(|node| is_suspected(state, *node))
+    Some(delegation.holder.node)
 }
 
 fn to_holder(open_file: pb::OpenFile) -> pb::FileHolder {

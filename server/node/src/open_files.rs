@@ -54,7 +54,7 @@ pub async fn recall_all_delegations(
         let mut silence = PeerSilenceTracker::new(node, holder);
         let is_awaited = || {
             let state = node.cluster.state();
-            state.delegation(dir).is_some_and(|delegation| delegation.holder == holder)
+            state.is_delegated_to(dir, holder)
                 && !(suspected == SuspectedHolderPolicy::Skip && is_suspected(&state, holder.node))
         };
         while is_awaited() {

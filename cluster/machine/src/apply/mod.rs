@@ -298,6 +298,7 @@ impl<'a> StateTransition<'a> {
             Command::AfterSteps { intents, duties, command } => {
                 self.after_steps(intents, duties, command)
             }
+            Command::DelegateShared { dir, location } => self.delegate_shared(*dir, location),
             Command::WatchTree { open } => self.watch_tree(*open),
             Command::RecordSearchPosition { open, pattern, last_name } => {
                 self.record_search_position(*open, pattern, last_name)

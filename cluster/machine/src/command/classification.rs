@@ -29,6 +29,7 @@ impl Command {
             | Command::SetDeletePending { .. }
             | Command::BeginRename { .. }
             | Command::Delegate { .. }
+            | Command::DelegateShared { .. }
             | Command::WatchTree { .. }
             | Command::RecordSearchPosition { .. } => 0,
             Command::JoinNode { .. } | Command::LeaveNode { .. } => WINDS_DOWN | INTERNAL,

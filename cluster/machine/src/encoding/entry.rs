@@ -110,6 +110,7 @@ choice!(Command => pb::Command, pb::command::Kind {
     BeginTakeover(pb::BeginTakeover) { session: bare, opens: many },
     EndTakeover(pb::EndTakeover) { reclaimed: many, unclaimed: many },
     AfterSteps(pb::AfterSteps) { intents: many, duties: many, command: one },
+    DelegateShared(pb::DelegateShared) { dir: msg, location: msg },
     WatchTree(pb::WatchTree) { open: msg },
     RecordSearchPosition(pb::RecordSearchPosition) { open: msg, pattern: bare, last_name: bare },
 });

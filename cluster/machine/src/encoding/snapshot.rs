@@ -239,6 +239,7 @@ impl ProtobufCodec for (FileKey, Delegation) {
             location: Some(delegation.location.to_pb()),
             request_sequence: delegation.request_sequence,
             first_id: delegation.first_id,
+            shared_since: delegation.shared_since,
         }
     }
     fn from_pb(pb: pb::Delegation) -> Result<(FileKey, Delegation), EncodingError> {
@@ -247,6 +248,7 @@ impl ProtobufCodec for (FileKey, Delegation) {
             location: required(pb.location, "location")?,
             request_sequence: pb.request_sequence,
             first_id: pb.first_id,
+            shared_since: pb.shared_since,
         };
         Ok((required(pb.dir, "directory")?, delegation))
     }
@@ -380,6 +382,11 @@ pub fn encode_snapshot(state: &ClusterState) -> Bytes {
             .iter()
             .flat_map(provisional_opens_to_pb)
             .collect(),
+        shared_delegations: state
+            .shared_delegations
+            .iter()
+            .map(|((dir, _), row)| (*dir, row.clone()).to_pb())
+            .collect(),
         ..pb::Snapshot::default()
     };
     bytes.extend(after_files.encode_to_vec());
@@ -416,6 +423,10 @@ fn state_from_pb(message: pb::Snapshot) -> Result<ClusterState, EncodingError> {
         sessions: table(message.sessions, identity)?,
         intents: table(message.intents, identity)?,
         delegations: table(message.delegations, identity)?,
+        shared_delegations: table(
+            message.shared_delegations,
+            |(dir, row): (FileKey, Delegation)| ((dir, row.holder), row),
+        )?,
         ..ClusterState::default()
     };
     for node in message.removed_nodes {

@@ -24,10 +24,15 @@ impl ClusterState {
         self.overlay = Some(delegated_state);
     }
 
-    /// True if the open is in this node's delegated state. Its directory is then delegated to this node, and no other
-    /// node can have a lease on that directory.
+    /// True if the open is in this node's delegated state. No other node uses its file then.
     pub fn is_delegated_open(&self, open: OpenId) -> bool {
         self.overlay.as_ref().is_some_and(|delegated| delegated.file_of_open(open).is_some())
+    }
+
+    /// True for a delegated open in a directory that only this node uses, so that no other node has a lease on it.
+    pub fn is_exclusively_delegated_open(&self, open: OpenId) -> bool {
+        self.is_delegated_open(open)
+            && self.open(open).is_some_and(|open| self.delegation(open.location.parent).is_some())
     }
 
     /// True if the intent is in this node's delegated state, and not in the log.

@@ -21,6 +21,8 @@ pub(crate) struct WriteSet {
     pub written_files: BTreeSet<FileKey>,
     /// Directories with a lease that the step must break.
     pub stale_listings: BTreeSet<FileKey>,
+    /// The listing of a directory changes, whether it is leased or not.
+    pub changes_listing: bool,
 }
 
 /// The tentative result of [`ClusterState::try_apply_delegated`]. The caller keeps or drops it.
@@ -35,6 +37,8 @@ pub struct DelegatedStep {
     pub stale_listings: BTreeSet<FileKey>,
     /// The command begins an intent or a duty.
     pub begins_storage_step: bool,
+    /// The step concerns the clients that cache or watch the directory, so a claim of its file is not enough.
+    pub concerns_directory: bool,
     /// The step must be dropped: the command waits, breaks a directory lease, changes a file that is in the log, or
     /// leaves a file in a state that only the log may have.
     pub needs_log: bool,
@@ -54,7 +58,10 @@ impl ClusterState {
         let (result, write_set) =
             StateTransition::new(&mut state, index, entry.submit).run_delegated(&entry.command);
         state.overlay = None;
-        let WriteSet { written_files, stale_listings } = write_set;
+        let WriteSet { written_files, stale_listings, changes_listing } = write_set;
+        let concerns_directory = changes_listing
+            || !result.changes.is_empty()
+            || written_files.iter().any(|file| state.delete_pending(*file));
         let must_be_in_log = |file: &FileKey| {
             replicated.file(*file).is_some()
                 || state.file(*file).is_some_and(|after| {
@@ -80,6 +87,7 @@ impl ClusterState {
             written_files,
             stale_listings,
             begins_storage_step,
+            concerns_directory,
             needs_log,
         }
     }

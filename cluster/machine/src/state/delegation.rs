@@ -28,6 +28,8 @@ pub struct Delegation {
     pub request_sequence: u64,
     /// The first of [`limits::DELEGATED_IDS`] ids of opens, intents and duties that the holder allocates.
     pub first_id: u64,
+    /// The log index of the grant of a shared delegation. None for an exclusive one.
+    pub shared_since: Option<u64>,
 }
 
 impl Delegation {
@@ -54,12 +56,13 @@ pub fn is_beneath(location: &FileLocation, dir: FileKey) -> bool {
 }
 
 impl ClusterState {
-    /// Every delegated directory.
+    /// Every delegation, exclusive or shared.
     pub fn delegations(&self) -> impl Iterator<Item = (FileKey, &Delegation)> {
-        self.delegations.iter().map(|(dir, delegation)| (*dir, delegation))
+        let shared = self.shared_delegations.iter().map(|((dir, _), delegation)| (dir, delegation));
+        self.delegations.iter().chain(shared).map(|(dir, delegation)| (*dir, delegation))
     }
 
-    /// The delegation of a directory.
+    /// The exclusive delegation of a directory.
     pub fn delegation(&self, dir: FileKey) -> Option<&Delegation> {
         self.delegations.get(&dir)
     }
@@ -103,7 +106,7 @@ impl ClusterState {
         submit_id: SubmitId,
         command: &Command,
     ) -> Option<FileKey> {
-        if self.delegations.is_empty() {
+        if self.delegations.is_empty() && self.shared_delegations.is_empty() {
             return None;
         }
         let submitter = NodeIncarnation { node: submit_id.node, number: submit_id.incarnation };
@@ -113,7 +116,9 @@ impl ClusterState {
             })
         };
         let conflict_at = |location: &FileLocation, file: Option<FileKey>| {
-            self.delegations_covering(location, file).find(conflicts)
+            let shared = Some(location.listing_directory())
+                .filter(|dir| self.may_have_unknown_claims(*dir, submitter));
+            self.delegations_covering(location, file).find(conflicts).or(shared)
         };
         match command {
             Command::OpenFile { location, file, .. } => conflict_at(location, Some(*file)),
@@ -148,7 +153,7 @@ impl ClusterState {
             }
             Command::RemoveShare { name } => {
                 let volume = self.share_by_name(name)?.settings.volume;
-                self.delegations.keys().find(|dir| dir.volume == volume).copied()
+                self.delegations().map(|(dir, _)| dir).find(|dir| dir.volume == volume)
             }
             _ => None,
         }
@@ -181,10 +186,10 @@ impl ClusterState {
                     .is_some_and(|end| FoldedName::new(&path[..end]) == FoldedName::new(&dir.path))
         };
         let mut foreign =
-            self.delegations.iter().filter(|(_, delegation)| delegation.holder != requester);
+            self.delegations().filter(|(_, delegation)| delegation.holder != requester);
         foreign
             .find(|(dir, delegation)| dir.volume == volume && contains_path(&delegation.location))
-            .map(|(dir, _)| *dir)
+            .map(|(dir, _)| dir)
     }
 
     /// The delegated directories that are `dir` or lie beneath it.
@@ -213,11 +218,6 @@ impl ClusterState {
         let is_renewal = overlapping == Some(dir) && self.delegations[&dir].holder == candidate;
         let has_room = self.delegations.len() < limits::DELEGATIONS;
         let is_available = overlapping.is_none() && has_room || is_renewal;
-        // Another node may be about to open the directory that it has just created, or to move it.
-        let is_location_stable = || {
-            self.reservation(&NameKey::of(location)).is_none()
-                && !self.may_have_pending_rename(dir, location)
-        };
         let is_watched = || {
             enclosing_directories(location)
                 .any(|ancestor| self.is_tree_watched_by_others(ancestor, candidate))
@@ -226,7 +226,8 @@ impl ClusterState {
         let is_only_user = || self.is_used_only_by(candidate, dir, is_covered);
         self.is_active(candidate)
             && is_available
-            && is_location_stable()
+            && !self.is_shared_with_others(dir, candidate)
+            && self.is_location_stable(dir, location)
             && !is_watched()
             && (is_only_user() || planted::is(PlantedBug::DelegatedWhileUsed))
             && !self.has_foreign_waiters(candidate, dir)
@@ -244,6 +245,12 @@ impl ClusterState {
         };
         self.version() >= DELEGATION_EXCLUDES_INCOMING_OPENS
             && self.subtree_items(dir).take(limits::DELEGATION_SCAN_ITEMS).any(brings_foreign_opens)
+    }
+
+    /// False if another node may be about to open the directory that it has just created, or to move it.
+    pub(super) fn is_location_stable(&self, dir: FileKey, location: &FileLocation) -> bool {
+        self.reservation(&NameKey::of(location)).is_none()
+            && !self.may_have_pending_rename(dir, location)
     }
 
     /// True if a rename of the directory, or of one above it, may be waiting. A rename recalls delegations only when it
@@ -380,8 +387,9 @@ impl ClusterState {
             if self.is_fenced_on(holder, dir.volume) {
                 return Err(violation!("{dir} is delegated to {holder:?}, which is fenced"));
             }
-            if let Some(item) =
-                self.find_foreign_use(holder, dir, |item| self.is_covered_by_delegation(item, dir))
+            if delegation.shared_since.is_none()
+                && let Some(item) = self
+                    .find_foreign_use(holder, dir, |item| self.is_covered_by_delegation(item, dir))
             {
                 return Err(violation!(
                     "{dir} is delegated to {holder:?}, and another node has {item:?}"

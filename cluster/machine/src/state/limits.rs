@@ -26,7 +26,7 @@ pub const ADDRESSES: usize = 256;
 /// Client connections to a failed holder that the next holder of the address resets. Further clients must detect the
 /// loss themselves.
 pub const STALE_CONNECTIONS: usize = 16_384;
-/// Directories that are delegated to nodes.
+/// Delegations of each kind, exclusive and shared.
 pub const DELEGATIONS: usize = 4_096;
 /// Ids that come with each delegation. At 1,000 delegations a second, [`OPEN_ID_END`] is reached after eight years.
 pub const DELEGATED_IDS: u64 = 1 << 18;

@@ -26,6 +26,7 @@ mod replay_cache;
 mod session;
 mod settings;
 mod shadow_copy;
+mod shared_delegation;
 mod submit_history;
 mod takeover;
 mod transient_open;
@@ -124,6 +125,7 @@ pub struct ClusterState {
     pub(crate) indexes: StateIndexes,
     /// The delegated directories, by key.
     pub(crate) delegations: OrdMap<FileKey, Delegation>,
+    pub(crate) shared_delegations: OrdMap<(FileKey, NodeIncarnation), Delegation>,
     pub(crate) lost_incarnations: OrdMap<NodeIncarnation, LostIncarnation>,
     /// Opens that a takeover has bound to each session, with the deadlines that they had before.
     pub(crate) provisional_opens: OrdMap<SessionId, OrdMap<OpenId, LogTime>>,

@@ -91,6 +91,10 @@ impl ClusterState {
             |dir| self.delegation(dir).is_some_and(|delegation| delegation.holder == incarnation);
         let is_state_visible =
             is_in_log || self.delegations_covering(location, Some(file)).all(is_own);
+        // Reading the security descriptor breaks oplocks, which another node may have granted under a claim.
+        let may_break_oplock = !open.directory
+            && terms.access.contains(AccessMask::READ_CONTROL)
+            && self.is_shared_with_others(location.parent, incarnation);
         let mode = ShareMode::of_contender(terms.access, terms.share_access, false);
         let contender = Contender { lease: None, mode, overwrites: false };
         let reachable = |lease| self.is_lease_reachable(lease);
@@ -102,6 +106,7 @@ impl ClusterState {
                     == ConflictResolution::default()
         };
         (is_state_visible || planted::is(PlantedBug::TransientOpenIgnoresHolder))
+            && !may_break_oplock
             && self.share(terms.share).is_some()
             && self.name_blocker(location).is_none()
             && self.takeover_of(file).is_none()

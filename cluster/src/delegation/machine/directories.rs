@@ -13,6 +13,7 @@ use super::footprint::CommandFootprint;
 use crate::command::{Command, FileLocation};
 use crate::planted::{self, PlantedBug};
 use crate::state::{Delegation, limits};
+use crate::version::SHARED_DELEGATION;
 
 /// A delegation that no client of this node has used for this long is returned.
 const IDLE_MAX: Duration = Duration::from_secs(2);
@@ -32,6 +33,8 @@ pub(super) struct DirectoryUsage {
     returning: BTreeSet<FileKey>,
     backoffs: BTreeMap<FileKey, RecallBackoff>,
     last_request_at: Duration,
+    /// Neither shared delegations nor claims are requested before this time.
+    sharing_paused_until: Duration,
 }
 
 /// Keeps two nodes that share a directory from passing its delegation back and forth.
@@ -45,6 +48,18 @@ struct RecallBackoff {
 impl DirectoryUsage {
     pub fn new(first_backoff: Duration) -> DirectoryUsage {
         DirectoryUsage { first_backoff, ..DirectoryUsage::default() }
+    }
+
+    pub fn is_returning(&self, dir: FileKey) -> bool {
+        self.returning.contains(&dir)
+    }
+
+    pub fn pause_sharing(&mut self, now: Duration) {
+        self.sharing_paused_until = now + self.first_backoff;
+    }
+
+    pub fn is_sharing_paused(&self, now: Duration) -> bool {
+        now < self.sharing_paused_until
     }
 
     /// Records a use of `dir`. Returns whether it was also used recently before.
@@ -75,14 +90,10 @@ impl DelegatedMachine {
                 .is_some_and(|it| it.has_same_ancestors(location))
     }
 
-    /// Records a CREATE that needed the log or a read index, and returns the directory whose delegation should be
-    /// requested, with its location. The first CREATE in a directory requests nothing: a delegation costs two log
+    /// Records a CREATE that needed the log or a read index, and returns the request for a delegation that is due: an
+    /// exclusive one if possible. The first CREATE in a directory requests nothing: a delegation costs two log
     /// entries.
-    pub fn delegation_to_request(
-        &mut self,
-        command: &Command,
-        now: Duration,
-    ) -> Option<(FileKey, FileLocation)> {
+    pub fn delegation_to_request(&mut self, command: &Command, now: Duration) -> Option<Command> {
         let (Command::OpenFile { terms, location, directory: false, .. }
         | Command::BeginCreate { terms, location, directory: false, .. }) = command
         else {
@@ -96,9 +107,15 @@ impl DelegatedMachine {
         }
         let dir = location.parent;
         let usage = &mut self.directory_usage;
+        let wants_exclusive = usage.backoffs.get(&dir).is_none_or(|backoff| now >= backoff.until);
+        let wants_shared = matches!(command, Command::OpenFile { .. })
+            && !deletes
+            && self.replicated.version() >= SHARED_DELEGATION
+            && !usage.is_sharing_paused(now)
+            && self.replicated.shared_delegation(dir, self.incarnation).is_none();
         let is_due = usage.record_use(dir, now)
             && now >= usage.last_request_at + REQUEST_INTERVAL_MIN
-            && usage.backoffs.get(&dir).is_none_or(|backoff| now >= backoff.until)
+            && (wants_exclusive || wants_shared)
             && self.replicated.delegates_by_directory()
             && self.replicated.delegation(dir).is_none();
         if !is_due {
@@ -106,7 +123,12 @@ impl DelegatedMachine {
         }
         usage.last_request_at = now;
         let location = location.parent_location();
-        self.replicated.can_delegate(self.incarnation, dir, &location).then_some((dir, location))
+        if wants_exclusive && self.replicated.can_delegate(self.incarnation, dir, &location) {
+            return Some(Command::Delegate { dir, location });
+        }
+        let can_share =
+            wants_shared && self.replicated.can_delegate_shared(self.incarnation, dir, &location);
+        can_share.then_some(Command::DelegateShared { dir, location })
     }
 
     /// A delegation to request again for a new range of ids, once half of the current range is allocated.
@@ -119,12 +141,15 @@ impl DelegatedMachine {
         active.next().map(|(dir, delegation)| (dir, delegation.location.clone()))
     }
 
-    /// Marks the idle delegations as being returned, and lists them.
+    /// Marks the idle and the exhausted delegations as being returned, and lists them.
     pub fn start_returning_idle(&mut self, now: Duration) -> Vec<FileKey> {
         self.directory_usage.last_used_at.retain(|_, at| now < *at + IDLE_MAX);
-        let own = self.own_delegations().map(|(dir, _)| dir);
-        let mut idle: Vec<_> =
-            own.filter(|dir| !self.directory_usage.last_used_at.contains_key(dir)).collect();
+        let is_exhausted = self.take_claim_exhaustion();
+        let is_due = |(dir, delegation): &(FileKey, &Delegation)| {
+            !self.directory_usage.last_used_at.contains_key(dir)
+                || is_exhausted && delegation.shared_since.is_some()
+        };
+        let mut idle: Vec<_> = self.own_delegations().filter(is_due).map(|(dir, _)| dir).collect();
         idle.retain(|dir| self.start_returning(*dir));
         idle
     }
@@ -136,6 +161,14 @@ impl DelegatedMachine {
         dirs.extend(footprint.guarded_directory);
         dirs.retain(|dir| self.active_delegation(*dir).is_some() && self.start_returning(*dir));
         dirs
+    }
+
+    /// Like [`Self::start_returning`], for a recall. A shared delegation must stay away until all holders have returned theirs.
+    pub fn start_recall(&mut self, dir: FileKey, now: Duration) -> bool {
+        if self.replicated.shared_delegation(dir, self.incarnation).is_some() {
+            self.directory_usage.pause_sharing(now);
+        }
+        self.start_returning(dir)
     }
 
     /// Marks the delegation of `dir` as being returned. False if it was marked already.

@@ -25,6 +25,8 @@ pub struct CommandFootprint {
     pub(super) resources: Vec<FootprintResource>,
     /// The directories of the names that the command itself contains. The log refuses it while another node holds one.
     pub(super) directories: Vec<FileKey>,
+    /// The files that have these names. Unlike those of existing opens, other nodes may have claimed them.
+    pub(super) named_files: Vec<FileKey>,
     /// A directory that the command may lease or mark for deletion. Delegated storage steps in that directory would not
     /// notice this, so they must end before the command is submitted.
     pub(super) guarded_directory: Option<FileKey>,
@@ -123,6 +125,7 @@ impl FootprintBuilder<'_> {
             | Command::EndTakeover { .. }
             // These commands refer to no file.
             | Command::Delegate { .. }
+            | Command::DelegateShared { .. }
             | Command::RecordFiles { .. }
             | Command::Tick
             | Command::BootstrapCluster { .. }
@@ -202,6 +205,8 @@ impl FootprintBuilder<'_> {
         self.footprint.directories.push(location.listing_directory());
         self.add_name(location);
         self.footprint.resources.extend(file.map(FootprintResource::File));
+        self.footprint.named_files.extend(file);
+        self.footprint.named_files.extend(location.is_stream().then_some(location.parent));
     }
 
     /// Adds a name. For a stream, also adds its base file and that file's name.

@@ -14,6 +14,7 @@
 //! The command that ends a storage step cannot be discarded. If it leaves a state that only the log may have, the file
 //! is scheduled for recording at once.
 
+mod claims;
 mod directories;
 mod footprint;
 mod pins;
@@ -29,6 +30,8 @@ use holdfast_proto::types::FileKey;
 use crate::command::{NodeIncarnation, RecordedFile};
 use crate::planted::{self, PlantedBug};
 use crate::state::{ClusterState, limits};
+use claims::ClaimTable;
+pub use claims::{ClaimAttempt, ClaimResult};
 use directories::DirectoryUsage;
 pub use footprint::CommandFootprint;
 use pins::PinCounts;
@@ -64,6 +67,7 @@ pub struct DelegatedMachine {
     directory_usage: DirectoryUsage,
     /// When files with durable opens or pending deletions are due to be recorded in the log.
     recording_schedule: RecordingSchedule,
+    claims: ClaimTable,
 }
 
 impl DelegatedMachine {
@@ -87,6 +91,7 @@ impl DelegatedMachine {
             waiting_pins: PinCounts::default(),
             directory_usage: DirectoryUsage::new(backoff),
             recording_schedule: RecordingSchedule::default(),
+            claims: ClaimTable::default(),
         };
         machine.update_replicated(replicated, applied_index);
         machine
@@ -117,6 +122,9 @@ impl DelegatedMachine {
         });
         if !log.has_same_sessions(&previous) {
             self.record_opens_of_ended_sessions();
+        }
+        if !self.replicated.has_same_shared_delegations(&previous) {
+            self.forget_ended_claims();
         }
         if !self.replicated.has_same_waits(&previous) {
             self.pin_waiting_requests();

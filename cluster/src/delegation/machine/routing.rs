@@ -116,9 +116,11 @@ impl DelegatedMachine {
     ) -> Option<DelegatedStep> {
         // One step takes at most one id of each kind for each open.
         let has_ids = self.remaining_ids() > 2 * OPENS_MAX as u64;
+        let is_exclusive = footprint.parents().all(|dir| self.active_delegation(dir).is_some());
         let is_delegated = has_ids
             && self.is_eligible(&entry.command, footprint)
-            && footprint.parents().all(|dir| self.active_delegation(dir).is_some())
+            && (is_exclusive || self.is_covered_by_claim(footprint))
+            && self.claim_to_recall(footprint).is_none()
             && !footprint.resources.iter().any(|resource| self.is_or_may_be_in_log(resource));
         if !is_delegated {
             return None;
@@ -127,6 +129,7 @@ impl DelegatedMachine {
         // A directory that is being opened in the log may get a lease before the storage step ends.
         let is_pinned = |dir| self.is_pinned(&FootprintResource::File(dir));
         let must_drop = step.needs_log
+            || !is_exclusive && step.concerns_directory
             || !step.written_files.is_subset(&footprint.files().collect())
             || step.begins_storage_step && footprint.parents().any(is_pinned);
         sometimes!("local_step_is_dropped", must_drop);
@@ -156,8 +159,14 @@ impl DelegatedMachine {
             self.delegated.open(open).is_none_or(|open| self.is_continuously_available(open.share))
         };
         match command {
-            Command::OpenFile { terms, location, directory, .. } => {
-                !directory && self.allows_create(terms) && self.is_delegated_here(location)
+            Command::OpenFile { terms, file, location, directory } => {
+                let is_claimed = || {
+                    self.holds_claim_at(*file, location)
+                        && !terms.create_options.contains(CreateOptions::DELETE_ON_CLOSE)
+                };
+                !directory
+                    && self.allows_create(terms)
+                    && (self.is_delegated_here(location) || is_claimed())
             }
             Command::BeginCreate { terms, location, target, directory, staged } => {
                 !directory
@@ -177,7 +186,7 @@ impl DelegatedMachine {
     }
 
     /// Whether the terms, the limit of opens and the state of the session allow one more delegated open.
-    fn allows_create(&self, terms: &OpenTerms) -> bool {
+    pub(super) fn allows_create(&self, terms: &OpenTerms) -> bool {
         self.allows_terms(terms)
             && self.delegated.open_count() < OPENS_MAX
             && !self.is_pinned(&FootprintResource::Session(terms.session))
@@ -210,7 +219,7 @@ impl DelegatedMachine {
     }
 
     /// Whether the replicated state has `resource`, or a pinned command may add it.
-    fn is_or_may_be_in_log(&self, resource: &FootprintResource) -> bool {
+    pub(super) fn is_or_may_be_in_log(&self, resource: &FootprintResource) -> bool {
         let replicated = &self.replicated;
         self.is_pinned(resource)
             || match resource {
@@ -246,10 +255,16 @@ impl DelegatedMachine {
         }
     }
 
-    /// Whether no other node can have changed what a transient open depends on: the file has a single name, in a
-    /// directory that is delegated to this node. If so, counts as a use of that delegation.
+    /// Whether no other node can have changed what a transient open depends on: the file has a single name, and
+    /// this node has claimed it or holds its directory. If so, counts as a use of that delegation.
     pub fn covers_transient_open(&mut self, open: TransientOpen<'_>, now: Duration) -> bool {
-        let is_delegated = !open.terms.has_hard_links && self.is_delegated_here(open.location);
+        // Other nodes need no recall for commands about opens that they have in the log.
+        let is_claimed = || {
+            self.holds_claim_at(open.file, open.location)
+                && self.replicated.file(open.file).is_none()
+        };
+        let is_delegated =
+            !open.terms.has_hard_links && (self.is_delegated_here(open.location) || is_claimed());
         if is_delegated {
             self.directory_usage.record_use(open.location.parent, now);
         }

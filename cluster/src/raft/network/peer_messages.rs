@@ -45,6 +45,14 @@ pub fn encode_request(from_incarnation: u64, timeout: Duration, request: &PeerRe
         PeerRequest::ResumeServing => Question::ServeAgain(pb::ServeAgain {}),
         PeerRequest::Retire => Question::Retire(pb::Retire {}),
         PeerRequest::RecallDelegation { dir } => Question::GiveBack(encode_file_key(*dir)),
+        PeerRequest::ClaimFile { file, dir, delegation_index } => {
+            Question::ClaimFile(pb::ClaimFile {
+                file: Some(encode_file_key(*file)),
+                dir: Some(encode_file_key(*dir)),
+                delegation_index: *delegation_index,
+            })
+        }
+        PeerRequest::RecallClaim { file } => Question::RecallClaim(encode_file_key(*file)),
         PeerRequest::Examine(question) => Question::Examine(question.clone()),
     };
     let within_millis = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX);
@@ -89,6 +97,12 @@ pub fn decode_request(ask: pb::Ask) -> Result<PeerRequest, MalformedMessage> {
         Question::ServeAgain(_) => PeerRequest::ResumeServing,
         Question::Retire(_) => PeerRequest::Retire,
         Question::GiveBack(dir) => PeerRequest::RecallDelegation { dir: decode_file_key(&dir) },
+        Question::ClaimFile(claim) => PeerRequest::ClaimFile {
+            file: decode_file_key(&claim.file.ok_or(MalformedMessage("claim without a file"))?),
+            dir: decode_file_key(&claim.dir.ok_or(MalformedMessage("claim without a directory"))?),
+            delegation_index: claim.delegation_index,
+        },
+        Question::RecallClaim(file) => PeerRequest::RecallClaim { file: decode_file_key(&file) },
         Question::Examine(question) if question.len() > EXAMINE_BYTES_MAX => {
             return Err(MalformedMessage("examination"));
         }
@@ -115,13 +129,17 @@ fn decode_guid(bytes: &[u8]) -> Result<Guid, MalformedMessage> {
 /// Encodes a reply.
 pub fn encode_reply(reply: PeerReply) -> pb::Answer {
     use pb::answer::Reply;
-    let (reply, examined) = match reply {
-        PeerReply::Done => (Reply::Done, Bytes::new()),
-        PeerReply::ConnectionAlive => (Reply::ConnectionAlive, Bytes::new()),
-        PeerReply::NotNow => (Reply::NotNow, Bytes::new()),
-        PeerReply::Examined(answer) => (Reply::Examined, answer),
-    };
-    pb::Answer { reply: reply.into(), examined }
+    let answer = |reply: Reply| pb::Answer { reply: reply.into(), ..pb::Answer::default() };
+    match reply {
+        PeerReply::Done => answer(Reply::Done),
+        PeerReply::ConnectionAlive => answer(Reply::ConnectionAlive),
+        PeerReply::NotNow => answer(Reply::NotNow),
+        PeerReply::Examined(examined) => pb::Answer { examined, ..answer(Reply::Examined) },
+        PeerReply::ClaimGranted { applied_index } => {
+            pb::Answer { applied_index, ..answer(Reply::ClaimGranted) }
+        }
+        PeerReply::FileInUse => answer(Reply::FileInUse),
+    }
 }
 
 /// Decodes a reply. One that this version does not know promises nothing.
@@ -132,6 +150,8 @@ pub fn decode_reply(answer: pb::Answer) -> PeerReply {
         Reply::ConnectionAlive => PeerReply::ConnectionAlive,
         Reply::NotNow => PeerReply::NotNow,
         Reply::Examined => PeerReply::Examined(answer.examined),
+        Reply::ClaimGranted => PeerReply::ClaimGranted { applied_index: answer.applied_index },
+        Reply::FileInUse => PeerReply::FileInUse,
     }
 }
 
@@ -171,6 +191,12 @@ mod tests {
             PeerRequest::ResumeServing,
             PeerRequest::Retire,
             PeerRequest::RecallDelegation { dir: FileKey { volume: VolumeId(1), file: 1 << 90 } },
+            PeerRequest::ClaimFile {
+                file: FileKey { volume: VolumeId(1), file: 7 },
+                dir: FileKey::default(),
+                delegation_index: 9,
+            },
+            PeerRequest::RecallClaim { file: FileKey { volume: VolumeId(1), file: 7 } },
             PeerRequest::Examine(Bytes::from_static(b"a step")),
         ];
         for question in requests {

@@ -49,7 +49,7 @@ pub async fn wait_for_handle_breaks(node: &Node, file: FileKey) {
 pub async fn break_directory_leases(node: &Node, open: &LocalOpen) -> Result<(), RequestFailure> {
     open.descriptor.clear_listing_stale();
     let breaks_sent = async {
-        if !node.cluster.state().is_delegated_open(open.open_ref.open) {
+        if !node.cluster.state().is_exclusively_delegated_open(open.open_ref.open) {
             node.cluster.read_index().await?;
         }
         let state = node.cluster.state();

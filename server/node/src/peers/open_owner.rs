@@ -58,7 +58,7 @@ pub async fn request_release(
         {
             Some(PeerReply::ConnectionAlive) => return Some(ReleaseReply::InUse),
             Some(PeerReply::Done) => return Some(ReleaseReply::Released),
-            Some(PeerReply::NotNow | PeerReply::Examined(_)) => last_reply_at = node.clock.boot(),
+            Some(_) => last_reply_at = node.clock.boot(),
             None => {}
         }
         let now = node.clock.boot();

@@ -116,6 +116,8 @@ impl PeerHandler for PeerResponder {
                     Err(_) => std::future::pending().await,
                 }
             }
+            // The cluster answers these itself.
+            PeerRequest::ClaimFile { .. } | PeerRequest::RecallClaim { .. } => PeerReply::NotNow,
             PeerRequest::Examine(encoded) => {
                 peer_requests::handle_request(&node, &self.examination_sides, &encoded).await
             }

@@ -17,6 +17,33 @@ impl StateTransition<'_> {
         if !self.state.can_delegate(holder, dir, location) {
             return Err(CommandRefusal::InUse);
         }
+        let delegation = self.new_delegation(location, None)?;
+        self.state.shared_delegations.remove(&(dir, holder));
+        self.state.delegations.insert(dir, delegation);
+        Ok(Outcome::Done)
+    }
+
+    pub(in crate::apply) fn delegate_shared(
+        &mut self,
+        dir: FileKey,
+        location: &FileLocation,
+    ) -> CommandResult {
+        Self::check_location(location)?;
+        let holder = self.submitter();
+        if !self.state.can_delegate_shared(holder, dir, location) {
+            return Err(CommandRefusal::InUse);
+        }
+        let delegation = self.new_delegation(location, Some(self.index))?;
+        self.state.shared_delegations.insert((dir, holder), delegation);
+        Ok(Outcome::Done)
+    }
+
+    /// A delegation for the submitter, with a new range of ids.
+    fn new_delegation(
+        &mut self,
+        location: &FileLocation,
+        shared_since: Option<u64>,
+    ) -> Result<Delegation, CommandRefusal> {
         let id_count = match self.state.delegates_by_directory() {
             true => limits::DELEGATED_IDS,
             false => limits::TREE_DELEGATED_IDS,
@@ -32,10 +59,13 @@ impl StateTransition<'_> {
         counters.duty = last_id;
         let request_sequence = self.submit.sequence;
         let first_id = last_allocated + 1;
-        let delegation =
-            Delegation { holder, location: location.clone(), request_sequence, first_id };
-        self.state.delegations.insert(dir, delegation);
-        Ok(Outcome::Done)
+        Ok(Delegation {
+            holder: self.submitter(),
+            location: location.clone(),
+            request_sequence,
+            first_id,
+            shared_since,
+        })
     }
 
     /// Ends the delegations of an incarnation on the volumes where it is fenced. Its delegated state is lost, which is
@@ -52,7 +82,12 @@ impl StateTransition<'_> {
             ended.map(|(dir, delegation)| (dir, delegation.location.clone())).collect();
         sometimes!("delegation_ends_with_its_holder", !ended.is_empty());
         for (dir, location) in ended {
-            self.state.delegations.remove(&dir);
+            if self.state.shared_delegations.remove(&(dir, incarnation)).is_some() {
+                // Files may have been written through the lost opens, whose close would have broken these leases.
+                self.break_listing_leases(dir, None);
+            } else {
+                self.state.delegations.remove(&dir);
+            }
             self.report_unknown_changes_beneath(dir, &location);
         }
     }

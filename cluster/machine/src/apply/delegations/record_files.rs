@@ -45,6 +45,9 @@ impl StateTransition<'_> {
         for duty in self.force_close(sessionless) {
             self.dispatch_duty(duty);
         }
+        if let Some(dir) = returned_directory {
+            self.state.shared_delegations.remove(&(dir, incarnation));
+        }
         if let Some(dir) = returned_directory
             && self.state.delegation(dir).is_some_and(|delegation| delegation.holder == incarnation)
         {

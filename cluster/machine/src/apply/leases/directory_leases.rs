@@ -46,6 +46,9 @@ impl StateTransition<'_> {
         dir: FileKey,
         exempt_lease: Option<LeaseId>,
     ) {
+        if let Some(write_set) = &mut self.write_set {
+            write_set.changes_listing = true;
+        }
         let breaks = self.write_set.is_some()
             && self
                 .resolve_listing_conflicts(dir, exempt_lease)
