@@ -208,11 +208,15 @@ pub enum PlantedBug {
     SilentDuringStall,
     /// A fenced host does not ask for its storage again.
     FenceIsPermanent,
+    /// A node submits a command about a file that another node has claimed.
+    ClaimNotRecalled,
+    /// A node agrees to the claim of a file that it has open outside the log.
+    OpenFileClaimed,
 }
 
 impl PlantedBug {
     /// All bugs, in the order of declaration.
-    pub const ALL: [PlantedBug; 97] = [
+    pub const ALL: [PlantedBug; 99] = [
         PlantedBug::AckBeforeSync,
         PlantedBug::ReclaimBeforeFence,
         PlantedBug::LeaseCheckedAtEnqueue,
@@ -310,6 +314,8 @@ impl PlantedBug {
         PlantedBug::LaterBreaksOverlooked,
         PlantedBug::SilentDuringStall,
         PlantedBug::FenceIsPermanent,
+        PlantedBug::ClaimNotRecalled,
+        PlantedBug::OpenFileClaimed,
     ];
 
     /// The name used on the simulator's command line.
@@ -413,6 +419,8 @@ impl PlantedBug {
             PlantedBug::LaterBreaksOverlooked => "later-breaks-overlooked",
             PlantedBug::SilentDuringStall => "silent-during-stall",
             PlantedBug::FenceIsPermanent => "fence-is-permanent",
+            PlantedBug::ClaimNotRecalled => "claim-not-recalled",
+            PlantedBug::OpenFileClaimed => "open-file-claimed",
         }
     }
 

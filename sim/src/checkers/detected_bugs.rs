@@ -139,7 +139,7 @@ pub const DETECTED_BUGS: &[(&str, &[Bug])] = &[
         ],
     ),
     ("progress", &[Bug::FramePerRead, Bug::NewSegmentWithoutVote, Bug::FenceIsPermanent]),
-    ("model", &[Bug::RecycleBinKeepsOneVersion]),
+    ("model", &[Bug::RecycleBinKeepsOneVersion, Bug::ClaimNotRecalled, Bug::OpenFileClaimed]),
     ("backups", &[Bug::CommittedSnapshotUnused]),
 ];
 

@@ -219,6 +219,10 @@ impl Plan {
             plan = plan.for_histories();
             plan.options.recycle_bin = true;
         }
+        if matches!(planted, Some(PlantedBug::ClaimNotRecalled | PlantedBug::OpenFileClaimed)) {
+            plan = plan.for_histories();
+            plan.options.delegation = Some(Duration::from_secs(2));
+        }
         if planted == Some(PlantedBug::CommittedSnapshotUnused) {
             plan = plan.for_histories();
             plan.options.backups = true;

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use holdfast_proto::types::{FileKey, Guid, OpenId, SessionId, VolumeId};
 
 use super::pb;
@@ -157,6 +156,8 @@ pub fn decode_reply(answer: pb::Answer) -> PeerReply {
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
+
     use super::*;
 
     #[test]
