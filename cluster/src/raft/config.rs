@@ -24,6 +24,8 @@ pub struct MemberConfig {
     /// If set, the node requests delegations of directories that no other node uses. When another node has needed such
     /// a directory, this one does not ask for it again for that time, and for twice as long after each further time.
     pub delegation_backoff: Option<Duration>,
+    /// The longest that a busy leader waits for further commands before it proposes a batch.
+    pub batch_linger: Duration,
 }
 
 /// Raft's timers.
@@ -71,6 +73,8 @@ impl Default for SnapshotConfig {
 }
 
 impl MemberConfig {
+    pub const DEFAULT_BATCH_LINGER: Duration = Duration::from_millis(2);
+
     /// The settings in openraft's form. An arbiter lets others stand for election first.
     ///
     /// # Errors

@@ -152,6 +152,7 @@ pub fn config(node: NodeId, address: &str, boot: u64) -> MemberConfig {
             retained_entries: 20,
             ..SnapshotConfig::default()
         },
+        batch_linger: MemberConfig::DEFAULT_BATCH_LINGER,
         delegation_backoff: None,
     }
 }

@@ -106,9 +106,16 @@ pub struct PlanOptions {
     /// The cluster is in a domain, and changes its password there again and again.
     #[serde(default)]
     pub machine_password: bool,
+    /// If set, the nodes support no newer version of the state machine, as before the end of a rolling update.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub machine_version: Option<u32>,
 }
 
 impl PlanOptions {
+    pub fn newest_version(&self) -> u32 {
+        self.machine_version.unwrap_or(holdfast_cluster::version::NEWEST)
+    }
+
     /// True if no option is set. Delegation and the kind of storage change what a run tests, not how hard it is.
     fn is_plain(&self) -> bool {
         let rest = PlanOptions {

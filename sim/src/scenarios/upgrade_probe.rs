@@ -35,7 +35,7 @@ pub fn spawn(world: &Arc<SimWorld>) {
             }
             let machine = &task_world.machines[attempt % task_world.machines.len()];
             let Some(raft_node) = machine.raft_node() else { continue };
-            if machine.supported_version() < version::NEWEST {
+            if machine.supported_version() == version::FIRST {
                 continue;
             }
             match raft_node.submit(command.clone()).await {

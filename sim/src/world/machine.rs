@@ -47,6 +47,8 @@ struct MachineState {
     retired: bool,
     /// The newest version of the state machine that the program supports.
     supported_version: u32,
+    /// What an update installs.
+    newest_version: u32,
 }
 
 /// How much of a machine fails in a crash.
@@ -118,8 +120,9 @@ impl SimMachine {
                 retired: number > plan.nodes,
                 supported_version: match plan.is_updated(number) {
                     true => version::FIRST,
-                    false => version::NEWEST,
+                    false => plan.options.newest_version(),
                 },
+                newest_version: plan.options.newest_version(),
                 ..MachineState::default()
             }),
         }
@@ -181,7 +184,8 @@ impl SimMachine {
 
     /// The next process has a newer program.
     pub fn set_updated(&self) {
-        self.state.lock().supported_version = version::NEWEST;
+        let mut state = self.state.lock();
+        state.supported_version = state.newest_version;
     }
 
     pub fn is_up(&self) -> bool {

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use holdfast_cluster::command::NodeIdentity;
 use holdfast_cluster::handle::Cluster;
@@ -209,6 +210,11 @@ fn config(world: &SimWorld, number: u64, boot: u64) -> MemberConfig {
         security: PeerSecurity::Simulated,
         timing: world.plan.elections.into(),
         snapshots: snapshots(&world.plan),
+        // Older versions do not linger.
+        batch_linger: match world.plan.options.machine_version {
+            Some(_) => Duration::ZERO,
+            None => MemberConfig::DEFAULT_BATCH_LINGER,
+        },
         delegation_backoff: world.plan.options.delegation,
     }
 }

@@ -376,7 +376,7 @@ impl MemberStartup {
             replica.clone(),
             clock.clone(),
         );
-        self.tasks.spawn(proposer_task.run());
+        self.tasks.spawn(proposer_task.run(self.config.batch_linger));
         Arc::new(CommandSubmitter {
             node: self.config.node,
             raft: raft.clone(),

@@ -14,7 +14,7 @@ use openraft::errors::{ClientWriteError, Fatal};
 use openraft::raft::WriteResult;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::command::NodeIncarnation;
 use crate::log_time::LogTime;
@@ -36,6 +36,10 @@ const QUEUE_MAX: usize = 16 * 1024;
 
 /// How long entries are gathered at most while others are under way.
 const BATCH_DELAY_MAX: Duration = Duration::from_millis(10);
+/// With fewer commands under way, the leader does not wait for more.
+const LINGER_COMMANDS_MIN: usize = 3;
+/// Timers are too coarse for a shorter wait.
+const LINGER_MIN: Duration = Duration::from_micros(500);
 
 /// The result of a proposal.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -126,16 +130,27 @@ impl EntryProposer {
 
 impl ProposerTask {
     /// Proposes queued entries until the node closes.
-    pub async fn run(mut self) {
+    pub async fn run(mut self, linger_max: Duration) {
+        let mut last_batch_len = 0;
         let mut batch = Vec::with_capacity(BATCH_MAX);
         let batch_in_flight = Arc::new(Semaphore::new(1));
         loop {
             // Entries that come while the log is busy are proposed together, which costs all nodes much less.
+            let proposed_at = Instant::now();
             let acquire = batch_in_flight.clone().acquire_owned();
             let permit = timeout(BATCH_DELAY_MAX, acquire).await.ok().and_then(Result::ok);
+            // The clients of the last batch usually send their next commands soon. Waiting for them is worth no more than the
+            // commit that it saves.
+            let expected = (last_batch_len + self.proposals.len()).min(BATCH_MAX);
+            let linger = proposed_at.elapsed().min(linger_max);
+            let linger_until = Instant::now() + linger;
             if self.proposals.recv_many(&mut batch, BATCH_MAX).await == 0 {
                 return;
             }
+            if expected >= LINGER_COMMANDS_MIN && linger >= LINGER_MIN {
+                self.gather(&mut batch, expected, linger_until).await;
+            }
+            last_batch_len = batch.len();
             let (proposals, without_space): (Vec<_>, Vec<_>) =
                 batch.drain(..).partition(|proposal| {
                     self.log_health.has_space_for_command(&proposal.entry.command)
@@ -163,6 +178,23 @@ impl ProposerTask {
                     reject(without_space, forward.leader_id);
                     reject(proposals, forward.leader_id);
                 }
+            }
+        }
+    }
+
+    async fn gather(
+        &mut self,
+        batch: &mut Vec<QueuedProposal>,
+        expected: usize,
+        deadline: Instant,
+    ) {
+        while batch.len() < expected && Instant::now() < deadline {
+            let more = self.proposals.recv_many(batch, BATCH_MAX - batch.len());
+            if !matches!(
+                timeout(deadline.saturating_duration_since(Instant::now()), more).await,
+                Ok(1..)
+            ) {
+                return;
             }
         }
     }
