@@ -114,6 +114,8 @@ def token_keeps_the_data_of_its_moment(cluster):
     fs.set_size(source, MIB)
     assert fs.offload_write(open_file(client, r"vm\copy", len(DATA)), 0, length, token) == length
     assert_clone(directory / "copy")
+    assert fs.offload_write(open_file(client, "was empty"), 0, length, token) == length
+    assert stored(cluster, "was empty").read_bytes() == DATA
     for name in ("parts", "parts:stream"):
         target = open_file(client, name)
         target.write(0, b"x" * 4096)

@@ -7,92 +7,13 @@ use std::sync::Arc;
 use holdfast_machine::command::*;
 use holdfast_machine::outcome::{CommandRefusal, Outcome};
 use holdfast_machine::state::{ClusterState, CommandEntry};
-use holdfast_machine::version::NEWEST;
+
 use holdfast_proto::types::*;
 
-use common::{apply_as, bootstrap, join_command, key, read_terms, through_snapshot};
+use common::two_nodes::*;
+use common::{join_command, key};
 
 const DELEGATED: Outcome = Outcome::Refused(CommandRefusal::Delegated);
-const ROOT: u128 = 1;
-const DIR: u128 = 2;
-
-/// A cluster of two nodes, each with a session of a client.
-struct TestCluster {
-    state: ClusterState,
-    index: u64,
-}
-
-impl TestCluster {
-    fn new() -> TestCluster {
-        TestCluster::in_version(NEWEST)
-    }
-
-    fn in_version(version: u32) -> TestCluster {
-        let mut cluster = TestCluster { state: ClusterState::default(), index: 0 };
-        let user = UserSettings { name: "user".to_owned(), ..UserSettings::default() };
-        let share = ShareSettings {
-            name: "data".to_owned(),
-            volume: VolumeId(1),
-            ..ShareSettings::default()
-        };
-        cluster.submit(1, bootstrap());
-        cluster.submit(1, Command::PutUser { settings: user, replace: false });
-        cluster.submit(1, Command::PutShare { settings: share, replace: false });
-        for node in [1, 2] {
-            assert!(matches!(cluster.submit(node, join_command(node)), Outcome::Joined { .. }));
-        }
-        assert_eq!(cluster.submit(1, Command::ActivateVersion { version }), Outcome::Done);
-        for node in [1, 2] {
-            let incarnation = cluster.incarnation_of(node);
-            let log_on = Command::LogOn {
-                incarnation,
-                session: cluster.session(node),
-                user: "user".to_owned(),
-                client_guid: client(node),
-                dialect: 0x311,
-                path: None,
-                domain_sid: None,
-            };
-            assert_eq!(cluster.submit(node, log_on), Outcome::Done);
-        }
-        cluster
-    }
-
-    fn incarnation_of(&self, node: u64) -> NodeIncarnation {
-        common::incarnation_of(&self.state, node)
-    }
-
-    fn session(&self, node: u64) -> SessionId {
-        SessionId::new(self.state.node(NodeId(node)).unwrap().session_prefix, 1)
-    }
-
-    /// Applies a command of a node after encoding and decoding it, and goes on with the state that a snapshot restores.
-    fn submit(&mut self, node: u64, command: Command) -> Outcome {
-        self.index += 1;
-        let outcome = apply_as(&mut self.state, self.index, node, command);
-        self.state = through_snapshot(&self.state);
-        assert_eq!(self.state.check_invariants(), Ok(()));
-        outcome
-    }
-
-    fn open(&self, node: u64, file: u128, location: FileLocation) -> Command {
-        let terms = read_terms(self.session(node), client(node));
-        Command::OpenFile { terms, file: key(file), location, directory: file < 10 }
-    }
-}
-
-fn client(node: u64) -> ClientGuid {
-    Guid([node as u8 + 10; 16])
-}
-
-/// The location of the directory that is delegated.
-fn dir() -> FileLocation {
-    FileLocation { parent: key(ROOT), ancestors: Vec::new(), path: "dir".to_owned() }
-}
-
-fn in_dir(name: &str) -> FileLocation {
-    FileLocation { parent: key(DIR), ancestors: vec![key(ROOT)], path: format!("dir/{name}") }
-}
 
 fn delegate() -> Command {
     Command::Delegate { dir: key(DIR), location: dir() }
@@ -297,4 +218,27 @@ fn a_record_that_collides_with_the_log_is_refused_and_keeps_the_delegation() {
     let record = Command::RecordFiles { files, returned_directory: Some(key(DIR)) };
     assert_eq!(cluster.submit(1, record), Outcome::Refused(CommandRefusal::InUse));
     assert!(cluster.state.delegation(key(DIR)).is_some());
+}
+
+#[test]
+fn shared_delegations_exclude_only_exclusive_ones_and_nodes_that_join_later() {
+    let mut cluster = TestCluster::new();
+    for node in [1, 2] {
+        assert_eq!(
+            cluster.submit(node, Command::DelegateShared { dir: key(DIR), location: dir() }),
+            Outcome::Done
+        );
+    }
+    assert_eq!(cluster.submit(1, delegate()), Outcome::Refused(CommandRefusal::InUse));
+    cluster.expect_grant(2, cluster.open(2, DIR, dir()));
+
+    cluster.submit(3, join_command(3));
+    cluster.log_on(3, 1, client(3));
+    let open = cluster.open(3, 10, in_dir("a"));
+    assert_eq!(cluster.submit(3, open.clone()), DELEGATED);
+    cluster.fence_first_node();
+    assert_eq!(cluster.submit(3, open.clone()), DELEGATED);
+    cluster
+        .submit(2, Command::RecordFiles { files: Vec::new(), returned_directory: Some(key(DIR)) });
+    cluster.expect_grant(3, open);
 }

@@ -250,7 +250,13 @@ fn the_memory_for_long_paths_is_limited() {
     assert!(has_room(&cluster));
     // A file that is to be created.
     let location = at("y".repeat(limits::PATH_BYTES));
-    let create = Command::BeginCreate { terms: terms(), location, target: None, directory: false };
+    let create = Command::BeginCreate {
+        terms: terms(),
+        location,
+        target: None,
+        directory: false,
+        staged: None,
+    };
     let Outcome::Intent { intent, .. } = cluster.apply(create) else { panic!("no intent") };
     assert!(!has_room(&cluster));
     assert_eq!(cluster.apply(Command::FailCreate { intent, untouched: false }), Outcome::Done);

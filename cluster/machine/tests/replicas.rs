@@ -211,11 +211,18 @@ impl RandomWorkload {
             8..=13 => {
                 let location = location(&mut self.rng);
                 let target = self.rng.chance(40).then(|| self.file_at(&location, false));
+                let is_staged =
+                    target.is_none() && self.state.version() >= NEWEST && self.rng.chance(50);
+                let staged = is_staged.then(|| StagedFile {
+                    file: FileKey { file: u128::from(self.index) << 32, ..location.parent },
+                    name: Guid::ZERO,
+                });
                 Command::BeginCreate {
                     terms: self.terms(session),
                     location,
                     target,
                     directory: false,
+                    staged,
                 }
             }
             _ => {
@@ -361,11 +368,16 @@ impl RandomWorkload {
                     let found = self.state.intent(intent).unwrap();
                     let owner = found.owner;
                     let location = found.location.clone();
-                    let file = found.target.unwrap_or_else(|| self.file_at(&location, true));
+                    let is_staged = found.staged.is_some();
+                    let file = found
+                        .target
+                        .or(found.staged.map(|staged| staged.file))
+                        .unwrap_or_else(|| self.file_at(&location, true));
                     let action = CreateAction::Created;
                     let command = match self.rng.below(10) {
                         0 => Command::FailCreate { intent, untouched: false },
                         1 => Command::EndCreate { intent, file },
+                        _ if is_staged => Command::EndCreate { intent, file },
                         _ => Command::GrantCreate { intent, file, action, location },
                     };
                     (owner, command)
@@ -481,8 +493,9 @@ impl RandomWorkload {
                 assert_eq!(open.generation, earlier.generation);
             }
         }
-        for (_, open) in before.opens() {
-            let gone = self.state.open(open.id).is_none();
+        for (file, open) in before.opens() {
+            // The open of a staged create is withdrawn if its file never gets a name.
+            let gone = self.state.open(open.id).is_none() && before.staged_intent(file).is_none();
             if let (true, OpenBinding::Disconnected { deadline }) = (gone, open.binding) {
                 assert!(
                     !open_metadata::is_protected_until_deadline(open)

@@ -3,6 +3,7 @@
 #![allow(dead_code, reason = "each test binary uses only some of the helpers")]
 
 pub mod replica;
+pub mod two_nodes;
 
 use holdfast_machine::command::{
     ClusterTimers, Command, FenceProof, NodeIdentity, NodeIncarnation, OpenDurability, OpenTerms,

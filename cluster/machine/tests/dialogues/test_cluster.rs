@@ -324,6 +324,7 @@ impl TestCluster {
                 directory,
             },
             "create" => Command::BeginCreate {
+                staged: None,
                 terms: self.terms(words),
                 location: words::location(path),
                 target: words.number("f").map(words::file),

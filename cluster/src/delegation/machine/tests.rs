@@ -1,6 +1,8 @@
 //! Which commands are decided under a delegation and which in the log, and when files are recorded and delegations
 //! returned.
 
+mod claims;
+
 use holdfast_proto::types::*;
 
 use super::*;
@@ -29,6 +31,13 @@ fn session(state: &ClusterState) -> SessionId {
 
 /// A node to which a directory is delegated, and which serves one client.
 fn machine(record_durable_first: bool) -> DelegatedMachine {
+    machine_after(record_durable_first, |dir, location| Command::Delegate { dir, location })
+}
+
+fn machine_after(
+    record_durable_first: bool,
+    delegate: fn(FileKey, FileLocation) -> Command,
+) -> DelegatedMachine {
     let mut state = ClusterState::default();
     let mut index = 0;
     let mut apply = |command: &dyn Fn(&ClusterState, NodeIncarnation) -> Command| {
@@ -75,7 +84,7 @@ fn machine(record_durable_first: bool) -> DelegatedMachine {
     });
     let parent = FileKey { file: 1, ..DIR };
     let location = FileLocation { parent, ancestors: Vec::new(), path: "dir".to_owned() };
-    apply(&|_, _| Command::Delegate { dir: DIR, location: location.clone() });
+    apply(&|_, _| delegate(DIR, location.clone()));
     let incarnation = state.node(NODE).unwrap().node_incarnation(NODE);
     DelegatedMachine::new(incarnation, millis(2000), Arc::new(state), index)
 }

@@ -32,6 +32,14 @@ pub(crate) async fn a_staged_file_is_put_in_place_once(vfs: Arc<dyn Vfs>) {
     assert_eq!(again, Err(VfsError::NotFound));
     assert_eq!(fixture.vfs.staged_markers(ISSUER, 10).await, Ok(vec![]));
     fixture.vfs.sync_dir(ISSUER, root).await.unwrap();
+
+    let unmarked = fixture.vfs.stage_unmarked(ISSUER, MARKER, &new_file()).await.unwrap();
+    fixture.vfs.sync_staged(ISSUER, &unmarked).await.unwrap();
+    assert_eq!(
+        fixture.vfs.publish_staged(ISSUER, &unmarked, root, "unmarked").await,
+        Ok(unmarked.key)
+    );
+    assert_eq!(fixture.vfs.find_marker(ISSUER, root, "unmarked").await, Ok(None));
 }
 
 pub(crate) async fn directories_are_staged_too(vfs: Arc<dyn Vfs>) {

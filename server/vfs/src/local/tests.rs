@@ -545,3 +545,15 @@ async fn a_file_that_another_process_has_locked_is_in_use() {
     flock(&other, FlockOperation::Unlock).unwrap();
     assert_eq!(open.append_at(1, Bytes::from_static(b"b"), false).await, Ok(1));
 }
+
+#[test]
+fn touching_the_access_time_leaves_the_write_time() {
+    let file = tempfile::tempfile().unwrap();
+    let old = SystemTime::UNIX_EPOCH + Duration::from_secs(1_000);
+    file.set_times(std::fs::FileTimes::new().set_accessed(old).set_modified(old)).unwrap();
+    assert_eq!(super::metadata::is_access_time_current(file.as_fd()), Ok(false));
+    super::metadata::touch_access_time(file.as_fd()).unwrap();
+    let times = file.metadata().unwrap();
+    assert!(times.accessed().unwrap() > old);
+    assert_eq!(times.modified().unwrap(), old);
+}
