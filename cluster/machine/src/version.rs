@@ -114,6 +114,11 @@ pub(crate) const KERBEROS_KEYS: u32 = 6;
 impl Command {
     /// The version that introduced the command, or the settings in it.
     pub fn required_version(&self) -> u32 {
+        // Not by recursion: with optimisations, Rust 1.95 then returns a wrong version for other commands.
+        self.introduced_in().max(self.without_step_ends().version_of_contents())
+    }
+
+    fn version_of_contents(&self) -> u32 {
         match self {
             Command::ActivateVersion { version } => *version,
             Command::BeginCreate { staged: Some(_), .. } => STAGED_CREATES,
@@ -182,7 +187,7 @@ impl Command {
             Command::EndLostSessions { .. }
             | Command::BeginTakeover { .. }
             | Command::EndTakeover { .. } => TAKEOVER_BY_CLIENT,
-            Command::AfterSteps { command, .. } => command.required_version().max(STAGED_CREATES),
+            Command::AfterSteps { .. } => STAGED_CREATES,
             Command::DelegateShared { .. } => SHARED_DELEGATION,
             Command::CloseDisconnected { .. } => 3,
             Command::RecordVolumeGuid { .. } => 4,

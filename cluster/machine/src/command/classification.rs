@@ -15,8 +15,7 @@ const ADMINISTRATIVE: u8 = 8;
 impl Command {
     #[expect(clippy::too_many_lines, reason = "a table with one line for each command")]
     fn class_flags(&self) -> u8 {
-        match self {
-            Command::AfterSteps { command, .. } => command.class_flags() & WINDS_DOWN,
+        match self.without_step_ends() {
             Command::Tick => RESTORES_STATE | INTERNAL,
             Command::BootstrapCluster { .. } => INTERNAL | ADMINISTRATIVE,
             Command::ActivateVersion { .. }
@@ -30,6 +29,7 @@ impl Command {
             | Command::BeginRename { .. }
             | Command::Delegate { .. }
             | Command::DelegateShared { .. }
+            | Command::AfterSteps { .. }
             | Command::WatchTree { .. }
             | Command::RecordSearchPosition { .. } => 0,
             Command::JoinNode { .. } | Command::LeaveNode { .. } => WINDS_DOWN | INTERNAL,
@@ -114,6 +114,14 @@ impl Command {
     /// are in this class, because clients may wait for a timeout.
     pub fn restores_state(&self) -> bool {
         self.class_flags() & RESTORES_STATE != 0
+    }
+
+    /// The command in [`Command::AfterSteps`], or else this one.
+    pub(crate) fn without_step_ends(&self) -> &Command {
+        match self {
+            Command::AfterSteps { command, .. } => command,
+            _ => self,
+        }
     }
 
     /// True for the commands that may stand in [`Command::AfterSteps`]: those that usually follow a create or a deletion.
