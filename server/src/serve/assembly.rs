@@ -201,7 +201,7 @@ fn cluster_config(
         security,
         timing: config.timers.into(),
         snapshots,
-        batch_linger: MemberConfig::DEFAULT_BATCH_LINGER,
+        batch_linger: raft::MemberConfig::DEFAULT_BATCH_LINGER,
         delegation_backoff: config.delegation.then_some(DELEGATION_BACKOFF),
     }
 }

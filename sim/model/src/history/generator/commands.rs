@@ -3,7 +3,7 @@
 use holdfast_proto::types::{AccessMask, CreateDisposition, LeaseState, ShareAccess};
 
 use super::HistoryGenerator;
-use super::profile::CommandKind;
+use super::profile::{CommandKind, HistoryFocus};
 use crate::history::{ClientCommand, HandleState};
 use crate::operation::{
     BlockRange, CachingRequest, ClientOperation, HandleOperation, HistoryClientId, HistoryHandleId,
@@ -80,7 +80,7 @@ impl HistoryGenerator<'_> {
         self.open_path(client, path, kind)
     }
 
-    fn open_path(
+    pub(super) fn open_path(
         &mut self,
         client: HistoryClientId,
         path: ModelPath,
@@ -106,6 +106,9 @@ impl HistoryGenerator<'_> {
         let share =
             if self.percent(self.profile.share_all_percent) { 7 } else { self.random.u32(..8) };
         let durability = match self.profile.features.durable_handles {
+            true if self.profile.focus == HistoryFocus::ShortOpens => {
+                self.pick(&[ModelDurability::Volatile, ModelDurability::Durable])
+            }
             true => self.pick(&[
                 ModelDurability::Volatile,
                 ModelDurability::Durable,

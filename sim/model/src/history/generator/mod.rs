@@ -3,6 +3,7 @@
 mod commands;
 mod locks;
 mod profile;
+mod takeovers;
 
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ use crate::operation::{
     ClientOperation, HandleOperation, HistoryClientId, HistoryHandleId, ShareKind,
 };
 use fastrand::Rng;
-use profile::GeneratorProfile;
+use profile::{GeneratorProfile, HistoryFocus};
 
 /// Requests that overlap at most.
 const BURST_MAX: usize = 4;
@@ -89,11 +90,14 @@ struct HistoryGenerator<'a> {
 /// The history of a seed. Equal arguments give equal histories.
 pub fn generate(seed: u64, mode: GenerationMode, topology: &ServerTopology) -> History {
     let mut random = Rng::with_seed(seed);
-    let profile = GeneratorProfile::draw(&mut random, topology);
+    let profile = GeneratorProfile::draw(&mut random, topology)
+        .with_random_focus(&mut Rng::with_seed(!seed), topology);
     let share_count = topology.shares.len() as u8;
     let ordinary_share = topology.shares.iter().position(|share| !share.continuously_available);
-    let usual_share = match ordinary_share {
-        Some(share) if profile.favours_one_node && random.u8(..4) > 0 => share as u8,
+    let available_share = topology.shares.iter().position(|share| share.continuously_available);
+    let usual_share = match (available_share, ordinary_share) {
+        (Some(share), _) if profile.focus == HistoryFocus::Takeovers => share as u8,
+        (_, Some(share)) if profile.favours_one_node && random.u8(..4) > 0 => share as u8,
         _ => random.u8(..share_count),
     };
     let is_mixed = random.u8(..4) == 0;
@@ -158,6 +162,7 @@ impl HistoryGenerator<'_> {
             }
             if burst == 0 {
                 length += self.maybe_lock_batches();
+                self.maybe_change_node_with_opens();
             }
             let Some((client, command)) = self
                 .interfering_open()

@@ -59,6 +59,16 @@ const WEIGHTS: [(CommandKind, usize); 23] = [
     (CommandKind::Leave, 3),
 ];
 
+/// A pattern of use that random commands rarely form, and for which a cluster may have a faster way.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum HistoryFocus {
+    General,
+    /// Clients change nodes with several persistent opens, and reclaim them slowly.
+    Takeovers,
+    /// Clients of all nodes open files briefly, and never persistently.
+    ShortOpens,
+}
+
 /// The preferences of one history. Each switches some commands and features off, so that the others meet more often.
 pub(super) struct GeneratorProfile {
     pub kinds: Vec<CommandKind>,
@@ -80,9 +90,33 @@ pub(super) struct GeneratorProfile {
     pub home_node_percent: u8,
     /// Clients stay with one node and with plain files, for which a cluster may have a faster way.
     pub favours_one_node: bool,
+    pub focus: HistoryFocus,
 }
 
 impl GeneratorProfile {
+    pub fn with_random_focus(
+        mut self,
+        random: &mut Rng,
+        topology: &ServerTopology,
+    ) -> GeneratorProfile {
+        match random.u8(..6) {
+            0 if topology.features.durable_handles
+                && topology.shares.iter().any(|share| share.continuously_available) =>
+            {
+                self.focus = HistoryFocus::Takeovers;
+                self.prompt_percent = 25;
+            }
+            1 => {
+                self.focus = HistoryFocus::ShortOpens;
+                self.kinds.extend([CommandKind::OpenFile, CommandKind::Close].repeat(25));
+                self.home_node_percent = 0;
+                self.app_instance_percent = 0;
+            }
+            _ => {}
+        }
+        self
+    }
+
     pub fn draw(random: &mut Rng, topology: &ServerTopology) -> GeneratorProfile {
         let offered = topology.features;
         let favours_one_node = random.u8(..5) < 2;
@@ -138,6 +172,7 @@ impl GeneratorProfile {
             home_node_percent: if favours_one_node { 95 } else { pick([0, 0, 75]) },
             favours_one_node,
             home_node: random.u8(..topology.nodes),
+            focus: HistoryFocus::General,
         }
     }
 }
