@@ -5,6 +5,7 @@
 //! break can wait until the notification was sent.
 
 use std::collections::BTreeSet;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,7 +23,7 @@ use holdfast_proto::msg::Response;
 use holdfast_proto::msg::oplock_break::{
     LeaseBreakFlags, LeaseBreakNotification, OplockBreak, OplockBreakResponse,
 };
-use holdfast_proto::types::{ClientGuid, FileId, LeaseKey, SessionId};
+use holdfast_proto::types::{ClientGuid, CreateAction, FileId, LeaseKey, SessionId};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
 use tracing::{debug, warn};
@@ -277,12 +278,26 @@ pub async fn wait_for_grant_responses(node: &Arc<Node>, notification: &BreakNoti
             }
         }
     };
-    if tokio::time::timeout(GRANT_RESPONSE_TIMEOUT, responses_queued).await.is_err() {
-        warn!(
-            key = ?notification.key,
-            "sending a lease break before the response that grants the lease"
-        );
+    let mut responses_queued = pin!(responses_queued);
+    while tokio::time::timeout(GRANT_RESPONSE_TIMEOUT, &mut responses_queued).await.is_err() {
+        if !is_grant_awaiting_directory_breaks(node, notification) {
+            return warn!(key = ?notification.key, "sending a lease break before the response that grants the lease");
+        }
     }
+}
+
+/// True if a CREATE of the lease has changed a directory whose breaks are pending. Its response waits for those, which can
+/// take as long as an acknowledgement.
+fn is_grant_awaiting_directory_breaks(node: &Node, notification: &BreakNotification) -> bool {
+    let state = node.cluster.state();
+    let opens = local_opens_of_lease(&state, notification, node.cluster.incarnation());
+    let changing = opens
+        .iter()
+        .filter_map(|(open, _)| state.open_by_ref(*open))
+        .filter(|open| open.action != CreateAction::Opened);
+    changing
+        .flat_map(|open| state.pending_listing_breaks(open.location.listing_directory()))
+        .any(|lease| lease.notifier.is_some())
 }
 
 /// The opens of the lease that this node serves, with their sessions.

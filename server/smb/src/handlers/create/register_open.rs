@@ -286,7 +286,15 @@ fn refresh_caching_state(ctx: &RequestContext, grant: &mut OpenGrant) {
                 None => LeaseGrant { state: LeaseState::NONE, ..*lease },
             };
         }
-        None => grant.oplock = current.map_or(0, |current| level_of_state(current.state).0),
+        None => {
+            // A pending break follows the response, and must find the oplock that it breaks.
+            let state = current.map(|oplock| {
+                oplock
+                    .pending_notification()
+                    .map_or(oplock.state, |notification| notification.current)
+            });
+            grant.oplock = state.map_or(0, |state| level_of_state(state).0);
+        }
     }
 }
 
