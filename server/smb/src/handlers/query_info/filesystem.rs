@@ -109,7 +109,7 @@ fn volume(ctx: &RequestContext, open: &LocalOpen) -> FileFsVolumeInformation {
     FileFsVolumeInformation {
         creation_time: VOLUME_CREATED,
         serial_number: serial_number(ctx, open.file.volume),
-        supports_objects: false,
+        supports_objects: true,
         label: ctx.tree.settings.name.clone(),
     }
 }
@@ -172,6 +172,7 @@ fn attribute(ctx: &RequestContext, name_max: u32) -> FileFsAttributeInformation 
             | FileSystemAttributes::PERSISTENT_ACLS
             | FileSystemAttributes::SUPPORTS_SPARSE_FILES
             | FileSystemAttributes::SUPPORTS_REPARSE_POINTS
+            | FileSystemAttributes::SUPPORTS_OBJECT_IDS
             | FileSystemAttributes::NAMED_STREAMS
             | FileSystemAttributes::SUPPORTS_EXTENDED_ATTRIBUTES
             | shared,
