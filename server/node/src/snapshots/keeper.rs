@@ -30,12 +30,13 @@ pub async fn run(node: Arc<Node>) {
 
 async fn maintain_volume(node: &Arc<Node>, volume: VolumeId) {
     let mut delay = POLL_INTERVAL;
+    let mut last_intervals = BTreeMap::new();
     loop {
         sleep(delay).await;
         if node.rejects_clients() || !node.storage_health.serves(volume) {
             continue;
         }
-        let failures = make_pass(node, volume).await;
+        let failures = make_pass(node, volume, &mut last_intervals).await;
         delay = if failures.is_empty() { POLL_INTERVAL } else { BACKOFF_MAX.min(delay * 2) };
         if let Some(error) = failures.last() {
             warn!(%volume, %error, failures = failures.len(), retry_in = ?delay, "cannot create or delete a snapshot");
@@ -43,7 +44,13 @@ async fn maintain_volume(node: &Arc<Node>, volume: VolumeId) {
     }
 }
 
-async fn make_pass(node: &Arc<Node>, volume: VolumeId) -> Vec<SnapshotFailure> {
+/// `last_intervals` has the number of the last interval that this node has served, by the interval's length. Without it, nodes
+/// whose clocks differ would keep displacing each other's snapshots.
+async fn make_pass(
+    node: &Arc<Node>,
+    volume: VolumeId,
+    last_intervals: &mut BTreeMap<u64, u64>,
+) -> Vec<SnapshotFailure> {
     let mut failures = Vec::new();
     let obsolete = node.cluster.state().obsolete_snapshots();
     for id in obsolete.into_iter().filter(|id| id.volume == volume) {
@@ -54,12 +61,16 @@ async fn make_pass(node: &Arc<Node>, volume: VolumeId) -> Vec<SnapshotFailure> {
     }
     let schedules = node.cluster.state().snapshots().schedules.clone();
     for schedule in schedules.iter().filter(|schedule| schedule.volume == volume) {
-        if node.cluster.state().is_snapshot_due(schedule, super::now(node)) {
+        let interval = node.clock.wall().as_secs() / schedule.interval_seconds;
+        if last_intervals.get(&schedule.interval_seconds) != Some(&interval)
+            && node.cluster.state().is_snapshot_due(schedule, super::now(node))
+        {
             let origin = SnapshotOrigin::Schedule { interval_seconds: schedule.interval_seconds };
             match super::create(node, volume, origin, SnapshotAccess::ReadOnly).await {
                 // Another node has taken the snapshot of this interval.
                 Err(SnapshotFailure::Refused(CommandRefusal::InUse)) => {}
-                result => failures.extend(result.err()),
+                Err(failure) => failures.push(failure),
+                Ok(_) => drop(last_intervals.insert(schedule.interval_seconds, interval)),
             }
         }
     }
