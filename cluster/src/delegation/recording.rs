@@ -48,6 +48,8 @@ pub async fn return_delegation(
     dir: FileKey,
 ) -> Result<(), SubmitError> {
     let replica = &submitter.replica;
+    // The end of a deletion would break a lease that the next user of the directory gets.
+    submitter.deferred_ends.wait_until_submitted().await;
     let files =
         wait_for_storage_steps(submitter, |machine| machine.files_to_record_for_return(dir));
     let Some(files) = files.await else { return Ok(()) };

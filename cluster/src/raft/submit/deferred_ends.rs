@@ -33,6 +33,13 @@ impl DeferredEnds {
         }
     }
 
+    /// Waits until the ends that are offered now have been submitted.
+    pub async fn wait_until_submitted(&self) {
+        if !self.0.lock().is_empty() {
+            sleep(2 * DEFERRAL).await;
+        }
+    }
+
     /// Adds the offered ends to `command`, if it can carry them.
     pub fn attach_to(&self, command: Command) -> Command {
         let mut steps = self.0.lock();
