@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use holdfast_cluster::change::{ChangeListener, DirectoryChange};
 use holdfast_cluster::command::FileLocation;
+use holdfast_proto::msg::change_notify::CompletionFilter;
 use holdfast_proto::types::{FileKey, VolumeId};
 use holdfast_vfs::{NameChange, Vfs};
 
@@ -23,7 +24,9 @@ impl ChangeListener for ChangeListeners {
     fn on_changes(&self, changes: &[DirectoryChange]) {
         self.watches.on_changes(changes);
         for change in changes {
-            if let DirectoryChange::Unknown { parents, .. } = change {
+            if let DirectoryChange::Unknown { parents, filter, .. } = change
+                && filter.intersects(CompletionFilter::NAMES)
+            {
                 for (id, volume) in &self.volumes {
                     let of_volume = parents.iter().filter(|parent| parent.volume == *id);
                     volume.invalidate_names(Some(&of_volume.copied().collect::<Vec<FileKey>>()));

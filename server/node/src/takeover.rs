@@ -15,7 +15,7 @@ use holdfast_cluster::state::limits::TAKEOVER_OPENS;
 use holdfast_cluster::state::{ClusterState, WaitTarget};
 use holdfast_cluster::{sometimes, task};
 use holdfast_proto::types::{SessionId, ShareId};
-use tokio::sync::{Mutex, Notify, Semaphore};
+use tokio::sync::{Mutex, Notify, Semaphore, SemaphorePermit};
 
 use crate::Node;
 use crate::active_work::WorkItem;
@@ -36,12 +36,18 @@ const MOVING_OPENS_MAX: usize = TAKEOVER_OPENS;
 /// What all takeovers of a node share.
 pub struct NodeTakeovers {
     moving_opens: Semaphore,
+    /// Ends do not queue behind beginnings, because other clients may wait for them.
+    ending_opens: Semaphore,
     begun: Notify,
 }
 
 impl Default for NodeTakeovers {
     fn default() -> NodeTakeovers {
-        NodeTakeovers { moving_opens: Semaphore::new(MOVING_OPENS_MAX), begun: Notify::new() }
+        NodeTakeovers {
+            moving_opens: Semaphore::new(MOVING_OPENS_MAX),
+            ending_opens: Semaphore::new(MOVING_OPENS_MAX),
+            begun: Notify::new(),
+        }
     }
 }
 
@@ -64,7 +70,11 @@ struct TakeoverProgress {
 /// Ends a session whose incarnation has ended, sooner than the leader would reach it.
 pub async fn end_lost_session(node: &Node, session: SessionId) -> Result<(), SubmitError> {
     let opens = node.cluster.state().session_open_count(session);
-    submit_paced(node, Command::EndLostSessions { session: Some(session) }, opens).await
+    let _permit = acquire(&node.takeovers.moving_opens, opens).await;
+    if node.cluster.state().session(session).is_some() {
+        node.cluster.submit(Command::EndLostSessions { session: Some(session) }).await?;
+    }
+    Ok(())
 }
 
 /// Decides a reconnect by a takeover, which it begins if it is the first. None: the reconnect needs an entry of its own.
@@ -95,19 +105,17 @@ pub async fn reclaim(
 
 async fn begin(node: &Node, session: SessionId, opens: &[OpenRef]) -> Result<(), SubmitError> {
     for chunk in opens.chunks(TAKEOVER_OPENS) {
-        submit_paced(node, Command::BeginTakeover { session, opens: chunk.to_vec() }, chunk.len())
-            .await?;
+        let _permit = acquire(&node.takeovers.moving_opens, chunk.len()).await;
+        // If this is refused, each reconnect takes an entry of its own.
+        node.cluster.submit(Command::BeginTakeover { session, opens: chunk.to_vec() }).await?;
         node.takeovers.begun.notify_one();
     }
     Ok(())
 }
 
-/// Submits a command that moves that many opens. Callers read its result from the state.
-async fn submit_paced(node: &Node, command: Command, opens: usize) -> Result<(), SubmitError> {
-    // The semaphore is never closed.
-    let _permit =
-        node.takeovers.moving_opens.acquire_many(opens.clamp(1, MOVING_OPENS_MAX) as u32).await;
-    node.cluster.submit(command).await.map(drop)
+/// Waits for the turn of an entry about that many opens. The semaphores are never closed.
+async fn acquire(limit: &Semaphore, opens: usize) -> Option<SemaphorePermit<'_>> {
+    limit.acquire_many(opens.clamp(1, MOVING_OPENS_MAX) as u32).await.ok()
 }
 
 /// Wakes [`run`] for takeovers whose entry was applied after their request had given up.
@@ -178,8 +186,7 @@ fn end_in_background(node: &Arc<Node>, session: Arc<Session>) {
 pub async fn end(node: &Node, session: &Session) {
     let opens: Vec<OpenRef> = node.cluster.state().provisional_opens(session.id).collect();
     for chunk in opens.chunks(TAKEOVER_OPENS) {
-        // The semaphore is never closed.
-        let _permit = node.takeovers.moving_opens.acquire_many(chunk.len() as u32).await;
+        let _permit = acquire(&node.takeovers.ending_opens, chunk.len()).await;
         let mut reclaimed = Vec::new();
         let mut unclaimed = Vec::new();
         for &open in chunk {

@@ -58,24 +58,30 @@ impl StateTransition<'_> {
     /// Changes the binding of an open, and only the indexes that follow from it. One entry may do this for hundreds of
     /// thousands of opens.
     pub(super) fn bind_open(&mut self, id: OpenId, binding: OpenBinding) {
-        self.state.remove_provisional(id);
         let Some(file) = self.state.file_of_open(id) else { return };
         self.track_write(file);
         let ClusterState { files, indexes, .. } = &mut *self.state;
         let Some(state) = files.get_mut(&file) else { return };
+        let mut previous = None;
         Arc::make_mut(state).opens.update_binding(id, |open| {
+            previous = open.bound_to();
             indexes.unlink_binding(file, open);
             open.binding = binding;
             indexes.link_binding(file, open);
         });
+        if let Some((_, session)) = previous {
+            self.state.remove_provisional(session, id);
+        }
     }
 
     /// Removes an open from its file, and returns both.
     pub(super) fn remove_open(&mut self, id: OpenId) -> Option<(FileKey, Open)> {
-        self.state.remove_provisional(id);
         let file = self.state.file_of_open(id)?;
         let open = self.file_mut(file).opens.remove(id)?;
         self.state.indexes.unlink_open(file, &open);
+        if let Some((_, session)) = open.bound_to() {
+            self.state.remove_provisional(session, id);
+        }
         Some((file, open))
     }
 

@@ -280,6 +280,13 @@ impl ClusterState {
         self.file(self.file_of_open(id)?)?.open(id)
     }
 
+    /// An open with the key and the state of its file, by one lookup of each.
+    pub(crate) fn open_with_file(&self, id: OpenId) -> Option<(FileKey, &FileState, &Open)> {
+        let key = self.file_of_open(id)?;
+        let file = self.file(key)?;
+        Some((key, file, file.open(id)?))
+    }
+
     /// The open if it is still of that generation.
     pub fn open_by_ref(&self, open: OpenRef) -> Option<&Open> {
         self.open(open.open).filter(|found| found.generation == open.generation)

@@ -22,36 +22,34 @@ impl ClusterState {
         else {
             return Vec::new();
         };
-        let is_valid = self.open(*open).is_some_and(|open| {
-            self.check_reconnect(open, reconnect).is_ok()
-                && self.deadline_if_eligible(open, *session).is_some()
-        });
+        let eligible = |id| self.eligible_for_takeover(id, *session).map(|(open, _)| open);
+        let is_valid =
+            eligible(*open).is_some_and(|open| self.check_reconnect(open, reconnect).is_ok());
         if !is_valid || self.version() < TAKEOVER_BY_CLIENT {
             return Vec::new();
         }
-        let opens =
-            self.indexes.disconnected_opens.values_of(*client_guid).filter_map(|id| self.open(id));
+        let opens = self.indexes.disconnected_opens.values_of(*client_guid).filter_map(eligible);
         opens
-            .filter(|open| {
-                open.owner == *owner
-                    && open.share == *share
-                    && self.deadline_if_eligible(open, *session).is_some()
-            })
+            .filter(|open| open.owner == *owner && open.share == *share)
             .map(Open::open_ref)
             .collect()
     }
 
-    /// The deadline of a disconnected open whose reconnect by `session` would change nothing but its binding.
-    pub(crate) fn deadline_if_eligible(&self, open: &Open, session: SessionId) -> Option<LogTime> {
+    /// A disconnected open whose reconnect by `session` would change nothing but its binding, with its deadline.
+    pub(crate) fn eligible_for_takeover(
+        &self,
+        id: OpenId,
+        session: SessionId,
+    ) -> Option<(&Open, LogTime)> {
+        let (key, file, open) = self.open_with_file(id)?;
         let OpenBinding::Disconnected { deadline } = open.binding else { return None };
         let session = self.session(session)?;
-        let key = self.file_of_open(open.id)?;
-        let file = self.file(key)?;
         let is_uncontended = file.open_count() == 1
             && file.waiters.is_empty()
             && file.duty.is_none()
             && file.overwriting.is_none()
-            && self.reattachment_blocker(open.id).is_none();
+            && self.staged_intent(key).is_none()
+            && self.moving_directory_above(&open.location).is_none();
         let keeps_lease = file.leases().all(|(id, lease)| {
             lease.pending_notification().is_none() && !file.is_lost_to_locks(id)
         });
@@ -65,7 +63,7 @@ impl ClusterState {
             && self
                 .delegation_holder_at(&open.location)
                 .is_none_or(|holder| holder == session.incarnation);
-        is_eligible.then_some(deadline)
+        is_eligible.then_some((open, deadline))
     }
 
     /// The sessions that have provisional opens.
@@ -99,11 +97,11 @@ impl ClusterState {
     }
 
     /// Makes a provisional open an ordinary one, and returns the deadline that it had before its takeover.
-    pub(crate) fn remove_provisional(&mut self, open: OpenId) -> Option<LogTime> {
-        if self.provisional_opens.is_empty() {
-            return None;
-        }
-        let (_, session) = self.open(open)?.bound_to()?;
+    pub(crate) fn remove_provisional(
+        &mut self,
+        session: SessionId,
+        open: OpenId,
+    ) -> Option<LogTime> {
         let opens = self.provisional_opens.get_mut(&session)?;
         let deadline = opens.remove(&open);
         if opens.is_empty() {

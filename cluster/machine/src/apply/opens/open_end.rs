@@ -53,8 +53,6 @@ impl StateTransition<'_> {
 
     /// Detaches opens from their session, or closes them if they do not survive. Returns the detached opens, and the
     /// duties that began with the closes. The caller dispatches the duties.
-    ///
-    /// Takes time in proportion to the number of opens: the end of a node is one entry, whatever the node held.
     pub(in crate::apply) fn detach_or_close(
         &mut self,
         opens: Vec<OpenId>,
@@ -63,11 +61,8 @@ impl StateTransition<'_> {
         let mut detached = Vec::new();
         let mut closed = Vec::new();
         for id in opens {
-            let Some(file) = self.state.file_of_open(id) else { continue };
-            let Some(open) = self.state.open(id) else { continue };
-            let stays =
-                self.state.file(file).is_some_and(|state| self.survives(open, state, survival));
-            if stays {
+            let Some((file, state, open)) = self.state.open_with_file(id) else { continue };
+            if self.survives(open, state, survival) {
                 let deadline = self.reconnect_deadline(open.durability);
                 let oplock = open.lease_id().filter(|lease| lease.key.is_oplock());
                 self.bind_open(id, OpenBinding::Disconnected { deadline });

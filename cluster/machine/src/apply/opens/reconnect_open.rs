@@ -79,7 +79,7 @@ impl ClusterState {
     }
 
     /// What must end before the open can be reattached.
-    pub(crate) fn reattachment_blocker(&self, open: OpenId) -> Option<WaitTarget> {
+    pub(super) fn reattachment_blocker(&self, open: OpenId) -> Option<WaitTarget> {
         let file = self.file_of_open(open)?;
         self.rename_in_progress(open)
             .or_else(|| self.staged_create_blocker(file))

@@ -4,6 +4,7 @@ use holdfast_proto::types::SessionId;
 
 use crate::apply::{CommandResult, StateTransition};
 use crate::command::OpenRef;
+use crate::log_time::LogTime;
 use crate::outcome::{CommandRefusal, Outcome};
 use crate::sometimes;
 use crate::state::{OpenBinding, limits};
@@ -20,10 +21,17 @@ impl StateTransition<'_> {
         if self.state.active_session_server(session) != Some(self.submitter()) {
             return Err(CommandRefusal::NoSession);
         }
+        let binding = OpenBinding::Bound { incarnation: self.submitter(), session };
         for open in opens {
-            let Some(record) = self.state.open_by_ref(*open) else { continue };
-            let Some(deadline) = self.state.deadline_if_eligible(record, session) else { continue };
-            self.reattach(open.open, session, record.client_guid, record.channel_sequence);
+            let eligible = self
+                .state
+                .eligible_for_takeover(open.open, session)
+                .filter(|(record, _)| record.open_ref() == *open);
+            let Some((_, deadline)) = eligible else { continue };
+            self.update_open(open.open, |open| {
+                open.generation += 1;
+                open.binding = binding;
+            });
             self.state.provisional_opens.entry(session).or_default().insert(open.open, deadline);
         }
         Ok(Outcome::Done)
@@ -37,18 +45,27 @@ impl StateTransition<'_> {
         if reclaimed.len() + unclaimed.len() > limits::TAKEOVER_OPENS {
             return Err(CommandRefusal::InvalidParameter);
         }
-        for (opens, is_reclaimed) in [(reclaimed, true), (unclaimed, false)] {
-            for open in opens {
-                // The open may have been closed since.
-                let Ok(file) = self.file_of_owned_open(*open, self.submitter()) else { continue };
-                let Some(deadline) = self.state.remove_provisional(open.open) else { continue };
-                if !is_reclaimed {
-                    sometimes!("provisional_open_is_not_reclaimed");
-                    self.bind_open(open.open, OpenBinding::Disconnected { deadline });
-                }
-                self.mark_dirty(file);
+        for open in reclaimed {
+            self.end_provisional_binding(*open);
+        }
+        for open in unclaimed {
+            if let Some(deadline) = self.end_provisional_binding(*open) {
+                sometimes!("provisional_open_is_not_reclaimed");
+                self.bind_open(open.open, OpenBinding::Disconnected { deadline });
             }
         }
         Ok(Outcome::Done)
+    }
+
+    /// Returns the open's old deadline. None if it is not provisional any more, as after its close.
+    fn end_provisional_binding(&mut self, open: OpenRef) -> Option<LogTime> {
+        let (key, file, record) = self.state.open_with_file(open.open)?;
+        let (_, session) = record
+            .bound_to()
+            .filter(|(server, _)| *server == self.submitter() && record.open_ref() == open)?;
+        if !file.waiters.is_empty() {
+            self.mark_dirty(key);
+        }
+        self.state.remove_provisional(session, open.open)
     }
 }
