@@ -6,8 +6,7 @@ use std::sync::Arc;
 
 use holdfast_cluster::change::{ChangeListener, DirectoryChange};
 use holdfast_cluster::command::FileLocation;
-use holdfast_proto::msg::change_notify::CompletionFilter;
-use holdfast_proto::types::{FileKey, VolumeId};
+use holdfast_proto::types::{CompletionFilter, FileKey, VolumeId};
 use holdfast_vfs::{NameChange, Vfs};
 
 use crate::change_notify::DirectoryWatches;

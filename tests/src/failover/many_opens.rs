@@ -107,8 +107,10 @@ fn shares(opens: u64, holders: u64) -> impl Iterator<Item = (u64, u64)> {
 /// Creates all files beforehand: the round does not measure their creation.
 fn create_files(round: &RoundState<'_>) -> anyhow::Result<()> {
     for (holder, files) in shares(round.plan.opens, round.plan.holders) {
+        let directory = round.cluster.volume().join(round.workload.held_directory(holder));
+        std::fs::create_dir(&directory).with_context(|| directory.display().to_string())?;
         for number in 0..files {
-            let path = round.cluster.volume().join(round.workload.held_file(holder, number));
+            let path = directory.join(number.to_string());
             File::create_new(&path).map_err(|error| anyhow!("{}: {error}", path.display()))?;
         }
     }

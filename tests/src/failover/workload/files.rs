@@ -42,7 +42,12 @@ impl WorkloadState {
 
     /// Name of one of the many files that a client only holds open.
     pub fn held_file(&self, client: u64, number: u64) -> String {
-        format!("{}-held-{client}-{number}", self.round)
+        format!("{}\\{number}", self.held_directory(client))
+    }
+
+    /// The directory of these files, whose names in it are their numbers.
+    pub fn held_directory(&self, client: u64) -> String {
+        format!("{}-held-{client}", self.round)
     }
 }
 
