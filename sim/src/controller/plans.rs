@@ -14,6 +14,8 @@ use crate::report::exit;
 pub struct PlanSource {
     file: Option<PlanFile>,
     planted: Option<PlantedBug>,
+    /// Replaces the newest version of the state machine in plans from seeds alone.
+    machine_version: Option<u32>,
     /// Arguments with which a person gets the same plans.
     flags: String,
 }
@@ -34,13 +36,13 @@ impl PlanSource {
             flags += " --histories";
             file = Some(PlanFile::new("--histories", "histories = true".to_owned()));
         }
-        Ok(PlanSource { file, planted: source.planted, flags })
+        Ok(PlanSource { file, planted: source.planted, machine_version: None, flags })
     }
 
     /// Makes plans from seeds alone, with a planted bug.
-    pub fn with_bug(bug: PlantedBug) -> PlanSource {
+    pub fn with_bug(bug: PlantedBug, machine_version: Option<u32>) -> PlanSource {
         let flags = format!(" --planted {}", bug.name());
-        PlanSource { file: None, planted: Some(bug), flags }
+        PlanSource { file: None, planted: Some(bug), machine_version, flags }
     }
 
     /// The plan of a seed. Without a seed, the file's own seed is used.
@@ -51,7 +53,11 @@ impl PlanSource {
     pub fn plan(&self, seed: Option<u64>) -> anyhow::Result<Plan> {
         match (&self.file, seed) {
             (Some(file), _) => Ok(file.plan(seed, self.planted)?),
-            (None, Some(seed)) => Ok(Plan::from_seed(seed, self.planted)),
+            (None, Some(seed)) => {
+                let mut plan = Plan::from_seed(seed, self.planted);
+                plan.options.machine_version = self.machine_version;
+                Ok(plan)
+            }
             (None, None) => bail!("give a seed with --seed"),
         }
     }

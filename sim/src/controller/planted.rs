@@ -34,13 +34,12 @@ pub fn run(arguments: &PlantedArgs) -> anyhow::Result<u8> {
         let search = || {
             let mut missed = 0;
             while let Some(bug) = { remaining.lock().next() } {
-                let Some(from) = recorded_seeds.get(bug.name()).copied() else {
+                let Some(range) = recorded_seeds.get(bug.name()).copied() else {
                     bail!("no seed of {} is recorded", bug.name());
                 };
-                let range = SeedRange { from, limit: RECORDED_SEARCH_LIMIT, jobs: 1 };
                 let found = search_for_bug(&worker, bug, range)?;
                 println!("{}", found.text);
-                if let Some(seed) = found.seed.filter(|seed| *seed != from) {
+                if let Some(seed) = found.seed.filter(|seed| *seed != range.from) {
                     println!(
                         "  record seed {seed} in {RECORDED_SEEDS_FILE}: the one there shows it no more"
                     );
@@ -59,7 +58,12 @@ pub fn run(arguments: &PlantedArgs) -> anyhow::Result<u8> {
         })?;
     } else {
         for bug in bugs {
-            let range = SeedRange { from: 1, limit: arguments.limit, jobs: arguments.jobs };
+            let range = SeedRange {
+                from: 1,
+                limit: arguments.limit,
+                jobs: arguments.jobs,
+                machine_version: None,
+            };
             let found = search_for_bug(&worker, bug, range)?;
             println!("{}", found.text);
             missed += usize::from(found.seed.is_none());
@@ -74,6 +78,8 @@ struct SeedRange {
     from: u64,
     limit: u64,
     jobs: usize,
+    /// The version of the state machine, if it is not the newest.
+    machine_version: Option<u32>,
 }
 
 /// Result of a search.
@@ -88,9 +94,10 @@ fn search_for_bug(
     bug: PlantedBug,
     range: SeedRange,
 ) -> anyhow::Result<SearchResult> {
-    let SeedRange { from, limit, jobs } = range;
+    let SeedRange { from, limit, jobs, machine_version } = range;
     let started_at = Instant::now();
-    let found = first_failure(worker, &PlanSource::with_bug(bug), from, limit, jobs)?;
+    let found =
+        first_failure(worker, &PlanSource::with_bug(bug, machine_version), from, limit, jobs)?;
     let row_prefix = |seeds: u64| {
         format!("{:<30} {seeds:>6} {:>10}  ", bug.name(), format_seconds(started_at.elapsed()))
     };
@@ -108,16 +115,24 @@ fn search_for_bug(
     Ok(SearchResult { text, seed: Some(seed) })
 }
 
-fn read_recorded_seeds() -> anyhow::Result<BTreeMap<String, u64>> {
+fn read_recorded_seeds() -> anyhow::Result<BTreeMap<String, SeedRange>> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(RECORDED_SEEDS_FILE);
     let text =
         std::fs::read_to_string(&path).map_err(|error| anyhow!("{}: {error}", path.display()))?;
     let mut seeds = BTreeMap::new();
     for line in text.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
-        let (bug, seed) = line
-            .split_once(char::is_whitespace)
-            .ok_or_else(|| anyhow!("{}: \"{line}\" is not a bug and its seed", path.display()))?;
-        seeds.insert(bug.to_owned(), seed.trim().parse()?);
+        let (bug, seed, machine_version) = match line.split_whitespace().collect::<Vec<_>>()[..] {
+            [bug, seed] => (bug, seed, None),
+            [bug, seed, version] => (bug, seed, Some(version.parse()?)),
+            _ => bail!("{}: \"{line}\" is not a bug and its seed", path.display()),
+        };
+        let range = SeedRange {
+            from: seed.parse()?,
+            limit: RECORDED_SEARCH_LIMIT,
+            jobs: 1,
+            machine_version,
+        };
+        seeds.insert(bug.to_owned(), range);
     }
     Ok(seeds)
 }
