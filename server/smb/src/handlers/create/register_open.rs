@@ -89,8 +89,9 @@ pub(super) async fn register_and_respond_with(
         Err(RegistrationError::FileGone) => {
             sometimes!("granted_file_is_not_there_any_more");
             Box::pin(duties::close_undelivered_open(node, grant.open)).await;
-            // For a new open the name is looked up again. An old open has lost its file.
-            return match grant.reattached {
+            // The name is looked up again, also for a replay: its open may have been granted for a file that was replaced
+            // already. A CREATE that has changed the file must not do so twice.
+            return match grant.reattached && grant.action != CreateAction::Opened {
                 true => Err(NtStatus::OBJECT_NAME_NOT_FOUND.into()),
                 false => Ok(CreateAttempt::RetryLookup),
             };
