@@ -160,7 +160,7 @@ fn in_inner(name: &str) -> FileLocation {
 
 #[test]
 fn a_delegation_covers_one_directory_and_covered_its_tree_in_version_8() {
-    for (version, covers_tree) in [(8, true), (NEWEST, false)] {
+    for (version, covers_tree) in [(8, true), (holdfast_machine::version::NEWEST, false)] {
         let mut cluster = TestCluster::in_version(version);
         assert_eq!(cluster.submit(1, delegate()), Outcome::Done);
         assert_eq!(cluster.submit(2, cluster.open(2, 10, in_inner("a"))) == DELEGATED, covers_tree);

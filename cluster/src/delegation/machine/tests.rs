@@ -460,8 +460,8 @@ fn a_directory_is_asked_for_at_its_second_use_and_returned_when_it_is_idle() {
     );
     let open = open_file(plain_terms(&machine, AccessMask::READ_DATA), FILE);
     assert_eq!(machine.delegation_to_request(&open, millis(900)), None);
-    let (dir, location) = machine.delegation_to_request(&open, millis(950)).unwrap();
-    assert_eq!(apply_in_log(&mut machine, Command::Delegate { dir, location }), Outcome::Done);
+    let request = machine.delegation_to_request(&open, millis(950)).unwrap();
+    assert_eq!(apply_in_log(&mut machine, request), Outcome::Done);
     decide_delegated(&mut machine, open);
     assert_eq!(machine.start_returning_idle(millis(2999)), []);
     assert_eq!(machine.start_returning_idle(millis(3000)), [DIR]);
