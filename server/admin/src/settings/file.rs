@@ -530,7 +530,8 @@ mod tests {
                 "Snapshot",
                 "cluster shares users groups addresses",
                 "format time counters nodes sessions files intents duties waits windows carriers removed_nodes \
-                 delegations domain_users authenticators authenticators_forgotten_before",
+                 delegations domain_users authenticators authenticators_forgotten_before lost_incarnations \
+                 provisional_opens shared_delegations",
             ),
         ];
         for (file, message, kept, left_out) in exported {
