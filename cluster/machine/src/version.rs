@@ -105,6 +105,9 @@ pub const STAGED_CREATES: u32 = 14;
 /// The version since which nodes claim single files in directories that several of them use.
 pub const SHARED_DELEGATION: u32 = 14;
 
+/// The version since which no name in a new directory is used before the open of its creator is granted.
+pub(crate) const NAMES_AWAIT_NEW_DIRECTORY: u32 = 14;
+
 /// The version since which shares have a minimum dialect, and the rules of Samba's `acl_xattr`.
 const SAMBA_POLICIES: u32 = 11;
 

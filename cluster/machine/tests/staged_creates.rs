@@ -75,3 +75,23 @@ fn a_create_that_fails_deletes_nothing() {
         assert!(cluster.state.is_unused());
     }
 }
+
+#[test]
+fn a_create_waits_until_its_directory_is_created() {
+    let mut cluster = TestCluster::new();
+    let terms = OpenTerms {
+        disposition: CreateDisposition::CREATE,
+        ..read_terms(cluster.session(2), client(2))
+    };
+    let command = Command::BeginCreate {
+        terms,
+        location: dir(),
+        target: None,
+        directory: true,
+        staged: None,
+    };
+    let Outcome::Intent { intent, .. } = cluster.submit(2, command) else { panic!("no intent") };
+    let wait = cluster.expect_wait(1, create_temporary_file(&cluster));
+    cluster.submit(2, Command::EndCreate { intent, file: key(DIR) });
+    assert!(matches!(cluster.state.outcome_of(wait), Some(Outcome::Granted(_))));
+}

@@ -24,7 +24,7 @@ pub struct Intent {
     pub directory: bool,
     /// The file that is to get the name, if its open is granted already.
     pub staged: Option<StagedFile>,
-    /// Replays of the same CREATE that wait for the intent.
+    /// Requests that wait for the intent, such as replays of the same CREATE.
     pub(crate) waiters: OrdSet<WaitNumber>,
 }
 

@@ -395,8 +395,8 @@ impl ClusterState {
         self.file(file).is_some_and(|file| file.is_delete_pending_at(location))
     }
 
-    /// What a request must wait for before it uses the name at `location`: its reservation, or a rename of a directory
-    /// above it.
+    /// What a request must wait for before it uses the name at `location`: its reservation, the creation of its directory,
+    /// or a rename of a directory above it.
     pub(crate) fn name_blocker(&self, location: &FileLocation) -> Option<WaitTarget> {
         let name = NameKey::of(location);
         if self.reservation(&name).is_some() {
@@ -411,7 +411,21 @@ impl ClusterState {
         let above = location.ancestors.iter().chain([&location.parent]);
         let above = above.copied().find(moving);
         sometimes!("name_beneath_a_directory_that_moves", above.is_some());
-        above.map(WaitTarget::File)
+        above
+            .map(WaitTarget::File)
+            .or_else(|| self.intent_for_parent(location).map(WaitTarget::Intent))
+    }
+
+    /// The intent that creates the directory of `location`. Its client must find the directory empty, or get a lease break.
+    fn intent_for_parent(&self, location: &FileLocation) -> Option<IntentId> {
+        if self.version() < version::NAMES_AWAIT_NEW_DIRECTORY {
+            return None;
+        }
+        let creates_parent = |intent: &Intent| {
+            intent.directory
+                && NameKey::of(&intent.location) == NameKey::of(&location.parent_location())
+        };
+        self.intents().find(|(_, intent)| creates_parent(intent)).map(|(id, _)| id)
     }
 
     /// The directory above `location` that a node is renaming on the storage. Until that ends, the path of `location`

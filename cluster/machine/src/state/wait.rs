@@ -33,7 +33,7 @@ pub enum WaitTarget {
     File(FileKey),
     /// The name's reservation.
     Name(NameKey),
-    /// An earlier attempt of the CREATE: its intent.
+    /// The end of a create, such as an earlier attempt of the same CREATE.
     Intent(IntentId),
 }
 

@@ -220,7 +220,7 @@ impl ModelStep<'_> {
         let Some(id) = id else { return CacheGrant::NONE };
         let lease = self.leases[&id].clone();
         if matches!(id, ModelLeaseId::Oplock(_)) {
-            // [MS-SMB2] 3.3.4.6: the level of the open changes only when its notification is sent.
+            // [MS-SMB2] 3.3.4.6: the level of the open does not change before its notification is sent.
             let is_notification_due = self.outbox.iter().any(|(_, message)| matches!(message, ServerMessage::BreakNotification(due) if due.lease == id));
             let is_unchanged = lease.state.is_empty() && is_notification_due && self.either_way();
             let state = if is_unchanged { LeaseState::READ } else { lease.state };
