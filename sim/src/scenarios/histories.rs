@@ -99,7 +99,10 @@ async fn play_all(
             }
             HistoryVerdict::Violated(mut violation) => {
                 if !is_violated.swap(true, Ordering::Relaxed) {
-                    campaign.shrink(&mut violation, SHRINK_ATTEMPTS).await;
+                    // The cause of a planted bug is known, and shrinking takes most of the run.
+                    if plan.planted.is_none() {
+                        campaign.shrink(&mut violation, SHRINK_ATTEMPTS).await;
+                    }
                     let dialogue = violation.dialogue;
                     // The report has only one line.
                     print!("{dialogue}");
