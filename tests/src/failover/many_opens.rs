@@ -107,7 +107,7 @@ fn shares(opens: u64, holders: u64) -> impl Iterator<Item = (u64, u64)> {
 /// Creates all files beforehand: the round does not measure their creation.
 fn create_files(round: &RoundState<'_>) -> anyhow::Result<()> {
     for (holder, files) in shares(round.plan.opens, round.plan.holders) {
-        let directory = round.cluster.volume().join(round.workload.held_directory(holder));
+        let directory = round.cluster.volume().join(round.workload.held_prefix(holder));
         std::fs::create_dir(&directory).with_context(|| directory.display().to_string())?;
         for number in 0..files {
             let path = directory.join(number.to_string());
@@ -129,9 +129,10 @@ async fn open_all_files(
         let mut worker = WorkloadClient::new(id, round.workload.clone(), victim, choices);
         round.steps.push(worker.step());
         let permits = Arc::clone(&permits);
+        let directory = format!("{}\\", round.workload.held_prefix(id));
         opening.spawn(async move {
             let _permit = permits.acquire().await?;
-            worker.open_many(share).await.map(|()| worker)
+            worker.open_many(&directory, share).await.map(|()| worker)
         });
     }
     let held = round.join_clients(opening, OPEN_TIMEOUT, "open their files").await?;

@@ -24,7 +24,7 @@ impl WorkloadClient {
         timeout: Duration,
     ) -> anyhow::Result<()> {
         self.durable_timeout_ms = timeout.as_millis() as u32;
-        self.open_many(files).await?;
+        self.open_many(&format!("{}-", self.workload.held_prefix(self.id.0)), files).await?;
         self.disconnect();
         self.set_step("asleep");
         Ok(())

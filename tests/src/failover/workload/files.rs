@@ -40,13 +40,8 @@ impl WorkloadState {
         format!("{}-{turn}", self.round)
     }
 
-    /// Name of one of the many files that a client only holds open.
-    pub fn held_file(&self, client: u64, number: u64) -> String {
-        format!("{}\\{number}", self.held_directory(client))
-    }
-
-    /// The directory of these files, whose names in it are their numbers.
-    pub fn held_directory(&self, client: u64) -> String {
+    /// How the paths of the files that a client only holds open begin.
+    pub fn held_prefix(&self, client: u64) -> String {
         format!("{}-held-{client}", self.round)
     }
 }

@@ -7,10 +7,10 @@ use super::handle::HandlePurpose;
 use super::worker::WorkloadClient;
 
 impl WorkloadClient {
-    /// Opens `files` files of the client's own with persistent handles.
-    pub async fn open_many(&mut self, files: u64) -> anyhow::Result<()> {
+    /// Opens `files` files with persistent handles. Their paths are `prefix` and a number.
+    pub async fn open_many(&mut self, prefix: &str, files: u64) -> anyhow::Result<()> {
         for number in 0..files {
-            let file = self.workload.held_file(self.id.0, number);
+            let file = format!("{prefix}{number}");
             let opened = self.open(file.clone(), HandlePurpose::Own, LeaseState::NONE).await;
             opened.ok_or_else(|| anyhow!("{file} cannot be opened"))?;
         }
