@@ -35,6 +35,7 @@ pub enum RandomStream {
     Delays = 0x00de_1a75,
     ReplyFaults = 0x00a4_5e3d,
     PowerCutsAtSyncs = 0x0015_4ab5,
+    FurtherPowerCuts = 0x0015_4ab6,
     DelaysAfterBreaks = 0x00b4_ea57,
     SlowKinds = 0x0051_0a1c,
     ReplyLosses = 0x0010_55e5,

@@ -81,6 +81,22 @@ impl Plan {
         self.options.short_segments |= !faults.is_empty();
         self.faults.extend(faults);
     }
+
+    /// Runs with power cuts at syncs get two more that lose data. Batches keep the log idle at most random moments.
+    pub(super) fn add_further_power_cuts(&mut self) {
+        if !self.faults.iter().any(|(_, fault)| matches!(fault, Fault::PowerCutAtRemoval { .. })) {
+            return;
+        }
+        let random = &mut self.stream(RandomStream::FurtherPowerCuts);
+        self.faults.extend(self.scatter_faults(random, 2, |random| {
+            fault_after_reply(
+                &format!("{SYNCS_NEW_FILE:?}"),
+                0,
+                ReplyFaultEffect::PowerLoss,
+                draw_millis(random, 20, 800),
+            )
+        }));
+    }
 }
 
 /// How often a fault occurs: once or twice in `percent` of all runs, and as often as needed if the planted bug

@@ -215,6 +215,9 @@ impl Plan {
         if planted.is_none_or(|bug| STORAGE_BUGS.contains(&bug)) {
             plan.add_storage_faults();
         }
+        if planted.is_none() {
+            plan.add_further_power_cuts();
+        }
         if planted == Some(PlantedBug::RecycleBinKeepsOneVersion) {
             plan = plan.for_histories();
             plan.options.recycle_bin = true;
