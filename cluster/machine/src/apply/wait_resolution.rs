@@ -19,6 +19,7 @@ impl StateTransition<'_> {
             if let Some(file) = self.dirty_files.pop_first() {
                 let waiters = self.state.file(file).map(|state| state.waiters.clone());
                 self.retry_waiters(waiters.unwrap_or_default());
+                self.retry_waiters_of_staged_create(file);
                 if let Some(duty) = self.begin_delete(file) {
                     self.dispatch_duty(duty);
                 }

@@ -89,6 +89,16 @@ impl StateTransition<'_> {
         CommandDecision::Now(Outcome::Granted(Box::new(self.build_grant(open, GrantKind::New))))
     }
 
+    /// Requests may wait for the intent only because of an open or a lease of its file, which can end sooner.
+    pub(in crate::apply) fn retry_waiters_of_staged_create(&mut self, file: FileKey) {
+        if !self.state.waits.is_empty()
+            && let Some(intent) =
+                self.state.staged_intent(file).and_then(|id| self.state.intents.get(&id))
+        {
+            self.retry_waiters(intent.waiters.clone());
+        }
+    }
+
     /// Withdraws the open of a staged create that has failed. The name may denote another file, so nothing is deleted.
     pub(super) fn withdraw_staged_open(&mut self, file: FileKey, location: &FileLocation) {
         let name = NameKey::of(location);
