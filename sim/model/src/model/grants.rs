@@ -26,7 +26,7 @@ impl ServerModel {
         let lease = &self.leases[&id];
         let has_all_flags = lease.state.contains(grant.caching.state);
         let (ModelLeaseId::Key(..), ModelValue::Is(epoch)) = (id, grant.caching.epoch) else {
-            return has_all_flags;
+            return has_all_flags || self.may_still_report_level_two(id);
         };
         if lease.epoch < epoch {
             true
@@ -39,6 +39,14 @@ impl ServerModel {
                 && lease.epoch == epoch
                 && (may_lose_flags || lease.state == grant.caching.state)
         }
+    }
+
+    /// [MS-SMB2] 3.3.4.6: the oplock level of an open does not change before its notification is sent.
+    fn may_still_report_level_two(&self, id: ModelLeaseId) -> bool {
+        let is_notification_due = self.outbox.iter().any(|(_, message)| matches!(message, ServerMessage::BreakNotification(due) if due.lease == id));
+        matches!(id, ModelLeaseId::Oplock(_))
+            && self.leases[&id].state.is_empty()
+            && is_notification_due
     }
 
     /// Marks the unanswered CREATEs that ask for a lease whose break has just been received.
@@ -220,9 +228,7 @@ impl ModelStep<'_> {
         let Some(id) = id else { return CacheGrant::NONE };
         let lease = self.leases[&id].clone();
         if matches!(id, ModelLeaseId::Oplock(_)) {
-            // [MS-SMB2] 3.3.4.6: the level of the open does not change before its notification is sent.
-            let is_notification_due = self.outbox.iter().any(|(_, message)| matches!(message, ServerMessage::BreakNotification(due) if due.lease == id));
-            let is_unchanged = lease.state.is_empty() && is_notification_due && self.either_way();
+            let is_unchanged = self.may_still_report_level_two(id) && self.either_way();
             let state = if is_unchanged { LeaseState::READ } else { lease.state };
             return CacheGrant { state, ..CacheGrant::NONE };
         }
