@@ -199,7 +199,7 @@ impl RandomWorkload {
                     open: id,
                     session,
                     client_guid,
-                    owner: open.owner.clone(),
+                    owner: open.owner.as_ref().clone(),
                     share: open.share,
                     create_guid: self.rng.chance(90).then(|| open.create_guid.unwrap_or_default()),
                     persistent: open.is_persistent(),

@@ -99,7 +99,7 @@ impl Default for WalConfig {
         let (segment_bytes, cache_bytes, reserve_bytes, low_bytes) = if cfg!(madsim) {
             (96 << 10, 32 << 10, 16 << 10, 128 << 10)
         } else {
-            (64 << 20, 64 << 20, 8 << 20, 64 << 20)
+            (64 << 20, 16 << 20, 8 << 20, 64 << 20)
         };
         Self {
             segment_bytes,

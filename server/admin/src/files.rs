@@ -70,7 +70,7 @@ pub(super) fn open_to_proto(
     pb::OpenFile {
         id: open.id.0,
         path: if below.is_empty() { share.to_owned() } else { format!("{share}/{below}") },
-        user: users.get(&open.owner).map_or_else(|| open.owner.to_string(), |it| (*it).to_owned()),
+        user: users.get(&*open.owner).map_or_else(|| open.owner.to_string(), |it| (*it).to_owned()),
         node,
         waits_millis,
         access: open.access.0,

@@ -1,9 +1,10 @@
 //! Encoding of a file's state in snapshots. Its waiting requests follow from the table of waits.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use holdfast_proto::pb::snapshot as pb;
-use holdfast_proto::types::{FileKey, ShareId};
+use holdfast_proto::types::{FileKey, ShareId, Sid};
 use prost::Message;
 
 use super::EncodingError;
@@ -36,6 +37,16 @@ record!(PendingBreak => pb::PendingBreak { notification: msg, timer: opt, next_t
 record!(LeaseId => pb::LeaseId { client_guid: bare, key: bare });
 record!(DeletePendingName => pb::DeletePendingName { name: msg, irrevocable: bare, recycle: opt });
 record!(ByteLock => pb::ByteLock { open: bare, range: msg });
+
+impl ProtobufCodec for Arc<Sid> {
+    type Pb = <Sid as ProtobufCodec>::Pb;
+    fn to_pb(&self) -> Self::Pb {
+        self.as_ref().to_pb()
+    }
+    fn from_pb(pb: Self::Pb) -> Result<Arc<Sid>, EncodingError> {
+        Sid::from_pb(pb).map(Arc::new)
+    }
+}
 
 /// One valid entry of LockSequenceArray: index and number.
 impl ProtobufCodec for (u8, u8) {
@@ -104,7 +115,7 @@ impl ProtobufCodec for RecordedFile {
     fn from_pb(pb: Vec<u8>) -> Result<RecordedFile, EncodingError> {
         let file = pb::File::decode(pb.as_slice());
         let file = file.map_err(|error| EncodingError::Malformed(error.to_string()))?;
-        let (file, state) = file_from_pb(file)?;
+        let (file, state) = file_from_pb(file, &mut BTreeSet::new())?;
         Ok(RecordedFile { file, state: Arc::new(state) })
     }
 }
@@ -125,7 +136,11 @@ pub(super) fn file_to_pb(key: FileKey, file: &FileState) -> pb::File {
     }
 }
 
-pub(super) fn file_from_pb(pb: pb::File) -> Result<(FileKey, FileState), EncodingError> {
+/// `owners` collects the owners of opens, so that equal ones share an allocation.
+pub(super) fn file_from_pb(
+    pb: pb::File,
+    owners: &mut BTreeSet<Arc<Sid>>,
+) -> Result<(FileKey, FileState), EncodingError> {
     let key = ProtobufCodec::from_pb(pb.key.ok_or(EncodingError::Missing("file key"))?)?;
     let mut file = FileState {
         directory: pb.directory,
@@ -146,7 +161,13 @@ pub(super) fn file_from_pb(pb: pb::File) -> Result<(FileKey, FileState), Encodin
         ..FileState::default()
     };
     for open in pb.opens {
-        file.opens.insert(Open::from_pb(open)?);
+        let mut open = Open::from_pb(open)?;
+        if let Some(known) = owners.get(&open.owner) {
+            open.owner = Arc::clone(known);
+        } else {
+            owners.insert(Arc::clone(&open.owner));
+        }
+        file.opens.insert(open);
     }
     for lease in pb.leases {
         let (id, lease) = ProtobufCodec::from_pb(lease)?;

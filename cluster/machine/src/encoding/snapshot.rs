@@ -1,6 +1,7 @@
 //! Encoding of snapshots: the tables of the state, each in its own order. Indexes, reservations and the waiting
 //! requests of each file are derived again, so that they cannot contradict the tables.
 
+use std::collections::BTreeSet;
 use std::convert::identity;
 use std::sync::Arc;
 
@@ -447,8 +448,9 @@ fn state_from_pb(message: pb::Snapshot) -> Result<ClusterState, EncodingError> {
         let group = GroupRecord::from_pb(group)?;
         state.groups.insert(FoldedName::new(&group.name), group);
     }
+    let mut owners = BTreeSet::new();
     for file in message.files {
-        let (key, file) = file_from_pb(file)?;
+        let (key, file) = file_from_pb(file, &mut owners)?;
         state.files.insert(key, Arc::new(file));
     }
     for duty in message.duties {

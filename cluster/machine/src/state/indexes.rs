@@ -47,7 +47,10 @@ pub(crate) struct StateIndexes {
     pub node_opens: MultiMap<(NodeIncarnation, VolumeId), OpenId>,
     pub disconnected_opens: MultiMap<ClientGuid, OpenId>,
     pub create_guids: OrdSet<(CreateGuid, ClientGuid, GuidUse)>,
-    pub subtree_items: MultiMap<FileKey, SubtreeItem>,
+    /// The opens beneath each directory. An open has a row for each of its ancestors, so the rows are bare ids.
+    pub subtree_opens: MultiMap<FileKey, OpenId>,
+    /// The intents and duties beneath each directory.
+    pub subtree_steps: MultiMap<FileKey, SubtreeItem>,
     pub leases: OrdMap<LeaseId, FileKey>,
     /// Leases with a break notification that may not have reached the client yet.
     pub pending_notifications: OrdSet<LeaseId>,
@@ -152,13 +155,13 @@ impl StateIndexes {
 
     fn link_location(&mut self, file: FileKey, open: &Open) {
         for dir in enclosing_directories(&open.location, Some(file)) {
-            self.subtree_items.insert(dir, SubtreeItem::Open(open.id));
+            self.subtree_opens.insert(dir, open.id);
         }
     }
 
     fn unlink_location(&mut self, file: FileKey, open: &Open) {
         for dir in enclosing_directories(&open.location, Some(file)) {
-            self.subtree_items.remove(dir, SubtreeItem::Open(open.id));
+            self.subtree_opens.remove(dir, open.id);
         }
     }
 
@@ -226,7 +229,7 @@ impl StateIndexes {
             self.create_guids.insert((guid, intent.terms.client_guid, GuidUse::Intent(id)));
         }
         for dir in enclosing_directories(&intent.location, intent.target) {
-            self.subtree_items.insert(dir, SubtreeItem::Intent(id));
+            self.subtree_steps.insert(dir, SubtreeItem::Intent(id));
         }
     }
 
@@ -238,7 +241,7 @@ impl StateIndexes {
             self.create_guids.remove(&(guid, intent.terms.client_guid, GuidUse::Intent(id)));
         }
         for dir in enclosing_directories(&intent.location, intent.target) {
-            self.subtree_items.remove(dir, SubtreeItem::Intent(id));
+            self.subtree_steps.remove(dir, SubtreeItem::Intent(id));
         }
     }
 
@@ -246,7 +249,7 @@ impl StateIndexes {
         for location in record.locations() {
             self.reserve(location, NameHolder::Duty(record.duty.id));
             for dir in enclosing_directories(location, Some(record.file())) {
-                self.subtree_items.insert(dir, SubtreeItem::Duty(record.duty.id));
+                self.subtree_steps.insert(dir, SubtreeItem::Duty(record.duty.id));
             }
         }
     }
@@ -255,7 +258,7 @@ impl StateIndexes {
     pub fn unlink_duty(&mut self, record: &DutyRecord) {
         for location in record.locations() {
             for dir in enclosing_directories(location, Some(record.file())) {
-                self.subtree_items.remove(dir, SubtreeItem::Duty(record.duty.id));
+                self.subtree_steps.remove(dir, SubtreeItem::Duty(record.duty.id));
             }
         }
     }

@@ -87,7 +87,8 @@ impl ClusterState {
             node_opens,
             disconnected_opens,
             create_guids,
-            subtree_items,
+            subtree_opens,
+            subtree_steps,
             leases,
             pending_notifications,
             client_sessions,
@@ -96,6 +97,7 @@ impl ClusterState {
             waits,
             deadlines,
             shares,
+            user_sids,
             queued_deletions,
             path_quota
         );

@@ -334,15 +334,15 @@ impl ClusterState {
 
     /// Opens, intents and duties somewhere beneath a directory.
     pub fn subtree_items(&self, dir: FileKey) -> impl Iterator<Item = SubtreeItem> {
-        self.layers().flat_map(move |layer| layer.indexes.subtree_items.values_of(dir))
+        self.layers().flat_map(move |layer| {
+            let opens = layer.indexes.subtree_opens.values_of(dir).map(SubtreeItem::Open);
+            opens.chain(layer.indexes.subtree_steps.values_of(dir))
+        })
     }
 
     /// Opens somewhere beneath a directory, disconnected ones too.
     pub fn opens_beneath(&self, dir: FileKey) -> impl Iterator<Item = OpenId> {
-        self.subtree_items(dir).filter_map(|item| match item {
-            SubtreeItem::Open(open) => Some(open),
-            SubtreeItem::Intent(_) | SubtreeItem::Duty(_) => None,
-        })
+        self.layers().flat_map(move |layer| layer.indexes.subtree_opens.values_of(dir))
     }
 
     /// The named streams of a file that are open, or about to be made or changed.

@@ -30,7 +30,7 @@ impl ClusterState {
         }
         let opens = self.indexes.disconnected_opens.values_of(*client_guid).filter_map(eligible);
         opens
-            .filter(|open| open.owner == *owner && open.share == *share)
+            .filter(|open| *open.owner == *owner && open.share == *share)
             .map(Open::open_ref)
             .collect()
     }

@@ -107,7 +107,8 @@ impl AdminAction {
         };
         let (share, path) = state.share_path(open);
         let names = files::user_names_by_sid(state);
-        let user = names.get(&open.owner).map_or(open.owner.to_string(), |name| (*name).to_owned());
+        let user =
+            names.get(&*open.owner).map_or(open.owner.to_string(), |name| (*name).to_owned());
         let share = share.unwrap_or_default().to_owned();
         AdminAction { share, ..action }.target(user).change(format!("close \"{path}\""))
     }

@@ -179,7 +179,7 @@ impl AdmittedRequest {
         let state = self.node.cluster.state();
         let open = state.open(OpenId(file_id.persistent));
         session.open(file_id.volatile).is_none()
-            && open.is_some_and(|open| open.is_persistent() && open.owner == session.sid)
+            && open.is_some_and(|open| open.is_persistent() && *open.owner == session.sid)
     }
 
     /// Starts an IOCTL. Some controls name no open, and some need only the connection.

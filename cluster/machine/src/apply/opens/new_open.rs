@@ -1,7 +1,9 @@
 //! What OpenFile, BeginCreate and GrantCreate share: the checks of [MS-SMB2] 3.3.5.9 in their
 //! order, and the making of the open.
 
-use holdfast_proto::types::{CreateAction, LeaseState, OpenId};
+use std::sync::Arc;
+
+use holdfast_proto::types::{CreateAction, LeaseState, OpenId, Sid};
 
 use super::replay::is_replay_eligible;
 use crate::apply::*;
@@ -239,7 +241,7 @@ impl StateTransition<'_> {
             generation: 1,
             binding,
             client_guid: terms.client_guid,
-            owner: terms.owner.clone(),
+            owner: self.shared_owner(terms),
             share: terms.share,
             location: new.location,
             desired_access_raw: terms.desired_access_raw,
@@ -268,6 +270,15 @@ impl StateTransition<'_> {
         self.add_open(new.file, open);
         self.wake_app_instance_waiters(id);
         id
+    }
+
+    /// The owner of a new open, in the allocation that the session's other opens use.
+    fn shared_owner(&self, terms: &OpenTerms) -> Arc<Sid> {
+        let other = self.state.session_opens(terms.session).next();
+        match other.and_then(|id| self.state.open(id)) {
+            Some(other) if *other.owner == terms.owner => Arc::clone(&other.owner),
+            _ => Arc::new(terms.owner.clone()),
+        }
     }
 
     /// Grants the lease that the CREATE requests. None if the key belongs to another file, or for a directory unless

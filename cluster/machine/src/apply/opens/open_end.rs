@@ -1,7 +1,7 @@
 //! How an open ends, or stays behind for its client ([MS-SMB2] 3.3.4.17, 3.3.7.1).
 
 use holdfast_proto::types::CreateAction;
-use holdfast_proto::types::{LeaseState, OpenId, ShareId};
+use holdfast_proto::types::{LeaseState, OpenId, ShareId, Sid};
 
 use crate::apply::*;
 use crate::command::{FileLocation, OpenDurability};
@@ -202,7 +202,7 @@ impl StateTransition<'_> {
             && !open.location.is_stream()
             && !self.state.file(file)?.is_directory();
         is_kept.then(|| RecycleRequest {
-            deleted_by: open.owner.clone(),
+            deleted_by: Sid::clone(&open.owner),
             share: open.share,
             root: settings.root_of(&open.location.path),
         })

@@ -157,7 +157,7 @@ impl ClusterState {
         }
         self.check_reconnect_lease(open, lease.as_ref())?;
         self.check_reconnect_name(open, path)?;
-        if open.owner != *owner {
+        if *open.owner != *owner {
             sometimes!("reclaim_by_another_user");
             return Err(CommandRefusal::AccessDenied);
         }

@@ -94,7 +94,7 @@ impl StateTransition<'_> {
             return CommandRefusal::ObjectNameNotFound.into();
         };
         let foreign_lease = open.lease_key.is_some() && open.client_guid != terms.client_guid;
-        if open.owner != terms.owner
+        if *open.owner != terms.owner
             || foreign_lease
             || open.lease_key != terms.lease.map(|lease| lease.key)
         {

@@ -3,6 +3,8 @@
 //! Invariant: an open is bound to one session on one incarnation, or it waits for its client until its deadline. Each
 //! time the open is reattached, its generation rises, and references to older generations are invalid.
 
+use std::sync::Arc;
+
 use holdfast_proto::types::{
     AccessMask, ClientGuid, CreateAction, CreateDisposition, CreateGuid, CreateOptions,
     FileAttributes, LeaseKey, OpenId, SessionId, ShareAccess, ShareId, Sid,
@@ -34,7 +36,8 @@ pub struct Open {
     pub generation: u64,
     pub binding: OpenBinding,
     pub client_guid: ClientGuid,
-    pub owner: Sid,
+    /// Shared with other opens of the same user, to save memory.
+    pub owner: Arc<Sid>,
     pub share: ShareId,
     pub location: FileLocation,
     pub desired_access_raw: AccessMask,

@@ -277,7 +277,7 @@ mod tests {
             generation: 1,
             binding: OpenBinding::Disconnected { deadline: LogTime(0) },
             client_guid: Guid::ZERO,
-            owner: Sid::new(5, &[18]),
+            owner: Arc::new(Sid::new(5, &[18])),
             share: ShareId(1),
             location: FileLocation::default(),
             desired_access_raw: AccessMask::READ_DATA,
