@@ -67,6 +67,15 @@ where
     result.await.map_err(io::Error::other)
 }
 
+/// Drops a value that takes long to free, such as a large state or a removed file, without waiting for that.
+#[cfg(not(madsim))]
+pub fn drop_in_background<T: Send + 'static>(value: T) {
+    tokio::task::spawn_blocking(move || drop(value));
+}
+
+#[cfg(madsim)]
+pub use std::mem::drop as drop_in_background;
+
 /// Nice value of background threads: they get almost no time while other threads need the CPUs.
 #[cfg(not(madsim))]
 const BACKGROUND_NICENESS: i32 = 19;

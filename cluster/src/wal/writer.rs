@@ -11,6 +11,7 @@ use super::index::SegmentOffset;
 use super::record::{self, WalRecord};
 use super::shared::WalShared;
 use super::{LogPosition, StoredVote, WalConfig, WalError, WalIdentity, segment};
+use crate::blocking::drop_in_background;
 use crate::disk::{Disk, DiskFile};
 use crate::planted::{self, PlantedBug};
 use crate::sometimes;
@@ -214,8 +215,12 @@ impl SegmentWriter {
             sync_directory(self.disk.as_ref()).await?;
             self.segments.remove(&oldest);
             let mut index = shared.index.lock();
-            index.files.remove(&oldest);
+            let file = index.files.remove(&oldest);
             index.sizes.remove(&oldest);
+            if self.disk.is_blocking() {
+                // The last close frees the blocks and cached pages of the segment, and commits must not wait for that.
+                drop_in_background(file);
+            }
         }
         Ok(())
     }

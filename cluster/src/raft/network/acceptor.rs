@@ -11,6 +11,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::Stream;
 use holdfast_proto::types::{Guid, Incarnation, NodeId};
+use openraft::Snapshot;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tonic::transport::Server;
@@ -38,6 +39,7 @@ use crate::raft::messages::{
 use crate::raft::peers::identities::PeerIdentities;
 use crate::raft::peers::log_ends::NodeProcess;
 use crate::raft::storage::Raft;
+use crate::raft::storage::snapshot_store::SnapshotContent;
 use crate::raft::task_scope::TaskScope;
 use crate::task;
 
@@ -306,6 +308,8 @@ impl IncomingStream {
             Ok(AssemblyStatus::Complete(vote, snapshot)) => (vote, snapshot),
             Err(malformed) => return self.replies.fail(tag, malformed.to_string()),
         };
+        let snapshot =
+            Snapshot { meta: snapshot.meta, snapshot: SnapshotContent::Loaded(snapshot.snapshot) };
         let raft = self.raft.clone();
         let log = self.log.clone();
         let replies = self.replies.clone();

@@ -16,16 +16,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{Stream, StreamExt};
-use openraft::RPCTypes;
 use openraft::alias::{SnapshotOf, VoteOf};
 use openraft::errors::{
-    NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable,
+    ErrorSource, NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable,
 };
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
+use openraft::{RPCTypes, StorageError};
 use tokio::time::{Instant, sleep};
 
 use super::frame::FrameBody;
@@ -34,16 +34,15 @@ use super::{PeerLinks, pb, snapshot_transfer};
 use crate::gap;
 use crate::planted::{self, PlantedBug};
 use crate::raft::messages::{self as wire, VoteKind};
+use crate::raft::storage::snapshot_store::SnapshotContent;
 use crate::raft::type_config::{LogId, PeerNode, TypeConfig};
-use bytes::Bytes;
 
 /// Appends that may be unanswered at one time.
 const APPENDS_IN_FLIGHT_MAX: usize = 4;
 /// How long an append may take, with the other node's sync. After that it counts as lost.
 const APPEND_TIMEOUT: Duration = Duration::from_millis(1500);
 const VOTE_TIMEOUT: Duration = Duration::from_millis(1000);
-/// How long a snapshot waits for a node that cannot be reached. Raft reads the snapshot again for each attempt, and
-/// entries are not applied meanwhile.
+/// How long a snapshot waits for a node that cannot be reached. The snapshot is read again for each attempt.
 const SNAPSHOT_CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often it is checked whether the node can be reached.
 const PEER_POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -163,7 +162,7 @@ fn network_error<E: std::error::Error + 'static>(error: E) -> RPCError<TypeConfi
 }
 
 impl RaftNetworkV2<TypeConfig> for RaftPeerClient {
-    type SnapshotData = Bytes;
+    type SnapshotData = SnapshotContent;
 
     async fn append_entries(
         &mut self,
@@ -229,7 +228,7 @@ impl RaftNetworkV2<TypeConfig> for RaftPeerClient {
     async fn full_snapshot(
         &mut self,
         vote: VoteOf<TypeConfig>,
-        snapshot: SnapshotOf<TypeConfig, Bytes>,
+        snapshot: SnapshotOf<TypeConfig, SnapshotContent>,
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
@@ -242,18 +241,19 @@ impl RaftNetworkV2<TypeConfig> for RaftPeerClient {
             {
                 sleep(PEER_POLL_INTERVAL).await;
             }
-            snapshot_transfer::send(&link, vote, snapshot).await
+            let loaded = snapshot.snapshot.load(snapshot.meta).await;
+            let loaded = loaded.map_err(|error| {
+                StorageError::read_snapshot(None, ErrorSource::from_error(&error))
+            })?;
+            snapshot_transfer::send(&link, vote, loaded).await.map_err(|error| {
+                let limit = snapshot_transfer::PIECE_TIMEOUT;
+                self.to_rpc_error(RPCTypes::InstallSnapshot, limit, error).into()
+            })
         };
         tokio::select! {
             biased;
             closed = &mut cancel => Err(StreamingError::Closed(closed)),
-            sent = transfer => match sent {
-                Ok(response) => Ok(response),
-                Err(error) => {
-                    let limit = snapshot_transfer::PIECE_TIMEOUT;
-                    Err(self.to_rpc_error(RPCTypes::InstallSnapshot, limit, error).into())
-                }
-            },
+            sent = transfer => sent,
         }
     }
 

@@ -11,17 +11,19 @@ use openraft::raft::SnapshotResponse;
 use super::frame::FrameBody;
 use super::link::{LinkError, PeerLink};
 use super::pb;
+use crate::blocking::drop_in_background;
 use crate::raft::messages::{
     MalformedMessage, decode_ballot, decode_snapshot_meta, encode_ballot, encode_snapshot_meta,
 };
+use crate::raft::storage::snapshot_store::SNAPSHOT_BYTES_MAX;
 use crate::raft::type_config::{TypeConfig, Vote};
 
 /// Bytes of one piece.
 const PIECE_BYTES: usize = 256 * 1024;
-/// How long a piece may take; the last one includes the other node's installation.
+/// How long a piece may take.
 pub const PIECE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The largest snapshot that is taken from a peer.
-const SNAPSHOT_MAX: u64 = 4 << 30;
+/// The reply to the last piece follows the installation, which gets one more second for this many bytes.
+const INSTALLED_BYTES_PER_SECOND: usize = 2 << 20;
 
 /// Sends a snapshot and waits until the peer has installed it.
 ///
@@ -34,10 +36,14 @@ pub async fn send(
 ) -> Result<SnapshotResponse<TypeConfig>, LinkError> {
     let session = link.new_session();
     let data = snapshot.snapshot;
+    let installation = Duration::from_secs((data.len() / INSTALLED_BYTES_PER_SECOND) as u64);
     let mut offset = 0;
+    let mut crc32c = 0;
     loop {
         let end = data.len().min(offset + PIECE_BYTES);
         let last = end == data.len();
+        // Piece by piece, so that Raft runs in between.
+        crc32c = crc32c::crc32c_append(crc32c, &data[offset..end]);
         let piece = pb::SnapshotPiece {
             session,
             offset: offset as u64,
@@ -46,14 +52,16 @@ pub async fn send(
                 vote: Some(encode_ballot(&vote)),
                 meta: Some(encode_snapshot_meta(&snapshot.meta)),
                 length: data.len() as u64,
-                crc32c: crc32c::crc32c(&data),
+                crc32c,
             }),
         };
-        let reply = link.call(FrameBody::SnapshotPiece(piece), PIECE_TIMEOUT).await?;
+        let limit = if last { PIECE_TIMEOUT + installation } else { PIECE_TIMEOUT };
+        let reply = link.call(FrameBody::SnapshotPiece(piece), limit).await?;
         let FrameBody::SnapshotTaken(taken) = reply else {
             return Err(LinkError::UnexpectedReply(link.peer()));
         };
         if last {
+            drop_in_background(data);
             let vote =
                 decode_ballot(taken.vote).map_err(|_| LinkError::UnexpectedReply(link.peer()))?;
             return Ok(SnapshotResponse::new(vote));
@@ -95,7 +103,7 @@ impl SnapshotAssembler {
         if piece.session != self.session || piece.offset != self.data.len() as u64 {
             return Err(MalformedMessage("a part of the snapshot is out of order"));
         }
-        if piece.offset + piece.data.len() as u64 > SNAPSHOT_MAX {
+        if piece.offset + piece.data.len() as u64 > SNAPSHOT_BYTES_MAX {
             return Err(MalformedMessage("snapshot is too large"));
         }
         self.data.extend_from_slice(&piece.data);

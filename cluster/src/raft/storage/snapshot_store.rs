@@ -17,11 +17,39 @@ use crate::kv::KeyValueStore;
 use crate::raft::messages::{decode_snapshot_meta, encode_snapshot_meta, pb};
 use crate::raft::type_config::TypeConfig;
 
+/// The largest snapshot that is taken from a peer.
+pub const SNAPSHOT_BYTES_MAX: u64 = 4 << 30;
+
 const RECORD_KEY: &[u8] = b"snapshot/current";
 /// Bytes of one piece: a file in the store of a real node.
 const PIECE_BYTES: usize = 8 << 20;
 /// Bytes of a piece if the record does not say.
 const LEGACY_PIECE_BYTES: u32 = 256 << 10;
+
+/// The bytes of a snapshot, as Raft passes them around.
+pub enum SnapshotContent {
+    Loaded(Bytes),
+    /// The bytes are still in the store. Raft applies no entries while it gets a snapshot, so a large one is read later.
+    Saved(Arc<SnapshotStore>),
+}
+
+impl SnapshotContent {
+    /// The snapshot with its bytes. If a newer one than that of `meta` has been saved meanwhile, the result is that one.
+    ///
+    /// # Errors
+    /// The snapshot is damaged, or the store fails.
+    pub async fn load(
+        self,
+        meta: SnapshotMetaOf<TypeConfig>,
+    ) -> io::Result<SnapshotOf<TypeConfig, Bytes>> {
+        match self {
+            SnapshotContent::Loaded(snapshot) => Ok(SnapshotOf::<TypeConfig, _> { meta, snapshot }),
+            SnapshotContent::Saved(store) => {
+                store.load().await?.ok_or_else(|| damaged("it is gone"))
+            }
+        }
+    }
+}
 
 /// Where snapshots are saved.
 pub struct SnapshotStore {
@@ -77,25 +105,50 @@ impl SnapshotStore {
         Ok(())
     }
 
-    /// The saved snapshot. Does not wait for one that is being saved, because its caller delays committed entries.
+    /// The saved snapshot. Reads at most one piece, and does not wait for a snapshot that is being saved, because the caller
+    /// delays committed entries.
+    ///
+    /// # Errors
+    /// The snapshot is damaged, or the store fails.
+    pub async fn current(
+        self: &Arc<Self>,
+    ) -> io::Result<Option<SnapshotOf<TypeConfig, SnapshotContent>>> {
+        let Some(record) = self.record().await? else { return Ok(None) };
+        let (meta, snapshot) = if piece_count(&record) > 1 {
+            (meta_of(&record)?, SnapshotContent::Saved(Arc::clone(self)))
+        } else {
+            let loaded = self.read_or_newer(record).await?;
+            (loaded.meta, SnapshotContent::Loaded(loaded.snapshot))
+        };
+        Ok(Some(SnapshotOf::<TypeConfig, _> { meta, snapshot }))
+    }
+
+    /// The saved snapshot with all of its bytes.
     ///
     /// # Errors
     /// The snapshot is damaged, or the store fails.
     pub async fn load(&self) -> io::Result<Option<SnapshotOf<TypeConfig, Bytes>>> {
+        let Some(record) = self.record().await? else { return Ok(None) };
+        self.read_or_newer(record).await.map(Some)
+    }
+
+    /// Reads the snapshot of `record`. If a newer one replaces it meanwhile, its pieces are removed, and that one is read.
+    async fn read_or_newer(
+        &self,
+        mut record: pb::SavedSnapshot,
+    ) -> io::Result<SnapshotOf<TypeConfig, Bytes>> {
         loop {
-            let Some(record) = self.record().await? else {
-                return Ok(None);
+            let error = match self.read(&record).await {
+                Ok(snapshot) => return Ok(snapshot),
+                Err(error) => error,
             };
-            match self.read(&record).await {
-                // A newer snapshot has replaced it meanwhile, and its pieces are removed.
-                Err(_) if self.record().await?.as_ref() != Some(&record) => {}
-                read => return read.map(Some),
-            }
+            record = self.record().await?.filter(|newer| *newer != record).ok_or(error)?;
         }
     }
 
     async fn read(&self, record: &pb::SavedSnapshot) -> io::Result<SnapshotOf<TypeConfig, Bytes>> {
-        let mut data = BytesMut::new();
+        // Growing the buffer would copy hundreds of megabytes at once, on the Raft thread.
+        let mut data = BytesMut::with_capacity(record.length.min(SNAPSHOT_BYTES_MAX) as usize);
         let mut crc32c = 0;
         for number in 0..piece_count(record) {
             let piece = self.kv.get(&piece_key(record.place, number)).await?;
@@ -106,9 +159,7 @@ impl SnapshotStore {
         if data.len() as u64 != record.length || crc32c != record.crc32c {
             return Err(damaged("length or checksum differ"));
         }
-        let meta = record.meta.clone().ok_or_else(|| damaged("no metadata"))?;
-        let meta = decode_snapshot_meta(meta).map_err(|error| damaged(&error.to_string()))?;
-        Ok(SnapshotOf::<TypeConfig, Bytes> { meta, snapshot: data.freeze() })
+        Ok(SnapshotOf::<TypeConfig, Bytes> { meta: meta_of(record)?, snapshot: data.freeze() })
     }
 
     async fn record(&self) -> io::Result<Option<pb::SavedSnapshot>> {
@@ -118,6 +169,11 @@ impl SnapshotStore {
             .transpose()
             .map_err(|_| damaged("its record cannot be decoded"))
     }
+}
+
+fn meta_of(record: &pb::SavedSnapshot) -> io::Result<SnapshotMetaOf<TypeConfig>> {
+    let meta = record.meta.clone().ok_or_else(|| damaged("no metadata"))?;
+    decode_snapshot_meta(meta).map_err(|error| damaged(&error.to_string()))
 }
 
 fn index_of(record: &pb::SavedSnapshot) -> u64 {
@@ -135,4 +191,37 @@ fn piece_key(slot: u32, number: u64) -> Vec<u8> {
 
 fn damaged(reason: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("the saved snapshot is damaged: {reason}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::disk::sim::{SimDisk, SimLatency};
+    use crate::kv::DiskStore;
+    use crate::raft::type_config::{LogId, StoredMembership};
+
+    fn meta(index: u64) -> SnapshotMetaOf<TypeConfig> {
+        SnapshotMetaOf::<TypeConfig> {
+            last_log_id: Some(LogId::new_term_index(1, index)),
+            last_membership: StoredMembership::default(),
+        }
+    }
+
+    #[tokio::test]
+    async fn a_large_snapshot_is_read_only_when_its_bytes_are_needed() {
+        let kv = DiskStore::open(SimDisk::new(1, SimLatency::NONE).boot()).await.unwrap();
+        let store = Arc::new(SnapshotStore::new(Arc::new(kv)));
+        assert!(store.current().await.unwrap().is_none());
+        let large = Bytes::from(vec![7; PIECE_BYTES + 1]);
+        store.save(&meta(1), &large).await.unwrap();
+        let current = store.current().await.unwrap().unwrap();
+        assert!(matches!(current.snapshot, SnapshotContent::Saved(_)));
+        let loaded = current.snapshot.load(current.meta).await.unwrap();
+        assert!(loaded.meta == meta(1) && loaded.snapshot == large);
+
+        let replaced = store.current().await.unwrap().unwrap();
+        store.save(&meta(2), &Bytes::from_static(b"small")).await.unwrap();
+        let loaded = replaced.snapshot.load(replaced.meta).await.unwrap();
+        assert_eq!((loaded.meta, &loaded.snapshot[..]), (meta(2), &b"small"[..]));
+    }
 }

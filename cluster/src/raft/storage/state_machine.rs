@@ -14,8 +14,8 @@ use openraft::alias::{SnapshotMetaOf, SnapshotOf};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, RaftSnapshotBuilder};
 
-use super::snapshot_store::SnapshotStore;
-use crate::blocking::block_in_place;
+use super::snapshot_store::{SnapshotContent, SnapshotStore};
+use crate::blocking::{block_in_place, drop_in_background};
 use crate::command::Command;
 use crate::effect::EffectId;
 use crate::gap::{self, Gap};
@@ -193,7 +193,7 @@ fn is_snapshot_worthwhile(entries: u64, opens: usize) -> bool {
 }
 
 impl RaftStateMachine<TypeConfig> for StateMachine {
-    type SnapshotData = Bytes;
+    type SnapshotData = SnapshotContent;
     type SnapshotBuilder = SnapshotBuilder;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), io::Error> {
@@ -257,20 +257,22 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     async fn install_snapshot(
         &mut self,
         meta: &SnapshotMetaOf<TypeConfig>,
-        snapshot: Bytes,
+        snapshot: SnapshotContent,
     ) -> Result<(), io::Error> {
+        let SnapshotOf::<TypeConfig, Bytes> { meta, snapshot } =
+            snapshot.load(meta.clone()).await?;
         // Decoded first, so that nothing changes if the bytes cannot be used. Saved before it is published.
         let state = self.decode(snapshot.clone()).await?;
-        save(&self.log_health, &self.snapshots, meta, &snapshot).await?;
+        save(&self.log_health, &self.snapshots, &meta, &snapshot).await?;
         sometimes!("snapshot_takes_the_place_of_entries");
-        self.restore(meta, state);
+        self.restore(&meta, state);
         Ok(())
     }
 
     async fn get_current_snapshot(
         &mut self,
-    ) -> Result<Option<SnapshotOf<TypeConfig, Bytes>>, io::Error> {
-        self.snapshots.load().await
+    ) -> Result<Option<SnapshotOf<TypeConfig, SnapshotContent>>, io::Error> {
+        self.snapshots.current().await
     }
 }
 
@@ -283,14 +285,19 @@ pub struct SnapshotBuilder {
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
-    type SnapshotData = Bytes;
+    type SnapshotData = SnapshotContent;
 
-    async fn build_snapshot(&mut self) -> Result<SnapshotOf<TypeConfig, Bytes>, io::Error> {
-        let state = self.state.clone();
+    async fn build_snapshot(
+        &mut self,
+    ) -> Result<SnapshotOf<TypeConfig, SnapshotContent>, io::Error> {
+        // Raft calls this once. The state is freed with the closure: all that has changed since belongs to it alone.
+        let state = std::mem::take(&mut self.state);
         let encode = move || encoding::encode_snapshot(&state);
         let snapshot = crate::blocking::background(encode).await?;
         save(&self.log_health, &self.snapshots, &self.meta, &snapshot).await?;
-        Ok(SnapshotOf::<TypeConfig, Bytes> { meta: self.meta.clone(), snapshot })
+        drop_in_background(snapshot);
+        let snapshot = SnapshotContent::Saved(Arc::clone(&self.snapshots));
+        Ok(SnapshotOf::<TypeConfig, _> { meta: self.meta.clone(), snapshot })
     }
 }
 
@@ -361,11 +368,11 @@ mod tests {
 
         disk.stall(true);
         wal.truncate_from(40).await.unwrap();
-        let early = machine.install_snapshot(&meta, snapshot.clone());
+        let early = machine.install_snapshot(&meta, SnapshotContent::Loaded(snapshot.clone()));
         assert!(timeout(Duration::from_millis(200), early).await.is_err());
         assert!(snapshots.load().await.unwrap().is_none());
         disk.stall(false);
-        machine.install_snapshot(&meta, snapshot).await.unwrap();
+        machine.install_snapshot(&meta, SnapshotContent::Loaded(snapshot)).await.unwrap();
         assert!(snapshots.load().await.unwrap().is_some());
     }
 }
