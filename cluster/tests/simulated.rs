@@ -366,6 +366,26 @@ fn a_restarted_leader_has_another_one_elected_at_once() {
     });
 }
 
+/// With this latency, the followers often stand for election at the same time. After such a split vote, their election timeouts
+/// would add 250 ms or more.
+#[test]
+fn a_killed_leader_is_replaced_without_an_election_timeout() {
+    init_logging();
+    for seed in 0..20 {
+        let mut config = madsim::Config::default();
+        config.net.send_latency = Duration::from_millis(1)..Duration::from_millis(15);
+        Runtime::with_seed_and_config(seed, config).block_on(async move {
+            let mut world = TestCluster::new(seed, 3);
+            world.advance(Duration::from_secs(2)).await;
+            let killed = world.leader().await.expect("a leader");
+            world.stop(killed, false, Duration::from_secs(60));
+            world.advance(Duration::from_millis(260)).await;
+            let leader = world.leader().await;
+            assert!(leader.is_some_and(|leader| leader != killed), "seed {seed}: {leader:?} leads");
+        });
+    }
+}
+
 /// Only one direction between two followers is cut. The leader reaches all nodes, so none is fenced.
 #[test]
 fn a_reply_reaches_its_node_through_a_third_one() {

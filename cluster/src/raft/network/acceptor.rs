@@ -27,6 +27,7 @@ use super::peer_messages::{decode_request, encode_reply, request_timeout};
 use super::peer_requests::RequestError;
 use super::reply_sender::ReplySender;
 use super::snapshot_transfer::{AssemblyStatus, SnapshotAssembler};
+use super::split_vote;
 use super::transport::{PeerListener, PeerSecurity, RemotePeer};
 use super::{MAX_PACKET_BYTES, PROTOCOL_VERSION, pb};
 use crate::command::NodeIncarnation;
@@ -402,7 +403,7 @@ impl RequestHandler {
         let request = decode_vote_request(vote)?;
         let response = match pre {
             true => self.raft.pre_vote(request).await,
-            false => self.raft.vote(request).await,
+            false => split_vote::vote(&self.raft, request).await,
         };
         response
             .map(|response| FrameBody::Voted(encode_vote_reply(&response)))

@@ -24,6 +24,7 @@ pub mod peer_requests;
 mod raft_client;
 mod reply_sender;
 mod snapshot_transfer;
+mod split_vote;
 mod transport;
 
 pub use crate::raft::messages::pb;
