@@ -140,6 +140,15 @@ pub struct Node {
     domain_passwords: OnceLock<Arc<dyn DomainPasswordVerifier>>,
 }
 
+/// Why a node refuses a connection.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum ConnectionLimitError {
+    #[error("there are too many. Spread the clients over more nodes")]
+    Connections,
+    #[error("file descriptors are running out. Raise the limit (ulimit -n)")]
+    Descriptors,
+}
+
 impl Node {
     /// Creates a node over its ports. `descriptors_max` is the maximum number of file descriptors
     /// that its opens have at the same time.
@@ -340,29 +349,41 @@ impl Node {
     }
 
     /// Registers a new connection. If there are too many, the oldest one without a logon is closed,
-    /// so that clients that only connect keep no others out. None if every connection has a logon.
+    /// so that clients that only connect keep no others out.
+    ///
+    /// # Errors
+    /// There are too many, and every connection has a logon.
     pub fn add_connection(
         &self,
         peer: String,
         path: Option<ClientPath>,
-    ) -> Option<Arc<Connection>> {
+    ) -> Result<Arc<Connection>, ConnectionLimitError> {
         let mut connections = self.connections.lock();
-        if connections.len() >= limits::CONNECTIONS_MAX {
+        let refusal = if connections.len() >= limits::CONNECTIONS_MAX {
+            Some(ConnectionLimitError::Connections)
+        } else {
+            (!self.descriptors.has_room_for_connection())
+                .then_some(ConnectionLimitError::Descriptors)
+        };
+        if let Some(refusal) = refusal {
             let is_unauthenticated = |connection: &&Arc<Connection>| {
                 !connection.is_closed() && !connection.core(|core| core.is_authenticated())
             };
-            let oldest = connections.values().find(is_unauthenticated)?;
+            let oldest = connections.values().find(is_unauthenticated).ok_or(refusal)?;
             oldest.close("no user has logged on, and a new connection needs its place");
         }
         let id = ConnectionId(self.next_connection_id.fetch_add(1, Ordering::Relaxed));
         let connection = Arc::new(Connection::new(id, peer, path, Arc::clone(&self.load)));
         connections.insert(id, connection.clone());
-        Some(connection)
+        self.descriptors.set_connection_count(connections.len());
+        Ok(connection)
     }
 
     /// Removes a connection whose sessions have ended.
     pub fn remove_connection(&self, id: ConnectionId) {
-        self.connections.lock().remove(&id);
+        let mut connections = self.connections.lock();
+        connections.remove(&id);
+        self.descriptors.set_connection_count(connections.len());
     }
 
     /// Every open connection, oldest first.

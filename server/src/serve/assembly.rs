@@ -82,7 +82,7 @@ pub async fn run(
     let peers = Arc::<PeerResponder>::default();
     let quic = start_quic(config, &clock, &random)?;
     let address_port = open_interface(config, quic.as_deref())?;
-    let descriptor_limit = process::raise_descriptor_limit();
+    let descriptor_limits = process::raise_descriptor_limit();
 
     let view = Arc::<raft::StartupView>::default();
     let (ports, storage, cluster_id, waits_to_be_added) =
@@ -121,7 +121,7 @@ pub async fn run(
         clock,
         random,
         credentials,
-        descriptor_limit,
+        descriptor_limits,
         fence_log,
         joined_slot,
         quic,
@@ -235,8 +235,7 @@ struct JoinedProcess<'a> {
     clock: Arc<dyn Clock>,
     random: Arc<dyn RandomSource>,
     credentials: Option<Arc<PeerCredentials>>,
-    /// How many file descriptors opens may have at a time.
-    descriptor_limit: usize,
+    descriptor_limits: process::DescriptorLimits,
     fence_log: Arc<FenceHistory>,
     /// Set once the node is built, for the admin service.
     joined_slot: Arc<OnceLock<JoinedNode>>,
@@ -263,7 +262,9 @@ impl JoinedProcess<'_> {
     fn build_node(&self, volumes: VolumeMap) -> Arc<Node> {
         let clock = self.clock.clone();
         let random = self.random.clone();
-        let node = Node::new(self.raft_node.clone(), volumes, clock, random, self.descriptor_limit);
+        let node =
+            Node::new(self.raft_node.clone(), volumes, clock, random, self.descriptor_limits.opens);
+        node.descriptors.set_shared_limit(self.descriptor_limits.opens_and_connections);
         let node = Arc::new(node);
         node.storage_health.set_timers(self.config.timers.storage);
         node.audit.set_directory(self.config.data_directory.join(audit::DIRECTORY));

@@ -41,19 +41,26 @@ pub fn re_exec() -> io::Error {
     Command::new(program).arg0(name).args(arguments).exec()
 }
 
-/// Raises this process's limit of file descriptors to the maximum. Returns how many of them
-/// clients' opens may use: half. The others are for connections, the log, and files that are opened
+/// The part of this process's file descriptors that clients may use. The others are for the log, and for files that are opened
 /// briefly.
-pub fn raise_descriptor_limit() -> usize {
+#[derive(Clone, Copy)]
+pub struct DescriptorLimits {
+    pub opens: usize,
+    pub opens_and_connections: usize,
+}
+
+/// Raises this process's limit of file descriptors to the maximum, and divides it.
+pub fn raise_descriptor_limit() -> DescriptorLimits {
     let limit = getrlimit(Resource::Nofile);
     let raised = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
     if let Err(error) = raised {
         tracing::warn!(%error, "the limit of descriptors cannot be raised");
     }
     let all = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
-    let opens = usize::try_from(all / 2).unwrap_or(usize::MAX);
+    let all = usize::try_from(all).unwrap_or(usize::MAX);
+    let opens = all / 2;
     tracing::info!(all, opens, "descriptors");
-    opens
+    DescriptorLimits { opens, opens_and_connections: all - all / 8 }
 }
 
 /// Writes the log to standard error. No log line contains a secret.

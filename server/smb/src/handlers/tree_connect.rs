@@ -177,7 +177,9 @@ async fn open_root(
         Err(error) => {
             error!(share = %settings.name, user = %context.session.user, %error, "cannot open the share's directory");
             match nt_status::from_vfs_error(&error) {
-                NtStatus::ACCESS_DENIED => Err(NtStatus::ACCESS_DENIED.into()),
+                status @ (NtStatus::ACCESS_DENIED | NtStatus::INSUFFICIENT_RESOURCES) => {
+                    Err(status.into())
+                }
                 _ => Err(NtStatus::BAD_NETWORK_NAME.into()),
             }
         }

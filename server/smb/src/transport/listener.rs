@@ -174,9 +174,9 @@ impl SmbListener {
             // The floating address is about to move to another node, where the client will find it.
             return;
         }
-        let Some(connection) = self.node.add_connection(peer.to_string(), path) else {
-            warn!(%peer, "refused a connection: there are too many");
-            return;
+        let connection = match self.node.add_connection(peer.to_string(), path) {
+            Ok(connection) => connection,
+            Err(error) => return warn!(%peer, "refused a connection: {error}"),
         };
         info!(%peer, "connection accepted");
         let id = connection.id;

@@ -1,7 +1,11 @@
 //! Decides which opens of a node have a file descriptor. If an open needs one and there are too
-//! many, the idle descriptor whose last use is longest ago is closed. Pure.
+//! many, the idle descriptor whose last use is longest ago is closed. Connections count towards the same
+//! limit of the process. Pure.
 
 use std::collections::BTreeMap;
+
+/// Files leave one in this many of the shared descriptors to new connections, and connections leave as many to files.
+const HEADROOM_ONE_IN: usize = 16;
 
 /// Result of [`DescriptorBudget::acquire`]: what an open gets that needs its descriptor.
 #[derive(PartialEq, Eq, Debug)]
@@ -39,6 +43,9 @@ pub(super) enum ReleaseAction {
 #[derive(Debug)]
 pub(super) struct DescriptorBudget<F> {
     limit: usize,
+    /// The limit for files and connections together.
+    pub(super) shared_limit: usize,
+    pub(super) connections: usize,
     slots: BTreeMap<u64, DescriptorSlot<F>>,
     /// Idle descriptors that may be closed, by their last use.
     idle: BTreeMap<u64, u64>,
@@ -60,10 +67,26 @@ impl<F: Clone> DescriptorBudget<F> {
     pub(super) fn new(limit: usize) -> DescriptorBudget<F> {
         DescriptorBudget {
             limit: limit.max(1),
+            shared_limit: usize::MAX,
+            connections: 0,
             slots: BTreeMap::new(),
             idle: BTreeMap::new(),
             use_counter: 0,
         }
+    }
+
+    fn headroom(&self) -> usize {
+        self.shared_limit.div_ceil(HEADROOM_ONE_IN)
+    }
+
+    /// The current limit for files. If connections have lowered it, the next acquisition evicts the excess.
+    fn files_max(&self) -> usize {
+        let unused = self.shared_limit.saturating_sub(self.connections + self.headroom());
+        self.limit.min(unused.max(self.headroom()))
+    }
+
+    pub(super) fn has_room_for_connection(&self) -> bool {
+        self.connections + self.slots.len().max(self.headroom()) < self.shared_limit
     }
 
     /// True if the open has a descriptor.
@@ -73,7 +96,7 @@ impl<F: Clone> DescriptorBudget<F> {
 
     /// Begins a use of the open's descriptor.
     pub(super) fn acquire(&mut self, open: u64) -> Acquisition<F> {
-        let has_capacity = self.slots.len() < self.limit;
+        let has_capacity = self.slots.len() < self.files_max();
         match self.slots.get_mut(&open) {
             Some(DescriptorSlot { file: Some(file), users, last_use }) => {
                 *users += 1;
@@ -167,6 +190,27 @@ mod tests {
         open(&mut budget, 4, 'd');
         assert_eq!(budget.choose_eviction(5), Eviction::Close(3, 'c'));
         assert!(budget.is_open(1) && !budget.is_open(2));
+    }
+
+    #[test]
+    fn files_give_way_to_connections_and_both_stay_within_the_shared_limit() {
+        let mut budget = DescriptorBudget::new(16);
+        budget.shared_limit = 32;
+        for number in 0..100 {
+            if budget.has_room_for_connection() {
+                budget.connections += 1;
+            }
+            while budget.acquire(number) == Acquisition::Unavailable {
+                let Eviction::Close(idle, _) = budget.choose_eviction(number) else {
+                    panic!("no descriptor for file {number}");
+                };
+                budget.release(idle, ReleaseAction::Close);
+            }
+            budget.fill(number, 'a');
+            budget.release(number, ReleaseAction::MarkIdle);
+            assert!(budget.connections + budget.slots.len() <= 32);
+        }
+        assert_eq!((budget.connections, budget.slots.len()), (30, 2));
     }
 
     #[test]

@@ -92,6 +92,19 @@ impl DescriptorPool {
         }
     }
 
+    /// Limits the descriptors of opens and connections together. What the process may have beyond that stays for its log.
+    pub fn set_shared_limit(&self, limit: usize) {
+        self.budget.lock().shared_limit = limit;
+    }
+
+    pub(crate) fn set_connection_count(&self, connections: usize) {
+        self.budget.lock().connections = connections;
+    }
+
+    pub(crate) fn has_room_for_connection(&self) -> bool {
+        self.budget.lock().has_room_for_connection()
+    }
+
     fn guard(&self, number: u64, opened: Option<OpenedFile>) -> DescriptorGuard<'_> {
         DescriptorGuard {
             pool: self,

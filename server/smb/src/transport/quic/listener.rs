@@ -98,9 +98,12 @@ fn admit(context: &Arc<QuicContext>, address: SocketAddr, keys: &ResetKeys, inco
         // RFC 9000, 8.1.2. As with TCP, a forged sender must not displace the connection of a client.
         return incoming.retry().unwrap_or_else(|error| error.into_incoming().refuse());
     }
-    let Some(connection) = node.add_connection(peer.to_string(), Some(path)) else {
-        warn!(%peer, "refused a connection: there are too many");
-        return incoming.refuse();
+    let connection = match node.add_connection(peer.to_string(), Some(path)) {
+        Ok(connection) => connection,
+        Err(error) => {
+            warn!(%peer, "refused a connection: {error}");
+            return incoming.refuse();
+        }
     };
     let id = connection.id;
     // A TCP listener that stops closes all connections of the node. It may just have missed this one.
