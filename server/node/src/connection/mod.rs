@@ -11,7 +11,7 @@ mod tests;
 mod unacked_timeout;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
@@ -104,6 +104,8 @@ pub struct Connection {
     logon_failures: AtomicU32,
     /// Kinds of misuse that were logged already, as bits.
     logged_misuses: AtomicU32,
+    /// A request has reconnected to an open since [`Self::take_is_recovering`] was called.
+    has_reconnected: AtomicBool,
     requests: Mutex<ActiveRequests>,
     load: Arc<NodeLoad>,
     outbox: Mutex<ConnectionOutbox>,
@@ -168,6 +170,7 @@ impl Connection {
             pending_auths: Mutex::default(),
             logon_failures: AtomicU32::new(0),
             logged_misuses: AtomicU32::new(0),
+            has_reconnected: AtomicBool::new(false),
             requests: Mutex::default(),
             load,
             outbox: Mutex::default(),
@@ -181,6 +184,17 @@ impl Connection {
     /// Records that the connection runs over QUIC. Must be called only once, before its first request.
     pub fn set_quic_policy(&self, policy: QuicPolicy) {
         assert!(self.quic_policy.set(policy).is_ok(), "a connection has one transport");
+    }
+
+    /// Records that the client reconnects to an open.
+    pub fn record_reconnect(&self) {
+        self.has_reconnected.store(true, Ordering::Relaxed);
+    }
+
+    /// True if the client has yet to log on, or has reconnected to an open since the last call.
+    pub fn take_is_recovering(&self) -> bool {
+        self.has_reconnected.swap(false, Ordering::Relaxed)
+            || !self.core(|core| core.is_authenticated())
     }
 
     /// True if the connection runs over QUIC.

@@ -16,6 +16,8 @@ use holdfast_vfs::local::{BLOCKING_THREADS_MAX, mark_connection_thread};
 use tokio::runtime::{Builder, Handle, Runtime};
 use tracing::warn;
 
+use super::recovery_pacing;
+
 static THREADS: OnceLock<Vec<ClientThread>> = OnceLock::new();
 /// The threads for large transfers.
 static TRANSFER_RUNTIME: OnceLock<Option<Runtime>> = OnceLock::new();
@@ -79,6 +81,7 @@ impl ClientThread {
         let handle = runtime.handle().clone();
         std::thread::Builder::new().name("clients".to_owned()).spawn(move || {
             mark_connection_thread();
+            runtime.spawn(recovery_pacing::pace_this_thread());
             runtime.block_on(std::future::pending::<()>());
         })?;
         Ok(ClientThread { runtime: handle, connections: AtomicUsize::new(0) })

@@ -9,6 +9,7 @@ mod listener;
 pub mod quic;
 #[cfg(not(madsim))]
 mod quick_ack;
+mod recovery_pacing;
 
 pub use connection_task::serve;
 pub use listener::{SmbListener, bind_in_advance};
