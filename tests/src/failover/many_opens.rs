@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
-use tokio::sync::Semaphore;
+use tokio::runtime::{Builder, Handle};
+use tokio::sync::{Semaphore, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -28,6 +29,8 @@ const OBSERVATION_MIN: Duration = Duration::from_secs(2);
 const OPEN_TIMEOUT: Duration = Duration::from_secs(900);
 /// Time limit for clients to reclaim all handles.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(170);
+/// Both limits grow by this much for each handle.
+const TIMEOUT_PER_OPEN: Duration = Duration::from_micros(500);
 
 /// Limit of file descriptors per process, besides connections: an ordinary value, far below the number of handles.
 const DESCRIPTORS: u64 = 4_096;
@@ -50,11 +53,15 @@ pub async fn play(round: &mut RoundState<'_>) -> anyhow::Result<()> {
     let followers: Vec<u64> = round.cluster.nodes().filter(|node| *node != leader).collect();
     let victim = random.pick(&followers).context("a cluster of one node has no follower")?;
     create_files(round)?;
-    let bystanders = start_bystanders(round, victim).await?;
+    let thread = BystanderThread::start()?;
+    let bystanders = start_bystanders(round, victim, &thread.runtime).await?;
     let replica = round.cluster.process(leader)?;
     let memory_before = replica.resident_bytes()?;
     let opening_at = round.workload.history.now();
+    // At their usual pace, the bystanders would double the time for opening.
+    round.workload.set_slowed_down(true);
     let holders = open_all_files(round, victim).await?;
+    round.workload.set_slowed_down(false);
     sleep(BASELINE_DURATION).await;
     let bytes_per_open = replica.resident_bytes()?.saturating_sub(memory_before) / round.plan.opens;
 
@@ -70,8 +77,8 @@ pub async fn play(round: &mut RoundState<'_>) -> anyhow::Result<()> {
             (holder, workload.history.now().saturating_sub(at))
         });
     }
-    let reclaimed =
-        round.join_clients(reclaiming, RECOVERY_TIMEOUT, "have their handles back").await?;
+    let limit = RECOVERY_TIMEOUT + extra_time(round);
+    let reclaimed = round.join_clients(reclaiming, limit, "have their handles back").await?;
     round.measured.affected = reclaimed.iter().map(|(_, duration)| *duration).collect();
     let until = round.workload.history.now().max(at + OBSERVATION_MIN);
     sleep(until.saturating_sub(round.workload.history.now())).await;
@@ -96,6 +103,28 @@ pub async fn play(round: &mut RoundState<'_>) -> anyhow::Result<()> {
         bystander.finish().await;
     }
     Ok(())
+}
+
+fn extra_time(round: &RoundState<'_>) -> Duration {
+    TIMEOUT_PER_OPEN.mul_f64(round.plan.opens as f64)
+}
+
+/// Runs the bystanders until it is dropped. On the threads of the holders, they would measure their wait for those.
+struct BystanderThread {
+    runtime: Handle,
+    _stop: oneshot::Sender<()>,
+}
+
+impl BystanderThread {
+    fn start() -> anyhow::Result<BystanderThread> {
+        let runtime = Builder::new_current_thread().enable_all().build()?;
+        let handle = runtime.handle().clone();
+        let (stop, stopped) = oneshot::channel();
+        std::thread::Builder::new()
+            .name("bystanders".to_owned())
+            .spawn(move || runtime.block_on(stopped))?;
+        Ok(BystanderThread { runtime: handle, _stop: stop })
+    }
 }
 
 /// Client number of each holder, and its share of `opens` handles.
@@ -135,7 +164,8 @@ async fn open_all_files(
             worker.open_many(&directory, share).await.map(|()| worker)
         });
     }
-    let held = round.join_clients(opening, OPEN_TIMEOUT, "open their files").await?;
+    let held =
+        round.join_clients(opening, OPEN_TIMEOUT + extra_time(round), "open their files").await?;
     held.into_iter().collect()
 }
 
@@ -143,6 +173,7 @@ async fn open_all_files(
 async fn start_bystanders(
     round: &mut RoundState<'_>,
     victim: u64,
+    runtime: &Handle,
 ) -> anyhow::Result<JoinSet<WorkloadClient>> {
     let other_nodes: Vec<u64> = round.cluster.nodes().filter(|node| *node != victim).collect();
     let mut ready = Vec::new();
@@ -150,16 +181,17 @@ async fn start_bystanders(
         let mut worker =
             WorkloadClient::new(id, round.workload.clone(), node, round.plan.random(id));
         round.steps.push(worker.step());
-        worker.start().await?;
-        ready.push(worker);
+        let started = runtime.spawn(async move { worker.start().await.map(|()| worker) });
+        ready.push(started.await??);
     }
     // Each tries to lock files of the others. These must have their locks by then.
     let mut working = JoinSet::new();
     for mut worker in ready {
-        working.spawn(async move {
+        let work = async move {
             worker.work().await;
             worker
-        });
+        };
+        working.spawn_on(work, runtime);
     }
     Ok(working)
 }

@@ -9,6 +9,9 @@ use super::worker::WorkloadClient;
 impl WorkloadClient {
     /// Opens `files` files with persistent handles. Their paths are `prefix` and a number.
     pub async fn open_many(&mut self, prefix: &str, files: u64) -> anyhow::Result<()> {
+        // The client does not watch its connection until the fault. If a late keepalive probe ended the connection before, its
+        // handles would expire.
+        self.is_keepalive_disabled = true;
         for number in 0..files {
             let file = format!("{prefix}{number}");
             let opened = self.open(file.clone(), HandlePurpose::Own, LeaseState::NONE).await;

@@ -52,6 +52,7 @@ pub struct WorkloadState {
     /// Part of all file names, different in each round.
     pub round: String,
     is_stopping: AtomicBool,
+    is_slowed_down: AtomicBool,
     next_handle_id: AtomicU64,
     /// The node and the connection that each client uses.
     connections: Mutex<BTreeMap<ClientId, (u64, ClientConnection)>>,
@@ -72,6 +73,7 @@ impl WorkloadState {
             clients,
             round,
             is_stopping: AtomicBool::new(false),
+            is_slowed_down: AtomicBool::new(false),
             next_handle_id: AtomicU64::new(1),
             connections: Mutex::default(),
         }
@@ -89,6 +91,15 @@ impl WorkloadState {
     /// Lets every client finish its operation and begin no other.
     pub fn request_stop(&self) {
         self.is_stopping.store(true, Ordering::SeqCst);
+    }
+
+    /// Lets clients pause longer between their operations, or as usual again.
+    pub fn set_slowed_down(&self, is_slowed_down: bool) {
+        self.is_slowed_down.store(is_slowed_down, Ordering::SeqCst);
+    }
+
+    fn is_slowed_down(&self) -> bool {
+        self.is_slowed_down.load(Ordering::SeqCst)
     }
 
     fn is_stopping(&self) -> bool {

@@ -14,6 +14,8 @@ use super::worker::WorkloadClient;
 
 /// The longest pause between two operations, in microseconds.
 const THINK_TIME_MAX_MICROS: u64 = 4_000;
+/// How much longer the pauses are while the clients are slowed down.
+const SLOWDOWN_FACTOR: u64 = 20;
 /// Longest time for which a lock in a shared file is held, in milliseconds.
 const HOLD_MAX_MS: u64 = 60;
 /// The most created files that are open at a time.
@@ -69,7 +71,8 @@ impl WorkloadClient {
             let action = self.choose();
             self.perform(action).await;
             self.set_step("thinking");
-            sleep(Duration::from_micros(self.random.below(THINK_TIME_MAX_MICROS))).await;
+            let factor = if self.workload.is_slowed_down() { SLOWDOWN_FACTOR } else { 1 };
+            sleep(Duration::from_micros(self.random.below(factor * THINK_TIME_MAX_MICROS))).await;
         }
     }
 

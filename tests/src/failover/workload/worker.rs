@@ -62,6 +62,8 @@ pub struct WorkloadClient {
     pub(super) expects_expiry: bool,
     /// Time limit for the next request only. The connection is dropped if the response takes longer.
     pub(super) next_request_timeout: Option<Duration>,
+    /// True if the client's connections do not check by themselves whether their path is lost.
+    pub(super) is_keepalive_disabled: bool,
 }
 
 impl WorkloadClient {
@@ -77,6 +79,7 @@ impl WorkloadClient {
         WorkloadClient {
             id,
             client_guid: random.guid(),
+            is_keepalive_disabled: workload.floating,
             workload,
             watcher,
             random,
@@ -224,7 +227,7 @@ impl WorkloadClient {
             gmac: self.id.0.is_multiple_of(2),
             connect_timeout: CONNECT_TIMEOUT,
             response_timeout: LOGON_TIMEOUT,
-            is_keepalive_disabled: self.workload.floating,
+            is_keepalive_disabled: self.is_keepalive_disabled,
         };
         let logged_on = logon.run(node, address, &mut self.random, &mut created_session).await;
         if created_session != SessionId(0) {
