@@ -49,6 +49,15 @@ where
     Ok(())
 }
 
+/// Lets a connection that logs on or reconnects wait for its turn, if the node has many.
+pub(super) async fn pace_recovery() {
+    let threads = THREADS.get().into_iter().flatten();
+    let connections: usize = threads.map(|thread| thread.connections.load(Ordering::Relaxed)).sum();
+    if connections >= recovery_pacing::PACED_CONNECTIONS_MIN {
+        recovery_pacing::wait_for_turn().await;
+    }
+}
+
 /// Spawns a request that transfers much data.
 pub(super) fn spawn_transfer<F>(request: F)
 where

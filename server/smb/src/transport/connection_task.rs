@@ -34,7 +34,6 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::{Instant, timeout};
 use tracing::warn;
 
-use super::recovery_pacing;
 use crate::dispatch::run_compound;
 use crate::handlers::negotiate;
 
@@ -112,8 +111,9 @@ impl<R: AsyncRead + Unpin> FrameReader<'_, R> {
         let deadline = Instant::now() + limits::LOGON_TIME_MAX;
         loop {
             self.connection.wait_for_capacity().await;
+            #[cfg(not(madsim))]
             if self.connection.take_is_recovering() {
-                recovery_pacing::wait_for_turn().await;
+                super::client_threads::pace_recovery().await;
             }
             let reading =
                 read_frame(&mut self.reader, &mut self.received, self.connection, deadline);

@@ -9,6 +9,7 @@ mod listener;
 pub mod quic;
 #[cfg(not(madsim))]
 mod quick_ack;
+#[cfg(not(madsim))]
 mod recovery_pacing;
 
 pub use connection_task::serve;

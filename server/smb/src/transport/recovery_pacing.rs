@@ -10,6 +10,8 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
+/// With fewer connections on a node, rounds are short anyway, and turns would only cost a takeover CPU time.
+pub(super) const PACED_CONNECTIONS_MIN: usize = 512;
 /// Turns in each round of a thread that has little else to do.
 const TURNS_MIN: usize = 4;
 /// A round earns one more turn for this much of its duration, so that many busy clients do not starve logons. It is far
@@ -24,7 +26,6 @@ thread_local! {
 }
 
 /// Paces the connections of the calling thread, whose runtime must have no other thread. Never returns.
-#[cfg_attr(madsim, expect(dead_code, reason = "simulated requests take no CPU time"))]
 pub(super) async fn pace_this_thread() {
     pace(TIME_PER_EXTRA_TURN).await;
 }
