@@ -58,7 +58,7 @@ pub async fn play(round: &mut RoundState<'_>) -> anyhow::Result<()> {
     let replica = round.cluster.process(leader)?;
     let memory_before = replica.resident_bytes()?;
     let opening_at = round.workload.history.now();
-    // At their usual pace, the bystanders would double the time for opening.
+    // At their usual pace, the bystanders would take CPU time from the clients that open.
     round.workload.set_slowed_down(true);
     let holders = open_all_files(round, victim).await?;
     round.workload.set_slowed_down(false);
