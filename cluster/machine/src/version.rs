@@ -36,7 +36,8 @@ pub const FIRST: u32 = 1;
 /// - 13: privileges, changes of passwords, snapshots of volumes, shadow copy sets. Shares with scale-out, DFS links or a
 ///   limit for Time Machine.
 /// - 14: ends of nodes in steps, takeovers by client, staged creates, shared delegations.
-pub const NEWEST: u32 = 14;
+/// - 15: duties that name the session of their request.
+pub const NEWEST: u32 = 15;
 
 /// The version since which a deletion or rename concerns one name of a file instead of the file.
 pub(crate) const PER_NAME_DELETION: u32 = 4;
@@ -107,6 +108,9 @@ pub const SHARED_DELEGATION: u32 = 14;
 
 /// The version since which no name in a new directory is used before the open of its creator is granted.
 pub(crate) const NAMES_AWAIT_NEW_DIRECTORY: u32 = 14;
+
+/// The version since which a duty names the session of its request.
+pub const DUTY_SESSIONS: u32 = 15;
 
 /// The version since which shares have a minimum dialect, and the rules of Samba's `acl_xattr`.
 const SAMBA_POLICIES: u32 = 11;

@@ -49,7 +49,7 @@ record!(UserRecord => pb::User { rid: bare, settings: msg, member_of: many });
 record!(GroupRecord => pb::Group { rid: bare, name: bare, sid: opt });
 record!(LostIncarnation => pb::LostIncarnation { incarnation: msg, was_fenced: bare, lost_page_cache: bare });
 record!(NameKey => pb::NameKey { parent: msg, name: bare });
-record!(DutyRecord => pb::DutyRecord { owner: msg, duty: msg });
+record!(DutyRecord => pb::DutyRecord { owner: msg, duty: msg, session: opt });
 
 fn required<T: ProtobufCodec>(item: Option<T::Pb>, what: &'static str) -> Result<T, EncodingError> {
     T::from_pb(item.ok_or(EncodingError::Missing(what))?)

@@ -3,7 +3,7 @@
 //! Each reserves the names that it touches, and has an owner that finishes it. When the owner is fenced or leaves,
 //! another incarnation becomes the owner.
 
-use holdfast_proto::types::{FileKey, VolumeId};
+use holdfast_proto::types::{FileKey, SessionId, VolumeId};
 use imbl::OrdSet;
 
 use super::path_quota::excess_path_bytes;
@@ -45,6 +45,8 @@ impl Intent {
 pub struct DutyRecord {
     pub owner: NodeIncarnation,
     pub duty: Duty,
+    /// The session whose rename, link or CLOSE has begun the duty. A logon that replaces it waits for the duty.
+    pub session: Option<SessionId>,
 }
 
 impl DutyRecord {

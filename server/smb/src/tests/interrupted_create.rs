@@ -20,7 +20,9 @@ use holdfast_proto::msg::create::{
     CreateContexts, DurableHandleFlags, DurableHandleReconnectV2, DurableHandleRequestV2,
     ImpersonationLevel, LeaseContext, LeaseFlags, LeaseV2, QueryMaximalAccess,
 };
-use holdfast_proto::msg::{CreateRequest, EchoRequest, FileId, Response, WriteRequest};
+use holdfast_proto::msg::{
+    CloseRequest, CreateRequest, EchoRequest, FileId, Request, Response, WriteRequest,
+};
 use holdfast_proto::opcode::Opcode;
 use holdfast_proto::types::{
     AccessMask, CreateDisposition, CreateOptions, Dialect, FileAttributes, FileTime, Guid,
@@ -492,30 +494,59 @@ async fn a_late_create_succeeds_also_after_the_reconciler_has_withdrawn_its_inte
     }
 }
 
+/// Delays the storage step of a request while its client logs on again. Returns the steps that are left at the logon.
+async fn steps_left_at_next_logon(
+    node: &Arc<Node>,
+    cluster: &SingleNodeCluster,
+    mut client: WireClient,
+    request: Request,
+) -> usize {
+    let steps = || cluster.state().intents().count() + cluster.state().duties().count();
+    let previous = client.session;
+    let turn = cluster.delay_next_outcome();
+    let call = tokio::spawn(async move { client.try_call(request).await });
+    wait_until(|| steps() == 1).await;
+    let mut second = WireClient::connect(node);
+    second.negotiate().await;
+    let logon = async { (second.log_on(USER, PASSWORD, previous).await, steps()) };
+    let continue_step = async {
+        tokio::time::sleep(Duration::from_millis(300)).await;
+        turn.raise();
+    };
+    let ((status, steps_left), ()) = tokio::join!(logon, continue_step);
+    assert_eq!(status, NtStatus::SUCCESS);
+    call.abort();
+    steps_left
+}
+
 #[tokio::test]
 async fn a_logon_waits_for_a_create_of_its_previous_session() {
     let (node, cluster, _) = node();
+    let client = WireClient::on_share(&node, "data").await;
+    let create = open_with_disposition("new", OPEN_IF).into();
+    assert_eq!(steps_left_at_next_logon(&node, &cluster, client, create).await, 0);
+}
+
+#[tokio::test]
+async fn a_logon_waits_for_a_rename_of_its_previous_session() {
+    let (node, cluster, _) = node();
     let mut client = WireClient::on_share(&node, "data").await;
-    let previous = client.session;
-    let turn = cluster.delay_next_outcome();
-    let create =
-        tokio::spawn(async move { client.try_call(open_with_disposition("new", OPEN_IF)).await });
-    wait_until(|| cluster.state().intents().count() == 1).await;
-    let mut second = WireClient::connect(&node);
-    second.negotiate().await;
-    let logon = async {
-        let status = second.log_on(USER, PASSWORD, previous).await;
-        (status, cluster.state().intents().count())
-    };
-    let continue_create = async {
-        wait_until(|| cluster.state().session(previous).is_none()).await;
-        tokio::time::sleep(Duration::from_millis(200)).await;
-        turn.raise();
-    };
-    let ((status, intents_at_logon), ()) = tokio::join!(logon, continue_create);
-    assert_eq!(status, NtStatus::SUCCESS);
-    assert_eq!(intents_at_logon, 0);
-    create.abort();
+    let file = expect_open(&mut client, open_with_disposition("old", OPEN_IF)).await;
+    wait_until(|| cluster.state().intents().count() == 0).await;
+    let rename = rename_request(file, "new").into();
+    assert_eq!(steps_left_at_next_logon(&node, &cluster, client, rename).await, 0);
+}
+
+#[tokio::test]
+async fn a_logon_waits_for_a_deletion_of_its_previous_session() {
+    let (node, cluster, _) = node();
+    let mut client = WireClient::on_share(&node, "data").await;
+    let create_options = CreateOptions::DELETE_ON_CLOSE;
+    let create = CreateRequest { create_options, ..open_with_disposition("old", OPEN_IF) };
+    let file_id = expect_open(&mut client, create).await;
+    wait_until(|| cluster.state().intents().count() == 0).await;
+    let close = CloseRequest { file_id, ..CloseRequest::default() }.into();
+    assert_eq!(steps_left_at_next_logon(&node, &cluster, client, close).await, 0);
 }
 
 #[tokio::test]

@@ -83,11 +83,12 @@ impl StateTransition<'_> {
         }
         let duty = self.begin_rename_duty(
             submitter_of(submit_id),
-            (file, open_record),
+            (file, &open_record),
             to,
             target,
             (hidden_location, link),
         );
+        self.record_duty_session(duty.id, open_record.bound_to().map(|(_, session)| session));
         self.begin_directory_move(&moved_opens);
         CommandDecision::Now(Outcome::DutyStarted { duty })
     }
@@ -108,7 +109,7 @@ impl StateTransition<'_> {
     fn begin_rename_duty(
         &mut self,
         owner: NodeIncarnation,
-        (file, open_record): (FileKey, Open),
+        (file, open_record): (FileKey, &Open),
         to: &FileLocation,
         target: Option<FileKey>,
         (hidden_location, link): (Option<&FileLocation>, bool),
@@ -119,9 +120,9 @@ impl StateTransition<'_> {
             hidden_location.filter(|_| replaced.is_some_and(|state| state.is_open_by(&name)));
         let directory = self.state.file(file).is_some_and(FileState::is_directory);
         let state = self.file_mut(file);
-        *state.exempt_lease = state.parent_lease(&open_record);
+        *state.exempt_lease = state.parent_lease(open_record);
         let share = open_record.share;
-        let from = open_record.location;
+        let from = open_record.location.clone();
         self.begin_duty(owner, file, |id| {
             let numbered = |location: &FileLocation| {
                 let path = format!("{}{:x}", location.path, id.0);

@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
-use holdfast_proto::types::ShareId;
+use holdfast_proto::types::{SessionId, ShareId};
 
 use crate::apply::*;
 use crate::command::{DutyId, FileLocation, IntentId, VolumeTrouble};
 use crate::outcome::{Duty, DutyKind};
 use crate::planted::{self, PlantedBug};
 use crate::state::{DutyRecord, NodeStatus};
+use crate::version::DUTY_SESSIONS;
 
 impl StateTransition<'_> {
     /// Begins the deletion of a file whose last open is closed, as soon as nothing else holds
@@ -107,13 +108,26 @@ impl StateTransition<'_> {
         for dir in duty.changed_directories() {
             self.track_listing_change(dir, exempt_lease);
         }
-        let record = DutyRecord { owner, duty: duty.clone() };
+        let record = DutyRecord { owner, duty: duty.clone(), session: None };
         self.state.indexes.link_duty(&record);
         for file in [Some(file), record.replaced_open_file()].into_iter().flatten() {
             self.file_mut(file).duty = Some(id);
         }
         self.state.duties.insert(id, Arc::new(record));
         duty
+    }
+
+    /// Records the session whose request has begun a duty.
+    pub(in crate::apply) fn record_duty_session(
+        &mut self,
+        duty: DutyId,
+        session: Option<SessionId>,
+    ) {
+        if self.state.version() >= DUTY_SESSIONS
+            && let Some(record) = self.state.duties.get_mut(&duty)
+        {
+            Arc::make_mut(record).session = session;
+        }
     }
 
     /// Sends a duty to its owner, for duties that no outcome reports.

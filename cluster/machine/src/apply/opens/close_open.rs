@@ -14,7 +14,9 @@ impl StateTransition<'_> {
         unchanged: bool,
         changed: CompletionFilter,
     ) -> CommandResult {
-        let location = self.owned_open(open, self.submitter())?.location.clone();
+        let record = self.owned_open(open, self.submitter())?;
+        let location = record.location.clone();
+        let session = record.bound_to().map(|(_, session)| session);
         if abandoned {
             // An open that no client knows of deletes nothing.
             self.update_open(open.open, |open| {
@@ -23,6 +25,9 @@ impl StateTransition<'_> {
         }
         let cause = if abandoned { CloseCause::Server } else { CloseCause::Client { unchanged } };
         let duty = self.close_with_cause([open.open], cause).pop();
+        if let Some(duty) = &duty {
+            self.record_duty_session(duty.id, session);
+        }
         // A file that is deleted is not reported as changed.
         if duty.is_none() && !changed.is_empty() {
             self.report_change(DirectoryChange::Modified { location, filter: changed });

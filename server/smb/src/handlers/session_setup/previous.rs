@@ -1,5 +1,6 @@
 //! PreviousSessionId ([MS-SMB2] 3.3.5.5.3): before the response to a logon, the session that it
-//! replaces has ended, its opens are detached in the log, and none of its creates is in progress.
+//! replaces has ended, its opens are detached in the log, and none of its creates, renames and
+//! deletions is in progress.
 
 use std::time::Duration;
 
@@ -72,7 +73,7 @@ pub(super) async fn end_previous_session(
         let state = node.cluster.state();
         let Some(record) = state.session(previous) else {
             drop(state);
-            return wait_for_creates(node, previous, started_at).await;
+            return wait_for_storage_steps(node, previous, started_at).await;
         };
         if !belongs_to(record, user) {
             return Ok(());
@@ -103,7 +104,7 @@ pub(super) async fn end_previous_session(
             // The end is in the log by now, but this replica may lag.
             node.cluster.read_index().await?;
             if node.cluster.state().session(previous).is_none() {
-                return wait_for_creates(node, previous, started_at).await;
+                return wait_for_storage_steps(node, previous, started_at).await;
             }
         }
         let now = node.clock.boot();
@@ -116,19 +117,27 @@ pub(super) async fn end_previous_session(
     }
 }
 
-/// Waits for the intents of a session that has ended. Their storage steps go on without it, and
-/// would otherwise create or empty a file after its client has looked whether they did.
-async fn wait_for_creates(
+/// Waits for the intents and duties of a session that has ended. Their storage steps go on without
+/// it, and would otherwise create, empty, rename or delete a file after its client has looked
+/// whether they did.
+async fn wait_for_storage_steps(
     node: &Node,
     session: SessionId,
     started_at: Duration,
 ) -> Result<(), RequestFailure> {
-    while node.cluster.state().intents().any(|(_, intent)| intent.terms.session == session) {
-        sometimes!("logon_waits_for_a_create_of_its_previous_session");
+    loop {
+        let state = node.cluster.state();
+        let has_intent = state.intents().any(|(_, intent)| intent.terms.session == session);
+        let has_duty = state.duties().any(|record| record.session == Some(session));
+        drop(state);
+        if !has_intent && !has_duty {
+            return Ok(());
+        }
+        sometimes!("logon_waits_for_a_create_of_its_previous_session", has_intent);
+        sometimes!("logon_waits_for_a_rename_or_deletion_of_its_previous_session", has_duty);
         if node.clock.boot().saturating_sub(started_at) >= END_TIMEOUT {
             return Err(RequestFailure::NotReady);
         }
         tokio::time::sleep(RETRY_PAUSE).await;
     }
-    Ok(())
 }
