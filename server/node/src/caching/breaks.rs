@@ -132,6 +132,21 @@ impl BreakSender {
         }
     }
 
+    /// Waits for the record of a notification that needs no acknowledgement, if its client may have it already. Until
+    /// then the log upgrades no lease, although the client has dropped its cache.
+    pub async fn wait_until_upgradable(&self, node: &Arc<Node>, id: LeaseId) {
+        let is_of_lease = |(_, key, _): &(ConnectionId, LeaseName, u16)| *key == id.key;
+        if !self.unrecorded.lock().iter().any(is_of_lease) {
+            return;
+        }
+        let unsent =
+            node.cluster.state().lease(id).and_then(|(_, lease)| *lease.unsent_notification);
+        if let Some(notification) = unsent {
+            sometimes!("create_waits_for_the_record_of_a_break");
+            self.wait_until_sent(node, id.client_guid, id.key, notification.epoch).await;
+        }
+    }
+
     /// Waits until the log records that the notification of `epoch` was sent. Also returns when
     /// there is nothing left to send, or when the client has no connection to this node.
     pub async fn wait_until_sent(

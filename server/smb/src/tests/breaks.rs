@@ -78,6 +78,22 @@ async fn a_break_whose_record_is_late_is_not_sent_again_when_effects_are_repeate
     assert!(repeated.is_err(), "{repeated:?}");
 }
 
+#[tokio::test]
+async fn a_lease_is_upgraded_after_its_break_although_the_record_of_that_is_late() {
+    let (node, cluster) = node();
+    let mut holder = WireClient::on_share(&node, "data").await;
+    expect_created(&mut holder, leased("f", LeaseState::READ, true)).await;
+    let mut writer = client_with_guid(&node, 0xC2).await;
+    expect_created(&mut writer, shared("f", OplockLevel::NONE)).await;
+    let open = node.sessions.get(writer.session).unwrap().file_opens()[0].open_ref;
+    cluster.set_leaderless(true);
+    cluster.apply(Command::BreakForIo { open });
+    next_notification(&mut holder).await;
+    cluster.set_leaderless(false);
+    let upgraded = expect_created(&mut holder, leased("f", LeaseState::RH, true)).await;
+    assert_eq!(upgraded.contexts.lease.expect("a lease").lease_state, LeaseState::RH);
+}
+
 /// The log has room for a limited number of requests that wait for one file. Further requests wait
 /// for that room.
 #[tokio::test]

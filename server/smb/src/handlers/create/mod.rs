@@ -33,6 +33,7 @@ mod submit;
 mod symlink;
 
 use futures::future::BoxFuture;
+use holdfast_cluster::state::LeaseId;
 use holdfast_node::request::{HandlerResult, RequestContext};
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::CreateRequest;
@@ -100,6 +101,10 @@ async fn serve(ctx: RequestContext, mut request: CreateRequest) -> HandlerResult
     match plan::plan(&request, &caller, &ctx.tree)? {
         CreatePlan::Open(plan) => {
             replay::record_used_opens(&ctx, &plan).await?;
+            if let Some(lease) = plan.terms.lease {
+                let id = LeaseId { client_guid: caller.client_guid, key: lease.key.into() };
+                ctx.node.break_sender.wait_until_upgradable(&ctx.node, id).await;
+            }
             open_path::run(&ctx, &plan).await
         }
         CreatePlan::Reconnect(plan) => Box::pin(reconnect::run(&ctx, &plan)).await,
