@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use holdfast_cluster::command::{Command, NodeIncarnation, SubmitId};
 use holdfast_cluster::effect::Effect;
+use holdfast_cluster::encoding::{decode_snapshot, encode_snapshot};
 use holdfast_cluster::gap::Gap;
 use holdfast_cluster::observe::{self, NodeEvent};
 use holdfast_cluster::outcome::Outcome;
@@ -101,6 +102,10 @@ pub fn install(world: &Arc<SimWorld>) {
                 let is_first_apply = *index > observer.last_index;
                 let lost = is_first_apply
                     .then(|| observer.find_open_lost_in_record(entry, &applied.outcome, state));
+                // Planted omissions from snapshots are for the checkers of what clients see.
+                let checks_snapshot =
+                    is_first_apply && index % COMPARE_ONE_IN == 0 && world.plan.planted.is_none();
+                let loss_in_snapshot = checks_snapshot.then(|| find_loss_in_snapshot(state));
                 world.recorder.record(SimEvent::EntryApplied {
                     node: NodeId(number),
                     index: *index,
@@ -115,7 +120,8 @@ pub fn install(world: &Arc<SimWorld>) {
                         true => find_broken_invariant(state),
                         false => None,
                     }
-                    .or(lost.flatten()),
+                    .or(lost.flatten())
+                    .or(loss_in_snapshot.flatten()),
                 });
                 if is_first_apply {
                     observer.last_index = *index;
@@ -175,6 +181,16 @@ fn record_response(world: &SimWorld, incarnation: NodeIncarnation) {
 fn find_broken_invariant(state: &ClusterState) -> Option<String> {
     let violation = state.check_invariants().err().map(|violation| violation.to_string());
     violation.or(find_duplicate_create(state))
+}
+
+/// Reports a state that its snapshot does not restore. Real snapshots rarely meet what lasts only for a few entries.
+fn find_loss_in_snapshot(state: &ClusterState) -> Option<String> {
+    match decode_snapshot(&encode_snapshot(state)) {
+        Ok(restored) => {
+            (restored != *state).then(|| "a snapshot restores another state".to_owned())
+        }
+        Err(error) => Some(format!("a snapshot of the state cannot be read: {error}")),
+    }
 }
 
 /// Reports two opens that one CREATE created. An open that is not eligible for replay may share its CreateGuid
