@@ -64,6 +64,15 @@ def random_histories_pass_beside_a_scale_out_share(cluster):
     check(re.search(r": [1-9]\d* histories passed", output), output)
 
 
+def random_histories_pass_beside_a_nested_share(cluster):
+    Smbclient.of(cluster, 1).do("mkdir inner")
+    holdfast(cluster, "share", "add", "inner", "--path", "inner", "--not-continuously-available")
+    options = ["--second-share", "inner", "--directory", "inner", "--without", "streams,oplocks", "--histories", "4"]
+    check("has other files" in finish(start(cluster, *options), NOT_DECIDED), "the share is taken as not nested")
+    output = finish(start(cluster, *options, "--nested", "--mode", "stepwise", "--seed", "1"), 0, NOT_DECIDED)
+    check(re.search(r": [1-9]\d* histories passed", output), output)
+
+
 def start_paused(cluster, before, after, *options):
     """Plays a dialogue with a pause in it. Returns in that pause, with the file "b", which `before` must create."""
     dialogue = cluster.dir / "paused.txt"
@@ -132,6 +141,7 @@ def main():
             a_directory_that_is_not_empty_is_refused,
             random_histories_pass_on_both_kinds_of_share,
             random_histories_pass_beside_a_scale_out_share,
+            random_histories_pass_beside_a_nested_share,
             clients_reclaim_their_opens_when_a_node_is_killed,
         ]
         return run_each(tests, cluster, cluster) > 0

@@ -21,7 +21,7 @@ use holdfast_host::random::HostRandom;
 use holdfast_input::SizeLimit;
 use holdfast_model::campaign::HistoryCampaign;
 use holdfast_model::deviation::Deviation;
-use holdfast_model::history::{GenerationMode, History, ServerTopology, generate};
+use holdfast_model::history::{GenerationMode, History, ServerFeature, ServerTopology, generate};
 use holdfast_model::player::HistoryViolation;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
@@ -74,6 +74,9 @@ pub struct VerifyArguments {
     /// Work beneath this directory of the share. It must exist and be empty
     #[arg(long, value_name = "PATH")]
     directory: Option<String>,
+    /// The second share has its root at --directory
+    #[arg(long, requires_all = ["second_share", "directory"])]
+    nested: bool,
     /// Number of histories [default: 200, or as many as fit into --seconds]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     histories: Option<u64>,
@@ -96,6 +99,9 @@ pub struct VerifyArguments {
     /// Tolerate a known deviation from the specification, besides those of Holdfast. Can be a list
     #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = deviation_parser())]
     allow: Vec<Deviation>,
+    /// Leave a feature out of random histories, for example one with a known defect. Can be a list
+    #[arg(long, value_name = "FEATURE", value_delimiter = ',', value_parser = feature_parser(), conflicts_with = "dialogue")]
+    without: Vec<ServerFeature>,
     /// Continue after a wrong answer, and save the dialogue of each in this directory, without
     /// shrinking it
     #[arg(long, value_name = "DIR", conflicts_with = "dialogue")]
@@ -119,6 +125,13 @@ fn deviation_parser() -> impl TypedValueParser<Value = Deviation> {
     let values =
         foreign.map(|deviation| PossibleValue::new(deviation.name()).help(deviation.behaviour()));
     PossibleValuesParser::new(values).try_map(|name| name.parse::<Deviation>())
+}
+
+fn feature_parser() -> impl TypedValueParser<Value = ServerFeature> {
+    PossibleValuesParser::new(ServerFeature::ALL.map(ServerFeature::name)).try_map(|name| {
+        let mut features = ServerFeature::ALL.into_iter();
+        features.find(|feature| feature.name() == name).ok_or("no feature has this name")
+    })
 }
 
 /// The histories that are to be played, each with its name for the report.
@@ -232,8 +245,9 @@ async fn run_histories(
     threads: &HistoryThreads,
     stop: &StopToken,
 ) -> anyhow::Result<VerifySummary> {
-    let topology = campaign.probe().await?;
+    let mut topology = campaign.probe().await?;
     report::print(&report::describe_missing_features(&topology), stop);
+    topology.features.retain(|feature| !arguments.without.contains(feature));
     let started_at = Instant::now();
     let tally = Mutex::new(VerifySummary::new(arguments.keep_going.clone()));
     let next = AtomicU64::new(0);

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use holdfast_cli::stop_signal::StopToken;
 use holdfast_model::deviation::ModelTolerances;
-use holdfast_model::history::ServerTopology;
+use holdfast_model::history::{ServerFeature, ServerTopology};
 use holdfast_model::player::{
     HistoryOutcome, HistoryVerdict, HistoryViolation, UndecidedReason, WorkspaceError,
 };
@@ -20,21 +20,12 @@ pub fn print(line: &str, stop: &StopToken) {
 
 /// What the server lacks.
 pub fn describe_missing_features(topology: &ServerTopology) -> String {
-    let features = topology.features;
-    let offers = [
-        (features.oplocks, "oplocks"),
-        (features.leases, "leases"),
-        (features.directory_leases, "directory leases"),
-        (features.durable_handles, "durable handles"),
-        (topology.shares.iter().any(|share| share.continuously_available), "persistent handles"),
-        (features.streams, "named streams"),
-        (features.hard_links, "hard links"),
-        (features.zero_data, "FSCTL_SET_ZERO_DATA"),
-        (features.resilient_handles, "resilient handles"),
-        (features.app_instances, "application instances"),
-    ];
-    let missing: Vec<&str> =
-        offers.iter().filter(|(is_offered, _)| !is_offered).map(|(_, name)| *name).collect();
+    let missing =
+        ServerFeature::ALL.into_iter().filter(|feature| !topology.features.contains(feature));
+    let mut missing: Vec<&str> = missing.map(ServerFeature::description).collect();
+    if !topology.shares.iter().any(|share| share.continuously_available) {
+        missing.push("persistent handles");
+    }
     match missing.is_empty() {
         true => "The server offers every feature that histories use.".to_owned(),
         false => format!("Not offered, and not tested: {}.", missing.join(", ")),

@@ -32,7 +32,11 @@ pub async fn prepare_campaign(
     let mut target = TargetServer {
         nodes,
         shares: names
-            .map(|name| TargetShare { name: name.clone(), kind: ShareKind::default() })
+            .map(|name| TargetShare {
+                name: name.clone(),
+                kind: ShareKind::default(),
+                root: String::new(),
+            })
             .collect(),
         user: user.to_owned(),
         domain: domain.to_owned(),
@@ -60,6 +64,9 @@ pub async fn prepare_campaign(
             bail!("the directory \"{parent}\" is not empty; name an empty one");
         }
         directory = format!("{path}\\{directory}").trim_start_matches('\\').to_owned();
+        if arguments.nested {
+            target.shares[1].root = path;
+        }
     }
     let mut tolerances = ModelTolerances {
         failures: arguments.failures,

@@ -7,7 +7,7 @@ use holdfast_proto::NtStatus;
 use tokio::time::{Instant, sleep};
 
 use crate::deviation::ModelTolerances;
-use crate::history::{History, ServerFeatures, ServerTopology};
+use crate::history::{History, ServerFeature, ServerFeatures, ServerTopology};
 use crate::player::{
     DirectorySession, HistoryOutcome, HistoryVerdict, HistoryViolation, TargetServer,
     WorkspaceError, play,
@@ -46,7 +46,9 @@ impl HistoryCampaign {
     pub fn topology(&self, mut features: ServerFeatures) -> ServerTopology {
         let shares: Vec<_> = self.target.shares.iter().map(|share| share.kind).collect();
         // Application instances count within one share, and the model distinguishes shares only by their kind.
-        features.app_instances &= shares.len() == 1 || matches!(shares[..], [a, b] if a != b);
+        if shares.len() > 1 && !matches!(shares[..], [a, b] if a != b) {
+            features.remove(&ServerFeature::AppInstances);
+        }
         ServerTopology { nodes: self.target.nodes.len() as u8, shares, features }
     }
 
@@ -63,7 +65,7 @@ impl HistoryCampaign {
             for share in 0..self.target.shares.len() {
                 match DirectorySession::connect(&self.target, node, share)
                     .await?
-                    .list(&self.directory)
+                    .list(self.target.shares[share].path_of(&self.directory))
                     .await
                 {
                     Err(WorkspaceError::Refused(

@@ -81,6 +81,10 @@ deviations! {
         "Other requests can take effect between the creation of a file and that of the named stream for which it is created.";
     BreakEndsDurability, "break-ends-durability", "[MS-SMB2] 3.3.5.6",
         "A durable open is lost if its session ends during a break of its lease, also at a LOGOFF or if it was opened during the break.";
+    EarlyAccessCheck, "early-access-check", "[MS-FSA] 2.1.5.1.2.1",
+        "Attributes and permissions of a file can change between their check and the effect of an open, rename or deletion.";
+    SecurityWithoutBreak, "security-without-break", "[MS-FSA] 2.1.5.17",
+        "A change of a file's permissions does not break the handles that others cache.";
     LeaseWithoutRead, "lease-without-read", "[MS-FSA] 2.1.5.18",
         "A lease of a file with byte-range locks is granted without READ, but with its other flags.";
     UncheckedAttributeLease, "unchecked-attribute-lease", "[MS-FSA] 2.1.5.18.1",
@@ -93,6 +97,8 @@ deviations! {
         "A file that is to be deleted is kept if it is renamed.";
     SameSizeWithoutBreak, "same-size-without-break", "[MS-FSA] 2.1.5.15.5",
         "Setting the size that a file already has breaks no lease.";
+    DirectoryLinkCount, "directory-link-count", "[MS-FSA] 2.1.5.12.27",
+        "A directory reports the link count of POSIX, which includes its own entry and those of its subdirectories.";
     UncheckedDeleteAccess, "unchecked-delete-access", "[MS-FSA] 2.1.5.15",
         "An open without DELETE access can rename its file, or cancel its deletion.";
 }
@@ -121,6 +127,8 @@ impl Deviation {
         Deviation::LateTruncation,
         Deviation::FileBeforeStream,
         Deviation::BreakEndsDurability,
+        Deviation::EarlyAccessCheck,
+        Deviation::SecurityWithoutBreak,
     ];
 }
 
@@ -154,6 +162,8 @@ pub struct ModelTolerances {
     pub failures: bool,
     /// A failure may lose writes that were not flushed, on shares that are not continuously available.
     pub volatile_writes: bool,
+    /// The server has so few file descriptors that it may refuse any request. The history is then not decided.
+    pub scarce_descriptors: bool,
     /// The shares have a recycle bin, which must end up with exactly the files that were deleted.
     pub recycle_bin: bool,
 }
@@ -166,6 +176,7 @@ impl ModelTolerances {
             server_is_holdfast: true,
             failures: false,
             volatile_writes: false,
+            scarce_descriptors: false,
             recycle_bin: false,
         }
     }

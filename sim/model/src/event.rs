@@ -1,7 +1,7 @@
 //! What clients do and observe, in the order in which they observe it.
 
 use holdfast_proto::NtStatus;
-use holdfast_proto::types::{CreateAction, LeaseState};
+use holdfast_proto::types::{CreateAction, FileAttributes, LeaseState};
 
 use crate::operation::{
     ClientOperation, HistoryClientId, HistoryHandleId, ModelDurability, ModelFileKind, ModelLeaseId,
@@ -57,6 +57,8 @@ pub struct ModelFileInfo {
     pub delete_pending: ModelValue<bool>,
     /// The value of the last touch.
     pub creation_time: ModelValue<u8>,
+    /// READONLY and HIDDEN.
+    pub attributes: FileAttributes,
 }
 
 /// A file in a directory, or a named stream of a file.
@@ -69,9 +71,10 @@ pub struct ListingEntry {
 
 /// A change notification. A rename is a removal and an addition. Paths are folded.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum NameChange {
+pub enum ReportedChange {
     Added(ModelPath),
     Removed(ModelPath),
+    Modified(ModelPath),
 }
 
 /// What a response says.
@@ -84,7 +87,9 @@ pub enum ModelResponse {
     Info(ModelFileInfo),
     /// Sorted by name.
     Entries(Vec<ListingEntry>),
-    Changes(ModelValue<Vec<NameChange>>),
+    Changes(ModelValue<Vec<ReportedChange>>),
+    /// Changes of metadata, at least of these files. Only the model has this response.
+    Modified(Vec<ModelPath>),
 }
 
 impl ModelResponse {
@@ -106,6 +111,7 @@ impl ModelResponse {
                     && model.links.admits(&server.links)
                     && model.delete_pending.admits(&server.delete_pending)
                     && model.creation_time.admits(&server.creation_time)
+                    && model.attributes == server.attributes
             }
             (ModelResponse::Entries(model), ModelResponse::Entries(server)) => {
                 let admits = |(model, server): (&ListingEntry, &ListingEntry)| {
@@ -116,6 +122,12 @@ impl ModelResponse {
                 model.len() == server.len() && model.iter().zip(server).all(admits)
             }
             (ModelResponse::Changes(model), ModelResponse::Changes(server)) => model.admits(server),
+            (ModelResponse::Modified(paths), ModelResponse::Changes(ModelValue::Is(changes))) => {
+                changes.iter().all(|change| matches!(change, ReportedChange::Modified(_)))
+                    && paths
+                        .iter()
+                        .all(|path| changes.contains(&ReportedChange::Modified(path.clone())))
+            }
             _ => self == observed,
         }
     }

@@ -2,7 +2,9 @@
 //!
 //! Offsets and sizes count blocks. A block is filled with one byte value, and each history has its own block size.
 
-use holdfast_proto::types::{AccessMask, CreateDisposition, LeaseState, ShareAccess};
+use holdfast_proto::types::{
+    AccessMask, CreateDisposition, FileAttributes, LeaseState, ShareAccess,
+};
 
 use crate::path::ModelPath;
 
@@ -70,6 +72,10 @@ pub struct OpenParameters {
     pub durability: ModelDurability,
     pub delete_on_close: bool,
     pub app_instance: Option<ModelAppInstance>,
+    /// READONLY and HIDDEN, for a file that is created or overwritten.
+    pub attributes: FileAttributes,
+    /// The open also asks for WRITE_DAC. `access` is not empty then.
+    pub write_dac: bool,
 }
 
 impl OpenParameters {
@@ -85,6 +91,8 @@ impl OpenParameters {
             durability: ModelDurability::Volatile,
             delete_on_close: false,
             app_instance: None,
+            attributes: FileAttributes::NONE,
+            write_dac: false,
         }
     }
 
@@ -147,12 +155,22 @@ pub struct RangeLockRequest {
     pub sequence: Option<LockSequenceNumber>,
 }
 
+/// The changes that a watch reports.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum WatchFilter {
+    Names,
+    /// Sizes, creation times and attributes.
+    Metadata,
+}
+
 /// What a client does with an open.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum HandleOperation {
     Close,
     Read(BlockRange),
     Write(BlockRange, u8),
+    /// Writes one block at the end of the file, wherever that is.
+    Append(u8),
     /// FSCTL_SET_ZERO_DATA.
     Zero(BlockRange),
     Resize(u16),
@@ -169,13 +187,18 @@ pub enum HandleOperation {
     SetDeletePending(bool),
     /// Sets the creation time to one of 256 values.
     Touch(u8),
-    /// Asks for size, links, creation time and pending deletion.
+    /// Sets READONLY and HIDDEN.
+    SetAttributes(FileAttributes),
+    /// Sets an access control list that denies everybody this access, and allows all other.
+    Deny(AccessMask),
+    /// Asks for size, links, creation time, attributes and pending deletion.
     Query,
     ListStreams,
     List,
-    /// CHANGE_NOTIFY for names.
+    /// CHANGE_NOTIFY.
     Watch {
         tree: bool,
+        filter: WatchFilter,
     },
 }
 
@@ -215,6 +238,20 @@ impl ClientOperation {
             ClientOperation::Echo
                 | ClientOperation::OnHandle(_, Read(_) | Flush | Query | ListStreams | List)
         )
+    }
+
+    /// True if the operation may change the permissions of an existing file, or give it attributes that forbid something.
+    pub fn may_restrict_file(&self) -> bool {
+        match self {
+            ClientOperation::Open(_, open) | ClientOperation::Replay(_, open) => {
+                open.disposition.overwrites() && !open.attributes.is_empty()
+            }
+            ClientOperation::OnHandle(_, HandleOperation::SetAttributes(attributes)) => {
+                !attributes.is_empty()
+            }
+            ClientOperation::OnHandle(_, HandleOperation::Deny(_)) => true,
+            _ => false,
+        }
     }
 
     /// True if the client leaves its session with this operation.

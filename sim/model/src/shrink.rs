@@ -1,6 +1,6 @@
 //! Cuts a history that has a violation down to a short one that still has one.
 
-use holdfast_proto::types::ShareAccess;
+use holdfast_proto::types::{FileAttributes, ShareAccess};
 
 use crate::history::{ClientCommand, History, HistoryStep, StepPacing};
 use crate::operation::{CachingRequest, ModelDurability, OpenParameters};
@@ -55,12 +55,13 @@ pub async fn shrink<F: Future<Output = Option<HistoryViolation>>>(
     }
 }
 
-const SIMPLIFICATIONS: [fn(&mut ClientCommand, &mut StepPacing); 6] = [
+const SIMPLIFICATIONS: [fn(&mut ClientCommand, &mut StepPacing); 7] = [
     |_, pace| *pace = StepPacing::Settle,
     |command, _| change_open(command, |open| open.durability = ModelDurability::Volatile),
     |command, _| change_open(command, |open| open.caching = CachingRequest::None),
     |command, _| change_open(command, |open| open.delete_on_close = false),
     |command, _| change_open(command, |open| open.app_instance = None),
+    |command, _| change_open(command, |open| open.attributes = FileAttributes::NONE),
     |command, _| {
         change_open(command, |open| {
             open.share = ShareAccess::READ | ShareAccess::WRITE | ShareAccess::DELETE

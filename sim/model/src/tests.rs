@@ -1,5 +1,6 @@
 //! The judge accepts what the specification allows, and nothing else. Histories survive their text.
 
+mod metadata;
 mod other_servers;
 mod reclaims;
 mod scale_out;
@@ -15,7 +16,7 @@ use crate::event::{
 };
 use crate::history::{
     ClientCommand, ClientTracker, GenerationMode, History, HistoryStep, HistorySyntaxError,
-    ServerFeatures, ServerTopology, generate,
+    ServerFeature, ServerTopology, generate,
 };
 use crate::judge::{JudgeRejection, LinearizabilityJudge};
 use crate::model::ServerModel;
@@ -450,7 +451,7 @@ fn history_of(seed: u64) -> History {
     let topology = ServerTopology {
         nodes: 3,
         shares: vec![AVAILABLE_SHARE, ShareKind::default()],
-        features: ServerFeatures::ALL,
+        features: ServerFeature::ALL.into(),
     };
     generate(seed, GenerationMode::of_seed(seed), &topology)
 }
@@ -475,6 +476,9 @@ fn a_line_that_is_no_step_is_refused_with_its_number() {
         "c0 h1 open long-name access=r share=r",
         "c0 h1 open . directory access=d share=r",
         "c0 h1 open a access=r share=r lease=H key=1",
+        "c0 h1 open a access=- share=r write-dac",
+        "c0 h1 open d directory access=r share=r attributes=h",
+        "c0 h1 deny access=d",
         "pause 11000000us",
         "block-size 0",
     ];

@@ -91,6 +91,7 @@ fn describe_options(options: &PlanOptions) -> Vec<String> {
         (options.recycle_bin, "the shares have a recycle bin"),
         (options.home_directories, "each client has a home directory"),
         (options.scale_out, "the share is a scale-out share"),
+        (options.nested_share, "one share is nested in the other"),
         (options.backups, "the nodes take snapshots and shadow copies"),
         (options.machine_password, "the cluster changes its machine password"),
         (

@@ -41,6 +41,8 @@ impl Plan {
         self.slow_storage = self.slow_storage.min(Duration::from_millis(100));
         self.options.roles.clear();
         self.options.recycle_bin = self.seed % RECYCLE_BIN_ONE_IN == 1;
+        // The same divisor, because a nested share excludes a recycle bin.
+        self.options.nested_share = self.seed % RECYCLE_BIN_ONE_IN == 2;
         self.options.home_directories = self.seed % HOME_DIRECTORIES_ONE_IN == 1;
         self.options.backups = self.seed % BACKUPS_ONE_IN == 4;
         self.options.scale_out = self.seed % SCALE_OUT_ONE_IN == 2;
@@ -52,6 +54,13 @@ impl Plan {
             !is_healthy && *at < end && !matches!(fault, Fault::Update { .. })
         });
         self.with_clients(CLIENT_HOSTS)
+    }
+
+    /// True if the second share of histories is nested. It would otherwise have another recycle bin or other home
+    /// directories than the first.
+    pub fn has_nested_share(&self) -> bool {
+        let options = &self.options;
+        self.histories && options.nested_share && !options.recycle_bin && !options.home_directories
     }
 
     /// True if the storage may lose what was not made stable.

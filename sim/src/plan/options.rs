@@ -100,6 +100,9 @@ pub struct PlanOptions {
     /// In a run with histories, the continuously available share is a scale-out share.
     #[serde(default)]
     pub scale_out: bool,
+    /// In a run with histories, the other share has its root in a directory of the continuously available one.
+    #[serde(default)]
+    pub nested_share: bool,
     /// The nodes take scheduled snapshots and shadow copies of the first volume.
     #[serde(default)]
     pub backups: bool,

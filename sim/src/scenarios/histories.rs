@@ -7,12 +7,13 @@ use std::time::Duration;
 
 use holdfast_model::campaign::HistoryCampaign;
 use holdfast_model::deviation::{Deviation, ModelTolerances};
-use holdfast_model::history::{GenerationMode, ServerFeatures, generate};
+use holdfast_model::history::{GenerationMode, ServerFeature, ServerFeatures, generate};
 use holdfast_model::operation::ShareKind;
 use holdfast_model::player::{
     DirectorySession, HistoryVerdict, PlayerTimeouts, TargetServer, TargetShare, UndecidedReason,
     WorkspaceError,
 };
+use holdfast_proto::NtStatus;
 use holdfast_proto::types::VolumeId;
 use madsim::rand::RngCore;
 use parking_lot::Mutex;
@@ -26,6 +27,9 @@ use crate::world::address::node_ip;
 const STARTUP_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Histories that are played to shrink a violation.
 const SHRINK_ATTEMPTS: usize = 80;
+/// The directory of a nested share.
+pub const NESTED_ROOT: &str = "nested";
+
 /// Plays histories until the faults have ended. `is_violated` is set by the first host that finds a violation.
 pub async fn play(
     host: SimClientId,
@@ -53,6 +57,8 @@ async fn play_all(
     let mut tolerances = ModelTolerances {
         failures: !plan.faults.is_empty(),
         volatile_writes: plan.has_host_caches() && !plan.faults.is_empty(),
+        // A file without a name keeps its descriptor, which may be the only one.
+        scarce_descriptors: plan.descriptors != usize::MAX,
         recycle_bin: plan.options.recycle_bin,
         ..ModelTolerances::of_holdfast()
     };
@@ -66,15 +72,20 @@ async fn play_all(
             tolerances,
             "home".to_owned(),
         )
+    } else if plan.has_nested_share() {
+        HistoryCampaign::new(target(plan), tolerances, format!("{NESTED_ROOT}\\host{}", host.0))
     } else {
         HistoryCampaign::new(target(plan), tolerances, format!("host{}", host.0))
     };
-    let topology = campaign.topology(ServerFeatures::ALL);
+    let topology = campaign.topology(features(plan));
     // Nodes begin to listen one after the other. Without faults, a refused connection ends the run.
     for node in (0..plan.nodes as usize).filter(|_| plan.faults.is_empty()) {
         while DirectorySession::connect(&campaign.target, node, 0).await.is_err() {
             sleep(STARTUP_POLL_INTERVAL).await;
         }
+    }
+    if plan.has_nested_share() {
+        create_nested_root(&campaign).await?;
     }
     campaign.create_directory().await?;
     for number in 0u64.. {
@@ -101,6 +112,7 @@ async fn play_all(
                 if !is_violated.swap(true, Ordering::Relaxed) {
                     // The cause of a planted bug is known, and shrinking takes most of the run.
                     if plan.planted.is_none() {
+                        println!("# a history has a wrong answer; shrinking it");
                         campaign.shrink(&mut violation, SHRINK_ATTEMPTS).await;
                     }
                     let dialogue = violation.dialogue;
@@ -114,13 +126,38 @@ async fn play_all(
     Ok(())
 }
 
+fn features(plan: &Plan) -> ServerFeatures {
+    let mut features = ServerFeatures::from(ServerFeature::ALL);
+    if plan.options.recycle_bin {
+        // The judge must be able to read the files in the bin.
+        features.remove(&ServerFeature::Permissions);
+    }
+    features
+}
+
+/// Creates the directory of the nested share, unless another host has.
+async fn create_nested_root(campaign: &HistoryCampaign) -> Result<(), WorkspaceError> {
+    let root = HistoryCampaign::new(
+        campaign.target.clone(),
+        campaign.tolerances.clone(),
+        NESTED_ROOT.to_owned(),
+    );
+    match root.create_directory().await {
+        Err(WorkspaceError::Refused(_, NtStatus::OBJECT_NAME_COLLISION)) => Ok(()),
+        created => created,
+    }
+}
+
 fn target(plan: &Plan) -> TargetServer {
     let kind = ShareKind { continuously_available: true, scale_out: plan.options.scale_out };
-    let mut shares = vec![TargetShare { name: share_of(VolumeId(1)), kind }];
+    let mut shares = vec![TargetShare { name: share_of(VolumeId(1)), kind, root: String::new() }];
     // Other shares may lose acknowledged changes at a power cut, which the model does not describe.
     if !plan.cuts_storage_power() {
-        shares
-            .push(TargetShare { name: ordinary_share_of(VolumeId(1)), kind: ShareKind::default() });
+        shares.push(TargetShare {
+            name: ordinary_share_of(VolumeId(1)),
+            kind: ShareKind::default(),
+            root: if plan.has_nested_share() { NESTED_ROOT } else { "" }.to_owned(),
+        });
     }
     TargetServer {
         nodes: (1..=plan.nodes).map(|node| SocketAddr::new(node_ip(node), SMB_PORT)).collect(),

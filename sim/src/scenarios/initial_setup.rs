@@ -10,6 +10,7 @@ use holdfast_cluster::outcome::{CommandRefusal, Outcome};
 use holdfast_proto::auth::ntlmv2::NtHash;
 use tokio::time::sleep;
 
+use super::histories::NESTED_ROOT;
 use crate::clients::{OTHER_USER, PASSWORD, USER, ordinary_share_of, share_of};
 use crate::plan::{ClientRole, SimFencingMode};
 use crate::world::SimWorld;
@@ -27,7 +28,10 @@ pub async fn set_up(world: &Arc<SimWorld>) {
             name: if is_available { share_of(volume) } else { ordinary_share_of(volume) },
             comment: String::new(),
             volume,
-            path: String::new(),
+            path: match plan.has_nested_share() && !is_available {
+                true => NESTED_ROOT.to_owned(),
+                false => String::new(),
+            },
             continuously_available: is_available,
             encrypt: false,
             read_only: false,

@@ -9,8 +9,8 @@ use super::ClientCommand;
 use crate::event::{HistoryEvent, HistoryRequestId, ModelResponse, ModelValue, ServerMessage};
 use crate::model::ServerModel;
 use crate::operation::{
-    ClientOperation, HandleOperation, HistoryClientId, HistoryHandleId, ModelDurability,
-    ModelFileKind, ModelLeaseId, OpenParameters,
+    BLOCKS_MAX, ClientOperation, HandleOperation, HistoryClientId, HistoryHandleId,
+    ModelDurability, ModelFileKind, ModelLeaseId, OpenParameters,
 };
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -114,6 +114,12 @@ impl ClientTracker {
                     lease,
                     if *give_up { LeaseState::NONE } else { state },
                 ))
+            }
+            // Appends that overlap must still fit.
+            ClientCommand::OnHandle(id, HandleOperation::Append(_))
+                if server.size_in_blocks(*id) + self.requests.len() >= usize::from(BLOCKS_MAX) =>
+            {
+                None
             }
             ClientCommand::OnHandle(id, operation) => {
                 own(id).filter(|handle| {
@@ -251,6 +257,7 @@ fn applies_to(operation: &HandleOperation, open: &OpenParameters) -> bool {
     match operation {
         HandleOperation::Read(_)
         | HandleOperation::Write(..)
+        | HandleOperation::Append(_)
         | HandleOperation::Zero(_)
         | HandleOperation::Resize(_)
         | HandleOperation::Flush
@@ -260,7 +267,8 @@ fn applies_to(operation: &HandleOperation, open: &OpenParameters) -> bool {
         }
         HandleOperation::Rename { to, .. } => has_own_name && to.stream.is_none(),
         HandleOperation::Link(to) => has_own_name && is_file && to.stream.is_none(),
-        HandleOperation::ListStreams => has_own_name && is_file,
+        HandleOperation::ListStreams | HandleOperation::SetAttributes(_) => has_own_name && is_file,
+        HandleOperation::Deny(_) => has_own_name && is_file && open.write_dac,
         HandleOperation::List | HandleOperation::Watch { .. } => !is_file,
         HandleOperation::Close
         | HandleOperation::SetDeletePending(_)

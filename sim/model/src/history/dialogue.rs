@@ -2,15 +2,17 @@
 
 use std::fmt::{self, Display, Formatter};
 
-use holdfast_proto::types::{AccessMask, CreateDisposition, LeaseState, ShareAccess};
+use holdfast_proto::types::{
+    AccessMask, CreateDisposition, FileAttributes, LeaseState, ShareAccess,
+};
 
 use super::{ClientCommand, History, HistoryStep, StepPacing};
 use crate::event::{
-    BreakNotification, CreateGrant, ListingEntry, ModelResponse, ModelValue, NameChange,
+    BreakNotification, CreateGrant, ListingEntry, ModelResponse, ModelValue, ReportedChange,
 };
 use crate::operation::{
     BlockRange, CachingRequest, HandleOperation, HistoryClientId, HistoryHandleId,
-    LockSequenceNumber, ModelDurability, ModelFileKind, ModelLeaseId, OpenParameters,
+    LockSequenceNumber, ModelDurability, ModelFileKind, ModelLeaseId, OpenParameters, WatchFilter,
 };
 
 pub(super) const DISPOSITIONS: [(&str, CreateDisposition); 6] = [
@@ -23,13 +25,17 @@ pub(super) const DISPOSITIONS: [(&str, CreateDisposition); 6] = [
 ];
 
 /// The letters of a set of flags. The empty set is `-`.
-pub(super) type FlagLetters = [(char, u32); 3];
+pub(super) type FlagLetters = &'static [(char, u32)];
 pub(super) const ACCESS: FlagLetters =
-    [('r', AccessMask::READ_DATA.0), ('w', AccessMask::WRITE_DATA.0), ('d', AccessMask::DELETE.0)];
+    &[('r', AccessMask::READ_DATA.0), ('w', AccessMask::WRITE_DATA.0), ('d', AccessMask::DELETE.0)];
 pub(super) const SHARE: FlagLetters =
-    [('r', ShareAccess::READ.0), ('w', ShareAccess::WRITE.0), ('d', ShareAccess::DELETE.0)];
+    &[('r', ShareAccess::READ.0), ('w', ShareAccess::WRITE.0), ('d', ShareAccess::DELETE.0)];
 pub(super) const CACHING: FlagLetters =
-    [('R', LeaseState::READ.0), ('W', LeaseState::WRITE.0), ('H', LeaseState::HANDLE.0)];
+    &[('R', LeaseState::READ.0), ('W', LeaseState::WRITE.0), ('H', LeaseState::HANDLE.0)];
+pub(super) const ATTRIBUTES: FlagLetters =
+    &[('r', FileAttributes::READONLY.0), ('h', FileAttributes::HIDDEN.0)];
+/// Deletion cannot be denied: the directory allows it.
+pub(super) const DENIED_ACCESS: FlagLetters = ACCESS.split_at(2).0;
 
 fn letters(letters: FlagLetters, bits: u32) -> String {
     let set: String =
@@ -111,6 +117,8 @@ impl Display for OpenParameters {
             letters(ACCESS, self.access.0),
             letters(SHARE, self.share.0)
         )?;
+        f.write_str(&attributes(self.attributes))?;
+        f.write_str(&flag(self.write_dac, "write-dac"))?;
         match self.caching {
             CachingRequest::None => {}
             CachingRequest::Oplock(state) => write!(f, " oplock={}", letters(CACHING, state.0))?,
@@ -141,6 +149,10 @@ fn durability(durability: ModelDurability) -> &'static str {
     }
 }
 
+fn attributes(attributes: FileAttributes) -> String {
+    flag(!attributes.is_empty(), &format!("attributes={}", letters(ATTRIBUTES, attributes.0)))
+}
+
 fn lock_sequence(sequence: Option<LockSequenceNumber>) -> String {
     sequence.map_or(String::new(), |number| format!(" sequence={}", number.0))
 }
@@ -151,6 +163,7 @@ impl Display for HandleOperation {
             HandleOperation::Close => f.write_str("close"),
             HandleOperation::Read(range) => write!(f, "read {range}"),
             HandleOperation::Write(range, value) => write!(f, "write {range} {value}"),
+            HandleOperation::Append(value) => write!(f, "append {value}"),
             HandleOperation::Zero(range) => write!(f, "zero {range}"),
             HandleOperation::Resize(size) => write!(f, "resize {size}"),
             HandleOperation::Flush => f.write_str("flush"),
@@ -175,10 +188,21 @@ impl Display for HandleOperation {
             HandleOperation::SetDeletePending(true) => f.write_str("delete"),
             HandleOperation::SetDeletePending(false) => f.write_str("undelete"),
             HandleOperation::Touch(time) => write!(f, "touch {time}"),
+            HandleOperation::SetAttributes(attributes) => {
+                write!(f, "set attributes={}", letters(ATTRIBUTES, attributes.0))
+            }
+            HandleOperation::Deny(denied) => {
+                write!(f, "deny access={}", letters(DENIED_ACCESS, denied.0))
+            }
             HandleOperation::Query => f.write_str("query"),
             HandleOperation::ListStreams => f.write_str("streams"),
             HandleOperation::List => f.write_str("list"),
-            HandleOperation::Watch { tree } => write!(f, "watch{}", flag(*tree, "tree")),
+            HandleOperation::Watch { tree, filter } => write!(
+                f,
+                "watch{}{}",
+                flag(*tree, "tree"),
+                flag(*filter == WatchFilter::Metadata, "metadata")
+            ),
         }
     }
 }
@@ -200,7 +224,12 @@ impl Display for ModelResponse {
             ModelResponse::Info(info) => {
                 write!(f, "SUCCESS{}{}", field("size", &info.size), field("links", &info.links))?;
                 let delete_pending = field("delete-pending", &info.delete_pending);
-                write!(f, "{delete_pending}{}", field("touched", &info.creation_time))
+                write!(
+                    f,
+                    "{delete_pending}{}{}",
+                    field("touched", &info.creation_time),
+                    attributes(info.attributes)
+                )
             }
             ModelResponse::Entries(entries) => {
                 let entry = |entry: &ListingEntry| match entry.kind {
@@ -211,11 +240,17 @@ impl Display for ModelResponse {
             }
             ModelResponse::Changes(ModelValue::Any) => f.write_str("any changes"),
             ModelResponse::Changes(ModelValue::Is(changes)) => {
-                let change = |change: &NameChange| match change {
-                    NameChange::Added(path) => format!("added {path}"),
-                    NameChange::Removed(path) => format!("removed {path}"),
+                let change = |change: &ReportedChange| match change {
+                    ReportedChange::Added(path) => format!("added {path}"),
+                    ReportedChange::Removed(path) => format!("removed {path}"),
+                    ReportedChange::Modified(path) => format!("modified {path}"),
                 };
                 write!(f, "[{}]", changes.iter().map(change).collect::<Vec<_>>().join(", "))
+            }
+            ModelResponse::Modified(paths) => {
+                f.write_str("[")?;
+                paths.iter().try_for_each(|path| write!(f, "modified {path}, "))?;
+                f.write_str("any other modifications]")
             }
         }
     }

@@ -5,6 +5,7 @@
 
 mod clients;
 mod dialogue;
+mod features;
 mod generator;
 mod parser;
 
@@ -13,7 +14,8 @@ use std::time::Duration;
 use crate::operation::{HandleOperation, HistoryClientId, HistoryHandleId, OpenParameters};
 use crate::path::ModelPath;
 pub use clients::{ClientTracker, HandleState};
-pub use generator::{GenerationMode, ServerFeatures, ServerTopology, generate};
+pub use features::{ServerFeature, ServerFeatures};
+pub use generator::{GenerationMode, ServerTopology, generate};
 pub use parser::HistorySyntaxError;
 
 #[derive(Clone, PartialEq, Eq, Debug)]

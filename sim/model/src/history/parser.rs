@@ -3,14 +3,18 @@
 use std::str::FromStr;
 use std::time::Duration;
 
-use holdfast_proto::types::{AccessMask, CreateDisposition, LeaseState, ShareAccess};
+use holdfast_proto::types::{
+    AccessMask, CreateDisposition, FileAttributes, LeaseState, ShareAccess,
+};
 
-use super::dialogue::{ACCESS, CACHING, DISPOSITIONS, FlagLetters, SHARE};
+use super::dialogue::{
+    ACCESS, ATTRIBUTES, CACHING, DENIED_ACCESS, DISPOSITIONS, FlagLetters, SHARE,
+};
 use super::{ClientCommand, History, HistoryStep, StepPacing};
 use crate::operation::{
     BLOCKS_MAX, BlockRange, CachingRequest, HandleOperation, HistoryClientId, HistoryHandleId,
     LeaseNumber, LockSequenceNumber, ModelAppInstance, ModelDurability, ModelFileKind,
-    OpenParameters, RangeLockRequest,
+    OpenParameters, RangeLockRequest, WatchFilter,
 };
 
 /// Bytes of a block at most. A request then needs one credit.
@@ -186,11 +190,16 @@ fn open_request(
         app_instance: words
             .flag("app-instance")
             .then(|| ModelAppInstance { version: words.number("version") }),
+        attributes: FileAttributes(words.letters("attributes", ATTRIBUTES).unwrap_or(0)),
+        write_dac: words.flag("write-dac"),
     };
     // The model has no rules for invalid parameters, and its directory must stay.
     let may_delete = request.access.contains(AccessMask::DELETE);
     let is_invalid = request.kind == ModelFileKind::Directory
-        && (disposition.overwrites() || request.path.stream.is_some())
+        && (disposition.overwrites()
+            || request.path.stream.is_some()
+            || !request.attributes.is_empty())
+        || request.write_dac && request.access.is_empty()
         || request.delete_on_close && !may_delete
         || request.path.names.is_empty() && may_delete;
     (!is_invalid).then_some(request)
@@ -201,6 +210,7 @@ fn handle_operation(verb: &str, words: &mut LineWords<'_>) -> Option<HandleOpera
         "close" => HandleOperation::Close,
         "read" => HandleOperation::Read(words.range()?),
         "write" => HandleOperation::Write(words.range()?, words.parse()?),
+        "append" => HandleOperation::Append(words.parse()?),
         "zero" => HandleOperation::Zero(words.range()?),
         "resize" => HandleOperation::Resize(words.parse().filter(|size| *size <= BLOCKS_MAX)?),
         "flush" => HandleOperation::Flush,
@@ -221,10 +231,17 @@ fn handle_operation(verb: &str, words: &mut LineWords<'_>) -> Option<HandleOpera
         "delete" => HandleOperation::SetDeletePending(true),
         "undelete" => HandleOperation::SetDeletePending(false),
         "touch" => HandleOperation::Touch(words.parse()?),
+        "set" => {
+            HandleOperation::SetAttributes(FileAttributes(words.letters("attributes", ATTRIBUTES)?))
+        }
+        "deny" => HandleOperation::Deny(AccessMask(words.letters("access", DENIED_ACCESS)?)),
         "query" => HandleOperation::Query,
         "streams" => HandleOperation::ListStreams,
         "list" => HandleOperation::List,
-        "watch" => HandleOperation::Watch { tree: words.flag("tree") },
+        "watch" => HandleOperation::Watch {
+            tree: words.flag("tree"),
+            filter: if words.flag("metadata") { WatchFilter::Metadata } else { WatchFilter::Names },
+        },
         _ => return None,
     })
 }

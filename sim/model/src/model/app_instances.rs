@@ -1,6 +1,7 @@
 //! An application that has moved to another client closes what it has left open ([MS-SMB2] 3.3.5.9.13).
 
 use holdfast_proto::NtStatus;
+use holdfast_proto::types::AccessMask;
 
 use super::step::{ModelStep, StepInterruption, StepResult};
 use super::tree::{LinkId, StreamId};
@@ -34,7 +35,13 @@ impl ModelStep<'_> {
         if is_outdated {
             return self.refuse_if(true, NtStatus::FILE_FORCED_CLOSED);
         }
-        match earlier.first() {
+        let is_available = share_of(client).continuously_available;
+        let may_read = !self.tree.files[&stream.file].denied.contains(AccessMask::READ_DATA);
+        let is_outdated_check = self.requests[&id].checked_file == Some(stream.file);
+        // A user who may not read the file closes no open, except on other shares one that has no CreateGuid.
+        let is_optional = is_outdated_check || !may_read && !is_available;
+        let closes = !earlier.is_empty() && if is_optional { self.either_way() } else { may_read };
+        match earlier.first().filter(|_| closes) {
             Some(handle) if !self.is_skipped(true) => {
                 self.end_checks()?;
                 self.request_mut(id).earlier_instance = Some(*handle);

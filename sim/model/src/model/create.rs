@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use holdfast_proto::NtStatus;
-use holdfast_proto::types::{AccessMask, CreateAction, CreateDisposition, LeaseState, ShareAccess};
+use holdfast_proto::types::{
+    AccessMask, CreateAction, CreateDisposition, FileAttributes, LeaseState, ShareAccess,
+};
 
 use super::Open;
 use super::leases::BreakWait;
@@ -58,7 +60,7 @@ impl ModelStep<'_> {
             && self.opens.values().any(|other| other.stream.file == file)
             && self.deviates(Deviation::LateTruncation);
         if is_overwritten && !awaits_truncation {
-            self.truncate(stream, action);
+            self.truncate(stream, action, request.attributes);
         }
         // A node may fail after it has changed the storage, and before the open exists.
         if self.tolerances.failures
@@ -166,9 +168,12 @@ impl ModelStep<'_> {
         let Some(open) = self.opens.get(&handle).cloned() else {
             return refuse(NtStatus::FILE_CLOSED);
         };
-        if open.awaits_truncation {
+        if open.awaits_truncation
+            && let ClientOperation::Open(_, request) | ClientOperation::Replay(_, request) =
+                operation
+        {
             self.open_mut(handle).awaits_truncation = false;
-            self.truncate(open.stream, open.action);
+            self.truncate(open.stream, open.action, request.attributes);
             return Err(StepInterruption::Waits);
         }
         if let (
@@ -227,13 +232,20 @@ impl ModelStep<'_> {
         let Some(name) = request.path.names.last().filter(|_| request.disposition.creates()) else {
             return refuse(NtStatus::OBJECT_NAME_NOT_FOUND);
         };
+        let is_read_only = request.attributes.contains(FileAttributes::READONLY);
+        self.refuse_if(is_read_only && request.delete_on_close, NtStatus::CANNOT_DELETE)?;
         self.end_checks()?;
         let (file, link) = self.tree.unused_ids(creation.id);
         self.tree.add_file(file, request.kind);
+        self.tree.file_mut(file).attributes = request.attributes;
         self.tree.add_link(link, file, Some(parent), *name);
         self.report_added(link, creation.parent_lease);
         if request.path.stream.is_some() {
             if self.deviates(Deviation::FileBeforeStream) {
+                // The attributes of its own file do not count against the request.
+                if is_read_only {
+                    self.request_mut(creation.id).checked_file = Some(file);
+                }
                 return Err(StepInterruption::Waits);
             }
             self.add_stream(file, &request.path);
@@ -271,6 +283,7 @@ impl ModelStep<'_> {
             if !request.disposition.creates() {
                 return refuse(NtStatus::OBJECT_NAME_NOT_FOUND);
             }
+            self.check_open_permitted(creation.id, stream, request)?;
             let access = mode.access | AccessMask::WRITE_DATA;
             let mode = if mode.access.is_empty() && self.either_way() {
                 mode
@@ -293,6 +306,7 @@ impl ModelStep<'_> {
             _ => {}
         }
         self.refuse_if(is_exclusive_create, NtStatus::OBJECT_NAME_COLLISION)?;
+        self.check_open_permitted(creation.id, stream, request)?;
         if request.disposition.overwrites() {
             if !self.opens_instead_of_overwriting(mode) {
                 return self.overwrite(creation, mode);
@@ -352,8 +366,11 @@ impl ModelStep<'_> {
         Ok(action)
     }
 
-    /// Empties a stream that is overwritten. A file also loses the named streams that are not open.
-    fn truncate(&mut self, stream: StreamId, action: CreateAction) {
+    /// Empties a stream that is overwritten. A file also loses the named streams that are not open, and its attributes.
+    fn truncate(&mut self, stream: StreamId, action: CreateAction, attributes: FileAttributes) {
+        if stream.name.is_none() {
+            self.tree.file_mut(stream.file).attributes = attributes;
+        }
         let in_use: Vec<StreamId> = self.opens.values().map(|open| open.stream).collect();
         self.tree.streams.retain(|id, _| !id.is_named_stream_of(stream) || in_use.contains(id));
         self.tree.stream_mut(stream).blocks.clear();

@@ -3,11 +3,19 @@
 use holdfast_proto::NtStatus;
 use holdfast_proto::types::AccessMask;
 
+use super::ServerModel;
 use super::locks::RangeAccess;
 use super::step::{ModelStep, StepResult, refuse};
 use crate::deviation::Deviation;
 use crate::event::{ModelResponse, ModelValue};
 use crate::operation::{BlockRange, HistoryHandleId};
+
+impl ServerModel {
+    /// The size of the stream of an open. 0 if it is closed.
+    pub fn size_in_blocks(&self, handle: HistoryHandleId) -> usize {
+        self.opens.get(&handle).map_or(0, |open| self.tree.streams[&open.stream].blocks.len())
+    }
+}
 
 impl ModelStep<'_> {
     /// [MS-FSA] 2.1.5.3.
@@ -33,10 +41,20 @@ impl ModelStep<'_> {
         self.prepare_write(handle, range)?;
         self.record_write(handle);
         let blocks = self.blocks(handle);
+        let extends = range.end() > blocks.len();
         blocks.resize(blocks.len().max(range.end()), 0);
         blocks[range.start()..range.end()].fill(value);
         self.record_modification(handle);
+        if extends {
+            self.report_modified(handle);
+        }
         Ok(())
+    }
+
+    /// [MS-FSA] 2.1.5.4, with a negative ByteOffset.
+    pub fn append(&mut self, handle: HistoryHandleId, value: u8) -> StepResult {
+        let offset = self.size_in_blocks(handle) as u16;
+        self.write(handle, BlockRange { offset, length: 1 }, value)
     }
 
     /// FSCTL_SET_ZERO_DATA ([MS-FSA] 2.1.5.10.39). The size stays.
@@ -62,6 +80,9 @@ impl ModelStep<'_> {
         if !(self.blocks(handle).len() == size && self.deviates(Deviation::SameSizeWithoutBreak)) {
             self.break_read_caching(handle)?;
         }
+        if self.size_in_blocks(handle) != size {
+            self.report_modified(handle);
+        }
         self.blocks(handle).resize(size, 0);
         let stream = self.opens[&handle].stream;
         self.tree.stream_mut(stream).unflushed.clear();
@@ -72,6 +93,9 @@ impl ModelStep<'_> {
     /// [MS-FSA] 2.1.5.15.2.
     pub fn touch(&mut self, handle: HistoryHandleId, time: u8) {
         let file = self.opens[&handle].stream.file;
+        if self.tree.files[&file].creation_time != ModelValue::Is(time) {
+            self.report_modified(handle);
+        }
         self.tree.file_mut(file).creation_time = ModelValue::Is(time);
         self.record_modification(handle);
     }

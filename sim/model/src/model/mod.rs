@@ -12,7 +12,9 @@ mod data;
 mod grants;
 mod leases;
 mod locks;
+mod metadata_watches;
 mod names;
+mod permissions;
 mod queries;
 mod recycle_bin;
 mod sessions;
@@ -37,7 +39,7 @@ use copy_on_write::CopyOnWrite;
 use leases::Lease;
 use sessions::ModelSession;
 use step::{ModelStep, StepOutcomes};
-use tree::{FileTree, LinkId, StreamId};
+use tree::{FileId, FileTree, LinkId, StreamId};
 use watches::DirectoryWatch;
 
 /// The state of the server, with the messages that it has produced and clients have not yet received.
@@ -66,6 +68,8 @@ struct PendingRequest {
     has_awaited_acknowledgement: bool,
     /// The directory that the request deletes was empty at some time since it was sent.
     has_seen_empty_directory: bool,
+    /// The file whose attributes and permissions have allowed the request.
+    checked_file: Option<FileId>,
     /// Since this CREATE was sent, its client has received a break of the lease that it asks for.
     overlaps_break: bool,
 }
@@ -158,6 +162,7 @@ impl ServerModel {
                 earlier_instance: None,
                 has_awaited_acknowledgement: false,
                 has_seen_empty_directory: false,
+                checked_file: None,
                 overlaps_break: false,
             },
         );
@@ -262,6 +267,7 @@ impl ServerModel {
                         == (request.performed, &request.queried, &request.operation)
                         && later.earlier_instance == request.earlier_instance
                         && later.has_seen_empty_directory == request.has_seen_empty_directory
+                        && later.checked_file == request.checked_file
                 }
                 None => request.performed.is_some() || request.operation.is_query(),
             };

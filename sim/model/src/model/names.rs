@@ -26,6 +26,7 @@ impl ModelStep<'_> {
         }
         let open = self.opens[&handle].clone();
         if pending {
+            self.check_not_read_only(id, open.stream.file, NtStatus::CANNOT_DELETE)?;
             if !self.requests[&id].has_seen_empty_directory {
                 self.refuse_if(self.has_entries(open.stream), NtStatus::DIRECTORY_NOT_EMPTY)?;
                 self.pause_after_emptiness_check(id, open.stream)?;
@@ -101,7 +102,13 @@ impl ModelStep<'_> {
     }
 
     /// [MS-FSA] 2.1.5.15.12.
-    pub fn rename(&mut self, handle: HistoryHandleId, to: &ModelPath, replace: bool) -> StepResult {
+    pub fn rename(
+        &mut self,
+        id: HistoryRequestId,
+        handle: HistoryHandleId,
+        to: &ModelPath,
+        replace: bool,
+    ) -> StepResult {
         if !self.deviates(Deviation::UncheckedDeleteAccess) {
             self.require(handle, AccessMask::DELETE)?;
         }
@@ -125,11 +132,15 @@ impl ModelStep<'_> {
             };
             self.refuse_if(true, status)?;
         }
+        let target = self.tree.find(directory, name).filter(|id| *id != open.link);
+        let replaced_file = target.map(|target| self.tree.links[&target].file);
+        if let Some(file) = replaced_file.filter(|file| replace && *file != source.file) {
+            self.check_not_read_only(id, file, NtStatus::ACCESS_DENIED)?;
+        }
         if !self.deviates(Deviation::RenameWithoutBreak) {
             self.break_handles_of_name(&open)?;
         }
         self.require_live_name(&open)?;
-        let target = self.tree.find(directory, name).filter(|id| *id != open.link);
         self.require_nothing_open_beneath(source.file, target.is_some())?;
         if is_own_name {
             return Ok(());

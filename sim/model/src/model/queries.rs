@@ -4,7 +4,7 @@ use holdfast_proto::types::AccessMask;
 
 use super::step::{ModelStep, StepResult};
 use super::tree::{FileLink, StreamId};
-
+use crate::deviation::Deviation;
 use crate::event::{ListingEntry, ModelFileInfo, ModelResponse, ModelValue};
 use crate::operation::{HistoryHandleId, ModelFileKind};
 
@@ -18,6 +18,8 @@ impl ModelStep<'_> {
 
     /// [MS-FSA] 2.1.5.12.6 and 2.1.5.12.27.
     pub fn query(&mut self, handle: HistoryHandleId) -> ModelResponse {
+        let is_directory = self.tree.kind(self.opens[&handle].stream) == ModelFileKind::Directory;
+        let has_any_links = is_directory && self.deviates(Deviation::DirectoryLinkCount);
         let open = &self.opens[&handle];
         let file = &self.tree.files[&open.stream.file];
         let is_live = |link: &&FileLink| link.file == open.stream.file && !link.delete_pending;
@@ -29,9 +31,10 @@ impl ModelStep<'_> {
         };
         ModelResponse::Info(ModelFileInfo {
             size: self.size_of(open.stream),
-            links: ModelValue::Is(links),
+            links: if has_any_links { ModelValue::Any } else { ModelValue::Is(links) },
             delete_pending: ModelValue::Is(delete_pending || links == 0),
             creation_time: file.creation_time,
+            attributes: file.attributes,
         })
     }
 

@@ -168,6 +168,12 @@ impl ModelStep<'_> {
         if self.must_fail { Err(StepInterruption::Impossible) } else { Ok(()) }
     }
 
+    /// Ends a step whose choices the specification does not allow.
+    pub fn impossible<T>(&mut self) -> StepResult<T> {
+        self.must_fail = true;
+        Err(StepInterruption::Impossible)
+    }
+
     /// Fails the request unless the open has `access`.
     pub fn require(&mut self, handle: HistoryHandleId, access: AccessMask) -> StepResult {
         self.refuse_if(!self.opens[&handle].access.contains(access), NtStatus::ACCESS_DENIED)
@@ -269,9 +275,10 @@ impl ModelStep<'_> {
             HandleOperation::Query => return Ok(self.query(handle)),
             HandleOperation::ListStreams => return Ok(self.list_streams(handle)),
             HandleOperation::List => return self.list(handle),
-            HandleOperation::Watch { tree } => return self.watch(handle, *tree),
+            HandleOperation::Watch { tree, filter } => return self.watch(handle, *tree, *filter),
             HandleOperation::Close => return self.serve_close(id, handle),
             HandleOperation::Write(range, value) => self.write(handle, *range, *value)?,
+            HandleOperation::Append(value) => self.append(handle, *value)?,
             HandleOperation::Zero(range) => self.zero(handle, *range)?,
             HandleOperation::Resize(size) => self.resize(handle, usize::from(*size))?,
             HandleOperation::Flush => {
@@ -281,12 +288,14 @@ impl ModelStep<'_> {
             HandleOperation::Lock(lock) => self.lock(handle, *lock)?,
             HandleOperation::Unlock(range, sequence) => self.unlock(handle, *range, *sequence)?,
             HandleOperation::MakeResilient => self.make_resilient(handle),
-            HandleOperation::Rename { to, replace } => self.rename(handle, to, *replace)?,
+            HandleOperation::Rename { to, replace } => self.rename(id, handle, to, *replace)?,
             HandleOperation::Link(to) => self.link(id, handle, to)?,
             HandleOperation::SetDeletePending(pending) => {
                 self.set_delete_pending(id, handle, *pending)?
             }
             HandleOperation::Touch(time) => self.touch(handle, *time),
+            HandleOperation::SetAttributes(attributes) => self.set_attributes(handle, *attributes),
+            HandleOperation::Deny(denied) => self.deny(handle, *denied)?,
         }
         Ok(ModelResponse::SUCCESS)
     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use holdfast_proto::NtStatus;
+use holdfast_proto::types::{AccessMask, FileAttributes};
 
 use super::ServerModel;
 use super::copy_on_write::CopyOnWrite;
@@ -52,6 +53,9 @@ impl StreamId {
 pub(super) struct ModelFile {
     pub kind: ModelFileKind,
     pub creation_time: ModelValue<u8>,
+    pub attributes: FileAttributes,
+    /// What the access control list denies.
+    pub denied: AccessMask,
 }
 
 /// One name of a file.
@@ -126,7 +130,15 @@ impl FileTree {
     }
 
     pub fn add_file(&mut self, file: FileId, kind: ModelFileKind) {
-        self.files.insert(file, ModelFile { kind, creation_time: ModelValue::Any });
+        self.files.insert(
+            file,
+            ModelFile {
+                kind,
+                creation_time: ModelValue::Any,
+                attributes: FileAttributes::NONE,
+                denied: AccessMask::NONE,
+            },
+        );
         self.streams.insert(StreamId::main(file), DataStream::default());
     }
 

@@ -1,23 +1,35 @@
 //! Change notification for names ([MS-FSA] 2.1.4.1 and 2.1.5.11).
 
+use std::collections::BTreeSet;
+
 use holdfast_proto::NtStatus;
 use holdfast_proto::types::AccessMask;
 
 use super::ServerModel;
+use super::metadata_watches::UnreportedModification;
 use super::step::{ModelStep, StepInterruption, StepResult, refuse};
 use super::tree::LinkId;
 use crate::deviation::Deviation;
-use crate::event::{ModelResponse, ModelValue, NameChange};
-use crate::operation::{HistoryHandleId, ModelLeaseId};
+use crate::event::{ModelResponse, ModelValue, ReportedChange};
+use crate::operation::{HistoryHandleId, ModelLeaseId, WatchFilter};
 use crate::path::ModelPath;
 
 /// What an open of a directory collects from its first CHANGE_NOTIFY on.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct DirectoryWatch {
     tree: bool,
-    changes: Vec<NameChange>,
+    pub filter: WatchFilter,
+    changes: Vec<ReportedChange>,
+    pub modifications: BTreeSet<UnreportedModification>,
     /// The open was reconnected, so the server may have lost changes.
     pub has_gap: bool,
+}
+
+impl DirectoryWatch {
+    /// True if changes at this path from the watched directory are reported.
+    pub fn covers(&self, path: &ModelPath) -> bool {
+        self.tree || path.names.len() == 1
+    }
 }
 
 impl ServerModel {
@@ -32,19 +44,34 @@ impl ServerModel {
 }
 
 impl ModelStep<'_> {
-    pub fn watch(&mut self, handle: HistoryHandleId, tree: bool) -> StepResult<ModelResponse> {
+    pub fn watch(
+        &mut self,
+        handle: HistoryHandleId,
+        tree: bool,
+        filter: WatchFilter,
+    ) -> StepResult<ModelResponse> {
         self.require(handle, AccessMask::READ_DATA)?;
         let open = self.open_mut(handle);
         let has_gap = std::mem::take(&mut open.is_reclaimed_unwatched);
-        let watch = open.watch.get_or_insert(DirectoryWatch { tree, changes: Vec::new(), has_gap });
+        let watch = open.watch.get_or_insert(DirectoryWatch {
+            tree,
+            filter,
+            changes: Vec::new(),
+            modifications: BTreeSet::new(),
+            has_gap,
+        });
         let pending = watch.changes.len();
+        let is_of_metadata = watch.filter == WatchFilter::Metadata;
         let may_overflow = pending > 0 || watch.has_gap || self.tolerances.failures;
         if self.tree.links[&self.opens[&handle].link].delete_pending
-            && (pending == 0 || self.either_way())
+            && (pending == 0 && !is_of_metadata || self.either_way())
             // The section refuses only opens that have seen the deletion.
             && (self.opens[&handle].has_seen_deletion || !self.other_server_may())
         {
             return refuse(NtStatus::DELETE_PENDING);
+        }
+        if is_of_metadata {
+            return self.watch_metadata(handle);
         }
         if self.opens[&handle].has_unwatched_changes && self.deviates(Deviation::EarlyChanges) {
             let reported = self.choose(pending + 1);
@@ -56,8 +83,9 @@ impl ModelStep<'_> {
         }
         // [MS-SMB2] 3.3.5.19: a server that cannot report the changes has the client list the directory.
         if may_overflow && self.either_way() {
-            self.open_mut(handle).watch =
-                Some(DirectoryWatch { tree, changes: Vec::new(), has_gap: false });
+            let watch = self.open_mut(handle).watch.as_mut().expect("it was set above");
+            watch.changes.clear();
+            watch.has_gap = false;
             return refuse(NtStatus::NOTIFY_ENUM_DIR);
         }
         if pending == 0 {
@@ -70,13 +98,13 @@ impl ModelStep<'_> {
 
     /// Reports a new name to the watches and leases of its directory.
     pub fn report_added(&mut self, link: LinkId, exempt: Option<ModelLeaseId>) {
-        self.report(link, NameChange::Added);
+        self.report(link, ReportedChange::Added);
         self.break_leases_of_parent(link, exempt);
     }
 
     /// Reports a name that is about to go.
     pub fn report_removed(&mut self, link: LinkId, exempt: Option<ModelLeaseId>) {
-        self.report(link, NameChange::Removed);
+        self.report(link, ReportedChange::Removed);
         self.break_leases_of_parent(link, exempt);
     }
 
@@ -84,7 +112,7 @@ impl ModelStep<'_> {
     /// its case changes.
     pub fn report_replaced(&mut self, link: LinkId) {
         if self.is_watched() && self.either_way() {
-            self.report(link, NameChange::Removed);
+            self.report(link, ReportedChange::Removed);
         }
     }
 
@@ -94,15 +122,19 @@ impl ModelStep<'_> {
         }
     }
 
-    fn report(&mut self, link: LinkId, change: fn(ModelPath) -> NameChange) {
+    fn report(&mut self, link: LinkId, change: fn(ModelPath) -> ReportedChange) {
         let ServerModel { opens, tree, .. } = &mut **self;
         for open in opens.values_mut() {
             let Some(path) = tree.path_from(open.stream.file, &tree.links[&link]) else { continue };
             open.has_unwatched_changes |= open.watch.is_none();
-            if let Some(watch) = &mut open.watch
-                && (watch.tree || path.names.len() == 1)
-            {
-                watch.changes.push(change(path.folded()));
+            let Some(watch) = &mut open.watch else { continue };
+            match watch.filter {
+                WatchFilter::Names if watch.covers(&path) => {
+                    watch.changes.push(change(path.folded()))
+                }
+                WatchFilter::Names => {}
+                // The specification does not say by which name a late report calls a file that has moved.
+                WatchFilter::Metadata => watch.modifications.clear(),
             }
         }
     }

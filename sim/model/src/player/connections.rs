@@ -115,6 +115,7 @@ impl<'a> ClientConnections<'a> {
         let observer = sender.clone();
         let observe = move |message| observer.push(IncomingItem::Message(message));
         let link = self.target.log_on(login, Arc::new(sender.clone()), observe).await?;
+        self.codec.set_share(client, self.target.share(share));
         let connection = link.connection.clone();
         let session = ClientSession { client, link, pending: BTreeMap::new(), is_listening: true };
         self.sessions.insert(sender.connection, session);

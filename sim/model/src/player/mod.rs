@@ -2,6 +2,7 @@
 
 mod connections;
 mod ending;
+mod probe;
 mod recycle_bin;
 mod requests;
 mod responses;
@@ -52,6 +53,8 @@ pub enum UndecidedReason {
     TooManyStates,
     #[error("it took so long that the server's timeouts may have run out")]
     TooSlow,
+    #[error("the server has run out of file descriptors")]
+    OutOfDescriptors,
     #[error(transparent)]
     NoSession(ConnectError),
 }
@@ -76,6 +79,7 @@ pub async fn play(
     let mut player = HistoryPlayer {
         target,
         expects_failures: tolerances.failures,
+        expects_exhaustion: tolerances.scarce_descriptors,
         keeps_abandoned_connections: tolerances.server_is_holdfast,
         connections: ClientConnections::new(target, codec),
         clients: ClientTracker::default(),
@@ -120,6 +124,7 @@ struct LogonTarget {
 struct HistoryPlayer<'a> {
     target: &'a TargetServer,
     expects_failures: bool,
+    expects_exhaustion: bool,
     /// [MS-SMB2] 3.3.4.7 lets a server send breaks on a connection whose session was replaced. Holdfast does not.
     keeps_abandoned_connections: bool,
     connections: ClientConnections<'a>,
@@ -389,6 +394,9 @@ impl HistoryPlayer<'_> {
                 self.fail_connection(client);
             }
             ConnectionEvent::Event(event) => {
+                if self.expects_exhaustion && is_exhaustion(&event) {
+                    self.undecided_reason.get_or_insert(UndecidedReason::OutOfDescriptors);
+                }
                 let client_that_left = match &event {
                     HistoryEvent::Received(client, _)
                         if !self.clients.connected.contains(client) =>
@@ -472,6 +480,16 @@ impl HistoryPlayer<'_> {
             }
         }
     }
+}
+
+fn is_exhaustion(event: &HistoryEvent) -> bool {
+    matches!(
+        event,
+        HistoryEvent::Received(
+            _,
+            ServerMessage::Response(_, ModelResponse::Status(NtStatus::INSUFFICIENT_RESOURCES))
+        )
+    )
 }
 
 /// True if a status says that the node cannot serve the client, and not the outcome of the request.

@@ -19,21 +19,24 @@ use holdfast_proto::msg::ioctl::IoctlFlags;
 use holdfast_proto::msg::lock::{LockElement, LockFlags};
 use holdfast_proto::msg::oplock_break::{LeaseBreak, OplockBreak};
 use holdfast_proto::msg::query_directory::QueryDirectoryFlags;
-use holdfast_proto::msg::query_info::InfoType;
+use holdfast_proto::msg::query_info::{InfoType, SecurityInformation};
 use holdfast_proto::msg::{
     ChangeNotifyRequest, CloseRequest, CreateRequest, EchoRequest, FlushRequest, IoctlRequest,
     LockRequest, LogoffRequest, OplockBreakAcknowledgment, QueryDirectoryRequest, QueryInfoRequest,
     ReadRequest, Request, SetInfoRequest, TreeDisconnectRequest, WriteRequest,
 };
+use holdfast_proto::types::security_descriptor::{Ace, Acl, AclField};
 use holdfast_proto::types::{
-    AccessMask, CompletionFilter, CreateOptions, FileId, FileTime, Guid, LeaseState, OplockLevel,
+    AccessMask, CompletionFilter, CreateOptions, FileAttributes, FileId, FileTime, Guid,
+    LeaseState, OplockLevel, SecurityDescriptor, Sid,
 };
 
-use super::target::TargetServer;
+use super::target::{TargetServer, TargetShare};
 use crate::history::ClientTracker;
 use crate::operation::{
     BlockRange, CachingRequest, ClientOperation, HandleOperation, HistoryClientId, HistoryHandleId,
     LeaseNumber, LockSequenceNumber, ModelDurability, ModelFileKind, ModelLeaseId, OpenParameters,
+    WatchFilter,
 };
 use crate::path::ModelPath;
 
@@ -43,6 +46,8 @@ pub(super) const OUTPUT_MAX: u32 = 16 << 10;
 pub(super) const FIRST_TOUCH: u64 = 126_227_808_000_000_000;
 pub(super) const TICKS_PER_TOUCH: u64 = 10_000_000;
 
+/// The offset of a WRITE that stands for the end of the file ([MS-FSA] 2.1.5.4).
+const END_OF_FILE_OFFSET: u64 = u64::MAX;
 /// Locks in each [`BlockRange::lock_batch`]. Samba refuses more in one request.
 const LOCK_BATCH_SIZE: u64 = 255;
 /// Where the first batch of locks begins: beyond every file.
@@ -75,8 +80,10 @@ pub(super) struct WireHandle {
 
 /// Translates between one history and the wire.
 pub(super) struct WireCodec {
-    /// The path of the history's directory in the share.
+    /// The path of the history's directory in the first share.
     directory: String,
+    /// That path in the share of each client, which may be nested in the first one.
+    client_directories: BTreeMap<HistoryClientId, String>,
     /// The GUIDs of a history differ from this one in their last four bytes.
     base_guid: Guid,
     handle_timeout: Duration,
@@ -88,11 +95,17 @@ impl WireCodec {
     pub fn new(target: &TargetServer, directory: &str, block_size: u32) -> WireCodec {
         WireCodec {
             directory: directory.to_owned(),
+            client_directories: BTreeMap::new(),
             base_guid: target.new_guid(),
             handle_timeout: target.timeouts.handle_timeout(),
             block_size: block_size.into(),
             handles: BTreeMap::new(),
         }
+    }
+
+    /// Records the share to which a client has connected.
+    pub fn set_share(&mut self, client: HistoryClientId, share: &TargetShare) {
+        self.client_directories.insert(client, share.path_of(&self.directory).to_owned());
     }
 
     pub fn guid(&self, kind: GuidKind, client: HistoryClientId, number: u16) -> Guid {
@@ -132,8 +145,8 @@ impl WireCodec {
                 let create_options = CreateOptions::NONE;
                 return vec![
                     CreateRequest { create_options, ..self.create(client, *handle, &open) }.into(),
-                    self.on_handle(FileId::ANY, &HandleOperation::Query),
-                    self.on_handle(FileId::ANY, &HandleOperation::Close),
+                    self.on_handle(client, FileId::ANY, &HandleOperation::Query),
+                    self.on_handle(client, FileId::ANY, &HandleOperation::Close),
                 ];
             }
             ClientOperation::Acknowledge(ModelLeaseId::Key(_, key), lease_state) => {
@@ -148,16 +161,17 @@ impl WireCodec {
                 OplockBreakAcknowledgment::Oplock(OplockBreak { oplock_level, file_id }).into()
             }
             ClientOperation::OnHandle(handle, operation) => {
-                self.on_handle(self.handles[handle].file_id, operation)
+                self.on_handle(client, self.handles[handle].file_id, operation)
             }
         };
         vec![request]
     }
 
-    fn name(&self, path: &ModelPath) -> String {
+    fn name(&self, client: HistoryClientId, path: &ModelPath) -> String {
         let names = path.names.iter().map(|name| format!("\\{name}"));
         let stream = path.stream.map(|stream| format!(":{stream}"));
-        self.directory.clone() + &names.chain(stream).collect::<String>()
+        let directory = self.client_directories.get(&client).unwrap_or(&self.directory);
+        directory.clone() + &names.chain(stream).collect::<String>()
     }
 
     pub fn create(
@@ -167,10 +181,11 @@ impl WireCodec {
         open: &OpenParameters,
     ) -> CreateRequest {
         let mut request = CreateRequest {
-            name: self.name(&open.path),
+            name: self.name(client, &open.path),
             desired_access: open.access
                 | AccessMask::READ_ATTRIBUTES
                 | AccessMask::WRITE_ATTRIBUTES,
+            file_attributes: open.attributes,
             share_access: open.share,
             create_disposition: open.disposition,
             create_options: match open.kind {
@@ -179,6 +194,9 @@ impl WireCodec {
             },
             ..CreateRequest::default()
         };
+        if open.write_dac {
+            request.desired_access |= AccessMask::WRITE_DAC;
+        }
         if open.delete_on_close {
             request.create_options |= CreateOptions::DELETE_ON_CLOSE;
         }
@@ -253,7 +271,12 @@ impl WireCodec {
         (u64::from(range.offset) * self.block_size, u64::from(range.length) * self.block_size)
     }
 
-    pub fn on_handle(&self, file_id: FileId, operation: &HandleOperation) -> Request {
+    pub fn on_handle(
+        &self,
+        client: HistoryClientId,
+        file_id: FileId,
+        operation: &HandleOperation,
+    ) -> Request {
         match operation {
             HandleOperation::Close => CloseRequest { file_id, ..CloseRequest::default() }.into(),
             HandleOperation::Flush => FlushRequest { file_id, ..FlushRequest::default() }.into(),
@@ -266,6 +289,16 @@ impl WireCodec {
                 let (offset, length) = self.bytes(*range);
                 let data = vec![*value; length as usize].into();
                 WriteRequest { file_id, offset, data, ..WriteRequest::default() }.into()
+            }
+            HandleOperation::Append(value) => {
+                let data = vec![*value; self.block_size as usize].into();
+                WriteRequest {
+                    file_id,
+                    offset: END_OF_FILE_OFFSET,
+                    data,
+                    ..WriteRequest::default()
+                }
+                .into()
             }
             HandleOperation::Zero(range) => self.zero(file_id, *range),
             HandleOperation::Lock(lock) => {
@@ -289,35 +322,39 @@ impl WireCodec {
                     &FileEndOfFileInformation { end_of_file },
                 )
             }
-            HandleOperation::Rename { to, replace } => {
-                set_info(file_id, FileInformationClass::RENAME, &self.new_name(to, *replace))
-            }
+            HandleOperation::Rename { to, replace } => set_info(
+                file_id,
+                FileInformationClass::RENAME,
+                &self.new_name(client, to, *replace),
+            ),
             HandleOperation::Link(to) => {
-                set_info(file_id, FileInformationClass::LINK, &self.new_name(to, false))
+                set_info(file_id, FileInformationClass::LINK, &self.new_name(client, to, false))
             }
             HandleOperation::SetDeletePending(pending) => {
                 let disposition = FileDispositionInformation { delete_pending: *pending };
                 set_info(file_id, FileInformationClass::DISPOSITION, &disposition)
             }
-            HandleOperation::Touch(time) => {
-                let creation_time = FileTime(FIRST_TOUCH + u64::from(*time) * TICKS_PER_TOUCH);
-                let mut times =
-                    FileBasicInformation { creation_time, ..FileBasicInformation::default() };
-                // Later writes through the open must then keep this time, which takes a server more steps.
-                if time % 2 == 1 {
-                    times.last_write_time = creation_time;
-                }
-                set_info(file_id, FileInformationClass::BASIC, &times)
-            }
+            HandleOperation::Touch(time) => touch(file_id, *time),
+            HandleOperation::SetAttributes(attributes) => set_attributes(file_id, *attributes),
+            HandleOperation::Deny(denied) => deny(file_id, *denied),
             HandleOperation::Query => query_info(file_id, FileInformationClass::ALL_INFORMATION),
             HandleOperation::ListStreams => query_info(file_id, FileInformationClass::STREAM),
             HandleOperation::List => list(file_id),
-            HandleOperation::Watch { tree } => watch(file_id, *tree),
+            HandleOperation::Watch { tree, filter } => watch(file_id, *tree, *filter),
         }
     }
 
-    fn new_name(&self, path: &ModelPath, replace_if_exists: bool) -> FileRenameInformation {
-        FileRenameInformation { replace_if_exists, root_directory: 0, name: self.name(path) }
+    fn new_name(
+        &self,
+        client: HistoryClientId,
+        path: &ModelPath,
+        replace_if_exists: bool,
+    ) -> FileRenameInformation {
+        FileRenameInformation {
+            replace_if_exists,
+            root_directory: 0,
+            name: self.name(client, path),
+        }
     }
 
     fn lock(
@@ -397,6 +434,37 @@ fn set_info(
     .into()
 }
 
+fn touch(file_id: FileId, time: u8) -> Request {
+    let creation_time = FileTime(FIRST_TOUCH + u64::from(time) * TICKS_PER_TOUCH);
+    let mut times = FileBasicInformation { creation_time, ..FileBasicInformation::default() };
+    // Later writes through the open must then keep this time, which takes a server more steps.
+    if time % 2 == 1 {
+        times.last_write_time = creation_time;
+    }
+    set_info(file_id, FileInformationClass::BASIC, &times)
+}
+
+fn set_attributes(file_id: FileId, attributes: FileAttributes) -> Request {
+    // No attributes at all would mean no change.
+    let attributes = attributes | FileAttributes::ARCHIVE;
+    let basic = FileBasicInformation { attributes, ..FileBasicInformation::default() };
+    set_info(file_id, FileInformationClass::BASIC, &basic)
+}
+
+fn deny(file_id: FileId, denied: AccessMask) -> Request {
+    let denial = (!denied.is_empty()).then(|| Ace::deny(Sid::everyone(), denied));
+    let entries = denial.into_iter().chain([Ace::allow(Sid::everyone(), AccessMask::FILE_ALL)]);
+    let dacl = AclField::List(Acl::new(entries.collect()));
+    SetInfoRequest {
+        info_type: InfoType::SECURITY,
+        file_info_class: 0,
+        additional_information: SecurityInformation::DACL.0,
+        file_id,
+        buffer: SecurityDescriptor { dacl, ..SecurityDescriptor::default() }.to_bytes(),
+    }
+    .into()
+}
+
 fn query_info(file_id: FileId, class: FileInformationClass) -> Request {
     let request = QueryInfoRequest {
         info_type: InfoType::FILE,
@@ -420,12 +488,17 @@ fn list(file_id: FileId) -> Request {
     request.into()
 }
 
-fn watch(file_id: FileId, tree: bool) -> Request {
+fn watch(file_id: FileId, tree: bool, filter: WatchFilter) -> Request {
     let request = ChangeNotifyRequest {
         flags: if tree { ChangeNotifyFlags::WATCH_TREE } else { ChangeNotifyFlags::NONE },
         output_buffer_length: OUTPUT_MAX,
         file_id,
-        completion_filter: CompletionFilter::FILE_NAME | CompletionFilter::DIR_NAME,
+        completion_filter: match filter {
+            WatchFilter::Names => CompletionFilter::FILE_NAME | CompletionFilter::DIR_NAME,
+            WatchFilter::Metadata => {
+                CompletionFilter::SIZE | CompletionFilter::CREATION | CompletionFilter::ATTRIBUTES
+            }
+        },
     };
     request.into()
 }

@@ -15,7 +15,7 @@ use holdfast_proto::wire::{DecodeError, Reader};
 use super::requests::{FIRST_TOUCH, OPLOCK_LEVELS, TICKS_PER_TOUCH, WireCodec, WireHandle};
 use crate::event::{
     BreakNotification, CacheGrant, CreateGrant, ListingEntry, ModelFileInfo, ModelResponse,
-    ModelValue, NameChange,
+    ModelValue, ReportedChange,
 };
 use crate::operation::{
     ClientOperation, HandleOperation, HistoryClientId, HistoryHandleId, ModelDurability,
@@ -191,6 +191,7 @@ impl WireCodec {
             links: ModelValue::Is(all.standard.number_of_links),
             delete_pending: ModelValue::Is(all.standard.delete_pending),
             creation_time: touch.map_or(ModelValue::Any, ModelValue::Is),
+            attributes: all.basic.attributes & (FileAttributes::READONLY | FileAttributes::HIDDEN),
         }))
     }
 
@@ -258,11 +259,14 @@ fn changes(output: &[u8]) -> Result<ModelResponse, BadMessage> {
     }
     let mut changes = Vec::new();
     for change in decode_changes(output)? {
-        let names = change.name.split('\\').map(known_name).collect::<Result<_, _>>()?;
+        // A change of metadata through a stream may be reported by the name of that.
+        let file = change.name.split_once(':').map_or(change.name.as_str(), |(file, _)| file);
+        let names = file.split('\\').map(known_name).collect::<Result<_, _>>()?;
         let path = ModelPath { names, stream: None }.folded();
         changes.push(match change.action {
-            FileAction::REMOVED | FileAction::RENAMED_OLD_NAME => NameChange::Removed(path),
-            _ => NameChange::Added(path),
+            FileAction::REMOVED | FileAction::RENAMED_OLD_NAME => ReportedChange::Removed(path),
+            FileAction::MODIFIED => ReportedChange::Modified(path),
+            _ => ReportedChange::Added(path),
         });
     }
     Ok(ModelResponse::Changes(ModelValue::Is(changes)))

@@ -21,7 +21,7 @@ use crate::operation::ShareKind;
 #[derive(Clone)]
 pub struct TargetServer {
     pub nodes: Vec<SocketAddr>,
-    /// Shares of the same directory.
+    /// Shares that all contain the directory in which histories are played.
     pub shares: Vec<TargetShare>,
     pub user: String,
     pub domain: String,
@@ -35,6 +35,15 @@ pub struct TargetServer {
 pub struct TargetShare {
     pub name: String,
     pub kind: ShareKind,
+    /// The path of the share's root in the first share, with backslashes. Empty unless the share is nested.
+    pub root: String,
+}
+
+impl TargetShare {
+    /// A path of the first share as this one has it.
+    pub fn path_of<'a>(&self, path: &'a str) -> &'a str {
+        path.strip_prefix(&self.root).unwrap_or(path).trim_start_matches('\\')
+    }
 }
 
 #[derive(Clone, Copy, Debug)]

@@ -1,4 +1,4 @@
-//! The directories in which histories are played, and what the server offers there. Nothing here is judged.
+//! The directories in which histories are played. Nothing here is judged.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -9,22 +9,21 @@ use holdfast_proto::NtStatus;
 use holdfast_proto::msg::negotiate::GlobalCapabilities;
 use holdfast_proto::msg::tree_connect::ShareCapabilities;
 use holdfast_proto::msg::{CreateRequest, CreateResponse, Request, Response};
-use holdfast_proto::types::{
-    AccessMask, CreateDisposition, FileId, LeaseState, OplockLevel, SessionId, ShareAccess,
-};
+use holdfast_proto::types::{AccessMask, CreateDisposition, FileAttributes, FileId, SessionId};
 
 use super::requests::WireCodec;
 use super::responses::{directory_entries, kind};
 use super::target::{ConnectError, LoggedOnConnection, LogonParameters, TargetServer};
-use crate::history::ServerFeatures;
 use crate::operation::{
-    BLOCKS_MAX, BlockRange, CachingRequest, HandleOperation, HistoryClientId, HistoryHandleId,
-    LeaseNumber, ModelAppInstance, ModelDurability, ModelFileKind, OpenParameters, ShareKind,
+    BLOCKS_MAX, BlockRange, HandleOperation, HistoryClientId, HistoryHandleId, ModelFileKind,
+    OpenParameters, ShareKind,
 };
 use crate::path::ModelPath;
 
 /// Levels of directories that are removed at most. A history can make at most one for each of its steps.
 const DEPTH_MAX: usize = 64;
+/// The client for which the requests of a [`DirectorySession`] are encoded.
+pub(super) const WORKSPACE_CLIENT: HistoryClientId = HistoryClientId(0);
 
 #[derive(Debug, thiserror::Error)]
 pub enum WorkspaceError {
@@ -53,7 +52,7 @@ impl ConnectionMonitor for IgnoringWatcher {
 
 /// A session for work on directories. Their paths count from the root of the share, with backslashes.
 pub struct DirectorySession<'a> {
-    target: &'a TargetServer,
+    pub(super) target: &'a TargetServer,
     link: LoggedOnConnection,
 }
 
@@ -112,7 +111,14 @@ impl<'a> DirectorySession<'a> {
         let file_id = self.open(path, &open).await?.file_id;
         let read = HandleOperation::Read(BlockRange { offset: 0, length: BLOCKS_MAX });
         let response = self
-            .request(path, WireCodec::new(self.target, path, block_size).on_handle(file_id, &read))
+            .request(
+                path,
+                WireCodec::new(self.target, path, block_size).on_handle(
+                    WORKSPACE_CLIENT,
+                    file_id,
+                    &read,
+                ),
+            )
             .await;
         self.on_handle(path, file_id, HandleOperation::Close).await?;
         match response {
@@ -172,7 +178,11 @@ impl<'a> DirectorySession<'a> {
         }
         for (path, kind, _) in found.iter().rev() {
             let open = OpenParameters::plain(ModelPath::default(), *kind, AccessMask::DELETE);
-            let file_id = self.open(path, &open).await?.file_id;
+            let opened = self.open(path, &open).await?;
+            let file_id = opened.file_id;
+            if opened.file_attributes.contains(FileAttributes::READONLY) {
+                self.clear_attributes(path).await?;
+            }
             let deleted =
                 self.on_handle(path, file_id, HandleOperation::SetDeletePending(true)).await;
             self.on_handle(path, file_id, HandleOperation::Close).await.and(deleted)?;
@@ -180,121 +190,30 @@ impl<'a> DirectorySession<'a> {
         Ok(())
     }
 
-    /// Tries the optional features in an empty directory, and leaves files there.
-    ///
-    /// # Errors
-    /// The server does not answer, or refuses a plain file.
-    pub async fn probe(&self, directory: &str) -> Result<ServerFeatures, WorkspaceError> {
-        let file = OpenParameters {
-            disposition: CreateDisposition::OPEN_IF,
-            ..OpenParameters::plain(
-                ModelPath::default().join('a'),
-                ModelFileKind::File,
-                AccessMask::WRITE_DATA,
-            )
-        };
-        let lease = |state| CachingRequest::Lease { key: LeaseNumber(1), state, parent: None };
-        let durable = |caching| OpenParameters {
-            caching,
-            durability: ModelDurability::Durable,
-            ..file.clone()
-        };
-        let with_oplock =
-            self.try_open(directory, &durable(CachingRequest::Oplock(LeaseState::RWH))).await?;
-        let with_lease = self.try_open(directory, &durable(lease(LeaseState::RWH))).await?;
-        let root = OpenParameters::plain(
-            ModelPath::default(),
-            ModelFileKind::Directory,
-            AccessMask::READ_DATA,
-        );
-        let leased_root = self
-            .try_open(directory, &OpenParameters { caching: lease(LeaseState::RH), ..root })
-            .await?;
-        let stream = OpenParameters {
-            path: ModelPath { stream: Some('s'), ..file.path.clone() },
-            ..file.clone()
-        };
-        let streams = is_offered(self.try_open(directory, &stream).await)?;
-        let file_id = self.open(directory, &file).await?.file_id;
-        let link = HandleOperation::Link(ModelPath::default().join('b'));
-        let hard_links = is_offered(self.on_handle(directory, file_id, link).await)?;
-        let zero = HandleOperation::Zero(BlockRange { offset: 0, length: 1 });
-        let zero_data = is_offered(self.on_handle(directory, file_id, zero).await)?;
-        let resilient_handles =
-            is_offered(self.on_handle(directory, file_id, HandleOperation::MakeResilient).await)?;
-        self.on_handle(directory, file_id, HandleOperation::Close).await?;
-        let is_leased = |open: &CreateResponse| {
-            open.contexts.lease.is_some_and(|lease| !lease.lease_state.is_empty())
-        };
-        // A scale-out share caches no handles, so its only durable opens are persistent ones.
-        let share = self.share_kind();
-        Ok(ServerFeatures {
-            oplocks: with_oplock.oplock_level == OplockLevel::BATCH
-                || share.scale_out && with_oplock.oplock_level == OplockLevel::LEVEL_II,
-            leases: is_leased(&with_lease),
-            directory_leases: is_leased(&leased_root),
-            durable_handles: share.scale_out && share.continuously_available
-                || [with_oplock, with_lease].iter().any(|open| open.contexts.durable_v2.is_some()),
-            streams,
-            hard_links,
-            zero_data,
-            resilient_handles,
-            app_instances: self.probe_app_instances(directory, &file).await?,
-        })
+    async fn clear_attributes(&self, path: &str) -> Result<(), WorkspaceError> {
+        let open =
+            OpenParameters::plain(ModelPath::default(), ModelFileKind::File, AccessMask::NONE);
+        let request = self.codec(path).create(WORKSPACE_CLIENT, HistoryHandleId(0), &open);
+        let file_id = self.create(path, request.into()).await?.file_id;
+        let cleared = self
+            .on_handle(path, file_id, HandleOperation::SetAttributes(FileAttributes::NONE))
+            .await;
+        self.on_handle(path, file_id, HandleOperation::Close).await.and(cleared).map(drop)
     }
 
-    /// True if another client of the same application closes an open that shares nothing.
-    async fn probe_app_instances(
-        &self,
-        directory: &str,
-        file: &OpenParameters,
-    ) -> Result<bool, WorkspaceError> {
-        let open = OpenParameters {
-            share: ShareAccess::NONE,
-            app_instance: Some(ModelAppInstance { version: None }),
-            ..file.clone()
-        };
-        // The request is built once, because each codec has another id for the application.
-        let request = Request::from(self.codec(directory).create(
-            HistoryClientId(0),
-            HistoryHandleId(0),
-            &open,
-        ));
-        let first = self.create(directory, request.clone()).await?;
-        let other = DirectorySession::connect(self.target, 0, 0).await?;
-        let (session, file_id, is_offered) = match other.create(directory, request).await {
-            Ok(second) => (&other, second.file_id, true),
-            Err(WorkspaceError::Refused(..)) => (self, first.file_id, false),
-            Err(error) => return Err(error),
-        };
-        session.on_handle(directory, file_id, HandleOperation::Close).await?;
-        Ok(is_offered)
-    }
-
-    /// Opens and closes.
-    async fn try_open(
-        &self,
-        directory: &str,
-        open: &OpenParameters,
-    ) -> Result<CreateResponse, WorkspaceError> {
-        let opened = self.open(directory, open).await?;
-        self.on_handle(directory, opened.file_id, HandleOperation::Close).await?;
-        Ok(opened)
-    }
-
-    async fn open(
+    pub(super) async fn open(
         &self,
         directory: &str,
         open: &OpenParameters,
     ) -> Result<CreateResponse, WorkspaceError> {
         let mut request: CreateRequest =
-            self.codec(directory).create(HistoryClientId(0), HistoryHandleId(0), open);
+            self.codec(directory).create(WORKSPACE_CLIENT, HistoryHandleId(0), open);
         // Only histories set times, and a recycle bin would refuse this right.
         request.desired_access = request.desired_access.without(AccessMask::WRITE_ATTRIBUTES);
         self.create(directory, request.into()).await
     }
 
-    async fn create(
+    pub(super) async fn create(
         &self,
         directory: &str,
         request: Request,
@@ -305,16 +224,16 @@ impl<'a> DirectorySession<'a> {
         }
     }
 
-    async fn on_handle(
+    pub(super) async fn on_handle(
         &self,
         path: &str,
         file_id: FileId,
         operation: HandleOperation,
     ) -> Result<Response, WorkspaceError> {
-        self.request(path, self.codec(path).on_handle(file_id, &operation)).await
+        self.request(path, self.codec(path).on_handle(WORKSPACE_CLIENT, file_id, &operation)).await
     }
 
-    fn codec(&self, directory: &str) -> WireCodec {
+    pub(super) fn codec(&self, directory: &str) -> WireCodec {
         WireCodec::new(self.target, directory, 1)
     }
 
@@ -327,14 +246,5 @@ impl<'a> DirectorySession<'a> {
             Ok((status, _)) => Err(WorkspaceError::Refused(path.to_owned(), status)),
             Err(_) => Err(WorkspaceError::NoResponse(path.to_owned())),
         }
-    }
-}
-
-/// False if the server has refused the request.
-fn is_offered<T>(result: Result<T, WorkspaceError>) -> Result<bool, WorkspaceError> {
-    match result {
-        Ok(_) => Ok(true),
-        Err(WorkspaceError::Refused(..)) => Ok(false),
-        Err(error) => Err(error),
     }
 }

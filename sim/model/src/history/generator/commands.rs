@@ -4,7 +4,7 @@ use holdfast_proto::types::{AccessMask, CreateDisposition, LeaseState, ShareAcce
 
 use super::HistoryGenerator;
 use super::profile::{CommandKind, HistoryFocus};
-use crate::history::{ClientCommand, HandleState};
+use crate::history::{ClientCommand, HandleState, ServerFeature};
 use crate::operation::{
     BlockRange, CachingRequest, ClientOperation, HandleOperation, HistoryClientId, HistoryHandleId,
     LeaseNumber, ModelAppInstance, ModelDurability, ModelFileKind, OpenParameters,
@@ -105,7 +105,7 @@ impl HistoryGenerator<'_> {
         }
         let share =
             if self.percent(self.profile.share_all_percent) { 7 } else { self.random.u32(..8) };
-        let durability = match self.profile.features.durable_handles {
+        let durability = match self.uses(ServerFeature::DurableHandles) {
             true if self.profile.focus == HistoryFocus::ShortOpens => {
                 self.pick(&[ModelDurability::Volatile, ModelDurability::Durable])
             }
@@ -128,6 +128,8 @@ impl HistoryGenerator<'_> {
             app_instance: self
                 .percent(self.profile.app_instance_percent)
                 .then(|| ModelAppInstance { version: self.pick(&[None, None, Some(1), Some(2)]) }),
+            attributes: self.initial_attributes(kind),
+            write_dac: self.uses(ServerFeature::Permissions) && !access.is_empty(),
             path,
         };
         Some(ClientCommand::Open(handle, request))
@@ -158,7 +160,7 @@ impl HistoryGenerator<'_> {
             true => self.pick(&existing).0,
             false => self.path(kind),
         };
-        if kind == ModelFileKind::File && self.profile.features.streams && self.percent(35) {
+        if kind == ModelFileKind::File && self.uses(ServerFeature::Streams) && self.percent(35) {
             let stream = self.pick(&['s', 's', 't']);
             path.stream = Some(self.name(stream));
         }
@@ -183,19 +185,20 @@ impl HistoryGenerator<'_> {
         path: &ModelPath,
         kind: ModelFileKind,
     ) -> CachingRequest {
-        let features = self.profile.features;
         let is_file = kind == ModelFileKind::File;
         if !self.percent(self.profile.caching_percent) {
             return CachingRequest::None;
         }
-        if is_file && features.oplocks && self.percent(50) {
+        if is_file && self.uses(ServerFeature::Oplocks) && self.percent(50) {
             return CachingRequest::Oplock(self.pick(&[
                 LeaseState::READ,
                 LeaseState::RW,
                 LeaseState::RWH,
             ]));
         }
-        if !features.leases || !is_file && !features.directory_leases {
+        if !self.uses(ServerFeature::Leases)
+            || !is_file && !self.uses(ServerFeature::DirectoryLeases)
+        {
             return CachingRequest::None;
         }
         let state = self.pick(&[
@@ -260,8 +263,10 @@ impl HistoryGenerator<'_> {
             CommandKind::Query => HandleOperation::Query,
             CommandKind::ListStreams => HandleOperation::ListStreams,
             CommandKind::List => HandleOperation::List,
-            // The first request of an open decides what it watches ([MS-FSA] 2.1.5.11).
-            CommandKind::Watch => HandleOperation::Watch { tree: id.0 % 2 == 0 },
+            CommandKind::Watch => self.watch(id),
+            CommandKind::SetAttributes => HandleOperation::SetAttributes(self.attributes()),
+            CommandKind::Deny => self.deny(),
+            CommandKind::Append => HandleOperation::Append(self.steps.len() as u8),
             _ => HandleOperation::Close,
         };
         Some((client, ClientCommand::OnHandle(id, operation)))

@@ -45,7 +45,11 @@ impl HistoryGenerator<'_> {
 
     /// Perhaps lets an open take all batches of locks that the profile has. Returns the number of new steps.
     pub(super) fn maybe_lock_batches(&mut self) -> usize {
-        if self.profile.lock_batches == 0 || !self.clients.requests.is_empty() || !self.percent(20)
+        // After a prologue, the locks must come before another node ends the delegation.
+        let percent = if self.profile.prologue.is_some() { 100 } else { 20 };
+        if self.profile.lock_batches == 0
+            || !self.clients.requests.is_empty()
+            || !self.percent(percent)
         {
             return 0;
         }

@@ -2,13 +2,17 @@
 
 mod commands;
 mod locks;
+mod metadata;
 mod profile;
+mod prologues;
 mod takeovers;
 
 use std::time::Duration;
 
 use super::clients::TrackedHandle;
-use super::{ClientCommand, ClientTracker, HandleState, History, HistoryStep, StepPacing};
+use super::{
+    ClientCommand, ClientTracker, HandleState, History, HistoryStep, ServerFeatures, StepPacing,
+};
 use crate::deviation::ModelTolerances;
 use crate::event::{HistoryEvent, HistoryRequestId};
 use crate::model::ServerModel;
@@ -17,6 +21,7 @@ use crate::operation::{
 };
 use fastrand::Rng;
 use profile::{GeneratorProfile, HistoryFocus};
+use prologues::PROLOGUE_CLIENTS;
 
 /// Requests that overlap at most.
 const BURST_MAX: usize = 4;
@@ -36,34 +41,6 @@ impl GenerationMode {
     pub fn of_seed(seed: u64) -> GenerationMode {
         if seed.is_multiple_of(2) { GenerationMode::Stepwise } else { GenerationMode::Concurrent }
     }
-}
-
-/// What a server offers. Histories leave out the rest.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct ServerFeatures {
-    pub oplocks: bool,
-    pub leases: bool,
-    pub directory_leases: bool,
-    pub durable_handles: bool,
-    pub streams: bool,
-    pub hard_links: bool,
-    pub zero_data: bool,
-    pub resilient_handles: bool,
-    pub app_instances: bool,
-}
-
-impl ServerFeatures {
-    pub const ALL: ServerFeatures = ServerFeatures {
-        oplocks: true,
-        leases: true,
-        directory_leases: true,
-        durable_handles: true,
-        streams: true,
-        hard_links: true,
-        zero_data: true,
-        resilient_handles: true,
-        app_instances: true,
-    };
 }
 
 /// The server for which a history is drawn.
@@ -91,7 +68,8 @@ struct HistoryGenerator<'a> {
 pub fn generate(seed: u64, mode: GenerationMode, topology: &ServerTopology) -> History {
     let mut random = Rng::with_seed(seed);
     let profile = GeneratorProfile::draw(&mut random, topology)
-        .with_random_focus(&mut Rng::with_seed(!seed), topology);
+        .with_random_focus(&mut Rng::with_seed(!seed), topology)
+        .with_random_metadata(&mut Rng::with_seed(seed.reverse_bits()), topology);
     let share_count = topology.shares.len() as u8;
     let ordinary_share = topology.shares.iter().position(|share| !share.continuously_available);
     let available_share = topology.shares.iter().position(|share| share.continuously_available);
@@ -101,7 +79,8 @@ pub fn generate(seed: u64, mode: GenerationMode, topology: &ServerTopology) -> H
         _ => random.u8(..share_count),
     };
     let is_mixed = random.u8(..4) == 0;
-    let shares = (0..random.u8(2..=5))
+    let clients_min = if profile.prologue.is_some() { PROLOGUE_CLIENTS } else { 2 };
+    let shares = (0..random.usize(clients_min..=5))
         .map(|_| if is_mixed { random.u8(..share_count) } else { usual_share })
         .collect();
     let block_size = if random.u8(..4) == 0 { 1024 } else { 1 };
@@ -115,8 +94,11 @@ pub fn generate(seed: u64, mode: GenerationMode, topology: &ServerTopology) -> H
         steps: Vec::new(),
         next_handle: 1,
     };
-    for client in 0..generator.shares.len() as u8 {
-        generator.log_on(HistoryClientId(client));
+    if let Some(prologue) = generator.profile.prologue {
+        generator.play_prologue(prologue);
+    }
+    for client in generator.clients.connected.len()..generator.shares.len() {
+        generator.log_on(HistoryClientId(client as u8));
     }
     match mode {
         GenerationMode::Stepwise => generator.generate_steps(0),
@@ -140,7 +122,7 @@ impl HistoryGenerator<'_> {
     }
 
     fn generate_steps(&mut self, overlap_percent: u8) {
-        let mut length = self.random.usize(30..120);
+        let mut length = self.steps.len() + self.random.usize(30..120);
         let mut burst = 0;
         // Attempts fail if the profile allows nothing that makes sense now.
         for _ in 0..length * 20 {

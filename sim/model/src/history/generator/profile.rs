@@ -3,7 +3,9 @@
 use fastrand::Rng;
 use holdfast_proto::types::AccessMask;
 
-use super::{ServerFeatures, ServerTopology};
+use super::ServerTopology;
+use super::prologues::{BEFORE_LOCKS, PROLOGUES, Prologue};
+use crate::history::{ServerFeature, ServerFeatures};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum CommandKind {
@@ -30,6 +32,9 @@ pub(super) enum CommandKind {
     Cancel,
     Echo,
     Leave,
+    SetAttributes,
+    Deny,
+    Append,
 }
 
 /// How often each kind of command is drawn. Every history has the first two.
@@ -91,6 +96,7 @@ pub(super) struct GeneratorProfile {
     /// Clients stay with one node and with plain files, for which a cluster may have a faster way.
     pub favours_one_node: bool,
     pub focus: HistoryFocus,
+    pub prologue: Option<&'static Prologue>,
 }
 
 impl GeneratorProfile {
@@ -100,7 +106,8 @@ impl GeneratorProfile {
         topology: &ServerTopology,
     ) -> GeneratorProfile {
         match random.u8(..6) {
-            0 if topology.features.durable_handles
+            _ if self.lock_batches > 0 && random.bool() => self.begin_with(&BEFORE_LOCKS),
+            0 if topology.features.contains(&ServerFeature::DurableHandles)
                 && topology.shares.iter().any(|share| share.continuously_available) =>
             {
                 self.focus = HistoryFocus::Takeovers;
@@ -112,33 +119,75 @@ impl GeneratorProfile {
                 self.home_node_percent = 0;
                 self.app_instance_percent = 0;
             }
+            2 | 3 => {
+                let prologue = &PROLOGUES[random.usize(..PROLOGUES.len())];
+                if prologue.needs.iter().all(|feature| topology.features.contains(feature)) {
+                    self.begin_with(prologue);
+                }
+            }
             _ => {}
         }
         self
     }
 
+    fn begin_with(&mut self, prologue: &'static Prologue) {
+        self.prologue = Some(prologue);
+        self.kinds.extend(prologue.favoured.repeat(30));
+        self.favours_one_node = true;
+        self.interference_percent = 70;
+    }
+
+    /// Switches each feature of metadata on in one history in five. More would leave few opens that succeed.
+    pub fn with_random_metadata(
+        mut self,
+        random: &mut Rng,
+        topology: &ServerTopology,
+    ) -> GeneratorProfile {
+        for feature in ServerFeature::OF_METADATA {
+            if random.u8(..5) == 0 && topology.features.contains(&feature) {
+                self.features.insert(feature);
+                let kinds: &[CommandKind] = match feature {
+                    ServerFeature::Attributes => &[CommandKind::SetAttributes, CommandKind::Query],
+                    ServerFeature::Permissions => &[CommandKind::Deny],
+                    ServerFeature::Appends => &[CommandKind::Append, CommandKind::Append],
+                    _ => &[CommandKind::OpenDirectory, CommandKind::Watch, CommandKind::Resize],
+                };
+                self.kinds.extend(kinds.repeat(8));
+            }
+        }
+        self
+    }
+
     pub fn draw(random: &mut Rng, topology: &ServerTopology) -> GeneratorProfile {
-        let offered = topology.features;
+        let offered = &topology.features;
         let favours_one_node = random.u8(..5) < 2;
-        let features = ServerFeatures {
-            oplocks: offered.oplocks && random.u8(..3) == 0,
-            leases: offered.leases && random.u8(..6) > 0,
-            directory_leases: offered.directory_leases && random.bool(),
-            durable_handles: offered.durable_handles && random.u8(..3) > 0,
-            streams: offered.streams && random.u8(..if favours_one_node { 8 } else { 4 }) == 0,
-            hard_links: offered.hard_links
-                && random.u8(..if favours_one_node { 6 } else { 2 }) == 0,
-            resilient_handles: offered.resilient_handles && random.u8(..3) == 0,
-            app_instances: offered.app_instances && random.u8(..5) == 0,
-            ..offered
-        };
+        let mut features = ServerFeatures::new();
+        for feature in offered {
+            let is_used = match feature {
+                ServerFeature::Oplocks | ServerFeature::ResilientHandles => random.u8(..3) == 0,
+                ServerFeature::Leases => random.u8(..6) > 0,
+                ServerFeature::DirectoryLeases => random.bool(),
+                ServerFeature::DurableHandles => random.u8(..3) > 0,
+                ServerFeature::Streams => random.u8(..if favours_one_node { 8 } else { 4 }) == 0,
+                ServerFeature::HardLinks => random.u8(..if favours_one_node { 6 } else { 2 }) == 0,
+                ServerFeature::ZeroData => true,
+                ServerFeature::AppInstances => random.u8(..5) == 0,
+                ServerFeature::Attributes
+                | ServerFeature::Permissions
+                | ServerFeature::Appends
+                | ServerFeature::MetadataWatches => false,
+            };
+            if is_used {
+                features.insert(*feature);
+            }
+        }
         let mut kinds = Vec::new();
         for (index, (kind, weight)) in WEIGHTS.into_iter().enumerate() {
             let is_offered = match kind {
-                CommandKind::Zero => features.zero_data,
-                CommandKind::Link => features.hard_links,
-                CommandKind::ListStreams => features.streams,
-                CommandKind::MakeResilient => features.resilient_handles,
+                CommandKind::Zero => features.contains(&ServerFeature::ZeroData),
+                CommandKind::Link => features.contains(&ServerFeature::HardLinks),
+                CommandKind::ListStreams => features.contains(&ServerFeature::Streams),
+                CommandKind::MakeResilient => features.contains(&ServerFeature::ResilientHandles),
                 _ => true,
             };
             if index < 2 || random.u8(..3) > 0 && is_offered {
@@ -155,6 +204,7 @@ impl GeneratorProfile {
             1..5 => 5,
             _ => 0,
         };
+        let uses_app_instances = features.contains(&ServerFeature::AppInstances);
         let mut pick = |values: [u8; 3]| values[random.usize(..3)];
         GeneratorProfile {
             kinds,
@@ -166,13 +216,14 @@ impl GeneratorProfile {
             pause_percent: pick([0, 0, 10]),
             prompt_percent: pick([25, 60, 95]),
             interference_percent: pick([0, 40, 70]),
-            app_instance_percent: if features.app_instances { pick([30, 60, 90]) } else { 0 },
+            app_instance_percent: if uses_app_instances { pick([30, 60, 90]) } else { 0 },
             lock_sequence_percent: pick([0, 0, 70]),
             lock_batches,
             home_node_percent: if favours_one_node { 95 } else { pick([0, 0, 75]) },
             favours_one_node,
             home_node: random.u8(..topology.nodes),
             focus: HistoryFocus::General,
+            prologue: None,
         }
     }
 }
@@ -182,9 +233,11 @@ impl CommandKind {
     pub fn access(self) -> AccessMask {
         match self {
             CommandKind::Read | CommandKind::List | CommandKind::Watch => AccessMask::READ_DATA,
-            CommandKind::Write | CommandKind::Zero | CommandKind::Resize | CommandKind::Flush => {
-                AccessMask::WRITE_DATA
-            }
+            CommandKind::Write
+            | CommandKind::Zero
+            | CommandKind::Resize
+            | CommandKind::Flush
+            | CommandKind::Append => AccessMask::WRITE_DATA,
             CommandKind::Rename | CommandKind::Delete => AccessMask::DELETE,
             _ => AccessMask::NONE,
         }
