@@ -346,13 +346,32 @@ async fn create_missing(
     {
         return Ok(CreateAttempt::RetryLookup);
     }
-    check_creation(ctx, plan, resolved)?;
+    if let Err(refusal) = check_creation(ctx, plan, resolved) {
+        return refuse_unless_name_exists(ctx, plan, resolved, refusal).await;
+    }
     if staged_create::is_possible(ctx, plan, resolved)
         && let Some(attempt) = Box::pin(staged_create::run(ctx, plan, resolved)).await?
     {
         return Ok(attempt);
     }
     create_or_overwrite::run(ctx, plan, resolved, None).await
+}
+
+/// Handles a refusal to create a file. The lookup of a CREATE may miss a name, because the storage step looks again. A
+/// request that is refused does not get that far.
+pub(super) async fn refuse_unless_name_exists(
+    ctx: &RequestContext,
+    plan: &OpenPlan,
+    resolved: &ResolvedPath,
+    refusal: RequestFailure,
+) -> Result<CreateAttempt, RequestFailure> {
+    if plan.terms.disposition.creates() {
+        let location = locations::child(&resolved.parent, &resolved.name);
+        if !Box::pin(name_still_refers_to(ctx, &location, None)).await? {
+            return Ok(CreateAttempt::RetryLookup);
+        }
+    }
+    Err(refusal)
 }
 
 /// Refuses to add files, streams or names on a share that lets the user only read.

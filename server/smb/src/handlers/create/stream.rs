@@ -12,7 +12,7 @@ use holdfast_vfs::{DirRef, FileStat, OpenAccess, PathSecurity, ResolvedPath, Vfs
 use super::create_or_overwrite;
 use super::open_path::{
     CreateAttempt, check_attributes, check_creation, check_share_writable, open_or_overwrite,
-    resolve,
+    refuse_unless_name_exists, resolve,
 };
 use super::plan::OpenPlan;
 use super::rights::{self, EffectiveRights};
@@ -101,7 +101,9 @@ async fn create_base_file(
     plan: &OpenPlan,
     resolved: &ResolvedPath,
 ) -> Result<CreateAttempt, RequestFailure> {
-    check_creation(ctx, plan, resolved)?;
+    if let Err(refusal) = check_creation(ctx, plan, resolved) {
+        return refuse_unless_name_exists(ctx, plan, resolved, refusal).await;
+    }
     let terms = OpenTerms {
         share_access: ShareAccess::READ | ShareAccess::WRITE | ShareAccess::DELETE,
         disposition: CreateDisposition::CREATE,
