@@ -14,13 +14,19 @@ import pathlib
 import random
 import re
 import subprocess
+import time
 
 import schemata
 
 # Part of the seeds that a sweep also runs with histories.
 HISTORIES_ONE_IN = 10
-# A run that takes this many seconds hangs.
-RUN_TIMEOUT = 120
+# A run hangs if it takes this many times as long as without mutants, and this many seconds more.
+HANG_FACTOR = 10
+HANG_SECONDS = 10
+# The limit for a run without mutants, in seconds.
+BASELINE_TIMEOUT = 600
+# The worker prints this before it shrinks a history, which takes longer than the rest of its run.
+WRONG_ANSWER = "# a history has a wrong answer"
 
 
 @dataclasses.dataclass
@@ -30,44 +36,63 @@ class RunResult:
 
 
 class MutantSearch:
-    def __init__(self, worker: pathlib.Path, mutants: list[schemata.Mutant]):
+    def __init__(self, worker: pathlib.Path, mutants: list[schemata.Mutant], groups: int):
         self.worker = worker
+        self.groups = groups
         self.survivors = {mutant.number: mutant for mutant in mutants}
         self.reached: set[int] = set()
 
-    def run(self, plan: str, numbers: list[int]) -> RunResult:
-        command = ["timeout", str(RUN_TIMEOUT), self.worker, "worker"]
+    def run(self, plan: str, numbers: list[int], seconds: float) -> RunResult:
+        command = ["timeout", str(seconds), str(self.worker), "worker"]
         environment = os.environ | {"HOLDFAST_MUTANTS": " ".join(map(str, numbers))}
-        done = subprocess.run(command, input=plan, env=environment, capture_output=True, text=True, errors="replace")
-        reached = [int(number) for number in re.findall(r"^reached mutant (\d+)$", done.stderr, re.MULTILINE)]
+        pipe = subprocess.PIPE
+        output = ""
+        with subprocess.Popen(
+            command, stdin=pipe, stdout=pipe, stderr=subprocess.STDOUT, env=environment, text=True, errors="replace"
+        ) as process:
+            assert process.stdin and process.stdout
+            process.stdin.write(plan)
+            process.stdin.close()
+            for line in process.stdout:
+                output += line
+                if line.startswith(WRONG_ANSWER):
+                    process.terminate()
+        reached = [int(number) for number in re.findall(r"^reached mutant (\d+)$", output, re.MULTILINE)]
         self.reached.update(reached)
-        if done.returncode == 0:
+        if process.returncode == 0:
             return RunResult(None, reached)
-        return RunResult(done.stdout.partition(" violation=")[2][:100].strip() or "no report", reached)
+        report = output.partition(" violation=")[2][:100].strip()
+        return RunResult("model" if WRONG_ANSWER in output else report or "no report", reached)
 
-    def find_culprit(self, plan: str, numbers: list[int]) -> tuple[int, str] | None:
+    def find_culprit(self, plan: str, numbers: list[int], seconds: float) -> tuple[int, str] | None:
         """A mutant with which alone the plan fails, and how it fails."""
-        result = self.run(plan, numbers)
+        result = self.run(plan, numbers, seconds)
         if result.violation is None:
             return None
         if len(numbers) == 1:
             return numbers[0], result.violation
         half = len(result.reached) // 2
         halves = [part for part in (result.reached[half:], result.reached[:half]) if part]
-        return next(filter(None, (self.find_culprit(plan, part) for part in halves)), None)
+        return next(filter(None, (self.find_culprit(plan, part, seconds) for part in halves)), None)
 
-    def search(self, plan: str, group: list[int]) -> None:
-        """Removes the mutants of a group from the survivors that the plan finds."""
+    def search(self, plan: str) -> None:
+        """Removes the mutants that the plan finds from the survivors."""
         label = plan.replace("\n", ", ")
-        passes_without = None
-        while group and (found := self.find_culprit(plan, group)):
-            passes_without = passes_without or self.run(plan, []).violation is None
-            if not passes_without:
-                print(f"{label} fails without a mutant, and is left out", flush=True)
-                return
-            number, violation = found
-            group.remove(number)
-            print(f"found: {self.survivors.pop(number).name}\n    {label}: {violation}", flush=True)
+        started_at = time.monotonic()
+        if self.run(plan, [], BASELINE_TIMEOUT).violation:
+            print(f"{label} fails without a mutant, and is left out", flush=True)
+            return
+        seconds = (time.monotonic() - started_at) * HANG_FACTOR + HANG_SECONDS
+        numbers = sorted(self.survivors)
+        random.Random(plan).shuffle(numbers)
+        for first in range(self.groups):
+            while group := [number for number in numbers[first :: self.groups] if number in self.survivors]:
+                found = self.find_culprit(plan, group, seconds)
+                if not found:
+                    break
+                # Another plan may have found it meanwhile.
+                if mutant := self.survivors.pop(found[0], None):
+                    print(f"found: {mutant.name}\n    {label}: {found[1]}", flush=True)
 
 
 def sweep_plans(seeds: int) -> list[str]:
@@ -90,21 +115,17 @@ def parse_arguments() -> argparse.Namespace:
 
 def main() -> None:
     arguments = parse_arguments()
-    generator = random.Random(arguments.sample)
     candidates = schemata.list_mutants()
-    generator.shuffle(candidates)
+    random.Random(arguments.sample).shuffle(candidates)
     target = pathlib.Path(os.environ.get("CARGO_TARGET_DIR", schemata.ROOT / "target")).resolve()
     print(f"building a worker with a sample of {len(candidates)} mutants", flush=True)
     # About a third of the mutants do not compile.
     worker, viable = schemata.MutatedTree(target / "mutated").build(candidates[: arguments.mutants * 2])
     sample = viable[: arguments.mutants]
-    search = MutantSearch(worker, sample)
+    search = MutantSearch(worker, sample, arguments.groups)
     plans = sweep_plans(arguments.seeds)
     with concurrent.futures.ThreadPoolExecutor(os.cpu_count()) as pool:
-        for count, plan in enumerate(plans, 1):
-            numbers = generator.sample(sorted(search.survivors), len(search.survivors))
-            groups = [numbers[first :: arguments.groups] for first in range(arguments.groups)]
-            list(pool.map(search.search, [plan] * len(groups), groups))
+        for count, _ in enumerate(pool.map(search.search, plans), 1):
             if count % 20 == 0:
                 print(f"{count} of {len(plans)} plans, {len(search.survivors)} mutants left", flush=True)
     for number, mutant in search.survivors.items():
