@@ -3,6 +3,8 @@
 //! A change is reported at the latest when the open that has made it is closed ([MS-FSA] 2.1.5.5). The server may report
 //! more: the model does not know all metadata.
 
+use std::collections::BTreeSet;
+
 use holdfast_proto::NtStatus;
 
 use super::ServerModel;
@@ -25,10 +27,13 @@ impl ModelStep<'_> {
         if self.either_way() {
             let is_overflow = self.either_way();
             let mut paths = Vec::new();
-            for modification in watch.modifications.clone() {
+            // One choice for each name. One for each change would make the search exponential in their number.
+            let links: BTreeSet<LinkId> =
+                watch.modifications.iter().map(|change| change.link).collect();
+            for link in links {
                 if is_overflow || self.either_way() {
-                    watch.modifications.remove(&modification);
-                    let link = self.tree.links.get(&modification.link);
+                    watch.modifications.retain(|change| change.link != link);
+                    let link = self.tree.links.get(&link);
                     let path = link.and_then(|link| self.tree.path_from(open.stream.file, link));
                     paths.extend(path.map(|path| path.folded()));
                 }
