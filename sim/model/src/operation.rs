@@ -96,6 +96,16 @@ impl OpenParameters {
         }
     }
 
+    /// The lease on the file's directory that the open names as its client's own.
+    pub fn parent_lease_id(&self, client: HistoryClientId) -> Option<ModelLeaseId> {
+        match self.caching {
+            CachingRequest::Lease { parent, .. } => {
+                parent.map(|key| ModelLeaseId::Key(client, key))
+            }
+            CachingRequest::None | CachingRequest::Oplock(_) => None,
+        }
+    }
+
     /// The lease or oplock that the open asks for.
     pub fn lease_id(
         &self,

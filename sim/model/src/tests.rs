@@ -308,6 +308,18 @@ fn an_upgrade_may_be_withheld_only_while_a_break_is_on_its_way() {
 }
 
 #[test]
+fn an_overwrite_that_has_waited_as_an_open_may_create_the_file_anew() {
+    let mut dialogue = TestDialogue::new();
+    let create = "c0 h1 create a access=rd share=r lease=RW key=1 delete-on-close";
+    dialogue.exchange(create, created_with(LeaseState::RW, ModelDurability::Volatile));
+    let overwrite = dialogue.send("c1 h2 overwrite-if a access=r share=rwd");
+    dialogue.add(break_of_first_lease(LeaseState::RW, LeaseState::READ));
+    dialogue.exchange("c0 h1 close", ModelResponse::SUCCESS);
+    assert!(!dialogue.clone().respond(overwrite, opened()).is_accepted());
+    assert!(dialogue.respond(overwrite, created()).is_accepted());
+}
+
+#[test]
 fn an_overwrite_may_truncate_late_but_before_its_response() {
     let mut dialogue = TestDialogue::new();
     dialogue.exchange("c0 h1 create a access=rwd share=rwd", created());

@@ -1,7 +1,5 @@
 //! CREATE ([MS-FSA] 2.1.5.1, [MS-SMB2] 3.3.5.9).
 
-use std::sync::Arc;
-
 use holdfast_proto::NtStatus;
 use holdfast_proto::types::{
     AccessMask, CreateAction, CreateDisposition, FileAttributes, LeaseState, ShareAccess,
@@ -15,8 +13,8 @@ use super::tree::{DataStream, FileId, LinkId, StreamId};
 use crate::deviation::Deviation;
 use crate::event::{CreateGrant, HistoryRequestId, ModelResponse, ModelValue};
 use crate::operation::{
-    CachingRequest, ClientOperation, HistoryClientId, HistoryHandleId, ModelDurability,
-    ModelFileKind, ModelLeaseId, OpenParameters,
+    ClientOperation, HistoryClientId, HistoryHandleId, ModelDurability, ModelFileKind,
+    ModelLeaseId, OpenParameters,
 };
 use crate::path::{ModelPath, fold};
 
@@ -38,13 +36,11 @@ impl ModelStep<'_> {
         request: &OpenParameters,
     ) -> StepResult<ModelResponse> {
         self.close_earlier_instance(id)?;
+        let as_open = (self.requests[&id].may_open_instead && self.either_way())
+            .then(|| OpenParameters { disposition: CreateDisposition::OPEN, ..request.clone() });
+        let request = as_open.as_ref().unwrap_or(request);
         let lease = self.usable_lease(request.lease_id(client, handle), &request.path)?;
-        let parent_lease = match request.caching {
-            CachingRequest::Lease { parent, .. } => {
-                parent.map(|key| ModelLeaseId::Key(client, key))
-            }
-            CachingRequest::None | CachingRequest::Oplock(_) => None,
-        };
+        let parent_lease = request.parent_lease_id(client);
         let creation = CreateContext { id, client, request, lease, parent_lease };
         let parent = self.parent_of(&request.path)?;
         let existing = self.tree.resolve(&request.path.names);
@@ -308,14 +304,12 @@ impl ModelStep<'_> {
         self.refuse_if(is_exclusive_create, NtStatus::OBJECT_NAME_COLLISION)?;
         self.check_open_permitted(creation.id, stream, request)?;
         if request.disposition.overwrites() {
-            if !self.opens_instead_of_overwriting(mode) {
+            if self.requests[&creation.id].may_open_instead
+                || !self.opens_instead_of_overwriting(mode)
+            {
                 return self.overwrite(creation, mode);
             }
-            if let ClientOperation::Open(_, retry) | ClientOperation::Replay(_, retry) =
-                Arc::make_mut(&mut self.request_mut(creation.id).operation)
-            {
-                retry.disposition = CreateDisposition::OPEN;
-            }
+            self.request_mut(creation.id).may_open_instead = true;
             return Err(StepInterruption::Waits);
         }
         if !request.access.is_empty() {

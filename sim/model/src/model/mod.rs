@@ -70,6 +70,8 @@ struct PendingRequest {
     has_seen_empty_directory: bool,
     /// The file whose attributes and permissions have allowed the request.
     checked_file: Option<FileId>,
+    /// This overwrite has met an open that excludes writers. Each further attempt may only open the file.
+    may_open_instead: bool,
     /// Since this CREATE was sent, its client has received a break of the lease that it asks for.
     overlaps_break: bool,
 }
@@ -163,6 +165,7 @@ impl ServerModel {
                 has_awaited_acknowledgement: false,
                 has_seen_empty_directory: false,
                 checked_file: None,
+                may_open_instead: false,
                 overlaps_break: false,
             },
         );
@@ -268,6 +271,7 @@ impl ServerModel {
                         && later.earlier_instance == request.earlier_instance
                         && later.has_seen_empty_directory == request.has_seen_empty_directory
                         && later.checked_file == request.checked_file
+                        && later.may_open_instead == request.may_open_instead
                 }
                 None => request.performed.is_some() || request.operation.is_query(),
             };
