@@ -510,7 +510,8 @@ async fn steps_left_at_next_logon(
     second.negotiate().await;
     let logon = async { (second.log_on(USER, PASSWORD, previous).await, steps()) };
     let continue_step = async {
-        tokio::time::sleep(Duration::from_millis(300)).await;
+        wait_until(|| cluster.state().session(previous).is_none()).await;
+        tokio::time::sleep(Duration::from_millis(200)).await;
         turn.raise();
     };
     let ((status, steps_left), ()) = tokio::join!(logon, continue_step);
