@@ -1,14 +1,16 @@
 //! Lease and oplock breaks ([MS-SMB2] 3.3.4.6, 3.3.4.7): their content, the connection on which
 //! they are sent, and the responses to their acknowledgements (3.3.5.22).
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_cluster::command::Command;
 use holdfast_cluster::outcome::Outcome;
 use holdfast_cluster::state::limits::FILE_WAITS;
 use holdfast_cluster::state::{FileState, LeaseId};
+use holdfast_node::Node;
 use holdfast_node::ports::Cluster;
-use holdfast_node::testing::{PASSWORD, USER};
+use holdfast_node::testing::{PASSWORD, SingleNodeCluster, USER};
 use holdfast_proto::NtStatus;
 use holdfast_proto::header::{Header, HeaderFlags, UNSOLICITED};
 use holdfast_proto::msg::create::{
@@ -62,17 +64,27 @@ async fn next_notification(client: &mut WireClient) -> (Header, OplockBreakRespo
     (header, lease_break)
 }
 
-#[tokio::test]
-async fn a_break_whose_record_is_late_is_not_sent_again_when_effects_are_repeated() {
-    let (node, cluster) = node();
-    let mut holder = WireClient::on_share(&node, "data").await;
-    expect_created(&mut holder, leased("f", LeaseState::RH, true)).await;
-    let mut writer = client_with_guid(&node, 0xC2).await;
+/// The holder of a lease and a writer. The holder has received a break, which the log cannot record without a leader.
+async fn with_unrecorded_break(
+    node: &Arc<Node>,
+    cluster: &SingleNodeCluster,
+    state: LeaseState,
+) -> (WireClient, WireClient) {
+    let mut holder = WireClient::on_share(node, "data").await;
+    expect_created(&mut holder, leased("f", state, true)).await;
+    let mut writer = client_with_guid(node, 0xC2).await;
     expect_created(&mut writer, shared("f", OplockLevel::NONE)).await;
     let open = node.sessions.get(writer.session).unwrap().file_opens()[0].open_ref;
     cluster.set_leaderless(true);
     cluster.apply(Command::BreakForIo { open });
     next_notification(&mut holder).await;
+    (holder, writer)
+}
+
+#[tokio::test]
+async fn a_break_whose_record_is_late_is_not_sent_again_when_effects_are_repeated() {
+    let (node, cluster) = node();
+    let (mut holder, _writer) = with_unrecorded_break(&node, &cluster, LeaseState::RH).await;
     holdfast_node::tasks::effects::start_due(&node);
     let repeated = tokio::time::timeout(Duration::from_millis(200), holder.receive()).await;
     assert!(repeated.is_err(), "{repeated:?}");
@@ -81,14 +93,7 @@ async fn a_break_whose_record_is_late_is_not_sent_again_when_effects_are_repeate
 #[tokio::test]
 async fn a_lease_is_upgraded_after_its_break_although_the_record_of_that_is_late() {
     let (node, cluster) = node();
-    let mut holder = WireClient::on_share(&node, "data").await;
-    expect_created(&mut holder, leased("f", LeaseState::READ, true)).await;
-    let mut writer = client_with_guid(&node, 0xC2).await;
-    expect_created(&mut writer, shared("f", OplockLevel::NONE)).await;
-    let open = node.sessions.get(writer.session).unwrap().file_opens()[0].open_ref;
-    cluster.set_leaderless(true);
-    cluster.apply(Command::BreakForIo { open });
-    next_notification(&mut holder).await;
+    let (mut holder, _writer) = with_unrecorded_break(&node, &cluster, LeaseState::READ).await;
     cluster.set_leaderless(false);
     let upgraded = expect_created(&mut holder, leased("f", LeaseState::RH, true)).await;
     assert_eq!(upgraded.contexts.lease.expect("a lease").lease_state, LeaseState::RH);
