@@ -82,7 +82,7 @@ pub(super) struct WireHandle {
 pub(super) struct WireCodec {
     /// The path of the history's directory in the first share.
     directory: String,
-    /// That path in the share of each client, which may be nested in the first one.
+    /// The path of the history's directory in each client's share. A nested share has a shorter one.
     client_directories: BTreeMap<HistoryClientId, String>,
     /// The GUIDs of a history differ from this one in their last four bytes.
     base_guid: Guid,
