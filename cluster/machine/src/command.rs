@@ -35,7 +35,7 @@ pub use domain::{
 };
 pub use holdfast_proto::types::Privileges;
 pub use lease_name::LeaseName;
-pub use location::FileLocation;
+pub use location::{FileLocation, NameVersion};
 pub use nodes::{FenceProof, NodeIdentity, StorageClient};
 pub use recorded_file::RecordedFile;
 pub use settings::{
@@ -176,6 +176,8 @@ pub struct OpenTerms {
     /// The file has several hard links, perhaps in directories that are delegated to other nodes. It is therefore
     /// always decided in the log. Set only since version 5.
     pub has_hard_links: bool,
+    /// The CREATE is refused if a name on its path has changed since. Set only since version 16.
+    pub looked_up_at: Option<NameVersion>,
 }
 
 /// One element of a LOCK ([MS-SMB2] 2.2.26.1).
@@ -716,6 +718,8 @@ pub enum Command {
         link: bool,
         /// Opens of the same client beneath a directory move with it, instead of preventing its rename.
         moves_own_opens: bool,
+        /// The rename is refused if a name on the path to `to` has changed since. Set only since version 16.
+        looked_up_at: Option<NameVersion>,
     },
     /// Ends staged creates and duties that have succeeded, and then decides `command`. This saves their own entries.
     AfterSteps {

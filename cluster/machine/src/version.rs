@@ -37,7 +37,8 @@ pub const FIRST: u32 = 1;
 ///   limit for Time Machine.
 /// - 14: ends of nodes in steps, takeovers by client, staged creates, shared delegations.
 /// - 15: duties that name the session of their request.
-pub const NEWEST: u32 = 15;
+/// - 16: refusal of creates and renames whose path lookup is out of date.
+pub const NEWEST: u32 = 16;
 
 /// The version since which a deletion or rename concerns one name of a file instead of the file.
 pub(crate) const PER_NAME_DELETION: u32 = 4;
@@ -112,6 +113,9 @@ pub(crate) const NAMES_AWAIT_NEW_DIRECTORY: u32 = 14;
 /// The version since which a duty names the session of its request.
 pub const DUTY_SESSIONS: u32 = 15;
 
+/// The version since which creates and renames are refused if their path has changed since its lookup.
+pub(crate) const LOOKUP_VALIDATION: u32 = 16;
+
 /// The version since which shares have a minimum dialect, and the rules of Samba's `acl_xattr`.
 const SAMBA_POLICIES: u32 = 11;
 
@@ -128,6 +132,12 @@ impl Command {
     fn version_of_contents(&self) -> u32 {
         match self {
             Command::ActivateVersion { version } => *version,
+            Command::OpenFile { terms, .. } | Command::BeginCreate { terms, .. }
+                if terms.looked_up_at.is_some() =>
+            {
+                LOOKUP_VALIDATION
+            }
+            Command::BeginRename { looked_up_at: Some(_), .. } => LOOKUP_VALIDATION,
             Command::BeginCreate { staged: Some(_), .. } => STAGED_CREATES,
             Command::PutUser { settings, .. } if !settings.kerberos_keys.0.is_empty() => {
                 KERBEROS_KEYS

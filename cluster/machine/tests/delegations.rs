@@ -147,6 +147,7 @@ fn a_file_that_another_node_has_open_is_not_moved_into_a_delegated_directory() {
             hidden_location: None,
             link: false,
             moves_own_opens: false,
+            looked_up_at: None,
         };
         assert_eq!(cluster.submit(1, rename) == DELEGATED, others);
     }
@@ -200,6 +201,7 @@ fn the_rename_of_a_directory_recalls_the_delegations_beneath_it_and_admits_no_ne
         hidden_location: None,
         link: false,
         moves_own_opens: false,
+        looked_up_at: None,
     };
     assert_eq!(cluster.submit(1, rename.clone()), DELEGATED);
     cluster.submit(1, Command::RecordFiles { files: Vec::new(), returned_directory: Some(key(3)) });

@@ -293,6 +293,7 @@ fn rename_command(open: OpenRef, to: FileLocation) -> Command {
         hidden_location: None,
         link: false,
         moves_own_opens: false,
+        looked_up_at: None,
     }
 }
 

@@ -102,6 +102,7 @@ impl RandomWorkload {
             app_instance,
             may_read: rng.chance(80),
             has_hard_links: false,
+            looked_up_at: None,
         }
     }
 
@@ -313,6 +314,7 @@ impl RandomWorkload {
             hidden_location,
             link,
             moves_own_opens,
+            looked_up_at: None,
         }
     }
 

@@ -174,6 +174,7 @@ fn open(kind: OpenKind, prefix: u32, number: u64) -> Command {
         app_instance: None,
         may_read: true,
         has_hard_links: false,
+        looked_up_at: None,
     };
     let location = FileLocation { parent: key(3), ancestors: vec![key(1), key(2)], path };
     Command::OpenFile { terms, file: key(file), location, directory: false }

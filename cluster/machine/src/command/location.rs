@@ -4,6 +4,15 @@ use holdfast_proto::types::{FileKey, FoldedName};
 
 use crate::state::limits;
 
+/// How many changes of names a node knew of before it looked a path up.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub struct NameVersion {
+    /// Changes in the log.
+    pub replicated: u64,
+    /// Changes that the node itself has decided under delegations.
+    pub delegated: u64,
+}
+
 /// The location of a file in the directory tree. A named stream lies beneath its file, as if the file were a directory.
 /// Its name begins with a colon.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]

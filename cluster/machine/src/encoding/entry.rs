@@ -101,7 +101,7 @@ choice!(Command => pb::Command, pb::command::Kind {
     SetDeletePending(pb::SetDeletePending) { open: msg, pending: bare },
     BeginRename(pb::BeginRename) {
         open: msg, to: msg, replace: opt, replace_if_exists: bare, hidden_location: opt,
-        link: bare, moves_own_opens: bare
+        link: bare, moves_own_opens: bare, looked_up_at: opt
     },
     EndDuty(pb::EndDuty) { duty: bare, done: bare },
     Delegate(pb::Delegate) { dir: msg, location: msg },

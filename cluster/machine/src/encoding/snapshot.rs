@@ -24,7 +24,7 @@ use crate::state::{
     SessionRecord, ShareRecord, StateIndexes, SubmitHistory, SubmitHistoryParts, UnfitVolume,
     UserRecord, VolumeGuidRecord, WaitNumber, WaitTarget, WaitingRequest,
 };
-use crate::state::{PrivilegeGrant, StagedSettings};
+use crate::state::{NameChangeHistory, PrivilegeGrant, StagedSettings};
 
 record!(ClusterInfo => pb::ClusterInfo {
     cluster_id: bare, server_guid: bare, name: bare, timers: msg, encrypt_data: bare,
@@ -49,6 +49,7 @@ record!(UserRecord => pb::User { rid: bare, settings: msg, member_of: many });
 record!(GroupRecord => pb::Group { rid: bare, name: bare, sid: opt });
 record!(LostIncarnation => pb::LostIncarnation { incarnation: msg, was_fenced: bare, lost_page_cache: bare });
 record!(NameKey => pb::NameKey { parent: msg, name: bare });
+record!(NameChangeHistory => pb::NameChangeHistory { count: bare, latest: map });
 record!(DutyRecord => pb::DutyRecord { owner: msg, duty: msg, session: opt });
 
 fn required<T: ProtobufCodec>(item: Option<T::Pb>, what: &'static str) -> Result<T, EncodingError> {
@@ -230,6 +231,17 @@ impl ProtobufCodec for (WaitNumber, Arc<WaitingRequest>) {
     }
 }
 
+/// A file, and the number of its last change in a [`NameChangeHistory`].
+impl ProtobufCodec for (FileKey, u64) {
+    type Pb = pb::NameChange;
+    fn to_pb(&self) -> pb::NameChange {
+        pb::NameChange { file: Some(self.0.to_pb()), number: self.1 }
+    }
+    fn from_pb(pb: pb::NameChange) -> Result<(FileKey, u64), EncodingError> {
+        Ok((required(pb.file, "file")?, pb.number))
+    }
+}
+
 impl ProtobufCodec for (FileKey, Delegation) {
     type Pb = pb::Delegation;
     fn to_pb(&self) -> pb::Delegation {
@@ -388,6 +400,7 @@ pub fn encode_snapshot(state: &ClusterState) -> Bytes {
             .iter()
             .map(|((dir, _), row)| (*dir, row.clone()).to_pb())
             .collect(),
+        name_changes: (state.name_changes.count > 0).then(|| state.name_changes.to_pb()),
         ..pb::Snapshot::default()
     };
     bytes.extend(after_files.encode_to_vec());
@@ -420,6 +433,7 @@ fn state_from_pb(message: pb::Snapshot) -> Result<ClusterState, EncodingError> {
         lost_incarnations: table(message.lost_incarnations, |lost: LostIncarnation| {
             (lost.incarnation, lost)
         })?,
+        name_changes: NameChangeHistory::from_pb(message.name_changes.unwrap_or_default())?,
         nodes: table(message.nodes, identity)?,
         sessions: table(message.sessions, identity)?,
         intents: table(message.intents, identity)?,

@@ -12,7 +12,7 @@ use crate::command::{
     NodeIdentity, NodeIncarnation, OpenDurability, OpenRef, OpenTerms, ShareEntry, ShareSettings,
     StorageClient, SubmitId, UserSettings,
 };
-use crate::command::{ConsoleToken, Credentials, DfsLink, SharePolicy};
+use crate::command::{ConsoleToken, Credentials, DfsLink, NameVersion, SharePolicy};
 
 record!(NodeIncarnation => pb::NodeIncarnation { node: bare, number: bare });
 record!(SubmitId => pb::SubmitId { node: bare, incarnation: bare, sequence: bare });
@@ -76,8 +76,9 @@ record!(OpenTerms => pb::OpenTerms {
     access: bare, share_access: bare, disposition: bare, create_options_raw: bare,
     create_options: bare, file_attributes: bare, durability: msg, create_guid: opt, replay: bare,
     lease: opt, oplock: bare, channel_sequence: bare, continuously_available: bare,
-    app_instance: opt, may_read: bare, has_hard_links: bare
+    app_instance: opt, may_read: bare, has_hard_links: bare, looked_up_at: opt
 });
+record!(NameVersion => pb::NameVersion { replicated: bare, delegated: bare });
 record!(AppInstance => pb::AppInstance { id: bare, version: opt });
 record!(AppInstanceVersion => pb::AppInstanceVersion { high: bare, low: bare });
 choice!(OpenDurability => pb::Durability, pb::durability::Kind {

@@ -17,6 +17,7 @@ mod indexes;
 mod intent;
 mod invariants;
 pub mod limits;
+mod name_changes;
 mod node;
 mod partial_fence;
 mod path_quota;
@@ -61,6 +62,8 @@ pub(crate) use file_state::{DeletePendingName, SortedLocks};
 pub use indexes::{GuidUse, SubtreeItem};
 pub use intent::{DutyRecord, Intent, NameHolder};
 pub use invariants::InvariantViolation;
+pub(crate) use name_changes::NameChangeHistory;
+pub use name_changes::PathLookup;
 pub use node::{IncarnationEnd, LostIncarnation, NodeRecord, NodeStatus};
 pub(crate) use partial_fence::ScopedProof;
 pub(crate) use path_quota::excess_path_bytes;
@@ -129,6 +132,7 @@ pub struct ClusterState {
     pub(crate) lost_incarnations: OrdMap<NodeIncarnation, LostIncarnation>,
     /// Opens that a takeover has bound to each session, with the deadlines that they had before.
     pub(crate) provisional_opens: OrdMap<SessionId, OrdMap<OpenId, LogTime>>,
+    pub(crate) name_changes: NameChangeHistory,
     /// A second state in which queries also find files, intents and duties. In the copies that a node publishes to
     /// itself, this is its delegated state. During a [`DelegatedStep`], it is the replicated state. Never replicated.
     pub(crate) overlay: Option<Arc<ClusterState>>,

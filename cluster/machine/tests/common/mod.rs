@@ -90,5 +90,6 @@ pub fn read_terms(session: SessionId, client_guid: ClientGuid) -> OpenTerms {
         app_instance: None,
         may_read: true,
         has_hard_links: false,
+        looked_up_at: None,
     }
 }

@@ -186,6 +186,7 @@ impl TestCluster {
             app_instance: open_metadata::app_instance(words),
             may_read: !words.has("unreadable"),
             has_hard_links: false,
+            looked_up_at: None,
         }
     }
 
@@ -453,6 +454,7 @@ impl TestCluster {
                 hidden_location: words.has("aside").then(words::hidden_location),
                 link: words.has("link"),
                 moves_own_opens: words.has("with-opens"),
+                looked_up_at: None,
             },
             _ => open_metadata::command(open, words),
         };

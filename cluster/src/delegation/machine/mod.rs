@@ -105,6 +105,9 @@ impl DelegatedMachine {
         let log = &self.replicated;
         let delegated = Arc::make_mut(&mut self.delegated);
         delegated.copy_shared_tables_from(log);
+        if newest_first_id.is_none() {
+            delegated.forget_name_changes();
+        }
         if let Some(first) = newest_first_id.filter(|first| *first >= self.ids_end) {
             delegated.allocate_ids_from(first);
             self.ids_end = first + limits::DELEGATED_IDS;

@@ -9,10 +9,10 @@ use holdfast_proto::types::{CreateOptions, FileKey, ShareId};
 use super::footprint::{CommandFootprint, FootprintResource};
 use super::{DelegatedMachine, OPENS_MAX};
 use crate::command::{Command, DutyId, OpenDurability, OpenTerms, SubmitId};
-use crate::outcome::{DutyKind, Outcome};
+use crate::outcome::{CommandRefusal, DutyKind, Outcome};
 use crate::planted::{self, PlantedBug};
 use crate::sometimes;
-use crate::state::{ApplyResult, CommandEntry, DelegatedStep, TransientOpen};
+use crate::state::{ApplyResult, CommandEntry, DelegatedStep, PathLookup, TransientOpen};
 
 /// Set in the sequence numbers of delegated commands, so that they differ from those of submits to the log.
 const DELEGATED_SEQUENCE_BIT: u64 = 1 << 63;
@@ -48,6 +48,11 @@ impl DelegatedMachine {
             return self.commit_step(step, now);
         }
         let footprint = CommandFootprint::of(&entry.command, [&self.delegated, &self.replicated]);
+        if self.has_outdated_lookup(&entry.command, &footprint) {
+            sometimes!("node_refuses_an_outdated_lookup");
+            let outcome = Outcome::Refused(CommandRefusal::PlaceChanged);
+            return (CommandRoute::Decided { outcome, stale_listings: BTreeSet::new() }, None);
+        }
         let is_being_recorded = footprint.files().any(|file| self.recording.contains(&file));
         let awaits_recording = is_being_recorded && !planted::is(PlantedBug::DecidedWhileRecorded);
         if !awaits_recording && let Some(step) = self.try_step(&entry, &footprint) {
@@ -94,6 +99,22 @@ impl DelegatedMachine {
             sequence: DELEGATED_SEQUENCE_BIT | self.sequence,
         };
         CommandEntry { elapsed_nanos: 0, submit, command }
+    }
+
+    /// Whether a name on the path of `command` has changed since its lookup. The log knows nothing of delegated changes. A
+    /// replay is exempt if its CreateGuid is in use: it gets its open, wherever the file is now.
+    fn has_outdated_lookup(&self, command: &Command, footprint: &CommandFootprint) -> bool {
+        let is_outdated = PathLookup::from_command(command).is_some_and(|lookup| {
+            lookup.is_outdated_by_delegation(&self.delegated)
+                || lookup.is_outdated_by_log(&self.replicated)
+        });
+        let is_used_guid = |resource: &FootprintResource| match resource {
+            FootprintResource::CreateGuid(guid) => [&self.delegated, &self.replicated]
+                .iter()
+                .any(|state| state.create_guid_uses(*guid).next().is_some()),
+            _ => false,
+        };
+        is_outdated && !footprint.resources.iter().any(is_used_guid)
     }
 
     /// Whether `command` ends an intent or a duty that exists only in the delegated state. The log cannot decide such a

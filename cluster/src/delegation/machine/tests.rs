@@ -8,7 +8,7 @@ use holdfast_proto::types::*;
 use super::*;
 use crate::command::*;
 use crate::encoding::encode_entry;
-use crate::outcome::Outcome;
+use crate::outcome::{CommandRefusal, Outcome};
 use crate::raft::network::MAX_COMMAND_BYTES;
 use crate::state::CommandEntry;
 use crate::version::NEWEST;
@@ -115,6 +115,7 @@ fn durable_open(machine: &DelegatedMachine, replay: bool) -> Command {
         app_instance: None,
         may_read: true,
         has_hard_links: false,
+        looked_up_at: None,
     };
     let parent = FileKey { file: 1, ..DIR };
     let location =
@@ -319,6 +320,7 @@ fn rename(open: OpenRef, to: FileLocation, replace: Option<FileKey>) -> Command 
         hidden_location: None,
         link: false,
         moves_own_opens: false,
+        looked_up_at: None,
     }
 }
 
@@ -564,4 +566,26 @@ fn a_directory_is_opened_only_between_the_storage_steps_that_are_decided_alone()
     decide_delegated(&mut machine, Command::FailCreate { intent, untouched: false });
     assert!(!machine.is_blocked_by_storage_step(&footprint));
     assert!(is_routed_to_log(&mut machine, create(terms)));
+}
+
+#[test]
+fn a_delegated_rename_outdates_earlier_lookups_of_its_file() {
+    let mut machine = machine(false);
+    let look_up = |machine: &DelegatedMachine, durability| {
+        let looked_up_at = machine.merged_state().name_version();
+        let terms = plain_terms(machine, AccessMask::DELETE);
+        open_file(OpenTerms { looked_up_at, durability, ..terms }, FILE)
+    };
+    let delegated = look_up(&machine, OpenDurability::None);
+    let open = granted(decide_delegated(&mut machine, delegated.clone()));
+    let for_log = look_up(&machine, OpenDurability::Persistent { timeout_millis: 0 });
+    let outcome = decide_delegated(&mut machine, rename(open, in_dir("moved"), None));
+    let Outcome::DutyStarted { duty } = outcome else { panic!("{outcome:?}") };
+    decide_delegated(&mut machine, Command::EndDuty { duty: duty.id, done: true });
+    for command in [delegated, for_log] {
+        let outcome = decide_delegated(&mut machine, command);
+        assert_eq!(outcome, Outcome::Refused(CommandRefusal::PlaceChanged));
+    }
+    let current = look_up(&machine, OpenDurability::None);
+    granted(decide_delegated(&mut machine, current));
 }

@@ -150,6 +150,7 @@ async fn many_requests_can_wait_for_the_rename_of_a_directory() {
         hidden_location: None,
         link: false,
         moves_own_opens: false,
+        looked_up_at: None,
     };
     let outcome = cluster.apply(rename);
     let Outcome::DutyStarted { duty } = outcome else { panic!("{outcome:?}") };

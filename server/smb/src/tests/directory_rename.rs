@@ -133,6 +133,7 @@ async fn a_file_without_a_descriptor_is_found_while_its_directory_moves() {
         hidden_location: None,
         link: false,
         moves_own_opens: true,
+        looked_up_at: None,
     });
     let Outcome::DutyStarted { duty } = outcome else { panic!("{outcome:?}") };
     let old_name = EntryRef { dir: &root, name: "d", key: local(directory).file };

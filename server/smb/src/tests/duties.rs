@@ -88,6 +88,7 @@ async fn an_interrupted_create_fails_if_its_directory_is_gone() {
         app_instance: None,
         may_read: true,
         has_hard_links: false,
+        looked_up_at: None,
     };
     let location = FileLocation { path: "gone/new".to_owned(), ..location };
     let outcome = cluster.apply(Command::BeginCreate {

@@ -8,7 +8,8 @@ use futures::future::BoxFuture;
 use holdfast_node::testing;
 use holdfast_proto::NtStatus;
 use holdfast_proto::info::FileInformationClass;
-use holdfast_proto::msg::{CloseRequest, CreateRequest, Request, Response};
+use holdfast_proto::msg::{CloseRequest, CreateRequest, EchoRequest, Request, Response};
+use holdfast_proto::opcode::Opcode;
 use holdfast_proto::types::{
     AccessMask, CreateDisposition, CreateOptions, FileTime, LeaseState, VolumeId,
 };
@@ -22,7 +23,8 @@ use super::alternative_names::names;
 use super::breaks::leased;
 use super::compound::{read_attributes, send_related};
 use crate::tests::helpers::{
-    SHARE_ALL, open_file, open_request, open_with, rename_request, replace_request,
+    SHARE_ALL, expect_created, open_file, open_request, open_with, rename_request, replace_request,
+    shared_request,
 };
 use crate::wire_client::WireClient;
 
@@ -153,4 +155,23 @@ async fn a_lease_key_is_not_refused_for_a_file_that_was_created_with_it_after_th
         assert_eq!(other.call(first).await.0.status, NtStatus::SUCCESS);
     }));
     assert_eq!(client.call(request).await.0.status, NtStatus::SUCCESS);
+}
+
+#[tokio::test]
+async fn an_overwrite_breaks_no_lease_of_a_file_that_moves_after_the_lookup() {
+    let (storage, mut client, mut mover) = set_up().await;
+    let file_id = expect_created(&mut mover, leased("a", LeaseState::RH, true)).await.file_id;
+    let (sender, receiver) = tokio::sync::oneshot::channel();
+    *storage.after_next_operation.lock() = Some(Box::pin(async move {
+        assert_eq!(mover.call(rename_request(file_id, "b")).await.0.status, NtStatus::SUCCESS);
+        assert!(sender.send(mover).is_ok());
+    }));
+    let create_disposition = CreateDisposition::OVERWRITE_IF;
+    expect_created(&mut client, CreateRequest { create_disposition, ..shared_request("a") }).await;
+
+    let mut mover = receiver.await.unwrap();
+    let echo = mover.header(Opcode::ECHO);
+    mover.send(vec![(echo, EchoRequest.into())]).await;
+    let (header, response) = mover.receive().await.unwrap();
+    assert_eq!(header.command, Opcode::ECHO, "{response:?}");
 }

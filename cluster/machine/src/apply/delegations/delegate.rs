@@ -87,6 +87,7 @@ impl StateTransition<'_> {
                 self.break_listing_leases(dir, None);
             } else {
                 self.state.delegations.remove(&dir);
+                self.state.record_name_change(dir);
             }
             self.report_unknown_changes_beneath(dir, &location);
         }

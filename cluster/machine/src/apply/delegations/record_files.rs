@@ -52,6 +52,7 @@ impl StateTransition<'_> {
             && self.state.delegation(dir).is_some_and(|delegation| delegation.holder == incarnation)
         {
             self.state.delegations.remove(&dir);
+            self.state.record_name_change(dir);
             self.report_change(DirectoryChange::DelegationReturned { dir });
         }
         Ok(Outcome::Done)

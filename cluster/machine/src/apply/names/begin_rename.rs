@@ -8,7 +8,7 @@ use crate::command::IntentId;
 use crate::command::{DutyId, FileLocation};
 use crate::outcome::{Duty, DutyKind};
 use crate::state::{
-    Contender, FileState, LeaseId, Open, ShareMode, SubtreeItem, excess_path_bytes,
+    Contender, FileState, LeaseId, Open, PathLookup, ShareMode, SubtreeItem, excess_path_bytes,
 };
 use crate::version::RENAME_AWAITS_ABANDONED_CREATES;
 use crate::version::{DELEGATION_EXCLUDES_INCOMING_OPENS, RENAME_AWAITS_DELETIONS};
@@ -198,6 +198,9 @@ impl StateTransition<'_> {
         let may_move = *link || open.access.contains(AccessMask::DELETE);
         if !may_move || open.location.path.is_empty() {
             return Err(CommandRefusal::AccessDenied);
+        }
+        if self.is_outdated(PathLookup::from_command(command)) {
+            return Err(CommandRefusal::PlaceChanged);
         }
         if to.path.is_empty() || to.parent == file || to.ancestors.contains(&file) {
             return Err(CommandRefusal::InvalidParameter);

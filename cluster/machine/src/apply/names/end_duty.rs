@@ -37,7 +37,7 @@ impl StateTransition<'_> {
                 state.delete_pending = false;
                 state.clear_name_delete_pending(&NameKey::of(&location));
                 if done {
-                    self.refuse_stale_waiters(file, None);
+                    self.on_name_lost(file, None);
                 }
             }
             DutyKind::Rename { from, to, replace, hidden_location, link, .. } if done => {
@@ -46,10 +46,10 @@ impl StateTransition<'_> {
                 }
                 if !link {
                     self.move_name(file, &from, &to);
-                    self.refuse_stale_waiters(file, Some(file));
+                    self.on_name_lost(file, Some(file));
                 }
                 if let Some(replaced) = replace {
-                    self.refuse_stale_waiters(replaced, None);
+                    self.on_name_lost(replaced, None);
                 }
             }
             DutyKind::Rename { .. } => {}
@@ -57,9 +57,10 @@ impl StateTransition<'_> {
         Ok(Outcome::Done)
     }
 
-    /// Refuses waiting requests whose path is out of date: opens of the file, and renames to a location beneath
-    /// `moved`. Other requests concern opens, and are decided again.
-    fn refuse_stale_waiters(&mut self, file: FileKey, moved: Option<FileKey>) {
+    /// Records that `file` has lost a name, and refuses waiting requests whose path is out of date: opens of the file, and
+    /// renames to a location beneath `moved`. Other requests concern opens, and are decided again.
+    fn on_name_lost(&mut self, file: FileKey, moved: Option<FileKey>) {
+        self.state.record_name_change(file);
         let waiters = self.state.file(file).map(|state| state.waiters.clone());
         let stale = waiters.unwrap_or_default().into_iter().filter(|number| {
             match self.state.waits.get(number).map(|wait| &wait.command) {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::apply::*;
 use crate::command::{Command, DutyId, FileLocation, IntentId};
 use crate::outcome::DutyKind;
-use crate::state::limits;
+use crate::state::{PathLookup, limits};
 
 /// The file that a name refers to: when its reservation ends, or as a waiting command expects it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -30,6 +30,15 @@ impl StateTransition<'_> {
         let fits = location.ancestors.len() <= limits::ANCESTORS
             && location.path.len() <= limits::PATH_BYTES;
         if fits { Ok(()) } else { Err(CommandRefusal::InvalidParameter) }
+    }
+
+    /// True if a name on the path of a command has changed since its lookup. The node that decides a delegated step has
+    /// checked that before.
+    pub(in crate::apply) fn is_outdated(&self, lookup: Option<PathLookup<'_>>) -> bool {
+        let is_outdated = self.write_set.is_none()
+            && lookup.is_some_and(|lookup| lookup.is_outdated_by_log(self.state));
+        sometimes!("log_refuses_an_outdated_lookup", is_outdated);
+        is_outdated
     }
 
     /// Ends an intent, and frees its name and its file.
@@ -162,6 +171,7 @@ mod tests {
             hidden_location: None,
             link: false,
             moves_own_opens: false,
+            looked_up_at: None,
         };
         assert_eq!(
             expected_target(&rename, &NameKey::of(&location("new"))),

@@ -11,7 +11,7 @@ use crate::command::{FileLocation, LeaseName, LeaseRequest, OpenDurability, Open
 use crate::log_time::LogTime;
 use crate::outcome::{GrantBarrier, LeaseGrant, OpenGrant};
 use crate::state::{
-    ConflictResolution, Contender, LeaseId, Open, OpenBinding, ShareMode, ShareRecord,
+    ConflictResolution, Contender, LeaseId, Open, OpenBinding, PathLookup, ShareMode, ShareRecord,
     excess_path_bytes, level_of_state, limits, state_of_level,
 };
 use crate::version::RECHECK_AFTER_REVOCATION;
@@ -68,6 +68,9 @@ impl StateTransition<'_> {
         }
         if let Some(decision) = self.check_create_guid(submit_id, terms) {
             return Some(decision);
+        }
+        if self.is_outdated(PathLookup::new(terms.looked_up_at, location, target)) {
+            return Some(CommandRefusal::PlaceChanged.into());
         }
         if let Some(other_file) = self.other_file_with_lease_key(terms, target) {
             let blocker = self.state.staged_create_blocker(other_file);

@@ -99,13 +99,13 @@ async fn serve(ctx: RequestContext, mut request: CreateRequest) -> HandlerResult
         is_replay: ctx.info.replay,
     };
     match plan::plan(&request, &caller, &ctx.tree)? {
-        CreatePlan::Open(plan) => {
+        CreatePlan::Open(mut plan) => {
             replay::record_used_opens(&ctx, &plan).await?;
             if let Some(lease) = plan.terms.lease {
                 let id = LeaseId { client_guid: caller.client_guid, key: lease.key.into() };
                 ctx.node.break_sender.wait_until_upgradable(&ctx.node, id).await;
             }
-            open_path::run(&ctx, &plan).await
+            open_path::run(&ctx, &mut plan).await
         }
         CreatePlan::Reconnect(plan) => Box::pin(reconnect::run(&ctx, &plan)).await,
     }

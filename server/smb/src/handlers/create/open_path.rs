@@ -37,8 +37,9 @@ pub(super) enum CreateAttempt {
 }
 
 /// Serves a CREATE that makes a new open.
-pub async fn run(ctx: &RequestContext, plan: &OpenPlan) -> HandlerResult {
+pub async fn run(ctx: &RequestContext, plan: &mut OpenPlan) -> HandlerResult {
     for _ in 0..LOOKUPS_MAX {
+        plan.terms.looked_up_at = ctx.node.cluster.state().name_version();
         match attempt(ctx, plan).await? {
             CreateAttempt::Finished(result) => return result,
             CreateAttempt::RetryLookup => {}

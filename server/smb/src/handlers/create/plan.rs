@@ -227,6 +227,7 @@ pub fn plan(
         app_instance: app_instance::from_contexts(contexts, caller.dialect),
         may_read: false,
         has_hard_links: false,
+        looked_up_at: None,
     };
     let plan = OpenPlan {
         name: request.name.clone(),

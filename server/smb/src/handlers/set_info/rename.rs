@@ -8,7 +8,7 @@
 use std::pin::pin;
 
 use futures::future::{Either, select};
-use holdfast_cluster::command::{Command, FileLocation};
+use holdfast_cluster::command::{Command, FileLocation, NameVersion};
 use holdfast_cluster::outcome::{CommandRefusal, Outcome};
 use holdfast_cluster::version::RENAME_MOVES_OWN_OPENS;
 use holdfast_node::caching::break_wait;
@@ -105,6 +105,7 @@ async fn rename_or_link(
         TargetName::Stream(_) => None,
     };
     for _ in 0..LOOKUPS_MAX {
+        let looked_up_at = ctx.node.cluster.state().name_version();
         let lookup = match &target {
             TargetName::Path(path) => {
                 look_up_path(ctx, open, path, information.replace_if_exists).await?
@@ -124,8 +125,8 @@ async fn rename_or_link(
                 false => Err(NtStatus::OBJECT_NAME_COLLISION.into()),
             };
         }
-        let change =
-            NameChange { lookup, operation, replace_if_exists: information.replace_if_exists };
+        let replace_if_exists = information.replace_if_exists;
+        let change = NameChange { lookup, looked_up_at, operation, replace_if_exists };
         if attempt(ctx, open, change, &mut announcement).await? == RenameAttempt::Finished {
             return Ok(());
         }
@@ -290,6 +291,7 @@ async fn inherit_creation_time(
 /// A name that is to be given to a file.
 struct NameChange {
     lookup: TargetLookup,
+    looked_up_at: Option<NameVersion>,
     operation: NameOperation,
     replace_if_exists: bool,
 }
@@ -324,7 +326,7 @@ fn moves_own_opens(ctx: &RequestContext, open: &LocalOpen) -> bool {
 async fn attempt(
     ctx: &RequestContext,
     open: &LocalOpen,
-    NameChange { lookup, operation, replace_if_exists }: NameChange,
+    NameChange { lookup, looked_up_at, operation, replace_if_exists }: NameChange,
     announcement: &mut Option<PendingRenameGuard<'_>>,
 ) -> Result<RenameAttempt, RequestFailure> {
     if lookup.replace.is_some() && !replace_if_exists {
@@ -340,6 +342,7 @@ async fn attempt(
         hidden_location: orphan_location(ctx, &lookup).await?,
         link: operation == NameOperation::Link,
         moves_own_opens: moves_own_opens(ctx, open),
+        looked_up_at,
     };
     let submission = pin!(submit_and_wait(&ctx.node, &ctx.pending, command));
     // If the rename has to wait for other opens to be closed, lookups of the new name need not wait
