@@ -658,6 +658,10 @@ pub enum Command {
     BreakForIo {
         open: OpenRef,
     },
+    /// Breaks the handles that other clients cache, before the open changes the permissions of its file.
+    BreakHandles {
+        open: OpenRef,
+    },
     /// Breaks the leases by which clients cache a directory's listing, after size, times or attributes of one of its
     /// files were changed through the open.
     BreakListing {

@@ -37,7 +37,7 @@ pub const FIRST: u32 = 1;
 ///   limit for Time Machine.
 /// - 14: ends of nodes in steps, takeovers by client, staged creates, shared delegations.
 /// - 15: duties that name the session of their request.
-/// - 16: refusal of creates and renames whose path lookup is out of date.
+/// - 16: refusal of creates and renames whose path lookup is out of date. Changes of permissions that break cached handles.
 pub const NEWEST: u32 = 16;
 
 /// The version since which a deletion or rename concerns one name of a file instead of the file.
@@ -115,6 +115,9 @@ pub const DUTY_SESSIONS: u32 = 15;
 
 /// The version since which creates and renames are refused if their path has changed since its lookup.
 pub(crate) const LOOKUP_VALIDATION: u32 = 16;
+
+/// The version since which a change of permissions breaks the handles that others cache.
+pub const SECURITY_BREAKS: u32 = 16;
 
 /// The version since which shares have a minimum dialect, and the rules of Samba's `acl_xattr`.
 const SAMBA_POLICIES: u32 = 11;
@@ -204,6 +207,7 @@ impl Command {
             Command::EndLostSessions { .. }
             | Command::BeginTakeover { .. }
             | Command::EndTakeover { .. } => TAKEOVER_BY_CLIENT,
+            Command::BreakHandles { .. } => SECURITY_BREAKS,
             Command::AfterSteps { .. } => STAGED_CREATES,
             Command::DelegateShared { .. } => SHARED_DELEGATION,
             Command::CloseDisconnected { .. } => 3,

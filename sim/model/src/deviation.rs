@@ -128,7 +128,6 @@ impl Deviation {
         Deviation::FileBeforeStream,
         Deviation::BreakEndsDurability,
         Deviation::EarlyAccessCheck,
-        Deviation::SecurityWithoutBreak,
     ];
 }
 

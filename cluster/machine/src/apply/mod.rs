@@ -152,6 +152,7 @@ impl<'a> StateTransition<'a> {
             }
             Command::ReconnectOpen { .. } => self.reconnect_open(submit_id, command),
             Command::BreakForIo { open } => self.break_for_io(submit_id, *open),
+            Command::BreakHandles { open } => self.break_handles_for_security(submit_id, *open),
             Command::Lock { open, ranges, fail_immediately, sequence } => {
                 self.lock(submit_id, *open, ranges, *fail_immediately, *sequence)
             }
@@ -307,6 +308,7 @@ impl<'a> StateTransition<'a> {
             | Command::BeginCreate { .. }
             | Command::ReconnectOpen { .. }
             | Command::BreakForIo { .. }
+            | Command::BreakHandles { .. }
             | Command::Lock { .. }
             | Command::SetDeletePending { .. }
             | Command::BeginRename { .. } => unreachable!("decided before"),

@@ -87,6 +87,7 @@ impl Command {
             | Command::AckLeaseBreak { .. }
             | Command::AckOplockBreak { .. }
             | Command::BreakForIo { .. }
+            | Command::BreakHandles { .. }
             | Command::BreakListing { .. }
             | Command::BreakDirectoryLeases { .. }
             | Command::WithdrawLease { .. }

@@ -91,6 +91,7 @@ choice!(Command => pb::Command, pb::command::Kind {
     AckLeaseBreak(pb::AckLeaseBreak) { client_guid: bare, key: bare, state: bare },
     AckOplockBreak(pb::AckOplockBreak) { open: msg, level: bare },
     BreakForIo(pb::BreakForIo) { open: msg },
+    BreakHandles(pb::BreakHandles) { open: msg },
     BreakListing(pb::BreakListing) { open: msg },
     BreakDirectoryLeases(pb::BreakDirectoryLeases) { dir: msg },
     WithdrawLease(pb::WithdrawLease) { client_guid: bare, key: bare, state: bare },

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::ops::Bound;
 
 use holdfast_proto::types::{
-    ClientGuid, CreateGuid, FileKey, FoldedName, Guid, NodeId, OpenId, SessionId, ShareId, Sid,
-    VolumeId,
+    ClientGuid, CreateGuid, FileKey, FoldedName, Guid, LeaseState, NodeId, OpenId, SessionId,
+    ShareId, Sid, VolumeId,
 };
 use imbl::OrdSet;
 
@@ -485,6 +485,15 @@ impl ClusterState {
         self.file(file).is_some_and(|file| {
             file.open(open).is_some_and(|open| file.has_read_leases_to_break(open))
         })
+    }
+
+    /// True if a lease other than that of `open` caches a handle of the file.
+    pub fn has_handle_leases_to_break(&self, file: FileKey, open: OpenId) -> bool {
+        let Some(state) = self.file(file) else { return false };
+        let own = state.open(open).and_then(Open::lease_id);
+        state
+            .leases()
+            .any(|(id, lease)| Some(id) != own && lease.state.contains(LeaseState::HANDLE))
     }
 
     /// True if a lease loses READ, its client can be notified, and no node has reported that it was. A change of the

@@ -100,6 +100,7 @@ impl FootprintBuilder<'_> {
             | Command::SetPosition { open, .. }
             | Command::AckOplockBreak { open, .. }
             | Command::BreakForIo { open }
+            | Command::BreakHandles { open }
             | Command::BreakListing { open }
             | Command::Lock { open, .. }
             | Command::Unlock { open, .. }

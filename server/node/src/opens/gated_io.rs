@@ -30,7 +30,7 @@ impl PendingBreaks {
     }
 }
 
-/// Lets `io` pass the gate. Leases under which other clients may have cached the data are broken
+/// Lets `io` pass the gate. Leases under which other clients may have cached what it changes are broken
 /// before.
 pub async fn begin_io<'a>(
     ctx: &'a RequestContext,
@@ -59,7 +59,10 @@ pub async fn begin_io<'a>(
                 return Ok((file, pending_breaks));
             }
             Err(FileAccessError::Gate(GateError::MustBreak)) => {
-                let command = Command::BreakForIo { open: open.open_ref };
+                let command = match io {
+                    IoKind::ChangeSecurity => Command::BreakHandles { open: open.open_ref },
+                    _ => Command::BreakForIo { open: open.open_ref },
+                };
                 match submit_and_wait(&ctx.node, &ctx.pending, command).await? {
                     FinalOutcome::Refused(refusal) => return Err(refusal.into()),
                     FinalOutcome::Decided(Outcome::LeasesBroken { index, leases }) => {

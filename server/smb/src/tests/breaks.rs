@@ -21,6 +21,7 @@ use holdfast_proto::msg::oplock_break::{
     LeaseBreak, LeaseBreakFlags, LeaseBreakNotification, OplockBreak, OplockBreakAcknowledgment,
     OplockBreakResponse,
 };
+use holdfast_proto::msg::query_info::SecurityInformation;
 use holdfast_proto::msg::{
     CloseRequest, CreateContexts, CreateRequest, EchoRequest, FileId, ReadRequest, Response,
     WriteRequest,
@@ -28,6 +29,7 @@ use holdfast_proto::msg::{
 use holdfast_proto::opcode::Opcode;
 use holdfast_proto::types::{CreateOptions, Dialect, Guid, LeaseState, OplockLevel, SessionId};
 
+use super::security_descriptors::{descriptor_with, set_security_request};
 use crate::tests::helpers::{
     client_with_guid, expect_created, final_response, node, shared_request,
 };
@@ -274,6 +276,30 @@ async fn a_lease_break_has_the_new_state_and_the_acknowledgement_flag() {
         holder.disconnect().await;
         contender.disconnect().await;
     }
+}
+
+/// [MS-FSA] 2.1.5.17.
+#[tokio::test]
+async fn a_change_of_permissions_waits_for_the_break_of_cached_handles() {
+    let (node, _) = node();
+    let mut holder = WireClient::on_share(&node, "data").await;
+    expect_created(&mut holder, leased("f", LeaseState::RH, true)).await;
+    let mut owner = client_with_guid(&node, 0xC2).await;
+    let file_id = expect_created(&mut owner, shared("f", OplockLevel::NONE)).await.file_id;
+    let nobody = descriptor_with(Vec::new());
+    let header = owner.header(Opcode::SET_INFO);
+    let request = set_security_request(file_id, SecurityInformation::DACL, &nobody);
+    owner.send(vec![(header, request.into())]).await;
+
+    let (_, notification) = next_notification(&mut holder).await;
+    let OplockBreakResponse::LeaseNotification(lease) = notification else { panic!("no lease") };
+    assert_eq!(lease.new_lease_state, LeaseState::READ);
+    // Until the acknowledgement, the old permissions hold.
+    expect_created(&mut holder, shared("f", OplockLevel::NONE)).await;
+    let kept = LeaseBreak { flags: 0, lease_key: lease.lease_key, lease_state: LeaseState::READ };
+    holder.call(OplockBreakAcknowledgment::Lease(kept)).await;
+    assert_eq!(final_response(&mut owner).await.0.status, NtStatus::SUCCESS);
+    assert_eq!(holder.call(shared("f", OplockLevel::NONE)).await.0.status, NtStatus::ACCESS_DENIED);
 }
 
 #[tokio::test]

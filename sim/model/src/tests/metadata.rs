@@ -86,7 +86,7 @@ fn an_open_that_no_single_moment_allows_needs_the_early_access_check() {
 }
 
 #[test]
-fn a_denial_breaks_cached_handles_by_the_specification() {
+fn a_denial_breaks_cached_handles() {
     let mut dialogue = TestDialogue::new();
     dialogue
         .exchange(
@@ -95,7 +95,11 @@ fn a_denial_breaks_cached_handles_by_the_specification() {
         )
         .exchange("c1 h2 open a access=r share=rwd write-dac", opened())
         .exchange("c1 h2 deny access=r", ModelResponse::SUCCESS);
-    assert!(dialogue.needs(Deviation::SecurityWithoutBreak));
+    assert!(!dialogue.is_accepted());
+    let deviations = [Deviation::SecurityWithoutBreak].into();
+    assert!(
+        dialogue.is_accepted_with(ModelTolerances { deviations, ..ModelTolerances::default() })
+    );
 }
 
 #[test]

@@ -3,6 +3,7 @@
 pub mod ack_lease_break;
 pub mod ack_oplock_break;
 pub mod break_for_io;
+pub mod break_handles;
 pub mod break_listing;
 pub mod break_sent;
 pub mod directory_leases;

@@ -8,7 +8,7 @@ use crate::command::IntentId;
 use crate::command::{DutyId, FileLocation};
 use crate::outcome::{Duty, DutyKind};
 use crate::state::{
-    Contender, FileState, LeaseId, Open, PathLookup, ShareMode, SubtreeItem, excess_path_bytes,
+    Contender, FileState, Open, PathLookup, ShareMode, SubtreeItem, excess_path_bytes,
 };
 use crate::version::RENAME_AWAITS_ABANDONED_CREATES;
 use crate::version::{DELEGATION_EXCLUDES_INCOMING_OPENS, RENAME_AWAITS_DELETIONS};
@@ -342,19 +342,5 @@ impl StateTransition<'_> {
                 !cached || open.is_disconnected() && open.is_persistent()
             })
         })
-    }
-
-    /// Breaks the handle leases on a file, except `own`, if `concerns` is true for one of their opens. Returns true if
-    /// a break must be waited for.
-    fn break_handles(
-        &mut self,
-        file: FileKey,
-        own: Option<LeaseId>,
-        concerns: &dyn Fn(&Open) -> bool,
-    ) -> bool {
-        let reachable = |lease| self.state.is_lease_reachable(lease);
-        let state = self.state.file(file);
-        let resolution = state.map(|state| state.resolve_name_conflicts(own, concerns, &reachable));
-        self.apply_resolution(file, resolution.unwrap_or_default()).must_wait
     }
 }

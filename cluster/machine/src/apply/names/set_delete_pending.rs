@@ -31,14 +31,10 @@ impl StateTransition<'_> {
             return CommandRefusal::DeletePending.into();
         }
         if pending {
-            let reachable = |lease| self.state.is_lease_reachable(lease);
             let name = NameKey::of(&location);
             let by_name = self.uses_per_name_deletion();
             let concerns = |open: &Open| !by_name || open.was_opened_by(&name);
-            let state = self.state.file(file);
-            let resolution =
-                state.map(|state| state.resolve_name_conflicts(own, &concerns, &reachable));
-            if self.apply_resolution(file, resolution.unwrap_or_default()).must_wait {
+            if self.break_handles(file, own, &concerns) {
                 sometimes!("deletion_waits_for_a_handle_lease");
                 return CommandDecision::Wait(WaitTarget::File(file));
             }

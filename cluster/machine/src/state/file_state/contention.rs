@@ -206,8 +206,8 @@ impl FileState {
         resolution
     }
 
-    /// The breaks that a rename or a deletion needs: HANDLE of other leases, if `concerns` is true for one of their
-    /// opens.
+    /// The breaks that a rename, a deletion or a change of permissions needs: HANDLE of other leases, if `concerns` is
+    /// true for one of their opens.
     pub fn resolve_name_conflicts(
         &self,
         lease: Option<LeaseId>,

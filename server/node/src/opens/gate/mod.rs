@@ -43,6 +43,8 @@ pub enum IoKind {
     Write(Range<u64>),
     /// Changes the file's size.
     Resize,
+    /// Changes the file's permissions.
+    ChangeSecurity,
     /// Anything that byte-range locks and leases do not concern.
     Other,
 }
@@ -73,7 +75,7 @@ pub enum GateError {
     /// A byte-range lock of another open covers the bytes.
     #[error("the bytes are locked by another open")]
     Locked,
-    /// Other clients may have cached what would change. Submit `BreakForIo`, then enter again.
+    /// Other clients may have cached what would change. Break their leases, then enter again.
     #[error("other clients may hold the content in their caches")]
     MustBreak,
 }

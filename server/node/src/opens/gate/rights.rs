@@ -36,7 +36,10 @@ pub(super) fn check_locks_and_leases(
         IoKind::Read(range) => (Some(range), false),
         IoKind::Write(range) => (Some(range), true),
         IoKind::Resize => (None, true),
-        IoKind::Other => return Ok(()),
+        IoKind::ChangeSecurity if state.has_handle_leases_to_break(file, open) => {
+            return Err(GateError::MustBreak);
+        }
+        IoKind::ChangeSecurity | IoKind::Other => return Ok(()),
     };
     if let Some(range) = range.filter(|_| writes || !planted::is(PlantedBug::ReadsIgnoreLocks)) {
         let length = range.end.saturating_sub(range.start);

@@ -1,8 +1,10 @@
 //! Setting parts of a file's security descriptor ([MS-SMB2] 3.3.5.21.3, [MS-FSA] 2.1.5.17).
 
+use holdfast_cluster::version::SECURITY_BREAKS;
 use holdfast_node::access::{self, InvalidOwnerError};
-use holdfast_node::opens::descriptors::{self, FileGuard};
+use holdfast_node::opens::descriptors::FileGuard;
 use holdfast_node::opens::gate::IoKind;
+use holdfast_node::opens::gated_io;
 use holdfast_node::request::{RequestContext, RequestFailure};
 use holdfast_node::session::LocalOpen;
 use holdfast_node::session::security_descriptor;
@@ -38,7 +40,12 @@ pub(super) async fn set(
         // Nothing is changed, and that needs no rights.
         return Ok(());
     }
-    let file = descriptors::enter(&ctx.node, open, &IoKind::Other).await?;
+    let io = match ctx.node.cluster.state().version() >= SECURITY_BREAKS {
+        true => IoKind::ChangeSecurity,
+        false => IoKind::Other,
+    };
+    // The breaks are acknowledged by now, so no notification is left to wait for.
+    let (file, _) = gated_io::begin_io(ctx, open, &io).await?;
     let result = apply(ctx, open, &file, requested, parts).await;
     open.descriptor.record_changes(CompletionFilter::SECURITY);
     file.leave().await?;
