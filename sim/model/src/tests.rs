@@ -273,6 +273,27 @@ fn a_request_may_begin_a_break_before_its_cancel_arrives() {
 }
 
 #[test]
+fn a_break_may_wait_for_the_response_that_grants_its_lease() {
+    let mut dialogue = TestDialogue::new();
+    let ModelResponse::Opened(created) = created_with(LeaseState::RH, ModelDurability::Volatile)
+    else {
+        unreachable!()
+    };
+    let opened = ModelResponse::Opened(CreateGrant {
+        action: ModelValue::Is(CreateAction::Opened),
+        ..created
+    });
+    dialogue.exchange("c0 h1 open . directory access=r share=rwd lease=RH key=1", opened);
+    dialogue.send("c1 h2 open . directory access=r share=wd");
+    dialogue.add(break_of_first_lease(LeaseState::RH, LeaseState::READ));
+    // Its response waits until the first lease can be broken further.
+    dialogue.send("c1 h3 create d directory access=r share=rwd lease=R key=3");
+    dialogue.send("c0 h4 create d/e directory access=r share=rwd");
+    let not_found = ModelResponse::Status(NtStatus::OBJECT_NAME_NOT_FOUND);
+    assert!(dialogue.exchange("c0 h5 open d/e/a access=r share=rwd", not_found).is_accepted());
+}
+
+#[test]
 fn a_break_may_be_missing_only_if_a_close_ends_its_lease() {
     let mut dialogue = TestDialogue::new();
     let lease = created_with(LeaseState::RH, ModelDurability::Volatile);

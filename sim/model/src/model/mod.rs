@@ -211,17 +211,14 @@ impl ServerModel {
     ///
     /// A break that follows a running one is sent only after the acknowledgement. The request that has caused it may
     /// be answered only then, so that nobody learns of a change which another client still caches ([MS-SMB2] 3.3.1.4).
-    /// An oplock break follows the response that grants the oplock, or the client ignores it ([MS-SMB2] 3.2.5.19.1).
+    /// A break follows the response that grants its oplock or lease, or the client ignores it ([MS-SMB2] 3.2.5.19).
     pub fn may_withhold(&self, message: &ServerMessage) -> bool {
         let may_wait = match message {
             ServerMessage::Response(..) => true,
-            ServerMessage::BreakNotification(notification) => {
-                matches!(notification.lease, ModelLeaseId::Oplock(_))
-                    && self
-                        .leases
-                        .get(&notification.lease)
-                        .is_some_and(|oplock| self.has_undelivered_grant(oplock.client))
-            }
+            ServerMessage::BreakNotification(notification) => self
+                .leases
+                .get(&notification.lease)
+                .is_some_and(|lease| self.has_undelivered_grant(lease.client)),
         };
         may_wait && self.leases.values().any(Lease::needs_further_break)
     }
