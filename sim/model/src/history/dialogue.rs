@@ -59,7 +59,12 @@ impl Display for HistoryStep {
         match self {
             HistoryStep::Pause(pause) => write!(f, "pause {}us", pause.as_micros()),
             HistoryStep::Act(client, command, pace) => {
-                write!(f, "{client} {command}{}", flag(*pace == StepPacing::Overlap, "&"))
+                let ending = match pace {
+                    StepPacing::Settle => "",
+                    StepPacing::AwaitResponse => " &&",
+                    StepPacing::Overlap => " &",
+                };
+                write!(f, "{client} {command}{ending}")
             }
         }
     }

@@ -36,6 +36,9 @@ pub enum HistoryStep {
 pub enum StepPacing {
     /// When the server has sent everything that it owes. Requests may still be waiting for other clients.
     Settle,
+    /// When the command has its response, or else as after [`StepPacing::Settle`]. Later steps must then take effect after
+    /// this one, while an earlier request may still be under way.
+    AwaitResponse,
     /// At once.
     Overlap,
 }

@@ -125,7 +125,13 @@ fn add_line(history: &mut History, words: &mut LineWords<'_>) -> Option<()> {
         }
         client => {
             let client = HistoryClientId(client.strip_prefix('c')?.parse().ok()?);
-            let pace = if words.flag("&") { StepPacing::Overlap } else { StepPacing::Settle };
+            let pace = if words.flag("&") {
+                StepPacing::Overlap
+            } else if words.flag("&&") {
+                StepPacing::AwaitResponse
+            } else {
+                StepPacing::Settle
+            };
             history.steps.push(HistoryStep::Act(client, command(words)?, pace));
         }
     }

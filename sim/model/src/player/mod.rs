@@ -166,9 +166,12 @@ impl HistoryPlayer<'_> {
                 }
             }
             HistoryStep::Act(client, command, pace) => {
+                let request = HistoryRequestId(self.next_request + 1);
                 self.execute(*client, command, *pace).await;
-                if *pace == StepPacing::Settle {
-                    self.settle().await;
+                match pace {
+                    StepPacing::Settle => self.settle(None).await,
+                    StepPacing::AwaitResponse => self.settle(Some(request)).await,
+                    StepPacing::Overlap => {}
                 }
             }
         }
@@ -290,10 +293,11 @@ impl HistoryPlayer<'_> {
         ));
     }
 
-    /// Receives messages until the server owes none.
-    async fn settle(&mut self) {
+    /// Receives messages until the server owes none, or until the request `awaited` is not outstanding.
+    async fn settle(&mut self, awaited: Option<HistoryRequestId>) {
         let limits = self.target.timeouts;
-        while !self.is_decided() {
+        while !self.is_decided() && awaited.is_none_or(|id| self.clients.requests.contains_key(&id))
+        {
             let awaits_interim = self.connections.awaits_interim_response();
             let activity = if awaits_interim {
                 ServerActivity::Busy

@@ -256,7 +256,7 @@ impl DialoguePrinter {
             ServerMessage::Response(id, response) => {
                 let step = self.steps.get(id).map_or("", String::as_str);
                 let request: Vec<&str> =
-                    step.split(' ').take(3).filter(|word| *word != "&").collect();
+                    step.split(' ').take(3).filter(|word| !word.starts_with('&')).collect();
                 format!("{}: {response}", request.join(" "))
             }
             ServerMessage::BreakNotification(notification) => {

@@ -13,6 +13,8 @@ use crate::path::{ModelPath, NameLetter};
 
 /// Opens that exist at most. The search for the order in which failed sessions end grows exponentially with them.
 const OPENS_MAX: usize = 8;
+/// How likely a step in a burst concerns a path of that burst.
+const RACE_PERCENT: u8 = 60;
 
 impl HistoryGenerator<'_> {
     /// A command of any kind that the profile allows. None if nothing is there for the kind that was drawn.
@@ -59,7 +61,7 @@ impl HistoryGenerator<'_> {
     }
 
     /// A path that may or may not exist, usually in a directory that does.
-    fn path(&mut self, kind: ModelFileKind) -> ModelPath {
+    pub(super) fn path(&mut self, kind: ModelFileKind) -> ModelPath {
         let mut directories = self.model.paths();
         directories
             .retain(|(path, kind)| *kind == ModelFileKind::Directory && path.names.len() < 3);
@@ -145,6 +147,12 @@ impl HistoryGenerator<'_> {
         self.random.choice(paths.collect::<Vec<_>>())
     }
 
+    /// Perhaps the path of a step that may not have taken effect yet.
+    fn racing_path(&mut self) -> Option<ModelPath> {
+        let path = self.random.choice(&self.burst_paths)?.clone();
+        self.percent(RACE_PERCENT).then_some(path)
+    }
+
     /// Perhaps an open that gets in the way of a waiting request.
     pub(super) fn interfering_open(&mut self) -> Option<(HistoryClientId, ClientCommand)> {
         let path =
@@ -155,6 +163,13 @@ impl HistoryGenerator<'_> {
 
     fn path_to_open(&mut self, kind: ModelFileKind) -> ModelPath {
         let mut existing = self.model.paths();
+        let is_directory =
+            |path: &ModelPath| existing.contains(&(path.clone(), ModelFileKind::Directory));
+        if let Some(path) = self.racing_path()
+            && is_directory(&path) == (kind == ModelFileKind::Directory)
+        {
+            return path;
+        }
         existing.retain(|(_, its_kind)| *its_kind == kind);
         let mut path = match !existing.is_empty() && self.percent(55) {
             true => self.pick(&existing).0,
@@ -236,10 +251,16 @@ impl HistoryGenerator<'_> {
 
     fn on_handle(&mut self, kind: CommandKind) -> Option<(HistoryClientId, ClientCommand)> {
         let access = if self.percent(4) { AccessMask::NONE } else { kind.access() };
+        let racing_path = self.racing_path();
         let mut handles: Vec<_> = self.clients.handles.iter().collect();
         handles.retain(|(_, handle)| {
             handle.state == HandleState::Open && handle.request.access.contains(access)
         });
+        let is_racing =
+            |id: &HistoryHandleId| racing_path.is_some() && self.model.path_of(*id) == racing_path;
+        if handles.iter().any(|(id, _)| is_racing(id)) {
+            handles.retain(|(id, _)| is_racing(id));
+        }
         let (id, handle) = self.random.choice(handles)?;
         let id = *id;
         let client = handle.client;

@@ -3,6 +3,7 @@
 mod commands;
 mod locks;
 mod metadata;
+mod name_races;
 mod profile;
 mod prologues;
 mod takeovers;
@@ -17,8 +18,9 @@ use crate::deviation::ModelTolerances;
 use crate::event::{HistoryEvent, HistoryRequestId};
 use crate::model::ServerModel;
 use crate::operation::{
-    ClientOperation, HandleOperation, HistoryClientId, HistoryHandleId, ShareKind,
+    ClientOperation, HandleOperation, HistoryClientId, HistoryHandleId, OpenParameters, ShareKind,
 };
+use crate::path::ModelPath;
 use fastrand::Rng;
 use profile::{GeneratorProfile, HistoryFocus};
 use prologues::PROLOGUE_CLIENTS;
@@ -61,6 +63,8 @@ struct HistoryGenerator<'a> {
     model: ServerModel,
     clients: ClientTracker,
     steps: Vec<HistoryStep>,
+    /// The paths of the steps since the server has last settled. Further steps prefer them, so that they race.
+    burst_paths: Vec<ModelPath>,
     next_handle: u16,
 }
 
@@ -92,6 +96,7 @@ pub fn generate(seed: u64, mode: GenerationMode, topology: &ServerTopology) -> H
         model: ServerModel::default(),
         clients: ClientTracker::default(),
         steps: Vec::new(),
+        burst_paths: Vec::new(),
         next_handle: 1,
     };
     if let Some(prologue) = generator.profile.prologue {
@@ -143,8 +148,12 @@ impl HistoryGenerator<'_> {
                 continue;
             }
             if burst == 0 {
+                self.burst_paths.clear();
                 length += self.maybe_lock_batches();
                 self.maybe_change_node_with_opens();
+                if overlap_percent > 0 {
+                    self.maybe_race_for_name();
+                }
             }
             let Some((client, command)) = self
                 .interfering_open()
@@ -162,14 +171,36 @@ impl HistoryGenerator<'_> {
             if is_listing && burst > 0 {
                 continue;
             }
-            let overlaps = !is_listing && burst + 1 < BURST_MAX && self.percent(overlap_percent);
-            if self.append_step(
-                client,
-                command,
-                if overlaps { StepPacing::Overlap } else { StepPacing::Settle },
-            ) {
-                burst = if overlaps { burst + 1 } else { 0 };
+            let pace = if burst > 0 && self.percent(self.profile.overtake_percent) {
+                StepPacing::AwaitResponse
+            } else if !is_listing && burst + 1 < BURST_MAX && self.percent(overlap_percent) {
+                StepPacing::Overlap
+            } else {
+                StepPacing::Settle
+            };
+            let path = self.path_of(&command);
+            if self.append_step(client, command, pace) {
+                match pace {
+                    StepPacing::Settle => burst = 0,
+                    StepPacing::AwaitResponse => {}
+                    StepPacing::Overlap => burst += 1,
+                }
+                self.burst_paths.extend(path);
             }
+        }
+    }
+
+    /// The name that a command opens or gives to a file, or else the name of its open.
+    fn path_of(&self, command: &ClientCommand) -> Option<ModelPath> {
+        match command {
+            ClientCommand::Open(_, OpenParameters { path, .. })
+            | ClientCommand::Stat(_, path)
+            | ClientCommand::OnHandle(
+                _,
+                HandleOperation::Rename { to: path, .. } | HandleOperation::Link(path),
+            ) => Some(path.clone()),
+            ClientCommand::OnHandle(handle, _) => self.model.path_of(*handle),
+            _ => None,
         }
     }
 

@@ -72,6 +72,8 @@ pub(super) enum HistoryFocus {
     Takeovers,
     /// Clients of all nodes open files briefly, and never persistently.
     ShortOpens,
+    /// Files are renamed and deleted while other clients open them.
+    NameRaces,
 }
 
 /// The preferences of one history. Each switches some commands and features off, so that the others meet more often.
@@ -87,6 +89,8 @@ pub(super) struct GeneratorProfile {
     pub prompt_percent: u8,
     /// How likely a client opens a path while a request about it waits.
     pub interference_percent: u8,
+    /// How likely a step in a burst waits for its own response, so that several steps in a row can overtake a slow request.
+    pub overtake_percent: u8,
     pub app_instance_percent: u8,
     pub lock_sequence_percent: u8,
     /// Batches of locks that an open has yet to take.
@@ -124,6 +128,14 @@ impl GeneratorProfile {
                 if prologue.needs.iter().all(|feature| topology.features.contains(feature)) {
                     self.begin_with(prologue);
                 }
+            }
+            4 => {
+                self.focus = HistoryFocus::NameRaces;
+                self.kinds.extend([CommandKind::Close].repeat(60));
+                self.prompt_percent = 95;
+                // A lease shows every disturbance of its file.
+                self.caching_percent = 90;
+                self.share_all_percent = 85;
             }
             _ => {}
         }
@@ -218,6 +230,7 @@ impl GeneratorProfile {
             interference_percent: pick([0, 40, 70]),
             app_instance_percent: if uses_app_instances { pick([30, 60, 90]) } else { 0 },
             lock_sequence_percent: pick([0, 0, 70]),
+            overtake_percent: pick([0, 60, 80]),
             lock_batches,
             home_node_percent: if favours_one_node { 95 } else { pick([0, 0, 75]) },
             favours_one_node,
