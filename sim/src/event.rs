@@ -2,6 +2,7 @@
 //! hash shows whether two runs were the same.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use holdfast_cluster::command::{LeaseName, NodeIncarnation, SnapshotId};
@@ -533,6 +534,11 @@ pub enum SimEvent {
         dialogue: String,
     },
     Backup(BackupEvent),
+    /// A node has put a floating address on its interface. `nodes` have it now.
+    AddressAdded {
+        address: IpAddr,
+        nodes: Vec<NodeId>,
+    },
     /// A fault began or ended.
     Fault {
         description: String,

@@ -28,6 +28,7 @@ pub enum RandomStream {
     RenamesInUse = 0x01d_4a3e,
     Delegation = 0xde_1e6a,
     Prober = 0x0097_0be5,
+    Jitter = 0x0071_77e2,
 
     // Faults of a plan.
     Updates = 0x04bd_a7e5,
@@ -70,6 +71,7 @@ pub enum RandomStream {
     StoragePaths = 0x70a7_4105,
     KeyValueDisk = 0xd15c,
     ClientOptions = 0x1a7e,
+    FloatingAddresses = 0xadd2_e55e,
 }
 
 impl RandomStream {

@@ -81,6 +81,7 @@ impl RunCounters {
                 self.add("submitted_after_freeze", 1)
             }
             SimEvent::BreakEnded { .. } => self.add("breaks_ended", 1),
+            SimEvent::AddressAdded { .. } => self.add("addresses_added", 1),
             SimEvent::HistoryPassed { operations } => {
                 self.add("histories_passed", 1);
                 self.add("operations_in_histories", *operations);

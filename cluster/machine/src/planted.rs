@@ -212,11 +212,15 @@ pub enum PlantedBug {
     ClaimNotRecalled,
     /// A node agrees to the claim of a file that it has open outside the log.
     OpenFileClaimed,
+    /// A create or rename is carried out although a name on its path has changed since its lookup.
+    OutdatedLookupAccepted,
+    /// The floating addresses of a fenced node move at once, although its process may still run.
+    AddressMovesAtOnce,
 }
 
 impl PlantedBug {
     /// All bugs, in the order of declaration.
-    pub const ALL: [PlantedBug; 99] = [
+    pub const ALL: [PlantedBug; 101] = [
         PlantedBug::AckBeforeSync,
         PlantedBug::ReclaimBeforeFence,
         PlantedBug::LeaseCheckedAtEnqueue,
@@ -316,6 +320,8 @@ impl PlantedBug {
         PlantedBug::FenceIsPermanent,
         PlantedBug::ClaimNotRecalled,
         PlantedBug::OpenFileClaimed,
+        PlantedBug::OutdatedLookupAccepted,
+        PlantedBug::AddressMovesAtOnce,
     ];
 
     /// The name used on the simulator's command line.
@@ -421,6 +427,8 @@ impl PlantedBug {
             PlantedBug::FenceIsPermanent => "fence-is-permanent",
             PlantedBug::ClaimNotRecalled => "claim-not-recalled",
             PlantedBug::OpenFileClaimed => "open-file-claimed",
+            PlantedBug::OutdatedLookupAccepted => "outdated-lookup-accepted",
+            PlantedBug::AddressMovesAtOnce => "address-moves-at-once",
         }
     }
 

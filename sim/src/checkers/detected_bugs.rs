@@ -139,8 +139,17 @@ pub const DETECTED_BUGS: &[(&str, &[Bug])] = &[
         ],
     ),
     ("progress", &[Bug::FramePerRead, Bug::NewSegmentWithoutVote, Bug::FenceIsPermanent]),
-    ("model", &[Bug::RecycleBinKeepsOneVersion, Bug::ClaimNotRecalled, Bug::OpenFileClaimed]),
+    (
+        "model",
+        &[
+            Bug::RecycleBinKeepsOneVersion,
+            Bug::ClaimNotRecalled,
+            Bug::OpenFileClaimed,
+            Bug::OutdatedLookupAccepted,
+        ],
+    ),
     ("backups", &[Bug::CommittedSnapshotUnused]),
+    ("addresses", &[Bug::AddressMovesAtOnce]),
 ];
 
 /// Checkers that report violations only in their unit tests, because every bug that would violate their property

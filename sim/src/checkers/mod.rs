@@ -4,6 +4,7 @@
 //! Each checker has a test that makes it report a violation. [`detected_bugs`] lists the planted bugs that do so in
 //! a run.
 
+mod addresses;
 mod backups;
 mod breaks;
 mod caches;
@@ -133,6 +134,7 @@ impl CheckerSet {
             Box::new(slow_storage::StorageStallChecker),
             Box::new(model::ReferenceModelChecker),
             Box::new(backups::ShadowCopyChecker::default()),
+            Box::new(addresses::FloatingAddressChecker),
         ])
     }
 

@@ -94,6 +94,8 @@ fn describe_options(options: &PlanOptions) -> Vec<String> {
         (options.nested_share, "one share is nested in the other"),
         (options.backups, "the nodes take snapshots and shadow copies"),
         (options.machine_password, "the cluster changes its machine password"),
+        (options.floating_addresses, "the cluster has floating addresses"),
+        (options.jitter, "some steps of all nodes take longer"),
         (
             options.delegation.is_some(),
             "nodes get delegations of directories that no other node uses",

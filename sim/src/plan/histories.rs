@@ -5,6 +5,7 @@ use std::time::Duration;
 use holdfast_cluster::command::ClusterTimers;
 
 use super::{Fault, Plan};
+use crate::random_stream::RandomStream;
 
 /// For how long clients begin new histories.
 const PLAY_DURATION: Duration = Duration::from_secs(10);
@@ -20,6 +21,8 @@ const HOME_DIRECTORIES_ONE_IN: u64 = 5;
 const BACKUPS_ONE_IN: u64 = 7;
 const SCALE_OUT_ONE_IN: u64 = 11;
 const MACHINE_PASSWORD_ONE_IN: u64 = 13;
+/// Without jitter, a request is rarely overtaken by a whole other one.
+const JITTER_PERCENT: u32 = 50;
 
 impl Plan {
     /// The world and the faults of this plan, with clients that play histories.
@@ -43,6 +46,8 @@ impl Plan {
         self.options.recycle_bin = self.seed % RECYCLE_BIN_ONE_IN == 1;
         // The same divisor, because a nested share excludes a recycle bin.
         self.options.nested_share = self.seed % RECYCLE_BIN_ONE_IN == 2;
+        self.options.floating_addresses = self.seed % RECYCLE_BIN_ONE_IN == 3;
+        self.options.jitter = self.stream(RandomStream::Jitter).percent(JITTER_PERCENT);
         self.options.home_directories = self.seed % HOME_DIRECTORIES_ONE_IN == 1;
         self.options.backups = self.seed % BACKUPS_ONE_IN == 4;
         self.options.scale_out = self.seed % SCALE_OUT_ONE_IN == 2;

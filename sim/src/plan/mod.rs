@@ -226,6 +226,16 @@ impl Plan {
             plan = plan.for_histories();
             plan.options.delegation = Some(Duration::from_secs(2));
         }
+        if planted == Some(PlantedBug::OutdatedLookupAccepted) {
+            plan = plan.for_histories();
+            plan.faults.clear();
+            plan.options.jitter = false;
+            plan.slow_step_throughout("submits_OpenFile", Duration::from_millis(150));
+            plan.slow_step_throughout("submits_BeginCreate", Duration::from_millis(150));
+        }
+        if planted == Some(PlantedBug::AddressMovesAtOnce) {
+            plan.options.floating_addresses = true;
+        }
         if planted == Some(PlantedBug::CommittedSnapshotUnused) {
             plan = plan.for_histories();
             plan.options.backups = true;

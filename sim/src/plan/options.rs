@@ -109,6 +109,12 @@ pub struct PlanOptions {
     /// The cluster is in a domain, and changes its password there again and again.
     #[serde(default)]
     pub machine_password: bool,
+    /// The cluster has floating addresses, which an administrator adds, moves and removes.
+    #[serde(default)]
+    pub floating_addresses: bool,
+    /// A few steps of all nodes take up to a quarter of a second longer, as on a busy host. That is no fault.
+    #[serde(default)]
+    pub jitter: bool,
     /// If set, the nodes support no newer version of the state machine, as before the end of a rolling update.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub machine_version: Option<u32>,

@@ -332,7 +332,7 @@ impl Plan {
     }
 
     /// Makes each second step of one kind slow from the beginning to the end of the run.
-    fn slow_step_throughout(&mut self, kind: &str, by: Duration) {
+    pub(super) fn slow_step_throughout(&mut self, kind: &str, by: Duration) {
         let modulus = SINGLE_KIND_MODULUS;
         let remainder = single_kind_remainder(kind);
         let slow = Fault::SlowKinds { remainder, modulus, by, lasts: self.fault_phase };

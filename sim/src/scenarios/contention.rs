@@ -21,7 +21,7 @@ use crate::faults::{PowerCutTrigger, SimFaultInjector};
 use crate::plan::Plan;
 use crate::shared_recorder::SharedRecorder;
 use crate::world::address::client_ip;
-use crate::world::{SimStorage, SimWorld, machine_password};
+use crate::world::{SimStorage, SimWorld, floating_addresses, machine_password};
 
 /// Time limit for a cluster without faults to start.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(20);
@@ -38,6 +38,9 @@ pub async fn run(plan: Plan, recorder: Arc<SharedRecorder>) {
     upgrade_probe::spawn(&world);
     if plan.options.machine_password {
         machine_password::spawn(&world);
+    }
+    if plan.options.floating_addresses {
+        floating_addresses::spawn_administrator(&world);
     }
     let (clients, tasks) = start_clients(&world, &context);
     let faults = Arc::new(SimFaultInjector {
@@ -159,6 +162,9 @@ async fn finish(world: &Arc<SimWorld>, context: &Arc<ClientContext>, tasks: Vec<
     }
     if world.plan.options.machine_password && !recorder.has_violation() {
         machine_password::finish(world).await;
+    }
+    if world.plan.options.floating_addresses && !recorder.has_violation() {
+        floating_addresses::finish(world).await;
     }
 }
 

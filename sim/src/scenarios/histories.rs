@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use holdfast_cluster::version::SECURITY_BREAKS;
 use holdfast_model::campaign::HistoryCampaign;
 use holdfast_model::deviation::{Deviation, ModelTolerances};
 use holdfast_model::history::{GenerationMode, ServerFeature, ServerFeatures, generate};
@@ -64,6 +65,9 @@ async fn play_all(
     };
     if plan.options.delegation.is_none() {
         tolerances.deviations.remove(&Deviation::DeletionLostWithNode);
+    }
+    if plan.options.newest_version() < SECURITY_BREAKS {
+        tolerances.deviations.insert(Deviation::SecurityWithoutBreak);
     }
     let campaign = if plan.options.home_directories {
         // Each host has a model of its own, so anything that one user sees of another is a violation.

@@ -37,6 +37,10 @@ const LOG_REMOVAL_POINT: &str = "part_of_the_log_is_removed";
 /// Entries that come so soon after a late node has caught up with the log are applied without another delay.
 const CATCH_UP_WINDOW: Duration = Duration::from_millis(1);
 
+/// The delays of every task in a plan with jitter. Several requests in a row take less than the longest one.
+const JITTER: TaskSlowdown =
+    TaskSlowdown { until: SimTime::MAX, one_in: 20, max_delay: Duration::from_millis(250) };
+
 /// A node that applies the log late.
 #[derive(Clone, Copy)]
 struct ApplyLag {
@@ -87,13 +91,16 @@ struct DelayState {
 pub struct DelayInjector {
     state: Mutex<DelayState>,
     random: Mutex<SimRandom>,
+    /// Applies to nodes without a slowdown of their own.
+    jitter: Option<TaskSlowdown>,
 }
 
 impl DelayInjector {
-    pub fn new(seed: u64) -> DelayInjector {
+    pub fn new(seed: u64, has_jitter: bool) -> DelayInjector {
         DelayInjector {
             state: Mutex::default(),
             random: Mutex::new(RandomStream::TaskDelays.generator(seed)),
+            jitter: has_jitter.then_some(JITTER),
         }
     }
 
@@ -133,7 +140,7 @@ impl DelayInjector {
             return late.map_or(Duration::ZERO, |late| late.delay(now));
         }
         let slow = state.slowdowns.get(&node).filter(|slow| now < slow.until);
-        let Some(TaskSlowdown { one_in, max_delay, .. }) = slow.copied() else {
+        let Some(TaskSlowdown { one_in, max_delay, .. }) = slow.copied().or(self.jitter) else {
             return Duration::ZERO;
         };
         drop(state);
@@ -363,7 +370,7 @@ mod tests {
     #[test]
     fn what_comes_while_a_node_is_late_waits_no_longer() {
         let ms = Duration::from_millis;
-        let delays = DelayInjector::new(1);
+        let delays = DelayInjector::new(1, false);
         delays.apply_late(1, ms(1_000), ms(100));
         let at = |now| delays.delay_at_gap(1, Gap::LogToState, ms(now));
         assert_eq!(at(10), ms(100));

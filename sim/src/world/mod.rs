@@ -7,6 +7,7 @@ mod clock;
 mod delays;
 mod disks;
 mod fencer;
+pub mod floating_addresses;
 mod freezer;
 mod machine;
 pub mod machine_password;
@@ -68,6 +69,7 @@ pub struct SimWorld {
     storage_stalls: StorageStalls,
     pub mounts: MountTable,
     controller_account: Arc<Mutex<machine_password::ControllerAccount>>,
+    interfaces: Mutex<floating_addresses::InterfaceTable>,
     /// A power cut that waits for a saved vote: how many votes to skip, and how long it lasts.
     power_cut_at_vote: Mutex<Option<(u32, Duration)>>,
     /// A power cut that waits until a node removes a segment of its log: how many times to skip, how long after
@@ -97,7 +99,7 @@ impl SimWorld {
             SimWorld {
                 network: SimNetwork::new(&handle),
                 freezer: NodeFreezer::new(plan.nodes),
-                delays: DelayInjector::new(plan.seed),
+                delays: DelayInjector::new(plan.seed, plan.options.jitter),
                 reply_faults: ReplyFaultInjector::new(plan.seed),
                 power_cut_at_vote: Mutex::default(),
                 power_cut_at_removal: Mutex::default(),
@@ -105,6 +107,7 @@ impl SimWorld {
                 storages,
                 mounts: MountTable::default(),
                 controller_account: Arc::default(),
+                interfaces: Mutex::default(),
                 storage_stalls: StorageStalls::default(),
                 active_disk_faults: Mutex::default(),
                 supervisor,

@@ -1,7 +1,7 @@
 //! The process of a node: the real server over simulated ports, with a simulated watchdog beside it.
 
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -14,6 +14,7 @@ use holdfast_cluster::raft::{
     BootstrapConfig, ClusterMember as Member, DataDirectoryRecord, MemberConfig, MemberPorts,
     PeerSecurity, SnapshotConfig,
 };
+use holdfast_host::addresses::FloatingAddressPort;
 use holdfast_host::fence::watchdog;
 use holdfast_node::Node;
 use holdfast_node::tasks::peer_responder::PeerResponder;
@@ -26,6 +27,7 @@ use tokio::time::sleep;
 use super::address::{PEER_PORT, node_ip};
 use super::delays::{DelayedCluster, DelayedPeerHandler};
 use super::fencer::SimFencer;
+use super::floating_addresses::SimInterface;
 use super::mounts::MountCheck;
 use super::random::NodeRandom;
 use super::supervisor::SupervisorTask;
@@ -125,8 +127,9 @@ async fn serve(world: &Arc<SimWorld>, number: u64, boot: u64) -> Result<String, 
         Arc::new(DelayedCluster { inner, world: weak_world, node: number });
     let node = Arc::new(Node::new(cluster, volumes, clock.clone(), random, world.plan.descriptors));
     let operations = node.gate.operation_count();
-    let address = SocketAddr::new(node_ip(number), SMB_PORT);
-    let server = ServingIncarnation::start(node.clone(), &peers, started.effects, &[address], None);
+    let (address, interface) = network_of(world, number);
+    let server =
+        ServingIncarnation::start(node.clone(), &peers, started.effects, &[address], interface);
     spawn_optional_tasks(world, &node);
     let lease = raft_node.node_lease().clone();
     let watchdog_kill = async {
@@ -155,6 +158,19 @@ async fn serve(world: &Arc<SimWorld>, number: u64, boot: u64) -> Result<String, 
         () = server.end(&raft_node), if has_storage => Ok("it was asked to".to_owned()),
         () = server.end_without_storage(&raft_node), if !has_storage => Ok("its mount is dead".to_owned()),
     }
+}
+
+/// Where a node listens for clients, and its interface for floating addresses.
+fn network_of(
+    world: &Arc<SimWorld>,
+    node: u64,
+) -> (SocketAddr, Option<Arc<dyn FloatingAddressPort>>) {
+    if !world.plan.options.floating_addresses {
+        return (SocketAddr::new(node_ip(node), SMB_PORT), None);
+    }
+    // A listener of its own for a floating address could not be bound on the simulated network.
+    let any_address = SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), SMB_PORT);
+    (any_address, Some(Arc::new(SimInterface { world: Arc::downgrade(world), node })))
 }
 
 fn spawn_optional_tasks(world: &Arc<SimWorld>, node: &Arc<Node>) {

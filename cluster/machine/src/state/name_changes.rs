@@ -8,6 +8,7 @@ use imbl::OrdMap;
 
 use super::ClusterState;
 use crate::command::{Command, FileLocation, NameVersion};
+use crate::planted::{self, PlantedBug};
 use crate::version::LOOKUP_VALIDATION;
 
 /// At least this many changes are remembered. A lookup that is older is not refused for that, because it could starve on slow
@@ -98,7 +99,7 @@ impl ClusterState {
 
     /// Records that `file` has lost a name, or that names in this directory may have changed outside the log.
     pub(crate) fn record_name_change(&mut self, file: FileKey) {
-        if self.version() >= LOOKUP_VALIDATION {
+        if self.version() >= LOOKUP_VALIDATION && !planted::is(PlantedBug::OutdatedLookupAccepted) {
             self.name_changes.record(file);
         }
     }

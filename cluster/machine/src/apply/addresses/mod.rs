@@ -17,6 +17,7 @@ use core::net::IpAddr;
 use super::*;
 use crate::command::ClientPath;
 use crate::log_time::LogTime;
+use crate::planted::{self, PlantedBug};
 use crate::state::{AddressDestination, FloatingAddress, limits};
 
 /// How long after a suspicion a host may still answer for an address, if the end of the process was not observed. A
@@ -165,10 +166,10 @@ impl StateTransition<'_> {
             let record = self.state.addresses.get(address).cloned().unwrap_or_default();
             let assignable_at: LogTime =
                 record.holder_suspected_at.unwrap_or(now).plus_millis(ADDRESS_EXPIRY_MILLIS);
-            if process == HolderProcess::MayBeRunning
+            let may_be_on_host = process == HolderProcess::MayBeRunning
                 && assignable_at > now
-                && record.moving_to != Some(AddressDestination::Nowhere)
-            {
+                && record.moving_to != Some(AddressDestination::Nowhere);
+            if may_be_on_host && !planted::is(PlantedBug::AddressMovesAtOnce) {
                 self.update_address(address, |record| {
                     *record = FloatingAddress {
                         assignable_at: Some(assignable_at),
