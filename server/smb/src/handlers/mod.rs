@@ -25,6 +25,7 @@ mod integrity;
 pub mod ioctl;
 pub mod lock;
 pub mod logoff;
+mod lookup_attempts;
 mod name_policy;
 pub mod negotiate;
 pub mod network_interfaces;

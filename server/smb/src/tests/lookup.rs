@@ -1,10 +1,13 @@
 //! What a request may take from the lookup of its path, while other clients change the tree.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use futures::future::BoxFuture;
+use holdfast_cluster::command::{Command, FileLocation};
+use holdfast_cluster::outcome::Outcome;
+use holdfast_node::ports::Cluster;
 use holdfast_node::testing;
 use holdfast_proto::NtStatus;
 use holdfast_proto::info::FileInformationClass;
@@ -35,6 +38,7 @@ struct CountingStorage {
     operations: AtomicUsize,
     /// Runs after the next operation was applied, and before its issuer gets the result.
     after_next_operation: Mutex<Option<BoxFuture<'static, ()>>>,
+    after_each_operation: OnceLock<Box<dyn Fn() + Send + Sync>>,
 }
 
 impl StorageEnvironment for CountingStorage {
@@ -45,6 +49,9 @@ impl StorageEnvironment for CountingStorage {
     fn submit(&self, operation: &SubmittedOperation, apply: ApplyFn) -> BoxFuture<'static, ()> {
         self.operations.fetch_add(1, Ordering::Relaxed);
         let applied = self.world.submit(operation, apply);
+        if let Some(hook) = self.after_each_operation.get() {
+            hook();
+        }
         let interlude = self.after_next_operation.lock().take();
         Box::pin(async move {
             applied.await;
@@ -174,4 +181,25 @@ async fn an_overwrite_breaks_no_lease_of_a_file_that_moves_after_the_lookup() {
     mover.send(vec![(echo, EchoRequest.into())]).await;
     let (header, response) = mover.receive().await.unwrap();
     assert_eq!(header.command, Opcode::ECHO, "{response:?}");
+}
+
+#[tokio::test]
+async fn a_create_succeeds_although_a_delegation_ends_during_each_lookup() {
+    let storage = Arc::new(CountingStorage::default());
+    let volume: Arc<dyn Vfs> =
+        Arc::new(MemoryVolume::with_environment(VolumeId(1), 1 << 30, storage.clone()));
+    let (node, cluster) = testing::node(BTreeMap::from([(VolumeId(1), volume)]));
+    let mut client = WireClient::on_share(&node, "data").await;
+    open_file(&mut client, "f").await;
+    let dir = cluster.state().opens().next().unwrap().1.location.parent;
+    let delegate_and_return = move || {
+        let location = FileLocation { parent: dir, ..FileLocation::default() };
+        assert_eq!(cluster.apply(Command::Delegate { dir, location }), Outcome::Done);
+        cluster.apply(Command::RecordFiles { files: Vec::new(), returned_directory: Some(dir) });
+    };
+    assert!(storage.after_each_operation.set(Box::new(delegate_and_return)).is_ok());
+    let request =
+        CreateRequest { desired_access: AccessMask::READ_ATTRIBUTES, ..open_request("f") };
+    expect_created(&mut client, request).await;
+    assert!(node.cluster.state().name_version().unwrap().replicated > 1);
 }

@@ -24,10 +24,7 @@ use super::open_existing::{self, ExistingFile, ObservedEntry};
 use super::plan::OpenPlan;
 use super::rights::{self, EffectiveRights};
 use super::{create_or_overwrite, staged_create, stream, symlink};
-use crate::handlers::name_policy;
-
-/// How often a name that keeps changing is looked up.
-const LOOKUPS_MAX: usize = 16;
+use crate::handlers::{lookup_attempts, name_policy};
 
 /// Result of one attempt.
 pub(super) enum CreateAttempt {
@@ -38,8 +35,8 @@ pub(super) enum CreateAttempt {
 
 /// Serves a CREATE that makes a new open.
 pub async fn run(ctx: &RequestContext, plan: &mut OpenPlan) -> HandlerResult {
-    for _ in 0..LOOKUPS_MAX {
-        plan.terms.looked_up_at = ctx.node.cluster.state().name_version();
+    for looked_up_at in lookup_attempts::name_versions(&ctx.node) {
+        plan.terms.looked_up_at = looked_up_at;
         match attempt(ctx, plan).await? {
             CreateAttempt::Finished(result) => return result,
             CreateAttempt::RetryLookup => {}

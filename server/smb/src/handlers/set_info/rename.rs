@@ -29,13 +29,10 @@ use super::require_access;
 use crate::handlers::create::open_path::check_share_writable;
 use crate::handlers::create::rights::EffectiveRights;
 use crate::handlers::create::{links, name, privileges};
-use crate::handlers::name_policy;
+use crate::handlers::{lookup_attempts, name_policy};
 
 /// State machine version from which on a file may have several names.
 const LINKS_SINCE: u32 = 4;
-
-/// How often a name that keeps changing is looked up.
-const LOOKUPS_MAX: usize = 16;
 
 /// Whether the new name replaces the old one, or is added to it.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -104,8 +101,7 @@ async fn rename_or_link(
         }
         TargetName::Stream(_) => None,
     };
-    for _ in 0..LOOKUPS_MAX {
-        let looked_up_at = ctx.node.cluster.state().name_version();
+    for looked_up_at in lookup_attempts::name_versions(&ctx.node) {
         let lookup = match &target {
             TargetName::Path(path) => {
                 look_up_path(ctx, open, path, information.replace_if_exists).await?
