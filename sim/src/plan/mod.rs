@@ -225,6 +225,8 @@ impl Plan {
         if matches!(planted, Some(PlantedBug::ClaimNotRecalled | PlantedBug::OpenFileClaimed)) {
             plan = plan.for_histories();
             plan.options.delegation = Some(Duration::from_secs(2));
+            // A node that replies late makes the others stop claiming.
+            plan.options.jitter = false;
         }
         if planted == Some(PlantedBug::OutdatedLookupAccepted) {
             plan = plan.for_histories();
