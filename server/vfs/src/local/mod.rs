@@ -332,13 +332,16 @@ impl Vfs for LocalVolume {
         components: &[&str],
     ) -> VfsResult<ResolvedPath> {
         let resolved = self.resolve_for_create(issuer, root, components).await?;
-        // Unlike `resolve_for_create`, a lookup queries the storage for the exact name.
-        if resolved.leaf.is_none()
-            && self.lookup(issuer, &resolved.parent, &resolved.name).await?.is_some()
-        {
-            return self.resolve(issuer, root, components).await;
+        if resolved.leaf.is_some() {
+            return Ok(resolved);
         }
-        Ok(resolved)
+        // Unlike `resolve_for_create`, a lookup queries the storage for the exact name.
+        match self.lookup(issuer, &resolved.parent, &resolved.name).await {
+            Ok(None) => Ok(resolved),
+            Err(error) if !error.is_gone() => Err(error),
+            // The name exists, or its directory has moved since the first step.
+            Ok(Some(_)) | Err(_) => self.resolve(issuer, root, components).await,
+        }
     }
 
     fn notify_name_change(&self, change: &NameChange) {

@@ -409,6 +409,28 @@ async fn an_append_never_covers_what_was_written_a_moment_before() {
 }
 
 #[tokio::test]
+async fn the_target_of_a_rename_is_found_or_has_no_path_while_its_directory_moves() {
+    const MOVES: usize = 5_000;
+    let (vfs, scratch) = volume();
+    let fixture = TestVolume::new(Arc::clone(&vfs)).await;
+    let here = scratch.path().join("d");
+    let away = scratch.path().join("e");
+    std::fs::create_dir(&here).unwrap();
+    let mover = std::thread::spawn(move || {
+        for _ in 0..MOVES {
+            std::fs::rename(&here, &away).unwrap();
+            std::fs::rename(&away, &here).unwrap();
+        }
+    });
+    while !mover.is_finished() {
+        if let Err(error) = vfs.resolve_rename_target(ISSUER, &fixture.root, &["d", "new"]).await {
+            assert_eq!(error, VfsError::PathNotFound);
+        }
+    }
+    mover.join().unwrap();
+}
+
+#[tokio::test]
 async fn streams_are_kept_the_way_samba_keeps_them() {
     let (vfs, scratch) = volume();
     std::fs::write(scratch.path().join("f"), "").unwrap();
