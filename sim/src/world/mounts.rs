@@ -16,6 +16,7 @@ use crate::event::SimTime;
 
 /// Shorter than the default, so that nodes which were fenced often are back before the end of a run.
 const MAX_REJOIN_DELAY: Duration = Duration::from_secs(2);
+const REMOUNT_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
 pub struct MountTable {
@@ -65,6 +66,23 @@ impl SimWorld {
         let mount = mounts.entry((host, volume)).or_default();
         mount.generation += 1;
         mount.missing_until = mount.missing_until.max(self.recorder.now() + lasts);
+    }
+
+    /// Returns when a volume whose mount has died under an incarnation is mounted again. The process then restarts, as
+    /// `holdfast serve` does. With one volume it has ended before, and where fences evict mounts the host waits to be asked.
+    pub(super) async fn wait_for_remount(&self, incarnation: NodeIncarnation) {
+        // The recorded seeds of planted bugs are those of runs without these checks.
+        if self.storages.len() == 1 || self.plan.evicts_mounts() || self.plan.planted.is_some() {
+            return std::future::pending().await;
+        }
+        let is_remounted = |volume| {
+            self.mounts.is_dead(incarnation, volume)
+                && self.mounts.by_host.lock()[&(incarnation.node.0, volume)].missing_until
+                    <= self.recorder.now()
+        };
+        while !self.plan.volumes().any(is_remounted) {
+            tokio::time::sleep(REMOUNT_CHECK_INTERVAL).await;
+        }
     }
 
     /// Binds an incarnation that has just joined to the mounts of its process.

@@ -150,6 +150,7 @@ async fn serve(world: &Arc<SimWorld>, number: u64, boot: u64) -> Result<String, 
         halted = raft_node.halted() => return Ok(halted),
         () = stop_signal.wait() => true,
         () = node.storage_health.restart_required() => false,
+        () = world.wait_for_remount(raft_node.incarnation()) => false,
     };
     // The watchdog is a separate process that only observes.
     tokio::select! {
