@@ -37,7 +37,8 @@ pub const FIRST: u32 = 1;
 ///   limit for Time Machine.
 /// - 14: ends of nodes in steps, takeovers by client, staged creates, shared delegations.
 /// - 15: duties that name the session of their request.
-/// - 16: refusal of creates and renames whose path lookup is out of date. Changes of permissions that break cached handles.
+/// - 16: refusal of creates and renames whose path lookup is out of date. Changes of permissions that break cached handles. Removals of
+///   floating addresses that wait until a fenced host has lost them.
 pub const NEWEST: u32 = 16;
 
 /// The version since which a deletion or rename concerns one name of a file instead of the file.
@@ -118,6 +119,9 @@ pub(crate) const LOOKUP_VALIDATION: u32 = 16;
 
 /// The version since which a change of permissions breaks the handles that others cache.
 pub const SECURITY_BREAKS: u32 = 16;
+
+/// The version since which a floating address is removed only when the host of a fenced holder cannot have it any more.
+pub(crate) const REMOVAL_AWAITS_ADDRESS_EXPIRY: u32 = 16;
 
 /// The version since which shares have a minimum dialect, and the rules of Samba's `acl_xattr`.
 const SAMBA_POLICIES: u32 = 11;

@@ -8,6 +8,7 @@ use std::net::IpAddr;
 use holdfast_machine::command::*;
 use holdfast_machine::outcome::{CommandRefusal, Outcome};
 use holdfast_machine::state::{AddressDestination, ClusterState, CommandEntry, limits};
+use holdfast_machine::version::NEWEST;
 use holdfast_proto::types::*;
 
 use common::{apply_encoded, bootstrap, through_snapshot};
@@ -70,7 +71,7 @@ impl TestCluster {
 
     fn join(&mut self, node: u64) {
         let incarnation = NodeIncarnation { node: NodeId(node), number: Incarnation(0) };
-        let identity = NodeIdentity::default();
+        let identity = NodeIdentity { machine_version: NEWEST, ..NodeIdentity::default() };
         let proof = FenceProof::Rejoined;
         self.apply(incarnation, 0, Command::JoinNode { node: NodeId(node), identity, proof });
     }
@@ -308,4 +309,20 @@ fn the_number_of_addresses_is_limited() {
     }
     let full = cluster.administer(Command::AddAddress { address: test_address(1) });
     assert_eq!(full, Outcome::Refused(CommandRefusal::InsufficientResources));
+}
+
+#[test]
+fn a_removed_address_is_not_added_again_while_a_fenced_host_may_have_it() {
+    let mut cluster = TestCluster::new(2);
+    cluster.submit(1, |_| Command::ActivateVersion { version: NEWEST });
+    cluster.add(1);
+    let address = test_address(1);
+    assert_eq!(cluster.administer(Command::RemoveAddress { address }), Outcome::Done);
+    cluster.fence(1, FENCE_COMMAND_SUCCEEDED);
+    let added = cluster.administer(Command::AddAddress { address });
+    assert_eq!(added, Outcome::Refused(CommandRefusal::Exists));
+    for _ in 0..400 {
+        cluster.apply(cluster.incarnation_of(2), 10_000_000, Command::Tick);
+    }
+    assert_eq!(cluster.state.addresses().get(address), None);
 }

@@ -19,7 +19,8 @@ use crate::log_time::LogTime;
 pub struct FloatingAddress {
     /// The incarnation that has the address on its interface, or may have it.
     pub holder: Option<NodeIncarnation>,
-    /// Set while the holder must release the address: where the address goes then.
+    /// Set while the holder must release the address: where the address goes then. A removal also outlasts a holder
+    /// that has ended, until `assignable_at`.
     pub moving_to: Option<AddressDestination>,
     /// When the suspicion of the holder began.
     pub holder_suspected_at: Option<LogTime>,
@@ -146,6 +147,11 @@ impl ClusterState {
                     "it has a holder and waits for its end"
                 }
                 Some(_) => continue,
+                None if record.moving_to == Some(AddressDestination::Nowhere)
+                    && record.assignable_at.is_some() =>
+                {
+                    continue;
+                }
                 None if record.moving_to.is_some() => "it has no holder, but a destination",
                 None if record.holder_suspected_at.is_some() => {
                     "it has no holder, but a suspected one"

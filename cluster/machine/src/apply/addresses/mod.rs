@@ -19,6 +19,7 @@ use crate::command::ClientPath;
 use crate::log_time::LogTime;
 use crate::planted::{self, PlantedBug};
 use crate::state::{AddressDestination, FloatingAddress, limits};
+use crate::version::REMOVAL_AWAITS_ADDRESS_EXPIRY;
 
 /// How long after a suspicion a host may still answer for an address, if the end of the process was not observed. A
 /// suspected incarnation gets no node lease. The holder renews an address on the interface only as its lease is
@@ -166,13 +167,16 @@ impl StateTransition<'_> {
             let record = self.state.addresses.get(address).cloned().unwrap_or_default();
             let assignable_at: LogTime =
                 record.holder_suspected_at.unwrap_or(now).plus_millis(ADDRESS_EXPIRY_MILLIS);
+            // An address that is being removed waits, too, because it could be added again.
+            let removal = record.moving_to.filter(|to| *to == AddressDestination::Nowhere);
             let may_be_on_host = process == HolderProcess::MayBeRunning
                 && assignable_at > now
-                && record.moving_to != Some(AddressDestination::Nowhere);
+                && (removal.is_none() || self.state.version() >= REMOVAL_AWAITS_ADDRESS_EXPIRY);
             if may_be_on_host && !planted::is(PlantedBug::AddressMovesAtOnce) {
                 self.update_address(address, |record| {
                     *record = FloatingAddress {
                         assignable_at: Some(assignable_at),
+                        moving_to: removal,
                         stale_connections: std::mem::take(&mut record.stale_connections),
                         ..FloatingAddress::default()
                     };
@@ -188,7 +192,7 @@ impl StateTransition<'_> {
     pub(in crate::apply) fn make_address_assignable(&mut self, address: IpAddr) {
         if self.state.addresses.get(address).is_some() {
             self.update_address(address, |record| record.assignable_at = None);
-            self.assign_addresses();
+            self.reassign_address(address);
         }
     }
 
