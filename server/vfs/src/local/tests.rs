@@ -416,6 +416,7 @@ async fn the_target_of_a_rename_is_found_or_has_no_path_while_its_directory_move
     let here = scratch.path().join("d");
     let away = scratch.path().join("e");
     std::fs::create_dir(&here).unwrap();
+    #[expect(clippy::disallowed_methods, reason = "the move must happen between two system calls")]
     let mover = std::thread::spawn(move || {
         for _ in 0..MOVES {
             std::fs::rename(&here, &away).unwrap();
