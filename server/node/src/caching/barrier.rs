@@ -5,6 +5,7 @@
 //! Each node checks reads and writes against its own replica, which may lag behind the log. Without
 //! the barrier two healthy nodes would corrupt a client's cache, although nothing has failed.
 
+use std::collections::BTreeSet;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -15,6 +16,7 @@ use holdfast_cluster::gap::{self, Gap};
 use holdfast_cluster::outcome::GrantBarrier;
 use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_cluster::sometimes;
+use holdfast_proto::types::FileKey;
 use tokio::time::{Instant, timeout};
 
 use crate::open_files::is_suspected;
@@ -61,6 +63,25 @@ pub async fn wait(ctx: &RequestContext, barrier: &GrantBarrier) -> Result<(), Ba
 pub async fn wait_ignoring_cancel(node: &Node, barrier: &GrantBarrier) -> Result<(), BarrierError> {
     gap::pass(Gap::GrantToBarrier).await;
     wait_for_all_nodes(node, barrier).await
+}
+
+/// Waits until the other nodes that serve a file or its streams have applied what this node has. They answer queries for a pending
+/// deletion from their replicas. A node that stays silent is not waited for any longer: the change cannot be undone.
+pub async fn wait_until_replicated(node: &Node, file: FileKey) {
+    let mut nodes: BTreeSet<_> = {
+        let state = node.cluster.state();
+        let files = state.open_streams(file).into_iter().chain([file]);
+        files.flat_map(|file| state.nodes_with_opens(file)).collect()
+    };
+    nodes.remove(&node.cluster.incarnation());
+    let barrier = GrantBarrier {
+        file,
+        index: node.cluster.applied_index(),
+        nodes: nodes.into_iter().collect(),
+    };
+    if let Err(error) = wait_for_all_nodes(node, &barrier).await {
+        tracing::warn!(%file, %error, "another node may not report a pending deletion correctly yet");
+    }
 }
 
 async fn wait_for_all_nodes(node: &Node, barrier: &GrantBarrier) -> Result<(), BarrierError> {

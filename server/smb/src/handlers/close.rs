@@ -4,7 +4,7 @@ use holdfast_cluster::command::Command;
 use holdfast_cluster::outcome::{CommandRefusal, Outcome};
 use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_node::active_work::WorkItem;
-use holdfast_node::caching::break_wait;
+use holdfast_node::caching::{barrier, break_wait};
 use holdfast_node::duties;
 use holdfast_node::opens::descriptors::FileAccessError;
 use holdfast_node::opens::gate::IoKind;
@@ -80,6 +80,9 @@ pub async fn handle(
     }
     complete_deletions(&ctx, &open, outcome?, base_file).await?;
     if ctx.node.cluster.state().delete_pending(open.file) {
+        if delete_on_close {
+            Box::pin(barrier::wait_until_replicated(&ctx.node, open.file)).await;
+        }
         break_wait::wait_for_handle_breaks(&ctx.node, open.file).await;
     }
     if let Some(parent) = parent.filter(|_| !waits_before_deletion) {

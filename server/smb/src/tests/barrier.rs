@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_cluster::command::{Command, FenceProof};
+use holdfast_cluster::outcome::Outcome;
 use holdfast_node::Node;
 use holdfast_node::opens::gate::{IoKind, IoPermit};
 use holdfast_node::ports::Cluster;
@@ -18,11 +20,15 @@ use holdfast_proto::msg::{
     CancelRequest, CloseRequest, CreateContexts, CreateRequest, FileId, Request, Response,
 };
 use holdfast_proto::opcode::Opcode;
-use holdfast_proto::types::{AccessMask, Guid, LeaseState, OplockLevel};
+use holdfast_proto::types::{
+    AccessMask, CreateOptions, Guid, LeaseState, NodeId, OplockLevel, SessionId,
+};
 use tokio::time::{sleep, timeout};
 
+use super::duties::create_terms;
 use crate::tests::helpers::{
-    SHARE_ALL, encoded, lock_request, node, open_file, open_request, set_info_request,
+    SHARE_ALL, encoded, expect_open, final_response, lock_request, node, open_file, open_request,
+    set_info_request, shared_request,
 };
 use crate::wire_client::WireClient;
 
@@ -93,6 +99,46 @@ async fn a_deletion_that_others_have_seen_is_not_cancelled() {
     drop(permit);
     let (header, _) = client.receive().await.expect("a response");
     assert_eq!(header.status, NtStatus::SUCCESS);
+}
+
+#[tokio::test]
+async fn a_close_that_deletes_waits_for_the_other_nodes_of_its_file() {
+    const OTHER: NodeId = NodeId(2);
+    let (node, cluster) = node();
+    let mut client = WireClient::on_share(&node, "data").await;
+    let create_options = CreateOptions::DELETE_ON_CLOSE;
+    let file_id =
+        expect_open(&mut client, CreateRequest { create_options, ..shared_request("f") }).await;
+
+    cluster.join(OTHER);
+    let state = cluster.state();
+    let record = state.node(OTHER).expect("it has joined");
+    let incarnation = record.node_incarnation(OTHER);
+    let session = SessionId::new(record.session_prefix, 1);
+    let client_guid = Guid([0xC2; 16]);
+    let user = USER.to_owned();
+    let log_on = Command::LogOn {
+        incarnation,
+        session,
+        user,
+        client_guid,
+        dialect: 0x311,
+        path: None,
+        domain_sid: None,
+    };
+    assert_eq!(cluster.apply_as(OTHER, log_on), Outcome::Done);
+    let (file, open) = state.opens().next().expect("an open");
+    let terms = create_terms(session, client_guid, open.share);
+    let open_file =
+        Command::OpenFile { terms, file, location: open.location.clone(), directory: false };
+    assert!(matches!(cluster.apply_as(OTHER, open_file), Outcome::Granted(_)));
+
+    let header = client.header(Opcode::CLOSE);
+    client.send(vec![(header, CloseRequest { file_id, ..Default::default() }.into())]).await;
+    assert_eq!(client.receive().await.expect("an interim response").0.status, NtStatus::PENDING);
+    let proof = FenceProof::Command { exit_status: 0 };
+    cluster.apply(Command::FenceNode { incarnation, proof, volumes: Vec::new() });
+    assert_eq!(final_response(&mut client).await.0.status, NtStatus::SUCCESS);
 }
 
 #[tokio::test]

@@ -18,12 +18,45 @@ use holdfast_proto::msg::create::ImpersonationLevel;
 use holdfast_proto::msg::{CreateRequest, Response};
 use holdfast_proto::types::CompletionFilter;
 use holdfast_proto::types::{
-    AccessMask, CreateDisposition, CreateOptions, FileAttributes, OplockLevel, ShareAccess, Sid,
-    VolumeId,
+    AccessMask, ClientGuid, CreateDisposition, CreateOptions, FileAttributes, OplockLevel,
+    SessionId, ShareAccess, ShareId, Sid, VolumeId,
 };
 use holdfast_vfs::memory::MemoryVolume;
 
+use crate::tests::helpers::SHARE_ALL;
 use crate::wire_client::WireClient;
+
+/// The terms of a CREATE with full access that shares everything.
+pub(super) fn create_terms(
+    session: SessionId,
+    client_guid: ClientGuid,
+    share: ShareId,
+) -> OpenTerms {
+    OpenTerms {
+        session,
+        client_guid,
+        owner: Sid::new(5, &[18]),
+        share,
+        desired_access_raw: AccessMask::FILE_ALL,
+        access: AccessMask::FILE_ALL,
+        share_access: SHARE_ALL,
+        disposition: CreateDisposition::CREATE,
+        create_options_raw: CreateOptions::NONE,
+        create_options: CreateOptions::NONE,
+        file_attributes: FileAttributes::NORMAL,
+        durability: OpenDurability::None,
+        create_guid: None,
+        replay: false,
+        lease: None,
+        oplock: 0,
+        channel_sequence: 0,
+        continuously_available: true,
+        app_instance: None,
+        may_read: true,
+        has_hard_links: false,
+        looked_up_at: None,
+    }
+}
 
 /// A node with the duty to delete the file `f`, and the client that has closed that file.
 async fn node_with_deletion_duty() -> (Arc<Node>, Arc<SingleNodeCluster>, Duty, WireClient) {
@@ -66,30 +99,7 @@ async fn an_interrupted_create_fails_if_its_directory_is_gone() {
     let DutyKind::Delete { location, .. } = duty.kind else { panic!("{duty:?}") };
     let state = cluster.state();
     let (session, record) = state.sessions().next().expect("a session");
-    let terms = OpenTerms {
-        session,
-        client_guid: record.client_guid,
-        owner: Sid::new(5, &[18]),
-        share: duty.share,
-        desired_access_raw: AccessMask::FILE_ALL,
-        access: AccessMask::FILE_ALL,
-        share_access: ShareAccess::NONE,
-        disposition: CreateDisposition::CREATE,
-        create_options_raw: CreateOptions::NONE,
-        create_options: CreateOptions::NONE,
-        file_attributes: FileAttributes::NORMAL,
-        durability: OpenDurability::None,
-        create_guid: None,
-        replay: false,
-        lease: None,
-        oplock: 0,
-        channel_sequence: 0,
-        continuously_available: true,
-        app_instance: None,
-        may_read: true,
-        has_hard_links: false,
-        looked_up_at: None,
-    };
+    let terms = create_terms(session, record.client_guid, duty.share);
     let location = FileLocation { path: "gone/new".to_owned(), ..location };
     let outcome = cluster.apply(Command::BeginCreate {
         terms,

@@ -78,6 +78,11 @@ async fn set_pending(
                 }
                 return Err(RequestFailure::NotReady);
             }
+            // The barrier of the log covers neither a cancelled deletion nor the opens of streams.
+            let has_streams = ctx.node.cluster.state().streams_in_use(open.file).next().is_some();
+            if changed && (!pending || has_streams) {
+                barrier::wait_until_replicated(&ctx.node, open.file).await;
+            }
         }
         FinalOutcome::Decided(_) => {}
     }
