@@ -11,13 +11,11 @@ impl StateTransition<'_> {
         submit_id: SubmitId,
         open: OpenRef,
     ) -> CommandDecision {
-        let own = match self.owned_open(open, submitter_of(submit_id)) {
-            Ok(open_record) => open_record.lease_id(),
+        let file = match self.file_of_owned_open(open, submitter_of(submit_id)) {
+            Ok(file) => file,
             Err(refusal) => return refusal.into(),
         };
-        let Some(file) = self.state.file_of_open(open.open) else {
-            return CommandRefusal::StaleOpen.into();
-        };
+        let own = self.state.open(open.open).and_then(Open::lease_id);
         match self.break_handles(file, own, &|_| true) {
             true => CommandDecision::Wait(WaitTarget::File(file)),
             false => CommandDecision::Now(Outcome::Done),
