@@ -37,8 +37,8 @@ pub const FIRST: u32 = 1;
 ///   limit for Time Machine.
 /// - 14: ends of nodes in steps, takeovers by client, staged creates, shared delegations.
 /// - 15: duties that name the session of their request.
-/// - 16: refusal of creates and renames whose path lookup is out of date. Changes of permissions that break cached handles. Removals of
-///   floating addresses that wait until a fenced host has lost them.
+/// - 16: refusal of creates and renames whose path lookup is out of date. Changes of permissions that break cached
+///   handles. Removals of floating addresses that wait until a fenced host has lost them.
 pub const NEWEST: u32 = 16;
 
 /// The version since which a deletion or rename concerns one name of a file instead of the file.
