@@ -116,6 +116,7 @@ impl CommandSubmitter {
                 return Err(SubmitError::Ended);
             }
             let attempt = async {
+                let had_leader = self.current_leader().is_some();
                 match self.propose(&bytes, deadline).await {
                     ProposalResult::Committed(_) => {
                         pause = RETRY_PAUSE_MIN;
@@ -134,7 +135,7 @@ impl CommandSubmitter {
                         }
                     }
                     ProposalResult::Rejected { .. } | ProposalResult::Unknown => {
-                        self.pause_unless_leader_changes(pause).await;
+                        self.pause_unless_leader_changes(pause, had_leader).await;
                         pause = (pause * 2).min(RETRY_PAUSE_MAX);
                     }
                 }
@@ -184,6 +185,7 @@ impl CommandSubmitter {
             if self.lease.is_fenced() || self.tasks.is_closed() {
                 return Err(SubmitError::Ended);
             }
+            let had_leader = self.current_leader().is_some();
             let reply = self
                 .call_leader(
                     deadline,
@@ -208,7 +210,7 @@ impl CommandSubmitter {
             if Instant::now() + pause >= deadline {
                 return Err(SubmitError::Unknown);
             }
-            self.pause_unless_leader_changes(pause).await;
+            self.pause_unless_leader_changes(pause, had_leader).await;
             pause = (pause * 2).min(RETRY_PAUSE_MAX);
         }
     }
@@ -233,7 +235,7 @@ impl CommandSubmitter {
         input: I,
         body: FrameBody,
     ) -> Option<LeaderReply<T>> {
-        let leader = self.raft.current_leader().await?;
+        let leader = self.current_leader()?;
         let attempt_deadline = deadline.min(Instant::now() + ATTEMPT_TIMEOUT);
         let call = async {
             if leader == self.node.0 {
@@ -262,9 +264,16 @@ impl CommandSubmitter {
         }
     }
 
-    async fn pause_unless_leader_changes(&self, pause: Duration) {
+    /// The leader in the metrics that [`Self::pause_unless_leader_changes`] watches. Raft updates its other metrics later,
+    /// so a task on another thread could wake up and still find the old leader there.
+    fn current_leader(&self) -> Option<u64> {
+        self.raft.server_metrics().borrow_watched().current_leader
+    }
+
+    /// Pauses after a failed attempt. If that had no leader, one that was elected meanwhile counts as a change.
+    async fn pause_unless_leader_changes(&self, pause: Duration, had_leader: bool) {
         let mut metrics = self.raft.server_metrics();
-        let leader = metrics.borrow_watched().current_leader;
+        let leader = metrics.borrow_watched().current_leader.filter(|_| had_leader);
         let change = async {
             while metrics.borrow_watched().current_leader == leader {
                 metrics.changed().await.ok()?;
@@ -282,7 +291,7 @@ impl CommandSubmitter {
     async fn wait_for_other_leader(&self, leader: u64) {
         loop {
             sleep(LEADER_POLL_INTERVAL).await;
-            if self.raft.current_leader().await.is_some_and(|now| now != leader) {
+            if self.current_leader().is_some_and(|now| now != leader) {
                 return;
             }
         }
