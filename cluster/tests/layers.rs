@@ -44,6 +44,7 @@ const LAYERS: &[&str] = &[
     "raft::incarnations",
     "raft::type_config",
     "raft::messages",
+    "raft::replication_pacing",
     "raft::replica",
     "raft::log_health",
     "raft::storage",

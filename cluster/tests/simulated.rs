@@ -12,13 +12,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use holdfast_cluster::command::{NodeIdentity, NodeIncarnation};
+use holdfast_cluster::command::NodeIncarnation;
 use holdfast_cluster::disk::sim::{SimDisk, SimLatency};
 use holdfast_cluster::handle::Cluster;
 use holdfast_cluster::kv::{DiskStore, KeyValueStore};
 use holdfast_cluster::outcome::Outcome;
 use holdfast_cluster::peer::{PeerReply, PeerRequest};
-use holdfast_cluster::raft::{BootstrapConfig, ClusterMember, DataDirectoryRecord, MemberPorts};
+use holdfast_cluster::raft::{
+    BootstrapConfig, ClusterMember, DataDirectoryRecord, MemberConfig, MemberPorts,
+};
 use holdfast_cluster::version;
 use holdfast_proto::types::NodeId;
 use madsim::net::NetSim;
@@ -26,7 +28,7 @@ use madsim::rand::Rng;
 use madsim::runtime::{Handle, NodeHandle, Runtime};
 use parking_lot::Mutex;
 use support::*;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 /// One node's machine: what outlives its processes.
 struct TestHost {
@@ -50,7 +52,7 @@ struct SharedTestState {
     detects_exits: bool,
     may_kill: bool,
     load_stopped: AtomicU64,
-    machine_version: u32,
+    configure: fn(&mut MemberConfig),
 }
 
 struct TestCluster {
@@ -84,7 +86,7 @@ async fn boot(machine: Arc<TestHost>, shared: Arc<SharedTestState>) {
         peer_handler: Arc::new(StubPeerHandler),
     };
     let mut config = config(machine.node, &machine.address, boot);
-    config.identity.machine_version = shared.machine_version;
+    (shared.configure)(&mut config);
     let mut started = ClusterMember::start(config, ports).await.expect("a node");
     *machine.up.lock() = Some(started.node.clone());
     tokio::spawn(async move { while started.effects.recv().await.is_some() {} });
@@ -103,10 +105,10 @@ async fn boot(machine: Arc<TestHost>, shared: Arc<SharedTestState>) {
 
 impl TestCluster {
     fn new(seed: u64, count: u64) -> TestCluster {
-        TestCluster::with_version(seed, count, NodeIdentity::default().machine_version)
+        TestCluster::with_config(seed, count, |_| {})
     }
 
-    fn with_version(seed: u64, count: u64, machine_version: u32) -> TestCluster {
+    fn with_config(seed: u64, count: u64, configure: fn(&mut MemberConfig)) -> TestCluster {
         let address = |node: u64| format!("10.0.0.{node}:7000");
         let members = (1..=count).map(|node| (NodeId(node), address(node))).collect();
         let shared = Arc::new(SharedTestState {
@@ -118,7 +120,7 @@ impl TestCluster {
             detects_exits: seed.is_multiple_of(2),
             may_kill: !seed.is_multiple_of(3),
             load_stopped: AtomicU64::new(0),
-            machine_version,
+            configure,
         });
         let mut machines = BTreeMap::new();
         for node in 1..=count {
@@ -383,7 +385,9 @@ fn a_killed_leader_is_replaced_without_an_election_timeout() {
         let mut config = madsim::Config::default();
         config.net.send_latency = Duration::from_millis(1)..Duration::from_millis(15);
         Runtime::with_seed_and_config(seed, config).block_on(async move {
-            let mut world = TestCluster::with_version(seed, 3, version::NEWEST);
+            let mut world = TestCluster::with_config(seed, 3, |config| {
+                config.identity.machine_version = version::NEWEST
+            });
             world.advance(Duration::from_secs(2)).await;
             let killed = world.leader().await.expect("a leader");
             world.stop(killed, false, Duration::from_secs(60));
@@ -421,6 +425,64 @@ fn a_reply_reaches_its_node_through_a_third_one() {
             );
         }
         assert!(world.shared.registry.ended.lock().is_empty(), "nobody had to go");
+    });
+}
+
+/// Far more than a commit takes, and far less than the replication delay of the first test below.
+const PROMPT: Duration = Duration::from_millis(150);
+
+#[test]
+fn no_request_waits_for_the_replication_delay() {
+    Runtime::with_seed_and_config(number("SEED", 5), madsim::Config::default()).block_on(async {
+        let mut world = TestCluster::with_config(2, 3, |config| {
+            config.replication_delay = Duration::from_secs(1);
+        });
+        world.shared.load_stopped.store(1, Ordering::Relaxed);
+        world.advance(Duration::from_secs(8)).await;
+        let leader_id = world.leader().await.expect("a leader");
+        let (leader, followers): (Vec<_>, Vec<_>) =
+            world.live().into_iter().partition(|node| node.incarnation().node.0 == leader_id);
+        let mut lags = [0; 3];
+        for request in (0..lags.len()).cycle().take(15) {
+            for _ in 0..3 {
+                let commit = timeout(PROMPT, leader[0].submit(put_share("data"))).await;
+                assert_eq!(commit.expect("a quorum gets entries at once"), Ok(Outcome::Done));
+            }
+            let index = leader[0].applied_index();
+            sleep(PROMPT).await;
+            for follower in followers.iter().filter(|node| node.applied_index() < index) {
+                lags[request] += 1;
+                let catch_up = async {
+                    match request {
+                        0 => follower.wait_applied(index).await,
+                        1 => follower.read_index().await.expect("a read index"),
+                        _ => drop(follower.submit(put_share("data")).await.expect("an outcome")),
+                    }
+                };
+                assert!(timeout(PROMPT, catch_up).await.is_ok(), "request {request} has waited");
+            }
+        }
+        assert!(lags.iter().all(|count| *count > 0), "no append was held back: {lags:?}");
+    });
+}
+
+#[test]
+fn commits_go_on_whichever_follower_freezes() {
+    Runtime::with_seed_and_config(number("SEED", 5), madsim::Config::default()).block_on(async {
+        let mut world = TestCluster::new(3, 3);
+        world.advance(Duration::from_secs(3)).await;
+        let leader_id = world.leader().await.expect("a leader");
+        let leader = world.machines[&leader_id].0.up.lock().clone().expect("a node");
+        for follower in (1..=3).filter(|node| *node != leader_id).cycle().take(6) {
+            let id = world.machines[&follower].1.id();
+            Handle::current().pause(id);
+            for _ in 0..3 {
+                let commit = timeout(PROMPT, leader.submit(put_share("data"))).await;
+                assert_eq!(commit.expect("the other follower steps in"), Ok(Outcome::Done));
+            }
+            Handle::current().resume(id);
+            sleep(PROMPT).await;
+        }
     });
 }
 

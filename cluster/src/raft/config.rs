@@ -26,6 +26,8 @@ pub struct MemberConfig {
     pub delegation_backoff: Option<Duration>,
     /// The longest that a busy leader waits for further commands before it proposes a batch.
     pub batch_linger: Duration,
+    /// The longest that a leader holds back an append for which neither a commit nor a request waits.
+    pub replication_delay: Duration,
 }
 
 /// Raft's timers.
@@ -74,6 +76,7 @@ impl Default for SnapshotConfig {
 
 impl MemberConfig {
     pub const DEFAULT_BATCH_LINGER: Duration = Duration::from_millis(2);
+    pub const DEFAULT_REPLICATION_DELAY: Duration = Duration::from_millis(5);
 
     /// The settings in openraft's form. An arbiter lets others stand for election first.
     ///

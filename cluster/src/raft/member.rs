@@ -63,6 +63,7 @@ pub struct ClusterMember {
     pub(super) replica: Arc<LocalReplica>,
     pub(super) submitter: Arc<CommandSubmitter>,
     pub(super) read_batcher: ReadIndexBatcher,
+    pub(super) is_replication_paced: bool,
     pub(super) log_health: Arc<LogHealth>,
     pub(super) links: Arc<PeerLinks>,
     pub(super) roster: Arc<MemberRoster>,
@@ -291,6 +292,9 @@ impl Cluster for ClusterMember {
     }
 
     async fn wait_applied(&self, index: u64) {
+        if self.is_replication_paced && self.replica.applied_index() < index {
+            self.submitter.request_catch_up();
+        }
         self.replica.wait_applied(index).await;
     }
 
@@ -437,8 +441,12 @@ impl PeerServices for MemberServices {
         }
     }
 
-    async fn read_index(&self) -> pb::ReadAt {
+    async fn read_index(&self, from: NodeId) -> pb::ReadAt {
+        let pacer = &self.submitter.replica.pacer;
+        // The follower catches up while the quorum is confirmed, and then gets what was committed meanwhile.
+        pacer.expedite(|follower| follower == from);
         let index = self.submitter.own_read_index().await.unwrap_or(0);
+        pacer.expedite(|follower| follower == from);
         pb::ReadAt { index, leader: 0 }
     }
 

@@ -3,6 +3,7 @@
 //! From the bottom up (`tests/layers.rs` enforces the order):
 //! - `runtime` runs openraft on tokio and in the simulator; `type_config` and `messages` are its types and their
 //!   encoding.
+//! - `replication_pacing` decides when the leader sends an append.
 //! - `replica` is what the rest of the node uses of the state machine.
 //! - `log_health` reports whether the log is slow or low on space.
 //! - `storage` holds the log, snapshots and the state machine for openraft.
@@ -27,6 +28,7 @@ pub(crate) mod network;
 mod node_lease;
 mod peers;
 mod replica;
+mod replication_pacing;
 pub mod runtime;
 mod stalls;
 pub mod startup;

@@ -20,6 +20,7 @@ use crate::delegation::machine::{CommandFootprint, CommandRoute, DelegatedMachin
 use crate::effect::{Effect, EffectId};
 use crate::outcome::Outcome;
 use crate::planted::{self, PlantedBug};
+use crate::raft::replication_pacing::ReplicationPacer;
 use crate::state::{ApplyResult, ClusterState};
 
 /// What a node should do, in log order. Each effect is addressed to this node or to all.
@@ -33,6 +34,21 @@ pub struct AppliedBatch {
     pub changes: Vec<DirectoryChange>,
     /// An incarnation joined, left, or is suspected or fenced.
     pub incarnations_changed: bool,
+}
+
+impl AppliedBatch {
+    /// Whether `node` waits for this batch, or has to act on it.
+    fn concerns(&self, node: NodeId) -> bool {
+        let is_addressed = |effect: &Effect| match effect {
+            Effect::SendBreak { to, .. } => to.node == node,
+            Effect::WaitResolved { wait, .. } => wait.node == node,
+            Effect::RunDuty { to, .. } | Effect::ResolveIntent { to, .. } => *to == node,
+            Effect::Fence { .. } | Effect::IncarnationEnded { .. } => true,
+        };
+        self.incarnations_changed
+            || self.outcomes.iter().any(|(submit, _)| submit.node == node)
+            || self.effects.iter().any(|(_, effect)| is_addressed(effect))
+    }
 }
 
 /// The local replica, as the rest of the node uses it.
@@ -56,6 +72,8 @@ pub struct LocalReplica {
     snapshot_installed: Notify,
     /// Passes changes on to the watches of directories.
     pub changes: ChangeFeed,
+    /// Paces the appends to followers while this node leads.
+    pub pacer: Arc<ReplicationPacer>,
 }
 
 #[derive(Default)]
@@ -97,6 +115,7 @@ impl LocalReplica {
             snapshots_installed: AtomicU64::new(0),
             snapshot_installed: Notify::new(),
             changes: ChangeFeed::default(),
+            pacer: Arc::default(),
         };
         (Arc::new(replica), rx)
     }
@@ -250,6 +269,7 @@ impl LocalReplica {
 
     /// Publishes the results of a batch.
     pub fn publish(&self, state: Arc<ClusterState>, applied: u64, batch: AppliedBatch) {
+        self.pacer.expedite(|follower| batch.concerns(follower));
         let mut delegated = self.delegated.lock();
         *self.published.write() = match delegated.as_mut() {
             Some(machine) => {

@@ -202,6 +202,7 @@ fn cluster_config(
         timing: config.timers.into(),
         snapshots,
         batch_linger: raft::MemberConfig::DEFAULT_BATCH_LINGER,
+        replication_delay: raft::MemberConfig::DEFAULT_REPLICATION_DELAY,
         delegation_backoff: config.delegation.then_some(DELEGATION_BACKOFF),
     }
 }

@@ -232,6 +232,11 @@ fn config(world: &SimWorld, number: u64, boot: u64) -> MemberConfig {
             Some(_) => Duration::ZERO,
             None => MemberConfig::DEFAULT_BATCH_LINGER,
         },
+        // The recorded seeds of planted bugs are those of runs without pacing.
+        replication_delay: match world.plan.planted {
+            Some(_) => Duration::ZERO,
+            None => MemberConfig::DEFAULT_REPLICATION_DELAY,
+        },
         delegation_backoff: world.plan.options.delegation,
     }
 }

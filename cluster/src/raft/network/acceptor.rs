@@ -49,8 +49,8 @@ use crate::task;
 pub trait PeerServices: Send + Sync {
     /// Proposes an encoded entry, if this node leads.
     async fn propose(&self, entry: Bytes) -> pb::Submitted;
-    /// The index that a linearizable read must have seen, if this node leads.
-    async fn read_index(&self) -> pb::ReadAt;
+    /// The index that a linearizable read of the node `from` must have seen, if this node leads.
+    async fn read_index(&self, from: NodeId) -> pb::ReadAt;
     /// Renews another node's lease, if this node leads.
     async fn renew(&self, incarnation: NodeIncarnation, health: RenewalHealth) -> pb::Renewed;
     /// Records the boot id of the host on which a node runs.
@@ -354,7 +354,9 @@ impl RequestHandler {
                 }
             }
             FrameBody::Submit(submit) => FrameBody::Submitted(services.propose(submit.entry).await),
-            FrameBody::ReadIndex(_) => FrameBody::ReadAt(services.read_index().await),
+            FrameBody::ReadIndex(_) => {
+                FrameBody::ReadAt(services.read_index(NodeId(self.peer)).await)
+            }
             FrameBody::Renew(renew) => {
                 let health = RenewalHealth {
                     fit_to_lead: !renew.log_troubled,

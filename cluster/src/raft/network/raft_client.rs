@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{Stream, StreamExt};
+use holdfast_proto::types::NodeId;
 use openraft::alias::{SnapshotOf, VoteOf};
 use openraft::errors::{
     ErrorSource, NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable,
@@ -34,6 +35,7 @@ use super::{PeerLinks, pb, snapshot_transfer};
 use crate::gap;
 use crate::planted::{self, PlantedBug};
 use crate::raft::messages::{self as wire, VoteKind};
+use crate::raft::replication_pacing::{ReplicationPacer, SessionPacer};
 use crate::raft::storage::snapshot_store::SnapshotContent;
 use crate::raft::type_config::{LogId, PeerNode, TypeConfig};
 
@@ -54,16 +56,14 @@ type AppendResult = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>
 /// The links to all peers, in the form that openraft requires.
 #[derive(Clone)]
 pub struct RaftClientFactory {
-    own_id: u64,
-    links: Arc<PeerLinks>,
+    pub own_id: u64,
+    pub links: Arc<PeerLinks>,
+    pub pacer: Arc<ReplicationPacer>,
+    /// The longest that the pacer holds an append back.
+    pub replication_delay: Duration,
 }
 
 impl RaftClientFactory {
-    /// Makes calls over these links.
-    pub fn new(own_id: u64, links: Arc<PeerLinks>) -> RaftClientFactory {
-        RaftClientFactory { own_id, links }
-    }
-
     fn client(&self, target: u64, node: &PeerNode, kind: ClientKind) -> RaftPeerClient {
         let link = self.links.get_or_connect(target, &node.addr);
         RaftPeerClient { own_id: self.own_id, target, link, kind }
@@ -74,7 +74,9 @@ impl RaftNetworkFactory<TypeConfig> for RaftClientFactory {
     type Network = RaftPeerClient;
 
     async fn new_client(&mut self, target: u64, node: &PeerNode) -> RaftPeerClient {
-        self.client(target, node, ClientKind::Replication)
+        let kind =
+            ClientKind::Replication { pacer: self.pacer.clone(), delay: self.replication_delay };
+        self.client(target, node, kind)
     }
 
     async fn new_heartbeat_client(&mut self, target: u64, node: &PeerNode) -> RaftPeerClient {
@@ -91,15 +93,14 @@ impl RaftNetworkFactory<TypeConfig> for NoLinks {
     type Network = RaftPeerClient;
 
     async fn new_client(&mut self, target: u64, _node: &PeerNode) -> RaftPeerClient {
-        RaftPeerClient { own_id: 0, target, link: None, kind: ClientKind::Replication }
+        RaftPeerClient { own_id: 0, target, link: None, kind: ClientKind::Heartbeat }
     }
 }
 
 /// What Raft uses a client for.
-#[derive(Clone, Copy)]
 enum ClientKind {
-    /// Appends are pipelined in sessions.
-    Replication,
+    /// Appends are paced, and pipelined in sessions.
+    Replication { pacer: Arc<ReplicationPacer>, delay: Duration },
     /// Each append is sent outside any session.
     Heartbeat,
 }
@@ -189,14 +190,17 @@ impl RaftNetworkV2<TypeConfig> for RaftPeerClient {
     {
         Box::pin(async move {
             let link = self.link()?.clone();
-            let session = match self.kind {
-                ClientKind::Heartbeat => 0,
-                ClientKind::Replication => link.new_session(),
+            let (session, pacer) = match &self.kind {
+                ClientKind::Heartbeat => (0, None),
+                ClientKind::Replication { pacer, delay } => {
+                    (link.new_session(), Some(pacer.start_session(NodeId(self.target), *delay)))
+                }
             };
             let session = AppendSession {
                 client: self,
                 link,
                 session,
+                pacer,
                 input,
                 input_ended: false,
                 sent_any: false,
@@ -277,6 +281,8 @@ struct AppendSession<'s, S> {
     link: Arc<PeerLink>,
     /// 0: each request stands alone.
     session: u64,
+    /// None for heartbeats.
+    pacer: Option<SessionPacer>,
     input: S,
     input_ended: bool,
     sent_any: bool,
@@ -307,17 +313,7 @@ where
             if self.in_flight.is_empty() && self.input_ended {
                 return None;
             }
-            let may_send = !self.input_ended && self.in_flight.len() < APPENDS_IN_FLIGHT_MAX;
-            let step = match self.in_flight.front_mut() {
-                None => SessionEvent::Send(self.input.next().await),
-                Some(first) if may_send => tokio::select! {
-                    biased;
-                    reply = first.reply.wait(APPEND_TIMEOUT) => SessionEvent::Reply(reply),
-                    request = self.input.next() => SessionEvent::Send(request),
-                },
-                Some(first) => SessionEvent::Reply(first.reply.wait(APPEND_TIMEOUT).await),
-            };
-            let result = match step {
+            let result = match self.next_event().await {
                 SessionEvent::Send(None) => {
                     self.input_ended = true;
                     continue;
@@ -327,9 +323,15 @@ where
                     Err(error) => Err(error),
                 },
                 SessionEvent::Reply(reply) => {
-                    self.in_flight.pop_front();
+                    let answered = self.in_flight.pop_front();
                     gap::after_reply(&"appended").await;
                     let result = self.decode_reply(reply);
+                    if let (Some(pacer), Some(append), Ok(Ok(Some(matching)))) =
+                        (&self.pacer, answered, &result)
+                        && append.last != append.previous
+                    {
+                        pacer.record_acknowledgement(matching.index);
+                    }
                     if self.is_covered_by_next_reply(&result) {
                         continue;
                     }
@@ -341,6 +343,25 @@ where
             return Some((result, self));
         }
         None
+    }
+
+    async fn next_event(&mut self) -> SessionEvent {
+        let may_send = !self.input_ended && self.in_flight.len() < APPENDS_IN_FLIGHT_MAX;
+        let next_request = async {
+            if let Some(pacer) = &mut self.pacer {
+                pacer.wait_until_due().await;
+            }
+            self.input.next().await
+        };
+        match self.in_flight.front_mut() {
+            None => SessionEvent::Send(next_request.await),
+            Some(first) if may_send => tokio::select! {
+                biased;
+                reply = first.reply.wait(APPEND_TIMEOUT) => SessionEvent::Reply(reply),
+                request = next_request => SessionEvent::Send(request),
+            },
+            Some(first) => SessionEvent::Reply(first.reply.wait(APPEND_TIMEOUT).await),
+        }
     }
 
     fn send(
@@ -359,6 +380,9 @@ where
             self.client.to_rpc_error(RPCTypes::AppendEntries, APPEND_TIMEOUT, error)
         })?;
         self.sent_any = true;
+        if let Some(pacer) = &mut self.pacer {
+            pacer.record_sent(last.map_or(0, |last| last.index));
+        }
         self.in_flight.push_back(InFlightAppend { reply, previous, last });
         Ok(())
     }

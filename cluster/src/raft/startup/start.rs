@@ -254,6 +254,7 @@ impl MemberStartup {
             links: services.submitter.links.clone(),
             submitter: services.submitter,
             read_batcher: Default::default(),
+            is_replication_paced: !self.config.replication_delay.is_zero(),
             log_health: services.log_health,
             roster: services.member_changes.roster.clone(),
             member_changes: services.member_changes,
@@ -335,6 +336,7 @@ impl MemberStartup {
         let segment_bytes = self.config.snapshots.segment_bytes;
         let sizes = WalConfig { segment_bytes, ..WalConfig::default() };
         let log = LogStore::open(self.ports.disk.clone(), identity, sizes).await?;
+        let log = log.with_pacer(replica.pacer.clone());
         let health = LogHealth::new(log.wal().clone());
         let snapshots = Arc::new(SnapshotStore::new(self.ports.kv.clone()));
         let cluster_id = self.data_directory.cluster_id();
@@ -352,7 +354,12 @@ impl MemberStartup {
         let vote = log.wal().state().vote;
         let won = vote.filter(|vote| vote.committed && vote.node == self.config.node.0);
         let config = Arc::new(self.config.to_raft_config(self.is_arbiter())?);
-        let network = RaftClientFactory::new(self.config.node.0, links.clone());
+        let network = RaftClientFactory {
+            own_id: self.config.node.0,
+            links: links.clone(),
+            pacer: replica.pacer.clone(),
+            replication_delay: self.config.replication_delay,
+        };
         let raft = Raft::new(self.config.node.0, config, network, log, machine)
             .await
             .map_err(|fatal| StartError::Raft(fatal.to_string()))?;

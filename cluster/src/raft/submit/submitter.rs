@@ -215,6 +215,14 @@ impl CommandSubmitter {
         }
     }
 
+    /// Asks the leader for the appends that it holds back. A request for a read index has that effect. If it is lost, they
+    /// come after the replication delay.
+    pub fn request_catch_up(&self) {
+        if let Some(link) = self.current_leader().and_then(|id| self.links.get(id)) {
+            link.send_one_way(FrameBody::ReadIndex(pb::ReadIndex {}));
+        }
+    }
+
     /// The read index, if this node leads and a quorum still follows it.
     pub async fn own_read_index(&self) -> Option<u64> {
         match self.raft.get_read_linearizer(ReadPolicy::ReadIndex).await {

@@ -25,6 +25,7 @@ use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 
 use crate::disk::Disk;
 use crate::observe::{self, NodeEvent};
+use crate::raft::replication_pacing::ReplicationPacer;
 use crate::raft::type_config::{CommittedLeaderId, Entry, LogId, TypeConfig, Vote};
 use crate::sometimes;
 use crate::wal::{LogEntry, LogPosition, StoredVote, Wal, WalConfig, WalError, WalIdentity};
@@ -38,6 +39,7 @@ const READ_BYTES: usize = 1 << 20;
 #[derive(Clone)]
 pub struct LogStore {
     wal: Wal,
+    pacer: Arc<ReplicationPacer>,
 }
 
 impl LogStore {
@@ -69,7 +71,12 @@ impl LogStore {
             vote_term: state.vote.map(|vote| vote.term),
             last: state.last.map(|last| last.index),
         });
-        Ok(Self { wal })
+        Ok(Self { wal, pacer: Arc::default() })
+    }
+
+    /// Reports appends and commits to `pacer` from now on.
+    pub(crate) fn with_pacer(self, pacer: Arc<ReplicationPacer>) -> LogStore {
+        LogStore { pacer, ..self }
     }
 
     /// The log beneath.
@@ -150,6 +157,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
         if let Some(committed) = committed {
             self.wal.set_committed(position(&committed));
+            self.pacer.record_commit(committed.index);
         }
         Ok(())
     }
@@ -176,7 +184,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             }
             callback.io_completed(outcome.map_err(io::Error::from));
         });
-        Ok(self.wal.append(stored, done).await?)
+        self.wal.append(stored, done).await?;
+        if let Some(last) = last {
+            self.pacer.record_append(last.index);
+        }
+        Ok(())
     }
 
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> Result<(), io::Error> {
