@@ -36,7 +36,7 @@ pub struct StorageHealth {
 struct HealthTable {
     timers: StorageTimers,
     volumes: BTreeMap<VolumeId, VolumeHealth>,
-    /// This node has an outage, and another one has had none for a while.
+    /// This node has an outage, and another one has been able to take its clients for a while.
     replaceable: bool,
     /// When the last stall ended, on the boot clock.
     stall_ended_at: Duration,
@@ -51,6 +51,8 @@ struct VolumeHealth {
     missing_reason: Option<String>,
     /// Why the volume is withheld from clients: it has not passed the coherence test.
     withheld_reason: Option<String>,
+    /// A dead mount is replaced without an administrator, but only when the node restarts.
+    is_remounted_at_restart: bool,
 }
 
 impl VolumeHealth {
@@ -79,6 +81,21 @@ impl StorageHealth {
 
     pub fn set_timers(&self, timers: StorageTimers) {
         self.table.lock().timers = timers;
+    }
+
+    /// Names the volumes whose dead mounts a restart of the node replaces.
+    pub fn set_remounted_at_restart(&self, volumes: impl Iterator<Item = VolumeId>) {
+        for volume in volumes {
+            self.update_volume(volume, |health| health.is_remounted_at_restart = true);
+        }
+    }
+
+    /// True if mounts are dead, and a restart would replace all of them.
+    pub fn would_restart_remount(&self) -> bool {
+        let table = self.table.lock();
+        let mut missing =
+            table.volumes.values().filter(|health| health.missing_reason.is_some()).peekable();
+        missing.peek().is_some() && missing.all(|health| health.is_remounted_at_restart)
     }
 
     /// Withholds a volume from clients for the given reason, or with `None` serves it again. Nodes

@@ -137,6 +137,7 @@ pub async fn run(
             ended => return leave_before_serving(&joined.raft_node, ended).await,
         };
     let node = joined.build_node(volumes);
+    node.storage_health.set_remounted_at_restart(storage.evictable_volumes());
     let feeder = joined.start_watchdogs(&node).await?;
     let _keeper = start_domain_keeper(&node, &resources.data_directory);
     start_coherence_tests(config, &node);

@@ -70,10 +70,15 @@ impl StorageReadmission {
         exit_to_be_fenced(&reason.to_string());
     }
 
+    /// The volumes that are fenced by eviction. Only the node's next incarnation asks for new mounts of them.
+    pub fn evictable_volumes(&self) -> impl Iterator<Item = VolumeId> {
+        self.fence_cycle.iter().flat_map(FenceRecovery::evictable_volumes)
+    }
+
     /// Called before a node that has lost a volume leaves the cluster. Exits instead if the node's
     /// storage clients must be evicted by a fence.
     pub fn exit_if_eviction_is_required(&self) {
-        if self.fence_cycle.as_ref().is_some_and(FenceRecovery::evicts_clients) {
+        if self.evictable_volumes().next().is_some() {
             exit_to_be_fenced("a volume is lost");
         }
     }

@@ -179,6 +179,9 @@ fn spawn_optional_tasks(world: &Arc<SimWorld>, node: &Arc<Node>) {
     if world.plan.planted.is_none() {
         tokio::spawn(storage_monitor::run(node.clone()));
     }
+    if world.plan.evicts_mounts() {
+        node.storage_health.set_remounted_at_restart(world.plan.volumes());
+    }
     if world.plan.options.backups {
         tokio::spawn(super::backups::run(world.clone(), node.clone()));
     }

@@ -96,10 +96,13 @@ impl FenceRecovery {
         join_all(per_volume).await.into_iter().flatten().collect()
     }
 
-    /// True if a volume is fenced by evicting its client. An incarnation that loses such a mount must be fenced, and
+    /// The volumes that are fenced by evicting their clients. An incarnation that loses such a mount must be fenced, and
     /// must not leave: the client's writes may still arrive, and its session blocks other clients for a minute.
-    pub fn evicts_clients(&self) -> bool {
-        self.volumes.values().any(|(_, recovery)| matches!(recovery, RecoveryMethod::CephFs(_)))
+    pub fn evictable_volumes(&self) -> impl Iterator<Item = VolumeId> {
+        let volumes = self.volumes.iter();
+        volumes
+            .filter(|(_, (_, recovery))| matches!(recovery, RecoveryMethod::CephFs(_)))
+            .map(|(volume, _)| *volume)
     }
 
     /// Fails unless each client that [`FenceRecovery::restore_mounts`] has returned is still mounted, and responds.

@@ -14,7 +14,7 @@ use holdfast_cluster::command::{Command, NodeIncarnation, VolumeTrouble};
 use holdfast_cluster::shared_ticks;
 use holdfast_cluster::state::{ClusterState, NodeRecord, NodeStatus};
 use holdfast_cluster::{sometimes, version};
-use holdfast_proto::types::VolumeId;
+use holdfast_proto::types::{NodeId, VolumeId};
 use holdfast_vfs::{ProbeDepth, Vfs, VfsError};
 use tokio::time::timeout;
 use tracing::{debug, error, info, warn};
@@ -102,7 +102,7 @@ pub async fn report(node: &Node) {
 /// interruption.
 #[derive(Default)]
 pub struct HealthComparison {
-    /// Nodes that reach the storage that this one does not.
+    /// Nodes that can take this one's clients.
     healthier_since: BTreeMap<NodeIncarnation, Duration>,
     /// Nodes that do not reach storage that this one does.
     less_healthy_since: BTreeMap<NodeIncarnation, Duration>,
@@ -133,20 +133,27 @@ impl HealthComparison {
         let own = state.node(own_id).filter(|_| has_lease);
         // Other nodes probe by writing only while the log shows this node's outage.
         let own = own.filter(|own| own.volume_troubles == troubles);
-        let peers_matching = |predicate: &dyn Fn(&NodeRecord, &NodeRecord) -> bool| {
+        let peers_matching = |predicate: &dyn Fn(&NodeRecord, NodeId, &NodeRecord) -> bool| {
             let live =
                 state.nodes().filter(|(id, it)| *id != own_id && it.status == NodeStatus::Live);
-            let matching = live.filter(|(_, other)| own.is_some_and(|own| predicate(own, other)));
+            let matching =
+                live.filter(|(id, other)| own.is_some_and(|own| predicate(own, *id, other)));
             matching.map(|(id, other)| other.node_incarnation(id)).collect::<Vec<NodeIncarnation>>()
         };
+        // If every node has lost a mount, none can replace another, and none would get a new one. The order of the ids keeps
+        // two nodes from leaving a volume to each other.
+        let would_remount = node.storage_health.would_restart_remount();
         update_start_times(
             &mut self.healthier_since,
-            peers_matching(&|own, other| can_replace(other, own)),
+            peers_matching(&|own, id, other| {
+                can_replace(other, own)
+                    || (would_remount && id < own_id && serves_as_much(other, own))
+            }),
             now,
         );
         update_start_times(
             &mut self.less_healthy_since,
-            peers_matching(&|own, other| can_replace(own, other)),
+            peers_matching(&|own, _, other| can_replace(own, other)),
             now,
         );
 
@@ -195,6 +202,13 @@ fn can_replace(other: &NodeRecord, troubled: &NodeRecord) -> bool {
     };
     troubled.volume_troubles.iter().any(VolumeTrouble::is_outage)
         && other.volume_troubles.iter().all(is_withheld_on_both)
+}
+
+/// True if `other` serves every volume that `troubled` still serves.
+fn serves_as_much(other: &NodeRecord, troubled: &NodeRecord) -> bool {
+    let is_shared =
+        |it: &VolumeTrouble| troubled.volume_troubles.iter().any(|own| own.volume == it.volume);
+    other.volume_troubles.iter().all(is_shared)
 }
 
 /// Keeps the start times of `peers`, and only of them.

@@ -273,6 +273,29 @@ async fn a_node_with_a_dead_mount_serves_its_other_volume_until_another_node_has
 }
 
 #[tokio::test]
+async fn if_all_nodes_have_lost_a_mount_the_higher_id_restarts_to_get_a_new_one() {
+    const LOWER: NodeId = NodeId(0);
+    for (is_remounted, lost_by_lower, restarts) in
+        [(true, VOLUME, true), (true, VolumeId(2), false), (false, VOLUME, false)]
+    {
+        let mut fixture = OutageFixture::new(2).await;
+        let remounted = is_remounted.then_some(VOLUME);
+        fixture.node.storage_health.set_remounted_at_restart(remounted.into_iter());
+        fixture.other_reports(Some(VolumeTroubleKind::Missing));
+        fixture.kill_mount().await;
+        fixture.advance_clock(60).await;
+        assert!(!fixture.node.rejects_clients(), "the other node has the higher id");
+
+        fixture.cluster.join(LOWER);
+        let kind = VolumeTroubleKind::Missing;
+        let troubles = vec![VolumeTrouble { volume: lost_by_lower, kind, reason: String::new() }];
+        fixture.cluster.apply_as(LOWER, Command::ReportVolumes { troubles });
+        fixture.advance_clock(11).await;
+        assert_eq!(fixture.node.storage_health.is_restart_required(), restarts);
+    }
+}
+
+#[tokio::test]
 async fn a_withheld_volume_is_served_to_no_client() {
     let mut fixture = OutageFixture::new(2).await;
     fixture.node.storage_health.set_withheld(VOLUME, Some("it is not coherent".to_owned()));
