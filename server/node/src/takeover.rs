@@ -19,8 +19,8 @@ use tokio::sync::{Mutex, Notify, Semaphore, SemaphorePermit};
 
 use crate::Node;
 use crate::active_work::WorkItem;
-use crate::request::RequestContext;
 use crate::request::submit::submit_until_decided;
+use crate::request::{RequestContext, RequestFailure};
 use crate::session::Session;
 
 /// How often the node looks for requests that wait for a provisional open.
@@ -81,14 +81,14 @@ pub async fn end_lost_session(node: &Node, session: SessionId) -> Result<(), Sub
 pub async fn reclaim(
     ctx: &RequestContext,
     reconnect: &Command,
-) -> Result<Option<OpenGrant>, SubmitError> {
+) -> Result<Option<OpenGrant>, RequestFailure> {
     let node = &ctx.node;
     let mut progress = ctx.session.takeover.progress.lock().await;
     if !progress.shares.contains(&ctx.tree.share) {
         let opens = node.cluster.state().takeover_candidates(reconnect);
         if opens.len() > 1 {
+            begin(ctx, &opens).await?;
             progress.shares.insert(ctx.tree.share);
-            begin(node, ctx.session.id, &opens).await?;
             progress.last_reclaim_at = node.clock.boot();
         }
     }
@@ -103,9 +103,18 @@ pub async fn reclaim(
     Ok(grant)
 }
 
-async fn begin(node: &Node, session: SessionId, opens: &[OpenRef]) -> Result<(), SubmitError> {
+/// A client that gives up waiting leaves the queue. Otherwise a long queue would move opens only for clients that are gone.
+async fn begin(ctx: &RequestContext, opens: &[OpenRef]) -> Result<(), RequestFailure> {
+    let node = &ctx.node;
+    let session = ctx.session.id;
     for chunk in opens.chunks(TAKEOVER_OPENS) {
-        let _permit = acquire(&node.takeovers.moving_opens, chunk.len()).await;
+        let _permit = tokio::select! {
+            biased;
+            permit = acquire(&node.takeovers.moving_opens, chunk.len()) => permit,
+            () = ctx.connection.wait_closed() => {
+                return Err(RequestFailure::Disconnect("the client has given up its reconnect"));
+            }
+        };
         // If this is refused, each reconnect takes an entry of its own.
         node.cluster.submit(Command::BeginTakeover { session, opens: chunk.to_vec() }).await?;
         node.takeovers.begun.notify_one();

@@ -5,6 +5,7 @@
 //! their end, and the log records it only after their I/O has drained.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use holdfast_cluster::command::{Command, OpenRef, SessionEndReason};
 use holdfast_cluster::outcome::Outcome;
@@ -43,6 +44,7 @@ async fn run_session_end(node: Arc<Node>, session: Arc<Session>, reason: Session
     let opens = session.file_opens();
     let unsynced = teardown::seal_and_sync(node, &opens).await;
     drain_unregistered_opens(node, session).await;
+    session.drained.store(true, Ordering::Relaxed);
     // The end of the session must not close or prolong opens that it has never reclaimed.
     takeover::end(node, session).await;
     for chunk in unsynced.chunks(limits::CLOSES_PER_ENTRY_MAX) {

@@ -125,6 +125,8 @@ pub struct Session {
     negotiated_aapl: AtomicBool,
     /// READ_DIR_ATTR was agreed on in that context.
     lists_apple_attributes: AtomicBool,
+    /// The session is ending, and its I/O has drained.
+    drained: AtomicBool,
     ended: OnceSignal,
 }
 
@@ -172,6 +174,7 @@ impl Session {
             takeover: SessionTakeover::default(),
             negotiated_aapl: AtomicBool::new(false),
             lists_apple_attributes: AtomicBool::new(false),
+            drained: AtomicBool::new(false),
             ended: OnceSignal::new(),
         }
     }
@@ -285,6 +288,11 @@ impl Session {
     /// True once the session has begun to end: nothing is added to it any more.
     pub fn is_closing(&self) -> bool {
         self.tables.lock().closing
+    }
+
+    /// True once the end of the session has drained its I/O, and goes on to the log.
+    pub fn is_drained(&self) -> bool {
+        self.drained.load(Ordering::Relaxed)
     }
 
     /// Returns once the session's end is in the log.

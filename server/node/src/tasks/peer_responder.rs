@@ -12,7 +12,7 @@ use holdfast_cluster::sometimes;
 use holdfast_cluster::task;
 use holdfast_proto::types::SessionId;
 use parking_lot::Mutex;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tracing::info;
 
 use crate::active_work::WorkItem;
@@ -31,6 +31,8 @@ const WITHDRAW_TIMEOUT: Duration = Duration::from_secs(1);
 const LISTEN_TIMEOUT: Duration = Duration::from_millis(500);
 /// How often this node checks why a reply takes so long. Shorter than the requester's timeout.
 const STORAGE_POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// How long the end of a session waits for the log before the reply is "not now". Also shorter than the requester's timeout.
+const LOG_WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// Handles requests for one node. Before the node serves, and after its end, every reply is "not
 /// now".
@@ -59,27 +61,16 @@ impl PeerHandler for PeerResponder {
                     node.cluster.wait_applied(index).await;
                 }
                 let drained = node.gate.drain_file(file, index).map(|()| PeerReply::Done);
-                unless_waiting_for_storage(&node, None, drained).await
+                unless_busy(&node, None, drained).await
             }
             PeerRequest::Release { open, session } => {
-                unless_waiting_for_storage(
-                    &node,
-                    Some(session),
-                    handle_release(&node, open, session),
-                )
-                .await
+                unless_busy(&node, Some(session), handle_release(&node, open, session)).await
             }
             PeerRequest::CloseOpen { open, session } => {
-                unless_waiting_for_storage(
-                    &node,
-                    Some(session),
-                    handle_close_open(&node, open, session),
-                )
-                .await
+                unless_busy(&node, Some(session), handle_close_open(&node, open, session)).await
             }
             PeerRequest::EndSession { session } => {
-                unless_waiting_for_storage(&node, Some(session), handle_end_session(&node, session))
-                    .await
+                unless_busy(&node, Some(session), handle_end_session(&node, session)).await
             }
             PeerRequest::AwaitBreakSent { client_guid, key, epoch, index } => {
                 if !planted::is(PlantedBug::BreakToldBeforeApplied) {
@@ -125,9 +116,9 @@ impl PeerHandler for PeerResponder {
     }
 }
 
-/// Returns the reply, or "not now" while this node waits for its storage. It stays silent, and is
-/// fenced, only if that helps. Work that was begun goes on.
-async fn unless_waiting_for_storage(
+/// Returns the reply, or "not now" while this node waits for its storage, or the end of `session` for the log. It stays
+/// silent, and is fenced, only if that helps. Work that was begun goes on.
+async fn unless_busy(
     node: &Node,
     session: Option<SessionId>,
     reply_future: impl Future<Output = PeerReply>,
@@ -137,13 +128,22 @@ async fn unless_waiting_for_storage(
         storage_health::has_operation_older_than(node, storage_health::SLOW_THRESHOLD)
             || session.is_some_and(|session| node.syncs.is_syncing(session, node.clock.boot()))
     };
+    let started_at = Instant::now();
+    // Thousands of sessions can end at once, and queue for the log.
+    let waits_for_log = || {
+        started_at.elapsed() >= LOG_WAIT_MAX
+            && session.and_then(|id| node.sessions.get(id)).is_some_and(|it| it.is_drained())
+    };
     loop {
-        match timeout(STORAGE_POLL_INTERVAL, &mut reply_future).await {
-            Ok(reply) => return reply,
-            Err(_) if waits_for_storage() && storage_health::should_peers_keep_waiting(node) => {
-                return PeerReply::NotNow;
-            }
-            Err(_) => {}
+        if let Ok(reply) = timeout(STORAGE_POLL_INTERVAL, &mut reply_future).await {
+            return reply;
+        }
+        let is_busy = match waits_for_storage() {
+            true => storage_health::should_peers_keep_waiting(node),
+            false => waits_for_log(),
+        };
+        if is_busy {
+            return PeerReply::NotNow;
         }
     }
 }
@@ -247,10 +247,7 @@ mod tests {
         let session = SessionId(7);
         let _sync_guard = node.syncs.begin(session, node.clock.boot());
         let reply_for = |session| {
-            timeout(
-                STORAGE_POLL_INTERVAL * 3,
-                unless_waiting_for_storage(&node, Some(session), pending()),
-            )
+            timeout(STORAGE_POLL_INTERVAL * 3, unless_busy(&node, Some(session), pending()))
         };
         assert_eq!(reply_for(session).await, Ok(PeerReply::NotNow));
         assert!(reply_for(SessionId(8)).await.is_err());

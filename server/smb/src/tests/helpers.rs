@@ -27,6 +27,7 @@ use holdfast_proto::wire::{Reader, Writer};
 use holdfast_vfs::memory::MemoryVolume;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Lets other opens read, write and delete.
 pub(super) const SHARE_ALL: ShareAccess =
@@ -249,4 +250,14 @@ pub(super) async fn ioctl(
         (header, Response::Ioctl(response)) => (header.status, response.output),
         (header, _) => (header.status, Bytes::new()),
     }
+}
+
+/// Waits until a condition holds, while the tasks of the node continue.
+pub(super) async fn wait_until(condition: impl Fn() -> bool) {
+    let waited = async {
+        while !condition() {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(10), waited).await.expect("it is so");
 }

@@ -35,7 +35,7 @@ use holdfast_vfs::memory::{
 };
 use parking_lot::Mutex;
 
-use crate::tests::helpers::{SHARE_ALL, close, expect_open, rename_request, status_of};
+use crate::tests::helpers::{SHARE_ALL, close, expect_open, rename_request, status_of, wait_until};
 use crate::wire_client::WireClient;
 
 /// A storage that can run out of file descriptors, and on which operations of opens can fail.
@@ -112,16 +112,6 @@ async fn stays_unanswered(node: &Arc<Node>, session: &WireClient, request: Creat
     further.negotiate().await;
     assert_eq!(further.bind(session, USER, PASSWORD).await, NtStatus::SUCCESS);
     assert!(further.try_call(request).await.is_none(), "the connection is closed");
-}
-
-/// Waits until a condition holds, while the tasks of the node continue.
-async fn wait_until(condition: impl Fn() -> bool) {
-    let waited = async {
-        while !condition() {
-            tokio::time::sleep(Duration::from_millis(1)).await;
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(10), waited).await.expect("it is so");
 }
 
 #[tokio::test]

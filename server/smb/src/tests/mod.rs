@@ -38,6 +38,7 @@ mod lookup;
 mod malformed_input;
 mod message_limits;
 mod multichannel;
+mod overload;
 mod pipelining;
 mod previous_versions;
 mod privileges;
