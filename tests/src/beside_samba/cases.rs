@@ -119,6 +119,31 @@ pub fn all() -> Vec<BenchmarkCase> {
     cases
 }
 
+/// The rows of the table whose titles contain one of the texts, each with its repetition beside CTDB.
+pub fn with_titles(texts: &[String]) -> Vec<BenchmarkCase> {
+    let mut cases = all();
+    let mut is_chosen = false;
+    cases.retain(|case| {
+        if !case.is_beside_ctdb {
+            is_chosen = texts.iter().any(|text| case.title.contains(text));
+        }
+        is_chosen
+    });
+    cases
+}
+
 fn transfer(title: &str, measurement: &str) -> BenchmarkCase {
     BenchmarkCase::new(title, measurement, &[1, 8]).with_options(&["--queue-depth", "8"])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_chosen_row_keeps_its_repetition_beside_ctdb() {
+        let chosen = with_titles(&["persistent open".to_owned(), "list".to_owned()]);
+        let titles = Vec::from_iter(chosen.into_iter().map(|case| case.title));
+        assert_eq!(titles, ["persistent open, close", "the same beside CTDB", "list 10,000 files"]);
+    }
 }

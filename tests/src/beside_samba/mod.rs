@@ -33,8 +33,8 @@ pub const LONG_ABOUT: &str = "\
 Compare the speed of Holdfast and of Samba on this machine.
 
 Starts a cluster of three nodes and a Samba server, and runs \"holdfast bench\" on one and the other in turn.
-Prints the table of docs/measurements.md, which takes about ten minutes. --only, --clients, --spread and
---continuously-available choose other rows instead. Needs root and the package \"samba\". Rows with persistent handles need Samba 4.25, and rows with CTDB
+Prints the table of docs/measurements.md, which takes ten to twenty minutes; --row chooses some of its rows. --only, --clients,
+--spread and --continuously-available choose other rows instead. Needs root and the package \"samba\". Rows with persistent handles need Samba 4.25, and rows with CTDB
 the package \"ctdb\".
 
 Exit status: 0 everything was measured, 2 something could not be measured.";
@@ -48,6 +48,9 @@ const SHARES: [&str; 2] = ["ordinary", "available"];
 /// What to compare, and how.
 #[derive(Args, Clone, Debug)]
 pub struct ComparisonArguments {
+    /// Measure only the rows of the table whose titles contain this text. Can be given several times
+    #[arg(long = "row", value_name = "TEXT", conflicts_with_all = ["only", "clients", "spread", "continuously_available"])]
+    rows: Vec<String>,
     /// Measurements of "holdfast bench" [default: stat,open,create,list,write,read]
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     only: Option<Vec<String>>,
@@ -71,6 +74,9 @@ pub struct ComparisonArguments {
 impl ComparisonArguments {
     /// The rows that the options choose. None if they choose nothing, which stands for the whole table.
     fn selected_cases(&self) -> Option<Vec<BenchmarkCase>> {
+        if !self.rows.is_empty() {
+            return Some(cases::with_titles(&self.rows));
+        }
         let is_spread = self.spread;
         let is_continuously_available = self.continuously_available;
         if self.only.is_none() && self.clients.is_none() && !is_spread && !is_continuously_available
@@ -112,13 +118,16 @@ struct BenchmarkTarget {
 }
 
 async fn compare(arguments: &ComparisonArguments) -> anyhow::Result<()> {
+    let chosen = arguments.selected_cases();
+    if chosen.as_ref().is_some_and(Vec::is_empty) {
+        bail!("no row has such a title: docs/measurements.md lists them");
+    }
     let account = TestAccount::standard();
     let settings =
         ClusterSettings { program: program_under_test()?, nodes: 3, account: account.clone() };
     let cluster = TestCluster::start(settings, ClusterKind::Plain).await?;
     cluster.wait_until_all_listen(START_TIMEOUT).await?;
     add_shares(&cluster).await?;
-    let chosen = arguments.selected_cases();
     let [major, minor] = samba::version()?;
     println!("{}. Samba {major}.{minor}.", MachineInfo::measure(cluster.directory())?);
     if chosen.is_none() {
