@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 use std::net::TcpListener;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
@@ -61,7 +61,7 @@ impl TestHost {
     pub fn new() -> TestHost {
         let host = TestHost { directory: TempDir::new().unwrap(), node: None };
         fs::create_dir(host.path("volume")).unwrap();
-        host.configure(&host.path("volume"));
+        host.configure();
         host
     }
 
@@ -73,7 +73,8 @@ impl TestHost {
         host
     }
 
-    pub fn configure(&self, volume: &Path) {
+    fn configure(&self) {
+        let volume = self.path("volume");
         let listeners = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
         let [smb, peer] = listeners.each_ref().map(|listener| listener.local_addr().unwrap());
         let text = format!(
@@ -86,8 +87,22 @@ impl TestHost {
 
     pub fn start(&mut self) {
         assert_success(self.run("cluster init"));
+        self.restart();
+    }
+
+    /// Kills the node if it runs, and starts it.
+    pub fn restart(&mut self) {
+        self.kill();
         let log = File::create(self.path("node.log")).unwrap();
         self.node = Some(self.command(&program()).arg("serve").stderr(log).spawn().unwrap());
+    }
+
+    fn kill(&mut self) {
+        if let Some(node) = &mut self.node {
+            // The node may have ended by itself.
+            let _ = node.kill();
+            let _ = node.wait();
+        }
     }
 
     #[track_caller]
@@ -146,10 +161,6 @@ impl TestHost {
 
 impl Drop for TestHost {
     fn drop(&mut self) {
-        if let Some(node) = &mut self.node {
-            // The node may have ended by itself.
-            let _ = node.kill();
-            let _ = node.wait();
-        }
+        self.kill();
     }
 }
