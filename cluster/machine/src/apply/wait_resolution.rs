@@ -17,7 +17,7 @@ impl StateTransition<'_> {
     pub(super) fn resolve_waits(&mut self) {
         loop {
             if let Some(file) = self.dirty_files.pop_first() {
-                let waiters = self.state.file(file).map(|state| state.waiters.clone());
+                let waiters = self.state.file(file).map(|state| OrdSet::clone(&state.waiters));
                 self.retry_waiters(waiters.unwrap_or_default());
                 self.retry_waiters_of_staged_create(file);
                 if let Some(duty) = self.begin_delete(file) {

@@ -6,15 +6,19 @@ use std::ops::{Deref, DerefMut};
 
 /// A type whose default value can be borrowed without storing one.
 pub trait EmptyValue: Default + PartialEq + 'static {
-    const EMPTY: &'static Self;
+    fn empty() -> &'static Self;
 }
 
 impl<T: PartialEq + 'static> EmptyValue for Option<T> {
-    const EMPTY: &'static Self = &None;
+    fn empty() -> &'static Self {
+        &None
+    }
 }
 
 impl<T: PartialEq + 'static> EmptyValue for Vec<T> {
-    const EMPTY: &'static Self = &Vec::new();
+    fn empty() -> &'static Self {
+        const { &Vec::new() }
+    }
 }
 
 /// Behaves as a `T`, but takes only the space of a pointer until it is changed.
@@ -23,7 +27,7 @@ pub struct LazyBox<T>(Option<Box<T>>);
 
 impl<T: EmptyValue> From<T> for LazyBox<T> {
     fn from(value: T) -> Self {
-        LazyBox((value != *T::EMPTY).then(|| Box::new(value)))
+        LazyBox((value != *T::empty()).then(|| Box::new(value)))
     }
 }
 
@@ -31,7 +35,7 @@ impl<T: EmptyValue> Deref for LazyBox<T> {
     type Target = T;
 
     fn deref(&self) -> &T {
-        self.0.as_deref().unwrap_or(T::EMPTY)
+        self.0.as_deref().unwrap_or_else(|| T::empty())
     }
 }
 

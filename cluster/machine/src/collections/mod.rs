@@ -4,6 +4,6 @@ mod lazy_box;
 mod multi_map;
 mod small_map;
 
-pub(crate) use lazy_box::LazyBox;
+pub(crate) use lazy_box::{EmptyValue, LazyBox};
 pub(crate) use multi_map::MultiMap;
 pub(crate) use small_map::SmallMap;

@@ -145,7 +145,7 @@ pub(super) fn file_from_pb(
     let mut file = FileState {
         directory: pb.directory,
         delete_pending: pb.delete_pending,
-        overwriting: pb.overwriting.map(ProtobufCodec::from_pb).transpose()?,
+        overwriting: pb.overwriting.map(ProtobufCodec::from_pb).transpose()?.into(),
         duty: pb.duty.map(ProtobufCodec::from_pb).transpose()?,
         queued_deletions: pb
             .queued_deletions

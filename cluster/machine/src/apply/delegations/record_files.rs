@@ -31,7 +31,7 @@ impl StateTransition<'_> {
         }
         for recorded @ RecordedFile { file, state } in files {
             if !self.collides_with_log(recorded) && self.can_record(state) {
-                let state = FileState { waiters: OrdSet::new(), ..state.as_ref().clone() };
+                let state = FileState { waiters: Default::default(), ..state.as_ref().clone() };
                 self.state.indexes.link_file(*file, &state);
                 self.state.files.insert(*file, Arc::new(state));
                 self.mark_dirty(*file);

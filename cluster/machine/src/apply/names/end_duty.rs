@@ -61,7 +61,7 @@ impl StateTransition<'_> {
     /// renames to a location beneath `moved`. Other requests concern opens, and are decided again.
     fn on_name_lost(&mut self, file: FileKey, moved: Option<FileKey>) {
         self.state.record_name_change(file);
-        let waiters = self.state.file(file).map(|state| state.waiters.clone());
+        let waiters = self.state.file(file).map(|state| OrdSet::clone(&state.waiters));
         let stale = waiters.unwrap_or_default().into_iter().filter(|number| {
             match self.state.waits.get(number).map(|wait| &wait.command) {
                 Some(Command::OpenFile { terms, .. } | Command::BeginCreate { terms, .. }) => {

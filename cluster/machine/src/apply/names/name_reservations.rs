@@ -47,7 +47,7 @@ impl StateTransition<'_> {
         let intent = Arc::unwrap_or_clone(intent);
         self.state.indexes.unlink_intent(id, &intent);
         if let Some(target) = intent.target {
-            self.file_mut(target).overwriting = None;
+            self.file_mut(target).overwriting = None.into();
             self.mark_dirty(target);
         }
         if intent.staged.is_some() {

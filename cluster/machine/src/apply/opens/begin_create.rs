@@ -67,7 +67,7 @@ impl StateTransition<'_> {
             waiters: OrdSet::new(),
         };
         if let Some(file) = target {
-            self.file_mut(file).overwriting = Some(id);
+            self.file_mut(file).overwriting = Some(id).into();
         }
         self.state.indexes.link_intent(id, &intent);
         self.state.intents.insert(id, Arc::new(intent));

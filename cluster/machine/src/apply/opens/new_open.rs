@@ -89,7 +89,7 @@ impl StateTransition<'_> {
         let file = location.is_stream().then_some(location.parent);
         let overwriting = [target, file]
             .into_iter()
-            .find_map(|file| self.state.file(file?)?.overwriting)
+            .find_map(|file| *self.state.file(file?)?.overwriting)
             .and_then(|intent| self.state.intent(intent))
             .map(|intent| NameKey::of(&intent.location));
         overwriting.map(|name| CommandDecision::Wait(WaitTarget::Name(name)))

@@ -13,14 +13,14 @@ mod oplock;
 mod share_modes;
 mod sorted_locks;
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use holdfast_proto::types::{FileKey, LeaseState, OpenId, ShareId};
 use imbl::OrdSet;
 
 use super::limits;
 use super::wait::WaitNumber;
-use crate::collections::{LazyBox, SmallMap};
+use crate::collections::{EmptyValue, LazyBox, SmallMap};
 use crate::command::{DutyId, FileLocation, IntentId, NodeIncarnation, OpenRef};
 use crate::outcome::GrantBarrier;
 
@@ -39,15 +39,15 @@ pub(crate) use sorted_locks::SortedLocks;
 pub struct FileState {
     pub(crate) directory: bool,
     pub(crate) opens: OpenTable,
-    pub(crate) leases: SmallMap<LeaseId, Arc<Lease>>,
+    pub(crate) leases: LazyBox<LeaseTable>,
     pub(crate) locks: LazyBox<Vec<ByteLock>>,
-    pub(crate) waiters: OrdSet<WaitNumber>,
+    pub(crate) waiters: LazyBox<OrdSet<WaitNumber>>,
     /// The file is deleted with its last open, whatever its names. Set only before version 4 of the machine.
     pub(crate) delete_pending: bool,
     /// Names that are deleted with the last open by them.
     pub(crate) delete_pending_names: LazyBox<Vec<DeletePendingName>>,
     /// An intent is about to replace its content.
-    pub(crate) overwriting: Option<IntentId>,
+    pub(crate) overwriting: LazyBox<Option<IntentId>>,
     /// A rename or deletion of it is being carried out.
     pub(crate) duty: Option<DutyId>,
     /// Names whose last open is closed, and which are deleted as soon as nothing reserves them. At most one before
@@ -57,6 +57,25 @@ pub struct FileState {
     /// all other leases on the directory.
     pub(crate) exempt_lease: LazyBox<Option<LeaseId>>,
 }
+
+type LeaseTable = SmallMap<LeaseId, Arc<Lease>>;
+
+impl EmptyValue for LeaseTable {
+    fn empty() -> &'static Self {
+        static EMPTY: LazyLock<LeaseTable> = LazyLock::new(LeaseTable::default);
+        &EMPTY
+    }
+}
+
+impl EmptyValue for OrdSet<WaitNumber> {
+    fn empty() -> &'static Self {
+        static EMPTY: LazyLock<OrdSet<WaitNumber>> = LazyLock::new(OrdSet::new);
+        &EMPTY
+    }
+}
+
+// With the two counters of its `Arc`, a file's state fits the allocator's size class of 128 bytes.
+const _: () = assert!(size_of::<FileState>() <= 112);
 
 impl FileState {
     /// True for a directory.
