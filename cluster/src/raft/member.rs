@@ -143,6 +143,11 @@ impl ClusterMember {
         self.raft.current_leader().await.map(NodeId)
     }
 
+    /// The highest Raft term that this node has saved. Each election increases it.
+    pub fn term(&self) -> u64 {
+        self.raft.metrics().borrow_watched().current_term
+    }
+
     fn router(&self) -> CommandRouter<'_> {
         CommandRouter {
             incarnation: self.incarnation,

@@ -507,6 +507,10 @@ impl NodeView for LocalNodeView {
         self.raft_node.leader().await
     }
 
+    fn raft_term(&self) -> u64 {
+        self.raft_node.term()
+    }
+
     fn log_trouble(&self) -> Option<String> {
         self.raft_node.log_trouble()
     }

@@ -34,6 +34,7 @@ pub async fn render(service: &AdminService) -> Result<String, Status> {
     let mut registry = Registry::with_prefix("holdfast");
     let page = MetricsPage {
         status,
+        raft_term: service.joined().ok().map(|joined| joined.view.raft_term()),
         counts,
         commits: log.commits.snapshot(),
         syncs: log.syncs.snapshot(),
@@ -48,6 +49,8 @@ pub async fn render(service: &AdminService) -> Result<String, Status> {
 /// A snapshot of all metrics.
 struct MetricsPage {
     status: pb::StatusReply,
+    /// None until the node has joined. A term of 0 would look like many elections afterwards.
+    raft_term: Option<u64>,
     counts: MetricsSnapshot,
     commits: DurationCounts,
     syncs: DurationCounts,
@@ -65,6 +68,9 @@ impl Collector for MetricsPage {
         writer.info(&self.status)?;
         for (name, help, value) in gauges(&self.status) {
             writer.gauge(name, help, value)?;
+        }
+        if let Some(term) = self.raft_term {
+            writer.gauge("raft_term", "Raft term, which each election increases", term as f64)?;
         }
         writer.nodes(&self.status)?;
         writer.volume_troubles(&self.status)?;
@@ -306,11 +312,13 @@ mod tests {
         let commits = times.snapshot();
         let syncs = DurationCounts::default();
         let mut registry = Registry::with_prefix("holdfast");
-        registry.register_collector(Box::new(MetricsPage { status, counts, commits, syncs }));
+        let metrics = MetricsPage { status, raft_term: Some(5), counts, commits, syncs };
+        registry.register_collector(Box::new(metrics));
         let mut page = String::new();
         prometheus_text::encode(&mut page, &registry).unwrap();
         for line in [
             "holdfast_quorum 1.0\n",
+            "holdfast_raft_term 5.0\n",
             "cluster=\"a \\\"b\\\"\",node=\"1\"} 1\n",
             "holdfast_node_state{id=\"2\",state=\"down\"} 1\n",
             "holdfast_request_seconds_bucket{command=\"read\",le=\"5e-05\"} 0\n",

@@ -13,6 +13,8 @@ use holdfast_proto::types::{NodeId, VolumeId};
 pub trait NodeView: Send + Sync {
     /// The current leader, as seen by this node.
     async fn leader(&self) -> Option<NodeId>;
+    /// The highest Raft term that this node has saved.
+    fn raft_term(&self) -> u64;
     /// Current trouble with the node's log, if there is any.
     fn log_trouble(&self) -> Option<String>;
     /// Current reason why clients cannot connect, if there is any.

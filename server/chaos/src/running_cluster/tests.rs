@@ -35,6 +35,10 @@ impl NodeView for LeaderView {
         Some(NodeId(1))
     }
 
+    fn raft_term(&self) -> u64 {
+        1
+    }
+
     fn log_trouble(&self) -> Option<String> {
         None
     }
