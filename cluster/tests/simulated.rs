@@ -109,6 +109,15 @@ impl TestCluster {
     }
 
     fn with_config(seed: u64, count: u64, configure: fn(&mut MemberConfig)) -> TestCluster {
+        TestCluster::with_disk_latency(seed, count, SimLatency::default(), configure)
+    }
+
+    fn with_disk_latency(
+        seed: u64,
+        count: u64,
+        latency: SimLatency,
+        configure: fn(&mut MemberConfig),
+    ) -> TestCluster {
         let address = |node: u64| format!("10.0.0.{node}:7000");
         let members = (1..=count).map(|node| (NodeId(node), address(node))).collect();
         let shared = Arc::new(SharedTestState {
@@ -124,8 +133,7 @@ impl TestCluster {
         });
         let mut machines = BTreeMap::new();
         for node in 1..=count {
-            let disk =
-                |part: u64| SimDisk::new(seed * 100 + node * 10 + part, SimLatency::default());
+            let disk = |part: u64| SimDisk::new(seed * 100 + node * 10 + part, latency.clone());
             let machine = Arc::new(TestHost {
                 node: NodeId(node),
                 address: address(node),
@@ -396,6 +404,33 @@ fn a_killed_leader_is_replaced_without_an_election_timeout() {
                 assert!(Instant::now() < deadline, "seed {seed}: no other node leads");
                 world.advance(Duration::from_millis(20)).await;
             }
+        });
+    }
+}
+
+/// Saving a vote takes longer than the interval at which the followers stand for election.
+#[test]
+fn a_follower_does_not_stand_while_it_saves_a_vote() {
+    init_logging();
+    let sync = (Duration::from_millis(30), Duration::from_millis(40));
+    for seed in 1..6 {
+        let latency = SimLatency { ordinary: sync, ..SimLatency::NONE };
+        let mut config = madsim::Config::default();
+        config.net.send_latency = Duration::from_micros(100)..Duration::from_millis(1);
+        Runtime::with_seed_and_config(seed, config).block_on(async move {
+            let mut world = TestCluster::with_disk_latency(seed, 3, latency, |config| {
+                config.identity.machine_version = version::NEWEST
+            });
+            world.shared.load_stopped.store(1, Ordering::Relaxed);
+            world.advance(Duration::from_secs(4)).await;
+            let killed = world.leader().await.expect("a leader");
+            let term = world.live()[0].term();
+            world.stop(killed, false, Duration::from_secs(60));
+            world.advance(Duration::from_millis(400)).await;
+            let leader = world.leader().await;
+            assert!(leader.is_some_and(|leader| leader != killed), "seed {seed}: {leader:?} leads");
+            let terms: Vec<u64> = world.live().iter().map(|node| node.term()).collect();
+            assert_eq!(terms, [term + 1; 2], "seed {seed}");
         });
     }
 }

@@ -49,7 +49,7 @@ impl LostLinkWatcher {
             {
                 watcher.grantor.require_renewal_within(incarnation, RENEWAL_INTERVAL * 2);
             }
-            let vote = watcher.vote();
+            let vote = watcher.submitter.raft.metrics().borrow_watched().vote;
             if vote.committed
                 && vote.leader_id.voted_for == peer
                 && state.version() >= EARLY_ELECTIONS
@@ -62,10 +62,6 @@ impl LostLinkWatcher {
                 });
             }
         }
-    }
-
-    fn vote(&self) -> Vote {
-        self.submitter.raft.metrics().borrow_watched().vote
     }
 
     async fn replace_leader_if_gone(&self, vote: Vote) -> Result<(), Fatal<TypeConfig>> {
@@ -89,7 +85,9 @@ impl LostLinkWatcher {
         candidates.retain(|member| member.is_voter && member.node.0 != leader);
         for candidate in std::iter::repeat_n(&candidates, CANDIDACIES_MAX).flatten() {
             sleep(CANDIDACY_INTERVAL).await;
-            if self.vote() != vote {
+            // Raft's metrics show a vote only once it is saved. A node that stood meanwhile would depose the candidate for
+            // which it has just voted, and could not win against that one's longer log.
+            if raft.with_raft_state(|state| *state.vote_ref()).await? != vote {
                 break;
             }
             let is_fit =
