@@ -124,6 +124,7 @@ pub fn install(world: &Arc<SimWorld>) {
                     .or(loss_in_snapshot.flatten()),
                 });
                 if is_first_apply {
+                    tracing::trace!(index, ?entry, ?applied, "applied an entry for the first time");
                     observer.last_index = *index;
                     let events = observer.diff.apply_entry(entry, state);
                     let repeat = observer.check_resubmission(*index, entry, &applied.outcome);
