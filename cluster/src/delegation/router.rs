@@ -79,6 +79,7 @@ impl CommandRouter<'_> {
                     deadline = Instant::now() + limit;
                     command
                 }
+                CommandRoute::Abandoned => return Err(SubmitError::Ended),
                 CommandRoute::RecordFirst(command, files) => {
                     self.record_files(files).await?;
                     deadline = Instant::now() + limit;

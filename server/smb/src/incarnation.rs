@@ -77,7 +77,10 @@ impl ServingIncarnation {
     /// node leaves only after all of its storage calls have returned, and votes until the log has
     /// recorded that.
     pub async fn end_without_storage(&self, member: &raft::ClusterMember) {
-        while !self.drain().await {}
+        while !self.drain().await {
+            // The end of a session waits for its delegated storage steps. The leave ends both.
+            member.abandon_delegated_storage_steps();
+        }
         while member.leave().await == Err(SubmitError::Unknown) {}
         member.shutdown().await;
     }

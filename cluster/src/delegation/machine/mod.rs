@@ -68,6 +68,8 @@ pub struct DelegatedMachine {
     /// When files with durable opens or pending deletions are due to be recorded in the log.
     recording_schedule: RecordingSchedule,
     claims: ClaimTable,
+    /// This node is about to leave without its storage, so its storage steps may never end.
+    are_storage_steps_abandoned: bool,
 }
 
 impl DelegatedMachine {
@@ -92,6 +94,7 @@ impl DelegatedMachine {
             directory_usage: DirectoryUsage::new(backoff),
             recording_schedule: RecordingSchedule::default(),
             claims: ClaimTable::default(),
+            are_storage_steps_abandoned: false,
         };
         machine.update_replicated(replicated, applied_index);
         machine

@@ -31,6 +31,8 @@ pub enum CommandRoute {
     AwaitRecording(Command),
     /// A delegated storage step must end first. Retry later.
     AwaitStorageStep(Command),
+    /// The command would have to wait for a storage step that was abandoned. It has no effect.
+    Abandoned,
 }
 
 impl DelegatedMachine {
@@ -67,7 +69,10 @@ impl DelegatedMachine {
         let is_in_storage_step = footprint.resources.iter().any(|it| self.is_in_storage_step(it));
         let ignores_step =
             !delegated_files.is_empty() && planted::is(PlantedBug::RecordedDuringStep);
-        let route = if is_in_storage_step && !ignores_step {
+        let route = if is_in_storage_step && self.are_storage_steps_abandoned {
+            sometimes!("command_fails_with_an_abandoned_step");
+            CommandRoute::Abandoned
+        } else if is_in_storage_step && !ignores_step {
             sometimes!("command_waits_for_a_step_decided_alone");
             CommandRoute::AwaitStorageStep(command)
         } else if awaits_recording {
@@ -79,6 +84,12 @@ impl DelegatedMachine {
             CommandRoute::SubmitToLog(command, footprint)
         };
         (route, None)
+    }
+
+    /// Lets no further command wait for a storage step. The steps keep their directories from being returned, so no other node
+    /// sees their state before it ends with this incarnation.
+    pub fn abandon_storage_steps(&mut self) {
+        self.are_storage_steps_abandoned = true;
     }
 
     /// Unpins the footprint of a command that the log has decided, or is certain to refuse.

@@ -165,6 +165,32 @@ fn a_durable_open_is_recorded_once_it_has_lived_for_a_while() {
 }
 
 #[test]
+fn the_end_of_a_session_does_not_wait_for_an_abandoned_create() {
+    let mut machine = machine(false);
+    let Command::OpenFile { mut terms, location, .. } = durable_open(&machine, false) else {
+        panic!("not an open");
+    };
+    terms.disposition = CreateDisposition::CREATE;
+    let end = Command::EndSession { session: terms.session, reason: SessionEndReason::Closed };
+    let create =
+        Command::BeginCreate { terms, location, target: None, directory: false, staged: None };
+    let mut route_of = |command: &Command| machine.decide(command.clone(), millis(1000)).0;
+    assert!(matches!(
+        route_of(&create),
+        CommandRoute::Decided { outcome: Outcome::Intent { .. }, .. }
+    ));
+    assert!(matches!(route_of(&end), CommandRoute::AwaitStorageStep(_)));
+
+    machine.abandon_storage_steps();
+    assert!(matches!(machine.decide(end, millis(1000)).0, CommandRoute::Abandoned));
+    assert_eq!(
+        machine.files_to_record_for_return(DIR),
+        None,
+        "the outcome of the create is unknown"
+    );
+}
+
+#[test]
 fn a_durable_open_is_recorded_before_its_client_needs_it() {
     let mut machine = machine(false);
     let open = open(&mut machine, millis(1000));

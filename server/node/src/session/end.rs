@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 use holdfast_cluster::command::{Command, OpenRef, SessionEndReason};
 use holdfast_cluster::outcome::Outcome;
 use holdfast_cluster::planted::{self, PlantedBug};
-use holdfast_proto::types::{CompletionFilter, SessionId};
+use holdfast_proto::types::{CompletionFilter, OpenId, SessionId};
 use tracing::info;
 
 use super::{LocalOpen, Session};
@@ -19,8 +19,8 @@ use crate::opens::teardown;
 use crate::request::submit::submit_until_decided;
 use crate::{Node, takeover};
 
-/// Ends a session of this node. Returns once the end is in the log, or once this incarnation has
-/// ended itself. The end goes on even if the caller stops waiting. Later callers wait for the first
+/// Ends a session of this node. Returns once the end is in the log, or is left to the end of this
+/// incarnation. The end goes on even if the caller stops waiting. Later callers wait for the first
 /// one.
 pub async fn end_session(node: &Arc<Node>, session: &Arc<Session>, how: SessionEndReason) {
     if session.begin_closing() {
@@ -48,9 +48,13 @@ async fn run_session_end(node: Arc<Node>, session: Arc<Session>, reason: Session
     // The end of the session must not close or prolong opens that it has never reclaimed.
     takeover::end(node, session).await;
     for chunk in unsynced.chunks(limits::CLOSES_PER_ENTRY_MAX) {
-        let opens = chunk.to_vec();
-        let outcome = submit_end(node, Command::CloseOpens { session: session.id, opens }).await;
-        release_opens(node, Vec::new(), outcome).await;
+        if !close_unsynced_opens(node, session.id, chunk).await {
+            // One open with an abandoned storage step fails the whole command. That open ends with its
+            // delegation, but the others could be reclaimed after this node has left.
+            for open in chunk {
+                close_unsynced_opens(node, session.id, &[*open]).await;
+            }
+        }
     }
     let outcome = submit_end(node, Command::EndSession { session: session.id, reason }).await;
     release_opens(node, opens, outcome).await;
@@ -58,6 +62,14 @@ async fn run_session_end(node: Arc<Node>, session: Arc<Session>, reason: Session
     node.sessions.remove(session.id);
     session.ended.raise();
     info!(session = %session.id, user = %session.user, how = ?reason, "session ended");
+}
+
+/// Closes opens whose writes may be lost. False if the command has failed because this incarnation ends.
+async fn close_unsynced_opens(node: &Arc<Node>, session: SessionId, opens: &[OpenId]) -> bool {
+    let outcome = submit_end(node, Command::CloseOpens { session, opens: opens.to_vec() }).await;
+    let is_decided = outcome.is_some();
+    release_opens(node, Vec::new(), outcome).await;
+    is_decided
 }
 
 /// Seals and drains opens that the log has given to the session but that are not in its table yet.
@@ -151,7 +163,7 @@ mod tests {
     use holdfast_cluster::command::SubmitId;
     use holdfast_cluster::encoding::encode_entry;
     use holdfast_cluster::state::CommandEntry;
-    use holdfast_proto::types::{Incarnation, NodeId, OpenId, SessionId};
+    use holdfast_proto::types::{Incarnation, NodeId};
 
     use super::*;
 
