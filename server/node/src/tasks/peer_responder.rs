@@ -138,11 +138,9 @@ async fn unless_busy(
         if let Ok(reply) = timeout(STORAGE_POLL_INTERVAL, &mut reply_future).await {
             return reply;
         }
-        let is_busy = match waits_for_storage() {
-            true => storage_health::should_peers_keep_waiting(node),
-            false => waits_for_log(),
-        };
-        if is_busy {
+        // The end of a session may also wait for a delegated step that fails again and again on a stalled storage.
+        let is_busy = waits_for_storage() || waits_for_log();
+        if is_busy && storage_health::should_peers_keep_waiting(node) {
             return PeerReply::NotNow;
         }
     }

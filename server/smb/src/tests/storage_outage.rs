@@ -187,6 +187,16 @@ async fn a_node_falls_silent_when_a_call_hangs_on_storage_that_answers() {
 }
 
 #[tokio::test]
+async fn a_replaceable_node_is_silent_while_a_session_cannot_end() {
+    let mut fixture = OutageFixture::new(1).await;
+    fixture.probe(Some(VfsError::Unavailable)).await;
+    fixture.advance_clock(14).await;
+    let _turn = fixture.cluster.delay_next_outcome();
+    let request = PeerRequest::EndSession { session: fixture.client.session };
+    assert_eq!(fixture.reply(&request).await, None, "a node that waits has it fenced");
+}
+
+#[tokio::test]
 async fn a_stalled_node_is_reported_only_by_a_healthy_one_that_waits() {
     let mut fixture = OutageFixture::new(1).await;
     fixture.other_reports(Some(VolumeTroubleKind::Stalled));
