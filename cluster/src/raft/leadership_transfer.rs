@@ -28,6 +28,9 @@ const TRANSFER_ELECTION_TIMEOUTS: u64 = 4;
 /// After this time, the other nodes have elected a leader by themselves.
 const RESIGNATION_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// The ids of members begin with 1.
+const NO_NODE: NodeId = 0;
+
 /// Begins to transfer leadership to `successor`. Does nothing if this node does not lead.
 ///
 /// # Errors
@@ -78,11 +81,11 @@ async fn step_down_if_overdue(raft: Raft, term: u64, successor: NodeId) {
         successor,
         "no other node has taken over leadership: standing for election again"
     );
-    // openraft has no call to step down, so this node votes for the successor in the next term. The vote is not sent.
-    // If the successor asks for it, its log is compared as usual.
+    // openraft has no call to step down, so this node spends its vote of the next term. Other nodes adopt that vote. It must
+    // name no member: a deposed leader that learnt of a vote for itself would not give up its old term.
     let last_index = raft.metrics().borrow_watched().last_log_index;
     let request = VoteRequest {
-        vote: Vote::new(term + 1, successor),
+        vote: Vote::new(term + 1, NO_NODE),
         last_log_id: last_index.map(|index| LogId::new_term_index(term, index)),
         leadership_transfer: true,
     };
