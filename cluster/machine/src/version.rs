@@ -39,7 +39,9 @@ pub const FIRST: u32 = 1;
 /// - 15: duties that name the session of their request.
 /// - 16: refusal of creates and renames whose path lookup is out of date. Changes of permissions that break cached
 ///   handles. Removals of floating addresses that wait until a fenced host has lost them.
-pub const NEWEST: u32 = 16;
+/// - 17: breaks of a lost node's clients that last until their opens end. Deletions of a name that break no lease of a
+///   stream that is open by another name.
+pub const NEWEST: u32 = 17;
 
 /// The version since which a deletion or rename concerns one name of a file instead of the file.
 pub(crate) const PER_NAME_DELETION: u32 = 4;
@@ -122,6 +124,12 @@ pub const SECURITY_BREAKS: u32 = 16;
 
 /// The version since which a floating address is removed only when the host of a fenced holder cannot have it any more.
 pub(crate) const REMOVAL_AWAITS_ADDRESS_EXPIRY: u32 = 16;
+
+/// The version since which a break does not end before the opens of its lease, while a node ends in steps.
+pub(crate) const BREAK_AWAITS_LOST_SESSION: u32 = 17;
+
+/// The version since which the deletion of a name breaks only the leases of streams that were opened by that name.
+pub(crate) const STREAM_BREAKS_BY_NAME: u32 = 17;
 
 /// The version since which shares have a minimum dialect, and the rules of Samba's `acl_xattr`.
 const SAMBA_POLICIES: u32 = 11;

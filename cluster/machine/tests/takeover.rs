@@ -66,6 +66,37 @@ fn a_node_with_many_opens_ends_session_by_session() {
 }
 
 #[test]
+fn a_request_that_waits_for_a_break_does_not_meet_the_opens_of_a_lost_node() {
+    for (version, granted) in [(16, LeaseState::RH), (17, LeaseState::RWH)] {
+        let mut cluster = TestCluster::in_version(version);
+        let open_with_lease = |cluster: &TestCluster, node, file: u8| {
+            let state = LeaseState::RWH;
+            let lease = LeaseRequest {
+                key: Guid([file; 16]),
+                state,
+                parent_key: None,
+                epoch: 0,
+                version: 2,
+            };
+            let terms =
+                OpenTerms { lease: Some(lease), ..read_terms(cluster.session(node), client(node)) };
+            let location = in_dir(&file.to_string());
+            Command::OpenFile { terms, file: key(file.into()), location, directory: false }
+        };
+        for file in 10..13 {
+            cluster.expect_grant(1, open_with_lease(&cluster, 1, file));
+        }
+        let wait = cluster.expect_wait(2, open_with_lease(&cluster, 2, 10));
+        cluster.fence_first_node();
+        cluster.submit(2, Command::EndLostSessions { session: None });
+        let Some(Outcome::Granted(grant)) = cluster.state.outcome_of(wait) else {
+            panic!("no grant")
+        };
+        assert_eq!(grant.lease.map(|lease| lease.state), Some(granted));
+    }
+}
+
+#[test]
 fn the_session_of_a_live_node_is_not_ended_as_lost() {
     let mut cluster = TestCluster::new();
     cluster.submit(2, Command::EndLostSessions { session: Some(cluster.session(1)) });

@@ -5,7 +5,8 @@ use holdfast_proto::types::{ClientGuid, LeaseState};
 
 use crate::apply::*;
 use crate::planted::{self, PlantedBug};
-use crate::state::LeaseId;
+use crate::state::{LeaseId, Open};
+use crate::version::BREAK_AWAITS_LOST_SESSION;
 
 impl StateTransition<'_> {
     /// Begins a break and has the client notified. If the client is disconnected, the notification is kept.
@@ -121,6 +122,13 @@ impl StateTransition<'_> {
                         self.mark_dirty(file);
                     }
                 }
+                // If the break ended, requests that wait for it would find its opens still in use. Instead they are decided
+                // again, and close these opens.
+                (true, true) if self.awaits_end_of_lost_session(file, id) => {
+                    sometimes!("break_waits_for_the_end_of_a_lost_session");
+                    self.stop_break_timer(file, id);
+                    self.mark_dirty(file);
+                }
                 (true, true) => self.expire_break(file, id),
                 (false, _) if sender_lost_client || timer.is_none() => {
                     sometimes!("break_is_told_by_another_node");
@@ -130,5 +138,15 @@ impl StateTransition<'_> {
                 (false, _) => {}
             }
         }
+    }
+
+    /// True if an open of the lease belongs to an incarnation that has ended, and whose sessions later entries end.
+    fn awaits_end_of_lost_session(&self, file: FileKey, id: LeaseId) -> bool {
+        let is_lost = |open: &Open| {
+            open.bound_to()
+                .is_some_and(|(owner, _)| self.state.lost_incarnations.contains_key(&owner))
+        };
+        self.state.version() >= BREAK_AWAITS_LOST_SESSION
+            && self.state.file(file).is_some_and(|state| state.lease_opens(id).any(is_lost))
     }
 }

@@ -9,7 +9,7 @@ use crate::outcome::Duty;
 use crate::outcome::RecycleRequest;
 use crate::planted::{self, PlantedBug};
 use crate::state::{FileState, LeaseId, NameKey, Open, OpenBinding};
-use crate::version::PER_NAME_DELETION;
+use crate::version::{PER_NAME_DELETION, STREAM_BREAKS_BY_NAME};
 
 /// Which opens survive the end of the session or node that served them.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -134,7 +134,7 @@ impl StateTransition<'_> {
         self.release_locks_and_leases(file, &closed.opens, std::mem::take(&mut closed.leases));
         if closed.sets_delete_pending {
             self.report_delete_pending(file);
-            self.break_handles_for_deletion(file);
+            self.break_handles_for_deletion(file, None);
         }
         let base_file = closed.locations.last().map(|(_, location)| location);
         let base_file =
@@ -165,8 +165,10 @@ impl StateTransition<'_> {
         *state.exempt_lease =
             state.exempt_lease.filter(|_| *state.exempt_lease == closed.exempt_lease);
         for (share, location) in closed.locations {
+            let name = NameKey::of(&location);
+            let base_name = (self.state.version() >= STREAM_BREAKS_BY_NAME).then_some(&name);
             for stream in self.open_streams_by(file, &location) {
-                self.break_handles_for_deletion(stream);
+                self.break_handles_for_deletion(stream, base_name);
                 self.mark_dirty(stream);
             }
             self.queue_deletion(file, share, location);
@@ -178,7 +180,7 @@ impl StateTransition<'_> {
         let mut streams = self.state.open_streams(file);
         if self.uses_per_name_deletion() && !streams.is_empty() {
             let name = NameKey::of(location);
-            let is_by = |open: &Open| NameKey::of(&open.location.parent_location()) == name;
+            let is_by = |open: &Open| is_stream_open_by(open, &name);
             streams.retain(|stream| {
                 self.state.file(*stream).is_some_and(|stream| stream.opens().any(is_by))
             });
@@ -249,13 +251,15 @@ impl StateTransition<'_> {
     }
 
     /// Breaks handle leases on a file that is deleted with its last open, so that clients close handles that they only
-    /// cache.
-    fn break_handles_for_deletion(&mut self, file: FileKey) {
+    /// cache. For a stream that goes with its file, `base_name` is the name that the file loses.
+    fn break_handles_for_deletion(&mut self, file: FileKey, base_name: Option<&NameKey>) {
         let reachable = |lease| self.state.is_lease_reachable(lease);
         let Some(state) = self.state.file(file) else { return };
-        // A stream is not marked itself if it goes with its file.
-        let is_affected =
-            |open: &Open| !state.delete_pending() || state.is_delete_pending_at(&open.location);
+        let is_affected = |open: &Open| match base_name {
+            Some(name) => is_stream_open_by(open, name),
+            // A stream is not marked itself if it goes with its file.
+            None => !state.delete_pending() || state.is_delete_pending_at(&open.location),
+        };
         let resolution = state.resolve_name_conflicts(None, &is_affected, &reachable);
         let purged: Vec<_> =
             resolution.opens_to_close.iter().filter_map(|open| self.remove_open(*open)).collect();
@@ -266,6 +270,11 @@ impl StateTransition<'_> {
             self.begin_break(file, lease, to);
         }
     }
+}
+
+/// True if the open of a stream has reached its file by `name`.
+fn is_stream_open_by(open: &Open, name: &NameKey) -> bool {
+    NameKey::of(&open.location.parent_location()) == *name
 }
 
 /// Opens of one file that are closed by one entry.

@@ -1,0 +1,53 @@
+//! Named streams of a file that has several names.
+
+mod common;
+
+use holdfast_machine::command::*;
+use holdfast_machine::outcome::OpenGrant;
+use holdfast_proto::types::*;
+
+use common::two_nodes::*;
+use common::{key, read_terms};
+
+const FILE: u128 = 10;
+const STREAM: u128 = 11;
+
+fn shared_terms(cluster: &TestCluster) -> OpenTerms {
+    OpenTerms {
+        share_access: ShareAccess::READ | ShareAccess::WRITE | ShareAccess::DELETE,
+        ..read_terms(cluster.session(1), client(1))
+    }
+}
+
+/// Opens the stream by this name of its file, with a lease of its own.
+fn open_stream(cluster: &mut TestCluster, name: u8) -> OpenGrant {
+    let state = LeaseState::RH;
+    let lease =
+        LeaseRequest { key: Guid([name; 16]), state, parent_key: None, epoch: 0, version: 2 };
+    let terms = OpenTerms { lease: Some(lease), ..shared_terms(cluster) };
+    let location = FileLocation {
+        parent: key(FILE),
+        ancestors: vec![key(ROOT), key(DIR)],
+        path: format!("dir/{}/:s", char::from(name)),
+    };
+    cluster
+        .expect_grant(1, Command::OpenFile { terms, file: key(STREAM), location, directory: false })
+}
+
+#[test]
+fn a_deletion_breaks_only_the_streams_that_are_open_by_its_name() {
+    for (version, expected) in [(16, [true, true]), (17, [true, false])] {
+        let mut cluster = TestCluster::in_version(version);
+        open_stream(&mut cluster, b'a');
+        open_stream(&mut cluster, b'b');
+        let terms = OpenTerms { access: AccessMask::DELETE, ..shared_terms(&cluster) };
+        let open_file =
+            Command::OpenFile { terms, file: key(FILE), location: in_dir("a"), directory: false };
+        let open = cluster.expect_grant(1, open_file).open;
+        cluster.submit(1, Command::SetDeletePending { open, pending: true });
+        let changed = CompletionFilter::NONE;
+        cluster.submit(1, Command::CloseOpen { open, abandoned: false, unchanged: true, changed });
+        let leases = cluster.state.file(key(STREAM)).unwrap().leases();
+        assert_eq!(Vec::from_iter(leases.map(|(_, lease)| lease.breaking.is_some())), expected);
+    }
+}
