@@ -26,7 +26,8 @@ use holdfast_proto::msg::{
 };
 use holdfast_proto::opcode::Opcode;
 use holdfast_proto::types::{
-    CreateOptions, Dialect, FileTime, Guid, LeaseState, OplockLevel, SessionId, VolumeId,
+    CreateDisposition, CreateOptions, Dialect, FileTime, Guid, LeaseState, OplockLevel, SessionId,
+    VolumeId,
 };
 use holdfast_vfs::VfsError;
 use holdfast_vfs::memory::{
@@ -34,7 +35,9 @@ use holdfast_vfs::memory::{
     SubmittedOperation,
 };
 
-use crate::tests::helpers::{expect_created, node, shared_request};
+use crate::tests::helpers::{
+    expect_created, node, open_file, rename_request, shared_request, status_of,
+};
 use crate::wire_client::WireClient;
 
 fn request(name: &str, level: OplockLevel, contexts: CreateContexts) -> CreateRequest {
@@ -123,6 +126,33 @@ async fn a_replayed_create_returns_the_same_durable_timeout() {
         let Response::Create(replayed) = response else { panic!("{response:?}") };
         assert_eq!(replayed.file_id, created.file_id);
         assert_eq!(replayed.contexts.durable_v2, Some(granted));
+    }
+}
+
+#[tokio::test]
+async fn a_replayed_create_finds_its_open_after_the_file_was_renamed() {
+    let (node, _) = node();
+    let mut client = WireClient::on_share(&node, "data").await;
+    let other_open = open_file(&mut client, "f").await;
+    let open_with_guid = |guid| {
+        let durable_request_v2 = Some(persistent_context(0, guid));
+        let contexts = CreateContexts { durable_request_v2, ..CreateContexts::default() };
+        CreateRequest {
+            create_disposition: CreateDisposition::OPEN,
+            ..request("f", OplockLevel::NONE, contexts)
+        }
+    };
+    let opened = expect_created(&mut client, open_with_guid(1)).await;
+    assert_eq!(status_of(&mut client, rename_request(other_open, "g")).await, NtStatus::SUCCESS);
+    for (guid, expected) in [(1, Ok(opened.file_id)), (2, Err(NtStatus::OBJECT_NAME_NOT_FOUND))] {
+        let mut header = client.header(Opcode::CREATE);
+        header.flags |= HeaderFlags::REPLAY_OPERATION;
+        client.send(vec![(header, open_with_guid(guid).into())]).await;
+        let replayed = match client.receive().await.expect("a response") {
+            (_, Response::Create(replayed)) => Ok(replayed.file_id),
+            (header, _) => Err(header.status),
+        };
+        assert_eq!(replayed, expected);
     }
 }
 

@@ -23,7 +23,7 @@ use super::links::{self, FinalLink};
 use super::open_existing::{self, ExistingFile, ObservedEntry};
 use super::plan::OpenPlan;
 use super::rights::{self, EffectiveRights};
-use super::{create_or_overwrite, staged_create, stream, symlink};
+use super::{create_or_overwrite, replay, staged_create, stream, symlink};
 use crate::handlers::{lookup_attempts, name_policy};
 
 /// Result of one attempt.
@@ -37,7 +37,13 @@ pub(super) enum CreateAttempt {
 pub async fn run(ctx: &RequestContext, plan: &mut OpenPlan) -> HandlerResult {
     for looked_up_at in lookup_attempts::name_versions(&ctx.node) {
         plan.terms.looked_up_at = looked_up_at;
-        match attempt(ctx, plan).await? {
+        let result = match attempt(ctx, plan).await {
+            Err(failure) if plan.terms.replay => {
+                Box::pin(replay::attach_to_moved_open(ctx, plan, failure)).await
+            }
+            result => result,
+        };
+        match result? {
             CreateAttempt::Finished(result) => return result,
             CreateAttempt::RetryLookup => {}
         }

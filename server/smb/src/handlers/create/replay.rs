@@ -3,19 +3,29 @@
 //! The cluster decides about the replay by whether the open was used. Only the node that serves the
 //! open has that information, so it is recorded in the log first.
 
-use holdfast_cluster::command::OpenRef;
-use holdfast_cluster::outcome::OpenGrant;
+use holdfast_cluster::command::{Command, OpenRef, OpenTerms};
+use holdfast_cluster::outcome::{CommandRefusal, OpenGrant, Outcome};
+use holdfast_cluster::sometimes;
 use holdfast_cluster::state::GuidUse;
 use holdfast_node::caching::break_wait;
 use holdfast_node::peers::open_owner::{BoundOpen, ReleaseReply};
-use holdfast_node::request::submit::record_use_if_used;
+use holdfast_node::request::submit::{FinalOutcome, record_use_if_used};
 use holdfast_node::request::{RequestContext, RequestFailure};
 use holdfast_proto::NtStatus;
-use holdfast_proto::types::CreateAction;
+use holdfast_proto::types::{CreateAction, CreateDisposition};
 
+use super::open_existing::terms_for;
 use super::open_path::CreateAttempt;
 use super::plan::{OpenPlan, ResponseOptions};
-use super::{owner_requests, register_open};
+use super::{owner_requests, register_open, submit};
+
+/// Statuses by which a lookup reports that the path does not lead to the requested kind of file.
+const LOOKUP_FAILURES: [NtStatus; 4] = [
+    NtStatus::OBJECT_NAME_NOT_FOUND,
+    NtStatus::OBJECT_PATH_NOT_FOUND,
+    NtStatus::NOT_A_DIRECTORY,
+    NtStatus::FILE_IS_A_DIRECTORY,
+];
 
 /// Records in the log which opens of this CreateGuid their client has used. The log decides by that
 /// whether the CREATE is a new one.
@@ -37,6 +47,51 @@ pub(super) async fn record_used_opens(
         record_use_if_used(&ctx.node, open).await?;
     }
     Ok(())
+}
+
+/// Handles the `failure` of a replay. Its original may have an open of a file that has been renamed since, which the
+/// CreateGuid finds without a path.
+pub(super) async fn attach_to_moved_open(
+    ctx: &RequestContext,
+    plan: &OpenPlan,
+    failure: RequestFailure,
+) -> Result<CreateAttempt, RequestFailure> {
+    let is_lookup_failure = matches!(&failure, RequestFailure::Status { status, .. } if LOOKUP_FAILURES.contains(status));
+    let Some(command) = replay_at_current_location(ctx, plan).filter(|_| is_lookup_failure) else {
+        return Err(failure);
+    };
+    sometimes!("create_sent_again_after_its_file_was_renamed");
+    match submit::submit_create(ctx, plan, command).await? {
+        FinalOutcome::Decided(Outcome::Granted(grant)) => {
+            respond_with_grant(ctx, *grant, plan.response_options).await
+        }
+        FinalOutcome::Decided(Outcome::OwnedBy { open, owner, session }) => {
+            take_over_open(ctx, BoundOpen { open, owner, session }).await
+        }
+        FinalOutcome::Decided(other) => Err(submit::unexpected_outcome("a replay", &other)),
+        // The open has ended, or is not eligible for a replay.
+        FinalOutcome::Refused(CommandRefusal::ObjectNameCollision) => Err(failure),
+        FinalOutcome::Refused(refusal) => Err(refusal.into()),
+    }
+}
+
+/// The command that replays a CREATE where the open of its CreateGuid is now. It requests FILE_CREATE of an existing file, so
+/// it never makes a new open.
+fn replay_at_current_location(ctx: &RequestContext, plan: &OpenPlan) -> Option<Command> {
+    let state = ctx.node.cluster.state();
+    let open = state.create_guid_uses(plan.terms.create_guid?).find_map(|(_, guid_use)| {
+        let GuidUse::Open(id) = guid_use else { return None };
+        state.open(id).filter(|open| open.share == plan.terms.share)
+    })?;
+    let file = state.file_of_open(open.id)?;
+    let directory = state.file(file)?.is_directory();
+    let terms = OpenTerms {
+        disposition: CreateDisposition::CREATE,
+        looked_up_at: None,
+        ..terms_for(ctx, plan, directory)
+    };
+    let location = open.location.clone();
+    Some(Command::BeginCreate { terms, location, target: Some(file), directory, staged: None })
 }
 
 /// Serves a grant that the original request may have received already. If that request has changed
