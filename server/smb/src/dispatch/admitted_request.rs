@@ -273,6 +273,10 @@ impl AdmittedRequest {
             (SessionOpen::File(open), TreeContext::Disk(context))
                 if open.open_ref.open.0 == file_id.persistent && open.tree == context.tree.id =>
             {
+                // Another request may have got FILE_CLOSED at the gate. The log would still decide a rename or a lock.
+                if context.node.gate.is_sealed(open.open_ref) {
+                    return Err(NtStatus::FILE_CLOSED.into());
+                }
                 open.follow_directory_renames(&context.node.cluster.state());
                 Ok(OpenTarget::File(context, open))
             }

@@ -1,11 +1,14 @@
 //! An application that moves from one client to another ([MS-SMB2] 3.3.5.9.13).
 
+use holdfast_node::ports::Cluster;
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::create::{AppInstanceId, AppInstanceVersion, CreateContexts};
 use holdfast_proto::msg::{CloseRequest, CreateRequest, FileId, Response, WriteRequest};
 use holdfast_proto::types::{AccessMask, CreateDisposition, Guid, OplockLevel};
 
-use crate::tests::helpers::{client_with_guid, node, open_request};
+use crate::tests::helpers::{
+    client_with_guid, node, open_request, rename_request, status_of, wait_until,
+};
 use crate::wire_client::WireClient;
 
 /// Opens the file exclusively for this application.
@@ -59,4 +62,35 @@ async fn only_a_greater_application_version_closes_an_earlier_open() {
     assert!(open_exclusively(&mut new, Some(6)).await.is_ok());
     let (header, _) = old.call(CloseRequest { file_id, ..Default::default() }).await;
     assert_eq!(header.status, NtStatus::FILE_CLOSED);
+}
+
+#[tokio::test]
+async fn no_request_succeeds_on_an_open_whose_forced_close_has_begun() {
+    let (node, _) = node();
+    let mut client = client_with_guid(&node, 1).await;
+    let file_id = open_exclusively(&mut client, None).await.expect("an open");
+    let session = node.sessions.get(client.session).expect("a session");
+    node.gate.seal(session.file_opens()[0].open_ref);
+    let rename = rename_request(file_id, "moved");
+    assert_eq!(status_of(&mut client, rename).await, NtStatus::FILE_CLOSED);
+}
+
+#[tokio::test]
+async fn a_rename_that_precedes_a_forced_close_reports_success() {
+    let (node, cluster) = node();
+    let mut client = client_with_guid(&node, 1).await;
+    let file_id = open_exclusively(&mut client, None).await.expect("an open");
+    assert_eq!(status_of(&mut client, rename_request(file_id, "moved")).await, NtStatus::SUCCESS);
+    let session = node.sessions.get(client.session).expect("a session");
+    wait_until(|| cluster.state().duties().count() == 0).await;
+    let turn = cluster.delay_next_outcome();
+    let force_close = async {
+        wait_until(|| cluster.state().duties().count() == 1).await;
+        node.gate.seal(session.file_opens()[0].open_ref);
+        turn.raise();
+    };
+    // The file inherits the creation time of its old name, which needs the open.
+    let (status, ()) =
+        tokio::join!(status_of(&mut client, rename_request(file_id, "disk")), force_close);
+    assert_eq!(status, NtStatus::SUCCESS);
 }

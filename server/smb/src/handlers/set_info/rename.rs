@@ -12,8 +12,8 @@ use holdfast_cluster::command::{Command, FileLocation, NameVersion};
 use holdfast_cluster::outcome::{CommandRefusal, Outcome};
 use holdfast_cluster::version::RENAME_MOVES_OWN_OPENS;
 use holdfast_node::caching::break_wait;
-use holdfast_node::opens::descriptors;
-use holdfast_node::opens::gate::IoKind;
+use holdfast_node::opens::descriptors::{self, FileAccessError};
+use holdfast_node::opens::gate::{GateError, IoKind};
 use holdfast_node::request::submit::{FinalOutcome, submit_and_wait};
 use holdfast_node::request::{RequestContext, RequestFailure};
 use holdfast_node::session::{LocalOpen, PendingRenameGuard};
@@ -274,11 +274,18 @@ async fn inherit_creation_time(
     if creation.is_none() || lookup.replace.is_some() {
         return Ok(());
     }
-    let file = descriptors::enter(&ctx.node, open, &IoKind::Other).await?;
-    let set = file.set_times(SetTimes { creation, ..SetTimes::default() }).await;
-    file.leave().await?;
+    // The rename itself has succeeded, so only the loss of the open or of this node may fail the request.
+    let set = match descriptors::enter(&ctx.node, open, &IoKind::Other).await {
+        Ok(file) => {
+            let set = file.set_times(SetTimes { creation, ..SetTimes::default() }).await;
+            file.leave().await?;
+            set
+        }
+        Err(FileAccessError::Gate(GateError::Closed)) => return Ok(()),
+        Err(FileAccessError::Storage(error)) if error != VfsError::Fenced => Err(error),
+        Err(access_error) => return Err(access_error.into()),
+    };
     if let Err(error) = set {
-        // The rename itself has succeeded.
         debug!(name = lookup.to.name(), %error, "cannot set the creation time of a renamed file");
     }
     Ok(())
