@@ -294,6 +294,49 @@ fn a_break_may_wait_for_the_response_that_grants_its_lease() {
 }
 
 #[test]
+fn a_response_may_have_a_new_size_with_the_old_lease_only_before_the_break() {
+    let mut dialogue = TestDialogue::new();
+    dialogue.exchange("c1 h1 create a access=w share=rwd", created());
+    let open = dialogue.send("c0 h2 open a access=r share=rwd lease=RH key=1");
+    let resize = dialogue.send("c1 h1 resize 5");
+    let caching = CacheGrant {
+        state: LeaseState::RH,
+        epoch: ModelValue::Is(1),
+        is_breaking: ModelValue::Is(false),
+    };
+    let opened = ModelResponse::Opened(CreateGrant {
+        size: ModelValue::Is(5),
+        caching,
+        ..grant(CreateAction::Opened)
+    });
+    dialogue.respond(open, opened).add(break_of_first_lease(LeaseState::RH, LeaseState::NONE));
+    assert!(dialogue.respond(resize, ModelResponse::SUCCESS).is_accepted());
+
+    let second_open = dialogue.send("c0 h3 open a access=r share=rwd lease=RH key=1");
+    let stale = CreateGrant { size: ModelValue::Is(5), caching, ..grant(CreateAction::Opened) };
+    assert!(!dialogue.respond(second_open, ModelResponse::Opened(stale)).is_accepted());
+}
+
+#[test]
+fn a_close_owes_no_break_to_a_directory_that_its_file_has_left() {
+    let mut dialogue = TestDialogue::new();
+    dialogue.exchange("c0 h1 create d directory access=- share=rwd", created());
+    dialogue.exchange("c1 h2 create a access=w share=rwd", created());
+    let caching = CacheGrant {
+        state: LeaseState::READ,
+        epoch: ModelValue::Is(1),
+        is_breaking: ModelValue::Is(false),
+    };
+    let leased = ModelResponse::Opened(CreateGrant { caching, ..grant(CreateAction::Opened) });
+    dialogue.exchange("c0 h3 open . directory access=r share=rwd lease=R key=1", leased.clone());
+    dialogue.exchange("c0 h4 open a access=d share=rwd lease=R key=4 parent=1", leased);
+    dialogue.exchange("c1 h2 set attributes=h", ModelResponse::SUCCESS);
+    assert!(!dialogue.clone().exchange("c1 h2 close", ModelResponse::SUCCESS).is_accepted());
+    dialogue.exchange("c0 h4 rename d/a", ModelResponse::SUCCESS);
+    assert!(dialogue.exchange("c1 h2 close", ModelResponse::SUCCESS).is_accepted());
+}
+
+#[test]
 fn a_break_may_be_missing_only_if_a_close_ends_its_lease() {
     let mut dialogue = TestDialogue::new();
     let lease = created_with(LeaseState::RH, ModelDurability::Volatile);

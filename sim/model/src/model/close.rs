@@ -97,7 +97,11 @@ impl ModelStep<'_> {
             }
         }
         self.tree.stream_mut(open.stream).locks.retain(|lock| lock.owner != handle);
-        let outdated = self.leases.iter().filter(|(_, lease)| lease.outdated_by.contains(&handle));
+        // [MS-FSA] 2.1.5.5 notifies the directory that has the name now. One that the file has left lists it no more.
+        let parent = self.tree.links[&open.link].parent;
+        let outdated = self.leases.iter().filter(|(_, lease)| {
+            lease.outdated_by.contains(&handle) && Some(lease.stream.file) == parent
+        });
         for lease in outdated.map(|(id, _)| *id).collect::<Vec<_>>() {
             self.limit_lease(lease, LeaseState::NONE);
         }

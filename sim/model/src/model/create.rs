@@ -267,6 +267,11 @@ impl ModelStep<'_> {
             return Err(StepInterruption::Waits);
         }
         if let Some(instance) = request.app_instance {
+            if self.requests[&creation.id].checked_file.is_none()
+                && self.deviates(Deviation::EarlyAccessCheck)
+            {
+                self.check_open_permitted(creation.id, stream, request)?;
+            }
             self.locate_earlier_instance(creation.id, creation.client, instance, link, stream)?;
         }
         self.refuse_for_absent_client(|open| open.stream.file == file)?;

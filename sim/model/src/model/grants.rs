@@ -8,7 +8,7 @@ use super::leases::{BreakDelivery, Lease};
 use super::step::ModelStep;
 use super::{RequestStatus, ServerModel};
 use crate::deviation::Deviation;
-use crate::event::{CacheGrant, CreateGrant, ModelValue, ServerMessage};
+use crate::event::{BreakNotification, CacheGrant, CreateGrant, ModelValue, ServerMessage};
 use crate::operation::{
     CachingRequest, ClientOperation, HistoryClientId, HistoryHandleId, ModelDurability,
     ModelFileKind, ModelLeaseId, OpenParameters,
@@ -28,7 +28,7 @@ impl ServerModel {
         let (ModelLeaseId::Key(..), ModelValue::Is(epoch)) = (id, grant.caching.epoch) else {
             return has_all_flags || self.may_still_report_level_two(id);
         };
-        if lease.epoch < epoch {
+        if lease.epoch < epoch || self.caching_before_due_break(id) == Some(grant.caching) {
             true
         } else if grant.caching.is_breaking == ModelValue::Is(true) {
             // The response may have the epoch before the break.
@@ -43,10 +43,28 @@ impl ServerModel {
 
     /// [MS-SMB2] 3.3.4.6: the oplock level of an open does not change before its notification is sent.
     fn may_still_report_level_two(&self, id: ModelLeaseId) -> bool {
-        let is_notification_due = self.outbox.iter().any(|(_, message)| matches!(message, ServerMessage::BreakNotification(due) if due.lease == id));
         matches!(id, ModelLeaseId::Oplock(_))
             && self.leases[&id].state.is_empty()
-            && is_notification_due
+            && self.due_break(id).is_some()
+    }
+
+    /// [MS-SMB2] 3.3.4.7: a lease does not change before its notification is sent either. A write does not wait for that
+    /// unless the lease has WRITE, so a response can have the new size together with the old lease.
+    fn caching_before_due_break(&self, id: ModelLeaseId) -> Option<CacheGrant> {
+        let due = self.due_break(id).filter(|due| !due.from.contains(LeaseState::WRITE))?;
+        matches!(id, ModelLeaseId::Key(..)).then(|| CacheGrant {
+            state: due.from,
+            epoch: ModelValue::Is(due.epoch - 1),
+            is_breaking: ModelValue::Is(false),
+        })
+    }
+
+    /// The break notification of a lease or oplock that its client has not received yet.
+    fn due_break(&self, id: ModelLeaseId) -> Option<&BreakNotification> {
+        self.outbox.iter().find_map(|(_, message)| match message {
+            ServerMessage::BreakNotification(due) if due.lease == id => Some(due),
+            _ => None,
+        })
     }
 
     /// Marks the unanswered CREATEs that ask for a lease whose break has just been received.
@@ -231,6 +249,11 @@ impl ModelStep<'_> {
             let is_unchanged = self.may_still_report_level_two(id) && self.either_way();
             let state = if is_unchanged { LeaseState::READ } else { lease.state };
             return CacheGrant { state, ..CacheGrant::NONE };
+        }
+        if let Some(unchanged) = self.caching_before_due_break(id)
+            && self.either_way()
+        {
+            return unchanged;
         }
         let is_breaking = lease.breaking.is_some();
         let is_early = is_breaking && self.deviates(Deviation::EpochBeforeBreak);
