@@ -348,6 +348,23 @@ fn a_break_may_be_missing_only_if_a_close_ends_its_lease() {
 }
 
 #[test]
+fn a_break_may_be_missing_if_its_lease_is_closed_after_it_began() {
+    let mut dialogue = TestDialogue::new();
+    dialogue.exchange("c1 h1 create a access=d share=rwd", created());
+    let delete = dialogue.send("c1 h1 delete");
+    let caching = CacheGrant {
+        state: LeaseState::RH,
+        epoch: ModelValue::Is(1),
+        is_breaking: ModelValue::Is(true),
+    };
+    let breaking = ModelResponse::Opened(CreateGrant { caching, ..grant(CreateAction::Opened) });
+    dialogue.exchange("c0 h2 open a access=r share=rwd lease=RH key=1", breaking);
+    assert!(!dialogue.is_accepted());
+    dialogue.exchange("c0 h2 close", ModelResponse::SUCCESS);
+    assert!(dialogue.respond(delete, ModelResponse::SUCCESS).is_accepted());
+}
+
+#[test]
 fn an_upgrade_may_be_withheld_only_while_a_break_is_on_its_way() {
     let mut dialogue = TestDialogue::new();
     let lease = created_with(LeaseState::READ, ModelDurability::Volatile);

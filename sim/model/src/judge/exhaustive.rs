@@ -11,7 +11,7 @@ use super::{JudgeRejection, can_follow, is_quiescent, state_after};
 use crate::deviation::ModelTolerances;
 use crate::event::{HistoryEvent, HistoryRequestId, ModelResponse, ServerMessage};
 use crate::model::ServerModel;
-use crate::operation::HistoryClientId;
+use crate::operation::{ClientOperation, HistoryClientId};
 
 /// A state in which the server is after `events`, and owes nothing more.
 pub(super) fn final_state(
@@ -46,7 +46,8 @@ pub(super) fn final_state(
                     MessageDelivery::Consistent => true,
                     MessageDelivery::Contradicted => false,
                     MessageDelivery::Unobserved => {
-                        next.may_withhold(sent) || next.may_discard(sent)
+                        next.may_withhold(sent)
+                            || next.may_discard(sent, operations(&events[index..]))
                     }
                 }
             })
@@ -69,6 +70,13 @@ pub(super) fn final_state(
         visited.insert(node);
     }
     Err(JudgeRejection::Impossible)
+}
+
+fn operations(events: &[HistoryEvent]) -> impl Iterator<Item = &ClientOperation> {
+    events.iter().filter_map(|event| match event {
+        HistoryEvent::Sent(_, _, operation) => Some(operation),
+        _ => None,
+    })
 }
 
 fn responses_by_request(events: &[HistoryEvent]) -> BTreeMap<HistoryRequestId, &ModelResponse> {

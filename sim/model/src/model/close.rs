@@ -18,10 +18,15 @@ impl ServerModel {
             && self.opens.values().all(|open| open.stream != stream)
     }
 
-    /// True for a break notification whose lease an unanswered request may end before it is sent.
-    pub fn may_discard(&self, message: &ServerMessage) -> bool {
+    /// True for a break notification whose lease may end before it is sent: by an unanswered request, or by one of `later`.
+    pub fn may_discard<'a>(
+        &'a self,
+        message: &ServerMessage,
+        later: impl Iterator<Item = &'a ClientOperation>,
+    ) -> bool {
         let ServerMessage::BreakNotification(notification) = message else { return false };
-        self.requests.values().any(|request| match &*request.operation {
+        let unanswered = self.requests.values().map(|request| &*request.operation);
+        unanswered.chain(later).any(|operation| match operation {
             ClientOperation::OnHandle(handle, HandleOperation::Close) => {
                 self.opens.get(handle).is_some_and(|open| open.lease == Some(notification.lease))
             }
