@@ -33,8 +33,9 @@ pub const LONG_ABOUT: &str = "\
 Compare the speed of Holdfast and of Samba on this machine.
 
 Starts a cluster of three nodes and a Samba server, and runs \"holdfast bench\" on one and the other in turn.
-Prints the table of docs/measurements.md, which takes ten to twenty minutes; --row chooses some of its rows. --only, --clients,
---spread and --continuously-available choose other rows instead. Needs root and the package \"samba\". Rows with persistent handles need Samba 4.25, and rows with CTDB
+Prints the table of docs/measurements.md, which takes ten to twenty minutes; --row chooses some of its rows.
+--only, --clients, --spread and --continuously-available choose other rows instead.
+Needs root and the package \"samba\". Rows with persistent handles need Samba 4.25, and rows with CTDB
 the package \"ctdb\".
 
 Exit status: 0 everything was measured, 2 something could not be measured.";

@@ -295,7 +295,7 @@ impl Session {
         self.drained.load(Ordering::Relaxed)
     }
 
-    /// Returns once the session's end is in the log.
+    /// Returns once the session's end is in the log, or is left to the end of this incarnation.
     pub async fn wait_ended(&self) {
         self.ended.wait().await;
     }
