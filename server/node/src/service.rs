@@ -148,9 +148,10 @@ pub async fn wait_until_idle(node: &Node) {
     }
 }
 
+/// The addresses are read last, because an operation in flight may add one.
 fn is_idle(node: &Node) -> bool {
     !node.service.is_listening()
-        && node.addresses.is_empty()
         && node.sessions.is_empty()
         && node.gate.operation_count().load(Ordering::Acquire) == 0
+        && node.addresses.is_empty()
 }

@@ -1,9 +1,9 @@
 //! Makes this node's network interface agree with the floating addresses in the log.
 //!
 //! Invariants: an address is on the interface only while the log names this incarnation as its
-//! holder and the node lease holds. The log records the release of an address only after it was
-//! removed from the interface. This task never waits for the log: without a leader the node lease
-//! ends, and the task has to notice that.
+//! holder and the node lease holds. The log records the release of an address, or that the node
+//! leaves, only after the address was removed from the interface. This task never waits for the
+//! log: without a leader the node lease ends, and the task has to notice that.
 
 mod moved_clients;
 
@@ -12,6 +12,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use holdfast_cluster::command::{ClientPath, Command};
 use holdfast_cluster::shared_ticks;
 use holdfast_cluster::signal::OnceSignal;
@@ -292,6 +293,9 @@ impl AddressKeeper {
         {
             return;
         }
+        // A node that has closed its gate is about to leave, or has left without its replica showing
+        // that. The permit keeps it from counting as idle until the address is published.
+        let Some(Ok(_permit)) = self.node.gate.enter_for_lookup().now_or_never() else { return };
         let listen_address = self.dedicated_listen_address(address);
         let bound = listen_address.and_then(bind_in_advance);
         if !self.add_to_interface(address, now) {
@@ -314,6 +318,7 @@ impl AddressKeeper {
                 stop_listener,
             },
         );
+        self.publish_addresses();
     }
 
     /// Where the node has to listen for clients of an address. `None` if it listens on all

@@ -153,6 +153,19 @@ async fn a_node_that_stops_gives_its_addresses_up() {
 }
 
 #[tokio::test]
+async fn a_node_that_is_about_to_leave_adds_no_address() {
+    let (node, cluster) = testing::node(BTreeMap::new());
+    let port = Arc::<MockInterface>::default();
+    let incarnation = cluster.incarnation();
+    cluster.apply(Command::SetAddressEligibility { incarnation, eligible: true });
+    cluster.apply(Command::AddAddress { address: address() });
+    assert_eq!(cluster.state().address_holder(address()), Some(incarnation));
+    node.gate.close();
+    AddressKeeper::new(node.clone(), port.clone(), &[], Arc::default()).reconcile().await;
+    assert!(!port.has(address()));
+}
+
+#[tokio::test]
 async fn a_node_with_a_broken_interface_takes_no_addresses() {
     let (node, cluster) = testing::node(BTreeMap::new());
     let _listening = node.service.register_listener(LISTEN_ADDRESS);
