@@ -34,7 +34,7 @@ pub use domain::{
     NtlmRule,
 };
 pub use holdfast_proto::types::Privileges;
-pub use lease_name::LeaseName;
+pub use lease_name::{LeaseInstance, LeaseName};
 pub use location::{FileLocation, NameVersion};
 pub use nodes::{FenceProof, NodeIdentity, StorageClient};
 pub use recorded_file::RecordedFile;
@@ -640,6 +640,7 @@ pub enum Command {
         incarnation: NodeIncarnation,
         client_guid: ClientGuid,
         key: LeaseName,
+        instance: LeaseInstance,
         epoch: u16,
     },
     /// LEASE_BREAK acknowledgement ([MS-SMB2] 3.3.5.22.2).
@@ -675,6 +676,7 @@ pub enum Command {
     WithdrawLease {
         client_guid: ClientGuid,
         key: LeaseName,
+        instance: LeaseInstance,
         state: LeaseState,
     },
 

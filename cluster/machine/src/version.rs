@@ -5,7 +5,7 @@
 //! for it cannot join. Therefore no node receives an entry that it cannot read.
 
 use crate::command::Command;
-use crate::command::SharePolicy;
+use crate::command::{LeaseInstance, SharePolicy};
 use crate::planted::{self, PlantedBug};
 
 /// The version with which every cluster begins.
@@ -41,7 +41,8 @@ pub const FIRST: u32 = 1;
 ///   handles. Removals of floating addresses that wait until a fenced host has lost them.
 /// - 17: breaks of a lost node's clients that last until their opens end. Deletions of a name that break no lease of a
 ///   stream that is open by another name.
-pub const NEWEST: u32 = 17;
+/// - 18: commands that name the instance of their lease.
+pub const NEWEST: u32 = 18;
 
 /// The version since which a deletion or rename concerns one name of a file instead of the file.
 pub(crate) const PER_NAME_DELETION: u32 = 4;
@@ -131,6 +132,9 @@ pub(crate) const BREAK_AWAITS_LOST_SESSION: u32 = 17;
 /// The version since which the deletion of a name breaks only the leases of streams that were opened by that name.
 pub(crate) const STREAM_BREAKS_BY_NAME: u32 = 17;
 
+/// The version since which a late command about a lease does not affect a later lease with the same key.
+pub(crate) const LEASE_INSTANCES: u32 = 18;
+
 /// The version since which shares have a minimum dialect, and the rules of Samba's `acl_xattr`.
 const SAMBA_POLICIES: u32 = 11;
 
@@ -153,6 +157,11 @@ impl Command {
                 LOOKUP_VALIDATION
             }
             Command::BeginRename { looked_up_at: Some(_), .. } => LOOKUP_VALIDATION,
+            Command::BreakSent { instance, .. } | Command::WithdrawLease { instance, .. }
+                if *instance != LeaseInstance::default() =>
+            {
+                LEASE_INSTANCES
+            }
             Command::BeginCreate { staged: Some(_), .. } => STAGED_CREATES,
             Command::PutUser { settings, .. } if !settings.kerberos_keys.0.is_empty() => {
                 KERBEROS_KEYS

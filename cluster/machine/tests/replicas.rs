@@ -332,8 +332,9 @@ impl RandomWorkload {
         let (_, lease) = self.state.lease(LeaseId { client_guid, key }).unwrap();
         let to = lease.breaking.map_or(LeaseState::NONE, |breaking| breaking.target());
         let epoch = lease.epoch;
+        let instance = lease.instance;
         let command = match self.rng.below(5) {
-            0..=1 => Command::BreakSent { incarnation, client_guid, key, epoch },
+            0..=1 => Command::BreakSent { incarnation, client_guid, key, instance, epoch },
             2..=3 => match key {
                 LeaseName::Key(key) => Command::AckLeaseBreak { client_guid, key, state: to },
                 LeaseName::Oplock(open) => {
@@ -341,7 +342,7 @@ impl RandomWorkload {
                     Command::AckOplockBreak { open, level: level_of_state(to).0 }
                 }
             },
-            _ => Command::WithdrawLease { client_guid, key, state: LeaseState::READ },
+            _ => Command::WithdrawLease { client_guid, key, instance, state: LeaseState::READ },
         };
         (incarnation, command)
     }

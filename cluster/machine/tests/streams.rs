@@ -45,8 +45,7 @@ fn a_deletion_breaks_only_the_streams_that_are_open_by_its_name() {
             Command::OpenFile { terms, file: key(FILE), location: in_dir("a"), directory: false };
         let open = cluster.expect_grant(1, open_file).open;
         cluster.submit(1, Command::SetDeletePending { open, pending: true });
-        let changed = CompletionFilter::NONE;
-        cluster.submit(1, Command::CloseOpen { open, abandoned: false, unchanged: true, changed });
+        cluster.close(1, open);
         let leases = cluster.state.file(key(STREAM)).unwrap().leases();
         assert_eq!(Vec::from_iter(leases.map(|(_, lease)| lease.breaking.is_some())), expected);
     }

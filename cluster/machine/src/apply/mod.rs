@@ -271,15 +271,15 @@ impl<'a> StateTransition<'a> {
             }
             Command::BreakListing { open } => self.break_listing(*open),
             Command::BreakDirectoryLeases { dir } => self.break_directory_leases(*dir),
-            Command::BreakSent { incarnation, client_guid, key, epoch } => {
-                self.break_sent(*incarnation, *client_guid, *key, *epoch)
+            Command::BreakSent { incarnation, client_guid, key, instance, epoch } => {
+                self.break_sent(*incarnation, *client_guid, *key, *instance, *epoch)
             }
             Command::AckLeaseBreak { client_guid, key, state } => {
                 self.ack_lease_break(*client_guid, *key, *state)
             }
             Command::AckOplockBreak { open, level } => self.ack_oplock_break(*open, *level),
-            Command::WithdrawLease { client_guid, key, state } => {
-                self.withdraw_lease(*client_guid, *key, *state)
+            Command::WithdrawLease { client_guid, key, instance, state } => {
+                self.withdraw_lease(*client_guid, *key, *instance, *state)
             }
             Command::Unlock { open, ranges, sequence } => self.unlock(*open, ranges, *sequence),
             Command::WithdrawLock { open, ranges, sequence } => {

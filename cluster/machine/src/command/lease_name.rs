@@ -40,3 +40,15 @@ impl From<LeaseKey> for LeaseName {
         LeaseName::Key(key)
     }
 }
+
+/// Distinguishes a lease from earlier ones with the same key, whose epochs it repeats. Zero for oplocks, whose names are
+/// never reused, and for leases from before version 18.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
+pub struct LeaseInstance(pub u32);
+
+impl LeaseInstance {
+    /// The instance of a lease that begins with `open`. The low bits of its id suffice for as long as a command is under way.
+    pub(crate) fn beginning_with(open: OpenId) -> LeaseInstance {
+        LeaseInstance(open.0 as u32)
+    }
+}

@@ -66,6 +66,7 @@ impl ProtobufCodec for (LeaseId, Lease) {
         let (id, lease) = self;
         pb::Lease {
             id: Some(id.to_pb()),
+            instance: lease.instance.to_pb(),
             state: lease.state.to_pb(),
             epoch: lease.epoch.to_pb(),
             version: lease.version.to_pb(),
@@ -78,6 +79,7 @@ impl ProtobufCodec for (LeaseId, Lease) {
     fn from_pb(pb: pb::Lease) -> Result<(LeaseId, Lease), EncodingError> {
         let id = ProtobufCodec::from_pb(pb.id.ok_or(EncodingError::Missing("lease id"))?)?;
         let lease = Lease {
+            instance: ProtobufCodec::from_pb(pb.instance)?,
             state: ProtobufCodec::from_pb(pb.state)?,
             epoch: ProtobufCodec::from_pb(pb.epoch)?,
             version: ProtobufCodec::from_pb(pb.version)?,

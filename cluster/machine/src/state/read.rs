@@ -11,8 +11,8 @@ use imbl::OrdSet;
 
 use super::*;
 use crate::command::{
-    ClusterTimers, DomainInfo, DomainSettings, FileLocation, LeaseName, MachineAccount, OpenRef,
-    ShareSettings,
+    ClusterTimers, DomainInfo, DomainSettings, FileLocation, LeaseInstance, LeaseName,
+    MachineAccount, OpenRef, ShareSettings,
 };
 use crate::outcome::{DutyKind, Outcome};
 use crate::planted::{self, PlantedBug};
@@ -512,6 +512,15 @@ impl ClusterState {
     pub fn lease(&self, id: LeaseId) -> Option<(FileKey, &Lease)> {
         let file = *self.layers().find_map(|layer| layer.indexes.leases.get(&id))?;
         Some((file, self.file(file)?.lease(id)?))
+    }
+
+    /// Like [`Self::lease`], but None if that instance has ended and a later one has its key.
+    pub fn lease_instance(
+        &self,
+        id: LeaseId,
+        instance: LeaseInstance,
+    ) -> Option<(FileKey, &Lease)> {
+        self.lease(id).filter(|(_, lease)| lease.instance == instance)
     }
 
     /// Leases of a client with a break notification that may not have reached it yet.

@@ -92,6 +92,12 @@ impl TestCluster {
         }
     }
 
+    pub fn close(&mut self, node: u64, open: OpenRef) {
+        let changed = CompletionFilter::NONE;
+        let close = Command::CloseOpen { open, abandoned: false, unchanged: true, changed };
+        assert!(matches!(self.submit(node, close), Outcome::Closed { .. }));
+    }
+
     pub fn incarnation_of(&self, node: u64) -> NodeIncarnation {
         super::incarnation_of(&self.state, node)
     }

@@ -5,7 +5,7 @@ use std::fmt::Write;
 
 use holdfast_machine::command::*;
 use holdfast_machine::encoding::{decode_entry, decode_snapshot, encode_entry, encode_snapshot};
-use holdfast_machine::state::{ClusterState, CommandEntry};
+use holdfast_machine::state::{ClusterState, CommandEntry, LeaseId};
 use holdfast_proto::types::*;
 
 use crate::settings;
@@ -366,12 +366,14 @@ impl TestCluster {
             Some(open) => LeaseName::Oplock(OpenId(open)),
             None => LeaseName::Key(words::guid(key)),
         };
+        let lease = self.state.lease(LeaseId { client_guid, key: name });
+        let instance = lease.map(|(_, lease)| lease.instance).unwrap_or_default();
         let command = match words.name {
             "ack" => Command::AckLeaseBreak { client_guid, key: words::guid(key), state },
-            "withdraw-lease" => Command::WithdrawLease { client_guid, key: name, state },
+            "withdraw-lease" => Command::WithdrawLease { client_guid, key: name, instance, state },
             _ => {
                 let epoch = words.number("epoch").unwrap() as u16;
-                Command::BreakSent { incarnation, client_guid, key: name, epoch }
+                Command::BreakSent { incarnation, client_guid, key: name, instance, epoch }
             }
         };
         (incarnation, command)

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_cluster::command::{Command, LeaseName, NodeIncarnation, OpenRef};
+use holdfast_cluster::command::{Command, LeaseInstance, LeaseName, NodeIncarnation, OpenRef};
 use holdfast_cluster::effect::BreakNotification;
 use holdfast_cluster::gap::{self, Gap};
 use holdfast_cluster::planted::{self, PlantedBug};
@@ -76,15 +76,19 @@ impl BreakSender {
         gap::pass(Gap::BreakToSocket).await;
         // The state decides what is due: meanwhile the lease may have changed, or another node may
         // have sent the notification.
-        if planted::is(PlantedBug::BreakRecordedBeforeSent) && is_still_due(node, &notification) {
-            record_sent(node, &notification).await;
+        if planted::is(PlantedBug::BreakRecordedBeforeSent)
+            && let Some(instance) = instance_to_notify(node, &notification)
+        {
+            record_sent(node, &notification, instance).await;
             self.delivered.notify_waiters();
             send(node, &notification).await;
             return;
         }
-        while is_still_due(node, &notification) {
-            if let Some(connection) = self.send_and_record(node, &notification).await {
-                return self.resend_if_connection_closes(node, connection, &notification).await;
+        while let Some(instance) = instance_to_notify(node, &notification) {
+            if let Some(connection) = self.send_and_record(node, &notification, instance).await {
+                return self
+                    .resend_if_connection_closes(node, connection, &notification, instance)
+                    .await;
             }
             // The log has a session of the client that is not, or no longer, served on a connection
             // here. Or another task is delivering the notification.
@@ -97,6 +101,7 @@ impl BreakSender {
         &self,
         node: &Arc<Node>,
         notification: &BreakNotification,
+        instance: LeaseInstance,
     ) -> Option<Arc<Connection>> {
         let routes = routes(node, notification);
         let delivery = (routes.first()?.0.id, notification.key, notification.epoch);
@@ -109,7 +114,7 @@ impl BreakSender {
             if notification.ack_required {
                 node.metrics.break_sent(notification.client_guid, notification.key);
             }
-            record_sent(node, notification).await;
+            record_sent(node, notification, instance).await;
             self.delivered.notify_waiters();
         }
         self.unrecorded.lock().remove(&delivery);
@@ -123,9 +128,10 @@ impl BreakSender {
         node: &Node,
         mut connection: Arc<Connection>,
         notification: &BreakNotification,
+        instance: LeaseInstance,
     ) {
         let Ok(_permit) = self.monitor_permits.try_acquire() else { return };
-        while closes_early(&connection, || is_unacknowledged(node, notification)).await {
+        while closes_early(&connection, || is_unacknowledged(node, notification, instance)).await {
             sometimes!("break_lost_with_its_connection");
             let Some(other) = send(node, notification).await else { return };
             connection = other;
@@ -203,10 +209,14 @@ async fn closes_early(connection: &Connection, is_still_needed: impl Fn() -> boo
 
 /// True while the lease is as the notification left it: the client has not acknowledged it, and no
 /// later notification has followed.
-fn is_unacknowledged(node: &Node, notification: &BreakNotification) -> bool {
+fn is_unacknowledged(
+    node: &Node,
+    notification: &BreakNotification,
+    instance: LeaseInstance,
+) -> bool {
     let state = node.cluster.state();
     let id = LeaseId { client_guid: notification.client_guid, key: notification.key };
-    state.lease(id).is_some_and(|(_, lease)| {
+    state.lease_instance(id, instance).is_some_and(|(_, lease)| {
         lease.epoch == notification.epoch && lease.breaking.is_some() == notification.ack_required
     })
 }
@@ -219,20 +229,21 @@ fn is_recorded_as_sent(node: &Node, client_guid: ClientGuid, key: LeaseName, epo
     reachable.is_none_or(|(_, lease)| lease.is_notification_sent(epoch))
 }
 
-/// True if this node still has to send the notification. False if its lease was acknowledged or
-/// changed, if it was sent since the client last connected, or if the client has left this node.
+/// The instance of the lease, if this node still has to send the notification. None if the lease was
+/// acknowledged or changed, if the notification was sent since the client last connected, or if the
+/// client has left this node.
 ///
 /// The log does not show whether a copy was sent before or after an open was reclaimed, because its
 /// record may be late. A client may ignore a copy from before, so it gets another one.
-fn is_still_due(node: &Node, notification: &BreakNotification) -> bool {
+fn instance_to_notify(node: &Node, notification: &BreakNotification) -> Option<LeaseInstance> {
     let state = node.cluster.state();
     let id = LeaseId { client_guid: notification.client_guid, key: notification.key };
-    let due = state.lease(id).is_some_and(|(_, lease)| {
-        let is_sent = lease.breaking.is_some_and(|breaking| breaking.timer.is_some());
-        lease.pending_notification() == Some(notification)
-            && (!is_sent || is_reclaimed(node, notification))
-    });
-    due && state.can_send_break(id, node.cluster.incarnation())
+    let (_, lease) = state.lease(id)?;
+    let is_sent = lease.breaking.is_some_and(|breaking| breaking.timer.is_some());
+    let is_due = lease.pending_notification() == Some(notification)
+        && (!is_sent || is_reclaimed(node, notification))
+        && state.can_send_break(id, node.cluster.incarnation());
+    is_due.then_some(lease.instance)
 }
 
 /// True if an open of the lease on this node has been reconnected.
@@ -330,11 +341,12 @@ fn local_opens_of_lease(
 
 /// Records in the log that the notification was sent. That starts the timer of its acknowledgement,
 /// or removes a notification that needs none.
-async fn record_sent(node: &Arc<Node>, notification: &BreakNotification) {
+async fn record_sent(node: &Arc<Node>, notification: &BreakNotification, instance: LeaseInstance) {
     let command = Command::BreakSent {
         incarnation: node.cluster.incarnation(),
         client_guid: notification.client_guid,
         key: notification.key,
+        instance,
         epoch: notification.epoch,
     };
     // Without a leader the timer starts late: the client then has more time than promised.

@@ -357,11 +357,12 @@ async fn a_break_follows_a_reconnect_although_an_earlier_copy_is_recorded_late()
     let incarnation = cluster.incarnation();
     let client_guid = second.client_guid;
     let key = Guid([7; 16]).into();
-    cluster.apply(Command::BreakSent { incarnation, client_guid, key, epoch: 2 });
     let state = cluster.state();
     let (_, lease) = state.lease(LeaseId { client_guid, key }).expect("the lease");
     let notification = *lease.pending_notification().expect("it is breaking");
+    let instance = lease.instance;
     drop(state);
+    cluster.apply(Command::BreakSent { incarnation, client_guid, key, instance, epoch: 2 });
     tokio::spawn(async move { node.break_sender.deliver(&node, notification).await });
     let again = tokio::time::timeout(Duration::from_secs(5), next_notification(&mut second)).await;
     assert_eq!(again.expect("the break is sent again").1, earlier);

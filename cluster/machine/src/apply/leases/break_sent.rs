@@ -3,7 +3,7 @@
 use holdfast_proto::types::ClientGuid;
 
 use crate::apply::*;
-use crate::command::LeaseName;
+use crate::command::{LeaseInstance, LeaseName};
 use crate::planted::{self, PlantedBug};
 use crate::state::{BreakTimer, LeaseId};
 
@@ -13,13 +13,16 @@ impl StateTransition<'_> {
         incarnation: NodeIncarnation,
         client_guid: ClientGuid,
         key: LeaseName,
+        instance: LeaseInstance,
         epoch: u16,
     ) -> CommandResult {
         if incarnation != self.submitter() {
             return Err(CommandRefusal::InvalidParameter);
         }
         let id = LeaseId { client_guid, key };
-        let Some((file, lease)) = self.state.lease(id) else { return Ok(Outcome::Done) };
+        let Some((file, lease)) = self.state.lease_instance(id, instance) else {
+            return Ok(Outcome::Done);
+        };
         // Nothing is to be done for an older notification, nor if the timer runs already.
         let is_current = lease
             .pending_notification()

@@ -4,8 +4,7 @@
 use holdfast_proto::types::{ClientGuid, LeaseState};
 
 use crate::apply::*;
-use crate::command::LeaseName;
-use crate::command::OpenDurability;
+use crate::command::{LeaseInstance, LeaseName, OpenDurability};
 use crate::state::LeaseId;
 use crate::version::WITHDRAWAL_ENDS_DURABILITY;
 
@@ -14,10 +13,13 @@ impl StateTransition<'_> {
         &mut self,
         client_guid: ClientGuid,
         key: LeaseName,
+        instance: LeaseInstance,
         bits: LeaseState,
     ) -> CommandResult {
         let id = LeaseId { client_guid, key };
-        let Some((file, _)) = self.state.lease(id) else { return Ok(Outcome::Done) };
+        let Some((file, _)) = self.state.lease_instance(id, instance) else {
+            return Ok(Outcome::Done);
+        };
         sometimes!("lease_taken_back_that_was_not_known_everywhere");
         let served = self.state.file(file).is_some_and(|state| {
             state.lease_opens(id).any(|open| {

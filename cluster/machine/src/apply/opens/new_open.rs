@@ -7,14 +7,16 @@ use holdfast_proto::types::{CreateAction, LeaseState, OpenId, Sid};
 
 use super::replay::is_replay_eligible;
 use crate::apply::*;
-use crate::command::{FileLocation, LeaseName, LeaseRequest, OpenDurability, OpenTerms};
+use crate::command::{
+    FileLocation, LeaseInstance, LeaseName, LeaseRequest, OpenDurability, OpenTerms,
+};
 use crate::log_time::LogTime;
 use crate::outcome::{GrantBarrier, LeaseGrant, OpenGrant};
 use crate::state::{
     ConflictResolution, Contender, LeaseId, Open, OpenBinding, PathLookup, ShareMode, ShareRecord,
     excess_path_bytes, level_of_state, limits, state_of_level,
 };
-use crate::version::RECHECK_AFTER_REVOCATION;
+use crate::version::{LEASE_INSTANCES, RECHECK_AFTER_REVOCATION};
 
 /// What a new open is made of.
 pub(in crate::apply) struct NewOpen<'t> {
@@ -229,7 +231,7 @@ impl StateTransition<'_> {
         self.state.counters.open += 1;
         let id = OpenId(self.state.counters.open);
         self.file_mut(new.file).directory = new.directory;
-        let lease = self.grant_requested_lease(&new);
+        let lease = self.grant_requested_lease(&new, id);
         let oplock =
             if lease.is_none() { self.grant_requested_oplock(&new, id) } else { LeaseState::NONE };
         let caches = lease.map_or(oplock, |lease| lease.state);
@@ -286,7 +288,7 @@ impl StateTransition<'_> {
 
     /// Grants the lease that the CREATE requests. None if the key belongs to another file, or for a directory unless
     /// the lease is of version 2.
-    fn grant_requested_lease(&mut self, new: &NewOpen<'_>) -> Option<LeaseGrant> {
+    fn grant_requested_lease(&mut self, new: &NewOpen<'_>, open: OpenId) -> Option<LeaseGrant> {
         let fits = |request: &LeaseRequest| !new.directory || request.version == 2;
         let request: LeaseRequest = new.terms.lease.filter(fits)?;
         let id = LeaseId { client_guid: new.terms.client_guid, key: request.key.into() };
@@ -298,7 +300,13 @@ impl StateTransition<'_> {
             .create_options
             .contains(holdfast_proto::types::CreateOptions::DELETE_ON_CLOSE);
         let client = new.terms.client_guid;
-        self.update_lease(new.file, id, |file| file.grant_lease(client, &request, deletes));
+        let instance = match self.state.version() >= LEASE_INSTANCES {
+            true => LeaseInstance::beginning_with(open),
+            false => LeaseInstance::default(),
+        };
+        self.update_lease(new.file, id, |file| {
+            file.grant_lease(client, &request, instance, deletes)
+        });
         let (_, lease) = self.state.lease(id)?;
         Some(lease.to_grant(request.key))
     }

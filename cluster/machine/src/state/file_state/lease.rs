@@ -16,7 +16,7 @@ use holdfast_proto::types::{ClientGuid, LeaseKey, LeaseState};
 use super::share_modes::is_stat_only;
 use super::{FileState, Open};
 use crate::collections::LazyBox;
-use crate::command::{LeaseName, LeaseRequest, NodeIncarnation};
+use crate::command::{LeaseInstance, LeaseName, LeaseRequest, NodeIncarnation};
 use crate::effect::BreakNotification;
 use crate::log_time::LogTime;
 use crate::outcome::LeaseGrant;
@@ -66,6 +66,7 @@ impl PendingBreak {
 /// A lease.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Lease {
+    pub instance: LeaseInstance,
     pub state: LeaseState,
     pub epoch: u16,
     /// Version of the lease context, 1 or 2; 0 for an oplock.
@@ -81,6 +82,7 @@ pub struct Lease {
 impl Lease {
     fn new(state: LeaseState, epoch: u16, version: u8) -> Lease {
         Lease {
+            instance: LeaseInstance::default(),
             state,
             epoch,
             version,
@@ -221,11 +223,12 @@ impl FileState {
     }
 
     /// Grants or upgrades the lease that a CREATE requests. Called before the open itself is added, so that only the
-    /// opens of others count.
+    /// opens of others count. A new lease gets `instance`.
     pub(crate) fn grant_lease(
         &mut self,
         client_guid: ClientGuid,
         request: &LeaseRequest,
+        instance: LeaseInstance,
         delete_on_close: bool,
     ) {
         let id = LeaseId { client_guid, key: LeaseName::Key(request.key) };
@@ -237,7 +240,7 @@ impl FileState {
         if self.lease(id).is_none() {
             let state = self.best_grantable_state(id, requested);
             let lease = Lease::new(state, request.epoch.wrapping_add(1), request.version);
-            self.insert_lease(id, Lease { parent_key: request.parent_key, ..lease });
+            self.insert_lease(id, Lease { instance, parent_key: request.parent_key, ..lease });
         }
         let fits = self.can_hold(id, requested);
         let Some(lease) = self.lease_mut(id) else { return };

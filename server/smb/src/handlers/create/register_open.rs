@@ -256,8 +256,12 @@ async fn watch_leased_directory(
 async fn withdraw_lease(ctx: &RequestContext, grant: &mut OpenGrant) -> Result<(), RequestFailure> {
     let Some(key) = lease_name(grant) else { return Ok(()) };
     let client_guid = ctx.session.client_guid;
-    let command = Command::WithdrawLease { client_guid, key, state: LeaseState::RWH };
-    ctx.node.cluster.submit(command).await?;
+    let lease = LeaseId { client_guid, key };
+    let instance = ctx.node.cluster.state().lease(lease).map(|(_, lease)| lease.instance);
+    if let Some(instance) = instance {
+        let command = Command::WithdrawLease { client_guid, key, instance, state: LeaseState::RWH };
+        ctx.node.cluster.submit(command).await?;
+    }
     if let Some(open) = ctx.node.cluster.state().open_by_ref(grant.open) {
         grant.durability = open.durability;
     }
