@@ -5,7 +5,7 @@
 //! for it cannot join. Therefore no node receives an entry that it cannot read.
 
 use crate::command::Command;
-use crate::command::{LeaseInstance, SharePolicy};
+use crate::command::{LeaseInstance, SharePolicy, ShareSettings};
 use crate::planted::{self, PlantedBug};
 
 /// The version with which every cluster begins.
@@ -141,6 +141,28 @@ const SAMBA_POLICIES: u32 = 11;
 /// The version since which Kerberos keys of users are kept.
 pub(crate) const KERBEROS_KEYS: u32 = 6;
 
+impl ShareSettings {
+    /// The version that introduced the newest of the settings that are in use.
+    fn required_version(&self) -> u32 {
+        let policy = &self.policy;
+        if policy.scale_out || !policy.dfs_links.is_empty() || policy.time_machine_limit.is_some() {
+            WINDOWS_SERVICES
+        } else if policy.acl_xattr_rules || policy.min_dialect.is_some() {
+            SAMBA_POLICIES
+        } else if *policy != SharePolicy::default() {
+            ADMINISTRATION
+        } else if self.has_host_settings() {
+            HOST_ACCESS
+        } else if self.hide_unreadable || self.record_durable_first {
+            6
+        } else if self.accept_unsigned || self.follow_links {
+            4
+        } else {
+            FIRST
+        }
+    }
+}
+
 impl Command {
     /// The version that introduced the command, or the settings in it.
     pub fn required_version(&self) -> u32 {
@@ -182,40 +204,11 @@ impl Command {
             Command::BeginRename { moves_own_opens: true, .. } => RENAME_MOVES_OWN_OPENS,
             Command::BeginRename { hidden_location: Some(_), .. }
             | Command::BeginRename { link: true, .. } => PER_NAME_DELETION,
-            Command::PutShare { settings, .. } | Command::ImportShare { settings, .. }
-                if settings.policy.scale_out
-                    || !settings.policy.dfs_links.is_empty()
-                    || settings.policy.time_machine_limit.is_some() =>
-            {
-                WINDOWS_SERVICES
-            }
-            Command::PutShare { settings, .. } | Command::ImportShare { settings, .. }
-                if settings.policy.acl_xattr_rules || settings.policy.min_dialect.is_some() =>
-            {
-                SAMBA_POLICIES
+            Command::PutShare { settings, .. } | Command::ImportShare { settings, .. } => {
+                settings.required_version().max(self.introduced_in())
             }
             Command::ChangeSettings { commands, .. } => {
                 commands.iter().map(Command::required_version).fold(ADMINISTRATION, u32::max)
-            }
-            Command::PutShare { settings, .. } | Command::ImportShare { settings, .. }
-                if settings.policy != SharePolicy::default() =>
-            {
-                ADMINISTRATION
-            }
-            Command::PutShare { settings, .. } | Command::ImportShare { settings, .. }
-                if settings.has_host_settings() =>
-            {
-                HOST_ACCESS
-            }
-            Command::PutShare { settings, .. }
-                if settings.hide_unreadable || settings.record_durable_first =>
-            {
-                6
-            }
-            Command::PutShare { settings, .. }
-                if settings.accept_unsigned || settings.follow_links =>
-            {
-                4
             }
             _ => self.introduced_in(),
         }
