@@ -182,11 +182,21 @@ async fn append(
     data: Bytes,
     stable: bool,
 ) -> Result<u64, RequestFailure> {
+    let mut locked_offset = None;
     loop {
         let offset = descriptors::stat(&ctx.node, open).await?.len;
+        if locked_offset.take() == Some(offset) {
+            return Err(NtStatus::FILE_LOCK_CONFLICT.into());
+        }
         let end = check_range(offset, data.len() as u64)?;
-        if let Some(offset) = append_at(ctx, open, offset..end, data.clone(), stable).await? {
-            return Ok(offset);
+        match append_at(ctx, open, offset..end, data.clone(), stable).await {
+            Ok(Some(offset)) => return Ok(offset),
+            Ok(None) => {}
+            // The conflict counts only if the end has not moved while the request waited.
+            Err(RequestFailure::Status { status: NtStatus::FILE_LOCK_CONFLICT, .. }) => {
+                locked_offset = Some(offset)
+            }
+            Err(failure) => return Err(failure),
         }
     }
 }

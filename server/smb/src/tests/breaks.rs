@@ -17,6 +17,7 @@ use holdfast_proto::msg::create::{
     DurableHandleFlags, DurableHandleReconnectV2, DurableHandleRequestV2, LeaseContext, LeaseFlags,
     LeaseV2,
 };
+use holdfast_proto::msg::lock::LockFlags;
 use holdfast_proto::msg::oplock_break::{
     LeaseBreak, LeaseBreakFlags, LeaseBreakNotification, OplockBreak, OplockBreakAcknowledgment,
     OplockBreakResponse,
@@ -27,11 +28,14 @@ use holdfast_proto::msg::{
     WriteRequest,
 };
 use holdfast_proto::opcode::Opcode;
-use holdfast_proto::types::{CreateOptions, Dialect, Guid, LeaseState, OplockLevel, SessionId};
+use holdfast_proto::types::{
+    CreateOptions, Dialect, Guid, LeaseState, OplockLevel, SessionId, ShareAccess,
+};
 
 use super::security_descriptors::{descriptor_with, set_security_request};
 use crate::tests::helpers::{
-    client_with_guid, expect_created, final_response, node, shared_request,
+    client_with_guid, expect_created, final_response, lock_request, node, read, shared_request,
+    status_of, write,
 };
 use crate::wire_client::WireClient;
 
@@ -300,6 +304,32 @@ async fn a_change_of_permissions_waits_for_the_break_of_cached_handles() {
     holder.call(OplockBreakAcknowledgment::Lease(kept)).await;
     assert_eq!(final_response(&mut owner).await.0.status, NtStatus::SUCCESS);
     assert_eq!(holder.call(shared("f", OplockLevel::NONE)).await.0.status, NtStatus::ACCESS_DENIED);
+}
+
+#[tokio::test]
+async fn an_append_that_waits_for_a_break_ignores_locks_at_the_former_end() {
+    let (node, _) = node();
+    let mut holder = WireClient::on_share(&node, "data").await;
+    let held = expect_created(&mut holder, leased("f", LeaseState::RH, true)).await.file_id;
+    let mut contender = client_with_guid(&node, 0xC3).await;
+    let share_access = ShareAccess::NONE;
+    contend(&mut contender, CreateRequest { share_access, ..shared("f", OplockLevel::NONE) }).await;
+    let (_, notification) = next_notification(&mut holder).await;
+    let OplockBreakResponse::LeaseNotification(lease) = notification else { panic!("no lease") };
+
+    let mut appender = client_with_guid(&node, 0xC2).await;
+    let file_id = expect_created(&mut appender, shared("f", OplockLevel::NONE)).await.file_id;
+    let append = WriteRequest { file_id, offset: u64::MAX, data: "!".into(), ..Default::default() };
+    let header = appender.header(Opcode::WRITE);
+    appender.send(vec![(header, append.into())]).await;
+    assert_eq!(appender.receive().await.expect("an interim response").0.status, NtStatus::PENDING);
+    assert_eq!(write(&mut holder, held, 0, b"0123456789").await, NtStatus::SUCCESS);
+    let lock = lock_request(held, LockFlags::EXCLUSIVE_LOCK);
+    assert_eq!(status_of(&mut holder, lock).await, NtStatus::SUCCESS);
+    let none = LeaseBreak { flags: 0, lease_key: lease.lease_key, lease_state: LeaseState::NONE };
+    holder.call(OplockBreakAcknowledgment::Lease(none)).await;
+    assert_eq!(final_response(&mut appender).await.0.status, NtStatus::SUCCESS);
+    assert_eq!(read(&mut holder, held).await, "0123456789!");
 }
 
 #[tokio::test]
