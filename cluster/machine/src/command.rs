@@ -35,7 +35,7 @@ pub use domain::{
 };
 pub use holdfast_proto::types::Privileges;
 pub use lease_name::{LeaseInstance, LeaseName};
-pub use location::{FileLocation, NameVersion};
+pub use location::{DirectoryVersion, FileLocation, NameVersion};
 pub use nodes::{FenceProof, NodeIdentity, StorageClient};
 pub use recorded_file::RecordedFile;
 pub use settings::{
@@ -591,8 +591,10 @@ pub enum Command {
     },
     CloseOpen {
         open: OpenRef,
-        /// No client got the response to the CREATE. The close then deletes nothing.
+        /// The close deletes nothing: no client got the response to the CREATE, or the directory is not empty.
         abandoned: bool,
+        /// As in [`Command::SetDeletePending`], for a directory with delete-on-close.
+        empty_at: Option<DirectoryVersion>,
         /// Nothing was changed through the open that the listing of its directory shows, or the change was reported
         /// before.
         unchanged: bool,
@@ -710,6 +712,8 @@ pub enum Command {
     SetDeletePending {
         open: OpenRef,
         pending: bool,
+        /// The version at which a directory was found empty. The command is refused if that is out of date.
+        empty_at: Option<DirectoryVersion>,
     },
     /// Begins a rename and reserves both names. `replace` is the file at the new name, which the rename removes.
     BeginRename {

@@ -216,11 +216,13 @@ pub enum PlantedBug {
     OutdatedLookupAccepted,
     /// The floating addresses of a fenced node move at once, although its process may still run.
     AddressMovesAtOnce,
+    /// A directory is deleted although a create has begun in it since it was found empty.
+    OutdatedEmptinessAccepted,
 }
 
 impl PlantedBug {
     /// All bugs, in the order of declaration.
-    pub const ALL: [PlantedBug; 101] = [
+    pub const ALL: [PlantedBug; 102] = [
         PlantedBug::AckBeforeSync,
         PlantedBug::ReclaimBeforeFence,
         PlantedBug::LeaseCheckedAtEnqueue,
@@ -322,6 +324,7 @@ impl PlantedBug {
         PlantedBug::OpenFileClaimed,
         PlantedBug::OutdatedLookupAccepted,
         PlantedBug::AddressMovesAtOnce,
+        PlantedBug::OutdatedEmptinessAccepted,
     ];
 
     /// The name used on the simulator's command line.
@@ -428,6 +431,7 @@ impl PlantedBug {
             PlantedBug::ClaimNotRecalled => "claim-not-recalled",
             PlantedBug::OpenFileClaimed => "open-file-claimed",
             PlantedBug::OutdatedLookupAccepted => "outdated-lookup-accepted",
+            PlantedBug::OutdatedEmptinessAccepted => "outdated-emptiness-accepted",
             PlantedBug::AddressMovesAtOnce => "address-moves-at-once",
         }
     }

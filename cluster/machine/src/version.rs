@@ -41,7 +41,8 @@ pub const FIRST: u32 = 1;
 ///   handles. Removals of floating addresses that wait until a fenced host has lost them.
 /// - 17: breaks of a lost node's clients that last until their opens end. Deletions of a name that break no lease of a
 ///   stream that is open by another name.
-/// - 18: commands that name the instance of their lease.
+/// - 18: commands that name the instance of their lease. Refusal of a directory's deletion if a create has begun in it since it
+///   was found empty.
 pub const NEWEST: u32 = 18;
 
 /// The version since which a deletion or rename concerns one name of a file instead of the file.
@@ -135,6 +136,9 @@ pub(crate) const STREAM_BREAKS_BY_NAME: u32 = 17;
 /// The version since which a late command about a lease does not affect a later lease with the same key.
 pub(crate) const LEASE_INSTANCES: u32 = 18;
 
+/// The version since which the deletion of a directory is refused if a create has begun in it since it was found empty.
+pub const EMPTINESS_VALIDATION: u32 = 18;
+
 /// The version since which shares have a minimum dialect, and the rules of Samba's `acl_xattr`.
 const SAMBA_POLICIES: u32 = 11;
 
@@ -184,6 +188,8 @@ impl Command {
             {
                 LEASE_INSTANCES
             }
+            Command::CloseOpen { empty_at: Some(_), .. }
+            | Command::SetDeletePending { empty_at: Some(_), .. } => EMPTINESS_VALIDATION,
             Command::BeginCreate { staged: Some(_), .. } => STAGED_CREATES,
             Command::PutUser { settings, .. } if !settings.kerberos_keys.0.is_empty() => {
                 KERBEROS_KEYS

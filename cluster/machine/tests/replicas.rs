@@ -258,7 +258,7 @@ impl RandomWorkload {
             0..=1 => {
                 let abandoned = rng.chance(30);
                 let unchanged = rng.chance(50);
-                Command::CloseOpen { open, abandoned, unchanged, changed }
+                Command::CloseOpen { open, abandoned, empty_at: None, unchanged, changed }
             }
             2 => Command::ReleaseOpen { open },
             3 => Command::GrantBarrierPassed { open },
@@ -277,7 +277,7 @@ impl RandomWorkload {
                 let ranges = mine.map(|lock| lock.range).into_iter().collect();
                 Command::Unlock { open, ranges, sequence: None }
             }
-            11 => Command::SetDeletePending { open, pending: rng.chance(60) },
+            11 => Command::SetDeletePending { open, pending: rng.chance(60), empty_at: None },
             17 if rng.chance(50) => {
                 Command::BreakDirectoryLeases { dir: self.state.file_of_open(id).unwrap() }
             }

@@ -52,6 +52,7 @@ fn a_close_carries_the_end_of_the_create() {
     let command = Box::new(Command::CloseOpen {
         open,
         abandoned: false,
+        empty_at: None,
         unchanged: true,
         changed: CompletionFilter::NONE,
     });

@@ -44,7 +44,7 @@ fn a_deletion_breaks_only_the_streams_that_are_open_by_its_name() {
         let open_file =
             Command::OpenFile { terms, file: key(FILE), location: in_dir("a"), directory: false };
         let open = cluster.expect_grant(1, open_file).open;
-        cluster.submit(1, Command::SetDeletePending { open, pending: true });
+        cluster.submit(1, Command::SetDeletePending { open, pending: true, empty_at: None });
         cluster.close(1, open);
         let leases = cluster.state.file(key(STREAM)).unwrap().leases();
         assert_eq!(Vec::from_iter(leases.map(|(_, lease)| lease.breaking.is_some())), expected);

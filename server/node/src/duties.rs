@@ -522,7 +522,7 @@ pub async fn close_undelivered_open(node: &Arc<Node>, open: OpenRef) {
     node.gate.seal(open);
     node.gate.drain_open(open).await;
     let changed = CompletionFilter::NONE;
-    let command = Command::CloseOpen { open, abandoned, unchanged: false, changed };
+    let command = Command::CloseOpen { open, abandoned, empty_at: None, unchanged: false, changed };
     match node.cluster.submit(command).await {
         Ok(Outcome::Closed { duty: Some(duty) }) => {
             // The result is recorded in the log, and no request waits for it.

@@ -120,7 +120,6 @@ impl Deviation {
         Deviation::ReplacedNameKeepsCase,
         Deviation::LeaseLostToLocks,
         Deviation::EarlyChanges,
-        Deviation::DeletionRace,
         Deviation::DeletionLostWithNode,
         Deviation::BreakRepeatedAtReclaim,
         Deviation::NoUpgradeDuringNotification,

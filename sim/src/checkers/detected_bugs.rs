@@ -146,6 +146,7 @@ pub const DETECTED_BUGS: &[(&str, &[Bug])] = &[
             Bug::ClaimNotRecalled,
             Bug::OpenFileClaimed,
             Bug::OutdatedLookupAccepted,
+            Bug::OutdatedEmptinessAccepted,
         ],
     ),
     ("backups", &[Bug::CommittedSnapshotUnused]),

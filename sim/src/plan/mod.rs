@@ -235,6 +235,10 @@ impl Plan {
             plan.slow_step_throughout("submits_OpenFile", Duration::from_millis(150));
             plan.slow_step_throughout("submits_BeginCreate", Duration::from_millis(150));
         }
+        if planted == Some(PlantedBug::OutdatedEmptinessAccepted) {
+            plan = plan.for_histories();
+            plan.faults.clear();
+        }
         if planted == Some(PlantedBug::AddressMovesAtOnce) {
             plan.options.floating_addresses = true;
         }

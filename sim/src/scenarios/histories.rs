@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use holdfast_cluster::version::SECURITY_BREAKS;
+use holdfast_cluster::version::{EMPTINESS_VALIDATION, SECURITY_BREAKS};
 use holdfast_model::campaign::HistoryCampaign;
 use holdfast_model::deviation::{Deviation, ModelTolerances};
 use holdfast_model::history::{GenerationMode, ServerFeature, ServerFeatures, generate};
@@ -68,6 +68,9 @@ async fn play_all(
     }
     if plan.options.newest_version() < SECURITY_BREAKS {
         tolerances.deviations.insert(Deviation::SecurityWithoutBreak);
+    }
+    if plan.options.newest_version() < EMPTINESS_VALIDATION {
+        tolerances.deviations.insert(Deviation::DeletionRace);
     }
     let campaign = if plan.options.home_directories {
         // Each host has a model of its own, so anything that one user sees of another is a violation.

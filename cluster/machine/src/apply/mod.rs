@@ -156,8 +156,8 @@ impl<'a> StateTransition<'a> {
             Command::Lock { open, ranges, fail_immediately, sequence } => {
                 self.lock(submit_id, *open, ranges, *fail_immediately, *sequence)
             }
-            Command::SetDeletePending { open, pending } => {
-                self.set_delete_pending(submit_id, *open, *pending)
+            Command::SetDeletePending { open, pending, empty_at } => {
+                self.set_delete_pending(submit_id, *open, *pending, *empty_at)
             }
             Command::BeginRename { .. } => self.begin_rename(submit_id, command),
             _ => return None,
@@ -255,8 +255,8 @@ impl<'a> StateTransition<'a> {
             Command::FailCreate { intent, untouched } => self.fail_create(*intent, *untouched),
             Command::EndCreate { intent, file } => self.end_create(*intent, *file),
             Command::ReleaseOpen { open } => self.release_open(*open),
-            Command::CloseOpen { open, abandoned, unchanged, changed } => {
-                self.close_open(*open, *abandoned, *unchanged, *changed)
+            Command::CloseOpen { open, abandoned, empty_at, unchanged, changed } => {
+                self.close_open(*open, *abandoned, *empty_at, *unchanged, *changed)
             }
             Command::CloseDisconnected { open } => self.close_disconnected(*open),
             Command::ReportChanges { opens } => self.report_changes(opens),

@@ -13,6 +13,10 @@ pub struct NameVersion {
     pub delegated: u64,
 }
 
+/// Changes with each create that begins in a directory while an open could delete the directory.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
+pub struct DirectoryVersion(pub u32);
+
 /// The location of a file in the directory tree. A named stream lies beneath its file, as if the file were a directory.
 /// Its name begins with a colon.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]

@@ -79,7 +79,7 @@ choice!(Command => pb::Command, pb::command::Kind {
         persistent: bare, lease: opt, path: bare, channel_sequence: bare
     },
     ReleaseOpen(pb::ReleaseOpen) { open: msg },
-    CloseOpen(pb::CloseOpen) { open: msg, abandoned: bare, unchanged: bare, changed: bare },
+    CloseOpen(pb::CloseOpen) { open: msg, abandoned: bare, empty_at: opt, unchanged: bare, changed: bare },
     CloseDisconnected(pb::CloseDisconnected) { open: msg },
     ReportChanges(pb::ReportChanges) { opens: many },
     CloseOpens(pb::CloseOpens) { session: bare, opens: many },
@@ -99,7 +99,7 @@ choice!(Command => pb::Command, pb::command::Kind {
     Unlock(pb::Unlock) { open: msg, ranges: many, sequence: opt },
     WithdrawLock(pb::WithdrawLock) { open: msg, ranges: many, sequence: opt },
     CancelWait(pb::CancelWait) { wait: msg },
-    SetDeletePending(pb::SetDeletePending) { open: msg, pending: bare },
+    SetDeletePending(pb::SetDeletePending) { open: msg, pending: bare, empty_at: opt },
     BeginRename(pb::BeginRename) {
         open: msg, to: msg, replace: opt, replace_if_exists: bare, hidden_location: opt,
         link: bare, moves_own_opens: bare, looked_up_at: opt

@@ -126,6 +126,7 @@ pub(super) fn file_to_pb(key: FileKey, file: &FileState) -> pb::File {
     pb::File {
         key: Some(key.to_pb()),
         directory: file.directory,
+        directory_version: file.directory_version.to_pb(),
         opens: file.opens().map(ProtobufCodec::to_pb).collect(),
         leases: file.leases().map(|(id, lease)| (id, lease.clone()).to_pb()).collect(),
         locks: file.locks.iter().map(ProtobufCodec::to_pb).collect(),
@@ -146,6 +147,7 @@ pub(super) fn file_from_pb(
     let key = ProtobufCodec::from_pb(pb.key.ok_or(EncodingError::Missing("file key"))?)?;
     let mut file = FileState {
         directory: pb.directory,
+        directory_version: ProtobufCodec::from_pb(pb.directory_version)?,
         delete_pending: pb.delete_pending,
         overwriting: pb.overwriting.map(ProtobufCodec::from_pb).transpose()?.into(),
         duty: pb.duty.map(ProtobufCodec::from_pb).transpose()?,

@@ -10,8 +10,8 @@ use imbl::OrdMap;
 
 use super::EncodingError;
 use crate::command::{
-    DirectoryLeases, DutyId, IntentId, KerberosKeys, Keytab, LeaseInstance, LeaseName,
-    MachinePassword, NtlmRule, SessionEndReason, VolumeTroubleKind,
+    DirectoryLeases, DirectoryVersion, DutyId, IntentId, KerberosKeys, Keytab, LeaseInstance,
+    LeaseName, MachinePassword, NtlmRule, SessionEndReason, VolumeTroubleKind,
 };
 use crate::log_time::LogTime;
 
@@ -74,7 +74,8 @@ wraps!(
     NodeId: u64, Incarnation: u64, OpenId: u64, ShareId: u64, VolumeId: u64, SessionId: u64,
     IntentId: u64, DutyId: u64, LogTime: u64, FileTime: u64, Privileges: u32,
     AccessMask: u32, ShareAccess: u32, CreateDisposition: u32, CreateOptions: u32,
-    FileAttributes: u32, LeaseState: u32, CompletionFilter: u32, LeaseInstance: u32
+    FileAttributes: u32, LeaseState: u32, CompletionFilter: u32,
+    LeaseInstance: u32, DirectoryVersion: u32
 );
 
 impl ProtobufCodec for [u8; 16] {

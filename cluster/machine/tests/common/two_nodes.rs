@@ -94,7 +94,8 @@ impl TestCluster {
 
     pub fn close(&mut self, node: u64, open: OpenRef) {
         let changed = CompletionFilter::NONE;
-        let close = Command::CloseOpen { open, abandoned: false, unchanged: true, changed };
+        let close =
+            Command::CloseOpen { open, abandoned: false, empty_at: None, unchanged: true, changed };
         assert!(matches!(self.submit(node, close), Outcome::Closed { .. }));
     }
 

@@ -432,7 +432,7 @@ impl TestCluster {
             "close" => {
                 let abandoned = words.has("abandoned");
                 let unchanged = !words.has("written");
-                Command::CloseOpen { open, abandoned, unchanged, changed }
+                Command::CloseOpen { open, abandoned, empty_at: None, unchanged, changed }
             }
             "changed" => Command::ReportChanges { opens: vec![ChangedOpen { open, changed }] },
             "release" => Command::ReleaseOpen { open },
@@ -447,7 +447,9 @@ impl TestCluster {
             }
             "unlock" => Command::Unlock { open, ranges, sequence },
             "withdraw-lock" => Command::WithdrawLock { open, ranges, sequence },
-            "delete" => Command::SetDeletePending { open, pending: !words.has("no") },
+            "delete" => {
+                Command::SetDeletePending { open, pending: !words.has("no"), empty_at: None }
+            }
             "rename" => Command::BeginRename {
                 open,
                 to: words::location(words.text("to").unwrap()),

@@ -137,7 +137,8 @@ fn open(machine: &mut DelegatedMachine, now: Duration) -> OpenId {
 fn close(machine: &mut DelegatedMachine, open: OpenId, now: Duration) {
     let open = OpenRef { open, generation: 1 };
     let changed = CompletionFilter::NONE;
-    let close = Command::CloseOpen { open, abandoned: false, unchanged: true, changed };
+    let close =
+        Command::CloseOpen { open, abandoned: false, empty_at: None, unchanged: true, changed };
     assert!(matches!(machine.decide(close, now).0, CommandRoute::Decided { .. }));
 }
 
@@ -327,7 +328,13 @@ fn create(terms: OpenTerms) -> Command {
 }
 
 fn close_of(open: OpenRef) -> Command {
-    Command::CloseOpen { open, abandoned: false, unchanged: false, changed: CompletionFilter::NONE }
+    Command::CloseOpen {
+        open,
+        abandoned: false,
+        empty_at: None,
+        unchanged: false,
+        changed: CompletionFilter::NONE,
+    }
 }
 
 fn lock(open: OpenRef, offsets: std::ops::Range<u64>) -> Command {

@@ -2,6 +2,7 @@
 //! the end of opens.
 
 pub mod descriptors;
+pub mod emptiness;
 pub mod gate;
 pub mod gated_io;
 pub mod syncs;

@@ -131,8 +131,11 @@ pub async fn end_open(node: &Arc<Node>, session: Option<&Session>, open: OpenRef
     let unchanged = local.as_ref().is_some_and(|local| !local.descriptor.is_listing_stale());
     let changed =
         local.as_ref().map_or(CompletionFilter::NONE, |local| local.descriptor.take_changes());
-    let outcome =
-        submit_end(node, Command::CloseOpen { open, abandoned: false, unchanged, changed }).await;
+    let outcome = submit_end(
+        node,
+        Command::CloseOpen { open, abandoned: false, empty_at: None, unchanged, changed },
+    )
+    .await;
     if let (Some(session), Some(local)) = (session, &local) {
         session.remove_open(local.volatile);
     }

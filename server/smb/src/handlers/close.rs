@@ -7,13 +7,14 @@ use holdfast_node::active_work::WorkItem;
 use holdfast_node::caching::{barrier, break_wait};
 use holdfast_node::duties;
 use holdfast_node::opens::descriptors::FileAccessError;
+use holdfast_node::opens::emptiness::{self, DirectoryContent};
 use holdfast_node::opens::gate::IoKind;
 use holdfast_node::opens::{descriptors, syncs};
 use holdfast_node::request::{HandlerResponse, HandlerResult, RequestContext, RequestFailure};
 use holdfast_node::session::{LocalOpen, SessionOpen};
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::close::{CloseFlags, CloseRequest, CloseResponse};
-use holdfast_proto::types::{CreateOptions, FileKey};
+use holdfast_proto::types::{CompletionFilter, CreateOptions, FileKey};
 use holdfast_vfs::{FileStat, VfsError, VfsResult};
 use tracing::warn;
 
@@ -42,9 +43,6 @@ pub async fn handle(
         return Ok(HandlerResponse::success(response(request.flags, stat.as_ref())));
     }
     let delete_on_close = open.create_options.contains(CreateOptions::DELETE_ON_CLOSE);
-    // [MS-FSA] 2.1.5.5: a directory that is not empty is kept, and no client is notified of a
-    // deletion.
-    let abandoned = open.directory && delete_on_close && has_entries(&ctx, &open).await?;
     let _claim = ctx.node.active_work.claim(WorkItem::Open(open.open_ref)).await;
     if ctx.session.remove_open(open.volatile).is_none() {
         // Another CLOSE, or the end of the session, came first.
@@ -65,8 +63,7 @@ pub async fn handle(
     if let Some(path) = audit::audited_path(&ctx, &open) {
         audit::record_write(&ctx, path, changed);
     }
-    let command = Command::CloseOpen { open: open.open_ref, abandoned, unchanged, changed };
-    let outcome = ctx.node.cluster.submit(command).await;
+    let outcome = submit_close(&ctx, &open, unchanged, changed).await;
     if outcome.is_err() && !changed.is_empty() {
         // The open is put back, so that the end of the session reports its changes. If that end has
         // begun, it closes the open itself.
@@ -91,6 +88,38 @@ pub async fn handle(
     // The open is closed all the same. This response is the last chance to report lost data.
     sync_result?;
     Ok(HandlerResponse::success(response(request.flags, stat.as_ref())))
+}
+
+/// Submits the close of a sealed open. [MS-FSA] 2.1.5.5: delete-on-close keeps a directory that is not
+/// empty, and no client is notified of a deletion.
+async fn submit_close(
+    ctx: &RequestContext,
+    open: &LocalOpen,
+    unchanged: bool,
+    changed: CompletionFilter,
+) -> Result<Outcome, RequestFailure> {
+    loop {
+        let mut abandoned = false;
+        let mut empty_at = None;
+        if open.directory && open.create_options.contains(CreateOptions::DELETE_ON_CLOSE) {
+            match Box::pin(emptiness::check(&ctx.node, open)).await {
+                Ok(DirectoryContent::Empty(version)) => empty_at = version,
+                Ok(DirectoryContent::Entries) => abandoned = true,
+                Err(FileAccessError::Storage(VfsError::Fenced)) => {
+                    return Err(RequestFailure::Fenced);
+                }
+                // The removal itself will find that out.
+                Err(FileAccessError::Storage(_)) => {}
+                Err(access_error) => return Err(access_error.into()),
+            }
+        }
+        let command =
+            Command::CloseOpen { open: open.open_ref, abandoned, empty_at, unchanged, changed };
+        match ctx.node.cluster.submit(command).await? {
+            Outcome::Refused(CommandRefusal::PlaceChanged) if empty_at.is_some() => {}
+            outcome => return Ok(outcome),
+        }
+    }
 }
 
 /// Carries out the deletion that the log has decided with the close, or waits until another request
@@ -154,20 +183,6 @@ async fn final_attributes(
         }
         Err(access_error) => Err(access_error.into()),
     }
-}
-
-/// True for a directory that is not empty, and so cannot be removed.
-async fn has_entries(ctx: &RequestContext, open: &LocalOpen) -> Result<bool, RequestFailure> {
-    let file = match descriptors::enter(&ctx.node, open, &IoKind::Other).await {
-        Ok(file) => file,
-        Err(FileAccessError::Storage(VfsError::Fenced)) => return Err(RequestFailure::Fenced),
-        // The removal itself will find that out.
-        Err(FileAccessError::Storage(_)) => return Ok(false),
-        Err(access_error) => return Err(access_error.into()),
-    };
-    let is_empty = file.is_empty().await;
-    file.leave().await?;
-    Ok(is_empty == Ok(false))
 }
 
 fn response(flags: CloseFlags, stat: Option<&FileStat>) -> CloseResponse {

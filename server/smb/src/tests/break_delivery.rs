@@ -64,7 +64,13 @@ async fn a_break_does_not_wait_for_the_response_of_a_closing_open() {
     tokio::time::sleep(Duration::from_millis(20)).await;
     assert!(!waits.is_finished(), "its answer may still be on its way");
     let changed = CompletionFilter::NONE;
-    cluster.apply(Command::CloseOpen { open, abandoned: false, unchanged: true, changed });
+    cluster.apply(Command::CloseOpen {
+        open,
+        abandoned: false,
+        empty_at: None,
+        unchanged: true,
+        changed,
+    });
     waits.await.expect("no panic");
     assert!(started_at.elapsed() < Duration::from_secs(1), "after {:?}", started_at.elapsed());
 }

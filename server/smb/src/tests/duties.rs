@@ -79,7 +79,8 @@ async fn node_with_deletion_duty() -> (Arc<Node>, Arc<SingleNodeCluster>, Duty, 
     assert!(matches!(response, Response::Create(_)), "{response:?}");
     let open = cluster.state().opens().next().expect("an open").1.open_ref();
     let changed = CompletionFilter::NONE;
-    let close = Command::CloseOpen { open, abandoned: false, unchanged: true, changed };
+    let close =
+        Command::CloseOpen { open, abandoned: false, empty_at: None, unchanged: true, changed };
     let closed = cluster.apply(close);
     let Outcome::Closed { duty: Some(duty) } = closed else { panic!("{closed:?}") };
     (node, cluster, Duty::clone(&duty), client)

@@ -2,6 +2,7 @@
 
 pub mod begin_rename;
 pub mod change_reports;
+pub mod directory_deletion;
 pub mod directory_move;
 pub mod duties;
 pub mod end_duty;

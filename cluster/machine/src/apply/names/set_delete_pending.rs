@@ -3,7 +3,7 @@
 use holdfast_proto::types::AccessMask;
 
 use crate::apply::*;
-use crate::command::OpenRef;
+use crate::command::{DirectoryVersion, OpenRef};
 use crate::outcome::GrantBarrier;
 use crate::state::Open;
 
@@ -13,6 +13,7 @@ impl StateTransition<'_> {
         submit_id: SubmitId,
         open: OpenRef,
         pending: bool,
+        empty_at: Option<DirectoryVersion>,
     ) -> CommandDecision {
         let (own, location) = match self.owned_open(open, submitter_of(submit_id)) {
             Ok(open_record) if !open_record.access.contains(AccessMask::DELETE) => {
@@ -27,6 +28,9 @@ impl StateTransition<'_> {
         let Some(file) = self.state.file_of_open(open.open) else {
             return CommandRefusal::StaleOpen.into();
         };
+        if let Err(refusal) = self.check_still_empty(open, empty_at) {
+            return refusal.into();
+        }
         if !pending && self.state.file(file).is_some_and(|state| state.is_replaced_at(&location)) {
             return CommandRefusal::DeletePending.into();
         }

@@ -52,6 +52,8 @@ impl StateTransition<'_> {
                 .lease
                 .map(|lease| LeaseId { client_guid: terms.client_guid, key: lease.key.into() });
             broken = self.state.pending_read_breaks(file, own);
+        } else {
+            self.record_new_name(location);
         }
         self.track_listing_change(location.listing_directory(), parent_lease(terms));
         self.state.counters.intent += 1;

@@ -4,17 +4,19 @@ use holdfast_proto::types::{CompletionFilter, CreateOptions};
 
 use super::open_end::CloseCause;
 use crate::apply::*;
-use crate::command::OpenRef;
+use crate::command::{DirectoryVersion, OpenRef};
 
 impl StateTransition<'_> {
     pub(in crate::apply) fn close_open(
         &mut self,
         open: OpenRef,
         abandoned: bool,
+        empty_at: Option<DirectoryVersion>,
         unchanged: bool,
         changed: CompletionFilter,
     ) -> CommandResult {
         let record = self.owned_open(open, self.submitter())?;
+        self.check_still_empty(open, empty_at)?;
         let location = record.location.clone();
         let session = record.bound_to().map(|(_, session)| session);
         if abandoned {

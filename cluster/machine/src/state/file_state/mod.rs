@@ -21,7 +21,7 @@ use imbl::OrdSet;
 use super::limits;
 use super::wait::WaitNumber;
 use crate::collections::{EmptyValue, LazyBox, SmallMap};
-use crate::command::{DutyId, FileLocation, IntentId, NodeIncarnation, OpenRef};
+use crate::command::{DirectoryVersion, DutyId, FileLocation, IntentId, NodeIncarnation, OpenRef};
 use crate::outcome::GrantBarrier;
 
 pub use byte_locks::{ByteLock, is_addressable};
@@ -38,6 +38,7 @@ pub(crate) use sorted_locks::SortedLocks;
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct FileState {
     pub(crate) directory: bool,
+    pub(crate) directory_version: DirectoryVersion,
     pub(crate) opens: OpenTable,
     pub(crate) leases: LazyBox<LeaseTable>,
     pub(crate) locks: LazyBox<Vec<ByteLock>>,
@@ -85,7 +86,12 @@ impl FileState {
 
     /// True if the file is being renamed, or is open with the access that a rename needs.
     pub fn may_be_renamed(&self) -> bool {
-        self.duty.is_some() || self.opens.any_may_delete()
+        self.duty.is_some() || self.may_be_deleted()
+    }
+
+    /// True if the file is open with DELETE access.
+    pub(crate) fn may_be_deleted(&self) -> bool {
+        self.opens.any_may_delete()
     }
 
     /// The step on the storage that is being carried out.

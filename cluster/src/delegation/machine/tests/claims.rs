@@ -51,6 +51,7 @@ fn the_close_of_a_changed_file_goes_through_the_log() {
     let close = Command::CloseOpen {
         open,
         abandoned: false,
+        empty_at: None,
         unchanged: false,
         changed: CompletionFilter::SIZE,
     };

@@ -211,6 +211,25 @@ pub async fn stat(node: &Node, open: &LocalOpen) -> Result<FileStat, FileAccessE
     }
 }
 
+/// Whether the open's directory is empty. This is a lookup of the node, so the open may be sealed.
+pub async fn is_empty(node: &Node, open: &LocalOpen) -> Result<bool, FileAccessError> {
+    let mut locator = FileLocator::new(node, open);
+    loop {
+        let permit = node.gate.enter_for_lookup().await?;
+        let file_ref = locator.current_file_ref()?;
+        let volume = node.volume(open.file.volume).ok_or(VfsError::NotSupported)?;
+        let is_empty = match volume.open(node.issuer(), &file_ref, open.descriptor_access()).await {
+            Ok(directory) => directory.is_empty().await,
+            Err(error) => Err(error),
+        };
+        drop(permit);
+        match is_empty {
+            Ok(is_empty) => return Ok(is_empty),
+            Err(error) => locator.wait_before_retry(error).await?,
+        }
+    }
+}
+
 /// The tag of an open's storage operations. Those of a transient open are lookups of the node.
 fn issuer(node: &Node, open: &LocalOpen) -> IoIssuer {
     match open.open_ref.is_transient() {

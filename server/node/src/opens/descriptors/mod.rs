@@ -26,7 +26,8 @@ use tracing::warn;
 use crate::opens::gate::{IoGate, IoKind};
 use budget::{Acquisition, DescriptorBudget, Eviction, ReleaseAction};
 pub use file_access::{
-    FileAccessError, FileGuard, adopt_file, enter, enter_after_break, stat, try_enter_nested,
+    FileAccessError, FileGuard, adopt_file, enter, enter_after_break, is_empty, stat,
+    try_enter_nested,
 };
 use unsynced::UnsyncedWrites;
 

@@ -1,11 +1,11 @@
 //! FileDispositionInformation ([MS-FSCC] 2.4.11): the name is removed when the last open is closed.
 
-use holdfast_cluster::command::Command;
-use holdfast_cluster::outcome::Outcome;
+use holdfast_cluster::command::{Command, DirectoryVersion};
+use holdfast_cluster::outcome::{CommandRefusal, Outcome};
 use holdfast_node::caching::barrier;
 use holdfast_node::duties;
 use holdfast_node::opens::descriptors;
-use holdfast_node::opens::gate::IoKind;
+use holdfast_node::opens::emptiness::{self, DirectoryContent};
 use holdfast_node::request::submit::{FinalOutcome, submit_and_wait};
 use holdfast_node::request::{RequestContext, RequestFailure};
 use holdfast_node::session::LocalOpen;
@@ -60,11 +60,15 @@ async fn set_pending(
     if open.file == ctx.tree.root.key {
         return Err(NtStatus::CANNOT_DELETE.into());
     }
-    if pending {
-        check_deletable(ctx, open, policy).await?;
-    }
-    let command = Command::SetDeletePending { open: open.open_ref, pending };
-    match submit_and_wait(&ctx.node, &ctx.pending, command).await? {
+    let outcome = loop {
+        let empty_at = if pending { check_deletable(ctx, open, policy).await? } else { None };
+        let command = Command::SetDeletePending { open: open.open_ref, pending, empty_at };
+        match submit_and_wait(&ctx.node, &ctx.pending, command).await? {
+            FinalOutcome::Refused(CommandRefusal::PlaceChanged) if empty_at.is_some() => {}
+            outcome => break outcome,
+        }
+    };
+    match outcome {
         FinalOutcome::Refused(refusal) => return Err(refusal.into()),
         FinalOutcome::Decided(Outcome::DeletePendingSet { barrier, changed }) => {
             // Other requests may have got DELETE_PENDING already, so it is too late for a CANCEL
@@ -73,7 +77,11 @@ async fn set_pending(
                 // A deletion that not every node has applied must not take effect, so the old value
                 // is restored.
                 if changed {
-                    let undo = Command::SetDeletePending { open: open.open_ref, pending: !pending };
+                    let undo = Command::SetDeletePending {
+                        open: open.open_ref,
+                        pending: !pending,
+                        empty_at: None,
+                    };
                     ctx.node.cluster.submit(undo).await?;
                 }
                 return Err(RequestFailure::NotReady);
@@ -90,23 +98,26 @@ async fn set_pending(
 }
 
 /// [MS-FSA] 2.1.5.15.3: refuses files that must not be deleted, and directories that are not empty.
+/// Returns the version at which a directory is empty.
 async fn check_deletable(
     ctx: &RequestContext,
     open: &LocalOpen,
     policy: ReadOnlyPolicy,
-) -> Result<(), RequestFailure> {
-    let file = descriptors::enter(&ctx.node, open, &IoKind::Other).await?;
-    let stat = file.stat().await;
-    let is_empty = if open.directory { file.is_empty().await } else { Ok(true) };
-    file.leave().await?;
-    if stat?.attributes.contains(FileAttributes::READONLY) && policy == ReadOnlyPolicy::Enforce {
+) -> Result<Option<DirectoryVersion>, RequestFailure> {
+    let stat = descriptors::stat(&ctx.node, open).await?;
+    if stat.attributes.contains(FileAttributes::READONLY) && policy == ReadOnlyPolicy::Enforce {
         return Err(NtStatus::CANNOT_DELETE.into());
     }
-    if !is_empty? {
-        return Err(NtStatus::DIRECTORY_NOT_EMPTY.into());
-    }
+    let empty_at = match open.directory {
+        true => match emptiness::check(&ctx.node, open).await? {
+            DirectoryContent::Empty(version) => version,
+            DirectoryContent::Entries => return Err(NtStatus::DIRECTORY_NOT_EMPTY.into()),
+        },
+        false => None,
+    };
     let location =
         ctx.node.cluster.state().open_by_ref(open.open_ref).map(|found| found.location.clone());
     let location = location.ok_or(NtStatus::FILE_CLOSED)?;
-    duties::check_removable(&ctx.node, &location, open.file).await
+    duties::check_removable(&ctx.node, &location, open.file).await?;
+    Ok(empty_at)
 }

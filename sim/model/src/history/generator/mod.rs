@@ -153,6 +153,7 @@ impl HistoryGenerator<'_> {
                 self.maybe_change_node_with_opens();
                 if overlap_percent > 0 {
                     self.maybe_race_for_name();
+                    self.maybe_race_for_empty_directory();
                 }
             }
             let Some((client, command)) = self

@@ -1,0 +1,36 @@
+//! The check that a directory is empty, on which its deletion rests ([MS-FSA] 2.1.5.15.3).
+
+use std::time::Duration;
+
+use holdfast_cluster::command::DirectoryVersion;
+use holdfast_cluster::sometimes;
+
+use super::descriptors::{self, FileAccessError};
+use crate::Node;
+use crate::session::LocalOpen;
+
+/// Pause before a directory is read again in which a storage step was under way.
+const RETRY_INTERVAL: Duration = Duration::from_millis(10);
+
+/// What an open directory contains.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum DirectoryContent {
+    /// Nothing at this version. If the log refuses the version, the check has to be repeated.
+    Empty(Option<DirectoryVersion>),
+    Entries,
+}
+
+/// Reads the directory. It counts as empty only if no create or rename that began before was still under way.
+pub async fn check(node: &Node, open: &LocalOpen) -> Result<DirectoryContent, FileAccessError> {
+    loop {
+        let state = node.cluster.state();
+        if !descriptors::is_empty(node, open).await? {
+            return Ok(DirectoryContent::Entries);
+        }
+        if !state.has_storage_steps_in(open.file) {
+            return Ok(DirectoryContent::Empty(state.directory_version(open.file)));
+        }
+        sometimes!("deletion_of_a_directory_waits_for_a_step_in_it");
+        tokio::time::sleep(RETRY_INTERVAL).await;
+    }
+}
