@@ -42,7 +42,7 @@ pub const FIRST: u32 = 1;
 /// - 17: breaks of a lost node's clients that last until their opens end. Deletions of a name that break no lease of a
 ///   stream that is open by another name.
 /// - 18: commands that name the instance of their lease. Refusal of a directory's deletion if a create has begun in it since it
-///   was found empty.
+///   was found empty. Disconnected durable opens that keep their share modes against their own lease.
 pub const NEWEST: u32 = 18;
 
 /// The version since which a deletion or rename concerns one name of a file instead of the file.
@@ -138,6 +138,9 @@ pub(crate) const LEASE_INSTANCES: u32 = 18;
 
 /// The version since which the deletion of a directory is refused if a create has begun in it since it was found empty.
 pub const EMPTINESS_VALIDATION: u32 = 18;
+
+/// The version since which a disconnected durable open is not closed for a conflicting open with the same lease.
+pub(crate) const OWN_LEASE_KEEPS_DURABLE_OPEN: u32 = 18;
 
 /// The version since which shares have a minimum dialect, and the rules of Samba's `acl_xattr`.
 const SAMBA_POLICIES: u32 = 11;

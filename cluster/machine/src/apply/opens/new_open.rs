@@ -16,7 +16,7 @@ use crate::state::{
     ConflictResolution, Contender, LeaseId, Open, OpenBinding, PathLookup, ShareMode, ShareRecord,
     excess_path_bytes, level_of_state, limits, state_of_level,
 };
-use crate::version::{LEASE_INSTANCES, RECHECK_AFTER_REVOCATION};
+use crate::version::{LEASE_INSTANCES, OWN_LEASE_KEEPS_DURABLE_OPEN, RECHECK_AFTER_REVOCATION};
 
 /// What a new open is made of.
 pub(in crate::apply) struct NewOpen<'t> {
@@ -52,7 +52,24 @@ impl ClusterState {
     ) -> Option<ConflictResolution> {
         let reachable = |lease| self.is_lease_reachable(lease);
         let is_ending = |incarnation| !self.is_active(incarnation);
-        Some(self.file(file)?.resolve_open_conflicts(contender, &reachable, &is_ending))
+        let state = self.file(file)?;
+        let mut resolution = state.resolve_open_conflicts(contender, &reachable, &is_ending);
+        // 3.3.4.7 closes a durable open only for a break, and opens of one lease never break each other.
+        let is_cached_by_contender = |open: &OpenId| {
+            let lease = state
+                .open(*open)
+                .and_then(Open::lease_id)
+                .filter(|id| Some(*id) == contender.lease);
+            lease
+                .and_then(|id| state.lease(id))
+                .is_some_and(|lease| lease.state.contains(LeaseState::HANDLE))
+        };
+        if self.version() >= OWN_LEASE_KEEPS_DURABLE_OPEN
+            && resolution.opens_to_close.iter().any(is_cached_by_contender)
+        {
+            resolution.refusal = Some(CommandRefusal::SharingViolation);
+        }
+        Some(resolution)
     }
 }
 

@@ -1,0 +1,38 @@
+//! Durable opens whose client is disconnected.
+
+mod common;
+
+use holdfast_machine::command::*;
+use holdfast_machine::outcome::{CommandRefusal, Outcome};
+use holdfast_proto::types::*;
+
+use common::two_nodes::*;
+use common::{key, read_terms};
+
+/// A durable open that shares nothing, always with the same lease key.
+fn exclusive_open(session: SessionId) -> Command {
+    let state = LeaseState::RH;
+    let lease = LeaseRequest { key: Guid([7; 16]), state, parent_key: None, epoch: 0, version: 2 };
+    let terms = OpenTerms {
+        share_access: ShareAccess::NONE,
+        durability: OpenDurability::Durable { timeout_millis: 0 },
+        lease: Some(lease),
+        ..read_terms(session, client(1))
+    };
+    Command::OpenFile { terms, file: key(10), location: in_dir("a"), directory: false }
+}
+
+#[test]
+fn an_open_keeps_its_share_mode_against_its_own_lease() {
+    for (version, is_kept) in [(17, false), (18, true)] {
+        let mut cluster = TestCluster::in_version(version);
+        let session = cluster.session(1);
+        let open = cluster.expect_grant(1, exclusive_open(session)).open;
+        cluster
+            .submit(1, Command::EndSession { session, reason: SessionEndReason::ConnectionLost });
+        let session = cluster.log_on(2, 2, client(1));
+        let outcome = cluster.submit(2, exclusive_open(session));
+        assert_eq!(outcome == Outcome::Refused(CommandRefusal::SharingViolation), is_kept);
+        assert_eq!(cluster.state.open(open.open).is_some(), is_kept);
+    }
+}
