@@ -95,15 +95,17 @@ async fn play_all(
         create_nested_root(&campaign).await?;
     }
     campaign.create_directory().await?;
+    let mut has_verdict = false;
     for number in 0u64.. {
-        // Each host plays at least one history, even if the faults have already ended.
-        if number > 0 && context.have_faults_ended() || is_violated.load(Ordering::Relaxed) {
+        // Each host plays until one history is decided, even if the faults have already ended.
+        if has_verdict && context.have_faults_ended() || is_violated.load(Ordering::Relaxed) {
             break;
         }
         let seed = plan.seed.wrapping_shl(24) | u64::from(host.0) << 16 | number;
         let outcome =
             campaign.play(&generate(seed, GenerationMode::of_seed(seed), &topology)).await?;
         recorder.count("connections_failed", outcome.failures as u64);
+        has_verdict |= !matches!(outcome.verdict, HistoryVerdict::Undecided(_));
         match outcome.verdict {
             HistoryVerdict::Passed => {
                 recorder.record(SimEvent::HistoryPassed { operations: outcome.operations as u64 })
