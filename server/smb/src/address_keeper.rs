@@ -20,6 +20,7 @@ use holdfast_cluster::state::{AddressDestination, ClusterState};
 use holdfast_cluster::task;
 use holdfast_host::addresses::{ADDRESS_LIFETIME, FloatingAddressPort};
 use holdfast_node::Node;
+use holdfast_node::request::submit::submit_until_decided;
 use tokio::task::{JoinHandle, yield_now};
 use tracing::{info, warn};
 
@@ -279,16 +280,17 @@ impl AddressKeeper {
         }
         let node = Arc::clone(&self.node);
         let task = task::spawn(async move {
-            // The outcome is read from the state.
-            if let Err(error) = node.cluster.submit(command).await {
-                info!(%error, "cannot record the state of a floating address in the cluster");
-            }
+            // The outcome is read from the state. The task lasts while the command may still be applied.
+            submit_until_decided(&node, command, "the state of a floating address").await;
         });
         self.submissions.insert(address, task);
     }
 
     fn acquire(&mut self, address: IpAddr, now: Duration) {
-        if now < self.failed_until
+        // The release for a move that was cancelled since would count for the next move.
+        let may_be_released = self.submissions.contains_key(&Some(address));
+        if may_be_released
+            || now < self.failed_until
             || self.refused_until.get(&address).is_some_and(|until| now < *until)
         {
             return;

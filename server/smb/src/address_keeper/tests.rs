@@ -166,6 +166,30 @@ async fn a_node_that_is_about_to_leave_adds_no_address() {
 }
 
 #[tokio::test]
+async fn an_address_is_not_added_while_its_release_is_under_way() {
+    let (node, cluster) = testing::node(BTreeMap::new());
+    let _listening = node.service.register_listener(LISTEN_ADDRESS);
+    let port = Arc::<MockInterface>::default();
+    let incarnation = cluster.incarnation();
+    let set_eligible =
+        |eligible| cluster.apply(Command::SetAddressEligibility { incarnation, eligible });
+    set_eligible(true);
+    cluster.apply(Command::AddAddress { address: address() });
+    set_eligible(false);
+    cluster.set_leaderless(true);
+    let mut keeper = AddressKeeper::new(node.clone(), port.clone(), &[], Arc::default());
+    keeper.reconcile().await;
+
+    set_eligible(true);
+    cluster.apply(Command::MoveAddress { address: address(), to: incarnation.node });
+    keeper.reconcile().await;
+    assert!(!port.has(address()));
+    cluster.set_leaderless(false);
+    tokio::spawn(keeper.run());
+    wait_until("it is added after the release was refused", || port.has(address())).await;
+}
+
+#[tokio::test]
 async fn a_node_with_a_broken_interface_takes_no_addresses() {
     let (node, cluster) = testing::node(BTreeMap::new());
     let _listening = node.service.register_listener(LISTEN_ADDRESS);
