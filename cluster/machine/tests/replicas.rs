@@ -254,11 +254,16 @@ impl RandomWorkload {
             .chance(30)
             .then(|| LockSequence { index: 1 + rng.below(2) as u8, number: rng.below(3) as u8 });
         let changed = CompletionFilter::SIZE;
+        let directory = self
+            .state
+            .file_of_open(id)
+            .filter(|file| self.state.file(*file).unwrap().is_directory());
+        let empty_at = directory.and_then(|directory| self.state.directory_version(directory));
         let command = match rng.below(19) {
             0..=1 => {
                 let abandoned = rng.chance(30);
                 let unchanged = rng.chance(50);
-                Command::CloseOpen { open, abandoned, empty_at: None, unchanged, changed }
+                Command::CloseOpen { open, abandoned, empty_at, unchanged, changed }
             }
             2 => Command::ReleaseOpen { open },
             3 => Command::GrantBarrierPassed { open },
@@ -277,7 +282,7 @@ impl RandomWorkload {
                 let ranges = mine.map(|lock| lock.range).into_iter().collect();
                 Command::Unlock { open, ranges, sequence: None }
             }
-            11 => Command::SetDeletePending { open, pending: rng.chance(60), empty_at: None },
+            11 => Command::SetDeletePending { open, pending: rng.chance(60), empty_at },
             17 if rng.chance(50) => {
                 Command::BreakDirectoryLeases { dir: self.state.file_of_open(id).unwrap() }
             }
