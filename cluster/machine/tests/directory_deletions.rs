@@ -7,7 +7,7 @@ use holdfast_machine::outcome::{CommandRefusal, Outcome};
 use holdfast_proto::types::*;
 
 use common::two_nodes::*;
-use common::{key, read_terms};
+use common::{key, lease_request, read_terms};
 
 const OUTDATED: Outcome = Outcome::Refused(CommandRefusal::PlaceChanged);
 
@@ -68,8 +68,7 @@ fn a_close_that_is_refused_keeps_its_open() {
 #[test]
 fn a_create_ends_the_wait_of_a_deletion_for_a_lease_break() {
     let mut cluster = TestCluster::new();
-    let state = LeaseState::RH;
-    let lease = LeaseRequest { key: Guid([7; 16]), state, parent_key: None, epoch: 0, version: 2 };
+    let lease = lease_request(Guid([7; 16]), LeaseState::RH);
     let terms = OpenTerms {
         share_access: ShareAccess::DELETE,
         lease: Some(lease),

@@ -7,12 +7,11 @@ use holdfast_machine::outcome::{CommandRefusal, Outcome};
 use holdfast_proto::types::*;
 
 use common::two_nodes::*;
-use common::{key, read_terms};
+use common::{key, lease_request, read_terms};
 
 /// A durable open that shares nothing, always with the same lease key.
 fn exclusive_open(session: SessionId) -> Command {
-    let state = LeaseState::RH;
-    let lease = LeaseRequest { key: Guid([7; 16]), state, parent_key: None, epoch: 0, version: 2 };
+    let lease = lease_request(Guid([7; 16]), LeaseState::RH);
     let terms = OpenTerms {
         share_access: ShareAccess::NONE,
         durability: OpenDurability::Durable { timeout_millis: 0 },

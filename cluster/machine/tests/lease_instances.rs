@@ -8,7 +8,7 @@ use holdfast_machine::state::{Lease, LeaseId};
 use holdfast_proto::types::*;
 
 use common::two_nodes::*;
-use common::{key, read_terms};
+use common::{key, lease_request, read_terms};
 
 const FILE: u128 = 10;
 const KEY: LeaseKey = Guid([7; 16]);
@@ -19,8 +19,7 @@ fn open_file(cluster: &TestCluster, node: u64, lease: Option<LeaseRequest>) -> C
 }
 
 fn open_with_lease(cluster: &mut TestCluster) -> OpenRef {
-    let state = LeaseState::RWH;
-    let lease = LeaseRequest { key: KEY, state, parent_key: None, epoch: 0, version: 2 };
+    let lease = lease_request(KEY, LeaseState::RWH);
     cluster.expect_grant(1, open_file(cluster, 1, Some(lease))).open
 }
 

@@ -7,7 +7,7 @@ use holdfast_machine::outcome::OpenGrant;
 use holdfast_proto::types::*;
 
 use common::two_nodes::*;
-use common::{key, read_terms};
+use common::{key, lease_request, read_terms};
 
 const FILE: u128 = 10;
 const STREAM: u128 = 11;
@@ -21,9 +21,7 @@ fn shared_terms(cluster: &TestCluster) -> OpenTerms {
 
 /// Opens the stream by this name of its file, with a lease of its own.
 fn open_stream(cluster: &mut TestCluster, name: u8) -> OpenGrant {
-    let state = LeaseState::RH;
-    let lease =
-        LeaseRequest { key: Guid([name; 16]), state, parent_key: None, epoch: 0, version: 2 };
+    let lease = lease_request(Guid([name; 16]), LeaseState::RH);
     let terms = OpenTerms { lease: Some(lease), ..shared_terms(cluster) };
     let location = FileLocation {
         parent: key(FILE),

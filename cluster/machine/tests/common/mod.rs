@@ -6,8 +6,8 @@ pub mod replica;
 pub mod two_nodes;
 
 use holdfast_machine::command::{
-    ClusterTimers, Command, FenceProof, NodeIdentity, NodeIncarnation, OpenDurability, OpenTerms,
-    SubmitId,
+    ClusterTimers, Command, FenceProof, LeaseRequest, NodeIdentity, NodeIncarnation,
+    OpenDurability, OpenTerms, SubmitId,
 };
 use holdfast_machine::encoding::{decode_entry, decode_snapshot, encode_entry, encode_snapshot};
 use holdfast_machine::outcome::Outcome;
@@ -92,4 +92,8 @@ pub fn read_terms(session: SessionId, client_guid: ClientGuid) -> OpenTerms {
         has_hard_links: false,
         looked_up_at: None,
     }
+}
+
+pub fn lease_request(key: LeaseKey, state: LeaseState) -> LeaseRequest {
+    LeaseRequest { key, state, parent_key: None, epoch: 0, version: 2 }
 }
