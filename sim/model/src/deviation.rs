@@ -77,6 +77,8 @@ deviations! {
         "A CREATE does not upgrade a lease if it was sent before its client received the last break, even one that needs no acknowledgement.";
     LateTruncation, "late-truncation", "[MS-FSA] 2.1.5.1.2",
         "Requests on other opens of a file can take effect between the checks of an overwrite and its truncation.";
+    ChangeDuringOplockBreak, "change-during-oplock-break", "[MS-FSA] 2.1.4.12",
+        "A change of data that overlaps the acknowledgement of its own open's break does not break the remaining level II oplock.";
     FileBeforeStream, "file-before-stream", "[MS-FSA] 2.1.5.1.1",
         "Other requests can take effect between the creation of a file and that of the named stream for which it is created.";
     BreakEndsDurability, "break-ends-durability", "[MS-SMB2] 3.3.5.6",
@@ -124,6 +126,7 @@ impl Deviation {
         Deviation::BreakRepeatedAtReclaim,
         Deviation::NoUpgradeDuringNotification,
         Deviation::LateTruncation,
+        Deviation::ChangeDuringOplockBreak,
         Deviation::FileBeforeStream,
         Deviation::BreakEndsDurability,
         Deviation::EarlyAccessCheck,

@@ -21,7 +21,8 @@ use crate::history::{
 use crate::judge::{JudgeRejection, LinearizabilityJudge};
 use crate::model::ServerModel;
 use crate::operation::{
-    ClientOperation, HistoryClientId, LeaseNumber, ModelDurability, ModelLeaseId, ShareKind,
+    ClientOperation, HistoryClientId, HistoryHandleId, LeaseNumber, ModelDurability, ModelLeaseId,
+    ShareKind,
 };
 
 const AVAILABLE_SHARE: ShareKind = ShareKind { continuously_available: true, scale_out: false };
@@ -658,4 +659,36 @@ fn the_model_has_an_outcome_for_whatever_a_dialogue_says() {
             }
         }
     }
+}
+
+#[test]
+fn only_a_change_that_overlaps_the_acknowledgement_keeps_its_own_level_two_oplock() {
+    let mut dialogue = TestDialogue::new();
+    let caching = CacheGrant { state: LeaseState::RW, ..CacheGrant::NONE };
+    let exclusive = ModelResponse::Opened(CreateGrant { caching, ..grant(CreateAction::Created) });
+    dialogue.exchange("c0 h1 create a access=w share=rwd oplock=RW", exclusive);
+    let open = dialogue.send("c1 h2 open a access=r share=rwd");
+    let notification = BreakNotification {
+        lease: ModelLeaseId::Oplock(HistoryHandleId(1)),
+        from: LeaseState::RW,
+        to: LeaseState::READ,
+        epoch: 0,
+        needs_acknowledgement: true,
+    };
+    dialogue.add(HistoryEvent::Received(
+        HistoryClientId(0),
+        ServerMessage::BreakNotification(notification),
+    ));
+
+    let mut overlapping = dialogue.clone();
+    let resize = overlapping.send("c0 h1 resize 2");
+    overlapping.exchange("c0 h1 acknowledge", ModelResponse::SUCCESS).respond(open, opened());
+    assert!(
+        overlapping
+            .respond(resize, ModelResponse::SUCCESS)
+            .needs(Deviation::ChangeDuringOplockBreak)
+    );
+
+    dialogue.exchange("c0 h1 acknowledge", ModelResponse::SUCCESS).respond(open, opened());
+    assert!(!dialogue.exchange("c0 h1 resize 2", ModelResponse::SUCCESS).is_accepted());
 }

@@ -7,7 +7,7 @@ use super::ServerModel;
 use super::locks::RangeAccess;
 use super::step::{ModelStep, StepResult, refuse};
 use crate::deviation::Deviation;
-use crate::event::{ModelResponse, ModelValue};
+use crate::event::{HistoryRequestId, ModelResponse, ModelValue};
 use crate::operation::{BlockRange, HistoryHandleId};
 
 impl ServerModel {
@@ -37,8 +37,14 @@ impl ModelStep<'_> {
     }
 
     /// [MS-FSA] 2.1.5.4.
-    pub fn write(&mut self, handle: HistoryHandleId, range: BlockRange, value: u8) -> StepResult {
-        self.prepare_write(handle, range)?;
+    pub fn write(
+        &mut self,
+        id: HistoryRequestId,
+        handle: HistoryHandleId,
+        range: BlockRange,
+        value: u8,
+    ) -> StepResult {
+        self.prepare_write(id, handle, range)?;
         self.record_write(handle);
         let blocks = self.blocks(handle);
         let extends = range.end() > blocks.len();
@@ -52,20 +58,32 @@ impl ModelStep<'_> {
     }
 
     /// [MS-FSA] 2.1.5.4, with a negative ByteOffset.
-    pub fn append(&mut self, handle: HistoryHandleId, value: u8) -> StepResult {
+    pub fn append(
+        &mut self,
+        id: HistoryRequestId,
+        handle: HistoryHandleId,
+        value: u8,
+    ) -> StepResult {
         let offset = self.size_in_blocks(handle) as u16;
-        self.write(handle, BlockRange { offset, length: 1 }, value)
+        self.write(id, handle, BlockRange { offset, length: 1 }, value)
     }
 
     /// FSCTL_SET_ZERO_DATA ([MS-FSA] 2.1.5.10.39). The size stays.
-    pub fn zero(&mut self, handle: HistoryHandleId, range: BlockRange) -> StepResult {
+    pub fn zero(
+        &mut self,
+        id: HistoryRequestId,
+        handle: HistoryHandleId,
+        range: BlockRange,
+    ) -> StepResult {
         self.require(handle, AccessMask::WRITE_DATA)?;
         // The section looks at leases and locks only within the size. A server may look at the whole range.
         let size = self.blocks(handle).len();
         let length = size.min(range.end()).saturating_sub(range.start()) as u16;
         match self.either_way() {
-            true => self.prepare_write(handle, range)?,
-            false if length > 0 => self.prepare_write(handle, BlockRange { length, ..range })?,
+            true => self.prepare_write(id, handle, range)?,
+            false if length > 0 => {
+                self.prepare_write(id, handle, BlockRange { length, ..range })?
+            }
             false => {}
         }
         self.record_write(handle);
@@ -75,10 +93,15 @@ impl ModelStep<'_> {
     }
 
     /// [MS-FSA] 2.1.5.15.5. Byte-range locks do not matter.
-    pub fn resize(&mut self, handle: HistoryHandleId, size: usize) -> StepResult {
+    pub fn resize(
+        &mut self,
+        id: HistoryRequestId,
+        handle: HistoryHandleId,
+        size: usize,
+    ) -> StepResult {
         self.require(handle, AccessMask::WRITE_DATA)?;
         if !(self.blocks(handle).len() == size && self.deviates(Deviation::SameSizeWithoutBreak)) {
-            self.break_read_caching(handle)?;
+            self.break_for_change(id, handle)?;
         }
         if self.size_in_blocks(handle) != size {
             self.report_modified(handle);
@@ -100,9 +123,14 @@ impl ModelStep<'_> {
         self.record_modification(handle);
     }
 
-    fn prepare_write(&mut self, handle: HistoryHandleId, range: BlockRange) -> StepResult {
+    fn prepare_write(
+        &mut self,
+        id: HistoryRequestId,
+        handle: HistoryHandleId,
+        range: BlockRange,
+    ) -> StepResult {
         self.require(handle, AccessMask::WRITE_DATA)?;
-        self.break_read_caching(handle)?;
+        self.break_for_change(id, handle)?;
         self.refuse_if(
             self.is_locked(handle, range, RangeAccess::Write),
             NtStatus::FILE_LOCK_CONFLICT,

@@ -9,7 +9,7 @@ use super::step::{ModelStep, StepInterruption, StepResult, refuse};
 use super::tree::{FileId, StreamId};
 use super::{Open, ServerModel};
 use crate::deviation::{Deviation, ModelTolerances};
-use crate::event::{BreakNotification, ModelResponse, ServerMessage};
+use crate::event::{BreakNotification, HistoryRequestId, ModelResponse, ServerMessage};
 use crate::operation::{HistoryClientId, HistoryHandleId, ModelFileKind, ModelLeaseId};
 
 /// A lease or oplock. It exists while an open belongs to it.
@@ -270,6 +270,26 @@ impl ModelStep<'_> {
         };
         let own = open.lease.filter(|id| !is_level_two(id));
         self.break_leases(open.stream, own, LeaseState::NONE, BreakWait::ForWrite)
+    }
+
+    /// Like [`Self::break_read_caching`], for a change that the storage carries out after the check.
+    pub fn break_for_change(
+        &mut self,
+        id: HistoryRequestId,
+        handle: HistoryHandleId,
+    ) -> StepResult {
+        let Open { stream, lease, .. } = self.opens[&handle];
+        if self.requests[&id].keeps_own_oplock {
+            return self.break_leases(stream, lease, LeaseState::NONE, BreakWait::ForWrite);
+        }
+        if matches!(lease, Some(ModelLeaseId::Oplock(_)))
+            && self.is_breaking(lease)
+            && self.deviates(Deviation::ChangeDuringOplockBreak)
+        {
+            self.request_mut(id).keeps_own_oplock = true;
+            return Err(StepInterruption::Waits);
+        }
+        self.break_read_caching(handle)
     }
 
     /// A batch oplock breaks before share modes are checked ([MS-FSA] 2.1.5.1.2).

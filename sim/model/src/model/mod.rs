@@ -74,6 +74,8 @@ struct PendingRequest {
     may_open_instead: bool,
     /// Since this CREATE was sent, its client has received a break of the lease that it asks for.
     overlaps_break: bool,
+    /// This change of data was checked while its open still had an exclusive oplock.
+    keeps_own_oplock: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -167,6 +169,7 @@ impl ServerModel {
                 checked_file: None,
                 may_open_instead: false,
                 overlaps_break: false,
+                keeps_own_oplock: false,
             },
         );
     }
@@ -269,6 +272,7 @@ impl ServerModel {
                         && later.has_seen_empty_directory == request.has_seen_empty_directory
                         && later.checked_file == request.checked_file
                         && later.may_open_instead == request.may_open_instead
+                        && later.keeps_own_oplock == request.keeps_own_oplock
                 }
                 None => request.performed.is_some() || request.operation.is_query(),
             };

@@ -277,10 +277,10 @@ impl ModelStep<'_> {
             HandleOperation::List => return self.list(handle),
             HandleOperation::Watch { tree, filter } => return self.watch(handle, *tree, *filter),
             HandleOperation::Close => return self.serve_close(id, handle),
-            HandleOperation::Write(range, value) => self.write(handle, *range, *value)?,
-            HandleOperation::Append(value) => self.append(handle, *value)?,
-            HandleOperation::Zero(range) => self.zero(handle, *range)?,
-            HandleOperation::Resize(size) => self.resize(handle, usize::from(*size))?,
+            HandleOperation::Write(range, value) => self.write(id, handle, *range, *value)?,
+            HandleOperation::Append(value) => self.append(id, handle, *value)?,
+            HandleOperation::Zero(range) => self.zero(id, handle, *range)?,
+            HandleOperation::Resize(size) => self.resize(id, handle, usize::from(*size))?,
             HandleOperation::Flush => {
                 self.require(handle, AccessMask::WRITE_DATA)?;
                 self.flush(handle);

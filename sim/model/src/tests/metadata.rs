@@ -148,7 +148,7 @@ fn a_change_of_size_is_reported_at_the_latest_when_its_open_is_closed() {
         .exchange("c1 h2 open . directory access=r share=rwd", opened());
     let watch = dialogue.send("c1 h2 watch metadata");
     dialogue
-        .add(HistoryEvent::Watching(HistoryClientId(1), crate::operation::HistoryHandleId(2)))
+        .add(HistoryEvent::Watching(HistoryClientId(1), HistoryHandleId(2)))
         .exchange("c0 h1 resize 3", ModelResponse::SUCCESS);
     assert!(dialogue.is_accepted());
     dialogue.exchange("c0 h1 close", ModelResponse::SUCCESS);
