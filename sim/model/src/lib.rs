@@ -10,6 +10,7 @@
 pub mod campaign;
 pub mod deviation;
 pub mod event;
+mod failure_time;
 pub mod history;
 pub mod judge;
 pub mod model;

@@ -14,6 +14,7 @@ use crate::event::{
     BreakNotification, CacheGrant, CreateGrant, HistoryEvent, HistoryRequestId, ModelResponse,
     ModelValue, ServerMessage,
 };
+use crate::failure_time::last_healthy_position;
 use crate::history::{
     ClientCommand, ClientTracker, GenerationMode, History, HistoryStep, HistorySyntaxError,
     ServerFeature, ServerTopology, generate,
@@ -466,6 +467,24 @@ fn an_unanswered_write_takes_effect_before_the_next_logon_or_never() {
     assert!(dialogue.clone().exchange(read, ModelResponse::Data(vec![7])).is_accepted());
     assert!(dialogue.exchange(read, ModelResponse::Status(NtStatus::END_OF_FILE)).is_accepted());
     assert!(!dialogue.exchange(read, ModelResponse::Data(vec![7])).is_accepted());
+}
+
+#[test]
+fn a_node_with_unflushed_writes_is_healthy_only_while_it_uses_its_mount() {
+    let volatile = ModelTolerances { volatile_writes: true, ..ModelTolerances::of_holdfast() };
+    let mut dialogue = TestDialogue::new();
+    dialogue.exchange("c0 h1 create a access=w share=rwd", created());
+    let mut shows_health = |line, tolerances: &ModelTolerances| {
+        let sent_at = dialogue.events.len();
+        let events = dialogue.exchange(line, ModelResponse::SUCCESS).events.iter().enumerate();
+        last_healthy_position(events, HistoryClientId(0), tolerances) == Some(sent_at)
+    };
+    assert!(shows_health("c0 echo", &volatile));
+    assert!(shows_health("c0 h1 write 0..1 7", &volatile));
+    assert!(!shows_health("c0 echo", &volatile));
+    assert!(shows_health("c0 echo", &ModelTolerances::of_holdfast()));
+    assert!(shows_health("c0 h1 flush", &volatile));
+    assert!(shows_health("c0 echo", &volatile));
 }
 
 #[test]

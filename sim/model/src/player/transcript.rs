@@ -5,9 +5,10 @@ use std::fmt::Write;
 
 use crate::deviation::{Deviation, ModelTolerances};
 use crate::event::{HistoryEvent, HistoryRequestId, ServerMessage};
+use crate::failure_time::last_healthy_position;
 use crate::history::{History, HistoryStep};
 use crate::judge::{JudgeRejection, LinearizabilityJudge};
-use crate::operation::{ClientOperation, HistoryClientId};
+use crate::operation::HistoryClientId;
 
 /// Messages of the model that a dialogue shows at most.
 const ALTERNATIVES_MAX: usize = 8;
@@ -107,30 +108,16 @@ impl HistoryTranscript {
         }
     }
 
-    /// Records that a client's connection may have failed. The server may have ended the session at any time after the
-    /// last request that it has served on it.
+    /// Records that a client's connection may have failed. The server may have ended the session at any time since its
+    /// node was last seen to be healthy.
     pub fn suspect_failure(&mut self, client: HistoryClientId) {
-        let mut sent_at = BTreeMap::new();
-        let mut alive_at = None;
-        for (index, line) in self.lines.iter().enumerate() {
-            match line {
-                // A logon has no entry: its session exists only when it is answered.
-                TranscriptLine::Event(HistoryEvent::Sent(_, _, ClientOperation::LogOn { .. })) => {}
-                TranscriptLine::Event(HistoryEvent::Sent(_, id, _)) => {
-                    sent_at.insert(*id, index);
-                }
-                TranscriptLine::Event(HistoryEvent::Received(
-                    to,
-                    ServerMessage::Response(id, _),
-                )) if *to == client => {
-                    alive_at = alive_at.max(Some(*sent_at.get(id).unwrap_or(&index)));
-                }
-                _ => {}
-            }
-        }
-        if let Some(alive_at) = alive_at {
+        let events = self.lines.iter().enumerate().filter_map(|(position, line)| match line {
+            TranscriptLine::Event(event) => Some((position, event)),
+            _ => None,
+        });
+        if let Some(position) = last_healthy_position(events, client, &self.tolerances) {
             self.lines
-                .insert(alive_at + 1, TranscriptLine::Event(HistoryEvent::SessionAtRisk(client)));
+                .insert(position + 1, TranscriptLine::Event(HistoryEvent::SessionAtRisk(client)));
         }
     }
 
