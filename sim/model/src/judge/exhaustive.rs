@@ -13,12 +13,12 @@ use crate::event::{HistoryEvent, HistoryRequestId, ModelResponse, ServerMessage}
 use crate::model::ServerModel;
 use crate::operation::{ClientOperation, HistoryClientId};
 
-/// A state in which the server is after `events`, and owes nothing more.
+/// A state in which the server is after `events`, and owes nothing more. Also the number of states that were visited.
 pub(super) fn final_state(
     tolerances: &ModelTolerances,
     events: &[HistoryEvent],
     states_max: usize,
-) -> Result<ServerModel, JudgeRejection> {
+) -> Result<(ServerModel, usize), JudgeRejection> {
     let responses = responses_by_request(events);
     let mut visited = BTreeSet::new();
     let mut stack = vec![(0, ServerModel::default())];
@@ -29,7 +29,7 @@ pub(super) fn final_state(
                 stack.push((index + 1, next));
                 continue;
             }
-            None if is_quiescent(&model, tolerances) => return Ok(model),
+            None if is_quiescent(&model, tolerances) => return Ok((model, visited.len())),
             Some(None) | None => {}
         }
         let node = (index, model);

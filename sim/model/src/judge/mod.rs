@@ -47,12 +47,17 @@ pub struct LinearizabilityJudge {
     tolerances: ModelTolerances,
     /// Never empty. Those that need the fewest steps come first.
     states: Vec<ServerModel>,
+    searched_states: usize,
 }
 
 impl LinearizabilityJudge {
     /// A judge for a server with an empty directory.
     pub fn new(tolerances: ModelTolerances) -> LinearizabilityJudge {
-        LinearizabilityJudge { tolerances, states: vec![ServerModel::default()] }
+        LinearizabilityJudge {
+            tolerances,
+            states: vec![ServerModel::default()],
+            searched_states: 0,
+        }
     }
 
     /// Judges a whole sequence of events, after which the server has sent all that it owes.
@@ -64,8 +69,13 @@ impl LinearizabilityJudge {
         events: &[HistoryEvent],
         states_max: usize,
     ) -> Result<LinearizabilityJudge, JudgeRejection> {
-        let states = vec![exhaustive::final_state(&tolerances, events, states_max)?];
-        Ok(LinearizabilityJudge { tolerances, states })
+        let (state, searched_states) = exhaustive::final_state(&tolerances, events, states_max)?;
+        Ok(LinearizabilityJudge { tolerances, states: vec![state], searched_states })
+    }
+
+    /// How many states [`Self::search_exhaustively`] has visited to make this judge.
+    pub fn searched_states(&self) -> usize {
+        self.searched_states
     }
 
     /// Processes the next event. False, and nothing changes, if no likely state leads to it.

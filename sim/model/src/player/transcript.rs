@@ -12,6 +12,9 @@ use crate::operation::HistoryClientId;
 
 /// Messages of the model that a dialogue shows at most.
 const ALTERNATIVES_MAX: usize = 8;
+/// States after which a history gets no further review. Each one searches from the first event, and a history can need one
+/// for each step.
+const REVIEWED_STATES_MAX: usize = 300_000;
 
 /// Something that no server may do.
 #[derive(Clone, Debug)]
@@ -65,6 +68,8 @@ pub(super) struct HistoryTranscript {
     /// The judge after all events, or after the last one before the suspected violation.
     pub judge: LinearizabilityJudge,
     anomaly: Option<SuspectedViolation>,
+    /// States that successful reviews have visited.
+    reviewed_states: usize,
 }
 
 impl HistoryTranscript {
@@ -75,6 +80,7 @@ impl HistoryTranscript {
             lines: Vec::new(),
             judge,
             anomaly: None,
+            reviewed_states: 0,
         }
     }
 
@@ -127,11 +133,15 @@ impl HistoryTranscript {
         if matches!(self.anomaly, Some(SuspectedViolation::Protocol(_))) {
             return Err(JudgeRejection::Impossible);
         }
+        if self.reviewed_states > REVIEWED_STATES_MAX {
+            return Err(JudgeRejection::TooManyStates);
+        }
         self.judge = LinearizabilityJudge::search_exhaustively(
             self.tolerances.clone(),
             &self.events(),
             states_max,
         )?;
+        self.reviewed_states += self.judge.searched_states();
         self.anomaly = None;
         self.lines.retain(|line| !matches!(line, TranscriptLine::SuspectedViolation));
         Ok(())
