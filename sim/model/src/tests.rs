@@ -711,3 +711,20 @@ fn only_a_change_that_overlaps_the_acknowledgement_keeps_its_own_level_two_oploc
     dialogue.exchange("c0 h1 acknowledge", ModelResponse::SUCCESS).respond(open, opened());
     assert!(!dialogue.exchange("c0 h1 resize 2", ModelResponse::SUCCESS).is_accepted());
 }
+
+#[test]
+fn a_request_may_fail_before_its_open_is_closed_but_a_watch_is_cleaned_up_after_that() {
+    let is_accepted = |status| {
+        let mut dialogue = TestDialogue::new();
+        dialogue.exchange("c0 h1 create d directory access=r share=-", created());
+        let watch = dialogue.send("c0 h1 watch");
+        let close = dialogue.send("c0 h1 close");
+        dialogue
+            .respond(watch, ModelResponse::Status(status))
+            .exchange("c1 h2 open d directory access=r share=rwd", SHARING_VIOLATION)
+            .respond(close, ModelResponse::SUCCESS)
+            .is_accepted()
+    };
+    assert!(is_accepted(NtStatus::FILE_CLOSED));
+    assert!(!is_accepted(NtStatus::NOTIFY_CLEANUP));
+}

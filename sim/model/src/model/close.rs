@@ -18,6 +18,14 @@ impl ServerModel {
             && self.opens.values().all(|open| open.stream != stream)
     }
 
+    /// True if an unanswered request is about to close the open.
+    pub(super) fn is_closing(&self, handle: HistoryHandleId) -> bool {
+        let close = ClientOperation::OnHandle(handle, HandleOperation::Close);
+        self.requests
+            .values()
+            .any(|request| *request.operation == close || request.earlier_instance == Some(handle))
+    }
+
     /// True for a break notification whose lease may end before it is sent: by an unanswered request, or by one of `later`.
     pub fn may_discard<'a>(
         &'a self,

@@ -270,6 +270,10 @@ impl ModelStep<'_> {
                 _ => &[NtStatus::FILE_CLOSED],
             });
         }
+        // [MS-SMB2] 3.3.4.17 removes an open from the server's table, and ends its requests, before it closes the file.
+        if *operation != HandleOperation::Close && self.is_closing(handle) && self.either_way() {
+            return refuse(NtStatus::FILE_CLOSED);
+        }
         match operation {
             HandleOperation::Read(range) => return self.read(handle, *range),
             HandleOperation::Query => return Ok(self.query(handle)),
