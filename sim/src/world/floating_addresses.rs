@@ -213,9 +213,14 @@ async fn repeat_until(
     let repeat = async {
         loop {
             if let Some(leader) = world.leader().await {
-                let raft_node = world.machine(leader).raft_node();
-                if raft_node.is_some_and(|raft_node| has_effect(&raft_node.state())) {
+                let state = world.machine(leader).raft_node().map(|raft_node| raft_node.state());
+                if state.as_deref().is_some_and(&has_effect) {
                     return;
+                }
+                if let Some(state) = state
+                    && matches!(command, Command::SpreadAddresses | Command::MoveAddress { .. })
+                {
+                    add_missing_addresses(world, leader, &state).await;
                 }
                 submit(world, leader, command.clone()).await;
             }
@@ -224,4 +229,13 @@ async fn repeat_until(
     };
     let repeated = timeout(SETTLE_TIMEOUT, repeat).await;
     repeated.map_err(|_| format!("{command:?} does not show on the interfaces"))
+}
+
+/// A removal whose submit has timed out during the faults can take effect after its address was added again.
+async fn add_missing_addresses(world: &SimWorld, leader: u64, state: &ClusterState) {
+    for address in (0..ADDRESS_COUNT).map(address) {
+        if state.addresses().get(address).is_none() {
+            submit(world, leader, Command::AddAddress { address }).await;
+        }
+    }
 }
