@@ -5,7 +5,6 @@
 //! Each node checks reads and writes against its own replica, which may lag behind the log. Without
 //! the barrier two healthy nodes would corrupt a client's cache, although nothing has failed.
 
-use std::collections::BTreeSet;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -65,20 +64,13 @@ pub async fn wait_ignoring_cancel(node: &Node, barrier: &GrantBarrier) -> Result
     wait_for_all_nodes(node, barrier).await
 }
 
-/// Waits until the other nodes that serve a file or its streams have applied what this node has. They answer queries for a pending
-/// deletion from their replicas. A node that stays silent is not waited for any longer: the change cannot be undone.
+/// Waits until the other nodes that serve a directory have applied what this node has. They refuse CHANGE_NOTIFY for a pending
+/// deletion by their replicas, because a watch would miss changes while it waits for a read index.
+/// A node that stays silent is not waited for any longer: the change cannot be undone.
 pub async fn wait_until_replicated(node: &Node, file: FileKey) {
-    let mut nodes: BTreeSet<_> = {
-        let state = node.cluster.state();
-        let files = state.open_streams(file).into_iter().chain([file]);
-        files.flat_map(|file| state.nodes_with_opens(file)).collect()
-    };
-    nodes.remove(&node.cluster.incarnation());
-    let barrier = GrantBarrier {
-        file,
-        index: node.cluster.applied_index(),
-        nodes: nodes.into_iter().collect(),
-    };
+    let mut nodes = node.cluster.state().nodes_with_opens(file);
+    nodes.retain(|other| *other != node.cluster.incarnation());
+    let barrier = GrantBarrier { file, index: node.cluster.applied_index(), nodes };
     if let Err(error) = wait_for_all_nodes(node, &barrier).await {
         tracing::warn!(%file, %error, "another node may not report a pending deletion correctly yet");
     }

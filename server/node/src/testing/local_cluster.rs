@@ -41,6 +41,7 @@ pub struct SingleNodeCluster {
     peers: OnceLock<Arc<dyn PeerHandler>>,
 }
 
+#[derive(Default)]
 struct TestLog {
     state: Arc<ClusterState>,
     index: u64,
@@ -48,6 +49,8 @@ struct TestLog {
     effects: Vec<(EffectId, Effect)>,
     /// Commands that were submitted and not yet applied.
     unapplied: Vec<Command>,
+    /// Commands that the next read index applies.
+    committed: Vec<Command>,
 }
 
 impl TestLog {
@@ -77,9 +80,7 @@ impl SingleNodeCluster {
     /// Like [`SingleNodeCluster::new`], during an update: no newer version than this one has begun.
     pub fn at_version(active_version: u32) -> SingleNodeCluster {
         let node = NodeId(1);
-        let state = Arc::new(ClusterState::default());
-        let mut log =
-            TestLog { state, index: 0, sequence: 0, effects: Vec::new(), unapplied: Vec::new() };
+        let mut log = TestLog::default();
         let submit = SubmitId { node, incarnation: Incarnation(0), sequence: 1 };
         let command = Command::BootstrapCluster {
             cluster_id: Guid([1; 16]),
@@ -201,6 +202,11 @@ impl SingleNodeCluster {
         }
     }
 
+    /// Commits a command, but lets the replica lag behind it until the node asks for a read index.
+    pub fn commit_without_applying(&self, command: Command) {
+        self.log.lock().committed.push(command);
+    }
+
     /// Sets the handler of requests that this node sends to itself.
     pub fn set_peers(&self, peers: Arc<dyn PeerHandler>) {
         assert!(self.peers.set(peers).is_ok(), "the peer handler is set once");
@@ -314,7 +320,12 @@ impl Cluster for SingleNodeCluster {
     }
 
     async fn read_index(&self) -> Result<(), SubmitError> {
-        self.require_leader()
+        self.require_leader()?;
+        let committed = std::mem::take(&mut self.log.lock().committed);
+        for command in committed {
+            self.apply(command);
+        }
+        Ok(())
     }
 
     async fn wait_applied(&self, index: u64) {

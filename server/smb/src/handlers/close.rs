@@ -77,7 +77,7 @@ pub async fn handle(
     }
     complete_deletions(&ctx, &open, outcome?, base_file).await?;
     if ctx.node.cluster.state().delete_pending(open.file) {
-        if delete_on_close {
+        if delete_on_close && open.directory {
             Box::pin(barrier::wait_until_replicated(&ctx.node, open.file)).await;
         }
         break_wait::wait_for_handle_breaks(&ctx.node, open.file).await;

@@ -102,11 +102,11 @@ async fn a_deletion_that_others_have_seen_is_not_cancelled() {
 }
 
 #[tokio::test]
-async fn a_close_that_deletes_waits_for_the_other_nodes_of_its_file() {
+async fn a_close_that_deletes_a_directory_waits_for_its_other_nodes() {
     const OTHER: NodeId = NodeId(2);
     let (node, cluster) = node();
     let mut client = WireClient::on_share(&node, "data").await;
-    let create_options = CreateOptions::DELETE_ON_CLOSE;
+    let create_options = CreateOptions::DELETE_ON_CLOSE | CreateOptions::DIRECTORY_FILE;
     let file_id =
         expect_open(&mut client, CreateRequest { create_options, ..shared_request("f") }).await;
 
@@ -130,7 +130,7 @@ async fn a_close_that_deletes_waits_for_the_other_nodes_of_its_file() {
     let (file, open) = state.opens().next().expect("an open");
     let terms = create_terms(session, client_guid, open.share);
     let open_file =
-        Command::OpenFile { terms, file, location: open.location.clone(), directory: false };
+        Command::OpenFile { terms, file, location: open.location.clone(), directory: true };
     assert!(matches!(cluster.apply_as(OTHER, open_file), Outcome::Granted(_)));
 
     let header = client.header(Opcode::CLOSE);

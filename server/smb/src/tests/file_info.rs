@@ -7,12 +7,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use holdfast_cluster::command::Command;
 use holdfast_node::ports::Cluster;
 use holdfast_node::testing;
 use holdfast_proto::NtStatus;
 use holdfast_proto::fsctl::{CtlCode, FsctlPayload, SetSparse};
 use holdfast_proto::info::file::{
-    FileBasicInformation, FileNameInformation, FileRenameInformation,
+    FileBasicInformation, FileNameInformation, FileRenameInformation, FileStandardInformation,
 };
 use holdfast_proto::info::filesystem::FileFsSectorSizeInformation;
 use holdfast_proto::info::{
@@ -34,8 +35,8 @@ use holdfast_vfs::memory::{
 use holdfast_vfs::{Vfs, VfsError};
 
 use crate::tests::helpers::{
-    SHARE_ALL, encoded, ioctl, node, open_file, open_request, open_with, query_info,
-    rename_request, replace_request, set_info_request, write,
+    SHARE_ALL, encoded, ioctl, node, open_file, open_request, open_with, query_file_info,
+    query_info, rename_request, replace_request, set_info_request, write,
 };
 use crate::tests::security_descriptors::add_and_connect_user;
 use crate::wire_client::WireClient;
@@ -403,4 +404,29 @@ async fn switching_compression_off_needs_only_write_access() {
         let none = Bytes::from_static(&[0, 0]);
         assert_eq!(ioctl(&mut client, file, CtlCode::SET_COMPRESSION, none).await.0, expected);
     }
+}
+
+#[tokio::test]
+async fn names_and_pending_deletions_are_not_reported_from_a_lagging_replica() {
+    let (node, cluster) = node();
+    let mut client = WireClient::on_share(&node, "data").await;
+    let file = open_file(&mut client, "f").await;
+    let open = cluster.state().opens().next().expect("an open").1.open_ref();
+    for pending in [true, false] {
+        cluster.commit_without_applying(Command::SetDeletePending {
+            open,
+            pending,
+            empty_at: None,
+        });
+        let standard: FileStandardInformation =
+            query_file_info(&mut client, file, Class::STANDARD).await;
+        assert_eq!(standard.delete_pending, pending);
+    }
+
+    let lagging_at = cluster.applied_index();
+    cluster.commit_without_applying(Command::Tick);
+    let _: FileBasicInformation = query_file_info(&mut client, file, Class::BASIC).await;
+    assert_eq!(cluster.applied_index(), lagging_at, "times and attributes come from the storage");
+    let _: FileNameInformation = query_file_info(&mut client, file, Class::NORMALIZED_NAME).await;
+    assert!(cluster.applied_index() > lagging_at);
 }

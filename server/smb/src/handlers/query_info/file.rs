@@ -56,6 +56,9 @@ async fn read_metadata(
         let stat = descriptors::stat(&ctx.node, open).await?;
         return Ok(FileMetadata { stat, ea_size: entry.ea_size });
     }
+    if reports_names(class) {
+        Box::pin(link_count::catch_up(ctx, open)).await?;
+    }
     let counts_links = !open.directory && matches!(class, Class::STANDARD | Class::ALL_INFORMATION);
     let mut earlier_links = None;
     loop {
@@ -72,6 +75,14 @@ async fn read_metadata(
         earlier_links = Some(links);
         Box::pin(link_count::wait_for_name_change(ctx, open)).await?;
     }
+}
+
+/// True if the class has a name of the file or its pending deletion. Both come from the replicated state.
+fn reports_names(class: Class) -> bool {
+    matches!(
+        class,
+        Class::STANDARD | Class::ALL_INFORMATION | Class::ALTERNATE_NAME | Class::NORMALIZED_NAME
+    )
 }
 
 async fn read_from_descriptor(

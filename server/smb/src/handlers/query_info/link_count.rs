@@ -51,16 +51,22 @@ impl NameStatus {
     }
 }
 
+/// Returns once this replica has what any node has decided about the file. No other node decides about a delegated one.
+pub(super) async fn catch_up(ctx: &RequestContext, open: &LocalOpen) -> Result<(), RequestFailure> {
+    let cluster = &ctx.node.cluster;
+    if !cluster.state().is_delegated_open(open.open_ref.open) {
+        cluster.read_index().await?;
+    }
+    Ok(())
+}
+
 /// Returns once every change of the file's names that had begun on any node has ended.
 pub(super) async fn wait_for_name_change(
     ctx: &RequestContext,
     open: &LocalOpen,
 ) -> Result<(), RequestFailure> {
-    let cluster = &ctx.node.cluster;
-    if !cluster.state().is_delegated_open(open.open_ref.open) {
-        cluster.read_index().await?;
-    }
-    while NameStatus::of(&cluster.state(), open).is_changing {
+    catch_up(ctx, open).await?;
+    while NameStatus::of(&ctx.node.cluster.state(), open).is_changing {
         sometimes!("query_waits_for_a_change_of_names");
         if ctx.connection.is_closed() {
             return Err(GateError::Closed.into());

@@ -86,9 +86,8 @@ async fn set_pending(
                 }
                 return Err(RequestFailure::NotReady);
             }
-            // The barrier of the log covers neither a cancelled deletion nor the opens of streams.
-            let has_streams = ctx.node.cluster.state().streams_in_use(open.file).next().is_some();
-            if changed && (!pending || has_streams) {
+            // The barrier of the log does not cover a cancelled deletion.
+            if changed && !pending && open.directory {
                 barrier::wait_until_replicated(&ctx.node, open.file).await;
             }
         }
