@@ -83,7 +83,11 @@ async fn execute(
             Err(NtStatus::RANGE_NOT_LOCKED.into())
         }
         FinalOutcome::Refused(refusal) => Err(refusal.into()),
-        FinalOutcome::Decided(Outcome::Locked { barrier, broken, .. }) => {
+        FinalOutcome::Decided(Outcome::Locked { mut barrier, broken, .. }) => {
+            // The log names no node for the only open of a file. But a shared lock also excludes the writes of its own open.
+            if barrier.nodes.is_empty() && ranges.iter().any(|range| !range.exclusive) {
+                barrier.nodes.push(ctx.node.cluster.incarnation());
+            }
             if let Err(why) = barrier::wait(ctx, &barrier).await {
                 warn!(open = %open.open_ref.open, %why, "withdrawing a lock");
                 let withdraw = Command::WithdrawLock { open: open.open_ref, ranges, sequence };

@@ -159,6 +159,16 @@ async fn a_lock_that_is_not_effective_yet_can_be_cancelled() {
 }
 
 #[tokio::test]
+async fn a_shared_lock_waits_for_a_write_of_its_own_open() {
+    let (node, _) = node();
+    let (mut client, _permit) = with_io_in_flight(&node, IoKind::Write(0..1)).await;
+    let open = node.sessions.get(client.session).unwrap().file_opens().pop().unwrap();
+    let file = FileId { persistent: open.open_ref.open.0, volatile: open.volatile };
+    let (header, _) = cancelled(&mut client, lock_request(file, LockFlags::SHARED_LOCK)).await;
+    assert_eq!(header.status, NtStatus::CANCELLED);
+}
+
+#[tokio::test]
 async fn a_create_cancelled_during_its_barrier_keeps_its_lease() {
     let (node, _cluster) = node();
     let (_other, permit) = with_read_in_flight(&node).await;
