@@ -98,6 +98,29 @@ pub enum WatchOutcome {
     TooManyWatches,
 }
 
+/// The waiting requests of watches that were removed.
+#[must_use = "the requests are answered once their opens are closed"]
+pub struct DetachedWatches {
+    waiters: Vec<NotifyWaiter>,
+}
+
+impl DetachedWatches {
+    /// Answers the requests. [MS-SMB2] 3.3.4.17 does so after the close of the file, and before the response to a CLOSE.
+    pub async fn complete(self) {
+        let mut notified = Vec::new();
+        for waiter in self.waiters {
+            // A request that has dropped its receiver has given up.
+            if waiter.result_sender.send(NotifyResult::Closed).is_ok() {
+                notified.push(waiter.pending);
+            }
+        }
+        let all = join_all(notified.iter().map(|pending| pending.response_queued()));
+        // The responses only have to be queued here. A request that is not answered in time ends
+        // otherwise.
+        let _ = timeout(CLEANUP_RESPONSE_TIMEOUT, all).await;
+    }
+}
+
 impl DirectoryWatches {
     /// True if a client of this node watches the directory.
     pub fn is_watched(&self, dir: FileKey) -> bool {
@@ -166,25 +189,18 @@ impl DirectoryWatches {
         }
     }
 
-    /// Removes the watches of opens that are closed or have moved to another node. Waits until
-    /// their requests are answered ([MS-SMB2] 3.3.4.17), so that these responses come before what
-    /// follows.
+    /// Removes the watches of opens that are closed or have moved to another node, and answers their requests.
     pub async fn remove_for_opens(&self, opens: &[Arc<LocalOpen>]) {
-        let mut notified = Vec::new();
-        for open in opens.iter().filter(|open| open.directory) {
+        self.detach(opens).complete().await;
+    }
+
+    /// Removes the watches of opens that are about to be closed, so that they do not report what their own close changes.
+    pub fn detach(&self, opens: &[Arc<LocalOpen>]) -> DetachedWatches {
+        let watches = opens.iter().filter(|open| open.directory).filter_map(|open| {
             let key = (open.file, open.open_ref);
-            let watch = self.update_table(key, |table| table.remove(key, open.session));
-            for waiter in watch.into_iter().flat_map(DirectoryWatch::into_waiters) {
-                // A request that has dropped its receiver has given up.
-                if waiter.result_sender.send(NotifyResult::Closed).is_ok() {
-                    notified.push(waiter.pending);
-                }
-            }
-        }
-        let all = join_all(notified.iter().map(|pending| pending.response_queued()));
-        // The responses only have to be queued here. A request that is not answered in time ends
-        // otherwise.
-        let _ = timeout(CLEANUP_RESPONSE_TIMEOUT, all).await;
+            self.update_table(key, |table| table.remove(key, open.session))
+        });
+        DetachedWatches { waiters: watches.flat_map(DirectoryWatch::into_waiters).collect() }
     }
 
     /// Runs a change of the tables and updates the count of kept bytes for the watch of `key`.

@@ -124,9 +124,7 @@ pub async fn end_open(node: &Arc<Node>, session: Option<&Session>, open: OpenRef
             node.gate.drain_open(open).await;
         }
     }
-    if let Some(local) = &local {
-        node.watches.remove_for_opens(std::slice::from_ref(local)).await;
-    }
+    let watches = node.watches.detach(local.as_slice());
     // Without the local open it is unknown what was written through it.
     let unchanged = local.as_ref().is_some_and(|local| !local.descriptor.is_listing_stale());
     let changed =
@@ -136,6 +134,7 @@ pub async fn end_open(node: &Arc<Node>, session: Option<&Session>, open: OpenRef
         Command::CloseOpen { open, abandoned: false, empty_at: None, unchanged, changed },
     )
     .await;
+    watches.complete().await;
     if let (Some(session), Some(local)) = (session, &local) {
         session.remove_open(local.volatile);
     }

@@ -58,12 +58,13 @@ pub async fn handle(
     }
     let (parent, base_file) = parent_and_base_file(&ctx, &open);
     let unchanged = !open.descriptor.is_listing_stale();
-    ctx.node.watches.remove_for_opens(std::slice::from_ref(&open)).await;
+    let watches = ctx.node.watches.detach(std::slice::from_ref(&open));
     let changed = open.descriptor.take_changes();
     if let Some(path) = audit::audited_path(&ctx, &open) {
         audit::record_write(&ctx, path, changed);
     }
     let outcome = submit_close(&ctx, &open, unchanged, changed).await;
+    watches.complete().await;
     if outcome.is_err() && !changed.is_empty() {
         // The open is put back, so that the end of the session reports its changes. If that end has
         // begun, it closes the open itself.

@@ -20,7 +20,8 @@ use holdfast_proto::opcode::Opcode;
 use holdfast_proto::types::{CompletionFilter, CreateOptions, FileAttributes, FileTime};
 
 use crate::tests::helpers::{
-    close, encoded, node, open_file, rename_request, set_info_request, shared_request,
+    close, encoded, final_response, node, open_file, rename_request, set_info_request,
+    shared_request, wait_until,
 };
 use crate::wire_client::WireClient;
 
@@ -154,6 +155,23 @@ async fn the_end_of_an_open_ends_its_watch_first() {
             assert_eq!((answer.command, answer.status), (opcode, status), "{way}");
         }
     }
+}
+
+#[tokio::test]
+async fn a_watch_ends_only_when_the_log_has_closed_its_open() {
+    let (node, cluster) = node();
+    let mut client = WireClient::on_share(&node, "data").await;
+    let file_id = open_directory(&mut client, "", CreateOptions::NONE).await;
+    send_until_interim(&mut client, watch_request(file_id, ANYTHING)).await;
+    let outcome = cluster.delay_next_outcome();
+    let close = client.header(Opcode::CLOSE);
+    client.send(vec![(close, CloseRequest { file_id, ..Default::default() }.into())]).await;
+    wait_until(|| cluster.state().open_count() == 0).await;
+    let echo = client.header(Opcode::ECHO);
+    client.send(vec![(echo, EchoRequest.into())]).await;
+    assert_eq!(final_response(&mut client).await.0.command, Opcode::ECHO);
+    outcome.raise();
+    assert_eq!(final_response(&mut client).await.0.status, NtStatus::NOTIFY_CLEANUP);
 }
 
 #[tokio::test]
