@@ -106,7 +106,7 @@ impl BreakSender {
         let routes = routes(node, notification);
         let delivery = (routes.first()?.0.id, notification.key, notification.epoch);
         let is_first = self.unrecorded.lock().insert(delivery);
-        if !is_first && !is_reclaimed(node, notification) {
+        if !is_first && !must_repeat(node, notification) {
             return None;
         }
         let connection = send_over(routes, notification).await;
@@ -241,16 +241,17 @@ fn instance_to_notify(node: &Node, notification: &BreakNotification) -> Option<L
     let (_, lease) = state.lease(id)?;
     let is_sent = lease.breaking.is_some_and(|breaking| breaking.timer.is_some());
     let is_due = lease.pending_notification() == Some(notification)
-        && (!is_sent || is_reclaimed(node, notification))
+        && (!is_sent || must_repeat(node, notification))
         && state.can_send_break(id, node.cluster.incarnation());
     is_due.then_some(lease.instance)
 }
 
-/// True if an open of the lease on this node has been reconnected.
-fn is_reclaimed(node: &Node, notification: &BreakNotification) -> bool {
+/// True if an open of the lease on this node has been reconnected, and the break needs an acknowledgement. The response to a
+/// reconnect has the result of any other break.
+fn must_repeat(node: &Node, notification: &BreakNotification) -> bool {
     let opens =
         local_opens_of_lease(&node.cluster.state(), notification, node.cluster.incarnation());
-    opens.iter().any(|(open, _)| open.generation > 1)
+    notification.ack_required && opens.iter().any(|(open, _)| open.generation > 1)
 }
 
 /// The connections over which the notification can be sent, each with its message. A lease break

@@ -78,22 +78,68 @@ async fn with_unrecorded_break(
 ) -> (WireClient, WireClient) {
     let mut holder = WireClient::on_share(node, "data").await;
     expect_created(&mut holder, leased("f", state, true)).await;
+    let writer = cause_unrecorded_break(node, cluster, &mut holder).await;
+    (holder, writer)
+}
+
+/// Returns the writer.
+async fn cause_unrecorded_break(
+    node: &Arc<Node>,
+    cluster: &SingleNodeCluster,
+    holder: &mut WireClient,
+) -> WireClient {
     let mut writer = client_with_guid(node, 0xC2).await;
     expect_created(&mut writer, shared("f", OplockLevel::NONE)).await;
     let open = node.sessions.get(writer.session).unwrap().file_opens()[0].open_ref;
     cluster.set_leaderless(true);
     cluster.apply(Command::BreakForIo { open });
-    next_notification(&mut holder).await;
-    (holder, writer)
+    next_notification(holder).await;
+    writer
+}
+
+/// Leaves a persistent open with a lease disconnected. Returns a new session of its client, and the request that reclaims it.
+async fn with_disconnected_open(
+    node: &Arc<Node>,
+    state: LeaseState,
+) -> (WireClient, CreateRequest) {
+    let mut first = WireClient::on_share(node, "data").await;
+    let flags = DurableHandleFlags::PERSISTENT;
+    let create_guid = Guid([9; 16]);
+    let mut request = leased("f", state, true);
+    request.contexts.durable_request_v2 =
+        Some(DurableHandleRequestV2 { timeout: 0, flags, create_guid });
+    let file_id = expect_created(&mut first, request).await.file_id;
+    let second = WireClient::on_share(node, "data").await;
+    first.disconnect().await;
+    while node.cluster.state().opens().any(|(_, open)| open.bound_to().is_some()) {
+        tokio::task::yield_now().await;
+    }
+    let mut reconnect = leased("f", state, true);
+    reconnect.contexts.durable_reconnect_v2 =
+        Some(DurableHandleReconnectV2 { file_id, create_guid, flags });
+    (second, reconnect)
+}
+
+async fn assert_break_is_not_repeated(node: &Arc<Node>, holder: &mut WireClient) {
+    holdfast_node::tasks::effects::start_due(node);
+    let repeated = tokio::time::timeout(Duration::from_millis(200), holder.receive()).await;
+    assert!(repeated.is_err(), "{repeated:?}");
 }
 
 #[tokio::test]
 async fn a_break_whose_record_is_late_is_not_sent_again_when_effects_are_repeated() {
     let (node, cluster) = node();
     let (mut holder, _writer) = with_unrecorded_break(&node, &cluster, LeaseState::RH).await;
-    holdfast_node::tasks::effects::start_due(&node);
-    let repeated = tokio::time::timeout(Duration::from_millis(200), holder.receive()).await;
-    assert!(repeated.is_err(), "{repeated:?}");
+    assert_break_is_not_repeated(&node, &mut holder).await;
+}
+
+#[tokio::test]
+async fn a_break_that_needs_no_acknowledgement_is_not_repeated_for_a_reclaimed_open() {
+    let (node, cluster) = node();
+    let (mut holder, reconnect) = with_disconnected_open(&node, LeaseState::READ).await;
+    expect_created(&mut holder, reconnect).await;
+    let _writer = cause_unrecorded_break(&node, &cluster, &mut holder).await;
+    assert_break_is_not_repeated(&node, &mut holder).await;
 }
 
 #[tokio::test]
@@ -361,25 +407,11 @@ async fn a_lease_break_comes_on_any_connection_of_its_client() {
 #[tokio::test]
 async fn a_break_follows_a_reconnect_although_an_earlier_copy_is_recorded_late() {
     let (node, cluster) = node();
-    let mut first = WireClient::on_share(&node, "data").await;
-    let flags = DurableHandleFlags::PERSISTENT;
-    let create_guid = Guid([9; 16]);
-    let mut request = leased("f", LeaseState::RWH, true);
-    request.contexts.durable_request_v2 =
-        Some(DurableHandleRequestV2 { timeout: 0, flags, create_guid });
-    let file_id = expect_created(&mut first, request).await.file_id;
-    let mut second = WireClient::on_share(&node, "data").await;
-    first.disconnect().await;
-    while cluster.state().opens().any(|(_, open)| open.bound_to().is_some()) {
-        tokio::task::yield_now().await;
-    }
+    let (mut second, reconnect) = with_disconnected_open(&node, LeaseState::RWH).await;
     let mut contender = client_with_guid(&node, 0xC2).await;
     contend(&mut contender, shared("f", OplockLevel::NONE)).await;
     let (_, earlier) = next_notification(&mut second).await;
 
-    let mut reconnect = leased("f", LeaseState::RWH, true);
-    reconnect.contexts.durable_reconnect_v2 =
-        Some(DurableHandleReconnectV2 { file_id, create_guid, flags });
     expect_created(&mut second, reconnect).await;
     assert_eq!(next_notification(&mut second).await.1, earlier);
 
