@@ -4,6 +4,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use holdfast_cluster::command::Command;
+use holdfast_cluster::outcome::Outcome;
+use holdfast_node::active_work::WorkItem;
 use holdfast_node::limits;
 use holdfast_node::ports::Cluster;
 use holdfast_proto::NtStatus;
@@ -172,6 +175,27 @@ async fn a_watch_ends_only_when_the_log_has_closed_its_open() {
     assert_eq!(final_response(&mut client).await.0.command, Opcode::ECHO);
     outcome.raise();
     assert_eq!(final_response(&mut client).await.0.status, NtStatus::NOTIFY_CLEANUP);
+}
+
+#[tokio::test]
+async fn a_directory_is_opened_after_the_record_of_a_deletion_that_is_done() {
+    let (node, cluster) = node();
+    let mut client = WireClient::on_share(&node, "data").await;
+    open_file(&mut client, "f").await;
+    let open = cluster.state().opens().next().expect("an open").1.open_ref();
+    cluster.apply(Command::SetDeletePending { open, pending: true, empty_at: None });
+    let changed = CompletionFilter::NONE;
+    let close =
+        Command::CloseOpen { open, abandoned: false, empty_at: None, unchanged: true, changed };
+    let Outcome::Closed { duty: Some(duty) } = cluster.apply(close) else { panic!("no deletion") };
+    let _work = node.active_work.claim(WorkItem::Duty(duty.id)).await;
+    node.active_work.record_duty_result(duty.id, Ok(()));
+
+    let create = client.header(Opcode::CREATE);
+    client.send(vec![(create, shared_request("").into())]).await;
+    assert_eq!(client.receive().await.expect("an interim response").0.status, NtStatus::PENDING);
+    cluster.apply(Command::EndDuty { duty: duty.id, done: true });
+    assert_eq!(final_response(&mut client).await.0.status, NtStatus::SUCCESS);
 }
 
 #[tokio::test]
