@@ -43,7 +43,8 @@ pub const FIRST: u32 = 1;
 ///   stream that is open by another name.
 /// - 18: commands that name the instance of their lease. Refusal of a directory's deletion if a create has begun in it since it
 ///   was found empty. Disconnected durable opens that keep their share modes against their own lease.
-pub const NEWEST: u32 = 18;
+/// - 19: replays of a CREATE that has requested a lease and got none.
+pub const NEWEST: u32 = 19;
 
 /// The version since which a deletion or rename concerns one name of a file instead of the file.
 pub(crate) const PER_NAME_DELETION: u32 = 4;
@@ -141,6 +142,9 @@ pub const EMPTINESS_VALIDATION: u32 = 18;
 
 /// The version since which a disconnected durable open is not closed for a conflicting open with the same lease.
 pub(crate) const OWN_LEASE_KEEPS_DURABLE_OPEN: u32 = 18;
+
+/// The version since which a replay finds an open that has requested a lease and got none.
+pub(crate) const REPLAY_WITHOUT_GRANTED_LEASE: u32 = 19;
 
 /// The version since which shares have a minimum dialect, and the rules of Samba's `acl_xattr`.
 const SAMBA_POLICIES: u32 = 11;

@@ -1,4 +1,4 @@
-//! Durable opens whose client is disconnected.
+//! Durable opens whose client is disconnected, or replays their CREATE.
 
 mod common;
 
@@ -33,5 +33,38 @@ fn an_open_keeps_its_share_mode_against_its_own_lease() {
         let outcome = cluster.submit(2, exclusive_open(session));
         assert_eq!(outcome == Outcome::Refused(CommandRefusal::SharingViolation), is_kept);
         assert_eq!(cluster.state.open(open.open).is_some(), is_kept);
+    }
+}
+
+#[test]
+fn a_replay_finds_an_open_that_has_not_got_its_lease() {
+    for (version, is_found) in [(18, false), (19, true)] {
+        let mut cluster = TestCluster::in_version(version);
+        let terms = OpenTerms {
+            access: AccessMask::DELETE,
+            lease: Some(lease_request(Guid([7; 16]), LeaseState::RH)),
+            ..read_terms(cluster.session(1), client(1))
+        };
+        let first = Command::OpenFile {
+            terms: terms.clone(),
+            file: key(10),
+            location: in_dir("a"),
+            directory: false,
+        };
+        let open = cluster.expect_grant(1, first).open;
+        cluster.submit(1, Command::SetDeletePending { open, pending: true, empty_at: None });
+        let other_file = |replay| Command::OpenFile {
+            terms: OpenTerms { create_guid: Some(Guid([9; 16])), replay, ..terms.clone() },
+            file: key(11),
+            location: in_dir("b"),
+            directory: false,
+        };
+        let grant = cluster.expect_grant(1, other_file(false));
+        assert_eq!(grant.lease, None);
+        let outcome = cluster.submit(1, other_file(true));
+        assert_eq!(
+            matches!(outcome, Outcome::Granted(again) if again.open == grant.open),
+            is_found
+        );
     }
 }

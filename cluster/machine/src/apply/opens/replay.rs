@@ -1,13 +1,14 @@
 //! A CREATE that is sent again ([MS-SMB2] 3.3.5.9, 3.3.5.9.10): one logical CREATE makes one open at
 //! most, through whichever node it comes.
 
-use holdfast_proto::types::{AccessMask, OpenId};
+use holdfast_proto::types::{AccessMask, OpenId, OplockLevel};
 
 use super::new_open::GrantKind;
 use crate::apply::*;
 use crate::command::{OpenDurability, OpenTerms};
 use crate::planted::{self, PlantedBug};
 use crate::state::{GuidUse, Open, WaitNumber, limits};
+use crate::version::REPLAY_WITHOUT_GRANTED_LEASE;
 
 impl StateTransition<'_> {
     /// Looks the CreateGuid up. `None`: the CREATE is a new one.
@@ -94,10 +95,13 @@ impl StateTransition<'_> {
             return CommandRefusal::ObjectNameNotFound.into();
         };
         let foreign_lease = open.lease_key.is_some() && open.client_guid != terms.client_guid;
-        if *open.owner != terms.owner
-            || foreign_lease
-            || open.lease_key != terms.lease.map(|lease| lease.key)
-        {
+        // An open gets no lease if its key still belongs to a file that is to be deleted.
+        let may_have_been_denied_lease = open.lease_key.is_none()
+            && open.oplock == OplockLevel::NONE.0
+            && self.state.version() >= REPLAY_WITHOUT_GRANTED_LEASE;
+        let has_other_lease =
+            open.lease_key != terms.lease.map(|lease| lease.key) && !may_have_been_denied_lease;
+        if *open.owner != terms.owner || foreign_lease || has_other_lease {
             return CommandRefusal::AccessDenied.into();
         }
         if open.share != terms.share {
