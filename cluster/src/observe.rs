@@ -7,6 +7,8 @@ use crate::state::{ApplyResult, ClusterState, CommandEntry};
 
 /// An event that an observer may record.
 pub enum NodeEvent<'a> {
+    /// A leader has stamped an entry with its elapsed time.
+    EntryStamped { entry: &'a CommandEntry },
     /// The state machine applied the entry at `index`.
     EntryApplied {
         index: u64,

@@ -476,6 +476,8 @@ pub enum SimEvent {
     /// Replicated time has reached this value.
     LogTimeAdvanced {
         log: Duration,
+        /// When a leader first stamped the entry. Its commit can be seconds later.
+        stamped_at: SimTime,
     },
     /// An incarnation got a new node lease after the storage had begun to refuse it.
     LeaseRenewedAfterFence {

@@ -94,6 +94,9 @@ pub fn install(world: &Arc<SimWorld>) {
     observe::set_observer(Rc::new(move |observed| {
         let Some(world) = world.upgrade() else { return };
         match observed {
+            NodeEvent::EntryStamped { entry } => {
+                observer.borrow_mut().diff.record_stamp(entry, world.recorder.now());
+            }
             NodeEvent::EntryApplied { index, term, content, entry, applied, state } => {
                 let Some(number) = world.current_machine().map(|machine| machine.number) else {
                     return;

@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use holdfast_cluster::command::{Command, DutyId, FileLocation, OpenRef};
+use holdfast_cluster::command::{Command, DutyId, FileLocation, OpenRef, SubmitId};
 use holdfast_cluster::log_time::LogTime;
 use holdfast_cluster::outcome::DutyKind;
 use holdfast_cluster::state::{ClusterState, CommandEntry, Lease, LeaseId};
 use holdfast_proto::types::{OpenId, SessionId};
 
-use crate::event::{BreakOutcome, RecordedStorageOp, SimEvent};
+use crate::event::{BreakOutcome, RecordedStorageOp, SimEvent, SimTime};
 
 /// Compares the states along the log.
 #[derive(Default)]
@@ -17,9 +17,17 @@ pub struct StateDiff {
     before: ClusterState,
     /// For each lease that breaks, when its client was notified, and of which epoch.
     break_notified_at: BTreeMap<LeaseId, (u16, LogTime)>,
+    tick_stamped_at: BTreeMap<SubmitId, SimTime>,
 }
 
 impl StateDiff {
+    /// Records that a leader has stamped an entry, which may be applied later.
+    pub fn record_stamp(&mut self, entry: &CommandEntry, now: SimTime) {
+        if matches!(entry.command, Command::Tick) {
+            self.tick_stamped_at.entry(entry.submit).or_insert(now);
+        }
+    }
+
     /// Processes the next entry. `after` is the state after it.
     pub fn apply_entry(&mut self, entry: &CommandEntry, after: &ClusterState) -> Vec<SimEvent> {
         let mut events = self.open_events(after);
@@ -33,8 +41,9 @@ impl StateDiff {
             }
             _ => {}
         }
-        if matches!(entry.command, Command::Tick) {
-            events.push(SimEvent::LogTimeAdvanced { log: Duration::from_nanos(after.time().0) });
+        if let Some(&stamped_at) = self.tick_stamped_at.get(&entry.submit) {
+            let log = Duration::from_nanos(after.time().0);
+            events.push(SimEvent::LogTimeAdvanced { log, stamped_at });
         }
         self.record_break_notifications(after);
         self.before = after.clone();

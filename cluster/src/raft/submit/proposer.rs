@@ -18,6 +18,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::command::NodeIncarnation;
 use crate::log_time::LogTime;
+use crate::observe::{self, NodeEvent};
 use crate::ports::Clock;
 use crate::raft::log_health::LogHealth;
 use crate::raft::network::MAX_COMMAND_BYTES;
@@ -216,6 +217,7 @@ impl ProposerTask {
                 None => result_sender,
             });
             entry.elapsed_nanos = self.stopwatch.lock().lap(term, self.clock.boot());
+            observe::report(NodeEvent::EntryStamped { entry: &entry });
             commands.push(CommandBytes(encoding::encode_entry(&entry)));
         }
         match self.raft.client_write_many(commands).await {
