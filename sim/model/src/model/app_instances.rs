@@ -41,14 +41,14 @@ impl ModelStep<'_> {
         // A user who may not read the file closes no open, except on other shares one that has no CreateGuid.
         let is_optional = is_outdated_check || !may_read && !is_available;
         let closes = !earlier.is_empty() && if is_optional { self.either_way() } else { may_read };
-        match earlier.first().filter(|_| closes) {
-            Some(handle) if !self.is_skipped(true) => {
-                self.end_checks()?;
-                self.request_mut(id).earlier_instance = Some(*handle);
-                Err(StepInterruption::Waits)
-            }
-            _ => Ok(()),
+        if !closes || self.is_skipped(true) {
+            return Ok(());
         }
+        self.end_checks()?;
+        // The section does not say which of several opens is located.
+        let handle = earlier[self.choose(earlier.len())];
+        self.request_mut(id).earlier_instance = Some(handle);
+        Err(StepInterruption::Waits)
     }
 
     /// Closes the open that a CREATE has located. The CREATE begins again in a further step.

@@ -75,3 +75,20 @@ fn only_a_newer_application_instance_closes_an_open_of_the_same_name() {
     let closed = ModelResponse::Status(NtStatus::FILE_CLOSED);
     assert!(dialogue.demands("c0 h1 flush", closed, ModelResponse::SUCCESS));
 }
+
+#[test]
+fn the_opens_of_an_application_instance_are_closed_in_any_order() {
+    let closed = ModelResponse::Status(NtStatus::FILE_CLOSED);
+    for (first, second) in [("c0 h1 flush", "c0 h2 flush"), ("c0 h2 flush", "c0 h1 flush")] {
+        let mut dialogue = TestDialogue::new();
+        dialogue
+            .exchange("c0 h1 create a access=rw share=rwd app-instance", created())
+            .exchange("c0 h2 open a access=rw share=rwd app-instance", opened());
+        let open = dialogue.send("c1 h3 open a access=rw share=rwd app-instance");
+        dialogue
+            .exchange(first, closed.clone())
+            .exchange(second, ModelResponse::SUCCESS)
+            .respond(open, opened());
+        assert!(dialogue.demands(second, closed.clone(), ModelResponse::SUCCESS));
+    }
+}
