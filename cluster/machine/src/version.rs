@@ -44,7 +44,8 @@ pub const FIRST: u32 = 1;
 /// - 18: commands that name the instance of their lease. Refusal of a directory's deletion if a create has begun in it since it
 ///   was found empty. Disconnected durable opens that keep their share modes against their own lease.
 /// - 19: replays of a CREATE that has requested a lease and got none.
-pub const NEWEST: u32 = 19;
+/// - 20: renames and links to the open's own name that wait for a change of that name.
+pub const NEWEST: u32 = 20;
 
 /// The version since which a deletion or rename concerns one name of a file instead of the file.
 pub(crate) const PER_NAME_DELETION: u32 = 4;
@@ -145,6 +146,9 @@ pub(crate) const OWN_LEASE_KEEPS_DURABLE_OPEN: u32 = 18;
 
 /// The version since which a replay finds an open that has requested a lease and got none.
 pub(crate) const REPLAY_WITHOUT_GRANTED_LEASE: u32 = 19;
+
+/// The version since which a rename or link to the open's own name waits for a change of that name.
+pub(crate) const OWN_NAME_AWAITS_CHANGE: u32 = 20;
 
 /// The version since which shares have a minimum dialect, and the rules of Samba's `acl_xattr`.
 const SAMBA_POLICIES: u32 = 11;

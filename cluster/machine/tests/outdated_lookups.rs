@@ -102,3 +102,16 @@ fn lookups_are_not_validated_while_a_node_has_an_older_program() {
     move_file(&mut cluster, FILE, in_dir("a"), in_dir("b"));
     cluster.expect_grant(2, open);
 }
+
+#[test]
+fn a_rename_to_the_own_name_waits_while_another_open_moves_it() {
+    for (version, waits) in [(19, false), (20, true)] {
+        let mut cluster = TestCluster::in_version(version);
+        let [first, second] = [1, 2].map(|node| {
+            cluster.expect_grant(node, look_up(&cluster, node, FILE, in_dir("a"))).open
+        });
+        cluster.submit(1, rename(&cluster, first, in_dir("b"), None));
+        let outcome = cluster.submit(2, rename(&cluster, second, in_dir("a"), None));
+        assert_eq!(matches!(outcome, Outcome::Waiting(_)), waits, "{outcome:?}");
+    }
+}

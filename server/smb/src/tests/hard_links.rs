@@ -33,7 +33,7 @@ use tokio::time::sleep;
 
 use crate::tests::helpers::{
     SHARE_ALL, close, encoded, open_file, open_request, query_file_info, rename_request,
-    replace_request, set_info_request, status_of,
+    replace_request, set_info_request, shared_request, status_of,
 };
 use crate::wire_client::WireClient;
 
@@ -228,7 +228,7 @@ async fn a_file_that_is_saved_by_renaming_keeps_its_creation_time() {
     assert_eq!(after.creation_time, before.creation_time);
 }
 
-/// Storage that applies links and removals at once, and replies to them late.
+/// Storage that applies links, renames and removals at once, and replies to them late.
 #[derive(Default)]
 struct LateReplies {
     clock: ImmediateEnvironment,
@@ -242,7 +242,9 @@ impl StorageEnvironment for LateReplies {
 
     fn submit(&self, submitted: &SubmittedOperation, apply: ApplyFn) -> BoxFuture<'static, ()> {
         apply();
-        let (StorageOperation::Link { .. } | StorageOperation::Remove { .. }) = submitted.operation
+        let (StorageOperation::Link { .. }
+        | StorageOperation::Rename { .. }
+        | StorageOperation::Remove { .. }) = submitted.operation
         else {
             return Box::pin(async {});
         };
@@ -300,4 +302,48 @@ async fn a_link_that_is_being_removed_is_subtracted_once() {
     let (standard, ()) =
         tokio::join!(storage.query_during_change(&mut reader, kept), close(&mut remover, removed));
     assert_eq!((standard.number_of_links, standard.delete_pending), (1, false));
+}
+
+#[tokio::test]
+async fn a_file_gets_back_the_name_that_a_rename_in_progress_has_taken() {
+    for is_link in [true, false] {
+        let (node, storage) = LateReplies::with_node();
+        let mut renamer = WireClient::on_share(&node, "data").await;
+        let mut restorer = WireClient::on_share(&node, "data").await;
+        let renamed = open_file(&mut renamer, "a").await;
+        let restored = open_file(&mut restorer, "a").await;
+        let restore = async {
+            storage.name_changed.notified().await;
+            let request = if is_link {
+                link_request(restored, "a", false)
+            } else {
+                rename_request(restored, "a")
+            };
+            status_of(&mut restorer, request).await
+        };
+        let statuses = tokio::join!(restore, status_of(&mut renamer, rename_request(renamed, "b")));
+        assert_eq!(statuses, (NtStatus::SUCCESS, NtStatus::SUCCESS));
+        let open =
+            CreateRequest { create_disposition: CreateDisposition::OPEN, ..shared_request("a") };
+        assert_eq!(status_of(&mut restorer, open).await, NtStatus::SUCCESS);
+    }
+}
+
+#[tokio::test]
+async fn a_link_collides_with_the_name_that_its_file_has_got_since_the_lookup() {
+    let (node, _) = LateReplies::with_node();
+    let mut renamer = WireClient::on_share(&node, "data").await;
+    let mut linker = WireClient::on_share(&node, "data").await;
+    let first = open_file(&mut renamer, "a").await;
+    let second = open_file(&mut linker, "a").await;
+    let mut blocker = WireClient::on_share(&node, "data").await;
+    let third = open_file(&mut blocker, "a").await;
+    // The slow first link makes the other two requests wait after their lookups.
+    let statuses = tokio::join!(
+        biased;
+        status_of(&mut blocker, link_request(third, "c", false)),
+        status_of(&mut renamer, rename_request(first, "b")),
+        status_of(&mut linker, link_request(second, "b", false))
+    );
+    assert_eq!(statuses, (NtStatus::SUCCESS, NtStatus::SUCCESS, NtStatus::OBJECT_NAME_COLLISION));
 }

@@ -10,8 +10,8 @@ use crate::outcome::{Duty, DutyKind};
 use crate::state::{
     Contender, FileState, Open, PathLookup, ShareMode, SubtreeItem, excess_path_bytes,
 };
-use crate::version::RENAME_AWAITS_ABANDONED_CREATES;
 use crate::version::{DELEGATION_EXCLUDES_INCOMING_OPENS, RENAME_AWAITS_DELETIONS};
+use crate::version::{OWN_NAME_AWAITS_CHANGE, RENAME_AWAITS_ABANDONED_CREATES};
 
 impl StateTransition<'_> {
     pub(in crate::apply) fn begin_rename(
@@ -33,9 +33,7 @@ impl StateTransition<'_> {
             return CommandRefusal::StaleOpen.into();
         };
         if open_record.location == *to {
-            // The file has that name already: an earlier attempt of the request was carried out.
-            sometimes!("rename_sent_again_after_it_was_done");
-            return CommandDecision::Now(Outcome::Done);
+            return self.decide_for_own_name(to);
         }
         if let Err(refusal) = self.check_rename(&open_record, file, command) {
             return refusal.into();
@@ -91,6 +89,18 @@ impl StateTransition<'_> {
         self.record_duty_session(duty.id, open_record.bound_to().map(|(_, session)| session));
         self.begin_directory_move(&moved_opens);
         CommandDecision::Now(Outcome::DutyStarted { duty })
+    }
+
+    /// The open has the new name already, for example from an earlier attempt of the request. That counts only while no
+    /// storage step can have moved the name.
+    fn decide_for_own_name(&self, to: &FileLocation) -> CommandDecision {
+        if self.state.version() >= OWN_NAME_AWAITS_CHANGE
+            && let Some(wait_target) = self.state.name_blocker(to)
+        {
+            return CommandDecision::Wait(wait_target);
+        }
+        sometimes!("rename_sent_again_after_it_was_done");
+        CommandDecision::Now(Outcome::Done)
     }
 
     /// True if the rename would move opens of other nodes into a delegation, because either has come while it waited. Only

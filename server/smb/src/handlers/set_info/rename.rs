@@ -376,8 +376,10 @@ async fn attempt(
                 break_wait::wait_for_directory_breaks(&ctx.node, dir).await;
             }
         }
-        // Another open has moved the file there since the lookup. Its case may still have to change.
-        FinalOutcome::Decided(_) if lookup.has_existing_spelling => {
+        // Another open has moved the file there since the lookup. Its case may still have to change, and a link collides.
+        FinalOutcome::Decided(_)
+            if lookup.has_existing_spelling || operation == NameOperation::Link =>
+        {
             return Ok(RenameAttempt::RetryLookup);
         }
         // The file has that name already.
