@@ -12,7 +12,7 @@ use holdfast_cluster::gap::{self, Gap};
 use holdfast_cluster::outcome::{Duty, DutyKind, Outcome};
 use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_cluster::sometimes;
-use holdfast_cluster::state::{NameHolder, is_beneath};
+use holdfast_cluster::state::NameHolder;
 use holdfast_proto::types::{CompletionFilter, CreateAction, FileKey, VolumeId};
 use holdfast_vfs::{DirRef, EntryRef, IntentMarker, RenameMode, VfsError};
 use tracing::{debug, info, warn};
@@ -29,7 +29,7 @@ use crate::{Node, locations};
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// How long the response to a CLOSE waits for a deletion that another request or node carries out.
 const DELETION_TIMEOUT: Duration = Duration::from_secs(30);
-/// How often a wait for a deletion checks the replicated state.
+/// How often [`wait_for_deletion`] checks the replicated state.
 const DELETION_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Carries a duty out and records its end in the log. Returns the storage's result, for a client
@@ -141,28 +141,6 @@ pub async fn wait_for_deletion(node: &Node, file: FileKey) {
     if tokio::time::timeout(DELETION_TIMEOUT, deleted).await.is_err() {
         warn!(path, "a file was closed before it could be deleted");
     }
-}
-
-/// The deletions beneath a directory that this node has carried out, and whose end is not in the log yet. Their clients may
-/// have a response already.
-pub fn unrecorded_beneath(node: &Node, dir: FileKey) -> Vec<DutyId> {
-    let state = node.cluster.state();
-    let unrecorded = state.duties().map(|record| &record.duty).filter(|duty| {
-        matches!(&duty.kind, DutyKind::Delete { location, .. } if is_beneath(location, dir))
-            && node.active_work.duty_result(duty.id).is_some_and(|result| result.is_ok())
-    });
-    unrecorded.map(|duty| duty.id).collect()
-}
-
-/// Waits until the log has the ends of these duties.
-pub async fn wait_until_recorded(node: &Node, duties: &[DutyId]) -> Result<(), SubmitError> {
-    while duties.iter().any(|duty| node.cluster.state().duty(*duty).is_some()) {
-        if node.cluster.node_lease().is_fenced() {
-            return Err(SubmitError::Ended);
-        }
-        tokio::time::sleep(DELETION_POLL_INTERVAL).await;
-    }
-    Ok(())
 }
 
 /// Records the creation time of a file that loses its name, for the next file that gets the name. A

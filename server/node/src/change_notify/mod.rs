@@ -10,6 +10,7 @@
 //!
 //! Changes that programs make on the host are not in the log: see [`host_changes`].
 
+mod earlier_steps;
 mod events;
 mod host_changes;
 mod open_files;
@@ -36,6 +37,7 @@ use crate::limits;
 use crate::request::PendingRequest;
 use crate::request::submit::submit_until_decided;
 use crate::session::LocalOpen;
+pub use earlier_steps::EarlierSteps;
 pub use host_changes::{directory_leases, watch_host_changes};
 pub use open_files::schedule_report;
 use watch::DirectoryWatch;
@@ -70,6 +72,8 @@ pub struct NotifyParameters {
     pub recursive: bool,
     /// OutputBufferLength.
     pub output_length: usize,
+    /// The client may count on changes that were made before the request has reached its watch.
+    pub is_late: bool,
 }
 
 /// A CHANGE_NOTIFY request that waits for changes.
@@ -158,6 +162,9 @@ impl DirectoryWatches {
                 }
                 watch
             });
+            if parameters.is_late {
+                watch.mark_overflowed();
+            }
             if !watch.has_waiters()
                 && let Some(result) = watch.take_result(parameters.output_length)
             {

@@ -19,6 +19,7 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use super::{ChannelSequenceState, FrozenTimes};
+use crate::change_notify::EarlierSteps;
 use crate::opens::descriptors::OpenDescriptor;
 
 /// One open of this node. CREATE adds it. CLOSE, or whatever else ends it, removes it.
@@ -42,6 +43,8 @@ pub struct LocalOpen {
     /// call to the storage.
     pub entry: Option<DirEntry>,
     pub directory: bool,
+    /// What a watch of the directory waits for before it begins.
+    pub earlier_steps: EarlierSteps,
     /// GrantedAccess.
     pub access: AccessMask,
     /// CreateOptions, including those that the server forces.

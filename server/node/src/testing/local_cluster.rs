@@ -36,6 +36,8 @@ pub struct SingleNodeCluster {
     forgets_next_outcome: AtomicBool,
     /// The next submit returns its outcome only after this signal is raised.
     delay: Mutex<Option<Arc<OnceSignal>>>,
+    /// The next deferred end of a storage step is submitted only after this signal is raised.
+    end_delay: Mutex<Option<Arc<OnceSignal>>>,
     reported_stuck: Mutex<Vec<NodeIncarnation>>,
     /// Answers requests that this node sends to itself.
     peers: OnceLock<Arc<dyn PeerHandler>>,
@@ -120,6 +122,7 @@ impl SingleNodeCluster {
             ended: AtomicBool::new(false),
             forgets_next_outcome: AtomicBool::new(false),
             delay: Mutex::default(),
+            end_delay: Mutex::default(),
             reported_stuck: Mutex::default(),
             peers: OnceLock::new(),
         };
@@ -170,6 +173,11 @@ impl SingleNodeCluster {
     /// Applies the next submit at once, but delays its task until the returned signal is raised.
     pub fn delay_next_outcome(&self) -> Arc<OnceSignal> {
         Arc::clone(self.delay.lock().insert(Arc::default()))
+    }
+
+    /// Keeps the next deferred end of a storage step from the log until the returned signal is raised.
+    pub fn delay_next_step_end(&self) -> Arc<OnceSignal> {
+        Arc::clone(self.end_delay.lock().insert(Arc::default()))
     }
 
     /// The nodes that were reported as stuck, in order.
@@ -311,7 +319,12 @@ impl Cluster for SingleNodeCluster {
     }
 
     fn defer_end(&self, _step: NameHolder) -> BoxFuture<'static, ()> {
-        Box::pin(async {})
+        let delay = self.end_delay.lock().take();
+        Box::pin(async move {
+            if let Some(delay) = delay {
+                delay.wait().await;
+            }
+        })
     }
 
     /// This cluster decides everything in its log.

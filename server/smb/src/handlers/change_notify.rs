@@ -2,21 +2,29 @@
 //! what changes next.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_cluster::command::Command;
 use holdfast_cluster::planted::{self, PlantedBug};
-use holdfast_node::change_notify;
 use holdfast_node::change_notify::{NotifyParameters, NotifyResult, PendingNotify, WatchOutcome};
 use holdfast_node::request::{HandlerResponse, HandlerResult, RequestContext, RequestFailure};
 use holdfast_node::session::LocalOpen;
+use holdfast_node::{change_notify, limits};
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::change_notify::{
     ChangeNotifyFlags, ChangeNotifyRequest, ChangeNotifyResponse,
 };
 use holdfast_proto::types::AccessMask;
+use tokio::time::{Instant, sleep};
 
 use crate::handlers::name_policy;
+
+/// After the interim response, a client counts on every change. If its watch begins later than this, it is told to list
+/// the directory.
+const WATCH_DELAY_MAX: Duration = limits::INTERIM_AFTER.saturating_sub(Duration::from_millis(50));
+/// How often a watch that has yet to begin checks the replicated state.
+const STEP_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Serves a CHANGE_NOTIFY.
 pub async fn handle(
@@ -29,14 +37,18 @@ pub async fn handle(
         // [MS-FSA] 2.1.5.11.
         return Err(NtStatus::DELETE_PENDING.into());
     }
-    let parameters = NotifyParameters {
-        filter: request.completion_filter,
-        recursive: request.flags.contains(ChangeNotifyFlags::WATCH_TREE),
-        output_length: request.output_buffer_length as usize,
-    };
-    if parameters.recursive {
+    let recursive = request.flags.contains(ChangeNotifyFlags::WATCH_TREE);
+    let started_at = Instant::now();
+    if recursive {
         record_tree_watch(&ctx, &open).await?;
     }
+    wait_for_earlier_steps(&ctx, &open, recursive).await;
+    let parameters = NotifyParameters {
+        filter: request.completion_filter,
+        recursive,
+        output_length: request.output_buffer_length as usize,
+        is_late: started_at.elapsed() >= WATCH_DELAY_MAX,
+    };
     let poll = ctx.node.watches.request_changes(&open, parameters, &ctx.pending);
     change_notify::watch_host_changes(&ctx.node, &ctx.tree.volume, &open, parameters.recursive);
     let notification = match poll {
@@ -59,6 +71,16 @@ async fn record_tree_watch(ctx: &RequestContext, open: &LocalOpen) -> Result<(),
         ctx.node.cluster.submit(command).await?;
     }
     Ok(())
+}
+
+/// Waits until the watch cannot report a change from before its open, or until the request or its open ends.
+async fn wait_for_earlier_steps(ctx: &RequestContext, open: &LocalOpen, recursive: bool) {
+    while open.earlier_steps.would_be_reported(&ctx.node.cluster.state(), open.file, recursive)
+        && !ctx.pending.is_cancelled()
+        && is_still_open(ctx, open)
+    {
+        sleep(STEP_POLL_INTERVAL).await;
+    }
 }
 
 fn check_open(open: &LocalOpen) -> Result<(), NtStatus> {

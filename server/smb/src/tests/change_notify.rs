@@ -178,7 +178,7 @@ async fn a_watch_ends_only_when_the_log_has_closed_its_open() {
 }
 
 #[tokio::test]
-async fn a_directory_is_opened_after_the_record_of_a_deletion_that_is_done() {
+async fn a_watch_does_not_report_a_deletion_from_before_its_open() {
     let (node, cluster) = node();
     let mut client = WireClient::on_share(&node, "data").await;
     open_file(&mut client, "f").await;
@@ -189,13 +189,47 @@ async fn a_directory_is_opened_after_the_record_of_a_deletion_that_is_done() {
         Command::CloseOpen { open, abandoned: false, empty_at: None, unchanged: true, changed };
     let Outcome::Closed { duty: Some(duty) } = cluster.apply(close) else { panic!("no deletion") };
     let _work = node.active_work.claim(WorkItem::Duty(duty.id)).await;
-    node.active_work.record_duty_result(duty.id, Ok(()));
+    let end_deletion = || drop(cluster.apply(Command::EndDuty { duty: duty.id, done: true }));
+    assert_late_record_is_not_reported(&mut client, ChangeNotifyFlags::NONE, end_deletion).await;
+}
 
-    let create = client.header(Opcode::CREATE);
-    client.send(vec![(create, shared_request("").into())]).await;
-    assert_eq!(client.receive().await.expect("an interim response").0.status, NtStatus::PENDING);
-    cluster.apply(Command::EndDuty { duty: duty.id, done: true });
-    assert_eq!(final_response(&mut client).await.0.status, NtStatus::SUCCESS);
+#[tokio::test]
+async fn a_watch_of_a_tree_does_not_report_a_create_from_before_its_open() {
+    let (node, cluster) = node();
+    let mut client = WireClient::on_share(&node, "data").await;
+    open_directory(&mut client, "d", CreateOptions::NONE).await;
+    let end = cluster.delay_next_step_end();
+    open_file(&mut client, "d\\f").await;
+    assert_late_record_is_not_reported(&mut client, ChangeNotifyFlags::WATCH_TREE, || {
+        end.raise();
+    })
+    .await;
+}
+
+/// Opens and watches the root. `record` then lets the log have the end of an earlier change.
+async fn assert_late_record_is_not_reported(
+    client: &mut WireClient,
+    flags: ChangeNotifyFlags,
+    record: impl FnOnce(),
+) {
+    let root = open_directory(client, "", CreateOptions::NONE).await;
+    let request = || ChangeNotifyRequest { flags, ..watch_request(root, ANYTHING) };
+    send_until_interim(client, request()).await;
+    record();
+    // The watch has begun after its interim response.
+    assert_eq!(final_response(client).await.0.status, NtStatus::NOTIFY_ENUM_DIR);
+    send_until_interim(client, request()).await;
+}
+
+#[tokio::test]
+async fn a_watch_that_begins_after_its_interim_response_has_the_directory_listed() {
+    let (node, cluster) = node();
+    let mut client = WireClient::on_share(&node, "data").await;
+    let root = open_directory(&mut client, "", CreateOptions::NONE).await;
+    let commit = cluster.delay_next_outcome();
+    send_until_interim(&mut client, watch_request(root, ANYTHING)).await;
+    commit.raise();
+    assert_eq!(final_response(&mut client).await.0.status, NtStatus::NOTIFY_ENUM_DIR);
 }
 
 #[tokio::test]

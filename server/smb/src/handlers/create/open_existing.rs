@@ -9,9 +9,9 @@ use holdfast_cluster::state::{ClusterState, TransientOpen};
 use holdfast_cluster::version::DELEGATION;
 use holdfast_node::change_notify::directory_leases;
 use holdfast_node::peers::open_owner::BoundOpen;
+use holdfast_node::recycle_bin;
 use holdfast_node::request::submit::FinalOutcome;
 use holdfast_node::request::{CompoundOpenUse, RequestContext, RequestFailure};
-use holdfast_node::{duties, recycle_bin};
 use holdfast_proto::types::LeaseState;
 use holdfast_vfs::{DirEntry, FileKind, FileStat};
 
@@ -107,20 +107,12 @@ pub(super) async fn run(
         }
     }
 
-    // The end of a deletion reports it to watches. A client must not learn of one that was answered before its open.
-    let earlier_deletions = match existing.stat.kind {
-        FileKind::Directory => duties::unrecorded_beneath(&ctx.node, existing.stat.key),
-        _ => Vec::new(),
-    };
     match submit::submit_create(ctx, plan, command).await? {
         FinalOutcome::Refused(refusal) => {
             Box::pin(refuse_unless_stale(ctx, refusal, &existing.location, Some(existing.stat.key)))
                 .await
         }
         FinalOutcome::Decided(Outcome::Granted(grant)) => {
-            if !earlier_deletions.is_empty() {
-                Box::pin(duties::wait_until_recorded(&ctx.node, &earlier_deletions)).await?;
-            }
             Box::pin(replay::respond_with_grant(ctx, *grant, plan.response_options)).await
         }
         FinalOutcome::Decided(Outcome::OwnedBy { open, owner, session }) => {

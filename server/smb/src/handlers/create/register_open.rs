@@ -10,6 +10,7 @@ use holdfast_cluster::sometimes;
 use holdfast_cluster::state::{LeaseId, level_of_state};
 use holdfast_node::active_work::WorkItem;
 use holdfast_node::caching::barrier;
+use holdfast_node::change_notify::EarlierSteps;
 use holdfast_node::change_notify::directory_leases::{self, LeaseOrigin};
 use holdfast_node::duties;
 use holdfast_node::opens::descriptors;
@@ -336,6 +337,10 @@ fn new_local_open(ctx: &RequestContext, grant: &OpenGrant) -> LocalOpen {
         stable_writes: ctx.tree.settings.continuously_available
             || grant.create_options.contains(CreateOptions::WRITE_THROUGH),
         channel_sequence: Mutex::new(ChannelSequenceState::new(grant.channel_sequence)),
+        earlier_steps: match grant.directory {
+            true => EarlierSteps::beneath(&ctx.node.cluster.state(), grant.file),
+            false => EarlierSteps::default(),
+        },
         state: Mutex::new(LocalOpenState {
             location: grant.location.clone(),
             search,
