@@ -14,6 +14,7 @@ use holdfast_node::connection::Connection;
 use tokio::net::{TcpListener, TcpStream};
 use tracing::{info, warn};
 
+use super::binding::{bind, explain_bind_error};
 use super::serve;
 #[cfg(not(madsim))]
 use super::{client_threads, quick_ack::QuickAckStream};
@@ -22,10 +23,6 @@ use super::{client_threads, quick_ack::QuickAckStream};
 const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Pause before another attempt to listen on an address.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
-
-/// Connections that wait to be accepted, as many as other listeners have.
-#[cfg(not(madsim))]
-const BACKLOG: u32 = 1024;
 
 /// The SMB listener of one node.
 #[derive(Clone, Debug)]
@@ -78,7 +75,7 @@ impl SmbListener {
         while self.wait_until_may_listen().await {
             let listening = match bound.take() {
                 Some(listener) => Ok(listener),
-                None => TcpListener::bind(self.address).await,
+                None => bind(self.address).await,
             };
             let listener = match listening {
                 Ok(listener) => listener,
@@ -187,33 +184,6 @@ impl SmbListener {
     }
 }
 
-/// Begins to listen at an address that this host is about to get, so that no client is refused
-/// there. `None` if that fails: the listener tries again when the host has the address, and reports
-/// what is wrong.
-#[cfg(not(madsim))]
-pub fn bind_in_advance(address: SocketAddr) -> Option<TcpListener> {
-    use rustix::net::sockopt::{set_ip_freebind, set_ipv6_freebind};
-    use tokio::net::TcpSocket;
-
-    let bind = || -> io::Result<TcpListener> {
-        let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
-        match address {
-            SocketAddr::V4(_) => set_ip_freebind(&socket, true)?,
-            SocketAddr::V6(_) => set_ipv6_freebind(&socket, true)?,
-        }
-        socket.set_reuseaddr(true)?;
-        socket.bind(address)?;
-        socket.listen(BACKLOG)
-    };
-    bind().ok()
-}
-
-/// The simulated network has no addresses that move.
-#[cfg(madsim)]
-pub fn bind_in_advance(_address: SocketAddr) -> Option<TcpListener> {
-    None
-}
-
 #[cfg(madsim)]
 fn spawn_connection(
     node: Arc<Node>,
@@ -242,17 +212,6 @@ fn spawn_connection(
             }
         }
     })
-}
-
-/// Explains to an administrator why an address cannot be listened on.
-pub(crate) fn explain_bind_error(error: &io::Error) -> String {
-    match error.kind() {
-        io::ErrorKind::PermissionDenied => format!(
-            "{error}; below port 1024 a node that is not root needs CAP_NET_BIND_SERVICE (systemd: \
-             AmbientCapabilities=CAP_NET_BIND_SERVICE)"
-        ),
-        _ => error.to_string(),
-    }
 }
 
 /// Both ends of a connection. An IPv4 client of a listener on all IPv6 addresses gets its IPv4

@@ -1,6 +1,7 @@
 //! The only part that uses sockets: the listener, and one task per connection. It also runs in the
 //! simulator, whose sockets send only when they are flushed.
 
+mod binding;
 #[cfg(not(madsim))]
 mod client_threads;
 mod connection_task;
@@ -12,7 +13,10 @@ mod quick_ack;
 #[cfg(not(madsim))]
 mod recovery_pacing;
 
-pub use connection_task::serve;
-pub use listener::{SmbListener, bind_in_advance};
+pub use binding::bind_in_advance;
 #[cfg(not(madsim))]
-pub(crate) use listener::{explain_bind_error, set_socket_options};
+pub(crate) use binding::{bind, explain_bind_error};
+pub use connection_task::serve;
+pub use listener::SmbListener;
+#[cfg(not(madsim))]
+pub(crate) use listener::set_socket_options;

@@ -13,7 +13,7 @@ use tokio::time::sleep;
 use tracing::{info, warn};
 
 use super::{WitnessServiceState, connection};
-use crate::transport::{explain_bind_error, set_socket_options};
+use crate::transport::{bind, explain_bind_error, set_socket_options};
 
 /// How often the node lease is checked.
 const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -53,7 +53,7 @@ impl RpcListener {
                 sleep(LEASE_POLL_INTERVAL).await;
                 continue;
             }
-            let listener = match TcpListener::bind(self.address).await {
+            let listener = match bind(self.address).await {
                 Ok(listener) => listener,
                 Err(error) => {
                     let why = explain_bind_error(&error);
