@@ -120,7 +120,8 @@ impl LocalReplica {
         (Arc::new(replica), rx)
     }
 
-    /// The state as of the last batch.
+    /// The state as of the last batch. Drop it before a wait: it keeps all that later entries replace, and its last holder
+    /// has to free that at once.
     pub fn state(&self) -> Arc<ClusterState> {
         self.published.read().clone()
     }

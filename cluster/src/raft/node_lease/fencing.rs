@@ -98,8 +98,7 @@ impl FencingService {
     /// Runs until the node closes.
     pub async fn run(self: Arc<Self>) {
         loop {
-            let state = self.submitter.replica.state();
-            self.reconcile_tasks(&state);
+            self.reconcile_tasks(&self.submitter.replica.state());
             tokio::select! {
                 biased;
                 () = self.submitter.replica.incarnations_changed() => {}

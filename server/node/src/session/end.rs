@@ -79,6 +79,7 @@ async fn drain_unregistered_opens(node: &Node, session: &Session) {
     let state = node.cluster.state();
     let granted = state.session_opens(session.id).filter_map(|open| state.open(open));
     let granted: Vec<OpenRef> = granted.map(|open| open.open_ref()).collect();
+    drop(state);
     granted.iter().for_each(|open| node.gate.seal(*open));
     if planted::is(PlantedBug::NoDrainAtRelease) {
         return;

@@ -161,7 +161,9 @@ impl VolumeKeeper {
             let state = self.node.cluster.state();
             let can_record = state.version() >= version::COHERENCE;
             schedule.update_from_state(self, &state);
-            if can_record && state.coherence_record(self.volume, self.own_id()).is_none() {
+            let is_reported = state.coherence_record(self.volume, self.own_id()).is_some();
+            drop(state);
+            if can_record && !is_reported {
                 self.report_volume().await;
             } else if let Some(partner) = unrecorded_partner.filter(|_| can_record) {
                 if !self.record_late(partner).await {

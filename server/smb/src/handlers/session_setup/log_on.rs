@@ -54,9 +54,9 @@ pub(super) async fn log_on(
     // Recorded, so that a node that takes over a floating address can notify the clients that were
     // connected through it.
     let incarnation = node.cluster.incarnation();
-    let state = node.cluster.state();
-    let path =
-        connection.path.filter(|path| state.address_holder(path.address) == Some(incarnation));
+    let path = connection
+        .path
+        .filter(|path| node.cluster.state().address_holder(path.address) == Some(incarnation));
     let command = Command::LogOn {
         incarnation,
         session: id,
