@@ -104,8 +104,8 @@ pub struct Connection {
     logon_failures: AtomicU32,
     /// Kinds of misuse that were logged already, as bits.
     logged_misuses: AtomicU32,
-    /// A request has reconnected to an open since [`Self::take_is_recovering`] was called.
-    has_reconnected: AtomicBool,
+    /// [`Self::record_recovery_step`] was called since [`Self::take_is_recovering`].
+    is_recovering: AtomicBool,
     requests: Mutex<ActiveRequests>,
     load: Arc<NodeLoad>,
     outbox: Mutex<ConnectionOutbox>,
@@ -170,7 +170,7 @@ impl Connection {
             pending_auths: Mutex::default(),
             logon_failures: AtomicU32::new(0),
             logged_misuses: AtomicU32::new(0),
-            has_reconnected: AtomicBool::new(false),
+            is_recovering: AtomicBool::new(false),
             requests: Mutex::default(),
             load,
             outbox: Mutex::default(),
@@ -186,14 +186,14 @@ impl Connection {
         assert!(self.quic_policy.set(policy).is_ok(), "a connection has one transport");
     }
 
-    /// Records that the client reconnects to an open.
-    pub fn record_reconnect(&self) {
-        self.has_reconnected.store(true, Ordering::Relaxed);
+    /// Records that the client logs on, connects to a share or reconnects to an open.
+    pub fn record_recovery_step(&self) {
+        self.is_recovering.store(true, Ordering::Relaxed);
     }
 
-    /// True if the client has yet to log on, or has reconnected to an open since the last call.
+    /// True if the client has yet to log on, or has taken a step of a recovery since the last call.
     pub fn take_is_recovering(&self) -> bool {
-        self.has_reconnected.swap(false, Ordering::Relaxed)
+        self.is_recovering.swap(false, Ordering::Relaxed)
             || !self.core(|core| core.is_authenticated())
     }
 

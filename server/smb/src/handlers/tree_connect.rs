@@ -46,6 +46,7 @@ fn check_signature(context: &SessionContext, accepts_unsigned: bool) -> Result<(
 
 /// Connects a session to a share.
 pub async fn handle(context: SessionContext, request: TreeConnectRequest) -> HandlerResult {
+    context.connection.record_recovery_step();
     let name = share_name(&request.path)?;
     if name.eq_ignore_ascii_case(IPC_SHARE) {
         check_signature(&context, IPC_ACCEPTS_UNSIGNED)?;

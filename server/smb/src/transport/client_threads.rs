@@ -18,6 +18,10 @@ use tracing::warn;
 
 use super::recovery_pacing;
 
+/// Every second task is one that another thread has woken: a request whose commit or storage call has ended. With tokio's
+/// default of one in 31, such requests starve while thousands of sockets are ready.
+const GLOBAL_QUEUE_INTERVAL: u32 = 2;
+
 static THREADS: OnceLock<Vec<ClientThread>> = OnceLock::new();
 /// The threads for large transfers.
 static TRANSFER_RUNTIME: OnceLock<Option<Runtime>> = OnceLock::new();
@@ -84,6 +88,7 @@ fn start() -> io::Result<Vec<ClientThread>> {
 impl ClientThread {
     fn start() -> io::Result<ClientThread> {
         let runtime = Builder::new_current_thread()
+            .global_queue_interval(GLOBAL_QUEUE_INTERVAL)
             .enable_all()
             .max_blocking_threads(BLOCKING_THREADS_MAX)
             .build()?;

@@ -111,10 +111,6 @@ impl<R: AsyncRead + Unpin> FrameReader<'_, R> {
         let deadline = Instant::now() + limits::LOGON_TIME_MAX;
         loop {
             self.connection.wait_for_capacity().await;
-            #[cfg(not(madsim))]
-            if self.connection.take_is_recovering() {
-                super::client_threads::pace_recovery().await;
-            }
             let reading =
                 read_frame(&mut self.reader, &mut self.received, self.connection, deadline);
             let next = tokio::select! {
@@ -122,6 +118,11 @@ impl<R: AsyncRead + Unpin> FrameReader<'_, R> {
                 () = self.connection.wait_closed() => Err(ReadStopReason::Closed),
                 frame = reading => frame,
             };
+            // A turn that is taken before the request has arrived would not keep many from arriving together.
+            #[cfg(not(madsim))]
+            if next.is_ok() && self.connection.take_is_recovering() {
+                super::client_threads::pace_recovery().await;
+            }
             if let Err(stop) = next.and_then(|frame| self.process_frame(frame)) {
                 return stop;
             }

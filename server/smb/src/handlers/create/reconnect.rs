@@ -20,7 +20,7 @@ const OWNER_CHANGES_MAX: usize = 16;
 
 /// Serves a CREATE that reconnects to an open.
 pub async fn run(ctx: &RequestContext, plan: &ReconnectPlan) -> HandlerResult {
-    ctx.connection.record_reconnect();
+    ctx.connection.record_recovery_step();
     for _ in 0..OWNER_CHANGES_MAX {
         let command = reconnect_command(ctx, plan);
         let outcome = match takeover::reclaim(ctx, &command).await? {

@@ -89,6 +89,7 @@ pub(super) async fn log_on(
         end_session(node, &session, SessionEndReason::ConnectionLost).await;
         return Err(NtStatus::INSUFFICIENT_RESOURCES.into());
     }
+    connection.record_recovery_step();
     connection.core(|core| core.set_authenticated());
     info!(peer = %connection.peer, client = %connection.client_guid(), session = %id,
         user = %session.user, dialect = %negotiated.dialect, "logged on");
