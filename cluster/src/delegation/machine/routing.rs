@@ -196,7 +196,12 @@ impl DelegatedMachine {
                     self.holds_claim_at(*file, location)
                         && !terms.create_options.contains(CreateOptions::DELETE_ON_CLOSE)
                 };
+                // The step would be dropped, unless a delegated open is in its way.
+                let is_futile = terms.durability.survives_node()
+                    && self.delegated.file(*file).is_none()
+                    && !planted::is(PlantedBug::PersistentDecidedAlone);
                 !directory
+                    && !is_futile
                     && self.allows_create(terms)
                     && (self.is_delegated_here(location) || is_claimed())
             }
