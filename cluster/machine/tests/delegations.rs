@@ -155,7 +155,7 @@ fn a_file_that_another_node_has_open_is_not_moved_into_a_delegated_directory() {
 
 /// The location of a file in `dir/inner`, which has the key 3.
 fn in_inner(name: &str) -> FileLocation {
-    let ancestors = vec![key(ROOT), key(DIR)];
+    let ancestors = [key(ROOT), key(DIR)].into();
     FileLocation { parent: key(3), ancestors, path: format!("dir/inner/{name}") }
 }
 
@@ -174,10 +174,13 @@ fn a_delegation_covers_one_directory_and_covered_its_tree_in_version_8() {
 fn a_delegation_holds_by_whatever_path_its_directory_is_reached() {
     let mut cluster = TestCluster::new();
     assert_eq!(cluster.submit(1, delegate()), Outcome::Done);
-    let elsewhere = FileLocation { ancestors: vec![key(ROOT), key(4)], ..in_dir("a") };
+    let elsewhere = FileLocation { ancestors: [key(ROOT), key(4)].into(), ..in_dir("a") };
     assert_eq!(cluster.submit(2, cluster.open(2, 10, elsewhere)), DELEGATED);
-    let location =
-        FileLocation { parent: key(4), ancestors: vec![key(ROOT)], path: "other/dir".to_owned() };
+    let location = FileLocation {
+        parent: key(4),
+        ancestors: [key(ROOT)].into(),
+        path: "other/dir".to_owned(),
+    };
     let again = Command::Delegate { dir: key(DIR), location };
     assert_eq!(cluster.submit(2, again), Outcome::Refused(CommandRefusal::InUse));
 }

@@ -81,7 +81,7 @@ fn terms() -> OpenTerms {
 }
 
 fn at(path: String) -> FileLocation {
-    FileLocation { parent: key(1), ancestors: Vec::new(), path }
+    FileLocation { parent: key(1), ancestors: [].into(), path }
 }
 
 fn open(file: u128, path: String) -> Command {

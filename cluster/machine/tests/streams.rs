@@ -25,7 +25,7 @@ fn open_stream(cluster: &mut TestCluster, name: u8) -> OpenGrant {
     let terms = OpenTerms { lease: Some(lease), ..shared_terms(cluster) };
     let location = FileLocation {
         parent: key(FILE),
-        ancestors: vec![key(ROOT), key(DIR)],
+        ancestors: [key(ROOT), key(DIR)].into(),
         path: format!("dir/{}/:s", char::from(name)),
     };
     cluster

@@ -153,7 +153,7 @@ mod tests {
         let incarnation = cluster.incarnation();
         let key = |file| FileKey { volume: VolumeId(1), file };
         let location =
-            FileLocation { parent: key(1), ancestors: Vec::new(), path: "Sales".to_owned() };
+            FileLocation { parent: key(1), ancestors: [].into(), path: "Sales".to_owned() };
         cluster.submit(Command::Delegate { dir: key(2), location }).await.unwrap();
         let blockers = |path| -> Vec<u64> {
             let files = explain(&cluster.state(), &BTreeMap::new(), path);

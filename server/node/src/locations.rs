@@ -10,7 +10,7 @@ pub fn parent_dir(location: &FileLocation) -> Result<DirRef, VfsError> {
     let path = VolumePath::parse(&location.path)?;
     let parent_path =
         path.split_last().map_or_else(VolumePath::root, |(parent_path, _)| parent_path);
-    Ok(DirRef { key: location.parent, path: parent_path, ancestors: location.ancestors.clone() })
+    Ok(DirRef { key: location.parent, path: parent_path, ancestors: location.ancestors.to_vec() })
 }
 
 /// The path and key with which the storage opens the file.
@@ -22,7 +22,7 @@ pub fn file_ref(location: &FileLocation, key: FileKey) -> Result<holdfast_vfs::F
 pub fn child(dir: &DirRef, name: &str) -> FileLocation {
     FileLocation {
         parent: dir.key,
-        ancestors: dir.ancestors.clone(),
+        ancestors: dir.ancestors.as_slice().into(),
         path: dir.path.join(name).as_str().to_owned(),
     }
 }
@@ -30,8 +30,8 @@ pub fn child(dir: &DirRef, name: &str) -> FileLocation {
 /// The location of a share's own directory.
 pub fn of_share_root(root: &DirRef) -> FileLocation {
     let (parent, ancestors) = match root.ancestors.split_last() {
-        Some((parent, parent_path)) => (*parent, parent_path.to_vec()),
-        None => (root.key, Vec::new()),
+        Some((parent, parent_path)) => (*parent, parent_path.into()),
+        None => (root.key, [].into()),
     };
     FileLocation { parent, ancestors, path: root.path.as_str().to_owned() }
 }

@@ -176,6 +176,6 @@ fn open(kind: OpenKind, prefix: u32, number: u64) -> Command {
         has_hard_links: false,
         looked_up_at: None,
     };
-    let location = FileLocation { parent: key(3), ancestors: vec![key(1), key(2)], path };
+    let location = FileLocation { parent: key(3), ancestors: [key(1), key(2)].into(), path };
     Command::OpenFile { terms, file: key(file), location, directory: false }
 }

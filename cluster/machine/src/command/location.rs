@@ -1,5 +1,7 @@
 //! The location of a file in the directory tree.
 
+use std::sync::Arc;
+
 use holdfast_proto::types::{FileKey, FoldedName};
 
 use crate::state::limits;
@@ -24,7 +26,8 @@ pub struct FileLocation {
     /// The directory that holds the name. For the root of the volume: the root itself.
     pub parent: FileKey,
     /// The directories above `parent`, beginning with the root of the volume. `parent` is not among them.
-    pub ancestors: Vec<FileKey>,
+    /// Shared with other locations, so that the memory of an open does not grow with the list.
+    pub ancestors: Arc<[FileKey]>,
     /// Path from the root of the volume, spelt as on the storage, with `/` between components. Empty for the root.
     /// Another node opens the file by this path and then checks the FileKey.
     pub path: String,
@@ -44,8 +47,8 @@ impl FileLocation {
     /// The location of the directory that this lies in, or of the file that the stream belongs to.
     pub fn parent_location(&self) -> FileLocation {
         let (parent, ancestors) = match self.ancestors.split_last() {
-            Some((parent, above)) => (*parent, above.to_vec()),
-            None => (self.parent, Vec::new()),
+            Some((parent, above)) => (*parent, above.into()),
+            None => (self.parent, Arc::default()),
         };
         let path = self.path.rsplit_once('/').map_or("", |(file, _)| file).to_owned();
         FileLocation { parent, ancestors, path }
@@ -69,7 +72,7 @@ impl FileLocation {
         let mut names: Vec<&str> = self.path.rsplit('/').take(from_dir.len()).collect();
         names.push(&to.path);
         names.reverse();
-        let ancestors = [&to.ancestors[..], &[to.parent], between].concat();
+        let ancestors = [&to.ancestors[..], &[to.parent], between].concat().into();
         Some(FileLocation { parent: *parent, ancestors, path: names.join("/") })
     }
 

@@ -117,7 +117,7 @@ impl ProtobufCodec for RecordedFile {
     fn from_pb(pb: Vec<u8>) -> Result<RecordedFile, EncodingError> {
         let file = pb::File::decode(pb.as_slice());
         let file = file.map_err(|error| EncodingError::Malformed(error.to_string()))?;
-        let (file, state) = file_from_pb(file, &mut BTreeSet::new())?;
+        let (file, state) = file_from_pb(file, &mut OpenInterner::default())?;
         Ok(RecordedFile { file, state: Arc::new(state) })
     }
 }
@@ -139,10 +139,24 @@ pub(super) fn file_to_pb(key: FileKey, file: &FileState) -> pb::File {
     }
 }
 
-/// `owners` collects the owners of opens, so that equal ones share an allocation.
+/// Lets the opens of a snapshot share the allocations of equal values.
+#[derive(Default)]
+pub(super) struct OpenInterner {
+    owners: BTreeSet<Arc<Sid>>,
+    ancestors: BTreeSet<Arc<[FileKey]>>,
+}
+
+fn intern<T: Ord + ?Sized>(known: &mut BTreeSet<Arc<T>>, value: &mut Arc<T>) {
+    if let Some(equal) = known.get(&**value) {
+        *value = Arc::clone(equal);
+    } else {
+        known.insert(Arc::clone(value));
+    }
+}
+
 pub(super) fn file_from_pb(
     pb: pb::File,
-    owners: &mut BTreeSet<Arc<Sid>>,
+    interner: &mut OpenInterner,
 ) -> Result<(FileKey, FileState), EncodingError> {
     let key = ProtobufCodec::from_pb(pb.key.ok_or(EncodingError::Missing("file key"))?)?;
     let mut file = FileState {
@@ -166,11 +180,8 @@ pub(super) fn file_from_pb(
     };
     for open in pb.opens {
         let mut open = Open::from_pb(open)?;
-        if let Some(known) = owners.get(&open.owner) {
-            open.owner = Arc::clone(known);
-        } else {
-            owners.insert(Arc::clone(&open.owner));
-        }
+        intern(&mut interner.owners, &mut open.owner);
+        intern(&mut interner.ancestors, &mut open.location.ancestors);
         file.opens.insert(open);
     }
     for lease in pb.leases {

@@ -1,7 +1,6 @@
 //! Encoding of snapshots: the tables of the state, each in its own order. Indexes, reservations and the waiting
 //! requests of each file are derived again, so that they cannot contradict the tables.
 
-use std::collections::BTreeSet;
 use std::convert::identity;
 use std::sync::Arc;
 
@@ -11,7 +10,7 @@ use holdfast_proto::types::{FileKey, FoldedName, NodeId, OpenId, SessionId, Sid}
 use imbl::{OrdMap, OrdSet};
 use prost::Message;
 
-use super::file::{file_from_pb, file_to_pb};
+use super::file::{OpenInterner, file_from_pb, file_to_pb};
 use super::record::record;
 use super::value::ProtobufCodec;
 use super::{EncodingError, SNAPSHOT_FORMAT};
@@ -462,9 +461,9 @@ fn state_from_pb(message: pb::Snapshot) -> Result<ClusterState, EncodingError> {
         let group = GroupRecord::from_pb(group)?;
         state.groups.insert(FoldedName::new(&group.name), group);
     }
-    let mut owners = BTreeSet::new();
+    let mut interner = OpenInterner::default();
     for file in message.files {
-        let (key, file) = file_from_pb(file, &mut owners)?;
+        let (key, file) = file_from_pb(file, &mut interner)?;
         state.files.insert(key, Arc::new(file));
     }
     for duty in message.duties {

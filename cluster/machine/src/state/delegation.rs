@@ -38,7 +38,7 @@ impl Delegation {
     pub fn has_same_ancestors(&self, location: &FileLocation) -> bool {
         match location.ancestors.split_last() {
             Some((parent, ancestors)) => {
-                *parent == self.location.parent && ancestors == self.location.ancestors
+                *parent == self.location.parent && *ancestors == *self.location.ancestors
             }
             None => self.location.path.is_empty(),
         }

@@ -73,9 +73,8 @@ fn enclosing_directories(
     location: &FileLocation,
     file: Option<FileKey>,
 ) -> impl Iterator<Item = FileKey> {
-    let mut directories: Vec<FileKey> = location.ancestors.clone();
-    directories.push(location.parent);
-    directories.into_iter().filter(move |dir| Some(*dir) != file)
+    let directories = location.ancestors.iter().copied().chain([location.parent]);
+    directories.filter(move |dir| Some(*dir) != file)
 }
 
 fn deadline_of(open: &Open) -> Option<(LogTime, DeadlineAction)> {

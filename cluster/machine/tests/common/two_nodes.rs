@@ -128,9 +128,9 @@ pub fn client(node: u64) -> ClientGuid {
 
 /// The location of the directory in which the clients work.
 pub fn dir() -> FileLocation {
-    FileLocation { parent: key(ROOT), ancestors: Vec::new(), path: "dir".to_owned() }
+    FileLocation { parent: key(ROOT), ancestors: [].into(), path: "dir".to_owned() }
 }
 
 pub fn in_dir(name: &str) -> FileLocation {
-    FileLocation { parent: key(DIR), ancestors: vec![key(ROOT)], path: format!("dir/{name}") }
+    FileLocation { parent: key(DIR), ancestors: [key(ROOT)].into(), path: format!("dir/{name}") }
 }

@@ -75,7 +75,7 @@ pub fn location(path: &str) -> FileLocation {
         ancestors.push(file(part.parse().expect("directories are named by their number")));
     }
     let parent = ancestors.pop().unwrap();
-    FileLocation { parent, ancestors, path: path.to_owned() }
+    FileLocation { parent, ancestors: ancestors.into(), path: path.to_owned() }
 }
 
 pub fn access(text: &str) -> AccessMask {
@@ -179,5 +179,5 @@ pub fn owner(words: &CommandLine) -> Sid {
 
 /// The location for replaced files that are still open.
 pub fn hidden_location() -> FileLocation {
-    FileLocation { parent: file(9_000), ancestors: Vec::new(), path: "hidden/".to_owned() }
+    FileLocation { parent: file(9_000), ancestors: [].into(), path: "hidden/".to_owned() }
 }

@@ -39,10 +39,10 @@ pub fn guid(kind: u8, number: u64) -> Guid {
 pub fn location(rng: &mut SeededRng) -> FileLocation {
     let name = ["a", "A", "b", "c"][rng.below(4) as usize];
     match rng.below(3) {
-        0 => FileLocation { parent: file(0), ancestors: Vec::new(), path: name.to_owned() },
+        0 => FileLocation { parent: file(0), ancestors: [].into(), path: name.to_owned() },
         dir => FileLocation {
             parent: file(dir),
-            ancestors: vec![file(0)],
+            ancestors: [file(0)].into(),
             path: format!("dir{dir}/{name}"),
         },
     }
@@ -51,5 +51,5 @@ pub fn location(rng: &mut SeededRng) -> FileLocation {
 /// The location for replaced files that are still open: a hidden directory in the root.
 pub fn hidden_location(volume: VolumeId) -> FileLocation {
     let parent = FileKey { volume, ..file(9) };
-    FileLocation { parent, ancestors: Vec::new(), path: "hidden/".to_owned() }
+    FileLocation { parent, ancestors: [].into(), path: "hidden/".to_owned() }
 }

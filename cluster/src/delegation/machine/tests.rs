@@ -83,7 +83,7 @@ fn machine_after(
         path: None,
     });
     let parent = FileKey { file: 1, ..DIR };
-    let location = FileLocation { parent, ancestors: Vec::new(), path: "dir".to_owned() };
+    let location = FileLocation { parent, ancestors: [].into(), path: "dir".to_owned() };
     apply(&|_, _| delegate(DIR, location.clone()));
     let incarnation = state.node(NODE).unwrap().node_incarnation(NODE);
     DelegatedMachine::new(incarnation, millis(2000), Arc::new(state), index)
@@ -119,7 +119,7 @@ fn durable_open(machine: &DelegatedMachine, replay: bool) -> Command {
     };
     let parent = FileKey { file: 1, ..DIR };
     let location =
-        FileLocation { parent: DIR, ancestors: vec![parent], path: "dir/file".to_owned() };
+        FileLocation { parent: DIR, ancestors: [parent].into(), path: "dir/file".to_owned() };
     Command::OpenFile { terms, file: FILE, location, directory: false }
 }
 
@@ -278,7 +278,7 @@ fn granted(outcome: Outcome) -> OpenRef {
 fn in_dir(name: &str) -> FileLocation {
     FileLocation {
         parent: DIR,
-        ancestors: vec![FileKey { file: 1, ..DIR }],
+        ancestors: [FileKey { file: 1, ..DIR }].into(),
         path: format!("dir/{name}"),
     }
 }
@@ -525,7 +525,7 @@ fn a_directory_that_was_reached_by_another_path_is_left_to_the_log() {
     let mut machine = machine(false);
     let terms = plain_terms(&machine, AccessMask::READ_DATA);
     let mut location = in_dir("file");
-    location.ancestors.push(FileKey { file: 3, ..DIR });
+    location.ancestors = [location.ancestors[0], FileKey { file: 3, ..DIR }].into();
     assert!(is_routed_to_log(
         &mut machine,
         Command::OpenFile { terms, file: FILE, location, directory: false }

@@ -227,7 +227,7 @@ pub fn watch_host_changes(
 fn directory_of(open: &LocalOpen) -> Option<DirRef> {
     let location = open.state.lock().location.clone();
     let path = VolumePath::parse(&location.path).ok()?;
-    let mut ancestors = location.ancestors;
+    let mut ancestors = location.ancestors.to_vec();
     if path != VolumePath::root() {
         ancestors.push(location.parent);
     }

@@ -145,7 +145,7 @@ mod tests {
     #[test]
     fn places_are_limited_in_depth_and_length() {
         let location = |ancestors, bytes| FileLocation {
-            ancestors: vec![FileKey::default(); ancestors],
+            ancestors: vec![FileKey::default(); ancestors].into(),
             path: "x".repeat(bytes),
             ..FileLocation::default()
         };

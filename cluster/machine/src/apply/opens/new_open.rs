@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use holdfast_proto::types::{CreateAction, LeaseState, OpenId, Sid};
+use holdfast_proto::types::{CreateAction, LeaseState, OpenId, SessionId};
 
 use super::replay::is_replay_eligible;
 use crate::apply::*;
@@ -258,12 +258,12 @@ impl StateTransition<'_> {
             Some(incarnation) => OpenBinding::Bound { incarnation, session: terms.session },
             None => OpenBinding::Disconnected { deadline: self.reconnect_deadline(durability) },
         };
-        let open = Open {
+        let mut open = Open {
             id,
             generation: 1,
             binding,
             client_guid: terms.client_guid,
-            owner: self.shared_owner(terms),
+            owner: Arc::new(terms.owner.clone()),
             share: terms.share,
             location: new.location,
             desired_access_raw: terms.desired_access_raw,
@@ -289,17 +289,21 @@ impl StateTransition<'_> {
             watches_tree: false,
             mode: 0,
         };
+        self.share_allocations(terms.session, &mut open);
         self.add_open(new.file, open);
         self.wake_app_instance_waiters(id);
         id
     }
 
-    /// The owner of a new open, in the allocation that the session's other opens use.
-    fn shared_owner(&self, terms: &OpenTerms) -> Arc<Sid> {
-        let other = self.state.session_opens(terms.session).next();
-        match other.and_then(|id| self.state.open(id)) {
-            Some(other) if *other.owner == terms.owner => Arc::clone(&other.owner),
-            _ => Arc::new(terms.owner.clone()),
+    /// Lets a new open use the allocations of its session's previous open, where their values are equal.
+    fn share_allocations(&self, session: SessionId, open: &mut Open) {
+        let previous = self.state.indexes.session_opens.get(session).and_then(|ids| ids.get_max());
+        let Some(previous) = previous.and_then(|id| self.state.open(*id)) else { return };
+        if previous.owner == open.owner {
+            open.owner = Arc::clone(&previous.owner);
+        }
+        if previous.location.ancestors == open.location.ancestors {
+            open.location.ancestors = Arc::clone(&previous.location.ancestors);
         }
     }
 

@@ -81,7 +81,7 @@ fn contended_files(command: &Command) -> Vec<FileKey> {
         Command::BeginCreate { target, location, .. } => (target.as_ref(), location),
         _ => return Vec::new(),
     };
-    file.into_iter().chain([&location.parent]).chain(&location.ancestors).copied().collect()
+    file.into_iter().chain([&location.parent]).chain(&*location.ancestors).copied().collect()
 }
 
 /// Waits while a contended file has the maximum number of contenders, for example because a

@@ -313,7 +313,7 @@ async fn orphan_location(
     let directory = ctx.tree.volume.orphan_directory(ctx.node.issuer()).await?;
     drop(permit);
     // No watch must report this name, so the location has no ancestors.
-    Ok(Some(FileLocation { ancestors: Vec::new(), ..locations::child(&directory, ORPHAN_PREFIX) }))
+    Ok(Some(FileLocation { ancestors: [].into(), ..locations::child(&directory, ORPHAN_PREFIX) }))
 }
 
 /// True if the client's own opens beneath a directory move with it, instead of preventing its
