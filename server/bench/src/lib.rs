@@ -189,6 +189,8 @@ async fn measure(
     clean_up(&bench, first.clone()).await?;
     let results = results?;
     if arguments.json {
+        // Not before the clean-up, which a closed pipe must not prevent.
+        holdfast_host::broken_pipe::exit_on_broken_pipe();
         json::print(&report::report_json(&bench, &first.logon, &results));
     }
     let failed = results.iter().filter(|(_, result)| is_failed(result)).count();
