@@ -47,10 +47,14 @@ pub async fn handle(
         filter: request.completion_filter,
         recursive,
         output_length: request.output_buffer_length as usize,
-        is_late: started_at.elapsed() >= WATCH_DELAY_MAX,
+        is_late: started_at.elapsed() >= WATCH_DELAY_MAX && is_still_open(&ctx, &open),
     };
     let poll = ctx.node.watches.request_changes(&open, parameters, &ctx.pending);
     change_notify::watch_host_changes(&ctx.node, &ctx.tree.volume, &open, parameters.recursive);
+    if !is_still_open(&ctx, &open) && !planted::is(PlantedBug::WatchOutlivesOpen) {
+        // The end of the open may have missed this request.
+        ctx.node.watches.remove_for_opens(std::slice::from_ref(&open)).await;
+    }
     let notification = match poll {
         WatchOutcome::Ready(notification) => notification,
         WatchOutcome::Pending(waiting) => wait_for_change(&ctx, &open, waiting).await?,
@@ -73,13 +77,18 @@ async fn record_tree_watch(ctx: &RequestContext, open: &LocalOpen) -> Result<(),
     Ok(())
 }
 
-/// Waits until the watch cannot report a change from before its open, or until the request or its open ends.
+/// Waits until the watch cannot report a change from before its open, or until the request may wait no longer.
 async fn wait_for_earlier_steps(ctx: &RequestContext, open: &LocalOpen, recursive: bool) {
     while open.earlier_steps.would_be_reported(&ctx.node.cluster.state(), open.file, recursive)
-        && !ctx.pending.is_cancelled()
+        && !ctx.info.has_next_in_compound
         && is_still_open(ctx, open)
     {
-        sleep(STEP_POLL_INTERVAL).await;
+        tokio::select! {
+            biased;
+            () = ctx.cancelled() => return,
+            () = ctx.pending.interim_denied() => return,
+            () = sleep(STEP_POLL_INTERVAL) => {}
+        }
     }
 }
 
@@ -100,13 +109,9 @@ fn check_open(open: &LocalOpen) -> Result<(), NtStatus> {
 
 async fn wait_for_change(
     ctx: &RequestContext,
-    open: &Arc<LocalOpen>,
+    open: &LocalOpen,
     mut waiting: PendingNotify,
 ) -> Result<NotifyResult, NtStatus> {
-    if !is_still_open(ctx, open) && !planted::is(PlantedBug::WatchOutlivesOpen) {
-        // The end of the open may have missed this request.
-        ctx.node.watches.remove_for_opens(std::slice::from_ref(open)).await;
-    }
     if ctx.node.cluster.state().delete_pending(open.file) {
         // The report of the deletion may have missed this request, too.
         return ctx.node.watches.cancel(waiting).ok_or(NtStatus::DELETE_PENDING);

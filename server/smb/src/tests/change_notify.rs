@@ -233,6 +233,21 @@ async fn a_watch_that_begins_after_its_interim_response_has_the_directory_listed
 }
 
 #[tokio::test]
+async fn a_watch_whose_open_is_closed_before_it_begins_is_removed() {
+    let (node, cluster) = node();
+    let mut client = WireClient::on_share(&node, "data").await;
+    let root = open_directory(&mut client, "", CreateOptions::NONE).await;
+    let (dir, _) = cluster.state().opens().next().expect("an open");
+    let commit = cluster.delay_next_outcome();
+    send_until_interim(&mut client, watch_request(root, ANYTHING)).await;
+    close(&mut client, root).await;
+    commit.raise();
+    let status = final_response(&mut client).await.0.status;
+    assert!(!node.watches.is_watched(dir));
+    assert_eq!(status, NtStatus::NOTIFY_CLEANUP);
+}
+
+#[tokio::test]
 async fn a_pending_deletion_ends_the_watch_of_a_directory() {
     let (node, _cluster) = node();
     let mut client = WireClient::on_share(&node, "data").await;
