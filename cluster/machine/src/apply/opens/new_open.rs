@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use holdfast_proto::types::{CreateAction, LeaseState, OpenId, SessionId};
+use holdfast_proto::types::{CreateAction, LeaseState, OpenId, Sid};
 
 use super::replay::is_replay_eligible;
 use crate::apply::*;
@@ -258,14 +258,15 @@ impl StateTransition<'_> {
             Some(incarnation) => OpenBinding::Bound { incarnation, session: terms.session },
             None => OpenBinding::Disconnected { deadline: self.reconnect_deadline(durability) },
         };
-        let mut open = Open {
+        let (owner, location) = self.share_allocations(terms, new.location);
+        let open = Open {
             id,
             generation: 1,
             binding,
             client_guid: terms.client_guid,
-            owner: Arc::new(terms.owner.clone()),
+            owner,
             share: terms.share,
-            location: new.location,
+            location,
             desired_access_raw: terms.desired_access_raw,
             access: terms.access,
             share_access: terms.share_access,
@@ -289,22 +290,27 @@ impl StateTransition<'_> {
             watches_tree: false,
             mode: 0,
         };
-        self.share_allocations(terms.session, &mut open);
         self.add_open(new.file, open);
         self.wake_app_instance_waiters(id);
         id
     }
 
-    /// Lets a new open use the allocations of its session's previous open, where their values are equal.
-    fn share_allocations(&self, session: SessionId, open: &mut Open) {
-        let previous = self.state.indexes.session_opens.get(session).and_then(|ids| ids.get_max());
-        let Some(previous) = previous.and_then(|id| self.state.open(*id)) else { return };
-        if previous.owner == open.owner {
-            open.owner = Arc::clone(&previous.owner);
+    /// The owner and location of a new open, in the allocations of its session's previous open where their values are equal.
+    fn share_allocations(
+        &self,
+        terms: &OpenTerms,
+        mut location: FileLocation,
+    ) -> (Arc<Sid>, FileLocation) {
+        let opens = self.state.indexes.session_opens.get(terms.session);
+        let previous = opens.and_then(|ids| self.state.open(*ids.get_max()?));
+        if let Some(open) = previous.filter(|open| open.location.ancestors == location.ancestors) {
+            location.ancestors = Arc::clone(&open.location.ancestors);
         }
-        if previous.location.ancestors == open.location.ancestors {
-            open.location.ancestors = Arc::clone(&previous.location.ancestors);
-        }
+        let owner = match previous {
+            Some(open) if *open.owner == terms.owner => Arc::clone(&open.owner),
+            _ => Arc::new(terms.owner.clone()),
+        };
+        (owner, location)
     }
 
     /// Grants the lease that the CREATE requests. None if the key belongs to another file, or for a directory unless
