@@ -109,6 +109,9 @@ impl BreakSender {
         if !is_first && !must_repeat(node, notification) {
             return None;
         }
+        for open in reclaimed_opens(node, notification) {
+            open.state.lock().is_notified_since_reclaim = true;
+        }
         let connection = send_over(routes, notification).await;
         if connection.is_some() {
             if notification.ack_required {
@@ -246,12 +249,21 @@ fn instance_to_notify(node: &Node, notification: &BreakNotification) -> Option<L
     is_due.then_some(lease.instance)
 }
 
-/// True if an open of the lease on this node has been reconnected, and the break needs an acknowledgement. The response to a
-/// reconnect has the result of any other break.
+/// True if no notification has followed the reclaim of an open of the lease, and the break needs an acknowledgement. The
+/// response to a reclaim has the result of any other break.
 fn must_repeat(node: &Node, notification: &BreakNotification) -> bool {
-    let opens =
-        local_opens_of_lease(&node.cluster.state(), notification, node.cluster.incarnation());
-    notification.ack_required && opens.iter().any(|(open, _)| open.generation > 1)
+    let is_notified = |open: &Arc<LocalOpen>| open.state.lock().is_notified_since_reclaim;
+    notification.ack_required && !reclaimed_opens(node, notification).iter().all(is_notified)
+}
+
+/// The opens of the lease that were reclaimed through this node, and whose responses are queued.
+fn reclaimed_opens(node: &Node, notification: &BreakNotification) -> Vec<Arc<LocalOpen>> {
+    local_opens_of_lease(&node.cluster.state(), notification, node.cluster.incarnation())
+        .into_iter()
+        .filter(|(open, _)| open.generation > 1)
+        .filter_map(|(open, session)| node.sessions.get(session)?.file_open(open))
+        .filter(|open| open.response_queued.is_raised())
+        .collect()
 }
 
 /// The connections over which the notification can be sent, each with its message. A lease break

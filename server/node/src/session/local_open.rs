@@ -133,6 +133,8 @@ pub struct LocalOpenState {
     pub eas_returned: usize,
     /// The directory listing in progress.
     pub search: Option<SearchState>,
+    /// A break notification of the open's lease has followed the response to its reclaim.
+    pub is_notified_since_reclaim: bool,
 }
 
 /// Open.EnumerationLocation and Open.EnumerationSearchPattern. A listing resumes by name, so that

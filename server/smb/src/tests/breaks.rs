@@ -134,12 +134,14 @@ async fn a_break_whose_record_is_late_is_not_sent_again_when_effects_are_repeate
 }
 
 #[tokio::test]
-async fn a_break_that_needs_no_acknowledgement_is_not_repeated_for_a_reclaimed_open() {
-    let (node, cluster) = node();
-    let (mut holder, reconnect) = with_disconnected_open(&node, LeaseState::READ).await;
-    expect_created(&mut holder, reconnect).await;
-    let _writer = cause_unrecorded_break(&node, &cluster, &mut holder).await;
-    assert_break_is_not_repeated(&node, &mut holder).await;
+async fn a_break_that_begins_after_a_reclaim_is_not_repeated() {
+    for state in [LeaseState::READ, LeaseState::RH] {
+        let (node, cluster) = node();
+        let (mut holder, reconnect) = with_disconnected_open(&node, state).await;
+        expect_created(&mut holder, reconnect).await;
+        let _writer = cause_unrecorded_break(&node, &cluster, &mut holder).await;
+        assert_break_is_not_repeated(&node, &mut holder).await;
+    }
 }
 
 #[tokio::test]
@@ -412,20 +414,22 @@ async fn a_break_follows_a_reconnect_although_an_earlier_copy_is_recorded_late()
     contend(&mut contender, shared("f", OplockLevel::NONE)).await;
     let (_, earlier) = next_notification(&mut second).await;
 
-    expect_created(&mut second, reconnect).await;
-    assert_eq!(next_notification(&mut second).await.1, earlier);
-
-    // The same delivery, if the log has recorded the earlier copy by the time that it runs.
-    let incarnation = cluster.incarnation();
     let client_guid = second.client_guid;
     let key = Guid([7; 16]).into();
-    let state = cluster.state();
-    let (_, lease) = state.lease(LeaseId { client_guid, key }).expect("the lease");
-    let notification = *lease.pending_notification().expect("it is breaking");
-    let instance = lease.instance;
-    drop(state);
+    node.break_sender.wait_until_sent(&node, client_guid, key, 2).await;
+
+    // The record of the earlier copy follows the reconnect in the log, and precedes its response.
+    let outcome = cluster.delay_next_outcome();
+    let header = second.header(Opcode::CREATE);
+    second.send(vec![(header, reconnect.into())]).await;
+    while cluster.state().opens().all(|(_, open)| open.bound_to().is_none()) {
+        tokio::task::yield_now().await;
+    }
+    let incarnation = cluster.incarnation();
+    let instance = cluster.state().lease(LeaseId { client_guid, key }).expect("a lease").1.instance;
     cluster.apply(Command::BreakSent { incarnation, client_guid, key, instance, epoch: 2 });
-    tokio::spawn(async move { node.break_sender.deliver(&node, notification).await });
+    outcome.raise();
+    assert_eq!(final_response(&mut second).await.0.command, Opcode::CREATE);
     let again = tokio::time::timeout(Duration::from_secs(5), next_notification(&mut second)).await;
     assert_eq!(again.expect("the break is sent again").1, earlier);
 }
