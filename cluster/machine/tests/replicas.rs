@@ -21,7 +21,7 @@ use holdfast_machine::encoding::{decode_entry, decode_snapshot, encode_entry, en
 use holdfast_machine::log_time::LogTime;
 use holdfast_machine::outcome::Outcome;
 use holdfast_machine::state::{
-    ClusterState, CommandEntry, DeadlineAction, LeaseId, Open, OpenBinding, level_of_state,
+    ClusterState, CommandEntry, DeadlineAction, LeaseId, Open, level_of_state,
 };
 use holdfast_machine::version::NEWEST;
 use holdfast_proto::types::*;
@@ -504,7 +504,7 @@ impl RandomWorkload {
         for (file, open) in before.opens() {
             // The open of a staged create is withdrawn if its file never gets a name.
             let gone = self.state.open(open.id).is_none() && before.staged_intent(file).is_none();
-            if let (true, OpenBinding::Disconnected { deadline }) = (gone, open.binding) {
+            if gone && let Some(deadline) = before.expiry_of(open) {
                 assert!(
                     !open_metadata::is_protected_until_deadline(open)
                         || deadline <= self.state.time(),

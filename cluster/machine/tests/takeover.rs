@@ -7,7 +7,7 @@ use holdfast_machine::outcome::{CommandRefusal, OpenGrant, Outcome};
 use holdfast_proto::types::*;
 
 use common::two_nodes::*;
-use common::{key, read_terms};
+use common::{join_command, key, read_terms};
 
 fn open_persistently(cluster: &mut TestCluster, session: SessionId, file: u8) -> OpenGrant {
     let client_guid = cluster.state.session(session).unwrap().client_guid;
@@ -93,6 +93,28 @@ fn a_request_that_waits_for_a_break_does_not_meet_the_opens_of_a_lost_node() {
             panic!("no grant")
         };
         assert_eq!(grant.lease.map(|lease| lease.state), Some(granted));
+    }
+}
+
+#[test]
+fn a_restart_renews_the_timeouts_of_disconnected_opens_without_touching_them() {
+    for (version, is_untouched) in [(20, false), (21, true)] {
+        let mut cluster = TestCluster::in_version(version);
+        let old_session = cluster.session(1);
+        let grant = open_persistently(&mut cluster, old_session, 10);
+        let binding = |cluster: &TestCluster| Some(cluster.state.open(grant.open.open)?.binding);
+        cluster.fence_first_node();
+        cluster.advance_seconds(59);
+        let before = binding(&cluster);
+        cluster.submit(2, join_command(2));
+        assert_eq!(binding(&cluster) == before, is_untouched);
+
+        let session = cluster.log_on(2, 1, client(1));
+        assert_eq!(cluster.state.takeover_candidates(&reconnect(&grant, session)).len(), 1);
+        cluster.advance_seconds(59);
+        assert!(binding(&cluster).is_some());
+        cluster.advance_seconds(1);
+        assert_eq!(binding(&cluster), None);
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use holdfast_cluster::handle::SubmitError;
 use holdfast_cluster::outcome::CommandRefusal;
-use holdfast_cluster::state::{ClusterState, Open, OpenBinding};
+use holdfast_cluster::state::{ClusterState, Open};
 use holdfast_node::auth::sid_of_user;
 use holdfast_node::open_files::CloseOpenError;
 use holdfast_node::{Node, open_files};
@@ -60,10 +60,8 @@ pub(super) fn open_to_proto(
 ) -> pb::OpenFile {
     let (users, addresses) = lookup;
     let session = open.bound_to().map(|(_, session)| session.0);
-    let (node, waits_millis) = match open.binding {
-        OpenBinding::Bound { incarnation, .. } => (incarnation.node.0, 0),
-        OpenBinding::Disconnected { deadline } => (0, deadline.millis_since(state.time())),
-    };
+    let node = open.bound_to().map_or(0, |(incarnation, _)| incarnation.node.0);
+    let waits_millis = state.expiry_of(open).map_or(0, |expiry| expiry.millis_since(state.time()));
     let lease = state.file(key).zip(open.lease_id()).and_then(|(file, id)| file.lease(id));
     let (share, below) = state.share_path(open);
     let share = share.unwrap_or("(a share that was removed)");

@@ -400,6 +400,7 @@ pub fn encode_snapshot(state: &ClusterState) -> Bytes {
             .map(|((dir, _), row)| (*dir, row.clone()).to_pb())
             .collect(),
         name_changes: (state.name_changes.count > 0).then(|| state.name_changes.to_pb()),
+        timeouts_restarted_at: state.timeouts_restarted_at.as_ref().map(ProtobufCodec::to_pb),
         ..pb::Snapshot::default()
     };
     bytes.extend(after_files.encode_to_vec());
@@ -433,6 +434,7 @@ fn state_from_pb(message: pb::Snapshot) -> Result<ClusterState, EncodingError> {
             (lost.incarnation, lost)
         })?,
         name_changes: NameChangeHistory::from_pb(message.name_changes.unwrap_or_default())?,
+        timeouts_restarted_at: message.timeouts_restarted_at.map(LogTime),
         nodes: table(message.nodes, identity)?,
         sessions: table(message.sessions, identity)?,
         intents: table(message.intents, identity)?,

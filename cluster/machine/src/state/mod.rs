@@ -132,6 +132,8 @@ pub struct ClusterState {
     pub(crate) lost_incarnations: OrdMap<NodeIncarnation, LostIncarnation>,
     /// Opens that a takeover has bound to each session, with the deadlines that they had before.
     pub(crate) provisional_opens: OrdMap<SessionId, OrdMap<OpenId, LogTime>>,
+    /// The end of the last outage. Each disconnected open has its whole timeout from then on.
+    pub(crate) timeouts_restarted_at: Option<LogTime>,
     pub(crate) name_changes: NameChangeHistory,
     /// A second state in which queries also find files, intents and duties. In the copies that a node publishes to
     /// itself, this is its delegated state. During a [`DelegatedStep`], it is the replicated state. Never replicated.

@@ -85,6 +85,15 @@ impl ClusterState {
         })
     }
 
+    /// When an open is closed unless its client reclaims it. None if a session serves it.
+    pub fn expiry_of(&self, open: &Open) -> Option<LogTime> {
+        let OpenBinding::Disconnected { deadline } = open.binding else { return None };
+        let timeout = open.timeout_millis().unwrap_or(0);
+        Some(
+            self.timeouts_restarted_at.map_or(deadline, |at| deadline.max(at.plus_millis(timeout))),
+        )
+    }
+
     /// True while incarnations that have ended still have sessions.
     pub fn has_lost_sessions(&self) -> bool {
         !self.lost_incarnations.is_empty()

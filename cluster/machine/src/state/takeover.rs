@@ -7,7 +7,7 @@
 use holdfast_proto::types::{FileKey, OpenId, SessionId};
 
 use super::invariants::{InvariantViolation, violation};
-use super::{ClusterState, Open, OpenBinding};
+use super::{ClusterState, Open};
 use crate::command::{Command, OpenRef};
 use crate::log_time::LogTime;
 use crate::version::TAKEOVER_BY_CLIENT;
@@ -42,7 +42,7 @@ impl ClusterState {
         session: SessionId,
     ) -> Option<(&Open, LogTime)> {
         let (key, file, open) = self.open_with_file(id)?;
-        let OpenBinding::Disconnected { deadline } = open.binding else { return None };
+        let deadline = self.expiry_of(open)?;
         let session = self.session(session)?;
         let is_uncontended = file.open_count() == 1
             && file.waiters.is_empty()

@@ -1,8 +1,9 @@
 //! A cluster of two nodes with a client on each.
 
 use holdfast_machine::command::*;
+use holdfast_machine::log_time::LogTime;
 use holdfast_machine::outcome::{OpenGrant, Outcome};
-use holdfast_machine::state::ClusterState;
+use holdfast_machine::state::{ClusterState, CommandEntry};
 use holdfast_machine::version::NEWEST;
 use holdfast_proto::types::*;
 
@@ -76,6 +77,18 @@ impl TestCluster {
             ),
             Outcome::Done
         );
+    }
+
+    /// Lets log time pass by ticks of node 2.
+    pub fn advance_seconds(&mut self, seconds: u64) {
+        let elapsed_nanos = LogTime::STEP_MAX_NANOS;
+        let NodeIncarnation { node, number: incarnation } = self.incarnation_of(2);
+        for _ in 0..seconds * 1_000_000_000 / elapsed_nanos {
+            self.index += 1;
+            let submit = SubmitId { node, incarnation, sequence: self.index };
+            self.state
+                .apply(self.index, &CommandEntry { elapsed_nanos, submit, command: Command::Tick });
+        }
     }
 
     pub fn expect_grant(&mut self, node: u64, command: Command) -> OpenGrant {

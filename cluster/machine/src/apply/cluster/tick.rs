@@ -27,7 +27,7 @@ impl StateTransition<'_> {
                 let due = self.state.open(open).is_some_and(|open_record| {
                     open_record.is_disconnected() && open_record.generation == generation
                 });
-                if due && self.extend_during_outage(open) {
+                if due && self.extend_for_outage(open) {
                     continue;
                 }
                 sometimes!("open_expires", due);
@@ -56,17 +56,21 @@ impl StateTransition<'_> {
         Ok(Outcome::Done)
     }
 
-    /// Gives a disconnected open its whole timeout again if no node reaches its volume: its client cannot reconnect.
-    fn extend_during_outage(&mut self, id: OpenId) -> bool {
+    /// Moves the deadline of a disconnected open whose client could not reconnect for its whole timeout, because of an
+    /// outage that has ended, or because no node reaches its volume now. False if the open expires.
+    fn extend_for_outage(&mut self, id: OpenId) -> bool {
         let Some((file, open)) = self.state.file_of_open(id).zip(self.state.open(id)) else {
             return false;
         };
-        let deadline = self.reconnect_deadline(open.durability);
-        let extends = deadline > self.state.time && self.state.is_volume_unreachable(file.volume);
-        if extends {
-            self.bind_open(id, OpenBinding::Disconnected { deadline });
-        }
-        extends
+        let deadline = match self.state.is_volume_unreachable(file.volume) {
+            true => Some(self.reconnect_deadline(open.durability)),
+            false => self.state.expiry_of(open),
+        };
+        let Some(deadline) = deadline.filter(|deadline| *deadline > self.state.time) else {
+            return false;
+        };
+        self.bind_open(id, OpenBinding::Disconnected { deadline });
+        true
     }
 
     /// Closes opens whose clients did not reconnect.

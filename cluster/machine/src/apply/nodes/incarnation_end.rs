@@ -8,6 +8,7 @@ use crate::apply::wait_resolution::in_deterministic_order;
 use crate::apply::*;
 use crate::command::FenceProof;
 use crate::state::{IncarnationEnd, LostIncarnation, NodeStatus, OpenBinding};
+use crate::version::LAZY_TIMEOUT_RESTART;
 
 impl StateTransition<'_> {
     /// Ends an incarnation. Its opens wait for their clients or are closed, its sessions and waiting requests end, and
@@ -101,12 +102,17 @@ impl StateTransition<'_> {
     /// Gives each disconnected open at least its whole timeout again. The cluster may have been down, so that clients
     /// could not reconnect.
     pub(in crate::apply) fn extend_reconnect_deadlines(&mut self) {
-        let ids = self.state.indexes.disconnected_opens.iter().flat_map(|(_, opens)| opens);
+        let by_client = &self.state.indexes.disconnected_opens;
+        sometimes!("deadlines_begin_anew", by_client.iter().next().is_some());
+        if self.state.version() >= LAZY_TIMEOUT_RESTART {
+            self.state.timeouts_restarted_at = Some(self.state.time);
+            return;
+        }
+        let ids = by_client.iter().flat_map(|(_, opens)| opens);
         let disconnected: Vec<_> = ids
             .filter_map(|id| self.state.open(*id))
             .map(|open| (open.id, self.reconnect_deadline(open.durability)))
             .collect();
-        sometimes!("deadlines_begin_anew", !disconnected.is_empty());
         for (id, full_deadline) in disconnected {
             if let Some(OpenBinding::Disconnected { deadline }) =
                 self.state.open(id).map(|open| open.binding)

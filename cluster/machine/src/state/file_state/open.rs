@@ -25,7 +25,7 @@ use crate::state::path_quota::excess_path_bytes;
 pub enum OpenBinding {
     /// A session serves the open.
     Bound { incarnation: NodeIncarnation, session: SessionId },
-    /// The open waits for its client until the deadline.
+    /// The open waits for its client at least until the deadline: see [`crate::state::ClusterState::expiry_of`].
     Disconnected { deadline: LogTime },
 }
 
