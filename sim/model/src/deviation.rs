@@ -163,6 +163,8 @@ pub struct ModelTolerances {
     pub failures: bool,
     /// A failure may lose writes that were not flushed, on shares that are not continuously available.
     pub volatile_writes: bool,
+    /// All nodes and the storage may lose power, and with it changes of data that were not acknowledged.
+    pub storage_power_cuts: bool,
     /// The server has so few file descriptors that it may refuse any request. The history is then not decided.
     pub scarce_descriptors: bool,
     /// The shares have a recycle bin, which must end up with exactly the files that were deleted.
@@ -177,6 +179,7 @@ impl ModelTolerances {
             server_is_holdfast: true,
             failures: false,
             volatile_writes: false,
+            storage_power_cuts: false,
             scarce_descriptors: false,
             recycle_bin: false,
         }

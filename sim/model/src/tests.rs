@@ -2,6 +2,7 @@
 
 mod metadata;
 mod other_servers;
+mod power_cuts;
 mod reclaims;
 mod scale_out;
 

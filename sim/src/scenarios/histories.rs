@@ -58,6 +58,7 @@ async fn play_all(
     let mut tolerances = ModelTolerances {
         failures: !plan.faults.is_empty(),
         volatile_writes: plan.has_host_caches() && !plan.faults.is_empty(),
+        storage_power_cuts: plan.cuts_storage_power(),
         // A file without a name keeps its descriptor, which may be the only one.
         scarce_descriptors: plan.descriptors != usize::MAX,
         recycle_bin: plan.options.recycle_bin,

@@ -374,6 +374,7 @@ impl ModelStep<'_> {
         self.tree.streams.retain(|id, _| !id.is_named_stream_of(stream) || in_use.contains(id));
         self.tree.stream_mut(stream).blocks.clear();
         self.tree.stream_mut(stream).unflushed.clear();
+        self.tree.stream_mut(stream).unacknowledged.clear();
         if action == CreateAction::Superseded {
             self.tree.file_mut(stream.file).creation_time = ModelValue::Any;
         }

@@ -45,6 +45,7 @@ impl ModelStep<'_> {
         value: u8,
     ) -> StepResult {
         self.prepare_write(id, handle, range)?;
+        self.record_unacknowledged(id, handle);
         self.record_write(handle);
         let blocks = self.blocks(handle);
         let extends = range.end() > blocks.len();
@@ -86,6 +87,7 @@ impl ModelStep<'_> {
             }
             false => {}
         }
+        self.record_unacknowledged(id, handle);
         self.record_write(handle);
         let zeroed = self.blocks(handle).iter_mut().take(range.end()).skip(range.start());
         zeroed.for_each(|block| *block = 0);
@@ -106,6 +108,7 @@ impl ModelStep<'_> {
         if self.size_in_blocks(handle) != size {
             self.report_modified(handle);
         }
+        self.record_unacknowledged(id, handle);
         self.blocks(handle).resize(size, 0);
         let stream = self.opens[&handle].stream;
         self.tree.stream_mut(stream).unflushed.clear();

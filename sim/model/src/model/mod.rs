@@ -21,6 +21,7 @@ mod sessions;
 mod share_modes;
 mod step;
 mod tree;
+mod unacknowledged;
 mod unflushed;
 mod watches;
 
@@ -134,6 +135,8 @@ enum ServerAction {
     Expire(HistoryHandleId),
     /// Lose what an open has written and not flushed.
     LoseWrites(HistoryHandleId),
+    /// Lose changes of a stream that were not acknowledged.
+    Revert(StreamId),
     /// Break a lease down to this state.
     Break(ModelLeaseId, LeaseState),
 }
@@ -193,8 +196,11 @@ impl ServerModel {
             (Some(position), _) => {
                 let mut next = self.clone();
                 next.outbox.remove(position);
-                if let ServerMessage::BreakNotification(notification) = observed {
-                    next.mark_overlapping_creates(notification.lease);
+                match observed {
+                    ServerMessage::BreakNotification(notification) => {
+                        next.mark_overlapping_creates(notification.lease)
+                    }
+                    ServerMessage::Response(request, _) => next.acknowledge_change(*request),
                 }
                 Some(next)
             }
@@ -324,8 +330,10 @@ impl ServerModel {
         let deleted = self.tree.streams.keys().filter(|id| self.awaits_removal(**id));
         let remove = deleted.map(|id| (ServerAction::RemoveStream(*id), ActionObligation::Must));
         let at_risk = self.opens.keys().filter(|handle| self.may_lose_writes(**handle));
-        let losses =
-            at_risk.map(|handle| (ServerAction::LoseWrites(*handle), ActionObligation::May));
+        let losses = at_risk
+            .map(|handle| ServerAction::LoseWrites(*handle))
+            .chain(self.revertible_streams().map(ServerAction::Revert))
+            .map(|loss| (loss, ActionObligation::May));
         serve.chain(unlink).chain(remove).chain(end).chain(optional_breaks).chain(losses).collect()
     }
 

@@ -94,6 +94,7 @@ impl ModelStep<'_> {
                 ServerAction::Detach(handle) => step.detach(handle),
                 ServerAction::Expire(handle) => step.expire(handle),
                 ServerAction::LoseWrites(handle) => step.lose_writes(handle),
+                ServerAction::Revert(stream) => step.revert_unacknowledged(stream),
                 ServerAction::Break(lease, limit) => step.limit_lease(lease, limit),
             }
             choices = step.choices;
@@ -287,6 +288,7 @@ impl ModelStep<'_> {
             HandleOperation::Resize(size) => self.resize(id, handle, usize::from(*size))?,
             HandleOperation::Flush => {
                 self.require(handle, AccessMask::WRITE_DATA)?;
+                self.record_unacknowledged(id, handle);
                 self.flush(handle);
             }
             HandleOperation::Lock(lock) => self.lock(handle, *lock)?,

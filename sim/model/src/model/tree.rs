@@ -9,6 +9,7 @@ use super::ServerModel;
 use super::copy_on_write::CopyOnWrite;
 use super::locks::RangeLock;
 use super::step::{ModelStep, StepResult, refuse};
+use super::unacknowledged::UnacknowledgedChange;
 use super::unflushed::UnflushedWrite;
 use crate::event::{HistoryRequestId, ModelValue};
 use crate::operation::{HistoryHandleId, ModelFileKind, ModelLeaseId};
@@ -92,6 +93,8 @@ pub(super) struct DataStream {
     pub blocks: Vec<u8>,
     /// Writes that a failure may still undo, the oldest first.
     pub unflushed: Vec<UnflushedWrite>,
+    /// Changes that a power cut of the storage may still undo, the oldest first.
+    pub unacknowledged: Vec<UnacknowledgedChange>,
     pub locks: Vec<RangeLock>,
     pub delete_pending: bool,
 }
