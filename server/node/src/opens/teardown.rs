@@ -10,9 +10,10 @@ use holdfast_cluster::outcome::Duty;
 use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_cluster::sometimes;
 use holdfast_proto::types::OpenId;
-use holdfast_vfs::VfsError;
+use holdfast_vfs::{VfsError, VfsResult};
 use tracing::{debug, warn};
 
+use crate::opens::gate::GateError;
 use crate::opens::syncs;
 use crate::session::LocalOpen;
 use crate::{Node, change_notify, duties};
@@ -50,6 +51,34 @@ pub async fn seal_and_sync(node: &Node, opens: &[Arc<LocalOpen>]) -> Vec<OpenId>
     change_notify::report_unclosed_changes(node, opens).await;
     gap::pass(Gap::DrainToRelease).await;
     failed
+}
+
+/// Seals and drains an open for its CLOSE, and syncs what was written since `first_sync`. Unlike [`seal_and_sync`] it
+/// repeats no sync, because the client gets the error. Whoever else ends the open takes this result as the final one.
+pub async fn seal_for_close(
+    node: &Node,
+    open: &LocalOpen,
+    first_sync: VfsResult<()>,
+) -> Result<VfsResult<()>, GateError> {
+    node.gate.seal(open.open_ref);
+    node.gate.drain_open(open.open_ref).await;
+    if !open.descriptor.is_unsynced() {
+        return Ok(first_sync);
+    }
+    let mut result = first_sync;
+    let sync = async {
+        if result.is_ok() {
+            let _permit = node.gate.enter_sealed(open.open_ref).await?;
+            result = syncs::make_stable(node, open).await;
+        }
+        Ok::<bool, GateError>(result.is_ok())
+    };
+    if !*open.final_sync.get_or_try_init(|| sync).await? && result.is_ok() {
+        result = Err(VfsError::SyncFailed(
+            "another task has ended the open, and its sync failed".to_owned(),
+        ));
+    }
+    Ok(result)
 }
 
 /// Releases opens whose end is in the log. Closes their descriptors, refuses requests that still

@@ -9,7 +9,7 @@ use holdfast_node::duties;
 use holdfast_node::opens::descriptors::FileAccessError;
 use holdfast_node::opens::emptiness::{self, DirectoryContent};
 use holdfast_node::opens::gate::IoKind;
-use holdfast_node::opens::{descriptors, syncs};
+use holdfast_node::opens::{descriptors, syncs, teardown};
 use holdfast_node::request::{HandlerResponse, HandlerResult, RequestContext, RequestFailure};
 use holdfast_node::session::{LocalOpen, SessionOpen};
 use holdfast_proto::NtStatus;
@@ -29,7 +29,7 @@ pub async fn handle(
 ) -> HandlerResult {
     // On a share that is not continuously available, data has to be stable by the time of the
     // CLOSE.
-    let mut sync_result =
+    let first_sync =
         if open.descriptor.is_unsynced() { sync_through_gate(&ctx, &open).await? } else { Ok(()) };
     let stat = match request.flags.contains(CloseFlags::POSTQUERY_ATTRIB) {
         // If the attributes cannot be read, the open is closed all the same, and they are zeros
@@ -44,18 +44,13 @@ pub async fn handle(
     }
     let delete_on_close = open.create_options.contains(CreateOptions::DELETE_ON_CLOSE);
     let _claim = ctx.node.active_work.claim(WorkItem::Open(open.open_ref)).await;
+    // The open stays in its session's table until it is synced, so that an end of the session waits for that.
+    let sync_result = teardown::seal_for_close(&ctx.node, &open, first_sync).await;
     if ctx.session.remove_open(open.volatile).is_none() {
         // Another CLOSE, or the end of the session, came first.
         return Err(NtStatus::FILE_CLOSED.into());
     }
-    ctx.node.gate.seal(open.open_ref);
-    ctx.node.gate.drain_open(open.open_ref).await;
-    if sync_result.is_ok() && open.descriptor.is_unsynced() {
-        // Requests in flight may have written more, or their sync may have failed.
-        let permit = ctx.node.gate.enter_sealed(open.open_ref).await?;
-        sync_result = syncs::make_stable(&ctx.node, &open).await;
-        drop(permit);
-    }
+    let sync_result = sync_result?;
     let (parent, base_file) = parent_and_base_file(&ctx, &open);
     let unchanged = !open.descriptor.is_listing_stale();
     let watches = ctx.node.watches.detach(std::slice::from_ref(&open));

@@ -25,6 +25,7 @@ mod empty_output;
 mod extended_attributes;
 mod file_info;
 mod file_times;
+mod final_sync;
 mod hard_links;
 mod helpers;
 mod host_tree;
