@@ -45,7 +45,8 @@ pub const FIRST: u32 = 1;
 ///   was found empty. Disconnected durable opens that keep their share modes against their own lease.
 /// - 19: replays of a CREATE that has requested a lease and got none.
 /// - 20: renames and links to the open's own name that wait for a change of that name.
-/// - 21: timeouts of disconnected opens that restart in constant time.
+/// - 21: timeouts of disconnected opens that restart in constant time. Renames that respect the delete-on-close of an open
+///   that they close.
 pub const NEWEST: u32 = 21;
 
 /// The version since which a deletion or rename concerns one name of a file instead of the file.
@@ -153,6 +154,9 @@ pub(crate) const OWN_NAME_AWAITS_CHANGE: u32 = 20;
 
 /// The version since which the end of an outage is recorded once, instead of in the deadline of each disconnected open.
 pub(crate) const LAZY_TIMEOUT_RESTART: u32 = 21;
+
+/// The version since which a rename fails if an open that it closes marks one of its names for deletion.
+pub(crate) const RENAME_RECHECKS_DELETE_PENDING: u32 = 21;
 
 /// The version since which shares have a minimum dialect, and the rules of Samba's `acl_xattr`.
 const SAMBA_POLICIES: u32 = 11;

@@ -68,3 +68,45 @@ fn a_replay_finds_an_open_that_has_not_got_its_lease() {
         );
     }
 }
+
+#[test]
+fn a_rename_respects_the_delete_on_close_of_an_open_that_it_closes() {
+    for (version, is_refused) in [(20, false), (21, true)] {
+        let mut cluster = TestCluster::in_version(version);
+        let open_with = |terms| Command::OpenFile {
+            terms: OpenTerms {
+                access: AccessMask::DELETE,
+                share_access: ShareAccess::DELETE,
+                ..terms
+            },
+            file: key(10),
+            location: in_dir("a"),
+            directory: false,
+        };
+        let open =
+            cluster.expect_grant(2, open_with(read_terms(cluster.session(2), client(2)))).open;
+        let session = cluster.session(1);
+        let deleting = OpenTerms {
+            create_options: CreateOptions::DELETE_ON_CLOSE,
+            durability: OpenDurability::Durable { timeout_millis: 0 },
+            lease: Some(lease_request(Guid([7; 16]), LeaseState::RH)),
+            ..read_terms(session, client(1))
+        };
+        cluster.expect_grant(1, open_with(deleting));
+        cluster
+            .submit(1, Command::EndSession { session, reason: SessionEndReason::ConnectionLost });
+        let rename = Command::BeginRename {
+            open,
+            to: in_dir("b"),
+            replace: None,
+            replace_if_exists: false,
+            hidden_location: None,
+            link: false,
+            moves_own_opens: false,
+            looked_up_at: cluster.state.name_version(),
+        };
+        let outcome = cluster.submit(2, rename);
+        assert_eq!(outcome == Outcome::Refused(CommandRefusal::DeletePending), is_refused);
+        assert!(cluster.state.delete_pending(key(10)));
+    }
+}

@@ -11,7 +11,9 @@ use crate::state::{
     Contender, FileState, Open, PathLookup, ShareMode, SubtreeItem, excess_path_bytes,
 };
 use crate::version::{DELEGATION_EXCLUDES_INCOMING_OPENS, RENAME_AWAITS_DELETIONS};
-use crate::version::{OWN_NAME_AWAITS_CHANGE, RENAME_AWAITS_ABANDONED_CREATES};
+use crate::version::{
+    OWN_NAME_AWAITS_CHANGE, RENAME_AWAITS_ABANDONED_CREATES, RENAME_RECHECKS_DELETE_PENDING,
+};
 
 impl StateTransition<'_> {
     pub(in crate::apply) fn begin_rename(
@@ -73,11 +75,10 @@ impl StateTransition<'_> {
         {
             return decision;
         }
-        // A disconnected open that was closed above may have been the last one of a file. Its deletion comes first.
-        if let Some(wait_target) =
-            self.rename_blocker(&open_record.location, to, file, replaced_open_file)
+        if let Some(decision) =
+            self.recheck_deletions((file, &open_record), to, target, replaced_open_file)
         {
-            return CommandDecision::Wait(wait_target);
+            return decision;
         }
         let duty = self.begin_rename_duty(
             submitter_of(submit_id),
@@ -89,6 +90,25 @@ impl StateTransition<'_> {
         self.record_duty_session(duty.id, open_record.bound_to().map(|(_, session)| session));
         self.begin_directory_move(&moved_opens);
         CommandDecision::Now(Outcome::DutyStarted { duty })
+    }
+
+    /// A rename closes opens whose clients cannot be reached. That may begin a deletion, which comes first, or mark a name
+    /// for deletion while other opens remain. `None`: neither concerns the rename.
+    fn recheck_deletions(
+        &self,
+        (file, open): (FileKey, &Open),
+        to: &FileLocation,
+        target: Option<FileKey>,
+        replaced_open_file: Option<FileKey>,
+    ) -> Option<CommandDecision> {
+        if let Some(blocker) = self.rename_blocker(&open.location, to, file, replaced_open_file) {
+            return Some(CommandDecision::Wait(blocker));
+        }
+        let is_delete_pending = self.state.is_delete_pending_at(file, &open.location)
+            || self.state.delete_pending(to.parent)
+            || target.is_some_and(|target| self.state.is_delete_pending_at(target, to));
+        (is_delete_pending && self.state.version() >= RENAME_RECHECKS_DELETE_PENDING)
+            .then(|| CommandRefusal::DeletePending.into())
     }
 
     /// The open has the new name already, for example from an earlier attempt of the request. That counts only while no
