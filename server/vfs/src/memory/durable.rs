@@ -6,8 +6,11 @@
 //! - The sync of a directory copies the names that were added, moved or removed there. It includes all other names of
 //!   the same objects.
 //!
-//! A move becomes stable in both directories at once, as with a journal. If the name of a file is stable, but its data
-//! never was, the file comes back empty and without its marker. A stream has its marker from the beginning.
+//! A move becomes stable in both directories at once, as with a journal, and together with the removal of a name that it
+//! replaces. If the name of a file is stable, but its data never was, the file comes back empty and without its marker.
+//! A stream has its marker from the beginning.
+
+use std::collections::BTreeMap;
 
 use holdfast_proto::types::FileTime;
 
@@ -18,12 +21,21 @@ use super::tree::{Inode, InodeBody, InodeId, InodeTree, ROOT, STAGING};
 pub(super) struct VolumeTrees {
     pub(super) current: InodeTree,
     pub(super) stable: InodeTree,
+    /// For each object, those that have replaced it under a name that it still has in the stable tree.
+    replaced_by: BTreeMap<InodeId, Vec<InodeId>>,
 }
 
 impl VolumeTrees {
     pub(super) fn new(at: FileTime) -> VolumeTrees {
         let current = InodeTree::new(at);
-        VolumeTrees { stable: current.clone(), current }
+        VolumeTrees { stable: current.clone(), current, replaced_by: BTreeMap::new() }
+    }
+
+    /// Records that `successor` takes an existing name atomically, so that no power cut leaves the name free.
+    pub(super) fn record_replacement(&mut self, dir: InodeId, name: &str, successor: InodeId) {
+        if let Some(replaced) = self.stable.find_exact(dir, name) {
+            self.replaced_by.entry(replaced).or_default().push(successor);
+        }
     }
 
     /// Makes data and metadata of one object stable. Its name becomes stable with its directory.
@@ -52,6 +64,9 @@ impl VolumeTrees {
 
     /// Makes the names of an object stable.
     fn sync_links(&mut self, id: InodeId) {
+        for successor in self.replaced_by.remove(&id).unwrap_or_default() {
+            self.sync_links(successor);
+        }
         let links = self.current.links(id);
         if links == self.stable.links(id) && self.stable.inodes.contains_key(&id) {
             return;
@@ -139,6 +154,7 @@ impl VolumeTrees {
             self.stable.inodes.remove(&id);
         }
         self.current = self.stable.clone();
+        self.replaced_by.clear();
     }
 }
 

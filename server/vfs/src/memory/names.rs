@@ -300,6 +300,7 @@ impl StorageState {
         }
         if let Some(target) = target {
             self.check_replaceable(target, mode)?;
+            self.trees.record_replacement(new, name, StorageState::id(key));
             self.remove(new, name);
         } else if !is_stream(name) {
             self.check_other_spellings((old, old_name), new, name)?;
@@ -342,6 +343,7 @@ impl StorageState {
         }
         if let Some(target) = target {
             self.check_replaceable(target, mode)?;
+            self.trees.record_replacement(new, name, StorageState::id(key));
             self.remove(new, name);
         } else if !is_stream(name) {
             self.check_other_spellings((old, old_name), new, name)?;

@@ -186,6 +186,23 @@ async fn a_power_cut_undoes_unsynced_changes() {
 }
 
 #[tokio::test]
+async fn a_power_cut_never_leaves_a_replaced_name_free() {
+    for surviving_change in 1..=2 {
+        let volume = MemoryVolume::new(VolumeId(1));
+        let control = volume.control();
+        let fixture = TestVolume::new(Arc::new(volume)).await;
+        let root = &fixture.root;
+        let mode = RenameMode::Replace(fixture.create_file(root, "target", "old").await);
+        let from = entry_ref(root, "source", fixture.create_file(root, "source", "new").await);
+        fixture.vfs.sync_dir(ISSUER, root).await.unwrap();
+        fixture.vfs.rename(ISSUER, from, root, "target", mode).await.unwrap();
+        let mut changes = 1..;
+        control.power_cut(|| changes.next() == Some(surviving_change));
+        assert_eq!(fixture.names(root).await, ["target"]);
+    }
+}
+
+#[tokio::test]
 async fn a_staged_create_is_stable_after_one_sync_of_the_directory() {
     let volume = MemoryVolume::new(VolumeId(1));
     let control = volume.control();
