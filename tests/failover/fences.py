@@ -230,9 +230,6 @@ def by_time(cluster, clients, how, victim):
     if how == "stop":
         os.kill(pid, signal.SIGCONT)
         until("the node that was given up ends itself", lambda: ended(pid))
-        # Timed fencing lets a write that was frozen after its lease check land now, over newer data (docs/fencing.md).
-        counts = [writer.written for writer in writers]
-        until("clients write again", lambda: all(w.written > n + 1 for w, n in zip(writers, counts)))
     pauses = finish(cluster, writers, victim % cluster.count + 1)
     cluster.wait_all()
     return pauses
