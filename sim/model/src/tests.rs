@@ -116,6 +116,12 @@ fn opened() -> ModelResponse {
     ModelResponse::Opened(grant(CreateAction::Opened))
 }
 
+fn opened_with(state: LeaseState, epoch: u16) -> ModelResponse {
+    let caching =
+        CacheGrant { state, epoch: ModelValue::Is(epoch), is_breaking: ModelValue::Is(false) };
+    ModelResponse::Opened(CreateGrant { caching, ..grant(CreateAction::Opened) })
+}
+
 fn overwritten() -> ModelResponse {
     ModelResponse::Opened(grant(CreateAction::Overwritten))
 }

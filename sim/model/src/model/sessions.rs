@@ -138,7 +138,7 @@ impl ServerModel {
         let is_notified = open
             .lease
             .and_then(|id| self.leases[&id].notification)
-            .is_some_and(|(_, delivery)| delivery == BreakDelivery::Repeated);
+            .is_some_and(|(_, delivery)| delivery != BreakDelivery::Uncertain);
         if is_breaking
             && !is_notified
             && !open.outlasts_break

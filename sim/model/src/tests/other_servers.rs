@@ -37,12 +37,6 @@ fn locked_file() -> TestDialogue {
     dialogue
 }
 
-fn opened_with(state: LeaseState, epoch: u16) -> ModelResponse {
-    let caching =
-        CacheGrant { state, epoch: ModelValue::Is(epoch), is_breaking: ModelValue::Is(false) };
-    ModelResponse::Opened(CreateGrant { caching, ..grant(CreateAction::Opened) })
-}
-
 #[test]
 fn an_overwrite_without_data_access_need_not_check_share_modes() {
     let mut dialogue = TestDialogue::new();

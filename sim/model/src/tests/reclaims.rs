@@ -32,6 +32,26 @@ fn a_resilient_open_outlives_its_connection_and_its_lease() {
 }
 
 #[test]
+fn a_disconnected_durable_open_keeps_a_break_pending_only_if_its_client_was_notified() {
+    let mut dialogue = TestDialogue::new();
+    let durable = created_with(LeaseState::RH, ModelDurability::Durable);
+    dialogue.exchange("c0 h1 create a access=r share=r lease=RH key=1 durable", durable);
+    dialogue.add(HistoryEvent::Disconnected(HistoryClientId(0))).log_on(0);
+    let conflicting_open = "c1 h3 open a access=w share=rwd";
+
+    let mut without_notification = dialogue.clone();
+    without_notification.send(conflicting_open);
+    assert!(!without_notification.is_accepted());
+
+    let same_lease = opened_with(LeaseState::RH, 1);
+    dialogue.exchange("c0 h2 open a access=r share=r lease=RH key=1", same_lease);
+    dialogue.send(conflicting_open);
+    dialogue.add(break_of_first_lease(LeaseState::RH, LeaseState::READ));
+    assert!(dialogue.exchange("c0 h2 close", ModelResponse::SUCCESS).is_accepted());
+    assert!(!dialogue.add(HistoryEvent::Disconnected(HistoryClientId(0))).is_accepted());
+}
+
+#[test]
 fn only_the_last_lock_sequence_of_a_reclaimable_open_marks_a_replay() {
     let mut dialogue = TestDialogue::new();
     dialogue.exchange("c0 h1 create a access=w share=rwd", created());
