@@ -30,9 +30,9 @@ use parking_lot::Mutex;
 
 use super::{
     CreateParams, DirEntry, DirRef, EntryRef, FileRef, FileStat, IntentMarker, IoIssuer,
-    MarkedObject, OpenAccess, ProbeDepth, RemoveResult, RenameMode, RenameResult, ResolvedPath,
-    SnapshotError, SnapshotProvider, StagedObject, StorageLock, Vfs, VfsError, VfsFile, VfsResult,
-    VolumePath, VolumeStatistics,
+    LinkTarget, MarkedObject, OpenAccess, ProbeDepth, RemoveResult, RenameMode, RenameResult,
+    ResolvedPath, SnapshotError, SnapshotProvider, StagedObject, StorageLock, Vfs, VfsError,
+    VfsFile, VfsResult, VolumePath, VolumeStatistics,
 };
 pub use environment::{
     ApplyFn, DropReason, ImmediateEnvironment, StorageEnvironment, StorageObserver,
@@ -166,6 +166,15 @@ impl Vfs for MemoryVolume {
     async fn stat(&self, issuer: IoIssuer, location: &FileRef) -> VfsResult<FileStat> {
         let location = location.clone();
         let step = move |state: &mut StorageState, _| state.stat(state.at_location(&location)?);
+        self.submit(issuer, StorageOperation::Lookup, step).await
+    }
+
+    async fn read_link(&self, issuer: IoIssuer, location: &FileRef) -> VfsResult<LinkTarget> {
+        let location = location.clone();
+        let step = move |state: &mut StorageState, _| {
+            let target = state.metadata_of(state.at_location(&location)?)?.link_target.clone();
+            Ok(target.unwrap_or(LinkTarget::OutsideVolume))
+        };
         self.submit(issuer, StorageOperation::Lookup, step).await
     }
 

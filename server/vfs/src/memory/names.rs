@@ -7,9 +7,9 @@ use super::state::StorageState;
 use super::tree::{Inode, InodeId, ROOT, STAGING};
 use crate::name_rules::{DOCTOR_DIRECTORY, STAGING_DIRECTORY};
 use crate::{
-    CreateParams, DirRef, FileKind, FileRef, IntentMarker, MAX_DEPTH, MarkedObject, PathSecurity,
-    RemoveResult, RenameMode, RenameResult, ResolvedPath, StagedObject, VfsError, VfsResult,
-    VolumePath, check_name, check_stream_name, is_stream,
+    CreateParams, DirRef, FileKind, FileRef, IntentMarker, LinkTarget, MAX_DEPTH, MarkedObject,
+    PathSecurity, RemoveResult, RenameMode, RenameResult, ResolvedPath, StagedObject, VfsError,
+    VfsResult, VolumePath, check_name, check_stream_name, is_stream, symlink_reparse_point,
 };
 
 impl StorageState {
@@ -47,6 +47,11 @@ impl StorageState {
                 self.check_not_reparse_point(id, component)?;
             }
             let (stored_name, next) = found.ok_or(VfsError::PathNotFound)?;
+            let found = self.inode(next)?;
+            if found.kind() == FileKind::Symlink {
+                let point = found.metadata.reparse_point.clone();
+                return Err(VfsError::ReparsePointInPath { component, point });
+            }
             id = self.require_directory(Some(next))?;
             parent = parent.child_dir(&stored_name, self.key(id));
         }
@@ -104,6 +109,27 @@ impl StorageState {
             self.trees.sync(id);
         }
         Ok(self.key(id))
+    }
+
+    /// Creates a symbolic link, as a program on the host does.
+    pub(super) fn create_symlink(
+        &mut self,
+        dir: &VolumePath,
+        name: &str,
+        target: LinkTarget,
+    ) -> VfsResult<()> {
+        let parent = self.require_directory(self.at_path(dir))?;
+        if self.trees.current.find_exact(parent, name).is_some() {
+            return Err(VfsError::AlreadyExists);
+        }
+        let mut inode = Inode::new(FileKind::Symlink, self.inode(parent)?.metadata.write);
+        if let LinkTarget::Relative(path) = &target {
+            inode.metadata.reparse_point = symlink_reparse_point(path);
+        }
+        inode.metadata.link_target = Some(target);
+        let id = self.add(inode);
+        self.current_tree().link(id, parent, name);
+        Ok(())
     }
 
     /// Creates an empty stream.

@@ -193,10 +193,11 @@ impl StorageState {
                 change: metadata.change,
             },
             attributes: client_attributes(inode.kind(), metadata.attributes),
-            reparse_tag: metadata
-                .reparse_point
-                .as_ref()
-                .map_or(ReparseTag::NONE, |point| point.tag),
+            reparse_tag: match &metadata.reparse_point {
+                Some(point) => point.tag,
+                None if inode.kind() == FileKind::Symlink => ReparseTag::SYMLINK,
+                None => ReparseTag::NONE,
+            },
             links: u32::try_from(links).unwrap_or(u32::MAX),
         })
     }

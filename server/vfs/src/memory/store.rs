@@ -12,7 +12,7 @@ use super::environment::{
 use super::host_caches::HostCaches;
 use super::state::{StorageCounters, StorageState};
 use super::tree::{InodeBody, ROOT};
-use crate::{FileStat, IoIssuer, VfsError, VfsResult, VolumePath};
+use crate::{FileStat, IoIssuer, LinkTarget, VfsError, VfsResult, VolumePath};
 
 /// State that all descriptors and all nodes share.
 #[derive(Debug)]
@@ -221,6 +221,19 @@ impl StorageControl {
             found.sort_by(|a, b| a.0.cmp(&b.0));
             found
         })
+    }
+
+    /// Creates a symbolic link in the directory `dir`, as a program on the host does.
+    ///
+    /// # Errors
+    /// There is no such directory, or the name is taken.
+    pub fn create_symlink(
+        &self,
+        dir: &VolumePath,
+        name: &str,
+        target: LinkTarget,
+    ) -> VfsResult<()> {
+        self.0.with_state(|state| state.create_symlink(dir, name, target))
     }
 
     /// The whole content of a file: the current one, or the one that a power cut would leave.

@@ -11,7 +11,7 @@ use holdfast_proto::types::{FileAttributes, FileTime};
 
 use super::pages::FilePages;
 use crate::search::NameSearch;
-use crate::{FileKind, IntentMarker, is_stream};
+use crate::{FileKind, IntentMarker, LinkTarget, is_stream};
 
 /// Id of an object. Ids are never reused.
 pub(super) type InodeId = u64;
@@ -31,6 +31,8 @@ pub(super) struct InodeMetadata {
     pub(super) change: FileTime,
     pub(super) security: Option<Bytes>,
     pub(super) reparse_point: Option<ReparsePoint>,
+    /// Set for a symbolic link of the host.
+    pub(super) link_target: Option<LinkTarget>,
     /// Extended attributes by name, as each was first spelt.
     pub(super) extended_attributes: BTreeMap<String, Bytes>,
     pub(super) marker: Option<IntentMarker>,
@@ -48,6 +50,7 @@ impl InodeMetadata {
             change: now,
             security: None,
             reparse_point: None,
+            link_target: None,
             extended_attributes: BTreeMap::new(),
             marker: None,
             allocation: 0,
@@ -94,6 +97,7 @@ impl Inode {
 
     pub(super) fn kind(&self) -> FileKind {
         match self.body {
+            InodeBody::File(_) if self.metadata.link_target.is_some() => FileKind::Symlink,
             InodeBody::File(_) => FileKind::File,
             InodeBody::Directory(_) => FileKind::Directory,
         }
