@@ -270,6 +270,21 @@ async fn links_made_by_clients_are_resolved_by_clients() {
 }
 
 #[tokio::test]
+async fn a_link_leads_back_only_out_of_a_directory() {
+    let scratch = TempDir::new().unwrap();
+    let share = scratch.path().join("share");
+    fs::create_dir_all(share.join("dir")).expect("a directory");
+    fs::write(share.join("file"), "content").expect("a file");
+    let mut client = client(&scratch, true).await;
+    for first in ["dir", "file", "missing"] {
+        let name = format!("through-{first}");
+        symlink(format!("{first}/../file"), share.join(&name)).expect("a link");
+        let on_host = fs::read(share.join(&name)).ok();
+        assert_eq!(read_file(&mut client, &name).await.ok(), on_host, "{name}");
+    }
+}
+
+#[tokio::test]
 async fn links_out_of_the_share_are_not_followed_and_can_be_deleted() {
     let scratch = TempDir::new().unwrap();
     let share = scratch.path().join("share");

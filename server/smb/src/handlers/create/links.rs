@@ -55,6 +55,9 @@ pub async fn follow(
             (None, None) => return Ok(LinkFreePath { path, ends_in_link: false }),
             // The path leads out of the share.
             (None, Some(0)) => return Err(VfsError::PathNotFound),
+            (None, Some(_)) if !is_directory(tree, issuer, walked).await? => {
+                return Err(VfsError::PathNotFound);
+            }
             (None, Some(parent_index)) => {
                 path.drain(parent_index - 1..=parent_index);
             }
@@ -135,11 +138,13 @@ pub async fn target_entry(
 /// True if a path leads to a directory, through any number of links.
 pub async fn leads_to_directory(tree: &DiskTree, issuer: IoIssuer, path: &[String]) -> bool {
     let Ok(followed) = follow(tree, issuer, path, FinalLink::Follow).await else { return false };
-    let is_dir = |leaf: DirEntry| leaf.stat.kind == FileKind::Directory;
-    followed.path.is_empty()
-        || resolve(tree, issuer, &followed.path)
-            .await
-            .is_ok_and(|found| found.leaf.is_some_and(is_dir))
+    followed.path.is_empty() || is_directory(tree, issuer, &followed.path).await.unwrap_or(false)
+}
+
+/// True if a path without links is a directory below the share's root.
+async fn is_directory(tree: &DiskTree, issuer: IoIssuer, path: &[String]) -> VfsResult<bool> {
+    let found = resolve(tree, issuer, path).await?.leaf;
+    Ok(found.is_some_and(|leaf| leaf.stat.kind == FileKind::Directory))
 }
 
 /// Metadata of an open link as its client gets it. A link to a directory is a directory, too, like
