@@ -1,13 +1,16 @@
 //! Named streams as clients see them, and server-side copies.
 
 use bytes::Bytes;
+use holdfast_cluster::command::Command;
 use holdfast_node::ports::Cluster;
 use holdfast_proto::NtStatus;
 use holdfast_proto::fsctl::{
     CtlCode, FsctlPayload, SrvCopychunk, SrvCopychunkCopy, SrvCopychunkResponse,
     SrvRequestResumeKeyResponse,
 };
-use holdfast_proto::info::file::{FileDispositionInformation, FileStreamInformation};
+use holdfast_proto::info::file::{
+    FileDispositionInformation, FileRenameInformation, FileStreamInformation,
+};
 use holdfast_proto::info::{FileInformationClass as Class, Information};
 use holdfast_proto::msg::create::{
     CreateContexts, DurableHandleFlags, DurableHandleReconnectV2, DurableHandleRequestV2,
@@ -15,7 +18,9 @@ use holdfast_proto::msg::create::{
 use holdfast_proto::msg::lock::LockFlags;
 use holdfast_proto::msg::query_info::{InfoType, QueryInfoRequest};
 use holdfast_proto::msg::{CreateRequest, FileId, Response};
-use holdfast_proto::types::{CreateDisposition, CreateOptions, Guid};
+use holdfast_proto::types::{
+    AccessMask, CompletionFilter, CreateDisposition, CreateOptions, FileAttributes, Guid,
+};
 use holdfast_proto::wire::Reader;
 
 use crate::tests::helpers::{
@@ -66,6 +71,46 @@ async fn creating_a_stream_creates_its_file_and_lists_both() {
     assert_eq!(open_status(&mut client, "f:s").await, NtStatus::OBJECT_NAME_NOT_FOUND);
     let refused = client.call(rename_request(file, "g")).await.0.status;
     assert_eq!(refused, NtStatus::ACCESS_DENIED, "a stream is open");
+}
+
+#[tokio::test]
+async fn a_stream_can_be_written_by_the_create_that_makes_its_file_read_only() {
+    let (node, _) = node();
+    let mut client = WireClient::on_share(&node, "data").await;
+    let create = |name| CreateRequest {
+        desired_access: AccessMask::WRITE_DATA,
+        file_attributes: FileAttributes::READONLY,
+        create_disposition: CreateDisposition::CREATE,
+        ..open_request(name)
+    };
+    let (header, response) = client.call(create("f:s")).await;
+    let Response::Create(stream) = response else { panic!("{:?}", header.status) };
+    assert_eq!(write(&mut client, stream.file_id, 0, b"beside").await, NtStatus::SUCCESS);
+    assert_eq!(client.call(create("f:t")).await.0.status, NtStatus::ACCESS_DENIED);
+}
+
+#[tokio::test]
+async fn a_stream_that_was_just_closed_on_another_node_can_be_replaced() {
+    let (node, cluster) = node();
+    let mut client = WireClient::on_share(&node, "data").await;
+    open_file(&mut client, "f:t").await;
+    let open = cluster.state().opens().next().expect("an open").1.open_ref();
+    let source = open_file(&mut client, "f:s").await;
+    let replace = encoded(&FileRenameInformation {
+        replace_if_exists: true,
+        root_directory: 0,
+        name: ":t".to_owned(),
+    });
+    let replace = set_info_request(source, Class::RENAME, replace);
+    assert_eq!(client.call(replace.clone()).await.0.status, NtStatus::INVALID_PARAMETER);
+    cluster.commit_without_applying(Command::CloseOpen {
+        open,
+        abandoned: false,
+        empty_at: None,
+        unchanged: true,
+        changed: CompletionFilter::NONE,
+    });
+    assert_eq!(client.call(replace).await.0.status, NtStatus::SUCCESS);
 }
 
 #[tokio::test]

@@ -238,10 +238,8 @@ impl ModelStep<'_> {
         self.report_added(link, creation.parent_lease);
         if request.path.stream.is_some() {
             if self.deviates(Deviation::FileBeforeStream) {
-                // The attributes of its own file do not count against the request.
-                if is_read_only {
-                    self.request_mut(creation.id).checked_file = Some(file);
-                }
+                // [MS-FSA] 2.1.5.1.1 does not check the access to a file that the request has created.
+                self.request_mut(creation.id).checked_file = Some(file);
                 return Err(StepInterruption::Waits);
             }
             self.add_stream(file, &request.path);

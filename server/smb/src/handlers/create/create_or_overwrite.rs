@@ -83,12 +83,13 @@ pub(super) async fn run(
     }
 }
 
-/// Creates a file without opening it. Its name is released as soon as the file exists.
+/// Creates a file without opening it. Its name is released as soon as the file exists. None if the name has to be
+/// looked up again.
 pub(super) async fn create_without_open(
     ctx: &RequestContext,
     plan: &OpenPlan,
     resolved: &ResolvedPath,
-) -> Result<(), RequestFailure> {
+) -> Result<Option<FileKey>, RequestFailure> {
     let step = CreateStep::CreateFile(Box::new(new_file_params(ctx, plan, resolved)?));
     let command = Command::BeginCreate {
         terms: plan.terms.clone(),
@@ -99,7 +100,7 @@ pub(super) async fn create_without_open(
     };
     let intent = match submit::submit_once(ctx, command).await? {
         // Another request has created it.
-        FinalOutcome::Refused(CommandRefusal::PlaceChanged) => return Ok(()),
+        FinalOutcome::Refused(CommandRefusal::PlaceChanged) => return Ok(None),
         FinalOutcome::Refused(refusal) => return Err(refusal.into()),
         FinalOutcome::Decided(Outcome::Intent { intent, .. }) => intent,
         FinalOutcome::Decided(other) => {
@@ -108,12 +109,13 @@ pub(super) async fn create_without_open(
     };
     let claim = ctx.node.active_work.claim(WorkItem::Intent(intent)).await;
     if is_intent_withdrawn(ctx, intent) {
-        // The caller looks the name up again.
-        return Ok(());
+        return Ok(None);
     }
     let result = match run_storage_step(ctx, plan, resolved, step, intent).await {
-        Ok(Ok(CreateStepResult::Done { file, .. })) => end_intent(ctx, intent, file.key).await,
-        Ok(Ok(CreateStepResult::NameChanged)) => withdraw_intent(ctx, intent).await,
+        Ok(Ok(CreateStepResult::Done { file, .. })) => {
+            end_intent(ctx, intent, file.key).await.map(|()| Some(file.key))
+        }
+        Ok(Ok(CreateStepResult::NameChanged)) => withdraw_intent(ctx, intent).await.map(|()| None),
         Ok(Err(error)) => fail_intent(ctx, intent).await.and(Err(error.into())),
         Err(failure) => Err(failure),
     };

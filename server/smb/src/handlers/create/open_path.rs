@@ -31,6 +31,8 @@ pub(super) enum CreateAttempt {
     Finished(HandlerResult),
     /// The name denotes another file by now.
     RetryLookup,
+    /// The file of a named stream was missing, and has been created. The stream is looked up again.
+    BaseFileCreated(FileKey),
 }
 
 /// Serves a CREATE that makes a new open.
@@ -46,6 +48,7 @@ pub async fn run(ctx: &RequestContext, plan: &mut OpenPlan) -> HandlerResult {
         match result? {
             CreateAttempt::Finished(result) => return result,
             CreateAttempt::RetryLookup => {}
+            CreateAttempt::BaseFileCreated(file) => plan.created_base_file = Some(file),
         }
     }
     Err(NtStatus::FILE_NOT_AVAILABLE.into())

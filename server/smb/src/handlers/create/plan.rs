@@ -15,7 +15,7 @@ use holdfast_proto::msg::create::{
 };
 use holdfast_proto::types::{
     AccessMask, ClientGuid, CreateDisposition, CreateGuid, CreateOptions, Dialect, FileAttributes,
-    FileId, LeaseState, OplockLevel, SessionId, Sid,
+    FileId, FileKey, LeaseState, OplockLevel, SessionId, Sid,
 };
 use holdfast_vfs::{SETTABLE_ATTRIBUTES, is_stream};
 
@@ -72,6 +72,8 @@ pub struct OpenPlan {
     pub privileges: AccessMask,
     pub new_file: NewFileContexts,
     pub response_options: ResponseOptions,
+    /// The file that this CREATE has created for its named stream.
+    pub created_base_file: Option<FileKey>,
 }
 
 impl OpenPlan {
@@ -238,6 +240,7 @@ pub fn plan(
         privileges,
         new_file: new_file_contexts(request),
         response_options: response_options(request, durable_version),
+        created_base_file: None,
     };
     Ok(CreatePlan::Open(Box::new(plan)))
 }

@@ -87,6 +87,10 @@ async fn create_missing_stream(
         return Err(NtStatus::OBJECT_NAME_NOT_FOUND.into());
     }
     check_share_writable(&ctx.tree)?;
+    // [MS-FSA] 2.1.5.1.1: the attributes and the descriptor of a new file do not count against its own CREATE.
+    if plan.created_base_file == Some(file.key) {
+        return create_or_overwrite::run(ctx, plan, resolved, None).await;
+    }
     check_attributes(file, plan)?;
     let rights = EffectiveRights::below_root(&resolved.security, ctx.session.token())?;
     rights.with_privileges(plan.privileges).check_write()?;
@@ -116,6 +120,6 @@ async fn create_base_file(
         ..plan.terms.clone()
     };
     let plan = OpenPlan { terms, ..plan.clone() };
-    create_or_overwrite::create_without_open(ctx, &plan, resolved).await?;
-    Ok(CreateAttempt::RetryLookup)
+    let created = create_or_overwrite::create_without_open(ctx, &plan, resolved).await?;
+    Ok(created.map_or(CreateAttempt::RetryLookup, CreateAttempt::BaseFileCreated))
 }

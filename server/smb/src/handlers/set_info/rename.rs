@@ -247,8 +247,7 @@ async fn look_up_stream(
     let replace = match found.map(|found| found.stat) {
         Some(stat) if stat.key == open.file => return Ok(None),
         Some(stat) => {
-            let in_use = ctx.node.cluster.state().file(stat.key).is_some();
-            if replace_if_exists && (stat.len > 0 || in_use) {
+            if replace_if_exists && (stat.len > 0 || is_in_use(ctx, stat.key).await?) {
                 return Err(NtStatus::INVALID_PARAMETER.into());
             }
             Some(stat.key)
@@ -261,6 +260,12 @@ async fn look_up_stream(
         is_same_file: false,
         has_existing_spelling: false,
     }))
+}
+
+/// True if a stream is open. It may just have been opened or closed through another node.
+async fn is_in_use(ctx: &RequestContext, stream: FileKey) -> Result<bool, RequestFailure> {
+    ctx.node.cluster.read_index().await?;
+    Ok(ctx.node.cluster.state().file(stream).is_some())
 }
 
 /// Gives the file the creation time of the one that had its new name a moment ago ([MS-FSA]
