@@ -274,7 +274,7 @@ impl ModelStep<'_> {
         }
         self.refuse_for_absent_client(|open| open.stream.file == file)?;
         // [MS-FSA] 2.1.5.1 has this check only for the directories of the path. The model requires it for the last
-        // name and for streams, too: new opens could otherwise put a deletion off for ever.
+        // name, too, and of Holdfast for streams: new opens could otherwise put a deletion off for ever.
         self.refuse_if(self.tree.links[&link].delete_pending, NtStatus::DELETE_PENDING)?;
         let mode = ShareMode { stream, access: request.access, share: request.share };
         let Some(delete_pending) = self.tree.streams.get(&stream).map(|it| it.delete_pending)
@@ -293,7 +293,10 @@ impl ModelStep<'_> {
             self.add_stream(file, &request.path);
             return Ok(CreateAction::Created);
         };
-        self.refuse_if(delete_pending, NtStatus::DELETE_PENDING)?;
+        // [MS-FSA] 2.1.5.1.2 opens a stream that is to be deleted for as long as it exists.
+        let is_refused =
+            delete_pending && (self.awaits_removal(stream) || !self.other_server_may());
+        self.refuse_if(is_refused, NtStatus::DELETE_PENDING)?;
         let is_exclusive_create = request.disposition == CreateDisposition::CREATE;
         match (request.kind, self.tree.kind(stream)) {
             (ModelFileKind::File, ModelFileKind::Directory) => {

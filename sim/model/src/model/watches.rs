@@ -51,6 +51,10 @@ impl ModelStep<'_> {
         filter: WatchFilter,
     ) -> StepResult<ModelResponse> {
         self.require(handle, AccessMask::READ_DATA)?;
+        // [MS-FSA] 2.1.5.1.1 and 2.1.5.1.2 count delete-on-close as a deletion that the open has seen.
+        if self.opens[&handle].delete_on_close && self.other_server_may() {
+            return refuse(NtStatus::DELETE_PENDING);
+        }
         let open = self.open_mut(handle);
         let has_gap = std::mem::take(&mut open.is_reclaimed_unwatched);
         let watch = open.watch.get_or_insert(DirectoryWatch {

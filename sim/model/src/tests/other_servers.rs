@@ -159,3 +159,20 @@ fn the_rename_of_a_directory_may_break_one_file_after_the_other() {
     dialogue.add(break_of_first_lease(LeaseState::RH, LeaseState::READ));
     assert!(dialogue.is_only_for_other_servers());
 }
+
+#[test]
+fn a_stream_that_is_to_be_deleted_may_be_opened() {
+    let mut dialogue = TestDialogue::new();
+    dialogue.exchange("c0 h1 create a:s access=d share=rwd", created());
+    dialogue.exchange("c0 h1 delete", ModelResponse::SUCCESS);
+    dialogue.exchange("c1 h2 open a:s access=r share=rwd", opened());
+    assert!(dialogue.is_only_for_other_servers());
+}
+
+#[test]
+fn the_watch_of_an_open_with_delete_on_close_may_be_refused() {
+    let mut dialogue = TestDialogue::new();
+    dialogue.exchange("c0 h1 create d directory access=rd share=rwd delete-on-close", created());
+    dialogue.exchange("c0 h1 watch", ModelResponse::Status(NtStatus::DELETE_PENDING));
+    assert!(dialogue.is_only_for_other_servers());
+}
