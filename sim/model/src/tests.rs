@@ -6,6 +6,8 @@ mod power_cuts;
 mod reclaims;
 mod scale_out;
 
+use std::time::Duration;
+
 use fastrand::Rng;
 use holdfast_proto::NtStatus;
 use holdfast_proto::types::{CreateAction, LeaseState};
@@ -20,7 +22,7 @@ use crate::history::{
     ClientCommand, ClientTracker, GenerationMode, History, HistoryStep, HistorySyntaxError,
     ServerFeature, ServerTopology, generate,
 };
-use crate::judge::{JudgeRejection, LinearizabilityJudge};
+use crate::judge::{JudgeRejection, LinearizabilityJudge, SearchLimits};
 use crate::model::ServerModel;
 use crate::operation::{
     ClientOperation, HistoryClientId, HistoryHandleId, LeaseNumber, ModelDurability, ModelLeaseId,
@@ -28,6 +30,7 @@ use crate::operation::{
 };
 
 const AVAILABLE_SHARE: ShareKind = ShareKind { continuously_available: true, scale_out: false };
+const SEARCH_LIMITS: SearchLimits = SearchLimits { states: 1_000, duration: Duration::MAX };
 const SHARING_VIOLATION: ModelResponse = ModelResponse::Status(NtStatus::SHARING_VIOLATION);
 
 /// Events as a server under test might produce them.
@@ -82,7 +85,8 @@ impl TestDialogue {
     }
 
     fn is_accepted_with(&self, tolerances: ModelTolerances) -> bool {
-        let result = LinearizabilityJudge::search_exhaustively(tolerances, &self.events, 1_000);
+        let result =
+            LinearizabilityJudge::search_exhaustively(tolerances, &self.events, SEARCH_LIMITS);
         assert_ne!(result.as_ref().err(), Some(&JudgeRejection::TooManyStates));
         result.is_ok()
     }
@@ -734,4 +738,21 @@ fn a_request_may_fail_before_its_open_is_closed_but_a_watch_is_cleaned_up_after_
     };
     assert!(is_accepted(NtStatus::FILE_CLOSED));
     assert!(!is_accepted(NtStatus::NOTIFY_CLEANUP));
+}
+
+#[test]
+fn a_search_that_runs_out_of_time_decides_nothing() {
+    let mut dialogue = TestDialogue::new();
+    dialogue.exchange("c0 h1 open a access=r share=rwd", SHARING_VIOLATION);
+    let search = |duration| {
+        let limits = SearchLimits { duration, ..SEARCH_LIMITS };
+        LinearizabilityJudge::search_exhaustively(
+            ModelTolerances::of_holdfast(),
+            &dialogue.events,
+            limits,
+        )
+        .err()
+    };
+    assert_eq!(search(Duration::MAX), Some(JudgeRejection::Impossible));
+    assert_eq!(search(Duration::ZERO), Some(JudgeRejection::TooManyStates));
 }

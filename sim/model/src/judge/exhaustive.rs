@@ -6,8 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_proto::NtStatus;
+use tokio::time::Instant;
 
-use super::{JudgeRejection, can_follow, is_quiescent, state_after};
+use super::{JudgeRejection, SearchLimits, can_follow, is_quiescent, state_after};
 use crate::deviation::ModelTolerances;
 use crate::event::{HistoryEvent, HistoryRequestId, ModelResponse, ServerMessage};
 use crate::model::ServerModel;
@@ -17,8 +18,9 @@ use crate::operation::{ClientOperation, HistoryClientId};
 pub(super) fn final_state(
     tolerances: &ModelTolerances,
     events: &[HistoryEvent],
-    states_max: usize,
+    limits: SearchLimits,
 ) -> Result<(ServerModel, usize), JudgeRejection> {
+    let started_at = Instant::now();
     let responses = responses_by_request(events);
     let mut visited = BTreeSet::new();
     let mut stack = vec![(0, ServerModel::default())];
@@ -36,7 +38,7 @@ pub(super) fn final_state(
         if visited.contains(&node) || event.is_some_and(|event| !can_follow(&node.1, event)) {
             continue;
         }
-        if visited.len() == states_max {
+        if visited.len() == limits.states || started_at.elapsed() >= limits.duration {
             return Err(JudgeRejection::TooManyStates);
         }
         let model = &node.1;

@@ -8,6 +8,7 @@
 mod exhaustive;
 
 use std::collections::{BTreeSet, VecDeque};
+use std::time::Duration;
 
 use crate::deviation::ModelTolerances;
 use crate::event::{HistoryEvent, ServerMessage};
@@ -26,6 +27,14 @@ pub enum JudgeRejection {
     Impossible,
     /// The search was given up.
     TooManyStates,
+}
+
+/// When an exhaustive search is given up.
+#[derive(Clone, Copy, Debug)]
+pub struct SearchLimits {
+    pub states: usize,
+    /// The cost of a state varies a thousandfold. In the simulator no time passes during a search.
+    pub duration: Duration,
 }
 
 /// Whether the server owes its clients a message.
@@ -63,13 +72,13 @@ impl LinearizabilityJudge {
     /// Judges a whole sequence of events, after which the server has sent all that it owes.
     ///
     /// # Errors
-    /// The model cannot produce the events, or the search would visit more than `states_max` states.
+    /// The model cannot produce the events, or the search reaches one of its limits.
     pub fn search_exhaustively(
         tolerances: ModelTolerances,
         events: &[HistoryEvent],
-        states_max: usize,
+        limits: SearchLimits,
     ) -> Result<LinearizabilityJudge, JudgeRejection> {
-        let (state, searched_states) = exhaustive::final_state(&tolerances, events, states_max)?;
+        let (state, searched_states) = exhaustive::final_state(&tolerances, events, limits)?;
         Ok(LinearizabilityJudge { tolerances, states: vec![state], searched_states })
     }
 

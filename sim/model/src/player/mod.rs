@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::deviation::ModelTolerances;
 use crate::event::{HistoryEvent, HistoryRequestId, ModelResponse, ServerMessage};
 use crate::history::{ClientCommand, ClientTracker, History, HistoryStep, StepPacing};
-use crate::judge::{JudgeRejection, ServerActivity};
+use crate::judge::{JudgeRejection, SearchLimits, ServerActivity};
 use crate::operation::{ClientOperation, HistoryClientId};
 use connections::{ClientConnections, ConnectionEvent};
 use requests::WireCodec;
@@ -28,9 +28,10 @@ pub use transcript::HistoryViolation;
 use transcript::{HistoryTranscript, SuspectedViolation};
 pub use workspace::{DirectorySession, WorkspaceError};
 
-/// States that the exhaustive search may visit: at first, and before a history is given up.
-const QUICK_REVIEW_STATES: usize = 5_000;
-const THOROUGH_REVIEW_STATES: usize = 100_000;
+/// Limits of the exhaustive search: at first, and before a history is given up.
+const QUICK_REVIEW: SearchLimits = SearchLimits { states: 5_000, ..THOROUGH_REVIEW };
+const THOROUGH_REVIEW: SearchLimits =
+    SearchLimits { states: 100_000, duration: Duration::from_secs(30) };
 /// With this many unanswered requests, clients acknowledge breaks without a step of the history. It can lack those
 /// steps if the server has made other choices than the generator.
 const UNANSWERED_MAX: usize = 6;
@@ -336,7 +337,7 @@ impl HistoryPlayer<'_> {
             return soon;
         }
         let later = self.next_event_before(started_at + limits.response / 10).await;
-        if later.is_some() || self.transcript.review(QUICK_REVIEW_STATES).is_ok() {
+        if later.is_some() || self.transcript.review(QUICK_REVIEW).is_ok() {
             return later;
         }
         self.next_event_before(started_at + limits.response).await
@@ -346,25 +347,25 @@ impl HistoryPlayer<'_> {
     /// states, messages may be in flight, and connections may have failed.
     async fn examine_anomaly(&mut self) {
         let limits = self.target.timeouts;
-        let mut review = self.review_when_quiet(limits.grace * 4, QUICK_REVIEW_STATES).await;
+        let mut review = self.review_when_quiet(limits.grace * 4, QUICK_REVIEW).await;
         if review.is_err() && self.expects_failures {
             self.find_failed_connections().await;
-            review = self.review_when_quiet(limits.grace * 4, QUICK_REVIEW_STATES).await;
+            review = self.review_when_quiet(limits.grace * 4, QUICK_REVIEW).await;
         }
         if review.is_err() && self.expects_failures {
             // A node may answer an ECHO although it cannot serve. Only a notification can be missing after this.
             let waiting: BTreeSet<HistoryClientId> =
                 self.clients.requests.values().map(|(client, _)| *client).collect();
             waiting.into_iter().for_each(|client| self.fail_connection(client));
-            review = self.review_when_quiet(limits.grace, QUICK_REVIEW_STATES).await;
+            review = self.review_when_quiet(limits.grace, QUICK_REVIEW).await;
         }
         let quiet_time = if self.expects_failures { limits.history / 3 } else { limits.response };
         if review == Err(JudgeRejection::TooManyStates) {
-            review = self.review_when_quiet(limits.response / 10, THOROUGH_REVIEW_STATES).await;
+            review = self.review_when_quiet(limits.response / 10, THOROUGH_REVIEW).await;
         }
         // A message that is only late also makes the events impossible, so no violation is reported without this wait.
         if review == Err(JudgeRejection::Impossible) {
-            review = self.review_when_quiet(quiet_time, THOROUGH_REVIEW_STATES).await;
+            review = self.review_when_quiet(quiet_time, THOROUGH_REVIEW).await;
         }
         if review == Err(JudgeRejection::TooManyStates) {
             self.undecided_reason = Some(UndecidedReason::TooManyStates);
@@ -374,13 +375,13 @@ impl HistoryPlayer<'_> {
     async fn review_when_quiet(
         &mut self,
         quiet_time: Duration,
-        states_max: usize,
+        limits: SearchLimits,
     ) -> Result<(), JudgeRejection> {
         while let Some(connection_event) = self.next_event_before(Instant::now() + quiet_time).await
         {
             self.handle_event(connection_event);
         }
-        self.transcript.review(states_max)
+        self.transcript.review(limits)
     }
 
     async fn next_event_before(&mut self, end: Instant) -> Option<ConnectionEvent> {

@@ -7,7 +7,7 @@ use crate::deviation::{Deviation, ModelTolerances};
 use crate::event::{HistoryEvent, HistoryRequestId, ServerMessage};
 use crate::failure_time::last_healthy_position;
 use crate::history::{History, HistoryStep};
-use crate::judge::{JudgeRejection, LinearizabilityJudge};
+use crate::judge::{JudgeRejection, LinearizabilityJudge, SearchLimits};
 use crate::operation::HistoryClientId;
 
 /// Messages of the model that a dialogue shows at most.
@@ -37,7 +37,7 @@ impl HistoryViolation {
                 && LinearizabilityJudge::search_exhaustively(
                     tolerances,
                     events,
-                    super::THOROUGH_REVIEW_STATES,
+                    super::THOROUGH_REVIEW,
                 )
                 .is_ok()
         })
@@ -129,7 +129,7 @@ impl HistoryTranscript {
 
     /// Judges all events again, assuming that the server has sent everything. If they are right, the suspicion is
     /// gone.
-    pub fn review(&mut self, states_max: usize) -> Result<(), JudgeRejection> {
+    pub fn review(&mut self, limits: SearchLimits) -> Result<(), JudgeRejection> {
         if matches!(self.anomaly, Some(SuspectedViolation::Protocol(_))) {
             return Err(JudgeRejection::Impossible);
         }
@@ -139,7 +139,7 @@ impl HistoryTranscript {
         self.judge = LinearizabilityJudge::search_exhaustively(
             self.tolerances.clone(),
             &self.events(),
-            states_max,
+            limits,
         )?;
         self.reviewed_states += self.judge.searched_states();
         self.anomaly = None;
