@@ -85,6 +85,8 @@ deviations! {
         "A durable open is lost if its session ends during a break of its lease, also at a LOGOFF or if it was opened during the break.";
     EarlyAccessCheck, "early-access-check", "[MS-FSA] 2.1.5.1.2.1",
         "Attributes and permissions of a file can change between their check and the effect of an open, rename or deletion.";
+    WatchDespiteDeleteOnClose, "watch-despite-delete-on-close", "[MS-FSA] 2.1.5.11",
+        "An open with delete-on-close can watch its directory.";
     SecurityWithoutBreak, "security-without-break", "[MS-FSA] 2.1.5.17",
         "A change of a file's permissions does not break the handles that others cache.";
     LeaseWithoutRead, "lease-without-read", "[MS-FSA] 2.1.5.18",
@@ -130,6 +132,7 @@ impl Deviation {
         Deviation::FileBeforeStream,
         Deviation::BreakEndsDurability,
         Deviation::EarlyAccessCheck,
+        Deviation::WatchDespiteDeleteOnClose,
     ];
 }
 

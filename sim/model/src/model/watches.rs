@@ -52,7 +52,9 @@ impl ModelStep<'_> {
     ) -> StepResult<ModelResponse> {
         self.require(handle, AccessMask::READ_DATA)?;
         // [MS-FSA] 2.1.5.1.1 and 2.1.5.1.2 count delete-on-close as a deletion that the open has seen.
-        if self.opens[&handle].delete_on_close && self.other_server_may() {
+        if self.opens[&handle].delete_on_close
+            && !self.always_deviates(Deviation::WatchDespiteDeleteOnClose)
+        {
             return refuse(NtStatus::DELETE_PENDING);
         }
         let open = self.open_mut(handle);

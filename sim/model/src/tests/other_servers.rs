@@ -170,7 +170,7 @@ fn a_stream_that_is_to_be_deleted_may_be_opened() {
 }
 
 #[test]
-fn the_watch_of_an_open_with_delete_on_close_may_be_refused() {
+fn the_watch_of_an_open_with_delete_on_close_is_refused_by_other_servers() {
     let mut dialogue = TestDialogue::new();
     dialogue.exchange("c0 h1 create d directory access=rd share=rwd delete-on-close", created());
     dialogue.exchange("c0 h1 watch", ModelResponse::Status(NtStatus::DELETE_PENDING));
