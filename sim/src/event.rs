@@ -535,6 +535,15 @@ pub enum SimEvent {
     HistoryViolated {
         dialogue: String,
     },
+    /// The server has kept the rules of a topic in this many cases.
+    RulesKept {
+        topic: &'static str,
+        cases: u64,
+    },
+    RuleViolated {
+        topic: &'static str,
+        description: String,
+    },
     Backup(BackupEvent),
     /// A node has put a floating address on its interface. `nodes` have it now.
     AddressAdded {

@@ -2,12 +2,12 @@
 //!
 //! A seed determines a [`plan`]. A worker runs the plan in one madsim world, in a process of its own. The world
 //! has the real server over simulated sockets, clocks and disks (`world`), clients that use `proto` alone
-//! (`clients`), and faults (`faults`). A scenario composes them (`scenarios`). Everything that happens is
-//! recorded as an [`event`] and judged at once by the [`checkers`]. The controller builds the worker, runs one
-//! process per seed, and adds up the results.
+//! (`clients`), a client that checks single rules (`rules`), and faults (`faults`). A scenario composes them
+//! (`scenarios`). Everything that happens is recorded as an [`event`] and judged at once by the [`checkers`]. The
+//! controller builds the worker, runs one process per seed, and adds up the results.
 //!
-//! This crate repairs nothing. Its clients use no type of the server, and its history checkers use nothing but
-//! the recorded history.
+//! This crate repairs nothing. Its clients use no type of the server, except where `rules` acts as an administrator.
+//! Its history checkers use nothing but the recorded history.
 
 pub mod checkers;
 pub mod diagnosis;
@@ -21,6 +21,8 @@ pub mod report;
 pub mod clients;
 #[cfg(madsim)]
 pub mod faults;
+#[cfg(madsim)]
+pub mod rules;
 #[cfg(madsim)]
 pub mod scenarios;
 #[cfg(madsim)]

@@ -72,6 +72,7 @@ pub enum RandomStream {
     KeyValueDisk = 0xd15c,
     ClientOptions = 0x1a7e,
     FloatingAddresses = 0xadd2_e55e,
+    Rules = 0x0002_01e5,
 }
 
 impl RandomStream {

@@ -82,6 +82,7 @@ impl RunCounters {
             }
             SimEvent::BreakEnded { .. } => self.add("breaks_ended", 1),
             SimEvent::AddressAdded { .. } => self.add("addresses_added", 1),
+            SimEvent::RulesKept { cases, .. } => self.add("rule_cases", *cases),
             SimEvent::HistoryPassed { operations } => {
                 self.add("histories_passed", 1);
                 self.add("operations_in_histories", *operations);

@@ -1,4 +1,5 @@
-//! To its clients the cluster is one SMB server: the reference model can produce every history that they observe.
+//! To its clients the cluster is one SMB server: the reference model can produce every history that they observe,
+//! and each case of the rules has its expected result.
 
 use super::{CheckResult, Checker, PropertyViolation};
 use crate::event::{SimEvent, SimTime};
@@ -15,6 +16,9 @@ impl Checker for ReferenceModelChecker {
             SimEvent::HistoryViolated { dialogue } => {
                 Err(PropertyViolation(format!("no SMB server has this dialogue:\n{dialogue}")))
             }
+            SimEvent::RuleViolated { topic, description } => {
+                Err(PropertyViolation(format!("a rule of {topic} is violated: {description}")))
+            }
             _ => Ok(()),
         }
     }
@@ -24,6 +28,13 @@ impl Checker for ReferenceModelChecker {
 mod tests {
     use super::super::testing::check_events;
     use super::*;
+
+    #[test]
+    fn a_violated_rule_is_reported_with_its_topic() {
+        let event = SimEvent::RuleViolated { topic: "locks", description: "granted".to_owned() };
+        let violation = check_events(&mut ReferenceModelChecker, &[(1, event)]).unwrap_err();
+        assert!(violation.to_string().ends_with("a rule of locks is violated: granted"));
+    }
 
     #[test]
     fn a_violation_is_reported_with_its_dialogue() {

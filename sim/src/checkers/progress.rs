@@ -13,7 +13,8 @@ pub struct ProgressChecker {
     client_results: BTreeMap<SimClientId, (bool, String)>,
     opens: u64,
     writes: u64,
-    histories: u64,
+    /// Histories and topics of rules that have passed.
+    verdicts: u64,
 }
 
 impl Checker for ProgressChecker {
@@ -31,8 +32,8 @@ impl Checker for ProgressChecker {
             SimEvent::NotRecovered { description } => {
                 return Err(PropertyViolation(description.clone()));
             }
-            SimEvent::HistoryPassed { .. } => {
-                self.histories += 1;
+            SimEvent::HistoryPassed { .. } | SimEvent::RulesKept { .. } => {
+                self.verdicts += 1;
                 return Ok(());
             }
             _ => return Ok(()),
@@ -56,7 +57,7 @@ impl Checker for ProgressChecker {
             )));
         }
         let has_worked = !self.client_results.is_empty() && self.opens > 0 && self.writes > 0;
-        if !has_worked && self.histories == 0 {
+        if !has_worked && self.verdicts == 0 {
             return Err(PropertyViolation(format!(
                 "{} clients ended, with {} opens and {} writes",
                 self.client_results.len(),

@@ -41,7 +41,7 @@ pub struct SimArguments {
 
 #[derive(Subcommand)]
 pub enum SimCommand {
-    /// Run many seeds, one process each. Without --plan, some of them are then run with --histories
+    /// Run many seeds, one process each. Without --plan, some of them are then run with --histories and --rules
     Sweep(SweepArgs),
     /// Run one seed, or one plan
     Run(RunArgs),
@@ -67,6 +67,9 @@ pub struct PlanSourceArgs {
     /// Let the clients play random histories, which the reference model judges
     #[arg(long, conflicts_with = "file")]
     pub histories: bool,
+    /// Check random cases of the rules that the reference model lacks, without faults
+    #[arg(long, conflicts_with_all = ["file", "histories"])]
+    pub rules: bool,
     /// Plant this bug
     #[arg(long, value_name = "BUG", value_parser = parse_bug)]
     pub planted: Option<PlantedBug>,

@@ -32,9 +32,11 @@ impl PlanSource {
             flags += &format!(" --planted {}", bug.name());
         }
         let mut file = source.file.as_deref().map(PlanFile::read).transpose()?;
-        if source.histories {
-            flags += " --histories";
-            file = Some(PlanFile::new("--histories", "histories = true".to_owned()));
+        for (key, is_set) in [("histories", source.histories), ("rules", source.rules)] {
+            if is_set {
+                flags += &format!(" --{key}");
+                file = Some(PlanFile::new(&format!("--{key}"), format!("{key} = true")));
+            }
         }
         Ok(PlanSource { file, planted: source.planted, machine_version: None, flags })
     }

@@ -24,6 +24,9 @@ const HISTORY_COUNTERS: [(&str, &str); 3] = [
     ("operations_in_histories", "operations judged"),
 ];
 
+/// The counter that replaces them in a run with rules.
+const RULE_COUNTERS: [(&str, &str); 1] = [("rule_cases", "cases of rules checked")];
+
 /// The result of a run in a sentence, and what to do next if a property was violated.
 pub fn text(report: &RunReport) -> String {
     match report.violation.as_str() {
@@ -43,7 +46,8 @@ pub fn text(report: &RunReport) -> String {
 /// The most informative counters, separated by commas.
 pub fn counts(counters: &RunCounters) -> String {
     let (faults, work) = KEY_COUNTERS.split_at(3);
-    let work = if counters.get("histories_passed") > 0 { &HISTORY_COUNTERS[..] } else { work };
+    let special = [&HISTORY_COUNTERS[..], &RULE_COUNTERS[..]];
+    let work = special.into_iter().find(|names| counters.get(names[0].0) > 0).unwrap_or(work);
     let formatted =
         faults.iter().chain(work).map(|(name, label)| format!("{} {label}", counters.get(name)));
     formatted.collect::<Vec<_>>().join(", ")

@@ -21,7 +21,9 @@ use crate::report::{RunCounters, RunReport, exit};
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// One in this many seeds of a sweep is run with histories, too.
-const HISTORIES_ONE_IN: u64 = 10;
+const HISTORIES_ONE_IN: u64 = 2;
+/// One in this many seeds of a sweep is run with rules, too.
+const RULES_ONE_IN: u64 = 5;
 
 /// Totals of a sweep.
 #[derive(Default)]
@@ -78,17 +80,29 @@ impl SeedRun {
 
 pub fn run(arguments: &SweepArgs) -> anyhow::Result<u8> {
     let code = sweep(arguments)?;
-    if arguments.source.file.is_some() || arguments.source.histories {
+    let source = &arguments.source;
+    if source.file.is_some() || source.histories || source.rules {
         return Ok(code);
     }
-    let mut with_histories = arguments.clone();
+    let mut with_histories = further_sweep(arguments, "histories", HISTORIES_ONE_IN);
     with_histories.source.histories = true;
-    with_histories.seeds = arguments.seeds.div_ceil(HISTORIES_ONE_IN);
-    // Results and plans are stored by seed, and this second sweep uses the same seeds as the first.
-    with_histories.resume = None;
-    with_histories.keep = arguments.keep.as_ref().map(|directory| directory.join("histories"));
     println!("\nHistories for the reference model:");
-    Ok(code.max(sweep(&with_histories)?))
+    let code = code.max(sweep(&with_histories)?);
+    let mut with_rules = further_sweep(arguments, "rules", RULES_ONE_IN);
+    with_rules.source.rules = true;
+    println!("\nCases of single rules:");
+    Ok(code.max(sweep(&with_rules)?))
+}
+
+/// The arguments for another sweep of the first seeds. Results and plans are stored by seed, so it has no file of
+/// results, and keeps its plans in `subdirectory`.
+fn further_sweep(arguments: &SweepArgs, subdirectory: &str, one_in: u64) -> SweepArgs {
+    SweepArgs {
+        seeds: arguments.seeds.div_ceil(one_in),
+        resume: None,
+        keep: arguments.keep.as_ref().map(|directory| directory.join(subdirectory)),
+        ..arguments.clone()
+    }
 }
 
 fn sweep(arguments: &SweepArgs) -> anyhow::Result<u8> {

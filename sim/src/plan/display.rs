@@ -23,6 +23,9 @@ impl fmt::Display for Plan {
         if self.histories {
             writeln!(f, "Each client plays histories, which the reference model judges.")?;
         }
+        if self.rules {
+            writeln!(f, "The client checks random cases of single rules.")?;
+        }
         if let Some(bug) = self.planted {
             writeln!(f, "This mistake is planted: {}.", bug.name())?;
         }

@@ -93,9 +93,11 @@ impl PlanFile {
             (None, None) => return Err(PlanError::MissingSeed { file: self.name.clone() }),
         };
         let faults = given.remove("faults");
-        let drawn = match given.get("histories").and_then(|value| value.get_ref().as_bool()) {
-            Some(true) => Plan::from_seed(seed, planted).for_histories(),
-            Some(false) | None => Plan::from_seed(seed, planted),
+        let is_set = |key| given.get(key).and_then(|value| value.get_ref().as_bool()) == Some(true);
+        let drawn = match Plan::from_seed(seed, planted) {
+            drawn if is_set("histories") => drawn.for_histories(),
+            drawn if is_set("rules") => drawn.for_rules(),
+            drawn => drawn,
         };
         let drawn_text = drawn.settings_toml();
         let mut all = DeTable::parse(&drawn_text)?.into_inner();

@@ -14,6 +14,7 @@ mod focused_runs;
 mod histories;
 mod maintenance;
 mod options;
+mod rules;
 mod serde_formats;
 mod shrinking;
 mod situations;
@@ -139,6 +140,9 @@ pub struct Plan {
     /// Each client is a host that plays histories for the reference model, instead of the workload.
     #[serde(default)]
     pub histories: bool,
+    /// The only client checks random cases of the rules that the reference model lacks, instead of the workload.
+    #[serde(default)]
+    pub rules: bool,
     #[serde(with = "serde_formats::TimersInFile")]
     pub timers: ClusterTimers,
     /// Timing of Raft, as an administrator may set it.
@@ -273,6 +277,7 @@ impl Plan {
             nodes,
             clients,
             histories: false,
+            rules: false,
             timers,
             elections: Elections::default(),
             handle_timeout_millis,

@@ -93,6 +93,11 @@ impl Plan {
             ("nodes", !(1..=9).contains(&self.nodes), "a cluster has 1 to 9".to_owned()),
             ("clients", !(1..=100).contains(&self.clients), "there are 1 to 100".to_owned()),
             ("faults", node > self.nodes, format!("there is no node {node}")),
+            (
+                "rules",
+                self.rules && (self.histories || self.clients > 1 || !self.faults.is_empty()),
+                "rules are checked by one client, without histories and faults".to_owned(),
+            ),
             ("faults", client > self.clients, format!("there is no client {}", client.max(1) - 1)),
             (
                 "faults",

@@ -19,6 +19,7 @@ use crate::event::{
 };
 use crate::faults::{PowerCutTrigger, SimFaultInjector};
 use crate::plan::Plan;
+use crate::rules;
 use crate::shared_recorder::SharedRecorder;
 use crate::world::address::client_ip;
 use crate::world::{SimStorage, SimWorld, floating_addresses, machine_password};
@@ -128,6 +129,9 @@ fn start_clients(
                 activity.clone(),
                 Arc::clone(&is_violated),
             )),
+            false if world.plan.rules => {
+                sim.spawn(rules::check_all(world.clone(), activity.clone()))
+            }
             false => sim.spawn(SimClient::new(client, context.clone(), activity.clone()).run()),
         };
         nodes.push(sim.id());
@@ -154,8 +158,8 @@ async fn finish(world: &Arc<SimWorld>, context: &Arc<ClientContext>, tasks: Vec<
         }
     }
     if !recorder.has_violation() {
-        // Each history has read its own files.
-        if !world.plan.histories {
+        // Histories and rules have read their own files.
+        if !world.plan.histories && !world.plan.rules {
             world.storages.iter().for_each(|storage| check_stable_contents(world, storage));
         }
         final_checks::wait_until_settled(world).await;

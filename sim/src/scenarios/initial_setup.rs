@@ -61,7 +61,7 @@ pub async fn set_up(world: &Arc<SimWorld>) {
     let other_user =
         world.plan.options.roles.contains(&ClientRole::ForeignReclaimer).then(|| user(OTHER_USER));
     let needs_ordinary =
-        world.plan.histories || world.plan.options.roles.contains(&ClientRole::Prober);
+        plan.histories || plan.rules || plan.options.roles.contains(&ClientRole::Prober);
     let ordinary =
         world.plan.volumes().filter(|_| needs_ordinary).map(|volume| share(volume, false));
     let shares = world.plan.volumes().map(|volume| share(volume, true)).chain(ordinary);

@@ -1,0 +1,280 @@
+//! Random cases of the rules that the reference model lacks.
+//!
+//! These rules do not depend on the order of requests, or they depend on time, which the model does not know. Each
+//! topic draws a case, works out its result from the specification or the manual, and sends one request at a time
+//! through random nodes.
+
+mod breaks;
+mod client;
+mod directory_leases;
+mod file_work;
+mod links;
+mod locks;
+mod log_budget;
+mod logons;
+mod parameters;
+mod power_cuts;
+mod reclaims;
+mod renames;
+mod requests;
+mod rights;
+mod settings;
+mod shadow_copies;
+mod volumes;
+
+use std::fmt::Debug;
+use std::sync::Arc;
+use std::time::Duration;
+
+use fastrand::Rng;
+use futures::future::BoxFuture;
+use holdfast_cluster::command::{Command, ShareSettings, UserSettings};
+use holdfast_cluster::handle::Cluster;
+use holdfast_cluster::outcome::Outcome;
+use holdfast_cluster::state::ClusterState;
+use holdfast_proto::auth::ntlmv2::NtHash;
+use holdfast_proto::types::{Guid, VolumeId};
+use parking_lot::Mutex;
+use tokio::time::sleep;
+
+use crate::clients::{PASSWORD, ordinary_share_of, share_of};
+use crate::event::SimEvent;
+use crate::plan::SimFencingMode;
+use crate::random_stream::RandomStream;
+use crate::world::{SimMachine, SimWorld};
+use ReplicaLag::{Excluded, Tolerated};
+
+/// The volume of all cases.
+const VOLUME: VolumeId = VolumeId(1);
+const STARTUP_PAUSE: Duration = Duration::from_millis(500);
+/// Longer than a request takes, and shorter than any timer.
+const REPLICA_LAG: Duration = Duration::from_millis(5);
+
+type TopicFn = for<'a> fn(&'a mut RuleRun) -> BoxFuture<'a, RuleResult>;
+
+/// Whether a topic tolerates a node whose replica lags. A node that trusts its replica then gives wrong answers.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ReplicaLag {
+    Tolerated,
+    Excluded,
+}
+
+/// The budget needs a quiet log, and the settings end by filling tables.
+const TOPICS: [(&str, ReplicaLag, TopicFn); 14] = [
+    ("the log's budget", Excluded, |run| Box::pin(log_budget::check(run))),
+    ("parameters", Tolerated, |run| Box::pin(parameters::check(run))),
+    ("rights", Tolerated, |run| Box::pin(rights::check(run))),
+    ("links", Tolerated, |run| Box::pin(links::check(run))),
+    ("locks", Tolerated, |run| Box::pin(locks::check(run))),
+    ("renames", Tolerated, |run| Box::pin(renames::check(run))),
+    ("breaks", Tolerated, |run| Box::pin(breaks::check(run))),
+    ("directory leases", Tolerated, |run| Box::pin(directory_leases::check(run))),
+    ("reclaims", Tolerated, |run| Box::pin(reclaims::check(run))),
+    ("logons", Tolerated, |run| Box::pin(logons::check(run))),
+    ("power cuts", Excluded, |run| Box::pin(power_cuts::check(run))),
+    ("shadow copies", Excluded, |run| Box::pin(shadow_copies::check(run))),
+    ("volumes", Excluded, |run| Box::pin(volumes::check(run))),
+    ("settings", Excluded, |run| Box::pin(settings::check(run))),
+];
+
+/// What was observed, and what the rule demands.
+#[derive(Debug)]
+struct RuleViolation(String);
+
+type RuleResult<T = ()> = Result<T, RuleViolation>;
+
+/// Checks all topics, up to the first violation. `activity` names the current one.
+pub async fn check_all(world: Arc<SimWorld>, activity: Arc<Mutex<String>>) {
+    let mut seeds = RandomStream::Rules.generator(world.plan.seed);
+    let mut run =
+        RuleRun { world, random: Rng::with_seed(0), cases: 0, names: 0, transcript: Vec::new() };
+    run.wait_until_ready().await;
+    for (topic, lag, check) in TOPICS {
+        // A change of one topic leaves the cases of the others alone.
+        run.random.seed(seeds.next_u64());
+        run.cases = 0;
+        *activity.lock() = format!("checking the rules of {topic}");
+        if lag == Tolerated && run.percent(60) {
+            let node = run.any_node();
+            run.world.apply_late(node, REPLICA_LAG, run.world.plan.recovery_timeout);
+        }
+        let result = check(&mut run).await;
+        run.world.delays.clear();
+        let recorder = &run.world.recorder;
+        if let Err(RuleViolation(description)) = result {
+            // The report has only one line.
+            run.transcript.iter().for_each(|line| println!("# {line}"));
+            return recorder.record(SimEvent::RuleViolated { topic, description });
+        }
+        recorder.record(SimEvent::RulesKept { topic, cases: run.cases });
+    }
+}
+
+/// What all topics share.
+struct RuleRun {
+    world: Arc<SimWorld>,
+    random: Rng,
+    cases: u64,
+    names: u64,
+    /// The current case and its steps.
+    transcript: Vec<String>,
+}
+
+impl RuleRun {
+    /// Waits until all nodes serve clients with the newest version.
+    async fn wait_until_ready(&self) {
+        let plan = &self.world.plan;
+        let is_ready = |machine: &SimMachine| {
+            machine.running().is_some_and(|running| {
+                let lease = machine.lease_status(running.incarnation);
+                lease.is_some_and(|lease| lease.permits_responses())
+                    && running.raft_node.state().version() == plan.options.newest_version()
+            })
+        };
+        while !self.world.machines[..plan.nodes as usize].iter().all(is_ready) {
+            sleep(STARTUP_PAUSE).await;
+        }
+        // A node begins to listen after it has joined.
+        sleep(STARTUP_PAUSE).await;
+    }
+
+    fn begin_case(&mut self, case: &impl Debug) {
+        self.cases += 1;
+        self.transcript.clear();
+        self.record_step(case);
+    }
+
+    fn record_step(&mut self, step: &impl Debug) {
+        self.transcript.push(format!("{step:?}"));
+    }
+
+    fn percent(&mut self, percent: u8) -> bool {
+        self.random.u8(..100) < percent
+    }
+
+    fn pick<T: Clone>(&mut self, items: &[T]) -> T {
+        items[self.random.usize(..items.len())].clone()
+    }
+
+    /// `usual`, but in `percent` of the cases one of `others`.
+    fn vary<T: Clone>(&mut self, usual: T, percent: u8, others: &[T]) -> T {
+        if self.percent(percent) { self.pick(others) } else { usual }
+    }
+
+    /// A name that no case has used.
+    fn new_name(&mut self) -> String {
+        self.names += 1;
+        format!("n{}", self.names)
+    }
+
+    fn new_guid(&mut self) -> Guid {
+        Guid(self.random.u128(..).to_le_bytes())
+    }
+
+    fn any_node(&mut self) -> u64 {
+        self.random.u64(1..=self.world.plan.nodes)
+    }
+
+    /// The share that is continuously available, or the other one. Both have the root of the volume.
+    fn share_name(is_available: bool) -> String {
+        if is_available { share_of(VOLUME) } else { ordinary_share_of(VOLUME) }
+    }
+
+    /// The settings of a further share with the root of the volume.
+    fn share_settings(&self, name: &str) -> ShareSettings {
+        ShareSettings {
+            name: name.to_owned(),
+            volume: VOLUME,
+            timed: self.world.plan.fencing == SimFencingMode::Time,
+            ..ShareSettings::default()
+        }
+    }
+
+    fn cluster(&self, node: u64) -> RuleResult<Arc<impl Cluster + use<>>> {
+        let raft_node = self.world.machine(node).raft_node();
+        raft_node.ok_or_else(|| RuleViolation(format!("node {node} does not run")))
+    }
+
+    /// Submits a command through any node.
+    async fn submit(&mut self, command: Command) -> RuleResult<Outcome> {
+        let node = self.any_node();
+        self.submit_through(node, command).await
+    }
+
+    async fn submit_through(&self, node: u64, command: Command) -> RuleResult<Outcome> {
+        let outcome = self.cluster(node)?.submit(command).await;
+        outcome.map_err(|error| RuleViolation(format!("node {node} cannot submit: {error}")))
+    }
+
+    /// Submits a command that must succeed, and waits until all nodes have applied it.
+    async fn administer(&mut self, command: Command) -> RuleResult {
+        self.record_step(&command);
+        expect("the outcome of a command", self.submit(command).await?, Outcome::Done)?;
+        for node in 1..=self.world.plan.nodes {
+            self.state_of(node).await?;
+        }
+        Ok(())
+    }
+
+    /// The replica of a node, once it has all entries that were acknowledged.
+    async fn state_of(&self, node: u64) -> RuleResult<Arc<ClusterState>> {
+        let cluster = self.cluster(node)?;
+        let read = cluster.read_index().await;
+        read.map_err(|error| RuleViolation(format!("node {node} cannot read: {error}")))?;
+        Ok(cluster.state())
+    }
+
+    async fn any_state(&mut self) -> RuleResult<Arc<ClusterState>> {
+        let node = self.any_node();
+        self.state_of(node).await
+    }
+}
+
+/// A user with the password that all clients use.
+fn user_settings(name: &str) -> UserSettings {
+    let nt_hash = *NtHash::of_password(PASSWORD).expose();
+    UserSettings { name: name.to_owned(), nt_hash, ..UserSettings::default() }
+}
+
+fn expect<T: PartialEq + Debug>(subject: &str, observed: T, expected: T) -> RuleResult {
+    match observed == expected {
+        true => Ok(()),
+        false => Err(RuleViolation(format!("{subject} is {observed:?}, not {expected:?}"))),
+    }
+}
+
+fn expect_one_of<T: PartialEq + Debug>(subject: &str, observed: T, allowed: &[T]) -> RuleResult {
+    match allowed.contains(&observed) {
+        true => Ok(()),
+        false => Err(RuleViolation(format!("{subject} is {observed:?}, not one of {allowed:?}"))),
+    }
+}
+
+/// The reasons for which a request must fail. A server may report any of them.
+struct ExpectedRefusals<T>(Vec<T>);
+
+impl<T: PartialEq + Debug> ExpectedRefusals<T> {
+    fn new() -> ExpectedRefusals<T> {
+        ExpectedRefusals(Vec::new())
+    }
+
+    fn add_if(&mut self, condition: bool, refusal: T) {
+        self.0.extend(condition.then_some(refusal));
+    }
+
+    fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Checks how a request has ended. `refusal` is None if it has succeeded.
+    fn check(&self, subject: &str, refusal: Option<T>) -> RuleResult {
+        match refusal {
+            None if self.is_empty() => Ok(()),
+            Some(refusal) if self.0.contains(&refusal) => Ok(()),
+            _ => Err(RuleViolation(format!(
+                "the refusal of {subject} is {refusal:?}, and the reasons for one are {:?}",
+                self.0
+            ))),
+        }
+    }
+}
