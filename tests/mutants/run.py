@@ -9,6 +9,7 @@ bound. With as many groups as mutants it is exact.
 import argparse
 import concurrent.futures
 import dataclasses
+import math
 import os
 import pathlib
 import random
@@ -18,13 +19,15 @@ import time
 
 import schemata
 
-# Part of the seeds that a sweep also runs with histories.
-HISTORIES_ONE_IN = 10
+# The plans with which a sweep runs its seeds, and which part of them. Those that find most come first.
+PLAN_KINDS = [("rules = true", 5), ("histories = true", 2), ("", 1)]
 # A run hangs if it takes this many times as long as without mutants, and this many seconds more.
 HANG_FACTOR = 10
 HANG_SECONDS = 10
 # The limit for a run without mutants, in seconds.
 BASELINE_TIMEOUT = 600
+# The limit for the first run of a group, in seconds. A run that takes longer is repeated with the limit of its plan.
+FIRST_RUN_TIMEOUT = 60
 # The worker prints this before it shrinks a history, which takes longer than the rest of its run.
 WRONG_ANSWER = "# a history has a wrong answer"
 
@@ -75,18 +78,29 @@ class MutantSearch:
         halves = [part for part in (result.reached[half:], result.reached[:half]) if part]
         return next(filter(None, (self.find_culprit(plan, part, seconds) for part in halves)), None)
 
-    def search(self, plan: str) -> None:
-        """Removes the mutants that the plan finds from the survivors."""
-        label = plan.replace("\n", ", ")
+    def time_limit(self, plan: str) -> float | None:
+        """The seconds after which a run of the plan hangs. None if it fails without a mutant."""
         started_at = time.monotonic()
         if self.run(plan, [], BASELINE_TIMEOUT).violation:
-            print(f"{label} fails without a mutant, and is left out", flush=True)
-            return
-        seconds = (time.monotonic() - started_at) * HANG_FACTOR + HANG_SECONDS
+            return None
+        return (time.monotonic() - started_at) * HANG_FACTOR + HANG_SECONDS
+
+    def search(self, plan: str) -> None:
+        """Removes the mutants that the plan finds from the survivors."""
+        label = plan.strip().replace("\n", ", ")
         numbers = sorted(self.survivors)
         random.Random(plan).shuffle(numbers)
-        for first in range(self.groups):
-            while group := [number for number in numbers[first :: self.groups] if number in self.survivors]:
+        groups = [numbers[first :: self.groups] for first in range(self.groups)]
+        # Most plans find nothing, and need no run without mutants.
+        failing = [group for group in groups if group and self.run(plan, group, FIRST_RUN_TIMEOUT).violation]
+        if not failing:
+            return
+        seconds = self.time_limit(plan)
+        if seconds is None:
+            print(f"{label} fails without a mutant, and is left out", flush=True)
+            return
+        for members in failing:
+            while group := [number for number in members if number in self.survivors]:
                 found = self.find_culprit(plan, group, seconds)
                 if not found:
                     break
@@ -96,9 +110,8 @@ class MutantSearch:
 
 
 def sweep_plans(seeds: int) -> list[str]:
-    """The plans of a sweep. Those with histories come first, because they find most."""
-    with_histories = [f"seed = {seed}\nhistories = true" for seed in range(1, -(-seeds // HISTORIES_ONE_IN) + 1)]
-    return with_histories + [f"seed = {seed}" for seed in range(1, seeds + 1)]
+    """The plans of a sweep."""
+    return [f"seed = {seed}\n{kind}" for kind, one_in in PLAN_KINDS for seed in range(1, math.ceil(seeds / one_in) + 1)]
 
 
 def parse_arguments() -> argparse.Namespace:
