@@ -79,7 +79,7 @@ impl ShareModel {
     pub fn apply(&mut self, command: &Command, refusals: &mut CommandRefusals) {
         match command {
             Command::PutShare { settings, replace } => {
-                drop(self.put_share(settings, *replace, refusals))
+                self.put_share(settings, *replace, refusals);
             }
             Command::ImportShare { settings, entries, audit, replace } => {
                 let share = self.put_share(settings, *replace, refusals);
