@@ -90,7 +90,8 @@ fn find_leftover(world: &SimWorld) -> Option<String> {
         return Some("no node can say what is left of the clients".to_owned());
     };
     let state = raft_node.state();
-    let snapshots = backups::find_leftover(world, &state).filter(|_| world.plan.options.backups);
+    // Rules record snapshots and schedules of volumes that no node has, and check those themselves.
+    let snapshots = backups::find_leftover(world, &state).filter(|_| !world.plan.rules);
     if snapshots.is_some() || !releases_state_in_time(&world.plan) {
         return snapshots;
     }
