@@ -43,7 +43,7 @@ pub const SETTLE_TIME: Duration = Duration::from_millis(100);
 /// How late the cluster may notice that a timer has run out.
 pub const TIMER_SLACK: Duration = Duration::from_millis(700);
 
-/// Who logs on, and where.
+/// The node, share, credentials and client identity of a logon.
 #[derive(Clone, Debug)]
 pub struct LogonRequest {
     pub node: u64,

@@ -10,7 +10,7 @@ use super::{RuleResult, RuleRun, expect, requests};
 
 const CASES: usize = 12;
 
-/// Who works with a file of the leased directory.
+/// The client that opens a file in the leased directory, and the parent lease key that it sends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum FileUser {
     /// The holder of the lease, whose open names it as its parent.

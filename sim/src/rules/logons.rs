@@ -1,5 +1,5 @@
-//! Who may log on and connect to a share, through any node, once an administrator has changed that (`docs/access.md`,
-//! `docs/shares.md`).
+//! Checks that logons and tree connects on any node obey changed settings of users, shares and encryption
+//! (`docs/access.md`, `docs/shares.md`).
 
 use holdfast_client::{ClientOffer, LogonError};
 use holdfast_cluster::command::{Command, ShareEntry, SharePolicy, ShareSettings, UserSettings};
