@@ -18,10 +18,12 @@ use super::SimWorld;
 use super::state_diff::StateDiff;
 use crate::event::SimEvent;
 use crate::plan::SimFencingMode;
-use crate::recorder::{hash_of_bytes, hash_of_value};
+use crate::recorder::hash_of_value;
 
 /// States are compared after one entry in this many. States that differ once stay different.
 const COMPARE_ONE_IN: u64 = 16;
+/// One comparison in this many entries includes the remembered outcomes, which stay for thousands of entries.
+const COMPARE_OUTCOMES_ONE_IN: u64 = 512;
 /// Invariants are checked after one entry in this many.
 const CHECK_ONE_IN: u64 = 4;
 
@@ -105,26 +107,24 @@ pub fn install(world: &Arc<SimWorld>) {
                 let is_first_apply = *index > observer.last_index;
                 let lost = is_first_apply
                     .then(|| observer.find_open_lost_in_record(entry, &applied.outcome, state));
+                let compared = state_to_compare(*index, state);
                 // Planted omissions from snapshots are for the checkers of what clients see.
-                let checks_snapshot =
-                    is_first_apply && index % COMPARE_ONE_IN == 0 && world.plan.planted.is_none();
-                let loss_in_snapshot = checks_snapshot.then(|| find_loss_in_snapshot(state));
+                let checks_snapshot = is_first_apply && world.plan.planted.is_none();
+                let loss_in_snapshot =
+                    compared.as_ref().filter(|_| checks_snapshot).and_then(find_loss_in_snapshot);
                 world.recorder.record(SimEvent::EntryApplied {
                     node: NodeId(number),
                     index: *index,
                     term: *term,
-                    content: hash_of_bytes(content),
-                    state: match index % COMPARE_ONE_IN {
-                        0 => hash_of_value(*state),
-                        _ => 0,
-                    },
+                    content: hash_of_value(content),
+                    state: hash_of_value(&(&applied.outcome, &compared)),
                     // Equal states keep or break their invariants alike. One check per entry is enough.
                     broken_invariant: match is_first_apply && index % CHECK_ONE_IN == 0 {
                         true => find_broken_invariant(state),
                         false => None,
                     }
                     .or(lost.flatten())
-                    .or(loss_in_snapshot.flatten()),
+                    .or(loss_in_snapshot),
                 });
                 if is_first_apply {
                     tracing::trace!(index, ?entry, ?applied, "applied an entry for the first time");
@@ -180,6 +180,16 @@ fn record_response(world: &SimWorld, incarnation: NodeIncarnation) {
         fenced: lease.is_fenced,
         was_frozen,
     });
+}
+
+/// What is compared between the nodes, and with its snapshot, after the entry `index`.
+fn state_to_compare(index: u64, state: &ClusterState) -> Option<ClusterState> {
+    // Powers of two cover the runs with few entries.
+    let has_outcomes = index.is_power_of_two() || index.is_multiple_of(COMPARE_OUTCOMES_ONE_IN);
+    index.is_multiple_of(COMPARE_ONE_IN).then(|| match has_outcomes {
+        true => state.clone(),
+        false => state.without_submit_histories(),
+    })
 }
 
 fn find_broken_invariant(state: &ClusterState) -> Option<String> {

@@ -168,4 +168,10 @@ impl ClusterState {
         self.time = LogTime(self.time.0.saturating_add(elapsed));
         StateTransition::new(self, index, entry.submit).run(&entry.command)
     }
+
+    /// A copy for checks that run often. The remembered outcomes are most of a small state.
+    #[cfg(madsim)]
+    pub fn without_submit_histories(&self) -> ClusterState {
+        ClusterState { submit_histories: OrdMap::new(), ..self.clone() }
+    }
 }
