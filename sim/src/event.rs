@@ -537,11 +537,11 @@ pub enum SimEvent {
     },
     /// The server has kept the rules of a topic in this many cases.
     RulesKept {
-        topic: &'static str,
+        topic: String,
         cases: u64,
     },
     RuleViolated {
-        topic: &'static str,
+        topic: String,
         description: String,
     },
     Backup(BackupEvent),

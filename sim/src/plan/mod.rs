@@ -36,6 +36,7 @@ use crate::random_stream::RandomStream;
 
 pub use faults::{Fault, GapFreeze, ReplyFault, ReplyFaultEffect, SINGLE_KIND_MODULUS, TargetNode};
 pub use options::{ClientRole, PlanOptions};
+pub use rules::RuleTopic;
 pub use shrinking::SettingOverride;
 
 /// In runs whose fault phase is at least this long, clients work slowly. Such a run would otherwise take as much CPU

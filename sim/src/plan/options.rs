@@ -6,7 +6,7 @@ use holdfast_cluster::disk::sim::SimRandom;
 use holdfast_cluster::planted::PlantedBug;
 use serde::{Deserialize, Serialize};
 
-use super::{Plan, SimFencingMode, serde_formats};
+use super::{Plan, RuleTopic, SimFencingMode, serde_formats};
 use crate::random_stream::RandomStream;
 
 /// The special workload of an additional client.
@@ -118,6 +118,9 @@ pub struct PlanOptions {
     /// If set, the nodes support no newer version of the state machine, as before the end of a rolling update.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub machine_version: Option<u32>,
+    /// If set, a run with rules checks only this topic.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub topic: Option<RuleTopic>,
 }
 
 impl PlanOptions {

@@ -1,9 +1,11 @@
 //! Plans in which one host checks random cases of single rules.
 
+use std::fmt;
 use std::time::Duration;
 
 use holdfast_cluster::command::ClusterTimers;
 use holdfast_cluster::disk::sim::SimLatency;
+use serde::{Deserialize, Serialize};
 
 use super::{Plan, PlanOptions};
 
@@ -11,6 +13,33 @@ use super::{Plan, PlanOptions};
 const WITHOUT_DELEGATION_ONE_IN: u64 = 4;
 /// The default backoff after the recall of a delegation.
 const DELEGATION_BACKOFF: Duration = Duration::from_secs(2);
+
+/// A group of rules. Each has a module of that name in `rules/`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RuleTopic {
+    LogBudget,
+    Parameters,
+    Rights,
+    Links,
+    Locks,
+    Renames,
+    Breaks,
+    DirectoryLeases,
+    Reclaims,
+    Logons,
+    PowerCuts,
+    ShadowCopies,
+    Volumes,
+    Settings,
+}
+
+/// The name in plan files.
+impl fmt::Display for RuleTopic {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.serialize(f)
+    }
+}
 
 impl Plan {
     /// The cluster of this plan with one client host and without faults. Rules also say when timeouts run out, so nothing is slow.

@@ -75,7 +75,7 @@ struct ProtocolMonitor {
 impl ConnectionMonitor for ProtocolMonitor {
     fn protocol_violation(&self, description: String) {
         if self.is_logged_on.load(Ordering::Relaxed) {
-            self.recorder.record(SimEvent::RuleViolated { topic: "the protocol", description });
+            self.recorder.record(SimEvent::RuleViolated { topic: "the protocol".to_owned(), description });
         }
     }
 

@@ -39,7 +39,7 @@ use tokio::time::sleep;
 
 use crate::clients::{PASSWORD, ordinary_share_of, share_of};
 use crate::event::SimEvent;
-use crate::plan::SimFencingMode;
+use crate::plan::{RuleTopic, SimFencingMode};
 use crate::random_stream::RandomStream;
 use crate::world::{SimMachine, SimWorld};
 use ReplicaLag::{Excluded, Tolerated};
@@ -60,21 +60,21 @@ enum ReplicaLag {
 }
 
 /// The budget needs a quiet log, and the settings end by filling tables.
-const TOPICS: [(&str, ReplicaLag, TopicFn); 14] = [
-    ("the log's budget", Excluded, |run| Box::pin(log_budget::check(run))),
-    ("parameters", Tolerated, |run| Box::pin(parameters::check(run))),
-    ("rights", Tolerated, |run| Box::pin(rights::check(run))),
-    ("links", Tolerated, |run| Box::pin(links::check(run))),
-    ("locks", Tolerated, |run| Box::pin(locks::check(run))),
-    ("renames", Tolerated, |run| Box::pin(renames::check(run))),
-    ("breaks", Tolerated, |run| Box::pin(breaks::check(run))),
-    ("directory leases", Tolerated, |run| Box::pin(directory_leases::check(run))),
-    ("reclaims", Tolerated, |run| Box::pin(reclaims::check(run))),
-    ("logons", Tolerated, |run| Box::pin(logons::check(run))),
-    ("power cuts", Excluded, |run| Box::pin(power_cuts::check(run))),
-    ("shadow copies", Excluded, |run| Box::pin(shadow_copies::check(run))),
-    ("volumes", Excluded, |run| Box::pin(volumes::check(run))),
-    ("settings", Excluded, |run| Box::pin(settings::check(run))),
+const TOPICS: &[(RuleTopic, ReplicaLag, TopicFn)] = &[
+    (RuleTopic::LogBudget, Excluded, |run| Box::pin(log_budget::check(run))),
+    (RuleTopic::Parameters, Tolerated, |run| Box::pin(parameters::check(run))),
+    (RuleTopic::Rights, Tolerated, |run| Box::pin(rights::check(run))),
+    (RuleTopic::Links, Tolerated, |run| Box::pin(links::check(run))),
+    (RuleTopic::Locks, Tolerated, |run| Box::pin(locks::check(run))),
+    (RuleTopic::Renames, Tolerated, |run| Box::pin(renames::check(run))),
+    (RuleTopic::Breaks, Tolerated, |run| Box::pin(breaks::check(run))),
+    (RuleTopic::DirectoryLeases, Tolerated, |run| Box::pin(directory_leases::check(run))),
+    (RuleTopic::Reclaims, Tolerated, |run| Box::pin(reclaims::check(run))),
+    (RuleTopic::Logons, Tolerated, |run| Box::pin(logons::check(run))),
+    (RuleTopic::PowerCuts, Excluded, |run| Box::pin(power_cuts::check(run))),
+    (RuleTopic::ShadowCopies, Excluded, |run| Box::pin(shadow_copies::check(run))),
+    (RuleTopic::Volumes, Excluded, |run| Box::pin(volumes::check(run))),
+    (RuleTopic::Settings, Excluded, |run| Box::pin(settings::check(run))),
 ];
 
 /// What was observed, and what the rule demands.
@@ -89,9 +89,13 @@ pub async fn check_all(world: Arc<SimWorld>, activity: Arc<Mutex<String>>) {
     let mut run =
         RuleRun { world, random: Rng::with_seed(0), cases: 0, names: 0, transcript: Vec::new() };
     run.wait_until_ready().await;
-    for (topic, lag, check) in TOPICS {
+    for &(topic, lag, check) in TOPICS {
         // A change of one topic leaves the cases of the others alone.
         run.random.seed(seeds.next_u64());
+        if run.world.plan.options.topic.is_some_and(|only| only != topic) {
+            continue;
+        }
+        let topic = topic.to_string();
         run.cases = 0;
         *activity.lock() = format!("checking the rules of {topic}");
         if lag == Tolerated && run.percent(60) {
