@@ -46,12 +46,14 @@ async fn run_and_record(node: &Arc<Node>, duty: &Duty) -> Result<(), VfsError> {
     if let (true, DutyKind::Delete { file, location, .. }) =
         (planted::is(PlantedBug::DeletionByPath), &duty.kind)
     {
-        record_end(node, duty.id, &Ok(())).await;
+        record_end(node, duty.id, true).await;
         tokio::spawn(remove_by_path(Arc::clone(node), file.volume, location.clone()));
         return Ok(());
     }
     gap::pass(Gap::DecisionToStorage).await;
     avoid_silly_rename(node, &duty.kind).await;
+    // The log must follow the names on the storage, also if their sync fails. Opens would otherwise keep a path that is gone.
+    let mut has_changed_names = false;
     let result = loop {
         let entered = node.gate.enter_for_node(|state| {
             state.duty(duty.id).is_some_and(|record| record.owner == incarnation)
@@ -67,7 +69,13 @@ async fn run_and_record(node: &Arc<Node>, duty: &Duty) -> Result<(), VfsError> {
             Err(_) => return Err(VfsError::Fenced),
         };
         record_creation_time(node, &duty.kind).await;
-        let result = step(node, duty).await;
+        let result = match change_names(node, duty).await {
+            Ok(directories) => {
+                has_changed_names = true;
+                sync_directories(node, &directories).await
+            }
+            Err(error) => Err(error),
+        };
         drop(permit);
         match result {
             // The duty stays in the log, and passes to another node when this incarnation ends.
@@ -92,13 +100,13 @@ async fn run_and_record(node: &Arc<Node>, duty: &Duty) -> Result<(), VfsError> {
     node.active_work.record_duty_result(duty.id, result.clone());
     gap::pass(Gap::StorageToDecision).await;
     if let Err(error) = &result {
-        log_failure(duty, error);
+        log_failure(duty, error, has_changed_names);
     }
     if result.is_ok() && node.cluster.may_respond_before_end_duty(duty.id) {
         sometimes!("deletion_is_answered_before_its_end_is_recorded");
         record_end_later(node, NameHolder::Duty(duty.id), work_guard);
     } else {
-        record_end(node, duty.id, &result).await;
+        record_end(node, duty.id, has_changed_names).await;
     }
     result
 }
@@ -178,9 +186,11 @@ fn is_expected_error(kind: &DutyKind, error: &VfsError) -> bool {
         )
 }
 
-fn log_failure(duty: &Duty, error: &VfsError) {
+fn log_failure(duty: &Duty, error: &VfsError, has_changed_names: bool) {
     let (action, path) = describe(&duty.kind);
-    if is_expected_error(&duty.kind, error) {
+    if has_changed_names {
+        warn!(duty = ?duty.id, path, %error, "cannot sync a change of names: a power cut may undo it");
+    } else if is_expected_error(&duty.kind, error) {
         debug!(duty = ?duty.id, path, %error, "refused a client's request to {action}");
     } else {
         warn!(duty = ?duty.id, path, %error, "the storage has refused to {action}");
@@ -236,8 +246,8 @@ async fn remove_by_path(node: Arc<Node>, volume: VolumeId, location: FileLocatio
 }
 
 /// Submits `EndDuty` until it is decided, or this incarnation has ended.
-async fn record_end(node: &Node, duty: DutyId, result: &Result<(), VfsError>) {
-    let command = Command::EndDuty { duty, done: result.is_ok() };
+async fn record_end(node: &Node, duty: DutyId, done: bool) {
+    let command = Command::EndDuty { duty, done };
     if submit_until_decided(node, command, "the end of a storage operation").await.is_none() {
         warn!(?duty, "this incarnation has ended: another node has to finish a storage operation");
     }
@@ -250,22 +260,25 @@ fn must_sync_deletion(node: &Node, duty: &Duty) -> bool {
     state.share(duty.share).is_none_or(|share| share.settings.continuously_available)
 }
 
-/// The storage operations of a duty, with their syncs. The caller must have passed the gate.
-pub async fn step(node: &Node, duty: &Duty) -> Result<(), VfsError> {
+/// The storage operations of a duty. Returns the directories that must be synced afterwards, in
+/// order. The caller must have passed the gate.
+pub async fn change_names(node: &Node, duty: &Duty) -> Result<Vec<DirRef>, VfsError> {
     match &duty.kind {
         DutyKind::Delete { file, location, .. } => {
             let vfs = node.volume(file.volume).ok_or(VfsError::NotSupported)?;
             let dir = locations::parent_dir(location)?;
             let target = EntryRef { dir: &dir, name: location.name(), key: *file };
-            match recycle_or_remove(node, &**vfs, target, duty).await {
+            let bin_directory = match recycle_or_remove(node, &**vfs, target, duty).await {
                 // The parent directory was removed after an earlier attempt had deleted the file.
-                Err(VfsError::Replaced { expected, .. }) if expected == dir.key => return Ok(()),
+                Err(VfsError::Replaced { expected, .. }) if expected == dir.key => {
+                    return Ok(Vec::new());
+                }
                 removed => removed?,
             };
             if !must_sync_deletion(node, duty) || planted::is(PlantedBug::RemovalNotSynced) {
-                return Ok(());
+                return Ok(Vec::new());
             }
-            sync_unless_gone(node, &**vfs, &dir).await
+            Ok(bin_directory.into_iter().chain([dir]).collect())
         }
         DutyKind::Rename { file, from, to, replace, directory, hidden_location, link } => {
             let vfs = node.volume(file.volume).ok_or(VfsError::NotSupported)?;
@@ -291,27 +304,25 @@ pub async fn step(node: &Node, duty: &Duty) -> Result<(), VfsError> {
                     vfs.rename(node.issuer(), target, &to_dir, to.name(), mode).await.map(|_| ())
                 }
             };
-            if let (Some((replaced, hidden_location)), Err(error)) = (replaced, &moved)
-                && !matches!(error, VfsError::Unavailable | VfsError::Fenced)
+            if let Some((replaced, hidden_location)) = replaced
+                && has_failed_for_good(&moved)
             {
                 restore_from_hidden_directory(node, &**vfs, replaced, to, hidden_location).await;
             }
             moved?;
-            vfs.sync_dir(node.issuer(), &to_dir).await?;
-            if from_dir.key != to_dir.key && !link {
-                vfs.sync_dir(node.issuer(), &from_dir).await?;
-            }
-            Ok(())
+            let changes_both = from_dir.key != to_dir.key && !link;
+            Ok(if changes_both { vec![to_dir, from_dir] } else { vec![to_dir] })
         }
     }
 }
 
+/// Returns the directory of the recycle bin that has got the file, if any.
 async fn recycle_or_remove(
     node: &Node,
     vfs: &dyn Vfs,
     target: EntryRef<'_>,
     duty: &Duty,
-) -> Result<(), VfsError> {
+) -> Result<Option<DirRef>, VfsError> {
     if let Some(request) = &duty.recycle {
         let recycling = recycle_bin::recycle(
             node,
@@ -321,11 +332,19 @@ async fn recycle_or_remove(
             duty.id,
             must_sync_deletion(node, duty),
         );
-        if Box::pin(recycling).await? == RecycleResult::Moved {
-            return Ok(());
+        if let RecycleResult::Moved(directory) = Box::pin(recycling).await? {
+            return Ok(Some(directory));
         }
     }
-    vfs.remove(node.issuer(), target).await.map(drop)
+    vfs.remove(node.issuer(), target).await.map(|_| None)
+}
+
+async fn sync_directories(node: &Node, directories: &[DirRef]) -> Result<(), VfsError> {
+    for dir in directories {
+        let vfs = node.volume(dir.key.volume).ok_or(VfsError::NotSupported)?;
+        sync_unless_gone(node, &**vfs, dir).await?;
+    }
+    Ok(())
 }
 
 /// Syncs a directory. One that was removed meanwhile needs no sync.
@@ -378,8 +397,19 @@ async fn link_into_hidden_directory(
         // The name has changed its case since its lookup, so the request has to begin again.
         Err(VfsError::NotFound) => Err(VfsError::Replaced { expected: file, found: None }),
         Err(error) => Err(error),
-        Ok(()) => vfs.sync_dir(node.issuer(), &hidden_dir).await,
+        Ok(()) => {
+            let synced = vfs.sync_dir(node.issuer(), &hidden_dir).await;
+            if has_failed_for_good(&synced) {
+                restore_from_hidden_directory(node, vfs, file, from, hidden_location).await;
+            }
+            synced
+        }
     }
+}
+
+/// True for an error after which no node repeats the step.
+fn has_failed_for_good(result: &Result<(), VfsError>) -> bool {
+    !matches!(result, Ok(()) | Err(VfsError::Unavailable | VfsError::Fenced))
 }
 
 /// The file that may stay open although a duty removes one of its names.

@@ -26,15 +26,14 @@ const ADDED_DEPTH: usize = 3;
 /// Bytes after the last dot of a name that still count as its extension.
 const EXTENSION_BYTES_MAX: usize = 16;
 
-#[derive(Clone, Copy, PartialEq, Eq)]
 pub enum RecycleResult {
-    /// The file does not have its old name any more.
-    Moved,
+    /// The file does not have its old name any more. The caller has to sync its new directory.
+    Moved(DirRef),
     /// The caller has to remove the file.
     Bypassed,
 }
 
-/// Moves a file into its recycle bin. Idempotent. With `stable`, its new name is stable on return.
+/// Moves a file into its recycle bin. Idempotent. With `stable`, the path to its new directory is stable on return.
 pub async fn recycle(
     node: &Node,
     vfs: &dyn Vfs,
@@ -71,7 +70,7 @@ pub async fn recycle(
                 tracing::warn!(%path, %error, "deleting a file permanently: it cannot move to the recycle bin");
                 return Ok(RecycleResult::Bypassed);
             }
-            result => return result.map(|()| RecycleResult::Moved),
+            result => return result.map(RecycleResult::Moved),
         }
     }
 }
@@ -89,7 +88,8 @@ struct RecycleStep<'a> {
 }
 
 impl RecycleStep<'_> {
-    async fn run(&self) -> VfsResult<()> {
+    /// Returns the new directory of the file.
+    async fn run(&self) -> VfsResult<DirRef> {
         if self.file.dir.depth() + ADDED_DEPTH >= MAX_DEPTH {
             return Err(VfsError::TooDeep);
         }
@@ -101,7 +101,7 @@ impl RecycleStep<'_> {
         if matches!(moved, Err(VfsError::AlreadyExists | VfsError::InvalidName(_))) {
             sometimes!("name_is_taken_in_the_recycle_bin");
             if planted::is(PlantedBug::RecycleBinKeepsOneVersion) {
-                return self.vfs.remove(issuer, self.file).await.map(drop);
+                return self.vfs.remove(issuer, self.file).await.map(|_| target);
             }
             let name = unique_name(&name, self.duty);
             moved =
@@ -110,7 +110,7 @@ impl RecycleStep<'_> {
         match moved {
             // An earlier attempt may have moved the file, and its old directory may be gone since.
             Err(error) if !error.is_gone() || self.has_old_name().await? => Err(error),
-            Ok(_) | Err(_) => self.sync(&target).await,
+            Ok(_) | Err(_) => Ok(target),
         }
     }
 

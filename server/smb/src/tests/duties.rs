@@ -9,7 +9,7 @@ use holdfast_cluster::command::{OpenDurability, OpenTerms};
 use holdfast_cluster::outcome::Outcome;
 use holdfast_cluster::outcome::{Duty, DutyKind};
 use holdfast_node::Node;
-use holdfast_node::duties::{resolution_of_intent, run, step};
+use holdfast_node::duties::{change_names, resolution_of_intent, run};
 use holdfast_node::ports::Cluster;
 use holdfast_node::ports::Vfs;
 use holdfast_node::testing;
@@ -91,7 +91,7 @@ async fn a_deletion_is_done_if_its_directory_is_gone() {
     let (node, _, mut duty, _client) = node_with_deletion_duty().await;
     let DutyKind::Delete { location, .. } = &mut duty.kind else { panic!("{duty:?}") };
     location.path = "gone/f".to_owned();
-    assert_eq!(step(&node, &duty).await, Ok(()));
+    assert_eq!(change_names(&node, &duty).await, Ok(Vec::new()));
 }
 
 #[tokio::test]

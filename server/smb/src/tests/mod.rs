@@ -23,6 +23,7 @@ mod durable;
 mod duties;
 mod empty_output;
 mod extended_attributes;
+mod failed_syncs;
 mod file_info;
 mod file_times;
 mod final_sync;
