@@ -60,7 +60,8 @@ class MutantSearch:
                 output += line
                 if line.startswith(WRONG_ANSWER):
                     process.terminate()
-        reached = [int(number) for number in re.findall(r"^reached mutant (\d+)$", output, re.MULTILINE)]
+        called = map(int, re.findall(r"^reached mutant (\d+)$", output, re.MULTILINE))
+        reached = [number for number in called if number in numbers]
         self.reached.update(reached)
         if process.returncode == 0:
             return RunResult(None, reached)

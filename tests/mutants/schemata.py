@@ -110,6 +110,9 @@ class MutatedTree:
         files["cluster/machine/src/mutants.rs"] = (HERE / "switch.rs").read_bytes()
         files["cluster/machine/src/lib.rs"] += b"pub mod mutants;\n"
         files["cluster/src/lib.rs"] += b"pub use holdfast_machine::mutants;\n"
+        for path in self.tree.rglob("*.rs"):
+            if str(path.relative_to(self.tree)) not in files:
+                path.unlink()
         for name, content in files.items():
             path = self.tree / name
             if not path.exists() or path.read_bytes() != content:

@@ -1,24 +1,20 @@
 //! Switches mutants on at run time. `schemata.py` adds this module to its copy of the state machine.
 
-use std::sync::{LazyLock, Mutex};
+use std::sync::OnceLock;
 
-static ACTIVE: LazyLock<Vec<usize>> = LazyLock::new(|| {
-    let list = std::env::var("HOLDFAST_MUTANTS").unwrap_or_default();
-    list.split_whitespace().map(|number| number.parse().expect("a mutant's number")).collect()
-});
-static REACHED: Mutex<Vec<usize>> = Mutex::new(Vec::new());
+/// More than `cargo mutants` lists.
+const MUTANTS_MAX: usize = 1 << 14;
 
-/// True if the mutant is switched on. Standard error reports its first use.
+static SWITCHES: [OnceLock<bool>; MUTANTS_MAX] = [const { OnceLock::new() }; MUTANTS_MAX];
+
+/// True if the mutant is switched on. Standard error reports the first call of its function, also if it is off.
+#[inline(never)]
 pub fn is_active(number: usize) -> bool {
-    if !ACTIVE.contains(&number) {
-        return false;
-    }
-    let mut reached = REACHED.lock().expect("nothing panics with the lock");
-    if !reached.contains(&number) {
-        reached.push(number);
+    *SWITCHES[number].get_or_init(|| {
         eprintln!("reached mutant {number}");
-    }
-    true
+        let active = std::env::var("HOLDFAST_MUTANTS").unwrap_or_default();
+        active.split_whitespace().any(|word| word.parse() == Ok(number))
+    })
 }
 
 /// Gives both bodies of a function that returns `impl Iterator` one type.
