@@ -8,6 +8,9 @@ pub use holdfast_machine::{
     version,
 };
 
+// The simulation of the log runs it without a network.
+pub use delegation::machine as delegated_machine;
+
 mod blocking;
 pub mod clock;
 mod delegation;

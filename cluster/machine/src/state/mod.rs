@@ -170,7 +170,6 @@ impl ClusterState {
     }
 
     /// A copy for checks that run often. The remembered outcomes are most of a small state.
-    #[cfg(madsim)]
     pub fn without_submit_histories(&self) -> ClusterState {
         ClusterState { submit_histories: OrdMap::new(), ..self.clone() }
     }

@@ -1,0 +1,314 @@
+//! Nodes that route commands to their delegated machines or to the log, as `cluster/src/delegation/router.rs` does.
+//!
+//! Where a real node would wait and try again, the command is dropped. Replicas never lag, and claims, recalls and
+//! records take no time.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use fastrand::Rng;
+use holdfast_cluster::command::{Command, NodeIncarnation};
+use holdfast_cluster::delegated_machine::{
+    ClaimResult, CommandFootprint, CommandRoute, DelegatedMachine,
+};
+use holdfast_cluster::outcome::{CommandRefusal, Outcome};
+use holdfast_cluster::peer::{PeerReply, PeerRequest};
+use holdfast_cluster::state::{ClusterState, CommandEntry, TransientOpen};
+use holdfast_proto::types::FileKey;
+
+use crate::contracts::{ContractChecker, LogTransition};
+use crate::delegated_decisions;
+use crate::log::{ReplicatedLog, submitter_of};
+use crate::random::RandomChoice;
+use crate::tree::NameTree;
+
+const DELEGATION_BACKOFF: Duration = Duration::from_millis(10);
+/// The time that one command takes by the clocks of the nodes.
+const COMMAND_TIME: Duration = Duration::from_millis(5);
+const TICK_NANOS: u64 = 500_000_000;
+
+/// When a command that goes to the log is applied.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Delivery {
+    Immediate,
+    Delayed,
+}
+
+pub enum TranscriptLine {
+    Entry(CommandEntry, Outcome),
+    DelegatedStep(NodeIncarnation, Command, Outcome),
+}
+
+impl fmt::Display for TranscriptLine {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            TranscriptLine::Entry(entry, outcome) => {
+                write!(f, "{:?} {:?} -> {outcome:?}", entry.submit, entry.command)
+            }
+            TranscriptLine::DelegatedStep(node, command, outcome) => {
+                write!(f, "delegated to {node:?} {command:?} -> {outcome:?}")
+            }
+        }
+    }
+}
+
+pub struct LogCluster {
+    pub log: ReplicatedLog,
+    pub tree: NameTree,
+    pub transcript: Vec<TranscriptLine>,
+    contracts: ContractChecker,
+    has_delegation: bool,
+    machines: BTreeMap<NodeIncarnation, DelegatedMachine>,
+    in_flight: Vec<(CommandEntry, CommandFootprint)>,
+    now: Duration,
+    random: Rng,
+}
+
+impl LogCluster {
+    pub fn new(random: Rng, has_delegation: bool) -> LogCluster {
+        LogCluster {
+            log: ReplicatedLog::default(),
+            tree: NameTree::default(),
+            transcript: Vec::new(),
+            contracts: ContractChecker::default(),
+            has_delegation,
+            machines: BTreeMap::new(),
+            in_flight: Vec::new(),
+            now: Duration::ZERO,
+            random,
+        }
+    }
+
+    /// What a node sees: the log, and its own delegated state.
+    pub fn view_of(&self, node: NodeIncarnation) -> Arc<ClusterState> {
+        self.machines
+            .get(&node)
+            .map_or_else(|| self.log.state.clone(), DelegatedMachine::merged_state)
+    }
+
+    pub fn route(
+        &mut self,
+        node: NodeIncarnation,
+        command: Command,
+        delivery: Delivery,
+    ) -> Result<()> {
+        self.now += COMMAND_TIME;
+        self.claim_if_useful(node, &command);
+        self.check_transient_open(node, &command)?;
+        let before = self.view_of(node);
+        let Some(machine) = self.machines.get_mut(&node) else {
+            return self.submit(node, command, CommandFootprint::default(), delivery);
+        };
+        match machine.decide(command.clone(), self.now).0 {
+            CommandRoute::Decided { outcome, stale_listings } => {
+                self.transcript.push(TranscriptLine::DelegatedStep(
+                    node,
+                    command.clone(),
+                    outcome.clone(),
+                ));
+                delegated_decisions::check_decision(&before, node, &command, &outcome, &self.tree)?;
+                self.check_delegated_states()?;
+                stale_listings.into_iter().try_for_each(|dir| {
+                    self.route(node, Command::BreakDirectoryLeases { dir }, Delivery::Immediate)
+                })
+            }
+            CommandRoute::RecordFirst(command, files) => {
+                self.record(node, &files, None)?;
+                self.route(node, command, delivery)
+            }
+            CommandRoute::SubmitToLog(_, footprint)
+                if machine.is_blocked_by_storage_step(&footprint) =>
+            {
+                machine.unpin(&footprint);
+                delegated_decisions::check_wait(&before, &self.log.state)
+            }
+            CommandRoute::SubmitToLog(command, footprint) => {
+                self.recall_claims(node, &footprint)?;
+                self.submit(node, command, footprint, delivery)
+            }
+            CommandRoute::AwaitStorageStep(_) => {
+                delegated_decisions::check_wait(&before, &self.log.state)
+            }
+            route @ (CommandRoute::AwaitRecording(_) | CommandRoute::Abandoned) => {
+                anyhow::bail!(
+                    "nothing is being recorded or was abandoned, but a command gets {route:?}"
+                )
+            }
+        }
+    }
+
+    /// Applies one of the submits that are in flight.
+    pub fn deliver_any(&mut self) -> Result<()> {
+        let Some(position) = self.random.any_of(0..self.in_flight.len()) else { return Ok(()) };
+        let (entry, footprint) = self.in_flight.remove(position);
+        self.deliver(&entry, &footprint)
+    }
+
+    /// Applies one of the last entries again, as after the loss of a leader.
+    pub fn repeat_any(&mut self) -> Result<()> {
+        match self.random.any_of(self.transcript.iter().rev().take(20)) {
+            Some(TranscriptLine::Entry(entry, _)) => self.apply(&entry.clone()).map(drop),
+            _ => Ok(()),
+        }
+    }
+
+    /// Records the files that are due, and returns idle directories.
+    pub fn run_maintenance(&mut self, node: NodeIncarnation) -> Result<()> {
+        let Some(machine) = self.machines.get_mut(&node) else { return Ok(()) };
+        let due = machine.due_for_recording(self.now);
+        let idle = machine.start_returning_idle(self.now);
+        if !due.is_empty() {
+            self.record(node, &due, None)?;
+        }
+        idle.into_iter().try_for_each(|dir| self.try_return(node, dir))
+    }
+
+    fn submit(
+        &mut self,
+        node: NodeIncarnation,
+        command: Command,
+        footprint: CommandFootprint,
+        delivery: Delivery,
+    ) -> Result<()> {
+        let elapsed_nanos = if command == Command::Tick { TICK_NANOS } else { 0 };
+        let entry = CommandEntry { elapsed_nanos, ..self.log.new_entry(node, command) };
+        match delivery {
+            Delivery::Immediate => self.deliver(&entry, &footprint)?,
+            Delivery::Delayed => self.in_flight.push((entry, footprint)),
+        }
+        Ok(())
+    }
+
+    fn deliver(&mut self, entry: &CommandEntry, footprint: &CommandFootprint) -> Result<()> {
+        let outcome = self.apply(entry)?;
+        let node = submitter_of(entry.submit);
+        let Some(machine) = self.machines.get_mut(&node) else { return Ok(()) };
+        machine.unpin(footprint);
+        if outcome == Outcome::Refused(CommandRefusal::Delegated) {
+            let dir = self.log.state.conflicting_delegation(entry.submit, &entry.command);
+            return dir.map_or(Ok(()), |dir| self.recall(dir));
+        }
+        let Some(request) = machine.delegation_to_request(&entry.command, self.now) else {
+            return Ok(());
+        };
+        let delivery = self.random.vary(Delivery::Immediate, 30, &[Delivery::Delayed]);
+        self.submit(node, request, CommandFootprint::default(), delivery)
+    }
+
+    fn apply(&mut self, entry: &CommandEntry) -> Result<Outcome> {
+        let before = self.log.state.clone();
+        let result = self.log.apply(entry);
+        self.transcript.push(TranscriptLine::Entry(entry.clone(), result.outcome.clone()));
+        let ReplicatedLog { state: after, index, .. } = &self.log;
+        let transition =
+            LogTransition { before: &before, after, index: *index, entry, result: &result };
+        self.contracts.check(&transition, &self.tree)?;
+        self.machines.retain(|node, _| after.is_active(*node));
+        for machine in self.machines.values_mut() {
+            machine.update_replicated(after.clone(), *index);
+        }
+        if self.has_delegation && matches!(result.outcome, Outcome::Joined { .. }) {
+            let node = self.log.incarnation_of(entry.submit.node);
+            let start = || DelegatedMachine::new(node, DELEGATION_BACKOFF, after.clone(), *index);
+            self.machines.entry(node).or_insert_with(start);
+        }
+        // A record is complete only when its node has forgotten the files.
+        if !matches!(entry.command, Command::RecordFiles { .. }) {
+            self.check_delegated_states()?;
+        }
+        Ok(result.outcome)
+    }
+
+    fn views(&self) -> Vec<(NodeIncarnation, Arc<ClusterState>)> {
+        self.machines.iter().map(|(node, machine)| (*node, machine.merged_state())).collect()
+    }
+
+    fn check_delegated_states(&self) -> Result<()> {
+        delegated_decisions::check_states(&self.log.state, &self.views())
+    }
+
+    fn check_transient_open(&mut self, node: NodeIncarnation, command: &Command) -> Result<()> {
+        let Some((open, machine)) =
+            TransientOpen::from_command(command).zip(self.machines.get_mut(&node))
+        else {
+            return Ok(());
+        };
+        match machine.covers_transient_open(open, self.now) {
+            true => delegated_decisions::check_unshared(&self.views(), node, open),
+            false => Ok(()),
+        }
+    }
+
+    fn machine(&mut self, node: NodeIncarnation) -> &mut DelegatedMachine {
+        self.machines.get_mut(&node).expect("each active node has a delegated machine")
+    }
+
+    fn record(
+        &mut self,
+        node: NodeIncarnation,
+        keys: &BTreeSet<FileKey>,
+        returned_directory: Option<FileKey>,
+    ) -> Result<()> {
+        let machine = self.machine(node);
+        ensure!(machine.try_start_recording(keys), "an earlier record has not ended");
+        let Some(files) = machine.states_to_record(keys) else {
+            anyhow::bail!("one of {keys:?} is to be recorded during a storage step")
+        };
+        let entry = self.log.new_entry(node, Command::RecordFiles { files, returned_directory });
+        self.apply(&entry)?;
+        self.machine(node).finish_recording(keys);
+        self.check_delegated_states()
+    }
+
+    fn recall(&mut self, dir: FileKey) -> Result<()> {
+        for holder in Vec::from_iter(self.log.state.delegation_holders(dir)) {
+            if let Some(machine) = self.machines.get_mut(&holder) {
+                machine.start_recall(dir, self.now);
+                self.try_return(holder, dir)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// If a storage step is in progress, the next recall tries again.
+    fn try_return(&mut self, holder: NodeIncarnation, dir: FileKey) -> Result<()> {
+        let now = self.now;
+        if let Some(files) = self.machine(holder).files_to_record_for_return(dir) {
+            self.record(holder, &files, Some(dir))?;
+            self.machine(holder).finish_return(dir, now);
+        }
+        Ok(())
+    }
+
+    fn claim_if_useful(&mut self, node: NodeIncarnation, command: &Command) {
+        let now = self.now;
+        let machine = self.machines.get_mut(&node);
+        let Some(attempt) = machine.and_then(|machine| machine.begin_claim(command, now)) else {
+            return;
+        };
+        let PeerRequest::ClaimFile { file, dir, delegation_index } = attempt.request() else {
+            unreachable!("an attempt asks for a claim")
+        };
+        let mut result = ClaimResult::Granted;
+        for peer in &attempt.peers {
+            let reply = self.machine(*peer).answer_claim(node, file, dir, delegation_index);
+            if !matches!(reply, PeerReply::ClaimGranted { .. }) {
+                result = ClaimResult::InUse;
+            }
+        }
+        self.machine(node).finish_claim(&attempt, result, now);
+    }
+
+    fn recall_claims(&mut self, node: NodeIncarnation, footprint: &CommandFootprint) -> Result<()> {
+        while let Some((file, holder)) = self.machine(node).claim_to_recall(footprint) {
+            if self.machines.get_mut(&holder).is_some_and(|machine| machine.release_claim(file)) {
+                self.record(holder, &BTreeSet::from([file]), None)?;
+            }
+            self.machine(node).forget_claim(file, holder);
+        }
+        Ok(())
+    }
+}

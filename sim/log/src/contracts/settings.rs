@@ -1,0 +1,143 @@
+//! The identity and version of the cluster, and the settings that depend on its nodes and opens.
+
+use anyhow::{Result, ensure};
+use holdfast_cluster::command::Command;
+use holdfast_cluster::outcome::CommandRefusal::{
+    Exists, InUse, InvalidParameter, NotFound, OldVersion,
+};
+use holdfast_cluster::state::{ClusterState, limits};
+use holdfast_cluster::version;
+use holdfast_proto::types::{NodeId, VolumeId};
+
+use super::{LogTransition, Obstacles};
+use crate::commands::{NODES, VOLUMES};
+use crate::since;
+
+/// The time for the break of a persistent open's lease, before version 4 and since.
+const OLD_BREAK_MILLIS: u64 = 60_000;
+const BREAK_MILLIS: u64 = 180_000;
+
+pub fn add_obstacles(step: &LogTransition<'_>, obstacles: &mut Obstacles) {
+    let state = step.before;
+    match step.command() {
+        Command::BootstrapCluster { name, timers, .. } => {
+            obstacles.add_if(name.len() > limits::TEXT_BYTES, InvalidParameter);
+            let is_other = state
+                .cluster()
+                .is_some_and(|cluster| cluster.name != *name || cluster.timers != *timers);
+            obstacles.add_if(is_other, Exists);
+        }
+        Command::ActivateVersion { version } => {
+            obstacles.add_if(oldest_program(state) < *version, OldVersion)
+        }
+        Command::RemoveShare { name } => {
+            let id = state.share_by_name(name).map(|share| share.id);
+            let mut used = (state.opens().map(|(_, open)| open.share))
+                .chain(state.intents().map(|(_, intent)| intent.terms.share))
+                .chain(state.duties().map(|record| record.duty.share));
+            obstacles.add_if(id.is_none(), NotFound);
+            obstacles.add_if(used.any(|share| Some(share) == id), InUse);
+        }
+        Command::RecordCoherence { volume, result: Some(result) } => {
+            let pair = [step.submitter().node, result.partner];
+            let both_have_it = pair.iter().all(|node| has_passed(state, *volume, *node).is_some());
+            obstacles.add_if(
+                pair[0] == pair[1] || !both_have_it || !may_serve(state, *volume, result.partner),
+                NotFound,
+            );
+        }
+        // The rules of a whole cluster have a model of these.
+        Command::PutShare { .. }
+        | Command::ImportShare { .. }
+        | Command::PutUser { .. }
+        | Command::SetDomain { .. }
+        | Command::ChangeSettings { .. } => [Exists, InUse, InvalidParameter, NotFound]
+            .into_iter()
+            .for_each(|refusal| obstacles.allow_if(true, refusal)),
+        _ => {}
+    }
+}
+
+pub fn check(step: &LogTransition<'_>) -> Result<()> {
+    let LogTransition { before, after, .. } = step;
+    if let Some(Command::ActivateVersion { version }) = step.successful_command() {
+        check_activation(before, after, *version)?;
+    }
+    for volume in VOLUMES {
+        if after.version() < since::STORAGE_HEALTH {
+            let had_old_program =
+                after.version() > version::FIRST || oldest_program(after) < since::STORAGE_HEALTH;
+            ensure!(after.is_exempt_from_coherence(volume) == had_old_program);
+        }
+        for node in NODES {
+            ensure!(has_passed(after, volume, node) == expected_record(step, volume, node));
+            ensure!(after.may_serve_volume(volume, node) == may_serve(after, volume, node));
+        }
+    }
+    Ok(())
+}
+
+fn check_activation(before: &ClusterState, after: &ClusterState, version: u32) -> Result<()> {
+    ensure!(after.version() == version.max(before.version()));
+    let activates = |rule| before.version() < rule && rule <= version;
+    let mut timers = before.timers();
+    if activates(since::SINGLE_NAMES) && timers.break_ack_persistent_millis == OLD_BREAK_MILLIS {
+        timers.break_ack_persistent_millis = BREAK_MILLIS;
+    }
+    ensure!(after.timers() == timers, "the timers are not {timers:?}");
+    let exempt = |state: &ClusterState| {
+        state.version() >= since::STORAGE_HEALTH && state.is_exempt_from_coherence(VOLUMES[0])
+    };
+    let was_served_untested = activates(since::STORAGE_HEALTH) && before.version() > version::FIRST;
+    ensure!(exempt(after) == (exempt(before) || was_served_untested));
+    Ok(())
+}
+
+fn oldest_program(state: &ClusterState) -> u32 {
+    state
+        .nodes()
+        .map(|(_, record)| record.identity.machine_version.max(version::FIRST))
+        .fold(u32::MAX, u32::min)
+}
+
+/// None if the node does not have the volume.
+fn has_passed(state: &ClusterState, volume: VolumeId, node: NodeId) -> Option<bool> {
+    state.coherence_record(volume, node).map(|record| record.passed)
+}
+
+fn expected_record(step: &LogTransition<'_>, volume: VolumeId, node: NodeId) -> Option<bool> {
+    let earlier = has_passed(step.before, volume, node).filter(|_| !step.after.is_removed(node));
+    let is_tester = node == step.submitter().node;
+    match step.successful_command() {
+        Some(Command::RecordCoherence { volume: tested, result }) if *tested == volume => {
+            match result {
+                Some(result) if is_tester || result.passed && result.partner == node => {
+                    Some(result.passed)
+                }
+                _ => earlier.or(is_tester.then_some(false)),
+            }
+        }
+        _ => earlier,
+    }
+}
+
+/// Hosts that have passed the coherence test serve together. Without any, that of the oldest incarnation serves alone.
+fn may_serve(state: &ClusterState, volume: VolumeId, node: NodeId) -> bool {
+    let mut running: Vec<_> = state.nodes().filter(|(_, record)| !record.has_ended()).collect();
+    let Some(&(_, own)) = running.iter().find(|(id, _)| *id == node) else { return false };
+    let host = &own.identity.boot_id;
+    if state.is_exempt_from_coherence(volume)
+        || running.iter().all(|(_, record)| record.identity.boot_id == *host)
+    {
+        return true;
+    }
+    let best = running.iter().filter_map(|(id, _)| has_passed(state, volume, *id)).max();
+    running.retain(|(id, _)| has_passed(state, volume, *id) == best);
+    running.sort_by_key(|(_, record)| record.incarnation);
+    match best {
+        Some(true) => {}
+        None if state.version() >= since::STORAGE_HEALTH => running.clear(),
+        _ => running.truncate(1),
+    }
+    running.iter().any(|(_, record)| record.identity.boot_id == *host)
+}
