@@ -31,7 +31,8 @@ mod tests {
 
     #[test]
     fn a_violated_rule_is_reported_with_its_topic() {
-        let event = SimEvent::RuleViolated { topic: "locks".to_owned(), description: "granted".to_owned() };
+        let event =
+            SimEvent::RuleViolated { topic: "locks".to_owned(), description: "granted".to_owned() };
         let violation = check_events(&mut ReferenceModelChecker, &[(1, event)]).unwrap_err();
         assert!(violation.to_string().ends_with("a rule of locks is violated: granted"));
     }

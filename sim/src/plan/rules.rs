@@ -14,7 +14,7 @@ const WITHOUT_DELEGATION_ONE_IN: u64 = 4;
 /// The default backoff after the recall of a delegation.
 const DELEGATION_BACKOFF: Duration = Duration::from_secs(2);
 
-/// A group of rules. Each has a module of that name in `rules/`.
+/// A group of rules.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RuleTopic {
@@ -27,11 +27,15 @@ pub enum RuleTopic {
     Breaks,
     DirectoryLeases,
     Reclaims,
+    StorageCalls,
+    Crowds,
     Logons,
     PowerCuts,
     ShadowCopies,
     Volumes,
     Settings,
+    LogEntries,
+    Limits,
 }
 
 /// The name in plan files.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use holdfast_log_sim::RandomChoice;
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::create::LeaseContext;
 use holdfast_proto::msg::oplock_break::{LeaseBreak, OplockBreak};

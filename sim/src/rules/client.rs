@@ -31,8 +31,8 @@ use crate::event::SimEvent;
 use crate::shared_recorder::SharedRecorder;
 use crate::world::address::node_ip;
 
-/// Longer than every timer of a plan with rules.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Longer than every timer and storage call of a plan with rules.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 const TIMEOUTS: ResponseTimeouts = ResponseTimeouts {
     response: RESPONSE_TIMEOUT,
     after_interim: RESPONSE_TIMEOUT,
@@ -75,7 +75,8 @@ struct ProtocolMonitor {
 impl ConnectionMonitor for ProtocolMonitor {
     fn protocol_violation(&self, description: String) {
         if self.is_logged_on.load(Ordering::Relaxed) {
-            self.recorder.record(SimEvent::RuleViolated { topic: "the protocol".to_owned(), description });
+            self.recorder
+                .record(SimEvent::RuleViolated { topic: "the protocol".to_owned(), description });
         }
     }
 

@@ -1,6 +1,7 @@
 //! When the lease of a directory must not break ([MS-FSA] 2.1.4.12, [MS-SMB2] 3.3.1.4). The reference model lets it
 //! break at any time.
 
+use holdfast_log_sim::RandomChoice;
 use holdfast_proto::msg::CreateRequest;
 use holdfast_proto::msg::create::{LeaseContext, LeaseFlags, LeaseV2};
 use holdfast_proto::types::{AccessMask, Guid, LeaseState, OplockLevel};

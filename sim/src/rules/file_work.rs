@@ -1,6 +1,6 @@
 //! Short pieces of work with one file: an open, at most one request, and the close.
 
-use holdfast_proto::msg::CreateRequest;
+use holdfast_proto::msg::{CreateRequest, Request};
 use holdfast_proto::types::{AccessMask, CreateDisposition, CreateOptions, FileId};
 
 use super::client::RuleClient;
@@ -49,20 +49,27 @@ impl FileWork {
         }
     }
 
+    /// The request between the open and the close.
+    pub fn request(self, file: &str, file_id: FileId) -> Option<Request> {
+        match self {
+            FileWork::Lock => Some(requests::lock(file_id, 0)),
+            FileWork::Write => Some(requests::write(file_id, 0, 1)),
+            FileWork::Rename => Some(requests::rename(file_id, &sibling_of(file), false)),
+            FileWork::Delete => Some(requests::delete(file_id)),
+            _ => None,
+        }
+    }
+
     /// Does the rest of the work with its open.
     pub async fn finish(self, client: &RuleClient, file: &str, file_id: FileId) -> RuleResult {
-        let request = match self {
-            FileWork::Lock => requests::lock(file_id, 0),
-            FileWork::Write => requests::write(file_id, 0, 1),
-            FileWork::Rename => requests::rename(file_id, &sibling_of(file), false),
-            FileWork::Delete => requests::delete(file_id),
-            _ => return client.close(file_id).await,
-        };
-        client.perform(request).await?;
+        if let Some(request) = self.request(file, file_id) {
+            client.perform(request).await?;
+        }
         client.close(file_id).await
     }
 }
 
-fn sibling_of(file: &str) -> String {
+/// The name that is created, or that the file gets.
+pub fn sibling_of(file: &str) -> String {
     format!("{file}.new")
 }

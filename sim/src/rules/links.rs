@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use holdfast_cluster::command::{Command, ShareSettings};
+use holdfast_log_sim::RandomChoice;
 use holdfast_proto::NtStatus;
 use holdfast_proto::fsctl::{CtlCode, ReparsePoint, SymbolicLink};
 use holdfast_proto::info::directory::{DirectoryClass, decode_listing};

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use holdfast_log_sim::RandomChoice;
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::lock::{LockElement, LockFlags};
 use holdfast_proto::msg::{CreateRequest, LockRequest, ReadRequest};

@@ -7,6 +7,7 @@ use std::time::Duration;
 use holdfast_cluster::command::{Command, ShareSettings};
 use holdfast_cluster::handle::Cluster;
 use holdfast_cluster::state::limits;
+use holdfast_log_sim::RandomChoice;
 use holdfast_proto::NtStatus;
 use holdfast_proto::info::FileInformationClass;
 use holdfast_proto::msg::create::AppInstanceId;

@@ -3,6 +3,7 @@
 
 use holdfast_client::{ClientOffer, LogonError};
 use holdfast_cluster::command::{Command, ShareEntry, SharePolicy, ShareSettings, UserSettings};
+use holdfast_log_sim::RandomChoice;
 use holdfast_proto::NtStatus;
 use holdfast_proto::auth::ntlmv2::NtHash;
 use holdfast_proto::crypto::Cipher;

@@ -6,11 +6,13 @@
 
 mod breaks;
 mod client;
+mod crowds;
 mod directory_leases;
 mod file_work;
 mod links;
 mod locks;
 mod log_budget;
+mod log_simulation;
 mod logons;
 mod parameters;
 mod power_cuts;
@@ -20,6 +22,7 @@ mod requests;
 mod rights;
 mod settings;
 mod shadow_copies;
+mod storage_calls;
 mod volumes;
 
 use std::fmt::Debug;
@@ -27,11 +30,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fastrand::Rng;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, ready};
 use holdfast_cluster::command::{Command, ShareSettings, UserSettings};
 use holdfast_cluster::handle::Cluster;
 use holdfast_cluster::outcome::Outcome;
 use holdfast_cluster::state::ClusterState;
+use holdfast_log_sim::RandomChoice;
 use holdfast_proto::auth::ntlmv2::NtHash;
 use holdfast_proto::types::{Guid, VolumeId};
 use parking_lot::Mutex;
@@ -70,11 +74,15 @@ const TOPICS: &[(RuleTopic, ReplicaLag, TopicFn)] = &[
     (RuleTopic::Breaks, Tolerated, |run| Box::pin(breaks::check(run))),
     (RuleTopic::DirectoryLeases, Tolerated, |run| Box::pin(directory_leases::check(run))),
     (RuleTopic::Reclaims, Tolerated, |run| Box::pin(reclaims::check(run))),
+    (RuleTopic::StorageCalls, Excluded, |run| Box::pin(storage_calls::check(run))),
+    (RuleTopic::Crowds, Excluded, |run| Box::pin(crowds::check(run))),
     (RuleTopic::Logons, Tolerated, |run| Box::pin(logons::check(run))),
     (RuleTopic::PowerCuts, Excluded, |run| Box::pin(power_cuts::check(run))),
     (RuleTopic::ShadowCopies, Excluded, |run| Box::pin(shadow_copies::check(run))),
     (RuleTopic::Volumes, Excluded, |run| Box::pin(volumes::check(run))),
     (RuleTopic::Settings, Excluded, |run| Box::pin(settings::check(run))),
+    (RuleTopic::LogEntries, Excluded, |run| Box::pin(ready(log_simulation::check_entries(run)))),
+    (RuleTopic::Limits, Excluded, |run| Box::pin(ready(log_simulation::check_limit(run)))),
 ];
 
 /// What was observed, and what the rule demands.
@@ -124,6 +132,12 @@ struct RuleRun {
     transcript: Vec<String>,
 }
 
+impl RandomChoice for RuleRun {
+    fn rng(&mut self) -> &mut Rng {
+        &mut self.random
+    }
+}
+
 impl RuleRun {
     /// Waits until all nodes serve clients with the newest version.
     async fn wait_until_ready(&self) {
@@ -150,19 +164,6 @@ impl RuleRun {
 
     fn record_step(&mut self, step: &impl Debug) {
         self.transcript.push(format!("{step:?}"));
-    }
-
-    fn percent(&mut self, percent: u8) -> bool {
-        self.random.u8(..100) < percent
-    }
-
-    fn pick<T: Clone>(&mut self, items: &[T]) -> T {
-        items[self.random.usize(..items.len())].clone()
-    }
-
-    /// `usual`, but in `percent` of the cases one of `others`.
-    fn vary<T: Clone>(&mut self, usual: T, percent: u8, others: &[T]) -> T {
-        if self.percent(percent) { self.pick(others) } else { usual }
     }
 
     /// A name that no case has used.

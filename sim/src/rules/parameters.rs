@@ -1,6 +1,7 @@
 //! The parameters and the name of a CREATE, and what its response says ([MS-SMB2] 2.2.13, 3.3.5.9; [MS-FSA] 2.1.5.1).
 
 use bytes::Bytes;
+use holdfast_log_sim::RandomChoice;
 use holdfast_proto::NtStatus;
 use holdfast_proto::info::Information;
 use holdfast_proto::info::file::{EaEntry, FileFullEaInformation};
@@ -355,6 +356,9 @@ impl CreateCase {
     async fn check_open(&self, client: &RuleClient, open: &CreateResponse) -> RuleResult {
         let contexts = &self.request.contexts;
         let desired = self.desired_access();
+        let times =
+            [open.creation_time, open.last_access_time, open.last_write_time, open.change_time];
+        let sizes = [open.allocation_size, open.end_of_file];
         if desired.intersects(AccessMask::READ_ATTRIBUTES | AccessMask::MAXIMUM_ALLOWED) {
             let all = client.query_all(open.file_id).await?;
             let granted = match desired.contains(AccessMask::MAXIMUM_ALLOWED) {
@@ -362,7 +366,15 @@ impl CreateCase {
                 false => desired,
             };
             expect("the granted access", all.access.access, granted)?;
-            expect("the creation time", all.basic.creation_time, open.creation_time)?;
+            let basic = all.basic;
+            let queried_times = [
+                basic.creation_time,
+                basic.last_access_time,
+                basic.last_write_time,
+                basic.change_time,
+            ];
+            expect("the times", queried_times, times)?;
+            expect("the sizes", [all.standard.allocation_size, all.standard.end_of_file], sizes)?;
             expect(
                 "the id on disk",
                 open.contexts.query_on_disk_id.map(|id| id.disk_file_id),
@@ -374,14 +386,26 @@ impl CreateCase {
                 expect("the presence of extended attributes", all.ea.ea_size > 0, has_list)?;
             }
         }
-        let close = CloseRequest { flags: CloseFlags::POSTQUERY_ATTRIB, file_id: open.file_id };
+        // Undefined flags are ignored.
+        let close = CloseRequest { flags: CloseFlags(u16::MAX), file_id: open.file_id };
         let Response::Close(closed) = client.perform(close).await? else {
             return Err(RuleViolation("a CLOSE gets another response".to_owned()));
         };
+        let final_times = [
+            closed.creation_time,
+            closed.last_access_time,
+            closed.last_write_time,
+            closed.change_time,
+        ];
         expect(
             "the response to the CLOSE",
-            (closed.flags, closed.file_attributes, closed.creation_time),
-            (CloseFlags::POSTQUERY_ATTRIB, open.file_attributes, open.creation_time),
+            (
+                closed.flags,
+                closed.file_attributes,
+                final_times,
+                [closed.allocation_size, closed.end_of_file],
+            ),
+            (CloseFlags::POSTQUERY_ATTRIB, open.file_attributes, times, sizes),
         )
     }
 }

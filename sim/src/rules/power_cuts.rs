@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use holdfast_log_sim::RandomChoice;
 use holdfast_proto::info::FileInformationClass;
 use holdfast_proto::info::file::{FileBasicInformation, FileEndOfFileInformation};
 use holdfast_proto::msg::create::{DurableHandleFlags, DurableHandleReconnectV2};

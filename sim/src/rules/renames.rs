@@ -1,6 +1,7 @@
 //! Renames, links and deletions that histories do not have: those of streams and of the share's root, invalid names,
 //! and what only some clients get ([MS-FSA] 2.1.5.15.3, 2.1.5.15.7, 2.1.5.15.12).
 
+use holdfast_log_sim::RandomChoice;
 use holdfast_proto::NtStatus;
 use holdfast_proto::info::FileInformationClass;
 use holdfast_proto::info::file::{

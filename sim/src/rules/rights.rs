@@ -2,6 +2,7 @@
 //! 2.1.5.1.2.1; `docs/access.md`).
 
 use holdfast_cluster::command::{Command, ShareEntry, ShareSettings, UserSettings};
+use holdfast_log_sim::RandomChoice;
 use holdfast_proto::NtStatus;
 use holdfast_proto::info::FileInformationClass;
 use holdfast_proto::info::file::FileAccessInformation;

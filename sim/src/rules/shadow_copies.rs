@@ -6,6 +6,7 @@ use holdfast_cluster::command::{
 };
 use holdfast_cluster::outcome::{CommandRefusal, Outcome};
 use holdfast_cluster::state::{ShadowCopyStatus, ShareRecord};
+use holdfast_log_sim::RandomChoice;
 use holdfast_proto::types::{AccessMask, FileTime, Guid, Sid};
 
 use super::{RuleResult, RuleRun, RuleViolation, VOLUME, expect};

@@ -8,6 +8,7 @@ use holdfast_cluster::command::{
 };
 use holdfast_cluster::outcome::{CommandRefusal, Outcome};
 use holdfast_cluster::state::ClusterState;
+use holdfast_log_sim::RandomChoice;
 use holdfast_proto::types::{FileTime, NodeId, VolumeId};
 
 use super::{RuleResult, RuleRun, expect};

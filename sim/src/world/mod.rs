@@ -3,6 +3,7 @@
 
 pub mod address;
 pub mod backups;
+pub mod call_faults;
 mod clock;
 mod delays;
 mod disks;

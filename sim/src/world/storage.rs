@@ -23,6 +23,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
+use super::call_faults::{CallFault, CallFaultInjector};
 use super::snapshots::SimSnapshots;
 use super::storage_paths::StoragePaths;
 use super::{SimWorld, address, reply_faults};
@@ -41,6 +42,7 @@ pub struct SimStorage {
     pub id: VolumeId,
     pub volume: MemoryVolume,
     pub control: StorageControl,
+    pub call_faults: Arc<Mutex<CallFaultInjector>>,
     pub(super) snapshots: Arc<SimSnapshots>,
     /// True once no operation is slow any more.
     is_healed: Arc<AtomicBool>,
@@ -89,6 +91,7 @@ pub fn create(
     let node = handle.create_node().name("storage").ip(address::storage_ip(id)).build();
     node.spawn(service.run(draw));
     let paths = Arc::new(StoragePaths::new(plan.seed ^ id.0));
+    let call_faults = Arc::default();
     let queue = RecordingQueue {
         id,
         inner: Arc::new(queued),
@@ -97,6 +100,7 @@ pub fn create(
         opened: Mutex::default(),
         recalls: Arc::default(),
         paths: Arc::clone(&paths),
+        call_faults: Arc::clone(&call_faults),
     };
     let volume = MemoryVolume::with_environment(id, CAPACITY, Arc::new(queue));
     let control = volume.control();
@@ -106,7 +110,7 @@ pub fn create(
     control.observe(Arc::new(EffectRecorder { id, recorder: recorder.clone() }));
     let snapshots = Arc::new(SimSnapshots::new(id, volume.control(), world));
     let volume = volume.with_snapshot_provider(snapshots.clone());
-    SimStorage { id, volume, control, snapshots, is_healed, paths }
+    SimStorage { id, volume, control, call_faults, snapshots, is_healed, paths }
 }
 
 /// The queue of the storage, which records every request.
@@ -120,6 +124,7 @@ struct RecordingQueue {
     /// For operations that have no reply yet, by their numbers: the hosts from which they have recalled something.
     recalls: Arc<Mutex<BTreeMap<u64, BTreeSet<NodeId>>>>,
     paths: Arc<StoragePaths>,
+    call_faults: Arc<Mutex<CallFaultInjector>>,
 }
 
 impl RecordingQueue {
@@ -128,10 +133,15 @@ impl RecordingQueue {
         self.world.upgrade().is_some_and(|world| world.mounts.is_dead(incarnation, self.id))
     }
 
-    /// Passes an operation to the storage, after the end of a stall if there is one.
+    /// Passes an operation to the storage, after the end of a stall or delay if there is one.
     fn send(&self, submitted: &SubmittedOperation, apply: ApplyFn) -> BoxFuture<'static, ()> {
         let node = submitted.issuer.node.0;
-        let Some(world) = self.world.upgrade().filter(|world| world.is_storage_stalled(node))
+        let delay = match self.call_faults.lock().fault_of(submitted) {
+            Some(CallFault::Delay(delay)) => Some(delay),
+            Some(CallFault::Fail(_)) | None => None,
+        };
+        let Some(world) =
+            self.world.upgrade().filter(|world| delay.is_some() || world.is_storage_stalled(node))
         else {
             return self.inner.submit(submitted, apply);
         };
@@ -139,6 +149,9 @@ impl RecordingQueue {
         let queue = Arc::clone(&self.inner);
         let submitted = submitted.clone();
         Arc::clone(&world).spawn_outside_nodes(async move {
+            if let Some(delay) = delay {
+                sleep(delay).await;
+            }
             world.wait_for_stall_end(node).await;
             queue.submit(&submitted, apply).await;
             // If the issuer is gone, nothing needs the result.
@@ -182,6 +195,7 @@ impl StorageWorld for RecordingQueue {
                 was_frozen,
             });
         }
+        self.call_faults.lock().count(submitted);
         let replied = self.send(submitted, apply);
         let volume = self.id;
         let recalls = Arc::clone(&self.recalls);
@@ -209,6 +223,9 @@ impl StorageWorld for RecordingQueue {
                 }
                 _ => VfsError::Unavailable,
             });
+        }
+        if let Some(CallFault::Fail(error)) = self.call_faults.lock().fault_of(submitted) {
+            return Some(error);
         }
         let is_lost = self.paths.loses_request(submitted);
         is_lost.then_some(VfsError::Unavailable).or_else(|| self.inner.fault(submitted))

@@ -1,10 +1,12 @@
 //! Which opens outlive their connection and for how long, and reconnects and replays that must be refused
 //! ([MS-SMB2] 3.3.5.9.6, 3.3.5.9.7, 3.3.5.9.10, 3.3.5.9.12, 3.3.5.15.9).
 
+mod positions;
 mod reconnects;
 mod replays;
 
 use holdfast_cluster::command::Command;
+use holdfast_log_sim::RandomChoice;
 use holdfast_proto::msg::create::DurableHandleRequest;
 use holdfast_proto::msg::{CreateRequest, CreateResponse};
 use holdfast_proto::types::{
@@ -73,6 +75,7 @@ pub async fn check(run: &mut RuleRun) -> RuleResult {
         let requested = run.pick(&[OpenKind::Durable, OpenKind::Persistent, OpenKind::Persistent]);
         KeptOpen::draw_as(run, requested).check_replay(run).await?;
     }
+    positions::check_listing_position(run).await?;
     let client = run.new_client(&RuleRun::share_name(false)).await?;
     replays::check_replay_eligibility(run, &client).await?;
     replays::check_replay_during_wait(run, &client).await

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use holdfast_cluster::command::Command;
 use holdfast_cluster::outcome::{CommandRefusal, Outcome};
+use holdfast_log_sim::RandomChoice;
 use holdfast_proto::NtStatus;
 use holdfast_proto::fsctl::{CtlCode, ResiliencyRequest};
 use holdfast_proto::info::FileInformationClass;

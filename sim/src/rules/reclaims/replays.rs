@@ -1,5 +1,6 @@
 //! CREATEs that are sent again, on their own connection and on a new one.
 
+use holdfast_log_sim::RandomChoice;
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::create::DurableHandleFlags;
 use holdfast_proto::msg::{CreateRequest, CreateResponse};

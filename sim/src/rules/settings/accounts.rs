@@ -7,6 +7,7 @@ use holdfast_cluster::outcome::CommandRefusal::{
     AccessDenied, Exists, InUse, InsufficientResources, InvalidParameter, NotFound,
 };
 use holdfast_cluster::state::{ClusterState, GroupRecord, UserRecord, limits};
+use holdfast_log_sim::RandomChoice;
 use holdfast_proto::types::{Privileges, Sid};
 
 use super::{

@@ -8,6 +8,7 @@ use holdfast_cluster::outcome::CommandRefusal::{
     AccessDenied, Exists, InUse, InvalidParameter, NotFound,
 };
 use holdfast_cluster::state::{ClusterState, limits};
+use holdfast_log_sim::RandomChoice;
 use holdfast_proto::types::Sid;
 
 use super::{CommandRefusals, draw_text, numbered_sid};

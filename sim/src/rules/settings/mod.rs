@@ -9,6 +9,7 @@ mod tables;
 use holdfast_cluster::command::Command;
 use holdfast_cluster::outcome::{CommandRefusal, Outcome};
 use holdfast_cluster::state::{ClusterState, limits};
+use holdfast_log_sim::RandomChoice;
 use holdfast_proto::types::Sid;
 
 use super::{ExpectedRefusals, RuleResult, RuleRun, RuleViolation};

@@ -9,6 +9,7 @@ use holdfast_cluster::outcome::CommandRefusal::{
     Exists, InsufficientResources, InvalidParameter, NotFound, OtherFencing, UnfitVolume,
 };
 use holdfast_cluster::state::{ClusterState, ShareRecord, limits};
+use holdfast_log_sim::RandomChoice;
 use holdfast_proto::types::{AccessMask, ShareId, Sid, VolumeId};
 
 use super::{

@@ -8,6 +8,7 @@ use holdfast_cluster::outcome::CommandRefusal::{
     Exists, InsufficientResources, InvalidParameter, NotFound,
 };
 use holdfast_cluster::state::{ClusterState, limits};
+use holdfast_log_sim::RandomChoice;
 use holdfast_proto::types::{Guid, Privileges, VolumeId};
 
 use super::{CommandRefusals, draw_name, is_valid_name, numbered_sid};
