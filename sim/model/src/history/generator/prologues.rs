@@ -55,7 +55,7 @@ const SAVE_BY_RENAME: &str = "
 
 const OPEN_SUBDIRECTORY: &str = "c0 h10 open d directory access=d share=rwd";
 
-/// A directory moves while another node reads beneath it. Then each node works near its new place.
+/// A directory moves while another node reads beneath it.
 const MOVE_SUBDIRECTORY: &str = "
     c2 h10 create e directory access=r share=rwd
     c2 h10 close
@@ -63,14 +63,29 @@ const MOVE_SUBDIRECTORY: &str = "
     c0 h12 stat d/a &
     c0 h13 stat d/a &
     c2 h11 rename e/d
+    c2 h11 close";
+
+/// A directory moves after the backoff of its recall, just as a node that reads beneath it asks for a delegation.
+const MOVE_SUBDIRECTORY_AFTER_BACKOFF: &str = "
+    c2 h10 create e directory access=r share=rwd
+    c2 h10 close
+    c2 h11 open d directory access=d share=rwd
+    pause 2200000us
+    c0 h12 stat d/a &
+    c2 h11 rename e/d &&
     c2 h11 close
+    pause 40000us";
+
+/// Each node works near the new place of the directory, and both want its file.
+const WORK_NEAR_MOVED_DIRECTORY: &str = "
     c0 h14 open e/d/a access=rw share=-
     c2 h15 create e/b access=r share=rwd
     c2 h15 close
     pause 40000us
     c2 h16 open e/b access=r share=rwd
     c2 h16 close
-    pause 40000us";
+    pause 40000us
+    c2 h17 open e/d/a access=r share=rwd";
 
 /// A listing is cached beside a temporary file, and another file is open for long enough to be recorded.
 const CACHE_LISTING: &str = "
@@ -95,7 +110,7 @@ const OPEN_FILE: &str = "c0 h10 open a access=rw share=r";
 pub(super) const BEFORE_LOCKS: Prologue =
     Prologue { needs: &[], scripts: &[WORK_ALONE, OPEN_FILE], favoured: &[CommandKind::Write] };
 
-pub(super) const PROLOGUES: [Prologue; 5] = [
+pub(super) const PROLOGUES: [Prologue; 6] = [
     Prologue {
         needs: &[ServerFeature::Leases],
         scripts: &[WORK_ALONE, SAVE_BY_RENAME],
@@ -108,7 +123,16 @@ pub(super) const PROLOGUES: [Prologue; 5] = [
     },
     Prologue {
         needs: &[],
-        scripts: &[WORK_IN_SUBDIRECTORY, MOVE_SUBDIRECTORY],
+        scripts: &[WORK_IN_SUBDIRECTORY, MOVE_SUBDIRECTORY, WORK_NEAR_MOVED_DIRECTORY],
+        favoured: &[CommandKind::OpenFile],
+    },
+    Prologue {
+        needs: &[],
+        scripts: &[
+            WORK_IN_SUBDIRECTORY,
+            MOVE_SUBDIRECTORY_AFTER_BACKOFF,
+            WORK_NEAR_MOVED_DIRECTORY,
+        ],
         favoured: &[CommandKind::OpenFile],
     },
     Prologue {
