@@ -11,8 +11,11 @@ use crate::random_stream::RandomStream;
 const PLAY_DURATION: Duration = Duration::from_secs(10);
 /// Every timeout of the server. The model knows no time, so none may run out.
 const TIMEOUT_MILLIS: u64 = 3_600_000;
-/// Hosts that play histories. Each history has clients of its own.
-const CLIENT_HOSTS: u8 = 2;
+/// Hosts that play histories. Each history has clients of its own. With few hosts, the start of the cluster and its
+/// heartbeats cost more than the histories.
+const CLIENT_HOSTS: u8 = 8;
+/// The recorded seeds of planted bugs are those of runs with two hosts.
+const CLIENT_HOSTS_WITH_PLANTED_BUG: u8 = 2;
 /// One in this many seeds has no faults, so that each response is judged exactly.
 const HEALTHY_ONE_IN: u64 = 3;
 /// Coprime to each other and to [`HEALTHY_ONE_IN`], so that all combinations occur.
@@ -58,7 +61,8 @@ impl Plan {
         self.faults.retain(|(at, fault)| {
             !is_healthy && *at < end && !matches!(fault, Fault::Update { .. })
         });
-        self.with_clients(CLIENT_HOSTS)
+        let hosts = self.planted.map_or(CLIENT_HOSTS, |_| CLIENT_HOSTS_WITH_PLANTED_BUG);
+        self.with_clients(hosts)
     }
 
     /// True if the second share of histories is nested. It would otherwise have another recycle bin or other home
