@@ -240,33 +240,41 @@ fn check_running_break(
             let used = holders(before, id).map(|open| open.used || !may_stay_unused(open));
             ensure!(used.eq(holders(after, id).map(|open| open.used)), "other opens count as used");
         }
-        (None, Some(running)) => {
-            let is_due = *step.command() == Command::Tick
-                && !before.has_lost_sessions()
-                && running.timer.is_some_and(|timer| timer.deadline <= after.time());
-            let awaits_session = step.has_version(since::BREAK_AWAITS_LOST_SESSION)
-                && holders(after, id).any(|open| !open.is_disconnected());
-            let is_left = before.is_lease_reachable(id)
-                && !can_be_broken(after, id)
-                && !awaits_session
-                && matches!(id.key, LeaseName::Key(_));
-            if is_due || is_left {
-                ensure!(
-                    lease.state.is_empty() && lease.breaking.is_none(),
-                    "the break of {id:?} goes on"
-                );
-            } else if can_be_broken(after, id) || before.is_lease_reachable(id) && awaits_session {
-                ensure!(
-                    lease.epoch == earlier.epoch && lease.breaking.is_some(),
-                    "the break of {id:?} ends early"
-                );
-                ensure!(
-                    final_state(earlier).contains(final_state(lease)),
-                    "a further break of {id:?} is forgotten"
-                );
-            }
-        }
+        (None, Some(running)) => check_unanswered_break(step, id, running, earlier, lease)?,
         _ => {}
+    }
+    Ok(())
+}
+
+/// Without an acknowledgement, a break ends only at its deadline or when nobody can get it any more.
+fn check_unanswered_break(
+    step: &LogTransition<'_>,
+    id: LeaseId,
+    running: PendingBreak,
+    earlier: &Lease,
+    lease: &Lease,
+) -> Result<()> {
+    let LogTransition { before, after, .. } = step;
+    let is_due = *step.command() == Command::Tick
+        && !before.has_lost_sessions()
+        && running.timer.is_some_and(|timer| timer.deadline <= after.time());
+    let awaits_session = step.has_version(since::BREAK_AWAITS_LOST_SESSION)
+        && holders(after, id).any(|open| !open.is_disconnected());
+    let is_left = before.is_lease_reachable(id)
+        && !can_be_broken(after, id)
+        && !awaits_session
+        && matches!(id.key, LeaseName::Key(_));
+    if is_due || is_left {
+        ensure!(lease.state.is_empty() && lease.breaking.is_none(), "the break of {id:?} goes on");
+    } else if can_be_broken(after, id) || before.is_lease_reachable(id) && awaits_session {
+        ensure!(
+            lease.epoch == earlier.epoch && lease.breaking.is_some(),
+            "the break of {id:?} ends early"
+        );
+        ensure!(
+            final_state(earlier).contains(final_state(lease)),
+            "a further break of {id:?} is forgotten"
+        );
     }
     Ok(())
 }

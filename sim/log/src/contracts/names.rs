@@ -116,15 +116,7 @@ pub fn add_obstacles(step: &LogTransition<'_>, is_outdated: bool, obstacles: &mu
             let mut beneath =
                 state.opens().filter(|(_, other)| lies_beneath(&other.location, file));
             obstacles.add_if(beneath.any(|(key, _)| state.takeover_of(key).is_some()), Wait);
-            let mode = ShareMode {
-                access: AccessMask::WRITE_DATA,
-                share: ShareAccess::READ | ShareAccess::WRITE,
-            };
-            creates::add_sharing_obstacles(
-                step,
-                FileRequest { file: to.parent, mode, lease: None },
-                obstacles,
-            );
+            add_target_directory_obstacles(step, to.parent, obstacles);
             if !link {
                 obstacles.add_if(is_cached, Wait);
                 let moves_opens =
@@ -144,6 +136,21 @@ pub fn add_obstacles(step: &LogTransition<'_>, is_outdated: bool, obstacles: &mu
         }
         _ => {}
     }
+}
+
+/// A rename opens its target directory in order to add a file.
+fn add_target_directory_obstacles(
+    step: &LogTransition<'_>,
+    directory: FileKey,
+    obstacles: &mut Obstacles,
+) {
+    let mode =
+        ShareMode { access: AccessMask::WRITE_DATA, share: ShareAccess::READ | ShareAccess::WRITE };
+    creates::add_sharing_obstacles(
+        step,
+        FileRequest { file: directory, mode, lease: None },
+        obstacles,
+    );
 }
 
 fn has_duty(state: &ClusterState, file: FileKey) -> bool {
