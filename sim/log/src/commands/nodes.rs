@@ -110,7 +110,8 @@ pub fn log_on(source: &mut CommandSource<'_>) -> Option<Command> {
             true => "x".repeat(source.pick(&[0, 1, 2, limits::TEXT_BYTES, limits::TEXT_BYTES + 1])),
             false => samples::USER.to_owned(),
         },
-        client_guid: samples::guid(source.random.u128(1..4)),
+        // A node never gives the id of a session to a second client.
+        client_guid: existing.map_or(samples::guid(source.random.u128(1..4)), |(_, guid)| guid),
         dialect: samples::DIALECT - u16::from(source.has_defect()),
         path: address.map(|address| ClientPath {
             address,
