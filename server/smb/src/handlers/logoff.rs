@@ -5,8 +5,12 @@ use holdfast_node::request::{HandlerResponse, HandlerResult, SessionContext};
 use holdfast_node::session::end_session;
 use holdfast_proto::msg::{LogoffRequest, LogoffResponse};
 
-/// Ends the session.
+use super::session_steps::SessionSteps;
+
+/// Ends the session. None of its requests takes effect after the response.
 pub async fn handle(context: SessionContext, _request: LogoffRequest) -> HandlerResult {
-    end_session(&context.node, &context.session, SessionEndReason::LogOff).await;
+    let node = &context.node;
+    end_session(node, &context.session, SessionEndReason::LogOff).await;
+    SessionSteps::of_session(node, context.session.id).wait(node, node.clock.boot()).await?;
     Ok(HandlerResponse::success(LogoffResponse))
 }

@@ -59,7 +59,8 @@ pub(super) fn create_terms(
 }
 
 /// A node with the duty to delete the file `f`, and the client that has closed that file.
-async fn node_with_deletion_duty() -> (Arc<Node>, Arc<SingleNodeCluster>, Duty, WireClient) {
+pub(super) async fn node_with_deletion_duty()
+-> (Arc<Node>, Arc<SingleNodeCluster>, Duty, WireClient) {
     let volume: Arc<dyn Vfs> = Arc::new(MemoryVolume::new(VolumeId(1)));
     let (node, cluster) = testing::node(BTreeMap::from([(VolumeId(1), volume)]));
     let mut client = WireClient::on_share(&node, "data").await;

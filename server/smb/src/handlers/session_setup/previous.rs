@@ -16,13 +16,12 @@ use holdfast_node::{Node, limits, takeover};
 use holdfast_proto::types::{FoldedName, SessionId};
 use tracing::info;
 
+use crate::handlers::session_steps::{END_TIMEOUT, SessionSteps};
+
 /// Timeout of one request to the session's node.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// Pause between two checks of the state.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
-/// How long the client waits while the session's node replies "not now", because it is syncing
-/// data. A client that is refused too often gives up its handles.
-const END_TIMEOUT: Duration = Duration::from_secs(40);
 
 const _: () = assert!(END_TIMEOUT.as_secs() < limits::LOGON_TIME_MAX.as_secs());
 
@@ -117,27 +116,14 @@ pub(super) async fn end_previous_session(
     }
 }
 
-/// Waits for the intents and duties of a session that has ended. Their storage steps go on without
-/// it, and would otherwise create, empty, rename or delete a file after its client has looked
-/// whether they did.
+/// Waits for the intents and duties of a session that has ended.
 async fn wait_for_storage_steps(
     node: &Node,
     session: SessionId,
     started_at: Duration,
 ) -> Result<(), RequestFailure> {
-    loop {
-        let state = node.cluster.state();
-        let has_intent = state.intents().any(|(_, intent)| intent.terms.session == session);
-        let has_duty = state.duties().any(|record| record.session == Some(session));
-        drop(state);
-        if !has_intent && !has_duty {
-            return Ok(());
-        }
-        sometimes!("logon_waits_for_a_create_of_its_previous_session", has_intent);
-        sometimes!("logon_waits_for_a_rename_or_deletion_of_its_previous_session", has_duty);
-        if node.clock.boot().saturating_sub(started_at) >= END_TIMEOUT {
-            return Err(RequestFailure::NotReady);
-        }
-        tokio::time::sleep(RETRY_PAUSE).await;
-    }
+    let steps = SessionSteps::of_session(node, session);
+    sometimes!("logon_waits_for_a_create_of_its_previous_session", steps.has_intent());
+    sometimes!("logon_waits_for_a_rename_or_deletion_of_its_previous_session", steps.has_duty());
+    steps.wait(node, started_at).await
 }

@@ -1,0 +1,70 @@
+//! Storage steps that the requests of a session have begun: creates, overwrites, renames and deletions.
+//!
+//! They go on when their session or tree connect ends. The response that reports such an end waits for them.
+//! Otherwise they could change a file after its client has looked whether they did.
+
+use std::time::Duration;
+
+use holdfast_cluster::state::{ClusterState, NameHolder};
+use holdfast_node::Node;
+use holdfast_node::request::RequestFailure;
+use holdfast_proto::types::{SessionId, ShareId};
+
+/// Pause between two checks of the state.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// How long a client waits for the end of a session. One that is refused too often gives up its handles.
+pub(super) const END_TIMEOUT: Duration = Duration::from_secs(40);
+
+/// The intents and duties that a session had at one moment.
+pub(super) struct SessionSteps(Vec<NameHolder>);
+
+impl SessionSteps {
+    /// The steps of a session on all shares.
+    pub fn of_session(node: &Node, session: SessionId) -> SessionSteps {
+        SessionSteps::select(node, session, |_| true)
+    }
+
+    /// The steps of a session on one share.
+    pub fn on_share(node: &Node, session: SessionId, share: ShareId) -> SessionSteps {
+        SessionSteps::select(node, session, |step_share| step_share == share)
+    }
+
+    fn select(node: &Node, session: SessionId, includes: impl Fn(ShareId) -> bool) -> SessionSteps {
+        let state = node.cluster.state();
+        let intents = state
+            .intents()
+            .filter(|(_, intent)| intent.terms.session == session && includes(intent.terms.share))
+            .map(|(id, _)| NameHolder::Intent(id));
+        let duties = state
+            .duties()
+            .filter(|record| record.session == Some(session) && includes(record.duty.share))
+            .map(|record| NameHolder::Duty(record.duty.id));
+        SessionSteps(intents.chain(duties).collect())
+    }
+
+    pub fn has_intent(&self) -> bool {
+        self.0.iter().any(|step| matches!(step, NameHolder::Intent(_)))
+    }
+
+    pub fn has_duty(&self) -> bool {
+        self.0.iter().any(|step| matches!(step, NameHolder::Duty(_)))
+    }
+
+    /// Waits until all of these steps have ended. `started_at` is when the request began to wait, on the boot clock.
+    pub async fn wait(self, node: &Node, started_at: Duration) -> Result<(), RequestFailure> {
+        while self.is_in_progress(&node.cluster.state()) {
+            if node.clock.boot().saturating_sub(started_at) >= END_TIMEOUT {
+                return Err(RequestFailure::NotReady);
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        Ok(())
+    }
+
+    fn is_in_progress(&self, state: &ClusterState) -> bool {
+        self.0.iter().any(|step| match *step {
+            NameHolder::Intent(intent) => state.intent(intent).is_some(),
+            NameHolder::Duty(duty) => state.duty(duty).is_some(),
+        })
+    }
+}
