@@ -10,6 +10,7 @@ use holdfast_proto::header::UNSOLICITED;
 use holdfast_proto::msg::Envelope;
 use holdfast_proto::types::SessionId;
 use tokio::sync::mpsc;
+use tokio::time::sleep;
 
 use super::requests::{GuidKind, WireCodec};
 use super::responses::BadMessage;
@@ -132,6 +133,17 @@ impl<'a> ClientConnections<'a> {
 
     pub fn close(&mut self, client: HistoryClientId) {
         self.sessions.retain(|_, session| session.client != client);
+    }
+
+    /// Gives a client's connection up, and closes it after the grace period.
+    pub fn close_later(&mut self, client: HistoryClientId) {
+        let delay = self.target.timeouts.grace;
+        for (_, session) in self.sessions.extract_if(.., |_, session| session.client == client) {
+            tokio::spawn(async move {
+                sleep(delay).await;
+                drop(session);
+            });
+        }
     }
 
     /// Sends an operation. If that fails, the end of the connection follows as an event.

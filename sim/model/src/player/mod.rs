@@ -412,7 +412,8 @@ impl HistoryPlayer<'_> {
                 };
                 self.record(event);
                 if let Some(client) = client_that_left {
-                    self.connections.close(client);
+                    // The end of the connection would close whatever a TREE_DISCONNECT has left open.
+                    self.connections.close_later(client);
                 }
             }
             ConnectionEvent::Closed(client) if self.expects_failures => {

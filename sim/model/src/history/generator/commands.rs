@@ -43,7 +43,7 @@ impl HistoryGenerator<'_> {
         Some((client, command))
     }
 
-    fn leave_command(&mut self, client: HistoryClientId) -> ClientCommand {
+    pub(super) fn leave_command(&mut self, client: HistoryClientId) -> ClientCommand {
         let node = self.random.u8(..self.topology.nodes);
         let share = self.shares[usize::from(client.0)];
         let log_on_elsewhere = ClientCommand::LogOn { node, share };
@@ -77,7 +77,11 @@ impl HistoryGenerator<'_> {
         ModelPath { names, stream: None }
     }
 
-    fn open(&mut self, client: HistoryClientId, kind: ModelFileKind) -> Option<ClientCommand> {
+    pub(super) fn open(
+        &mut self,
+        client: HistoryClientId,
+        kind: ModelFileKind,
+    ) -> Option<ClientCommand> {
         let path = self.path_to_open(kind);
         self.open_path(client, path, kind)
     }
@@ -249,7 +253,10 @@ impl HistoryGenerator<'_> {
         })
     }
 
-    fn on_handle(&mut self, kind: CommandKind) -> Option<(HistoryClientId, ClientCommand)> {
+    pub(super) fn on_handle(
+        &mut self,
+        kind: CommandKind,
+    ) -> Option<(HistoryClientId, ClientCommand)> {
         let access = if self.percent(4) { AccessMask::NONE } else { kind.access() };
         let racing_path = self.racing_path();
         let mut handles: Vec<_> = self.clients.handles.iter().collect();

@@ -1,6 +1,7 @@
 //! Draws histories. The generator follows the model, so that most commands find what they need.
 
 mod commands;
+mod departures;
 mod locks;
 mod metadata;
 mod name_races;
@@ -73,7 +74,8 @@ pub fn generate(seed: u64, mode: GenerationMode, topology: &ServerTopology) -> H
     let mut random = Rng::with_seed(seed);
     let profile = GeneratorProfile::draw(&mut random, topology)
         .with_random_focus(&mut Rng::with_seed(!seed), topology)
-        .with_random_metadata(&mut Rng::with_seed(seed.reverse_bits()), topology);
+        .with_random_metadata(&mut Rng::with_seed(seed.reverse_bits()), topology)
+        .with_random_departures(&mut Rng::with_seed(seed.swap_bytes()));
     let share_count = topology.shares.len() as u8;
     let ordinary_share = topology.shares.iter().position(|share| !share.continuously_available);
     let available_share = topology.shares.iter().position(|share| share.continuously_available);
@@ -154,6 +156,7 @@ impl HistoryGenerator<'_> {
                 if overlap_percent > 0 {
                     self.maybe_race_for_name();
                     self.maybe_race_for_empty_directory();
+                    self.maybe_leave_during_request();
                 }
             }
             let Some((client, command)) = self

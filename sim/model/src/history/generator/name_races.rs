@@ -94,7 +94,7 @@ impl HistoryGenerator<'_> {
         self.random.choice(opens.collect::<Vec<_>>())
     }
 
-    fn open_by_any_client(
+    pub(super) fn open_by_any_client(
         &mut self,
         path: ModelPath,
         pace: StepPacing,

@@ -91,6 +91,8 @@ pub(super) struct GeneratorProfile {
     pub interference_percent: u8,
     /// How likely a step in a burst waits for its own response, so that several steps in a row can overtake a slow request.
     pub overtake_percent: u8,
+    /// How likely a client leaves while a request of its own is under way.
+    pub departure_percent: u8,
     pub app_instance_percent: u8,
     pub lock_sequence_percent: u8,
     /// Batches of locks that an open has yet to take.
@@ -170,6 +172,14 @@ impl GeneratorProfile {
         self
     }
 
+    /// Lets clients leave during their requests in one history in four. Few opens last long in such a history.
+    pub fn with_random_departures(mut self, random: &mut Rng) -> GeneratorProfile {
+        if random.u8(..4) == 0 {
+            self.departure_percent = 25;
+        }
+        self
+    }
+
     pub fn draw(random: &mut Rng, topology: &ServerTopology) -> GeneratorProfile {
         let offered = &topology.features;
         let favours_one_node = random.u8(..5) < 2;
@@ -231,6 +241,7 @@ impl GeneratorProfile {
             app_instance_percent: if uses_app_instances { pick([30, 60, 90]) } else { 0 },
             lock_sequence_percent: pick([0, 0, 70]),
             overtake_percent: pick([0, 60, 80]),
+            departure_percent: 0,
             lock_batches,
             home_node_percent: if favours_one_node { 95 } else { pick([0, 0, 75]) },
             favours_one_node,
