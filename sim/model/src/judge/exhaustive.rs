@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_proto::NtStatus;
 use tokio::time::Instant;
 
-use super::{JudgeRejection, SearchLimits, can_follow, is_quiescent, state_after};
+use super::{JudgeRejection, LikelyState, SearchLimits, can_follow, state_after};
 use crate::deviation::ModelTolerances;
 use crate::event::{HistoryEvent, HistoryRequestId, ModelResponse, ServerMessage};
 use crate::model::ServerModel;
@@ -31,7 +31,9 @@ pub(super) fn final_state(
                 stack.push((index + 1, next));
                 continue;
             }
-            None if is_quiescent(&model, tolerances) => return Ok((model, visited.len())),
+            None if LikelyState::from(model.clone()).is_quiescent(tolerances) => {
+                return Ok((model, visited.len()));
+            }
             Some(None) | None => {}
         }
         let node = (index, model);

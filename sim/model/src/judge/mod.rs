@@ -6,6 +6,7 @@
 //! all, and only that can find a violation.
 
 mod exhaustive;
+mod likely_state;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -14,6 +15,7 @@ use crate::deviation::ModelTolerances;
 use crate::event::{HistoryEvent, ServerMessage};
 use crate::model::ServerModel;
 use crate::operation::HistoryClientId;
+use likely_state::LikelyState;
 
 /// States that a search for likely ones visits at most.
 const VISITS_MAX: usize = 150;
@@ -49,13 +51,13 @@ pub enum ServerActivity {
 }
 
 /// The steps of the server that a search follows.
-type SuccessorFn = fn(&ServerModel, &ModelTolerances) -> Vec<ServerModel>;
+type SuccessorFn = for<'a> fn(&'a LikelyState, &ModelTolerances) -> &'a [LikelyState];
 
 #[derive(Clone, Debug)]
 pub struct LinearizabilityJudge {
     tolerances: ModelTolerances,
     /// Never empty. Those that need the fewest steps come first.
-    states: Vec<ServerModel>,
+    states: Vec<LikelyState>,
     searched_states: usize,
 }
 
@@ -64,7 +66,7 @@ impl LinearizabilityJudge {
     pub fn new(tolerances: ModelTolerances) -> LinearizabilityJudge {
         LinearizabilityJudge {
             tolerances,
-            states: vec![ServerModel::default()],
+            states: vec![LikelyState::default()],
             searched_states: 0,
         }
     }
@@ -79,7 +81,7 @@ impl LinearizabilityJudge {
         limits: SearchLimits,
     ) -> Result<LinearizabilityJudge, JudgeRejection> {
         let (state, searched_states) = exhaustive::final_state(&tolerances, events, limits)?;
-        Ok(LinearizabilityJudge { tolerances, states: vec![state], searched_states })
+        Ok(LinearizabilityJudge { tolerances, states: vec![state.into()], searched_states })
     }
 
     /// How many states [`Self::search_exhaustively`] has visited to make this judge.
@@ -89,14 +91,14 @@ impl LinearizabilityJudge {
 
     /// Processes the next event. False, and nothing changes, if no likely state leads to it.
     pub fn observe(&mut self, event: &HistoryEvent) -> bool {
-        self.advance(|model| state_after(model, event), |model| can_follow(model, event))
+        self.advance(|state| state_after(&state.model, event), |model| can_follow(model, event))
     }
 
     /// Assumes that the server has sent everything. False if that is not likely.
     pub fn assume_quiescent(&mut self) -> bool {
         let tolerances = self.tolerances.clone();
         self.advance(
-            |model| is_quiescent(model, &tolerances).then(|| model.clone()),
+            |state| state.is_quiescent(&tolerances).then(|| state.model.clone()),
             ServerModel::has_no_due_message,
         )
     }
@@ -105,10 +107,10 @@ impl LinearizabilityJudge {
     pub fn activity(&self) -> ServerActivity {
         let mut can_send = false;
         let mut can_be_quiescent = false;
-        self.search(ServerModel::due_successors, |model| {
-            can_send |= !model.outbox().is_empty();
-            can_be_quiescent = can_be_quiescent || is_quiescent(model, &self.tolerances);
-            model.has_no_due_message() && !(can_send && can_be_quiescent)
+        self.search(LikelyState::due_successors, |state| {
+            can_send |= !state.model.outbox().is_empty();
+            can_be_quiescent = can_be_quiescent || state.is_quiescent(&self.tolerances);
+            state.model.has_no_due_message() && !(can_send && can_be_quiescent)
         });
         match (can_be_quiescent, can_send) {
             (false, _) => ServerActivity::Busy,
@@ -120,8 +122,8 @@ impl LinearizabilityJudge {
     /// The messages that the server is likely to send next.
     pub fn likely_messages(&self) -> BTreeSet<(HistoryClientId, ServerMessage)> {
         let mut messages = BTreeSet::new();
-        self.search(ServerModel::due_successors, |model| {
-            messages.extend(model.outbox().iter().cloned());
+        self.search(LikelyState::due_successors, |state| {
+            messages.extend(state.model.outbox().iter().cloned());
             true
         });
         messages
@@ -129,29 +131,29 @@ impl LinearizabilityJudge {
 
     /// One of the states in which the server can be.
     pub fn any_state(&self) -> &ServerModel {
-        &self.states[0]
+        &self.states[0].model
     }
 
     /// Replaces the states by the results of `goal` for the nearest ones that have any. Steps that the server may leave
     /// out are tried only if the others do not suffice. `may_follow` prunes the search.
     fn advance(
         &mut self,
-        goal: impl Fn(&ServerModel) -> Option<ServerModel>,
+        goal: impl Fn(&LikelyState) -> Option<ServerModel>,
         may_follow: impl Fn(&ServerModel) -> bool,
     ) -> bool {
-        for successors in [ServerModel::due_successors, ServerModel::successors] {
+        for successors in [LikelyState::due_successors, LikelyState::successors] {
             let mut reached = Vec::new();
-            self.search(successors, |model| match goal(model) {
+            self.search(successors, |state| match goal(state) {
                 Some(next) => {
                     if reached.len() < STATES_MAX && !reached.contains(&next) {
                         reached.push(next);
                     }
                     false
                 }
-                None => reached.len() < STATES_MAX && may_follow(model),
+                None => reached.len() < STATES_MAX && may_follow(&state.model),
             });
             if !reached.is_empty() {
-                self.states = reached;
+                self.states = reached.into_iter().map(LikelyState::from).collect();
                 return true;
             }
         }
@@ -159,19 +161,16 @@ impl LinearizabilityJudge {
     }
 
     /// Visits the states breadth first, and the successors of those for which `visit` returns true.
-    fn search(&self, successors: SuccessorFn, mut visit: impl FnMut(&ServerModel) -> bool) {
-        let expanded = self.states.iter().filter(|model| visit(model));
-        let mut queue: VecDeque<ServerModel> =
-            expanded.flat_map(|model| successors(model, &self.tolerances)).collect();
+    fn search(&self, successors: SuccessorFn, mut visit: impl FnMut(&LikelyState) -> bool) {
+        let expanded = self.states.iter().filter(|state| visit(state));
+        let mut queue: VecDeque<&LikelyState> =
+            expanded.flat_map(|state| successors(state, &self.tolerances)).collect();
         let mut visited = BTreeSet::new();
         while visited.len() < VISITS_MAX
-            && let Some(model) = queue.pop_front()
+            && let Some(state) = queue.pop_front()
         {
-            if !visited.contains(&model) {
-                if visit(&model) && queue.len() < VISITS_MAX {
-                    queue.extend(successors(&model, &self.tolerances));
-                }
-                visited.insert(model);
+            if visited.insert(&state.model) && visit(state) && queue.len() < VISITS_MAX {
+                queue.extend(successors(state, &self.tolerances));
             }
         }
     }
@@ -207,9 +206,4 @@ fn can_follow(model: &ServerModel, event: &HistoryEvent) -> bool {
         }
         _ => true,
     }
-}
-
-/// True if the server owes nothing.
-fn is_quiescent(model: &ServerModel, tolerances: &ModelTolerances) -> bool {
-    model.has_no_due_message() && model.due_step(tolerances).is_none()
 }

@@ -293,11 +293,6 @@ impl ServerModel {
         self.actions(tolerances).into_iter().flat_map(changes).collect()
     }
 
-    /// Every other state that the server can reach in one step that it cannot leave out.
-    pub fn due_successors(&self, tolerances: &ModelTolerances) -> Vec<ServerModel> {
-        self.due_outcomes(tolerances).flat_map(|outcomes| outcomes.changes).collect()
-    }
-
     /// The outcomes of the first step that the server must take. None if it may stay as it is.
     pub fn due_step(&self, tolerances: &ModelTolerances) -> Option<Vec<ServerModel>> {
         self.due_outcomes(tolerances)
@@ -305,7 +300,11 @@ impl ServerModel {
             .map(|outcomes| outcomes.changes)
     }
 
-    fn due_outcomes(&self, tolerances: &ModelTolerances) -> impl Iterator<Item = StepOutcomes> {
+    /// The outcomes of each step that the server cannot leave out.
+    pub(crate) fn due_outcomes(
+        &self,
+        tolerances: &ModelTolerances,
+    ) -> impl Iterator<Item = StepOutcomes> {
         let actions = self.actions(tolerances).into_iter();
         let due = actions.filter(|(_, obligation)| *obligation == ActionObligation::Must);
         due.map(|(action, _)| ModelStep::outcomes(self, tolerances, action))

@@ -37,7 +37,7 @@ struct ChoicePoint {
 
 /// What a step can lead to.
 #[derive(Default)]
-pub(super) struct StepOutcomes {
+pub(crate) struct StepOutcomes {
     pub changes: Vec<ServerModel>,
     pub may_change_nothing: bool,
 }
