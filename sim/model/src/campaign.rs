@@ -107,14 +107,32 @@ impl HistoryCampaign {
     /// # Errors
     /// The directory cannot be created.
     pub async fn play(&self, history: &History) -> Result<HistoryOutcome, WorkspaceError> {
-        let number = self.histories_started.fetch_add(1, Ordering::Relaxed);
-        let directory = format!("{}\\{number}", self.directory);
-        self.retry_on_nodes(DirectoryAction::Create, &directory, number).await?;
+        let (number, directory) = self.create_history_directory().await?;
         let outcome = play(history, &self.target, &directory, &self.tolerances).await;
         // The server may keep opens that their clients cannot reclaim. The directory then goes with that of the
         // campaign.
         let _ = self.try_on_node(DirectoryAction::Remove, &directory, number).await;
         Ok(outcome)
+    }
+
+    /// Plays a history in a new directory, and leaves that behind.
+    ///
+    /// # Errors
+    /// The directory cannot be created.
+    pub async fn play_without_cleanup(
+        &self,
+        history: &History,
+    ) -> Result<HistoryOutcome, WorkspaceError> {
+        let (_, directory) = self.create_history_directory().await?;
+        Ok(play(history, &self.target, &directory, &self.tolerances).await)
+    }
+
+    /// Returns the number of the next history, and the path of its directory.
+    async fn create_history_directory(&self) -> Result<(usize, String), WorkspaceError> {
+        let number = self.histories_started.fetch_add(1, Ordering::Relaxed);
+        let directory = format!("{}\\{number}", self.directory);
+        self.retry_on_nodes(DirectoryAction::Create, &directory, number).await?;
+        Ok((number, directory))
     }
 
     /// The number of histories that were begun, including those of shrinking.

@@ -103,8 +103,9 @@ async fn play_all(
             break;
         }
         let seed = plan.seed.wrapping_shl(24) | u64::from(host.0) << 16 | number;
-        let outcome =
-            campaign.play(&generate(seed, GenerationMode::of_seed(seed), &topology)).await?;
+        let history = generate(seed, GenerationMode::of_seed(seed), &topology);
+        // The model does not judge the removal of the directory, and the storage ends with the run.
+        let outcome = campaign.play_without_cleanup(&history).await?;
         recorder.count("connections_failed", outcome.failures as u64);
         has_verdict |= !matches!(outcome.verdict, HistoryVerdict::Undecided(_));
         match outcome.verdict {
