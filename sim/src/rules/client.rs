@@ -31,13 +31,8 @@ use crate::event::SimEvent;
 use crate::shared_recorder::SharedRecorder;
 use crate::world::address::node_ip;
 
-/// Longer than every timer and storage call of a plan with rules.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
-const TIMEOUTS: ResponseTimeouts = ResponseTimeouts {
-    response: RESPONSE_TIMEOUT,
-    after_interim: RESPONSE_TIMEOUT,
-    cancel_on_timeout: false,
-};
+/// Longer than every timer of a plan with rules.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time after which a quiet cluster has sent everything that no timer delays.
 pub const SETTLE_TIME: Duration = Duration::from_millis(100);
 /// How late the cluster may notice that a timer has run out.
@@ -62,6 +57,7 @@ pub type SmbResult<T> = Result<T, NtStatus>;
 pub struct RuleClient {
     pub logon: LogonRequest,
     pub session: ShareSession,
+    pub response_timeout: Duration,
     connection: ClientConnection,
     notifications: tokio::sync::Mutex<mpsc::UnboundedReceiver<RawResponse>>,
 }
@@ -158,7 +154,13 @@ impl RuleRun {
             Err(_) => connection.close(),
         }
         let notifications = notifications.into();
-        Ok(session.map(|session| RuleClient { logon, session, connection, notifications }))
+        Ok(session.map(|session| RuleClient {
+            logon,
+            session,
+            response_timeout: RESPONSE_TIMEOUT,
+            connection,
+            notifications,
+        }))
     }
 }
 
@@ -173,9 +175,14 @@ impl RuleClient {
         Envelope { session: self.session.session, tree: self.session.tree, ..Envelope::default() }
     }
 
+    fn timeouts(&self) -> ResponseTimeouts {
+        let limit = self.response_timeout;
+        ResponseTimeouts { response: limit, after_interim: limit, cancel_on_timeout: false }
+    }
+
     async fn exchange(&self, request: Request, replay: bool) -> RuleResult<(NtStatus, Response)> {
         let envelope = Envelope { replay, ..self.envelope() };
-        let response = self.connection.request(&request, envelope, TIMEOUTS).await;
+        let response = self.connection.request(&request, envelope, self.timeouts()).await;
         response.map_err(|_| RuleViolation(format!("{:?} gets no response", request.opcode())))
     }
 
@@ -201,7 +208,8 @@ impl RuleClient {
 
     /// Sends a compound whose requests must all succeed.
     pub async fn perform_compound(&self, requests: &[Request]) -> RuleResult {
-        let responses = self.connection.request_compound(requests, self.envelope(), TIMEOUTS).await;
+        let responses =
+            self.connection.request_compound(requests, self.envelope(), self.timeouts()).await;
         let responses =
             responses.map_err(|_| RuleViolation("a compound gets no response".to_owned()))?;
         let mut statuses = responses.into_iter().map(|(status, _)| status);

@@ -24,6 +24,8 @@ const FAILURE_CASES: usize = 30;
 const CALLS_MAX: usize = 7;
 /// Longer than a submit or a recall may go without a reply.
 const SLOW_CALL: Duration = Duration::from_secs(12);
+/// The wait for a response that the slow call delays.
+const SLOW_RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 const ERRORS: [(VfsError, NtStatus); 3] = [
     (VfsError::NoSpace, NtStatus::DISK_FULL),
     (VfsError::AccessDenied, NtStatus::ACCESS_DENIED),
@@ -32,11 +34,13 @@ const ERRORS: [(VfsError, NtStatus); 3] = [
 
 pub async fn check(run: &mut RuleRun) -> RuleResult {
     let share = RuleRun::share_name(run.percent(40));
-    let client = run.new_client(&share).await?;
-    let observer = run.new_client(&share).await?;
+    let mut client = run.new_client(&share).await?;
+    let mut observer = run.new_client(&share).await?;
     for _ in 0..FAILURE_CASES {
         check_failed_call(run, &client, &observer).await?;
     }
+    client.response_timeout = SLOW_RESPONSE_TIMEOUT;
+    observer.response_timeout = SLOW_RESPONSE_TIMEOUT;
     check_slow_call(run, &client, &observer).await
 }
 
@@ -138,7 +142,8 @@ async fn check_slow_call(
     run.begin_case(&("a slow call", work));
     let (directory, file) = new_file(run, client).await?;
     let logon = LogonRequest { node: client.logon.node, ..run.logon_request(&client.logon.share) };
-    let neighbour = run.log_on(logon).await?;
+    let mut neighbour = run.log_on(logon).await?;
+    neighbour.response_timeout = SLOW_RESPONSE_TIMEOUT;
     let mut listing = requests::open(&directory, AccessMask::READ_DATA);
     listing.requested_oplock_level = OplockLevel::LEASE;
     listing.contexts.lease = Some(requests::lease(run.new_guid(), LeaseState::READ, true));
