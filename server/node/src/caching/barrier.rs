@@ -21,7 +21,6 @@ use tokio::time::{Instant, timeout};
 use crate::open_files::is_suspected;
 use crate::peers::peer_silence::PeerSilenceTracker;
 use crate::ports::{PeerReply, PeerRequest};
-use crate::request::RequestContext;
 use crate::{Node, storage_health};
 
 /// A grant is withdrawn if a node has neither replied nor been fenced for this long. A node that
@@ -35,31 +34,16 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 /// Names the request in the warning about a node that does not reply.
 const REQUEST_DESCRIPTION: &str = "the confirmation of a grant";
 
-/// Why the barrier was not passed: the grant has to be withdrawn.
+/// The barrier was not passed: the grant has to be withdrawn.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum BarrierError {
-    #[error("another node did not confirm the grant in time")]
-    TimedOut,
-    #[error("the client cancelled the request before every node had confirmed the grant")]
-    Cancelled,
-}
+#[error("another node did not confirm the grant in time")]
+pub struct BarrierTimeout;
 
-/// Waits until every node of a grant's barrier has passed it. Fails if one is silent for
-/// [`WITHDRAW_AFTER`], or if the client cancels the request.
-pub async fn wait(ctx: &RequestContext, barrier: &GrantBarrier) -> Result<(), BarrierError> {
-    gap::pass(Gap::GrantToBarrier).await;
-    tokio::select! {
-        biased;
-        result = wait_for_all_nodes(&ctx.node, barrier) => result,
-        () = cancelled(ctx) => {
-            sometimes!("barrier_ends_with_a_cancel");
-            Err(BarrierError::Cancelled)
-        }
-    }
-}
-
-/// Like [`wait`], for a change that a CANCEL must not undo.
-pub async fn wait_ignoring_cancel(node: &Node, barrier: &GrantBarrier) -> Result<(), BarrierError> {
+/// Waits until every node of a grant's barrier has passed it. Fails if one is silent for [`WITHDRAW_AFTER`].
+///
+/// A CANCEL does not end the wait, which [MS-SMB2] 3.3.5.16 allows. Other clients may have been refused because of the
+/// grant, so its request must not be answered as if it had never happened.
+pub async fn wait(node: &Node, barrier: &GrantBarrier) -> Result<(), BarrierTimeout> {
     gap::pass(Gap::GrantToBarrier).await;
     wait_for_all_nodes(node, barrier).await
 }
@@ -76,7 +60,7 @@ pub async fn wait_until_replicated(node: &Node, file: FileKey) {
     }
 }
 
-async fn wait_for_all_nodes(node: &Node, barrier: &GrantBarrier) -> Result<(), BarrierError> {
+async fn wait_for_all_nodes(node: &Node, barrier: &GrantBarrier) -> Result<(), BarrierTimeout> {
     if planted::is(PlantedBug::NoGrantBarrier) {
         return Ok(());
     }
@@ -85,18 +69,9 @@ async fn wait_for_all_nodes(node: &Node, barrier: &GrantBarrier) -> Result<(), B
     confirmations.try_collect::<Vec<()>>().await.map(drop)
 }
 
-/// Waits for a CANCEL. A lost connection does not count: the client may reconnect to the open that
-/// is being granted.
-async fn cancelled(ctx: &RequestContext) {
-    ctx.pending.cancelled().await;
-    if ctx.connection.is_closed() {
-        std::future::pending::<()>().await;
-    }
-}
-
 /// Waits for this node's own operations. The grant comes from its own replica, which has therefore
 /// applied it.
-async fn wait_for_own_node(node: &Node, barrier: &GrantBarrier) -> Result<(), BarrierError> {
+async fn wait_for_own_node(node: &Node, barrier: &GrantBarrier) -> Result<(), BarrierTimeout> {
     let mut drained = pin!(node.gate.drain_file(barrier.file, barrier.index));
     while timeout(REQUEST_TIMEOUT, &mut drained).await.is_err() {
         // A stall ends by itself, or with the client's connection. Only a hung call is a reason to
@@ -104,7 +79,7 @@ async fn wait_for_own_node(node: &Node, barrier: &GrantBarrier) -> Result<(), Ba
         if !storage_health::should_peers_keep_waiting(node)
             && !node.storage_health.is_slow(node.clock.boot())
         {
-            return Err(BarrierError::TimedOut);
+            return Err(BarrierTimeout);
         }
     }
     Ok(())
@@ -115,7 +90,7 @@ async fn wait_for_node(
     node: &Node,
     peer: NodeIncarnation,
     barrier: &GrantBarrier,
-) -> Result<(), BarrierError> {
+) -> Result<(), BarrierTimeout> {
     if peer == node.cluster.incarnation() {
         return wait_for_own_node(node, barrier).await;
     }
@@ -134,7 +109,7 @@ async fn wait_for_node(
             Some(PeerReply::Done) => return Ok(()),
             Some(_) => last_reply_at = Instant::now(),
             None if last_reply_at.elapsed() >= WITHDRAW_AFTER => {
-                return Err(BarrierError::TimedOut);
+                return Err(BarrierTimeout);
             }
             None => {}
         }

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use holdfast_cluster::command::{Command, LockRange, LockSequence};
 use holdfast_cluster::outcome::{CommandRefusal, Outcome};
-use holdfast_node::caching::barrier::BarrierError;
 use holdfast_node::caching::{barrier, break_wait};
 use holdfast_node::limits;
 use holdfast_node::request::submit::{FinalOutcome, submit_and_wait};
@@ -88,14 +87,11 @@ async fn execute(
             if barrier.nodes.is_empty() && ranges.iter().any(|range| !range.exclusive) {
                 barrier.nodes.push(ctx.node.cluster.incarnation());
             }
-            if let Err(why) = barrier::wait(ctx, &barrier).await {
+            if let Err(why) = barrier::wait(&ctx.node, &barrier).await {
                 warn!(open = %open.open_ref.open, %why, "withdrawing a lock");
                 let withdraw = Command::WithdrawLock { open: open.open_ref, ranges, sequence };
                 ctx.node.cluster.submit(withdraw).await?;
-                return Err(match why {
-                    BarrierError::TimedOut => NtStatus::LOCK_NOT_GRANTED.into(),
-                    BarrierError::Cancelled => NtStatus::CANCELLED.into(),
-                });
+                return Err(NtStatus::LOCK_NOT_GRANTED.into());
             }
             break_wait::wait_until_breaks_sent(&ctx.node, barrier.index, &broken).await;
             Ok(())

@@ -11,7 +11,7 @@ use holdfast_node::ports::Cluster;
 use holdfast_node::testing;
 use holdfast_node::testing::{PASSWORD, USER};
 use holdfast_proto::NtStatus;
-use holdfast_proto::header::{Header, HeaderFlags};
+use holdfast_proto::header::HeaderFlags;
 use holdfast_proto::info::FileInformationClass;
 use holdfast_proto::info::file::FileDispositionInformation;
 use holdfast_proto::msg::create::{LeaseContext, LeaseFlags, LeaseV2};
@@ -78,13 +78,6 @@ async fn send_and_cancel(client: &mut WireClient, request: impl Into<Request>) {
     client.send(vec![(cancel, CancelRequest.into())]).await;
 }
 
-/// The response to a request that is cancelled.
-async fn cancelled(client: &mut WireClient, request: impl Into<Request>) -> (Header, Response) {
-    send_and_cancel(client, request).await;
-    let answer = timeout(TIMEOUT, client.receive()).await.expect("CANCEL takes effect");
-    answer.expect("a response")
-}
-
 #[tokio::test]
 async fn a_deletion_that_others_have_seen_is_not_cancelled() {
     let (node, _cluster) = node();
@@ -142,30 +135,34 @@ async fn a_close_that_deletes_a_directory_waits_for_its_other_nodes() {
 }
 
 #[tokio::test]
-async fn a_lock_that_is_not_effective_yet_can_be_cancelled() {
-    let (node, cluster) = node();
-    let (_other, permit) = with_read_in_flight(&node).await;
+async fn a_lock_that_others_have_seen_is_not_cancelled() {
+    let (node, _cluster) = node();
+    let (mut other, permit) = with_read_in_flight(&node).await;
+    let other_file = open_file(&mut other, "f").await;
     let mut client = WireClient::on_share(&node, "data").await;
     let file = open_file(&mut client, "f").await;
-    let (header, _) = cancelled(&mut client, lock_request(file, LockFlags::EXCLUSIVE_LOCK)).await;
-    assert_eq!(header.status, NtStatus::CANCELLED);
-    let state = cluster.state();
-    let (_, open) = state.opens().next().expect("an open");
-    let file_state = state.file(state.file_of_open(open.id).expect("its file")).expect("its state");
-    assert_eq!(file_state.locks().len(), 0, "nobody knows of it");
+    send_and_cancel(&mut client, lock_request(file, LockFlags::EXCLUSIVE_LOCK)).await;
+    let (echo, _) = client.call(holdfast_proto::msg::EchoRequest).await;
+    assert_eq!(echo.command, Opcode::ECHO);
+    let flags = LockFlags::EXCLUSIVE_LOCK | LockFlags::FAIL_IMMEDIATELY;
+    let (header, _) = other.call(lock_request(other_file, flags)).await;
+    assert_eq!(header.status, NtStatus::LOCK_NOT_GRANTED);
     drop(permit);
-    let (header, _) = client.call(lock_request(file, LockFlags::EXCLUSIVE_LOCK)).await;
+    let (header, _) = client.receive().await.expect("a response");
     assert_eq!(header.status, NtStatus::SUCCESS);
 }
 
 #[tokio::test]
 async fn a_shared_lock_waits_for_a_write_of_its_own_open() {
     let (node, _) = node();
-    let (mut client, _permit) = with_io_in_flight(&node, IoKind::Write(0..1)).await;
+    let (mut client, permit) = with_io_in_flight(&node, IoKind::Write(0..1)).await;
     let open = node.sessions.get(client.session).unwrap().file_opens().pop().unwrap();
     let file = FileId { persistent: open.open_ref.open.0, volatile: open.volatile };
-    let (header, _) = cancelled(&mut client, lock_request(file, LockFlags::SHARED_LOCK)).await;
-    assert_eq!(header.status, NtStatus::CANCELLED);
+    let header = client.header(Opcode::LOCK);
+    client.send(vec![(header, lock_request(file, LockFlags::SHARED_LOCK).into())]).await;
+    assert_eq!(client.receive().await.expect("an interim response").0.status, NtStatus::PENDING);
+    drop(permit);
+    assert_eq!(client.receive().await.expect("a response").0.status, NtStatus::SUCCESS);
 }
 
 #[tokio::test]

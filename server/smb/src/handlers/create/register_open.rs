@@ -221,7 +221,7 @@ async fn pass_barrier(ctx: &RequestContext, grant: &mut OpenGrant) -> Result<(),
     }
     let this_incarnation = ctx.node.cluster.incarnation();
     // The file is open, so it is too late for a CANCEL ([MS-SMB2] 3.3.5.16).
-    match Box::pin(barrier::wait_ignoring_cancel(&ctx.node, &grant.barrier)).await {
+    match Box::pin(barrier::wait(&ctx.node, &grant.barrier)).await {
         Ok(()) => {
             if grant.barrier.nodes.iter().any(|incarnation| *incarnation != this_incarnation) {
                 record_grant_effective(ctx, grant.open);

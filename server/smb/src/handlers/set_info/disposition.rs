@@ -73,7 +73,7 @@ async fn set_pending(
         FinalOutcome::Decided(Outcome::DeletePendingSet { barrier, changed }) => {
             // Other requests may have got DELETE_PENDING already, so it is too late for a CANCEL
             // ([MS-SMB2] 3.3.5.16).
-            if barrier::wait_ignoring_cancel(&ctx.node, &barrier).await.is_err() {
+            if barrier::wait(&ctx.node, &barrier).await.is_err() {
                 // A deletion that not every node has applied must not take effect, so the old value
                 // is restored.
                 if changed {
