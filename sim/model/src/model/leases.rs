@@ -239,7 +239,9 @@ impl ModelStep<'_> {
         let starts_break = |id: &ModelLeaseId| {
             self.leases[id].breaking.is_none() && !limit.contains(self.leases[id].state)
         };
-        let starts_break = leases.iter().any(starts_break);
+        let unbroken: Vec<ModelLeaseId> = leases.iter().copied().filter(starts_break).collect();
+        self.maybe_break_absent_deleters_first(&unbroken, limit)?;
+        let starts_break = !unbroken.is_empty();
         let mut must_wait = false;
         for id in leases {
             let state = self.leases[id].state;
@@ -259,6 +261,27 @@ impl ModelStep<'_> {
         } else {
             Ok(())
         }
+    }
+
+    /// [MS-FSA] 2.1.4.12 breaks one lease after the other, and [MS-SMB2] 3.3.4.7 closes the opens of a client that is away
+    /// at their break. With delete-on-close, that can break the handles of the other leases before their turn.
+    fn maybe_break_absent_deleters_first(
+        &mut self,
+        leases: &[ModelLeaseId],
+        limit: LeaseState,
+    ) -> StepResult {
+        let has_absent_deleter = |id: &ModelLeaseId| {
+            let mut opens = self.opens.values();
+            opens.any(|open| open.lease == Some(*id) && open.delete_on_close && !open.is_connected)
+        };
+        let first: Vec<ModelLeaseId> = leases.iter().copied().filter(has_absent_deleter).collect();
+        if (1..leases.len()).contains(&first.len())
+            && self.deviates(Deviation::BreakAtDeleteOnClose)
+        {
+            first.into_iter().for_each(|id| self.limit_lease(id, limit));
+            return Err(StepInterruption::Waits);
+        }
+        Ok(())
     }
 
     /// Breaks what others have cached of data that the open is about to change. A level II oplock breaks even for its

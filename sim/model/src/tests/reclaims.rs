@@ -52,6 +52,29 @@ fn a_disconnected_durable_open_keeps_a_break_pending_only_if_its_client_was_noti
 }
 
 #[test]
+fn a_write_may_close_an_absent_deleter_before_it_breaks_other_leases() {
+    let mut dialogue = TestDialogue::new();
+    let durable = created_with(LeaseState::RH, ModelDurability::Durable);
+    dialogue
+        .exchange(
+            "c1 h1 create a access=d share=rwd lease=RH key=2 durable delete-on-close",
+            durable,
+        )
+        .exchange("c0 h2 open a access=r share=rwd lease=RH key=1", opened_with(LeaseState::RH, 1))
+        .exchange("c0 h3 open a access=w share=rwd", opened());
+    let mut with_deleter_present = dialogue.clone();
+    dialogue.add(HistoryEvent::Disconnected(HistoryClientId(1)));
+    let break_handle_during_write = |dialogue: &mut TestDialogue| {
+        dialogue.send("c0 h3 write 0..1 7");
+        dialogue.add(break_of_first_lease(LeaseState::RH, LeaseState::READ));
+    };
+    break_handle_during_write(&mut dialogue);
+    assert!(dialogue.needs(Deviation::BreakAtDeleteOnClose));
+    break_handle_during_write(&mut with_deleter_present);
+    assert!(!with_deleter_present.is_accepted());
+}
+
+#[test]
 fn only_the_last_lock_sequence_of_a_reclaimable_open_marks_a_replay() {
     let mut dialogue = TestDialogue::new();
     dialogue.exchange("c0 h1 create a access=w share=rwd", created());
