@@ -79,6 +79,9 @@ impl ModelStep<'_> {
                     self.opens_where(|other| other.link == open.link && other.watch.is_some())
                 {
                     self.open_mut(handle).has_seen_deletion = pending;
+                    if pending {
+                        self.maybe_end_watch(handle);
+                    }
                 }
             }
         }

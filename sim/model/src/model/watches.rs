@@ -74,6 +74,7 @@ impl ModelStep<'_> {
             // The section refuses only opens that have seen the deletion.
             && (self.opens[&handle].has_seen_deletion || !self.other_server_may())
         {
+            self.maybe_end_watch(handle);
             return refuse(NtStatus::DELETE_PENDING);
         }
         if is_of_metadata {
@@ -100,6 +101,15 @@ impl ModelStep<'_> {
         let reported = pending - self.choose(pending);
         let watch = self.open_mut(handle).watch.as_mut().expect("it was set above");
         Ok(ModelResponse::Changes(ModelValue::Is(watch.changes.drain(..reported).collect())))
+    }
+
+    /// [MS-FSA] 2.1.5.11 and 2.1.5.15.3 end the watch of a directory that is to be deleted. If the deletion is cancelled,
+    /// changes need not be collected before the next request.
+    pub fn maybe_end_watch(&mut self, handle: HistoryHandleId) {
+        if self.either_way() {
+            let open = self.open_mut(handle);
+            open.is_reclaimed_unwatched = open.watch.take().is_some_and(|watch| watch.has_gap);
+        }
     }
 
     /// Reports a new name to the watches and leases of its directory.
