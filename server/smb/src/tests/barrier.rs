@@ -254,11 +254,15 @@ async fn a_lock_waits_for_slow_storage_and_nobody_is_reported() {
 
 #[tokio::test]
 async fn a_lock_is_refused_when_a_call_hangs_on_storage_that_answers() {
-    let (node, _) = node();
-    let (_other, _permit) = with_read_in_flight(&node).await;
+    let (node, cluster) = node();
+    let (_other, permit) = with_read_in_flight(&node).await;
     let mut client = WireClient::on_share(&node, "data").await;
     let file = open_file(&mut client, "f").await;
     testing::advance_clocks(node.storage_health.timers().call);
     let (header, _) = client.call(lock_request(file, LockFlags::EXCLUSIVE_LOCK)).await;
     assert_eq!(header.status, NtStatus::LOCK_NOT_GRANTED);
+    assert!(cluster.state().files().all(|(_, file)| file.locks().is_empty()), "it is withdrawn");
+    drop(permit);
+    let (header, _) = client.call(lock_request(file, LockFlags::EXCLUSIVE_LOCK)).await;
+    assert_eq!(header.status, NtStatus::SUCCESS);
 }
