@@ -759,22 +759,27 @@ fn a_search_that_runs_out_of_time_decides_nothing() {
 
 #[test]
 fn a_watch_that_a_pending_deletion_has_ended_owes_no_changes() {
-    for is_refused in [true, false] {
-        let mut dialogue = TestDialogue::new();
-        dialogue.exchange("c0 h1 create d directory access=rd share=rwd", created());
-        if is_refused {
-            dialogue
-                .exchange("c0 h1 delete", ModelResponse::SUCCESS)
-                .exchange("c0 h1 watch", ModelResponse::Status(NtStatus::DELETE_PENDING))
-                .exchange("c0 h1 undelete", ModelResponse::SUCCESS);
-        } else {
-            let watch = dialogue.send("c0 h1 watch");
-            dialogue
-                .add(HistoryEvent::Watching(HistoryClientId(0), HistoryHandleId(1)))
-                .add(HistoryEvent::Cancelled(HistoryClientId(0), watch))
-                .respond(watch, ModelResponse::Status(NtStatus::CANCELLED));
-        }
+    let may_miss_a_change = |mut dialogue: TestDialogue| {
         dialogue.exchange("c1 h2 create d/a access=r share=rwd", created()).send("c0 h1 watch");
-        assert_eq!(dialogue.is_accepted(), is_refused);
-    }
+        dialogue.is_accepted()
+    };
+    let mut refused = TestDialogue::new();
+    refused.exchange("c0 h1 create d directory access=rd share=rwd", created());
+    let mut watching = refused.clone();
+    refused
+        .exchange("c0 h1 delete", ModelResponse::SUCCESS)
+        .exchange("c0 h1 watch", ModelResponse::Status(NtStatus::DELETE_PENDING))
+        .exchange("c0 h1 undelete", ModelResponse::SUCCESS);
+    assert!(may_miss_a_change(refused));
+
+    let watch = watching.send("c0 h1 watch");
+    watching
+        .add(HistoryEvent::Watching(HistoryClientId(0), HistoryHandleId(1)))
+        .add(HistoryEvent::Cancelled(HistoryClientId(0), watch))
+        .respond(watch, ModelResponse::Status(NtStatus::CANCELLED));
+    assert!(!may_miss_a_change(watching.clone()));
+    watching
+        .exchange("c0 h1 delete", ModelResponse::SUCCESS)
+        .exchange("c0 h1 undelete", ModelResponse::SUCCESS);
+    assert!(may_miss_a_change(watching));
 }
