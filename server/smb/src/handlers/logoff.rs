@@ -7,7 +7,7 @@ use holdfast_proto::msg::{LogoffRequest, LogoffResponse};
 
 use super::session_steps::SessionSteps;
 
-/// Ends the session. None of its requests takes effect after the response.
+/// Ends the session, and waits for the storage steps that its requests have begun.
 pub async fn handle(context: SessionContext, _request: LogoffRequest) -> HandlerResult {
     let node = &context.node;
     end_session(node, &context.session, SessionEndReason::LogOff).await;

@@ -24,6 +24,7 @@ impl HistoryGenerator<'_> {
     /// take effect after the response to that end.
     pub(super) fn maybe_leave_during_request(&mut self) {
         let percent = self.profile.departure_percent;
+        // Histories without departures draw no number here, so that recorded seeds keep their steps.
         if percent == 0 || !self.clients.requests.is_empty() || !self.percent(percent) {
             return;
         }
