@@ -47,7 +47,9 @@ pub const FIRST: u32 = 1;
 /// - 20: renames and links to the open's own name that wait for a change of that name.
 /// - 21: timeouts of disconnected opens that restart in constant time. Renames that respect the delete-on-close of an open
 ///   that they close.
-pub const NEWEST: u32 = 21;
+/// - 22: changes of a pending deletion that wait for the rename of their file. Renames of directories that wait for all
+///   storage steps beneath them.
+pub const NEWEST: u32 = 22;
 
 /// The version since which a deletion or rename concerns one name of a file instead of the file.
 pub(crate) const PER_NAME_DELETION: u32 = 4;
@@ -157,6 +159,12 @@ pub(crate) const LAZY_TIMEOUT_RESTART: u32 = 21;
 
 /// The version since which a rename fails if an open that it closes marks one of its names for deletion.
 pub(crate) const RENAME_RECHECKS_DELETE_PENDING: u32 = 21;
+
+/// The version since which a pending deletion is neither set nor cancelled while a name of its file changes.
+pub(crate) const DELETE_PENDING_AWAITS_DUTY: u32 = 22;
+
+/// The version since which the rename of a directory waits for creates and renames beneath it, instead of being refused.
+pub(crate) const RENAME_AWAITS_STEPS_BENEATH: u32 = 22;
 
 /// The version since which shares have a minimum dialect, and the rules of Samba's `acl_xattr`.
 const SAMBA_POLICIES: u32 = 11;

@@ -18,8 +18,7 @@ use holdfast_proto::types::{CompletionFilter, CreateOptions, FileKey};
 use holdfast_vfs::{FileStat, VfsError, VfsResult};
 use tracing::warn;
 
-use crate::handlers::audit;
-use crate::handlers::name_policy;
+use crate::handlers::{audit, name_policy, running_renames};
 
 /// Serves a CLOSE of a file or directory.
 pub async fn handle(
@@ -73,8 +72,11 @@ pub async fn handle(
     }
     complete_deletions(&ctx, &open, outcome?, base_file).await?;
     if ctx.node.cluster.state().delete_pending(open.file) {
-        if delete_on_close && open.directory {
-            Box::pin(barrier::wait_until_replicated(&ctx.node, open.file)).await;
+        if delete_on_close {
+            Box::pin(running_renames::wait_for_file(&ctx, open.file)).await?;
+            if open.directory {
+                Box::pin(barrier::wait_until_replicated(&ctx.node, open.file)).await;
+            }
         }
         break_wait::wait_for_handle_breaks(&ctx.node, open.file).await;
     }

@@ -37,6 +37,7 @@ pub mod query_info;
 pub mod read;
 mod reparse_point;
 mod resiliency;
+mod running_renames;
 mod server_copy;
 pub mod session_setup;
 mod session_steps;

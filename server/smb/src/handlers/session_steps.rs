@@ -10,12 +10,14 @@ use holdfast_node::Node;
 use holdfast_node::request::RequestFailure;
 use holdfast_proto::types::{SessionId, ShareId};
 
+use super::running_renames;
+
 /// Pause between two checks of the state.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a client waits for the end of a session. One that is refused too often gives up its handles.
 pub(super) const END_TIMEOUT: Duration = Duration::from_secs(40);
 
-/// The intents and duties that a session had at one moment.
+/// The intents and duties that a session had at one moment, and the renames that the end of its opens may have overtaken.
 pub(super) struct SessionSteps(Vec<NameHolder>);
 
 impl SessionSteps {
@@ -37,7 +39,10 @@ impl SessionSteps {
             .map(|(id, _)| NameHolder::Intent(id));
         let duties = state
             .duties()
-            .filter(|record| record.session == Some(session) && includes(record.duty.share))
+            .filter(|record| {
+                record.session == Some(session) && includes(record.duty.share)
+                    || running_renames::precedes_deletion(&state, record)
+            })
             .map(|record| NameHolder::Duty(record.duty.id));
         SessionSteps(intents.chain(duties).collect())
     }

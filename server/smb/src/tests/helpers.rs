@@ -121,6 +121,20 @@ pub(super) async fn status_of(client: &mut WireClient, request: impl Into<Reques
     client.call(request).await.0.status
 }
 
+/// Asserts that a request succeeds, but only after `release`.
+pub(super) async fn assert_waits_for(
+    mut client: WireClient,
+    request: Request,
+    release: impl FnOnce(),
+) {
+    let opcode = request.opcode();
+    let status = tokio::spawn(async move { status_of(&mut client, request).await });
+    tokio::time::sleep(Duration::from_millis(200)).await;
+    assert!(!status.is_finished(), "{opcode:?} does not wait");
+    release();
+    assert_eq!(status.await.expect("no panic"), NtStatus::SUCCESS, "{opcode:?}");
+}
+
 /// Sends a CREATE that has to succeed, and returns its FileId.
 pub(super) async fn expect_open(client: &mut WireClient, request: CreateRequest) -> FileId {
     expect_created(client, request).await.file_id

@@ -49,6 +49,7 @@ mod recycle_bin;
 mod refusal_statuses;
 mod resilient;
 mod rpc_services;
+mod running_renames;
 mod scale_out;
 mod security_descriptors;
 mod session;

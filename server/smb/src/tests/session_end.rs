@@ -1,7 +1,6 @@
 //! The end of a session or tree connect reaches the log, and its response waits for what its requests have begun.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use holdfast_cluster::command::{Command, SessionEndReason};
 use holdfast_cluster::outcome::Outcome;
@@ -9,13 +8,11 @@ use holdfast_node::active_work::WorkItem;
 use holdfast_node::ports::Cluster;
 use holdfast_node::session::end_session;
 use holdfast_node::testing;
-use holdfast_proto::NtStatus;
 use holdfast_proto::msg::{LogoffRequest, Request, TreeDisconnectRequest};
 use holdfast_proto::types::CreateDisposition;
-use tokio::time::sleep;
 
 use crate::tests::duties::{create_terms, node_with_deletion_duty};
-use crate::tests::helpers::{node, open_file, status_of};
+use crate::tests::helpers::{assert_waits_for, node, open_file};
 use crate::wire_client::WireClient;
 
 #[tokio::test]
@@ -26,16 +23,6 @@ async fn a_forgotten_end_of_a_session_is_submitted_again() {
     cluster.forget_next_outcome();
     end_session(&node, &session, SessionEndReason::ConnectionLost).await;
     assert!(cluster.state().session(session.id).is_none(), "it stays bound to this node");
-}
-
-/// Asserts that a request succeeds, but only after `release`.
-async fn assert_waits_for(mut client: WireClient, request: Request, release: impl FnOnce()) {
-    let opcode = request.opcode();
-    let status = tokio::spawn(async move { status_of(&mut client, request).await });
-    sleep(Duration::from_millis(200)).await;
-    assert!(!status.is_finished(), "{opcode:?} does not wait");
-    release();
-    assert_eq!(status.await.expect("no panic"), NtStatus::SUCCESS, "{opcode:?}");
 }
 
 fn departures() -> [Request; 2] {

@@ -89,6 +89,7 @@ pub fn add_obstacles(step: &LogTransition<'_>, is_outdated: bool, obstacles: &mu
                 DeletePending,
             );
             obstacles.add_if(*pending && is_cached, Wait);
+            obstacles.add_if(step.has_version(since::AWAITED_STEPS) && has_duty(state, file), Wait);
         }
         Command::BeginRename { to, .. } if *to == open.location => obstacles.add_if(
             step.has_version(since::OWN_NAME_AWAITS_CHANGE) && is_changing(state, to),
@@ -198,20 +199,23 @@ fn add_subtree_obstacles(
                 .add_if(open.is_resilient() && !awaits_handle(state, open, None), AccessDenied);
         }
     }
+    let awaits_every_step = step.has_version(since::AWAITED_STEPS);
     for (_, intent) in state.intents().filter(|(_, intent)| lies_beneath(&intent.location, top)) {
         let has_client = state
             .session(intent.terms.session)
             .is_some_and(|session| state.is_active(session.incarnation));
         let may_leave_no_open =
             step.has_version(since::STEP_CONFLICTS) && (intent.staged.is_some() || !has_client);
-        obstacles.add_if(true, if may_leave_no_open { Wait } else { AccessDenied.into() });
+        let is_awaited = awaits_every_step || may_leave_no_open;
+        obstacles.add_if(true, if is_awaited { Wait } else { AccessDenied.into() });
     }
     for record in state
         .duties()
         .filter(|record| record.locations().iter().any(|name| lies_beneath(name, top)))
     {
-        let is_awaited = step.has_version(since::RENAME_AWAITS_DELETIONS)
-            && matches!(record.duty.kind, DutyKind::Delete { .. });
+        let is_awaited = awaits_every_step
+            || step.has_version(since::RENAME_AWAITS_DELETIONS)
+                && matches!(record.duty.kind, DutyKind::Delete { .. });
         obstacles.add_if(true, if is_awaited { Wait } else { AccessDenied.into() });
     }
 }

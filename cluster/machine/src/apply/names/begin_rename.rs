@@ -1,6 +1,6 @@
 //! Begins a rename ([MS-FSA] 2.1.5.15.11): both names are reserved until it is carried out on the storage.
 
-use holdfast_proto::types::{AccessMask, LeaseState, ShareAccess};
+use holdfast_proto::types::{AccessMask, LeaseState, OpenId};
 
 use super::directory_move::MovedOpens;
 use crate::apply::*;
@@ -12,7 +12,8 @@ use crate::state::{
 };
 use crate::version::{DELEGATION_EXCLUDES_INCOMING_OPENS, RENAME_AWAITS_DELETIONS};
 use crate::version::{
-    OWN_NAME_AWAITS_CHANGE, RENAME_AWAITS_ABANDONED_CREATES, RENAME_RECHECKS_DELETE_PENDING,
+    OWN_NAME_AWAITS_CHANGE, RENAME_AWAITS_ABANDONED_CREATES, RENAME_AWAITS_STEPS_BENEATH,
+    RENAME_RECHECKS_DELETE_PENDING,
 };
 
 impl StateTransition<'_> {
@@ -260,18 +261,15 @@ impl StateTransition<'_> {
         Ok(())
     }
 
-    /// Checks the directory that gets the name, as if it were opened for a moment without sharing DELETE (<185>).
-    /// `None`: nothing prevents the rename.
+    /// Checks the directory that gets the name, as if it were opened for a moment. `None`: nothing prevents the rename.
     fn resolve_target_directory_conflicts(
         &mut self,
         dir: FileKey,
         file: FileKey,
     ) -> Option<CommandDecision> {
         let directory = self.state.file(file).is_some_and(FileState::is_directory);
-        let access = if directory { AccessMask::APPEND_DATA } else { AccessMask::WRITE_DATA };
-        let share = ShareAccess::READ | ShareAccess::WRITE;
-        let contender =
-            Contender { lease: None, mode: ShareMode { access, share }, overwrites: false };
+        let mode = ShareMode::of_rename_destination(directory);
+        let contender = Contender { lease: None, mode, overwrites: false };
         self.resolve_share_conflicts(dir, |state| state.open_conflicts(dir, &contender))
     }
 
@@ -306,18 +304,16 @@ impl StateTransition<'_> {
                 .filter(|item| !is_moved(item))
                 .collect()
         };
-        for item in items_beneath(self.state) {
-            match item {
-                SubtreeItem::Open(below) => blocking_files.extend(self.state.file_of_open(below)),
-                SubtreeItem::Duty(duty) => return Some(self.decide_for_duty_beneath(duty)),
-                SubtreeItem::Intent(intent) => return Some(self.decide_for_intent_beneath(intent)),
-            }
+        let stays_behind = |other: &Open| !moved_opens.contains(&other.id);
+        let items = items_beneath(self.state);
+        if let Some(decision) = self.decide_for_steps_beneath(&items, &stays_behind) {
+            return Some(decision);
         }
+        blocking_files.extend(opens_among(&items).filter_map(|open| self.state.file_of_open(open)));
         // One file may have thousands of these opens.
         let mut seen = BTreeSet::new();
         blocking_files.retain(|file| seen.insert(*file));
         // If a lease cannot be broken, the rename is refused, and then no other lease is broken either.
-        let stays_behind = |other: &Open| !moved_opens.contains(&other.id);
         if blocking_files.iter().any(|file| self.has_unbreakable_open(*file, &stays_behind)) {
             return Some(CommandRefusal::AccessDenied.into());
         }
@@ -333,11 +329,37 @@ impl StateTransition<'_> {
         wait
     }
 
-    /// A create counts as an open file, unless its session has ended: then it may never have happened. The open of a
-    /// staged create may be closed already.
+    /// A storage step beneath the rename may or may not have happened, so the rename waits for its end. `None`: there is none.
+    fn decide_for_steps_beneath(
+        &self,
+        items: &[SubtreeItem],
+        stays_behind: &dyn Fn(&Open) -> bool,
+    ) -> Option<CommandDecision> {
+        let decision = items.iter().find_map(|item| match *item {
+            SubtreeItem::Open(_) => None,
+            SubtreeItem::Duty(duty) => Some(self.decide_for_duty_beneath(duty)),
+            SubtreeItem::Intent(intent) => Some(self.decide_for_intent_beneath(intent)),
+        })?;
+        if self.state.version() < RENAME_AWAITS_STEPS_BENEATH {
+            return Some(decision);
+        }
+        // In a busy directory, steps may never cease. An open that no step concerns decides the rename at once.
+        let is_decisive =
+            |open: &Open| stays_behind(open) && self.state.name_blocker(&open.location).is_none();
+        let files: BTreeSet<FileKey> =
+            opens_among(items).filter_map(|open| self.state.file_of_open(open)).collect();
+        match files.iter().any(|file| self.has_unbreakable_open(*file, &is_decisive)) {
+            true => Some(CommandRefusal::AccessDenied.into()),
+            false => Some(decision),
+        }
+    }
+
+    /// Before version 22, a create counts as an open file, unless its session has ended: then it may never have happened.
+    /// The open of a staged create may be closed already.
     fn decide_for_intent_beneath(&self, intent: IntentId) -> CommandDecision {
         let awaited = self.state.intent(intent).filter(|intent| {
-            intent.staged.is_some()
+            self.state.version() >= RENAME_AWAITS_STEPS_BENEATH
+                || intent.staged.is_some()
                 || self.state.active_session_server(intent.terms.session).is_none()
         });
         match awaited.filter(|_| self.state.version() >= RENAME_AWAITS_ABANDONED_CREATES) {
@@ -347,13 +369,18 @@ impl StateTransition<'_> {
     }
 
     /// The rename of a directory waits for a deletion beneath it, whose client may have got its response already.
-    /// Another storage step means that a file is open there.
+    /// Before version 22, another storage step counts as an open file.
     fn decide_for_duty_beneath(&self, duty: DutyId) -> CommandDecision {
         match self.state.duty(duty).map(|record| &record.duty.kind) {
             Some(DutyKind::Delete { file, .. })
                 if self.state.version() >= RENAME_AWAITS_DELETIONS =>
             {
                 sometimes!("rename_waits_for_a_deletion_beneath");
+                CommandDecision::Wait(WaitTarget::File(*file))
+            }
+            Some(DutyKind::Rename { file, .. })
+                if self.state.version() >= RENAME_AWAITS_STEPS_BENEATH =>
+            {
                 CommandDecision::Wait(WaitTarget::File(*file))
             }
             _ => CommandRefusal::AccessDenied.into(),
@@ -373,4 +400,11 @@ impl StateTransition<'_> {
             })
         })
     }
+}
+
+fn opens_among(items: &[SubtreeItem]) -> impl Iterator<Item = OpenId> {
+    items.iter().filter_map(|item| match item {
+        SubtreeItem::Open(open) => Some(*open),
+        SubtreeItem::Intent(_) | SubtreeItem::Duty(_) => None,
+    })
 }

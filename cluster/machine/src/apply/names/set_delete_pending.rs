@@ -5,7 +5,8 @@ use holdfast_proto::types::AccessMask;
 use crate::apply::*;
 use crate::command::{DirectoryVersion, OpenRef};
 use crate::outcome::GrantBarrier;
-use crate::state::Open;
+use crate::state::{FileState, Open};
+use crate::version::DELETE_PENDING_AWAITS_DUTY;
 
 impl StateTransition<'_> {
     pub(in crate::apply) fn set_delete_pending(
@@ -28,6 +29,12 @@ impl StateTransition<'_> {
         let Some(file) = self.state.file_of_open(open.open) else {
             return CommandRefusal::StaleOpen.into();
         };
+        // This request and a rename of the file decide each other's result, so lookups must see the rename first.
+        if self.state.version() >= DELETE_PENDING_AWAITS_DUTY
+            && self.state.file(file).and_then(FileState::duty).is_some()
+        {
+            return CommandDecision::Wait(WaitTarget::File(file));
+        }
         if let Err(refusal) = self.check_still_empty(open, empty_at) {
             return refusal.into();
         }

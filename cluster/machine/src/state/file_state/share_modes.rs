@@ -47,6 +47,13 @@ impl ShareMode {
         ShareMode { access: access | added, share }
     }
 
+    /// The share mode with which a rename or link opens the directory of the new name for a moment ([MS-FSA]
+    /// 2.1.5.15.12, <185>). `moves_directory`: what gets the name is a directory.
+    pub(crate) fn of_rename_destination(moves_directory: bool) -> ShareMode {
+        let access = if moves_directory { AccessMask::APPEND_DATA } else { AccessMask::WRITE_DATA };
+        ShareMode { access, share: ShareAccess::READ | ShareAccess::WRITE }
+    }
+
     /// True if the two cannot be open together. An open that neither reads, writes nor deletes conflicts with no other.
     pub fn conflicts_with(self, other: ShareMode) -> bool {
         self.class().zip(other.class()).is_some_and(|(mine, theirs)| mine.conflicts_with(theirs))
