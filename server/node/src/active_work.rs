@@ -22,6 +22,8 @@ pub enum WorkItem {
     Duty(DutyId),
     /// An open that is being added to its session's table, or removed from it.
     Open(OpenRef),
+    /// A CLOSE between the removal of its open from the session's table and the log's decision.
+    Close(OpenRef),
     /// The close of an open that its client did not request.
     End(OpenRef),
     /// A session that is being added to the node's table.

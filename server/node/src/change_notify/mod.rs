@@ -328,9 +328,12 @@ impl ChangeListener for DirectoryWatches {
 pub async fn report_unclosed_changes(node: &Node, opens: &[Arc<LocalOpen>]) {
     let changed: Vec<ChangedOpen> = opens
         .iter()
-        .map(|open| ChangedOpen { open: open.open_ref, changed: open.descriptor.take_changes() })
+        .map(|open| ChangedOpen { open: open.open_ref, changed: open.descriptor.changes() })
         .collect();
-    submit_changes(node, changed).await;
+    submit_changes(node, changed.clone()).await;
+    for (open, reported) in opens.iter().zip(changed) {
+        open.descriptor.clear_changes(reported.changed);
+    }
 }
 
 async fn submit_changes(node: &Node, mut changed: Vec<ChangedOpen>) {

@@ -14,6 +14,7 @@ use holdfast_proto::types::{CompletionFilter, OpenId, SessionId};
 use tracing::info;
 
 use super::{LocalOpen, Session};
+use crate::active_work::WorkItem;
 use crate::limits;
 use crate::opens::teardown;
 use crate::request::submit::submit_until_decided;
@@ -45,6 +46,7 @@ async fn run_session_end(node: Arc<Node>, session: Arc<Session>, reason: Session
     let unsynced = teardown::seal_and_sync(node, &opens).await;
     drain_unregistered_opens(node, session).await;
     session.drained.store(true, Ordering::Relaxed);
+    wait_for_closes(node, session.id).await;
     // The end of the session must not close or prolong opens that it has never reclaimed.
     takeover::end(node, session).await;
     for chunk in unsynced.chunks(limits::CLOSES_PER_ENTRY_MAX) {
@@ -64,6 +66,21 @@ async fn run_session_end(node: Arc<Node>, session: Arc<Session>, reason: Session
     info!(session = %session.id, user = %session.user, how = ?reason, "session ended");
 }
 
+/// Waits until the log has decided the CLOSE requests in progress. Their opens have left the session's table, so only they
+/// can report what was changed through these opens.
+async fn wait_for_closes(node: &Node, session: SessionId) {
+    for open in granted_opens(node, session) {
+        drop(node.active_work.claim(WorkItem::Close(open)).await);
+    }
+}
+
+/// The opens that the cluster's state has for a session.
+fn granted_opens(node: &Node, session: SessionId) -> Vec<OpenRef> {
+    let state = node.cluster.state();
+    let opens = state.session_opens(session).filter_map(|open| state.open(open));
+    opens.map(|open| open.open_ref()).collect()
+}
+
 /// Closes opens whose writes may be lost. False if the command has failed because this incarnation ends.
 async fn close_unsynced_opens(node: &Arc<Node>, session: SessionId, opens: &[OpenId]) -> bool {
     let outcome = submit_end(node, Command::CloseOpens { session, opens: opens.to_vec() }).await;
@@ -76,10 +93,7 @@ async fn close_unsynced_opens(node: &Arc<Node>, session: SessionId, opens: &[Ope
 /// The end of the session in the log releases them, too. An open that is granted later finds the
 /// session closing, and no operation uses it.
 async fn drain_unregistered_opens(node: &Node, session: &Session) {
-    let state = node.cluster.state();
-    let granted = state.session_opens(session.id).filter_map(|open| state.open(open));
-    let granted: Vec<OpenRef> = granted.map(|open| open.open_ref()).collect();
-    drop(state);
+    let granted = granted_opens(node, session.id);
     granted.iter().for_each(|open| node.gate.seal(*open));
     if planted::is(PlantedBug::NoDrainAtRelease) {
         return;
@@ -128,8 +142,7 @@ pub async fn end_open(node: &Arc<Node>, session: Option<&Session>, open: OpenRef
     let watches = node.watches.detach(local.as_slice());
     // Without the local open it is unknown what was written through it.
     let unchanged = local.as_ref().is_some_and(|local| !local.descriptor.is_listing_stale());
-    let changed =
-        local.as_ref().map_or(CompletionFilter::NONE, |local| local.descriptor.take_changes());
+    let changed = local.as_ref().map_or(CompletionFilter::NONE, |local| local.descriptor.changes());
     let outcome = submit_end(
         node,
         Command::CloseOpen { open, abandoned: false, empty_at: None, unchanged, changed },

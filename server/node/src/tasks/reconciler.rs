@@ -144,7 +144,7 @@ async fn finish(node: Arc<Node>, item: WorkItem) {
                 let _ = duties::run(&node, &duty).await;
             }
         }
-        WorkItem::Open(open) | WorkItem::End(open) => {
+        WorkItem::Open(open) | WorkItem::Close(open) | WorkItem::End(open) => {
             let _work_guard = node.active_work.claim(item).await;
             close_or_detach(&node, open).await;
         }

@@ -34,6 +34,8 @@ pub struct SingleNodeCluster {
     replies_late: AtomicBool,
     ended: AtomicBool,
     forgets_next_outcome: AtomicBool,
+    /// The next submit is applied only after this signal is raised.
+    submit_delay: Mutex<Option<Arc<OnceSignal>>>,
     /// The next submit returns its outcome only after this signal is raised.
     delay: Mutex<Option<Arc<OnceSignal>>>,
     /// The next deferred end of a storage step is submitted only after this signal is raised.
@@ -122,6 +124,7 @@ impl SingleNodeCluster {
             ended: AtomicBool::new(false),
             forgets_next_outcome: AtomicBool::new(false),
             delay: Mutex::default(),
+            submit_delay: Mutex::default(),
             end_delay: Mutex::default(),
             reported_stuck: Mutex::default(),
             peers: OnceLock::new(),
@@ -168,6 +171,11 @@ impl SingleNodeCluster {
     /// Treats the next submit as one whose outcome the cluster has forgotten.
     pub fn forget_next_outcome(&self) {
         self.forgets_next_outcome.store(true, Ordering::Relaxed);
+    }
+
+    /// Keeps the next submit from the log until the returned signal is raised. Later ones overtake it.
+    pub fn delay_next_submit(&self) -> Arc<OnceSignal> {
+        Arc::clone(self.submit_delay.lock().insert(Arc::default()))
     }
 
     /// Applies the next submit at once, but delays its task until the returned signal is raised.
@@ -287,6 +295,10 @@ impl Cluster for SingleNodeCluster {
         }
         if self.forgets_next_outcome.swap(false, Ordering::Relaxed) {
             return Ok(Outcome::Refused(CommandRefusal::InsufficientResources));
+        }
+        let submit_delay = self.submit_delay.lock().take();
+        if let Some(delay) = submit_delay {
+            delay.wait().await;
         }
         let outcome = self.apply(command);
         let delay = self.delay.lock().take();

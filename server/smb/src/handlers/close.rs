@@ -45,6 +45,7 @@ pub async fn handle(
     let _claim = ctx.node.active_work.claim(WorkItem::Open(open.open_ref)).await;
     // The open stays in its session's table until it is synced, so that an end of the session waits for that.
     let sync_result = teardown::seal_for_close(&ctx.node, &open, first_sync).await;
+    let undecided = ctx.node.active_work.claim(WorkItem::Close(open.open_ref)).await;
     if ctx.session.remove_open(open.volatile).is_none() {
         // Another CLOSE, or the end of the session, came first.
         return Err(NtStatus::FILE_CLOSED.into());
@@ -53,16 +54,16 @@ pub async fn handle(
     let (parent, base_file) = parent_and_base_file(&ctx, &open);
     let unchanged = !open.descriptor.is_listing_stale();
     let watches = ctx.node.watches.detach(std::slice::from_ref(&open));
-    let changed = open.descriptor.take_changes();
+    let changed = open.descriptor.changes();
     if let Some(path) = audit::audited_path(&ctx, &open) {
         audit::record_write(&ctx, path, changed);
     }
     let outcome = submit_close(&ctx, &open, unchanged, changed).await;
+    drop(undecided);
     watches.complete().await;
     if outcome.is_err() && !changed.is_empty() {
         // The open is put back, so that the end of the session reports its changes. If that end has
         // begun, it closes the open itself.
-        open.descriptor.record_changes(changed);
         let reinserted = SessionOpen::File(open.clone());
         let _ = ctx.session.insert_open(open.volatile, open.tree, reinserted);
     }

@@ -4,11 +4,12 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_cluster::command::Command;
+use holdfast_cluster::command::{Command, SessionEndReason};
 use holdfast_cluster::outcome::Outcome;
 use holdfast_node::active_work::WorkItem;
 use holdfast_node::limits;
 use holdfast_node::ports::Cluster;
+use holdfast_node::session::{end_open, end_session};
 use holdfast_proto::NtStatus;
 use holdfast_proto::header::{Header, HeaderFlags};
 use holdfast_proto::info::FileInformationClass as Class;
@@ -21,6 +22,7 @@ use holdfast_proto::msg::{
 };
 use holdfast_proto::opcode::Opcode;
 use holdfast_proto::types::{CompletionFilter, CreateOptions, FileAttributes, FileTime};
+use tokio::time::sleep;
 
 use crate::tests::helpers::{
     close, encoded, final_response, node, open_file, rename_request, set_info_request,
@@ -325,6 +327,42 @@ async fn changes_are_reported_while_their_file_stays_open() {
     }
     for (number, watcher) in watchers.iter_mut().enumerate() {
         assert_eq!(next_changes(watcher).await, [(FileAction::MODIFIED, number.to_string())]);
+    }
+}
+
+#[tokio::test]
+async fn a_change_is_reported_if_two_requests_end_its_open_at_once() {
+    for is_close_first in [true, false] {
+        let (node, cluster) = node();
+        let mut watcher = WireClient::on_share(&node, "data").await;
+        let dir = open_directory(&mut watcher, "", CreateOptions::NONE).await;
+        let mut client = WireClient::on_share(&node, "data").await;
+        let file_id = open_file(&mut client, "f").await;
+        send_until_interim(&mut watcher, watch_request(dir, CompletionFilter::SIZE)).await;
+        write_some_data(&mut client, file_id).await;
+        let session = node.sessions.get(client.session).expect("a session");
+        let open = session.file_opens()[0].open_ref;
+
+        let first_submit = cluster.delay_next_submit();
+        let overtaking = async {
+            sleep(Duration::from_millis(100)).await;
+            match is_close_first {
+                true => end_session(&node, &session, SessionEndReason::ConnectionLost).await,
+                false => end_open(&node, Some(&session), open).await,
+            }
+        };
+        let release = async {
+            sleep(Duration::from_millis(200)).await;
+            first_submit.raise();
+        };
+        let request: Request = match is_close_first {
+            true => CloseRequest { file_id, ..Default::default() }.into(),
+            false => TreeDisconnectRequest.into(),
+        };
+        let header = client.header(request.opcode());
+        client.send(vec![(header, request)]).await;
+        tokio::join!(overtaking, release);
+        assert_eq!(next_changes(&mut watcher).await, [(FileAction::MODIFIED, "f".to_owned())]);
     }
 }
 

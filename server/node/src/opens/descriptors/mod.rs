@@ -237,9 +237,15 @@ impl OpenDescriptor {
         CompletionFilter(self.unreported_changes.swap(0, Ordering::SeqCst))
     }
 
-    /// Takes the recorded changes. The caller has to notify the watches.
-    pub fn take_changes(&self) -> CompletionFilter {
-        CompletionFilter(self.changes.swap(0, Ordering::AcqRel))
+    /// The changes that the end of the open has to report. Several tasks may end it at once, and the log takes the report
+    /// only from the first. So each of them gets the changes, until the log has them.
+    pub fn changes(&self) -> CompletionFilter {
+        CompletionFilter(self.changes.load(Ordering::Acquire))
+    }
+
+    /// Forgets changes that the log has.
+    pub fn clear_changes(&self, reported: CompletionFilter) {
+        self.changes.fetch_and(!reported.0, Ordering::AcqRel);
     }
 
     /// True if data was written through the open that may not be stable.
