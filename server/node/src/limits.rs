@@ -149,6 +149,10 @@ pub const LOGON_ROUNDS_MAX: u32 = 8;
 /// A request that still runs after this time gets an interim response ([MS-SMB2] 3.3.4.2).
 pub const INTERIM_AFTER: Duration = Duration::from_millis(500);
 
+/// Like [`INTERIM_AFTER`], for a CHANGE_NOTIFY whose watch has yet to begin. If the interim response comes first, the client
+/// has to list everything that it watches.
+pub const WATCH_INTERIM_AFTER: Duration = Duration::from_secs(3);
+
 /// How long a request is held while the cluster has no leader.
 pub const NO_LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 

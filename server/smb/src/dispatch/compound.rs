@@ -330,11 +330,15 @@ impl CompoundRunner {
         header: Header,
         protection: &ResponseProtection,
     ) -> (HandlerResult, bool) {
+        let delay = match header.command {
+            Opcode::CHANGE_NOTIFY => limits::WATCH_INTERIM_AFTER,
+            _ => limits::INTERIM_AFTER,
+        };
         let early_result = tokio::select! {
             biased;
             result = &mut future => Some(result),
             () = pending.waiting() => None,
-            () = tokio::time::sleep(limits::INTERIM_AFTER) => None,
+            () = tokio::time::sleep(delay) => None,
         };
         if let Some(result) = early_result {
             return (result, false);

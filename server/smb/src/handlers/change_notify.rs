@@ -22,7 +22,8 @@ use crate::handlers::name_policy;
 
 /// After the interim response, a client counts on every change. If its watch begins later than this, it is told to list
 /// the directory.
-const WATCH_DELAY_MAX: Duration = limits::INTERIM_AFTER.saturating_sub(Duration::from_millis(50));
+const WATCH_DELAY_MAX: Duration =
+    limits::WATCH_INTERIM_AFTER.saturating_sub(Duration::from_millis(50));
 /// How often a watch that has yet to begin checks the replicated state.
 const STEP_POLL_INTERVAL: Duration = Duration::from_millis(5);
 

@@ -235,6 +235,20 @@ async fn a_watch_that_begins_after_its_interim_response_has_the_directory_listed
 }
 
 #[tokio::test]
+async fn a_watch_that_is_only_slow_to_begin_reports_single_changes() {
+    let (node, cluster) = node();
+    let mut watcher = WireClient::on_share(&node, "data").await;
+    let root = open_directory(&mut watcher, "", CreateOptions::NONE).await;
+    let commit = cluster.delay_next_outcome();
+    tokio::join!(send_until_interim(&mut watcher, watch_request(root, ANYTHING)), async {
+        sleep(limits::INTERIM_AFTER + Duration::from_millis(100)).await;
+        commit.raise();
+    });
+    open_file(&mut WireClient::on_share(&node, "data").await, "f").await;
+    assert_eq!(next_changes(&mut watcher).await, [(FileAction::ADDED, "f".to_owned())]);
+}
+
+#[tokio::test]
 async fn a_watch_whose_open_is_closed_before_it_begins_is_removed() {
     let (node, cluster) = node();
     let mut client = WireClient::on_share(&node, "data").await;
