@@ -24,6 +24,12 @@ impl ModelPath {
         ModelPath { names: [&self.names[..], &[name]].concat(), stream: None }
     }
 
+    /// The directory that has this entry. None for the directory of the history.
+    pub fn parent(&self) -> Option<ModelPath> {
+        let (_, names) = self.names.split_last()?;
+        Some(ModelPath { names: names.to_vec(), stream: None })
+    }
+
     pub fn folded(&self) -> ModelPath {
         ModelPath {
             names: self.names.iter().copied().map(fold).collect(),

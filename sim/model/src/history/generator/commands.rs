@@ -229,11 +229,7 @@ impl HistoryGenerator<'_> {
             LeaseState::RWH,
         ]);
         let key = self.lease_of(client, path).filter(|_| self.percent(60));
-        let directory = path
-            .names
-            .split_last()
-            .map(|(_, names)| ModelPath { names: names.to_vec(), stream: None });
-        let parent = directory.and_then(|directory| self.lease_of(client, &directory));
+        let parent = path.parent().and_then(|directory| self.lease_of(client, &directory));
         CachingRequest::Lease {
             key: key.unwrap_or(LeaseNumber(handle.0)),
             state,

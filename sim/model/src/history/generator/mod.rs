@@ -5,6 +5,7 @@ mod departures;
 mod locks;
 mod metadata;
 mod name_races;
+mod overtaken_changes;
 mod profile;
 mod prologues;
 mod takeovers;
@@ -75,7 +76,7 @@ pub fn generate(seed: u64, mode: GenerationMode, topology: &ServerTopology) -> H
     let profile = GeneratorProfile::draw(&mut random, topology)
         .with_random_focus(&mut Rng::with_seed(!seed), topology)
         .with_random_metadata(&mut Rng::with_seed(seed.reverse_bits()), topology)
-        .with_random_departures(&mut Rng::with_seed(seed.swap_bytes()));
+        .with_random_races(&mut Rng::with_seed(seed.swap_bytes()));
     let share_count = topology.shares.len() as u8;
     let ordinary_share = topology.shares.iter().position(|share| !share.continuously_available);
     let available_share = topology.shares.iter().position(|share| share.continuously_available);
@@ -157,6 +158,7 @@ impl HistoryGenerator<'_> {
                     self.maybe_race_for_name();
                     self.maybe_race_for_empty_directory();
                     self.maybe_leave_during_request();
+                    self.maybe_overtake_change();
                 }
             }
             let Some((client, command)) = self

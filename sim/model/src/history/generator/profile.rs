@@ -93,6 +93,8 @@ pub(super) struct GeneratorProfile {
     pub overtake_percent: u8,
     /// How likely a client leaves while a request of its own is under way.
     pub departure_percent: u8,
+    /// How likely other requests overtake a change of names or data.
+    pub overtaken_change_percent: u8,
     pub app_instance_percent: u8,
     pub lock_sequence_percent: u8,
     /// Batches of locks that an open has yet to take.
@@ -172,10 +174,13 @@ impl GeneratorProfile {
         self
     }
 
-    /// Lets clients leave during their requests in one history in four. Few opens last long in such a history.
-    pub fn with_random_departures(mut self, random: &mut Rng) -> GeneratorProfile {
-        if random.u8(..4) == 0 {
-            self.departure_percent = 25;
+    /// Lets clients leave during their requests in one history in four, and overtake changes in another one. Few opens last
+    /// long in such a history.
+    pub fn with_random_races(mut self, random: &mut Rng) -> GeneratorProfile {
+        match random.u8(..4) {
+            0 => self.departure_percent = 25,
+            1 => self.overtaken_change_percent = 40,
+            _ => {}
         }
         self
     }
@@ -242,6 +247,7 @@ impl GeneratorProfile {
             lock_sequence_percent: pick([0, 0, 70]),
             overtake_percent: pick([0, 60, 80]),
             departure_percent: 0,
+            overtaken_change_percent: 0,
             lock_batches,
             home_node_percent: if favours_one_node { 95 } else { pick([0, 0, 75]) },
             favours_one_node,
