@@ -106,7 +106,6 @@ pub const DETECTED_BUGS: &[(&str, &[Bug])] = &[
     (
         "listings",
         &[
-            Bug::DeletionNotMoved,
             Bug::DeletionByPath,
             Bug::DeletionByFile,
             Bug::ListingChangesBreakNothing,
@@ -145,6 +144,7 @@ pub const DETECTED_BUGS: &[(&str, &[Bug])] = &[
             Bug::RecycleBinKeepsOneVersion,
             Bug::ClaimNotRecalled,
             Bug::OpenFileClaimed,
+            Bug::DeletionNotMoved,
             Bug::OutdatedLookupAccepted,
             Bug::OutdatedEmptinessAccepted,
         ],
