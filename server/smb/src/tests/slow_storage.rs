@@ -14,6 +14,7 @@ use holdfast_proto::NtStatus;
 use holdfast_proto::fsctl::CtlCode;
 use holdfast_proto::header::{Header, HeaderFlags};
 use holdfast_proto::info::FileInformationClass as Class;
+use holdfast_proto::info::file::FileStandardInformation;
 use holdfast_proto::msg::change_notify::ChangeNotifyRequest;
 use holdfast_proto::msg::close::CloseFlags;
 use holdfast_proto::msg::ioctl::IoctlFlags;
@@ -33,7 +34,8 @@ use holdfast_vfs::memory::{
 use tokio::time::sleep;
 
 use crate::tests::helpers::{
-    SHARE_ALL, close, lock_request, open_file, open_request, rename_request, shared_request, write,
+    SHARE_ALL, close, lock_request, open_file, open_request, query_file_info, rename_request,
+    set_info_request, shared_request, status_of, write,
 };
 use crate::wire_client::WireClient;
 
@@ -299,4 +301,22 @@ async fn the_close_of_a_deleted_stream_waits_for_the_deletion_of_its_file() {
     fixture.client.send(vec![(header, request.into())]).await;
     receive_success(&mut fixture.client, &header).await;
     assert_eq!(fixture.node.cluster.state().duties().count(), 0);
+}
+
+#[tokio::test]
+async fn a_query_does_not_report_a_size_together_with_a_later_deletion() {
+    let SlowStorageFixture { node: _node, storage, mut client, mut other, file_id } =
+        SlowStorageFixture::new(false).await;
+    let other_id = open_file(&mut other, "f").await;
+    storage.is_slow.store(true, Ordering::Relaxed);
+    let query = query_file_info::<FileStandardInformation>(&mut client, file_id, Class::STANDARD);
+    let changes = async {
+        sleep(Duration::from_millis(100)).await;
+        storage.is_slow.store(false, Ordering::Relaxed);
+        assert_eq!(write(&mut other, other_id, 4, b"more").await, NtStatus::SUCCESS);
+        let delete = set_info_request(other_id, Class::DISPOSITION, vec![1]);
+        assert_eq!(status_of(&mut other, delete).await, NtStatus::SUCCESS);
+    };
+    let (standard, ()) = tokio::join!(query, changes);
+    assert!(!standard.delete_pending || standard.end_of_file == 8, "{standard:?}");
 }

@@ -46,31 +46,37 @@ struct FileMetadata {
     ea_size: u32,
 }
 
-/// Reads the metadata for `class`. If that has the number of links, no change of the file's names is under way.
+/// Reads the metadata for `class`, and what the replicated state says about the file's names at the same moment. If the class
+/// has the number of links, no change of these names is under way.
 async fn read_metadata(
     ctx: &RequestContext,
     open: &LocalOpen,
     class: Class,
-) -> Result<FileMetadata, RequestFailure> {
+) -> Result<(FileMetadata, NameStatus), RequestFailure> {
+    let name_status = || NameStatus::of(&ctx.node.cluster.state(), open);
     if let Some(entry) = &open.entry {
         let stat = descriptors::stat(&ctx.node, open).await?;
-        return Ok(FileMetadata { stat, ea_size: entry.ea_size });
+        return Ok((FileMetadata { stat, ea_size: entry.ea_size }, name_status()));
     }
-    if reports_names(class) {
-        Box::pin(link_count::catch_up(ctx, open)).await?;
-    }
-    let counts_links = !open.directory && matches!(class, Class::STANDARD | Class::ALL_INFORMATION);
+    let reports_deletion = matches!(class, Class::STANDARD | Class::ALL_INFORMATION);
     let mut earlier_links = None;
     loop {
+        let earlier_names = name_status();
         let file = descriptors::enter(&ctx.node, open, &IoKind::Other).await?;
         let metadata = read_from_descriptor(&*file, class).await;
         file.leave().await?;
         let metadata = metadata?;
+        if reports_names(class) {
+            Box::pin(link_count::catch_up(ctx, open)).await?;
+        }
+        let names = name_status();
+        if reports_deletion && !names.has_same_deletions(&earlier_names) {
+            // The size may be from before or after that change.
+            continue;
+        }
         let links = metadata.stat.links;
-        if !counts_links
-            || NameStatus::of(&ctx.node.cluster.state(), open).confirms(links, earlier_links)
-        {
-            return Ok(metadata);
+        if !reports_deletion || open.directory || names.confirms(links, earlier_links) {
+            return Ok((metadata, names));
         }
         earlier_links = Some(links);
         Box::pin(link_count::wait_for_name_change(ctx, open)).await?;
@@ -104,13 +110,13 @@ pub(super) async fn query_entry(
 ) -> Result<QueryOutput, RequestFailure> {
     let class = Class(request.file_info_class);
     check_access(class, open)?;
-    let FileMetadata { stat, ea_size } = read_metadata(ctx, open, class).await?;
+    let (FileMetadata { stat, ea_size }, names) = read_metadata(ctx, open, class).await?;
     let stat = links::client_stat(&ctx.tree, ctx.node.issuer(), open, stat).await;
     let stat = name_policy::stat_of_open(&ctx.tree, open, stat);
     let ea = FileEaInformation { ea_size };
     match class {
         Class::BASIC => encode_within_buffer(&basic(&stat), request),
-        Class::STANDARD => encode_within_buffer(&standard(ctx, open, &stat), request),
+        Class::STANDARD => encode_within_buffer(&standard(open, &stat, &names), request),
         Class::INTERNAL => encode_within_buffer(&internal(&stat), request),
         Class::EA => encode_within_buffer(&ea, request),
         Class::ACCESS => {
@@ -119,7 +125,7 @@ pub(super) async fn query_entry(
         Class::POSITION => encode_within_buffer(&position(open), request),
         Class::MODE => encode_within_buffer(&mode(open), request),
         Class::ALIGNMENT => encode_within_buffer(&FileAlignmentInformation::default(), request),
-        Class::ALL_INFORMATION => encode_within_buffer(&all(ctx, open, &stat, ea), request),
+        Class::ALL_INFORMATION => encode_within_buffer(&all(ctx, open, &stat, &names, ea), request),
         Class::ALTERNATE_NAME => encode_within_buffer(&alternate_name(ctx, open)?, request),
         // 3.3.5.20.1: earlier dialects do not have this class.
         Class::NORMALIZED_NAME if !is_dialect_3_1_1(ctx) => Err(NtStatus::NOT_SUPPORTED.into()),
@@ -162,8 +168,7 @@ fn basic(stat: &FileStat) -> FileBasicInformation {
     }
 }
 
-fn standard(ctx: &RequestContext, open: &LocalOpen, stat: &FileStat) -> FileStandardInformation {
-    let names = NameStatus::of(&ctx.node.cluster.state(), open);
+fn standard(open: &LocalOpen, stat: &FileStat, names: &NameStatus) -> FileStandardInformation {
     let number_of_links = stat.links.saturating_sub(names.delete_pending_count);
     let delete_pending = names.is_delete_pending || number_of_links == 0;
     FileStandardInformation {
@@ -197,11 +202,12 @@ fn all(
     ctx: &RequestContext,
     open: &LocalOpen,
     stat: &FileStat,
+    names: &NameStatus,
     ea: FileEaInformation,
 ) -> FileAllInformation {
     FileAllInformation {
         basic: basic(stat),
-        standard: standard(ctx, open, stat),
+        standard: standard(open, stat, names),
         internal: internal(stat),
         ea,
         access: FileAccessInformation { access: open.access },

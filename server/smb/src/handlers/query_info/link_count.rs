@@ -39,10 +39,16 @@ impl NameStatus {
         }
     }
 
+    /// True if the same deletions are pending in both.
+    pub fn has_same_deletions(&self, other: &NameStatus) -> bool {
+        self.is_delete_pending == other.is_delete_pending
+            && self.delete_pending_count == other.delete_pending_count
+    }
+
     /// True if the storage's count `links` shows no half-done change. `earlier_links` is the count from before the last
     /// [`wait_for_name_change`].
     ///
-    /// This replica may not know yet of a change by another node. So a count that such a change could have caused is
+    /// A change may have begun and ended while the storage was read. So a count that such a change could have caused is
     /// believed only if it was the same before and after a moment without one.
     pub fn confirms(&self, links: u32, earlier_links: Option<u32>) -> bool {
         let has_only_own_name =
@@ -60,12 +66,11 @@ pub(super) async fn catch_up(ctx: &RequestContext, open: &LocalOpen) -> Result<(
     Ok(())
 }
 
-/// Returns once every change of the file's names that had begun on any node has ended.
+/// Returns once this replica shows no change of the file's names.
 pub(super) async fn wait_for_name_change(
     ctx: &RequestContext,
     open: &LocalOpen,
 ) -> Result<(), RequestFailure> {
-    catch_up(ctx, open).await?;
     while NameStatus::of(&ctx.node.cluster.state(), open).is_changing {
         sometimes!("query_waits_for_a_change_of_names");
         if ctx.connection.is_closed() {
