@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_cluster::command::Command;
-use holdfast_cluster::outcome::Outcome;
 use holdfast_cluster::state::limits::FILE_WAITS;
 use holdfast_cluster::state::{FileState, LeaseId};
 use holdfast_node::Node;
@@ -33,6 +32,7 @@ use holdfast_proto::types::{
 };
 
 use super::security_descriptors::{descriptor_with, set_security_request};
+use crate::tests::duties::begin_rename;
 use crate::tests::helpers::{
     client_with_guid, expect_created, final_response, lock_request, node, read, shared_request,
     status_of, write,
@@ -193,21 +193,7 @@ async fn many_requests_can_wait_for_the_rename_of_a_directory() {
     )
     .await;
     let local = node.sessions.get(renaming.session).unwrap().file_opens().pop().unwrap();
-    let mut to = local.state.lock().location.clone();
-    to.path = "e".to_owned();
-    let open = local.open_ref;
-    let rename = Command::BeginRename {
-        open,
-        to,
-        replace: None,
-        replace_if_exists: false,
-        hidden_location: None,
-        link: false,
-        moves_own_opens: false,
-        looked_up_at: None,
-    };
-    let outcome = cluster.apply(rename);
-    let Outcome::DutyStarted { duty } = outcome else { panic!("{outcome:?}") };
+    let duty = begin_rename(&cluster, local.open_ref, "e");
     let mut others = client_with_guid(&node, 0xC2).await;
     while others.credits < others.next_id() + MANY as u64 {
         others.call(EchoRequest).await;
@@ -219,7 +205,7 @@ async fn many_requests_can_wait_for_the_rename_of_a_directory() {
         let (header, _) = others.receive().await.expect("an interim response");
         assert_eq!(header.status, NtStatus::PENDING);
     }
-    cluster.apply(Command::EndDuty { duty: duty.id, done: false });
+    cluster.apply(Command::EndDuty { duty, done: false });
     for _ in 0..MANY {
         assert_eq!(final_response(&mut others).await.0.status, NtStatus::SUCCESS);
     }

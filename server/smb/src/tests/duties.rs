@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_cluster::command::{Command, FileLocation};
+use holdfast_cluster::command::{Command, DutyId, FileLocation, OpenRef};
 use holdfast_cluster::command::{OpenDurability, OpenTerms};
 use holdfast_cluster::outcome::Outcome;
 use holdfast_cluster::outcome::{Duty, DutyKind};
@@ -56,6 +56,23 @@ pub(super) fn create_terms(
         has_hard_links: false,
         looked_up_at: None,
     }
+}
+
+/// Lets the log decide a rename within a directory, and leaves its storage step undone.
+pub(super) fn begin_rename(cluster: &SingleNodeCluster, open: OpenRef, path: &str) -> DutyId {
+    let from = cluster.state().open_by_ref(open).expect("an open").location.clone();
+    let outcome = cluster.apply(Command::BeginRename {
+        open,
+        to: FileLocation { path: path.to_owned(), ..from },
+        replace: None,
+        replace_if_exists: false,
+        hidden_location: None,
+        link: false,
+        moves_own_opens: false,
+        looked_up_at: None,
+    });
+    let Outcome::DutyStarted { duty } = outcome else { panic!("{outcome:?}") };
+    duty.id
 }
 
 /// A node with the duty to delete the file `f`, and the client that has closed that file.

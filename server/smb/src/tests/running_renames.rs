@@ -1,7 +1,6 @@
 //! A request that would have made a rename fail is answered only when the storage shows that rename.
 
-use holdfast_cluster::command::{Command, FileLocation};
-use holdfast_cluster::outcome::Outcome;
+use holdfast_cluster::command::Command;
 use holdfast_node::ports::Cluster;
 use holdfast_node::testing::SingleNodeCluster;
 use holdfast_proto::msg::{
@@ -9,27 +8,18 @@ use holdfast_proto::msg::{
 };
 use holdfast_proto::types::{AccessMask, CreateOptions};
 
+use crate::tests::duties::begin_rename;
 use crate::tests::helpers::{
     assert_waits_for, client_with_guid, expect_open, node, open_file, shared_request,
 };
 
 /// Lets the open without delete-on-close begin to rename its file to `new`, as another node would. The result ends that rename.
-fn begin_rename(cluster: &SingleNodeCluster) -> impl FnOnce() {
+fn rename_slowly(cluster: &SingleNodeCluster) -> impl FnOnce() {
     let state = cluster.state();
     let mut opens = state.opens().map(|(_, open)| open);
     let open = opens.find(|open| !open.deletes_on_close()).expect("an open");
-    let outcome = cluster.apply(Command::BeginRename {
-        open: open.open_ref(),
-        to: FileLocation { path: "new".to_owned(), ..open.location.clone() },
-        replace: None,
-        replace_if_exists: false,
-        hidden_location: None,
-        link: false,
-        moves_own_opens: false,
-        looked_up_at: None,
-    });
-    let Outcome::DutyStarted { duty } = outcome else { panic!("{outcome:?}") };
-    move || drop(cluster.apply(Command::EndDuty { duty: duty.id, done: true }))
+    let duty = begin_rename(cluster, open.open_ref(), "new");
+    move || drop(cluster.apply(Command::EndDuty { duty, done: true }))
 }
 
 #[tokio::test]
@@ -47,7 +37,7 @@ async fn the_end_of_an_open_with_delete_on_close_waits_for_a_rename_of_its_file(
         let create_options = CreateOptions::DELETE_ON_CLOSE;
         let request = CreateRequest { create_options, ..shared_request("old") };
         let file_id = expect_open(&mut deleter, request).await;
-        assert_waits_for(deleter, ending(file_id), begin_rename(&cluster)).await;
+        assert_waits_for(deleter, ending(file_id), rename_slowly(&cluster)).await;
     }
 }
 
@@ -56,7 +46,7 @@ async fn an_open_of_a_directory_waits_for_a_rename_into_it_only_if_it_excludes_t
     let (node, cluster) = node();
     let mut renamer = client_with_guid(&node, 1).await;
     open_file(&mut renamer, "old").await;
-    let end_rename = begin_rename(&cluster);
+    let end_rename = rename_slowly(&cluster);
 
     let mut client = client_with_guid(&node, 2).await;
     let reader = CreateRequest { desired_access: AccessMask::READ_DATA, ..shared_request("") };
