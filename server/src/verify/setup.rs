@@ -42,6 +42,7 @@ pub async fn prepare_campaign(
         domain: domain.to_owned(),
         password,
         fill_random: |bytes| HostRandom.fill(bytes),
+        time_until_slow: None,
         timeouts: PlayerTimeouts {
             grace: Duration::from_millis(20),
             response: Duration::from_secs(if arguments.failures { 3 } else { 10 }),

@@ -20,7 +20,7 @@ use crate::event::{
 use crate::failure_time::last_healthy_position;
 use crate::history::{
     ClientCommand, ClientTracker, GenerationMode, History, HistoryStep, HistorySyntaxError,
-    ServerFeature, ServerTopology, generate,
+    RACE_HEAD_START, ServerFeature, ServerTopology, StepPacing, generate,
 };
 use crate::judge::{JudgeRejection, LinearizabilityJudge, SearchLimits};
 use crate::model::ServerModel;
@@ -572,12 +572,35 @@ fn the_guarantees_list_each_deviation_of_holdfast() {
 }
 
 fn history_of(seed: u64) -> History {
+    history_in_mode(seed, GenerationMode::of_seed(seed))
+}
+
+fn history_in_mode(seed: u64, mode: GenerationMode) -> History {
     let topology = ServerTopology {
         nodes: 3,
         shares: vec![AVAILABLE_SHARE, ShareKind::default()],
         features: ServerFeature::ALL.into(),
     };
-    generate(seed, GenerationMode::of_seed(seed), &topology)
+    generate(seed, mode, &topology)
+}
+
+#[test]
+fn a_history_of_races_gives_a_request_a_head_start_and_is_read_back() {
+    for seed in 0..50 {
+        let history = history_in_mode(seed, GenerationMode::Races);
+        let is_race = |steps: &[HistoryStep]| {
+            matches!(
+                steps,
+                [
+                    HistoryStep::Act(.., StepPacing::Overlap),
+                    HistoryStep::Pause(RACE_HEAD_START),
+                    HistoryStep::Act(..)
+                ]
+            )
+        };
+        assert!(history.steps.windows(3).any(is_race), "{history}");
+        assert_eq!(history.to_string().parse(), Ok(history));
+    }
 }
 
 #[test]

@@ -41,7 +41,7 @@ pub struct SimArguments {
 
 #[derive(Subcommand)]
 pub enum SimCommand {
-    /// Run many seeds, one process each. Without --plan, some of them are then run with --histories and --rules
+    /// Run many seeds, one process each. Without --plan, some of them are then run with --histories, --races and --rules
     Sweep(SweepArgs),
     /// Run one seed, or one plan
     Run(RunArgs),
@@ -70,6 +70,9 @@ pub struct PlanSourceArgs {
     /// Check random cases of the rules that the reference model lacks, without faults
     #[arg(long, conflicts_with_all = ["file", "histories"])]
     pub rules: bool,
+    /// Play histories in which requests stall while others overtake them, without faults
+    #[arg(long, conflicts_with_all = ["file", "histories", "rules"])]
+    pub races: bool,
     /// Plant this bug
     #[arg(long, value_name = "BUG", value_parser = parse_bug)]
     pub planted: Option<PlantedBug>,

@@ -32,7 +32,9 @@ impl PlanSource {
             flags += &format!(" --planted {}", bug.name());
         }
         let mut file = source.file.as_deref().map(PlanFile::read).transpose()?;
-        for (key, is_set) in [("histories", source.histories), ("rules", source.rules)] {
+        let kinds =
+            [("histories", source.histories), ("races", source.races), ("rules", source.rules)];
+        for (key, is_set) in kinds {
             if is_set {
                 flags += &format!(" --{key}");
                 file = Some(PlanFile::new(&format!("--{key}"), format!("{key} = true")));

@@ -22,6 +22,8 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// One in this many seeds of a sweep is run with histories, too.
 const HISTORIES_ONE_IN: u64 = 2;
+/// One in this many seeds of a sweep is run with races, too.
+const RACES_ONE_IN: u64 = 8;
 /// One in this many seeds of a sweep is run with rules, too.
 const RULES_ONE_IN: u64 = 5;
 
@@ -81,13 +83,17 @@ impl SeedRun {
 pub fn run(arguments: &SweepArgs) -> anyhow::Result<u8> {
     let code = sweep(arguments)?;
     let source = &arguments.source;
-    if source.file.is_some() || source.histories || source.rules {
+    if source.file.is_some() || source.histories || source.races || source.rules {
         return Ok(code);
     }
     let mut with_histories = further_sweep(arguments, "histories", HISTORIES_ONE_IN);
     with_histories.source.histories = true;
     println!("\nHistories for the reference model:");
     let code = code.max(sweep(&with_histories)?);
+    let mut with_races = further_sweep(arguments, "races", RACES_ONE_IN);
+    with_races.source.races = true;
+    println!("\nHistories of races:");
+    let code = code.max(sweep(&with_races)?);
     let mut with_rules = further_sweep(arguments, "rules", RULES_ONE_IN);
     with_rules.source.rules = true;
     println!("\nCases of single rules:");

@@ -23,6 +23,9 @@ impl fmt::Display for Plan {
         if self.histories {
             writeln!(f, "Each client plays histories, which the reference model judges.")?;
         }
+        if self.races {
+            writeln!(f, "Requests stall at a random step while others overtake them.")?;
+        }
         if self.rules {
             writeln!(f, "The client checks random cases of single rules.")?;
         }

@@ -26,6 +26,8 @@ const SCALE_OUT_ONE_IN: u64 = 11;
 const MACHINE_PASSWORD_ONE_IN: u64 = 13;
 /// Without jitter, a request is rarely overtaken by a whole other one.
 const JITTER_PERCENT: u32 = 50;
+/// The latency of network, storage and log in a plan with races. Several requests must fit into one stall.
+const RACE_LATENCY: (Duration, Duration) = (Duration::from_micros(50), Duration::from_micros(500));
 
 impl Plan {
     /// The world and the faults of this plan, with clients that play histories.
@@ -65,6 +67,20 @@ impl Plan {
         self.with_clients(hosts)
     }
 
+    /// Histories of races in the world of this plan, in which nothing fails and only the stalled steps are slow.
+    pub(super) fn for_races(self) -> Plan {
+        let mut plan = self.for_histories();
+        plan.races = true;
+        plan.faults.clear();
+        plan.options.jitter = false;
+        plan.network = RACE_LATENCY;
+        plan.storage = RACE_LATENCY;
+        plan.slow_storage = Duration::ZERO;
+        plan.log_disk.ordinary = RACE_LATENCY;
+        plan.log_disk.slow_percent = 0;
+        plan
+    }
+
     /// True if the second share of histories is nested. It would otherwise have another recycle bin or other home
     /// directories than the first.
     pub fn has_nested_share(&self) -> bool {
@@ -94,6 +110,22 @@ mod tests {
             assert_eq!(plan, Plan::from_seed(seed, None).for_histories());
             assert_eq!(self::plan(&plan.to_toml(), seed), plan);
         }
+    }
+
+    #[test]
+    fn a_plan_with_races_has_histories_but_no_faults() {
+        for seed in 0..30 {
+            let plan = plan("races = true", seed);
+            assert!(plan.races && plan.histories && plan.faults.is_empty());
+            assert_eq!(self::plan(&plan.to_toml(), seed), plan);
+        }
+    }
+
+    #[test]
+    fn races_without_histories_are_refused() {
+        let file = PlanFile::new("plan.toml", "races = true\nhistories = false".to_owned());
+        let error = file.plan(Some(1), None).unwrap_err().to_string();
+        assert!(error.contains("races need histories"), "{error}");
     }
 
     #[test]

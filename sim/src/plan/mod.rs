@@ -141,6 +141,9 @@ pub struct Plan {
     /// Each client is a host that plays histories for the reference model, instead of the workload.
     #[serde(default)]
     pub histories: bool,
+    /// The histories consist of races: requests stall at a random step while several others overtake them.
+    #[serde(default)]
+    pub races: bool,
     /// The only client checks random cases of the rules that the reference model lacks, instead of the workload.
     #[serde(default)]
     pub rules: bool,
@@ -283,6 +286,7 @@ impl Plan {
             nodes,
             clients,
             histories: false,
+            races: false,
             rules: false,
             timers,
             elections: Elections::default(),

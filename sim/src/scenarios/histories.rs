@@ -24,6 +24,7 @@ use crate::clients::{ClientContext, PASSWORD, SMB_PORT, USER, ordinary_share_of,
 use crate::event::{ClientEvent, SimClientId, SimEvent};
 use crate::plan::Plan;
 use crate::world::address::node_ip;
+use crate::world::race_schedule;
 
 const STARTUP_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Histories that are played to shrink a violation.
@@ -103,7 +104,7 @@ async fn play_all(
             break;
         }
         let seed = plan.seed.wrapping_shl(24) | u64::from(host.0) << 16 | number;
-        let history = generate(seed, GenerationMode::of_seed(seed), &topology);
+        let history = generate(seed, generation_mode(plan, seed), &topology);
         // The model does not judge the removal of the directory, and the storage ends with the run.
         let outcome = campaign.play_without_cleanup(&history).await?;
         recorder.count("connections_failed", outcome.failures as u64);
@@ -135,6 +136,10 @@ async fn play_all(
         }
     }
     Ok(())
+}
+
+fn generation_mode(plan: &Plan, seed: u64) -> GenerationMode {
+    if plan.races { GenerationMode::Races } else { GenerationMode::of_seed(seed) }
 }
 
 fn features(plan: &Plan) -> ServerFeatures {
@@ -177,6 +182,9 @@ fn target(plan: &Plan) -> TargetServer {
         domain: String::new(),
         password: PASSWORD.to_owned(),
         fill_random: |bytes| madsim::rand::thread_rng().fill_bytes(bytes),
+        time_until_slow: plan.races.then_some(|| {
+            race_schedule::time_until_round(madsim::time::TimeHandle::current().elapsed())
+        }),
         timeouts: PlayerTimeouts {
             grace: Duration::from_millis(30),
             response: if plan.faults.is_empty() {

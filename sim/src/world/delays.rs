@@ -23,8 +23,9 @@ use holdfast_proto::types::{FileKey, NodeId};
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
-use super::{SimWorld, reply_faults};
+use super::{SimWorld, race_schedule, reply_faults};
 use crate::event::SimTime;
+use crate::plan::Plan;
 use crate::plan::step_kinds::{AFTER_DECISION, BEFORE_SUBMIT};
 use crate::random_stream::RandomStream;
 
@@ -93,14 +94,16 @@ pub struct DelayInjector {
     random: Mutex<SimRandom>,
     /// Applies to nodes without a slowdown of their own.
     jitter: Option<TaskSlowdown>,
+    has_races: bool,
 }
 
 impl DelayInjector {
-    pub fn new(seed: u64, has_jitter: bool) -> DelayInjector {
+    pub fn new(plan: &Plan) -> DelayInjector {
         DelayInjector {
             state: Mutex::default(),
-            random: Mutex::new(RandomStream::TaskDelays.generator(seed)),
-            jitter: has_jitter.then_some(JITTER),
+            random: Mutex::new(RandomStream::TaskDelays.generator(plan.seed)),
+            jitter: plan.options.jitter.then_some(JITTER),
+            has_races: plan.races,
         }
     }
 
@@ -141,13 +144,21 @@ impl DelayInjector {
         }
         let slow = state.slowdowns.get(&node).filter(|slow| now < slow.until);
         let Some(TaskSlowdown { one_in, max_delay, .. }) = slow.copied().or(self.jitter) else {
-            return Duration::ZERO;
+            return self.race_stall(now);
         };
         drop(state);
         let mut random = self.random.lock();
         match random.below(one_in) {
             0 => Duration::from_micros(random.below(1 + max_delay.as_micros() as u64)),
             _ => Duration::ZERO,
+        }
+    }
+
+    /// How long a step stalls so that other requests overtake it. Zero in plans without races.
+    pub fn race_stall(&self, now: SimTime) -> Duration {
+        match self.has_races {
+            true => race_schedule::draw_stall(now, &mut self.random.lock()),
+            false => Duration::ZERO,
         }
     }
 
@@ -370,7 +381,7 @@ mod tests {
     #[test]
     fn what_comes_while_a_node_is_late_waits_no_longer() {
         let ms = Duration::from_millis;
-        let delays = DelayInjector::new(1, false);
+        let delays = DelayInjector::new(&Plan::from_seed(1, None));
         delays.apply_late(1, ms(1_000), ms(100));
         let at = |now| delays.delay_at_gap(1, Gap::LogToState, ms(now));
         assert_eq!(at(10), ms(100));

@@ -16,6 +16,7 @@ mod mounts;
 mod network;
 mod node;
 mod observer;
+pub mod race_schedule;
 mod random;
 mod replacement;
 mod reply_faults;
@@ -100,7 +101,7 @@ impl SimWorld {
             SimWorld {
                 network: SimNetwork::new(&handle),
                 freezer: NodeFreezer::new(plan.nodes),
-                delays: DelayInjector::new(plan.seed, plan.options.jitter),
+                delays: DelayInjector::new(&plan),
                 reply_faults: ReplyFaultInjector::new(plan.seed),
                 power_cut_at_vote: Mutex::default(),
                 power_cut_at_removal: Mutex::default(),

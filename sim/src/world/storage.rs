@@ -211,6 +211,10 @@ impl StorageWorld for RecordingQueue {
             if let Some(timeout) = paths.maybe_lose_reply(&submitted) {
                 sleep(timeout).await;
             }
+            let stall = world.upgrade().map(|world| world.delays.race_stall(world.recorder.now()));
+            if let Some(stall) = stall.filter(|stall| !stall.is_zero()) {
+                sleep(stall).await;
+            }
             reply_faults::after_reply(&world, &submitted.operation).await;
         })
     }

@@ -15,7 +15,7 @@ use crate::operation::{HandleOperation, HistoryClientId, HistoryHandleId, OpenPa
 use crate::path::ModelPath;
 pub use clients::{ClientTracker, HandleState};
 pub use features::{ServerFeature, ServerFeatures};
-pub use generator::{GenerationMode, ServerTopology, generate};
+pub use generator::{GenerationMode, RACE_HEAD_START, ServerTopology, generate};
 pub use parser::HistorySyntaxError;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -67,4 +67,14 @@ pub enum ClientCommand {
     /// Cancels the requests for this open.
     Cancel(HistoryHandleId),
     OnHandle(HistoryHandleId, HandleOperation),
+}
+
+impl ClientCommand {
+    /// A listing must not overlap other requests, because it is no snapshot of its directory ([MS-FSA] 2.1.5.6.3).
+    fn is_listing(&self) -> bool {
+        matches!(
+            self,
+            ClientCommand::OnHandle(_, HandleOperation::List | HandleOperation::ListStreams)
+        )
+    }
 }

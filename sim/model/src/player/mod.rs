@@ -93,9 +93,17 @@ pub async fn play(
         last_event_at: Instant::now(),
         undecided_reason: None,
     };
+    let mut previous_pace = StepPacing::Settle;
     for step in &history.steps {
         if player.is_decided() {
             break;
+        }
+        if let HistoryStep::Act(_, _, pace) = step {
+            let begins_race = previous_pace == StepPacing::Settle && *pace == StepPacing::Overlap;
+            if let Some(time_until_slow) = target.time_until_slow.filter(|_| begins_race) {
+                player.receive_for(time_until_slow()).await;
+            }
+            previous_pace = *pace;
         }
         player.step(step).await;
         player.recover().await;
@@ -161,10 +169,7 @@ impl HistoryPlayer<'_> {
         match step {
             HistoryStep::Pause(pause) => {
                 self.transcript.add_step(step.clone());
-                let end = Instant::now() + *pause;
-                while let Some(connection_event) = self.next_event_before(end).await {
-                    self.handle_event(connection_event);
-                }
+                self.receive_for(*pause).await;
             }
             HistoryStep::Act(client, command, pace) => {
                 let request = HistoryRequestId(self.next_request + 1);
@@ -184,6 +189,13 @@ impl HistoryPlayer<'_> {
         let judged_until = if is_violated { self.last_event_at } else { Instant::now() };
         if judged_until > self.deadline {
             self.undecided_reason.get_or_insert(UndecidedReason::TooSlow);
+        }
+    }
+
+    async fn receive_for(&mut self, duration: Duration) {
+        let end = Instant::now() + duration;
+        while let Some(connection_event) = self.next_event_before(end).await {
+            self.handle_event(connection_event);
         }
     }
 

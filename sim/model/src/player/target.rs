@@ -28,6 +28,8 @@ pub struct TargetServer {
     pub password: String,
     /// The source of keys and GUIDs.
     pub fill_random: fn(&mut [u8]),
+    /// For a server that is slow at known times: how long until the next one. The first of overlapping requests waits for it.
+    pub time_until_slow: Option<fn() -> Duration>,
     pub timeouts: PlayerTimeouts,
 }
 

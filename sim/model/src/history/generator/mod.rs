@@ -8,6 +8,7 @@ mod name_races;
 mod overtaken_changes;
 mod profile;
 mod prologues;
+mod race_rounds;
 mod takeovers;
 
 use std::time::Duration;
@@ -26,6 +27,7 @@ use crate::path::ModelPath;
 use fastrand::Rng;
 use profile::{GeneratorProfile, HistoryFocus};
 use prologues::PROLOGUE_CLIENTS;
+pub use race_rounds::RACE_HEAD_START;
 
 /// Requests that overlap at most.
 const BURST_MAX: usize = 4;
@@ -38,6 +40,8 @@ pub enum GenerationMode {
     Stepwise,
     /// Requests overlap.
     Concurrent,
+    /// Several requests in a row overtake one that the server must be made to serve slowly.
+    Races,
 }
 
 impl GenerationMode {
@@ -111,6 +115,7 @@ pub fn generate(seed: u64, mode: GenerationMode, topology: &ServerTopology) -> H
     match mode {
         GenerationMode::Stepwise => generator.generate_steps(0),
         GenerationMode::Concurrent => generator.generate_steps(60),
+        GenerationMode::Races => generator.generate_race_rounds(),
     }
     History { block_size, steps: generator.steps }
 }
@@ -161,19 +166,8 @@ impl HistoryGenerator<'_> {
                     self.maybe_overtake_change();
                 }
             }
-            let Some((client, command)) = self
-                .interfering_open()
-                .or_else(|| self.react_to_break_or_loss())
-                .or_else(|| self.random_command())
-                .filter(|(_, command)| self.has_room_for(command))
-            else {
-                continue;
-            };
-            // A listing is no snapshot of its directory ([MS-FSA] 2.1.5.6.3).
-            let is_listing = matches!(
-                command,
-                ClientCommand::OnHandle(_, HandleOperation::List | HandleOperation::ListStreams)
-            );
+            let Some((client, command)) = self.next_command() else { continue };
+            let is_listing = command.is_listing();
             if is_listing && burst > 0 {
                 continue;
             }
@@ -194,6 +188,14 @@ impl HistoryGenerator<'_> {
                 self.burst_paths.extend(path);
             }
         }
+    }
+
+    /// A random command, or a reaction to what has happened. None if the draw has found nothing to do.
+    fn next_command(&mut self) -> Option<(HistoryClientId, ClientCommand)> {
+        self.interfering_open()
+            .or_else(|| self.react_to_break_or_loss())
+            .or_else(|| self.random_command())
+            .filter(|(_, command)| self.has_room_for(command))
     }
 
     /// The name that a command opens or gives to a file, or else the name of its open.

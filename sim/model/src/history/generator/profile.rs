@@ -185,6 +185,17 @@ impl GeneratorProfile {
         self
     }
 
+    /// Prefers three random kinds of commands, and those that change names or end opens. A race needs several of them in a row.
+    pub fn favour_races(&mut self, random: &mut Rng) {
+        let mut distinct = self.kinds.clone();
+        distinct.dedup();
+        self.kinds.extend(random.choose_multiple(distinct, 3).repeat(20));
+        self.kinds
+            .extend([CommandKind::Rename, CommandKind::Delete, CommandKind::Close].repeat(10));
+        // Requests that wait for an acknowledgement overtake nothing.
+        self.prompt_percent = self.prompt_percent.max(60);
+    }
+
     pub fn draw(random: &mut Rng, topology: &ServerTopology) -> GeneratorProfile {
         let offered = &topology.features;
         let favours_one_node = random.u8(..5) < 2;
