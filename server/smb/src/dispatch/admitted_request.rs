@@ -20,14 +20,14 @@ use holdfast_proto::NtStatus;
 use holdfast_proto::fsctl::CtlCode;
 use holdfast_proto::header::Header;
 use holdfast_proto::msg::flush::{FlushRequest, FlushResponse};
-use holdfast_proto::msg::{FileId, IoctlRequest, Message};
+use holdfast_proto::msg::{CloseRequest, FileId, IoctlRequest, Message};
 use holdfast_proto::types::OpenId;
 
 use super::RequestWithFileId;
 use crate::dfs;
 #[cfg(feature = "smbtorture")]
 use crate::handlers::force_unacked_timeout;
-use crate::handlers::{flush, network_interfaces, validate_negotiate};
+use crate::handlers::{close, flush, network_interfaces, validate_negotiate};
 
 /// An admitted request, with everything that its opcode needs.
 #[derive(Debug)]
@@ -157,6 +157,24 @@ impl AdmittedRequest {
             OpenTarget::Pipe(context, open) => Box::pin(pipe_handler(context, open, request)),
         };
         Ok(StartedHandler { file_id: Some(file_id), future })
+    }
+
+    /// Starts a CLOSE. If another task is closing its open, it fails only when that has ended.
+    pub fn start_close(self) -> Result<StartedHandler, RequestFailure> {
+        let request: CloseRequest = self.decode()?;
+        let file_id = self.effective_file_id(request.file_id)?;
+        let node = Arc::clone(&self.node);
+        let session = self.session.as_ref().map(|session| session.id);
+        self.start_with_open(close::handle, crate::pipes::close).or_else(|failure| {
+            let state = node.cluster.state();
+            let open = state.open(OpenId(file_id.persistent));
+            let own = open.filter(|open| open.bound_to().map(|(_, bound)| bound) == session);
+            let closing = own.map(|open| open.open_ref()).filter(|open| node.gate.is_sealed(*open));
+            let Some(open) = closing else { return Err(failure) };
+            let future =
+                async move { Err(close::fail_after_other_close(&node, open, failure).await) };
+            Ok(StartedHandler { file_id: Some(file_id), future: Box::pin(future) })
+        })
     }
 
     /// Starts a FLUSH. A Linux client that lost its node repeats the FLUSH with its old FileId,

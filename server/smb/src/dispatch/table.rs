@@ -108,9 +108,7 @@ static OPCODE_TABLE: &[OpcodeEntry] = &[
     OpcodeEntry::new(Opcode::CREATE, Prerequisite::Tree, |request| {
         request.start_with_tree(handlers::create::handle, crate::pipes::create)
     }),
-    OpcodeEntry::with_ending_open(Opcode::CLOSE, |request| {
-        request.start_with_open(handlers::close::handle, crate::pipes::close)
-    }),
+    OpcodeEntry::with_ending_open(Opcode::CLOSE, AdmittedRequest::start_close),
     OpcodeEntry::with_open(Opcode::FLUSH, AdmittedRequest::start_flush),
     OpcodeEntry::with_open(Opcode::READ, |request| {
         request.start_with_open(handlers::read::handle, crate::pipes::read)

@@ -1,8 +1,11 @@
 //! CLOSE ([MS-SMB2] 3.3.5.10).
 
-use holdfast_cluster::command::Command;
+use std::sync::Arc;
+
+use holdfast_cluster::command::{Command, OpenRef};
 use holdfast_cluster::outcome::{CommandRefusal, Outcome};
 use holdfast_cluster::planted::{self, PlantedBug};
+use holdfast_node::Node;
 use holdfast_node::active_work::WorkItem;
 use holdfast_node::caching::{barrier, break_wait};
 use holdfast_node::duties;
@@ -23,17 +26,41 @@ use crate::handlers::{audit, name_policy, running_renames};
 /// Serves a CLOSE of a file or directory.
 pub async fn handle(
     ctx: RequestContext,
-    open: std::sync::Arc<LocalOpen>,
+    open: Arc<LocalOpen>,
+    request: CloseRequest,
+) -> HandlerResult {
+    match close(&ctx, &open, request).await {
+        Err(failure) => Err(fail_after_other_close(&ctx.node, open.open_ref, failure).await),
+        closed => closed,
+    }
+}
+
+/// Delays the FILE_CLOSED of a CLOSE while another CLOSE, an application instance or an administrator closes the open. After
+/// that response, its client relies on the end of the open's share mode and locks.
+pub async fn fail_after_other_close(
+    node: &Node,
+    open: OpenRef,
+    failure: RequestFailure,
+) -> RequestFailure {
+    if failure == NtStatus::FILE_CLOSED.into() {
+        drop(node.active_work.claim(WorkItem::Open(open)).await);
+    }
+    failure
+}
+
+async fn close(
+    ctx: &RequestContext,
+    open: &Arc<LocalOpen>,
     request: CloseRequest,
 ) -> HandlerResult {
     // On a share that is not continuously available, data has to be stable by the time of the
     // CLOSE.
     let first_sync =
-        if open.descriptor.is_unsynced() { sync_through_gate(&ctx, &open).await? } else { Ok(()) };
+        if open.descriptor.is_unsynced() { sync_through_gate(ctx, open).await? } else { Ok(()) };
     let stat = match request.flags.contains(CloseFlags::POSTQUERY_ATTRIB) {
         // If the attributes cannot be read, the open is closed all the same, and they are zeros
         // (3.3.5.10).
-        true => final_attributes(&ctx, &open).await?,
+        true => final_attributes(ctx, open).await?,
         false => None,
     };
     if open.open_ref.is_transient() {
@@ -44,21 +71,21 @@ pub async fn handle(
     let delete_on_close = open.create_options.contains(CreateOptions::DELETE_ON_CLOSE);
     let _claim = ctx.node.active_work.claim(WorkItem::Open(open.open_ref)).await;
     // The open stays in its session's table until it is synced, so that an end of the session waits for that.
-    let sync_result = teardown::seal_for_close(&ctx.node, &open, first_sync).await;
+    let sync_result = teardown::seal_for_close(&ctx.node, open, first_sync).await;
     let undecided = ctx.node.active_work.claim(WorkItem::Close(open.open_ref)).await;
     if ctx.session.remove_open(open.volatile).is_none() {
         // Another CLOSE, or the end of the session, came first.
         return Err(NtStatus::FILE_CLOSED.into());
     }
     let sync_result = sync_result?;
-    let (parent, base_file) = parent_and_base_file(&ctx, &open);
+    let (parent, base_file) = parent_and_base_file(ctx, open);
     let unchanged = !open.descriptor.is_listing_stale();
-    let watches = ctx.node.watches.detach(std::slice::from_ref(&open));
+    let watches = ctx.node.watches.detach(std::slice::from_ref(open));
     let changed = open.descriptor.changes();
-    if let Some(path) = audit::audited_path(&ctx, &open) {
-        audit::record_write(&ctx, path, changed);
+    if let Some(path) = audit::audited_path(ctx, open) {
+        audit::record_write(ctx, path, changed);
     }
-    let outcome = submit_close(&ctx, &open, unchanged, changed).await;
+    let outcome = submit_close(ctx, open, unchanged, changed).await;
     drop(undecided);
     watches.complete().await;
     if outcome.is_err() && !changed.is_empty() {
@@ -71,10 +98,10 @@ pub async fn handle(
     if let Some(parent) = parent.filter(|_| waits_before_deletion) {
         break_wait::wait_for_directory_breaks(&ctx.node, parent).await;
     }
-    complete_deletions(&ctx, &open, outcome?, base_file).await?;
+    complete_deletions(ctx, open, outcome?, base_file).await?;
     if ctx.node.cluster.state().delete_pending(open.file) {
         if delete_on_close {
-            Box::pin(running_renames::wait_for_file(&ctx, open.file)).await?;
+            Box::pin(running_renames::wait_for_file(ctx, open.file)).await?;
             if open.directory {
                 Box::pin(barrier::wait_until_replicated(&ctx.node, open.file)).await;
             }

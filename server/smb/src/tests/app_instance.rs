@@ -1,5 +1,8 @@
 //! An application that moves from one client to another ([MS-SMB2] 3.3.5.9.13).
 
+use std::time::Duration;
+
+use holdfast_node::opens::gate::IoKind;
 use holdfast_node::ports::Cluster;
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::create::{AppInstanceId, AppInstanceVersion, CreateContexts};
@@ -93,4 +96,27 @@ async fn a_rename_that_precedes_a_forced_close_reports_success() {
     let (status, ()) =
         tokio::join!(status_of(&mut client, rename_request(file_id, "disk")), force_close);
     assert_eq!(status, NtStatus::SUCCESS);
+}
+
+#[tokio::test]
+async fn a_close_during_a_forced_close_is_answered_when_the_open_has_ended() {
+    let (node, cluster) = node();
+    let mut old = client_with_guid(&node, 1).await;
+    let mut new = client_with_guid(&node, 2).await;
+    let file_id = open_exclusively(&mut old, None).await.expect("an open");
+    let open = node.sessions.get(old.session).expect("a session").file_opens()[0].clone();
+    // The forced close has to wait for this operation.
+    let operation =
+        node.gate.enter(open.open_ref, open.file, &IoKind::Other).await.expect("a permit");
+    let takeover = tokio::spawn(async move { open_exclusively(&mut new, None).await });
+    wait_until(|| node.gate.is_sealed(open.open_ref)).await;
+    tokio::spawn(async move {
+        tokio::time::sleep(Duration::from_millis(200)).await;
+        drop(operation);
+    });
+
+    let close = CloseRequest { file_id, ..Default::default() };
+    assert_eq!(status_of(&mut old, close).await, NtStatus::FILE_CLOSED);
+    assert!(cluster.state().open_by_ref(open.open_ref).is_none());
+    assert!(takeover.await.expect("no panic").is_ok());
 }
