@@ -7,8 +7,10 @@ use std::sync::{Arc, OnceLock};
 use futures::future::BoxFuture;
 use holdfast_cluster::command::{Command, FileLocation};
 use holdfast_cluster::outcome::Outcome;
+use holdfast_node::Node;
 use holdfast_node::ports::Cluster;
-use holdfast_node::testing;
+use holdfast_node::session::end_open;
+use holdfast_node::testing::{self, SingleNodeCluster};
 use holdfast_proto::NtStatus;
 use holdfast_proto::info::FileInformationClass;
 use holdfast_proto::msg::{CloseRequest, CreateRequest, EchoRequest, Request, Response};
@@ -26,8 +28,8 @@ use super::alternative_names::names;
 use super::breaks::leased;
 use super::compound::{read_attributes, send_related};
 use crate::tests::helpers::{
-    SHARE_ALL, expect_created, open_file, open_request, open_with, rename_request, replace_request,
-    shared_request,
+    SHARE_ALL, expect_created, expect_open, open_file, open_request, open_with, rename_request,
+    replace_request, shared_request, status_of, write,
 };
 use crate::wire_client::WireClient;
 
@@ -39,6 +41,17 @@ struct CountingStorage {
     /// Runs after the next operation was applied, and before its issuer gets the result.
     after_next_operation: Mutex<Option<BoxFuture<'static, ()>>>,
     after_each_operation: OnceLock<Box<dyn Fn() + Send + Sync>>,
+}
+
+impl CountingStorage {
+    /// Like `after_next_operation`, but `skipped` operations pass first.
+    fn after_later_operation(self: Arc<Self>, skipped: usize, interlude: BoxFuture<'static, ()>) {
+        let storage = Arc::clone(&self);
+        *self.after_next_operation.lock() = Some(match skipped {
+            0 => interlude,
+            _ => Box::pin(async move { storage.after_later_operation(skipped - 1, interlude) }),
+        });
+    }
 }
 
 impl StorageEnvironment for CountingStorage {
@@ -62,12 +75,17 @@ impl StorageEnvironment for CountingStorage {
     }
 }
 
-/// The storage and two clients. The second one has the file "f" open.
-async fn set_up() -> (Arc<CountingStorage>, WireClient, WireClient) {
+fn node_with_storage() -> (Arc<CountingStorage>, Arc<Node>, Arc<SingleNodeCluster>) {
     let storage = Arc::new(CountingStorage::default());
     let volume: Arc<dyn Vfs> =
         Arc::new(MemoryVolume::with_environment(VolumeId(1), 1 << 30, storage.clone()));
-    let (node, _) = testing::node(BTreeMap::from([(VolumeId(1), volume)]));
+    let (node, cluster) = testing::node(BTreeMap::from([(VolumeId(1), volume)]));
+    (storage, node, cluster)
+}
+
+/// The storage and two clients. The second one has the file "f" open.
+async fn set_up() -> (Arc<CountingStorage>, WireClient, WireClient) {
+    let (storage, node, _) = node_with_storage();
     let reader = WireClient::on_share(&node, "data").await;
     let mut holder = WireClient::on_share(&node, "data").await;
     open_file(&mut holder, "f").await;
@@ -185,10 +203,7 @@ async fn an_overwrite_breaks_no_lease_of_a_file_that_moves_after_the_lookup() {
 
 #[tokio::test]
 async fn a_create_succeeds_although_a_delegation_ends_during_each_lookup() {
-    let storage = Arc::new(CountingStorage::default());
-    let volume: Arc<dyn Vfs> =
-        Arc::new(MemoryVolume::with_environment(VolumeId(1), 1 << 30, storage.clone()));
-    let (node, cluster) = testing::node(BTreeMap::from([(VolumeId(1), volume)]));
+    let (storage, node, cluster) = node_with_storage();
     let mut client = WireClient::on_share(&node, "data").await;
     open_file(&mut client, "f").await;
     let dir = cluster.state().opens().next().unwrap().1.location.parent;
@@ -202,4 +217,37 @@ async fn a_create_succeeds_although_a_delegation_ends_during_each_lookup() {
         CreateRequest { desired_access: AccessMask::READ_ATTRIBUTES, ..open_request("f") };
     expect_created(&mut client, request).await;
     assert!(node.cluster.state().name_version().unwrap().replicated > 1);
+}
+
+#[tokio::test]
+async fn a_rename_takes_nothing_from_a_lookup_during_which_its_open_has_ended() {
+    for target in ["taken", "missing\\f"] {
+        let (storage, node, _) = node_with_storage();
+        let mut client = WireClient::on_share(&node, "data").await;
+        let file_id = open_file(&mut client, "f").await;
+        let session = node.sessions.get(client.session).expect("a session");
+        let open = session.file_opens()[0].open_ref;
+        open_file(&mut client, "taken").await;
+        *storage.after_next_operation.lock() =
+            Some(Box::pin(async move { end_open(&node, Some(&session), open).await }));
+        let status = status_of(&mut client, rename_request(file_id, target)).await;
+        assert_eq!(status, NtStatus::FILE_CLOSED, "{target}");
+    }
+}
+
+#[tokio::test]
+async fn a_create_does_not_report_a_size_together_with_a_later_lease() {
+    let (storage, mut opener, mut writer) = set_up().await;
+    let request = |state| leased("f", state, true);
+    let file_id = expect_open(&mut writer, request(LeaseState::READ)).await;
+    let operations_of_create = storage.operations.load(Ordering::Relaxed);
+    let write_and_upgrade = async move {
+        assert_eq!(write(&mut writer, file_id, 0, b"data").await, NtStatus::SUCCESS);
+        expect_open(&mut writer, request(LeaseState::RH)).await;
+    };
+    storage.after_later_operation(operations_of_create - 1, Box::pin(write_and_upgrade));
+
+    let response = expect_created(&mut opener, request(LeaseState::READ)).await;
+    assert_eq!(response.contexts.lease.expect("a lease").lease_state, LeaseState::RH);
+    assert_eq!(response.end_of_file, 4);
 }

@@ -362,7 +362,7 @@ impl IoGate {
     }
 
     /// Fails if the open is sealed, or if this incarnation does not own it.
-    fn check_seal_and_owner(&self, open: OpenRef) -> Result<(), GateError> {
+    pub fn check_seal_and_owner(&self, open: OpenRef) -> Result<(), GateError> {
         if self.inflight.is_sealed(open) {
             // A CLOSE, or the end of the session, is being written to the log.
             sometimes!("operation_comes_after_the_seal");

@@ -157,16 +157,7 @@ async fn register(
         Box::pin(running_renames::wait_for_directory(ctx, grant)).await?;
         Box::pin(watch_leased_directory(ctx, grant, &local)).await?;
     }
-    let metadata = open_and_read_metadata(ctx, grant, &local, response_options).await?;
-    // The lease may have been broken during these steps, and the client may have that notification
-    // already.
-    refresh_caching_state(ctx, grant);
-    if grant.reattached && grant.lease.as_ref().is_some_and(|lease| lease.breaking) {
-        // The break may have ended without this client, and this node may not have applied that
-        // yet.
-        ctx.node.cluster.read_index().await?;
-        refresh_caching_state(ctx, grant);
-    }
+    let metadata = read_metadata_and_caching_state(ctx, grant, &local, response_options).await?;
     let open = SessionOpen::File(Arc::clone(&local));
     if ctx.session.insert_open(local.volatile, ctx.tree.id, open).is_err() {
         return Err(match ctx.session.is_closing() {
@@ -180,6 +171,31 @@ async fn register(
             client = %ctx.session.client_guid, "a client has reconnected to its open");
     }
     Ok((local, metadata))
+}
+
+/// Reads the metadata, and sets the grant to what its client may cache at the same moment. A client would otherwise keep an old
+/// size under a newer lease. The attempts are few, because other clients can only reduce a lease.
+async fn read_metadata_and_caching_state(
+    ctx: &RequestContext,
+    grant: &mut OpenGrant,
+    local: &LocalOpen,
+    response_options: ResponseOptions,
+) -> Result<ResponseMetadata, RegistrationError> {
+    refresh_caching_state(ctx, grant);
+    loop {
+        let earlier = (grant.lease, grant.oplock);
+        let metadata = open_and_read_metadata(ctx, grant, local, response_options).await?;
+        // The lease may have been broken meanwhile, and the client may have that notification already.
+        refresh_caching_state(ctx, grant);
+        if grant.reattached && grant.lease.is_some_and(|lease| lease.breaking) {
+            // The break may have ended without this client, and this node may not have applied that yet.
+            ctx.node.cluster.read_index().await?;
+            refresh_caching_state(ctx, grant);
+        }
+        if earlier == (grant.lease, grant.oplock) {
+            return Ok(metadata);
+        }
+    }
 }
 
 /// Reads the file's metadata for the response; the file may have been moved since the grant.

@@ -101,27 +101,26 @@ async fn rename_or_link(
         }
         TargetName::Stream(_) => None,
     };
+    let replace_if_exists = information.replace_if_exists;
     for looked_up_at in lookup_attempts::name_versions(&ctx.node) {
         let lookup = match &target {
             TargetName::Path(path) => {
-                look_up_path(ctx, open, path, information.replace_if_exists).await?
+                look_up_path(ctx, open, path, replace_if_exists).await.map(Some)
             }
-            TargetName::Stream(name) => {
-                let replaces = information.replace_if_exists;
-                match look_up_stream(ctx, open, name, replaces).await? {
-                    Some(lookup) => lookup,
-                    // The stream has that name already, except for its case.
-                    None => return Ok(()),
-                }
-            }
+            TargetName::Stream(name) => look_up_stream(ctx, open, name, replace_if_exists).await,
+        };
+        // The end of the open does not wait for a lookup, which may then have seen names that changed after that end.
+        ctx.node.gate.check_seal_and_owner(open.open_ref)?;
+        let Some(lookup) = lookup? else {
+            // The stream has that name already, except for its case.
+            return Ok(());
         };
         if operation == NameOperation::Link && lookup.is_same_file {
-            return match information.replace_if_exists {
+            return match replace_if_exists {
                 true => Ok(()),
                 false => Err(NtStatus::OBJECT_NAME_COLLISION.into()),
             };
         }
-        let replace_if_exists = information.replace_if_exists;
         let change = NameChange { lookup, looked_up_at, operation, replace_if_exists };
         if attempt(ctx, open, change, &mut announcement).await? == RenameAttempt::Finished {
             return Ok(());
