@@ -21,7 +21,7 @@ use holdfast_proto::types::{CompletionFilter, CreateOptions, FileKey};
 use holdfast_vfs::{FileStat, VfsError, VfsResult};
 use tracing::warn;
 
-use crate::handlers::{audit, name_policy, running_renames};
+use crate::handlers::{audit, name_policy, overtaken_steps};
 
 /// Serves a CLOSE of a file or directory.
 pub async fn handle(
@@ -101,7 +101,7 @@ async fn close(
     complete_deletions(ctx, open, outcome?, base_file).await?;
     if ctx.node.cluster.state().delete_pending(open.file) {
         if delete_on_close {
-            Box::pin(running_renames::wait_for_file(ctx, open.file)).await?;
+            Box::pin(overtaken_steps::wait_for_file(ctx, open.file)).await?;
             if open.directory {
                 Box::pin(barrier::wait_until_replicated(&ctx.node, open.file)).await;
             }

@@ -10,7 +10,7 @@ use holdfast_node::Node;
 use holdfast_node::request::RequestFailure;
 use holdfast_proto::types::{SessionId, ShareId};
 
-use super::running_renames;
+use super::overtaken_steps;
 
 /// Pause between two checks of the state.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -41,7 +41,7 @@ impl SessionSteps {
             .duties()
             .filter(|record| {
                 record.session == Some(session) && includes(record.duty.share)
-                    || running_renames::precedes_deletion(&state, record)
+                    || overtaken_steps::precedes_deletion(&state, record)
             })
             .map(|record| NameHolder::Duty(record.duty.id));
         SessionSteps(intents.chain(duties).collect())

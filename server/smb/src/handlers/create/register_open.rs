@@ -32,7 +32,7 @@ use super::open_path::CreateAttempt;
 use super::owner_requests;
 use super::plan::ResponseOptions;
 use super::respond::{self, ResponseMetadata};
-use crate::handlers::running_renames;
+use crate::handlers::overtaken_steps;
 
 /// Opens the file of a grant for this session, passes the grant's barrier, and responds. If that
 /// fails, the open is closed, unless its client may reclaim it.
@@ -154,7 +154,7 @@ async fn register(
     let local = Arc::new(local);
     pass_barrier(ctx, grant).await?;
     if grant.directory {
-        Box::pin(running_renames::wait_for_directory(ctx, grant)).await?;
+        Box::pin(overtaken_steps::wait_for_directory(ctx, grant)).await?;
         Box::pin(watch_leased_directory(ctx, grant, &local)).await?;
     }
     let metadata = read_metadata_and_caching_state(ctx, grant, &local, response_options).await?;
