@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use holdfast_cluster::state::{ClusterState, NameHolder};
+use holdfast_cluster::state::NameHolder;
 use holdfast_node::Node;
 use holdfast_node::request::RequestFailure;
 use holdfast_proto::types::{SessionId, ShareId};
@@ -17,7 +17,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a client waits for the end of a session. One that is refused too often gives up its handles.
 pub(super) const END_TIMEOUT: Duration = Duration::from_secs(40);
 
-/// The intents and duties that a session had at one moment, and the renames that the end of its opens may have overtaken.
+/// The intents and duties that a session had at one moment, and the steps that the end of its opens may have overtaken.
 pub(super) struct SessionSteps(Vec<NameHolder>);
 
 impl SessionSteps {
@@ -35,7 +35,10 @@ impl SessionSteps {
         let state = node.cluster.state();
         let intents = state
             .intents()
-            .filter(|(_, intent)| intent.terms.session == session && includes(intent.terms.share))
+            .filter(|(_, intent)| {
+                intent.terms.session == session && includes(intent.terms.share)
+                    || overtaken_steps::creates_stream_of_deleted_file(&state, intent)
+            })
             .map(|(id, _)| NameHolder::Intent(id));
         let duties = state
             .duties()
@@ -57,19 +60,12 @@ impl SessionSteps {
 
     /// Waits until all of these steps have ended. `started_at` is when the request began to wait, on the boot clock.
     pub async fn wait(self, node: &Node, started_at: Duration) -> Result<(), RequestFailure> {
-        while self.is_in_progress(&node.cluster.state()) {
+        while overtaken_steps::is_any_in_progress(&node.cluster.state(), &self.0) {
             if node.clock.boot().saturating_sub(started_at) >= END_TIMEOUT {
                 return Err(RequestFailure::NotReady);
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok(())
-    }
-
-    fn is_in_progress(&self, state: &ClusterState) -> bool {
-        self.0.iter().any(|step| match *step {
-            NameHolder::Intent(intent) => state.intent(intent).is_some(),
-            NameHolder::Duty(duty) => state.duty(duty).is_some(),
-        })
     }
 }

@@ -122,9 +122,15 @@ pub(super) async fn status_of(client: &mut WireClient, request: impl Into<Reques
 }
 
 /// Asserts that a request succeeds, but only after `release`.
-pub(super) async fn assert_waits_for(
+pub(super) async fn assert_waits_for(client: WireClient, request: Request, release: impl FnOnce()) {
+    assert_status_after(client, request, NtStatus::SUCCESS, release).await;
+}
+
+/// Asserts that a request gets the status `expected`, but only after `release`.
+pub(super) async fn assert_status_after(
     mut client: WireClient,
     request: Request,
+    expected: NtStatus,
     release: impl FnOnce(),
 ) {
     let opcode = request.opcode();
@@ -132,7 +138,7 @@ pub(super) async fn assert_waits_for(
     tokio::time::sleep(Duration::from_millis(200)).await;
     assert!(!status.is_finished(), "{opcode:?} does not wait");
     release();
-    assert_eq!(status.await.expect("no panic"), NtStatus::SUCCESS, "{opcode:?}");
+    assert_eq!(status.await.expect("no panic"), expected, "{opcode:?}");
 }
 
 /// Sends a CREATE that has to succeed, and returns its FileId.

@@ -1,17 +1,53 @@
-//! A request that would have made a rename fail is answered only when the storage shows that rename.
+//! A request that would have made a storage step fail is answered only when the storage shows that step.
+
+use std::sync::Arc;
 
 use holdfast_cluster::command::Command;
+use holdfast_node::Node;
 use holdfast_node::ports::Cluster;
 use holdfast_node::testing::SingleNodeCluster;
+use holdfast_proto::NtStatus;
+use holdfast_proto::info::FileInformationClass;
 use holdfast_proto::msg::{
     CloseRequest, CreateRequest, FileId, LogoffRequest, Request, TreeDisconnectRequest,
 };
-use holdfast_proto::types::{AccessMask, CreateOptions};
+use holdfast_proto::types::{AccessMask, CreateOptions, ShareAccess};
 
 use crate::tests::duties::begin_rename;
 use crate::tests::helpers::{
-    assert_waits_for, client_with_guid, expect_open, node, open_file, shared_request,
+    assert_status_after, assert_waits_for, client_with_guid, expect_open, node, open_file,
+    rename_request, set_info_request, shared_request, status_of, wait_until,
 };
+use crate::tests::slow_storage::query_request;
+use crate::wire_client::WireClient;
+
+/// Requests that end an open.
+const ENDINGS: [fn(FileId) -> Request; 3] = [
+    |file_id| CloseRequest { file_id, ..Default::default() }.into(),
+    |_| TreeDisconnectRequest.into(),
+    |_| LogoffRequest.into(),
+];
+
+async fn open_with_delete_on_close(node: &Arc<Node>) -> (WireClient, FileId) {
+    let mut deleter = client_with_guid(node, 2).await;
+    let create_options = CreateOptions::DELETE_ON_CLOSE;
+    let request = CreateRequest { create_options, ..shared_request("old") };
+    let file_id = expect_open(&mut deleter, request).await;
+    (deleter, file_id)
+}
+
+/// Lets another client begin to create the stream `old:s`. The result lets it go on.
+async fn create_stream_slowly(
+    node: &Arc<Node>,
+    cluster: &SingleNodeCluster,
+) -> impl FnOnce() + use<> {
+    let mut creator = client_with_guid(node, 1).await;
+    wait_until(|| cluster.state().intents().count() == 0).await;
+    let turn = cluster.delay_next_outcome();
+    tokio::spawn(async move { open_file(&mut creator, "old:s").await });
+    wait_until(|| cluster.state().intents().count() == 1).await;
+    move || assert!(turn.raise())
+}
 
 /// Lets the open without delete-on-close begin to rename its file to `new`, as another node would. The result ends that rename.
 fn rename_slowly(cluster: &SingleNodeCluster) -> impl FnOnce() {
@@ -24,19 +60,11 @@ fn rename_slowly(cluster: &SingleNodeCluster) -> impl FnOnce() {
 
 #[tokio::test]
 async fn the_end_of_an_open_with_delete_on_close_waits_for_a_rename_of_its_file() {
-    let endings: [fn(FileId) -> Request; 3] = [
-        |file_id| CloseRequest { file_id, ..Default::default() }.into(),
-        |_| TreeDisconnectRequest.into(),
-        |_| LogoffRequest.into(),
-    ];
-    for ending in endings {
+    for ending in ENDINGS {
         let (node, cluster) = node();
         let mut renamer = client_with_guid(&node, 1).await;
         open_file(&mut renamer, "old").await;
-        let mut deleter = client_with_guid(&node, 2).await;
-        let create_options = CreateOptions::DELETE_ON_CLOSE;
-        let request = CreateRequest { create_options, ..shared_request("old") };
-        let file_id = expect_open(&mut deleter, request).await;
+        let (deleter, file_id) = open_with_delete_on_close(&node).await;
         assert_waits_for(deleter, ending(file_id), rename_slowly(&cluster)).await;
     }
 }
@@ -52,4 +80,58 @@ async fn an_open_of_a_directory_waits_for_a_rename_into_it_only_if_it_excludes_t
     let reader = CreateRequest { desired_access: AccessMask::READ_DATA, ..shared_request("") };
     expect_open(&mut client, reader).await;
     assert_waits_for(client, shared_request("").into(), end_rename).await;
+}
+
+#[tokio::test]
+async fn a_refusal_by_an_open_of_a_directory_waits_for_the_rename_that_this_open_excludes() {
+    let requests: [fn(FileId) -> Request; 2] =
+        [|_| shared_request("").into(), |file_id| rename_request(file_id, "moved").into()];
+    for request in requests {
+        let (node, cluster) = node();
+        let mut third = client_with_guid(&node, 1).await;
+        open_file(&mut third, "old").await;
+        let end_rename = rename_slowly(&cluster);
+        let file_id = open_file(&mut third, "other").await;
+        let mut holder = client_with_guid(&node, 2).await;
+        let exclusive = CreateRequest { share_access: ShareAccess::NONE, ..shared_request("") };
+        tokio::spawn(async move { expect_open(&mut holder, exclusive).await });
+        wait_until(|| cluster.state().open_count() == 3).await;
+        assert_status_after(third, request(file_id), NtStatus::SHARING_VIOLATION, end_rename).await;
+    }
+}
+
+fn delete_request(file_id: FileId) -> Request {
+    set_info_request(file_id, FileInformationClass::DISPOSITION, vec![1]).into()
+}
+
+#[tokio::test]
+async fn the_deletion_of_a_file_waits_for_the_creation_of_its_stream() {
+    for deletion in ENDINGS.into_iter().chain([delete_request as fn(FileId) -> Request]) {
+        let (node, cluster) = node();
+        let (deleter, file_id) = open_with_delete_on_close(&node).await;
+        let mut holder = client_with_guid(&node, 3).await;
+        open_file(&mut holder, "old").await;
+        let end_creation = create_stream_slowly(&node, &cluster).await;
+        assert_waits_for(deleter, deletion(file_id), end_creation).await;
+    }
+}
+
+#[tokio::test]
+async fn a_third_client_learns_of_a_deletion_only_after_the_creation_that_it_has_overtaken() {
+    let requests: [fn(FileId) -> (Request, NtStatus); 3] = [
+        |file_id| (query_request(file_id), NtStatus::SUCCESS),
+        |_| (shared_request("old").into(), NtStatus::DELETE_PENDING),
+        |_| (shared_request("old:t").into(), NtStatus::DELETE_PENDING),
+    ];
+    for request in requests {
+        let (node, cluster) = node();
+        let (mut deleter, deleter_id) = open_with_delete_on_close(&node).await;
+        let mut third = client_with_guid(&node, 3).await;
+        let (request, status) = request(open_file(&mut third, "old").await);
+        let end_creation = create_stream_slowly(&node, &cluster).await;
+        tokio::spawn(async move { status_of(&mut deleter, delete_request(deleter_id)).await });
+        let file = cluster.state().opens().next().expect("an open").0;
+        wait_until(|| cluster.state().delete_pending(file)).await;
+        assert_status_after(third, request, status, end_creation).await;
+    }
 }

@@ -184,7 +184,7 @@ fn root_request() -> CreateRequest {
     CreateRequest { share_access: SHARE_ALL, ..open_request("") }
 }
 
-fn query_request(file_id: FileId) -> Request {
+pub(super) fn query_request(file_id: FileId) -> Request {
     Request::from(QueryInfoRequest {
         info_type: InfoType::FILE,
         file_info_class: Class::ALL_INFORMATION.0,

@@ -24,7 +24,7 @@ use super::open_existing::{self, ExistingFile, ObservedEntry};
 use super::plan::OpenPlan;
 use super::rights::{self, EffectiveRights};
 use super::{create_or_overwrite, replay, staged_create, stream, symlink};
-use crate::handlers::{lookup_attempts, name_policy};
+use crate::handlers::{lookup_attempts, name_policy, overtaken_steps};
 
 /// Result of one attempt.
 pub(super) enum CreateAttempt {
@@ -110,6 +110,8 @@ pub(super) async fn refuse_unless_stale(
         | CommandRefusal::FileNotAvailable
         | CommandRefusal::DeletePending
         | CommandRefusal::InvalidParameter => {
+            let base_file = location.is_stream().then_some(location.parent);
+            overtaken_steps::wait_before_refusal(ctx, target.into_iter().chain(base_file)).await?;
             target != Some(ctx.tree.root.key)
                 && !name_still_refers_to(ctx, location, target).await?
         }

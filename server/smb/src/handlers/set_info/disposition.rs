@@ -16,6 +16,7 @@ use holdfast_proto::info::file::{
 use holdfast_proto::types::{AccessMask, FileAttributes};
 
 use super::require_access;
+use crate::handlers::overtaken_steps;
 
 /// Whether the READONLY attribute prevents a deletion.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -85,6 +86,9 @@ async fn set_pending(
                     ctx.node.cluster.submit(undo).await?;
                 }
                 return Err(RequestFailure::NotReady);
+            }
+            if pending {
+                overtaken_steps::wait_for_file(ctx, open.file).await?;
             }
             // The barrier of the log does not cover a cancelled deletion.
             if changed && !pending && open.directory {

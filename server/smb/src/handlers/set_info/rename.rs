@@ -29,7 +29,7 @@ use super::require_access;
 use crate::handlers::create::open_path::check_share_writable;
 use crate::handlers::create::rights::EffectiveRights;
 use crate::handlers::create::{links, name, privileges};
-use crate::handlers::{lookup_attempts, name_policy};
+use crate::handlers::{lookup_attempts, name_policy, overtaken_steps};
 
 /// State machine version from which on a file may have several names.
 const LINKS_SINCE: u32 = 4;
@@ -371,7 +371,11 @@ async fn attempt(
         FinalOutcome::Refused(CommandRefusal::AccessDenied) if lookup.replace.is_some() => {
             return Err(NtStatus::SHARING_VIOLATION.into());
         }
-        FinalOutcome::Refused(refusal) => return Err(refusal.into()),
+        FinalOutcome::Refused(refusal) => {
+            let files = [open.file, lookup.to.parent].into_iter().chain(lookup.replace);
+            overtaken_steps::wait_before_refusal(ctx, files).await?;
+            return Err(refusal.into());
+        }
         FinalOutcome::Decided(Outcome::DutyStarted { duty }) => {
             if let Err(error) = duties::run(&ctx.node, &duty).await {
                 return retry_or_fail(error, &lookup);
