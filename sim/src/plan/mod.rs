@@ -217,6 +217,9 @@ impl Plan {
         if planted == Some(PlantedBug::BreakRecordedBeforeSent) {
             plan.add_delays_after_breaks();
         }
+        if planted == Some(PlantedBug::BreakTimerRunsOn) {
+            plan.add_short_break_timeouts();
+        }
         if planted == Some(PlantedBug::GrantSkipsSuspected) {
             plan.lock_beside_frozen_writers();
         }

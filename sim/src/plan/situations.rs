@@ -235,6 +235,15 @@ impl Plan {
         workload.think_time = Duration::from_millis(100);
     }
 
+    /// Leases break often, and a break times out sooner than a disconnected client returns.
+    pub(super) fn add_short_break_timeouts(&mut self) {
+        self.timers.break_ack_millis = 500;
+        self.timers.break_ack_persistent_millis = 500;
+        self.workload.lease_percent = 100;
+        self.workload.write_lease_percent = 100;
+        self.workload.close = 20;
+    }
+
     /// Some clients only read a file, and get a new lease after each break. The others write it, on average once in
     /// `write_interval`.
     fn mix_writers_and_readers(&mut self, write_interval: Duration) {
