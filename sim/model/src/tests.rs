@@ -3,6 +3,7 @@
 mod metadata;
 mod other_servers;
 mod power_cuts;
+mod races;
 mod reclaims;
 mod scale_out;
 
@@ -20,7 +21,7 @@ use crate::event::{
 use crate::failure_time::last_healthy_position;
 use crate::history::{
     ClientCommand, ClientTracker, GenerationMode, History, HistoryStep, HistorySyntaxError,
-    RACE_HEAD_START, ServerFeature, ServerTopology, StepPacing, generate,
+    ServerFeature, ServerTopology, generate,
 };
 use crate::judge::{JudgeRejection, LinearizabilityJudge, SearchLimits};
 use crate::model::ServerModel;
@@ -582,25 +583,6 @@ fn history_in_mode(seed: u64, mode: GenerationMode) -> History {
         features: ServerFeature::ALL.into(),
     };
     generate(seed, mode, &topology)
-}
-
-#[test]
-fn a_history_of_races_gives_a_request_a_head_start_and_is_read_back() {
-    for seed in 0..50 {
-        let history = history_in_mode(seed, GenerationMode::Races);
-        let is_race = |steps: &[HistoryStep]| {
-            matches!(
-                steps,
-                [
-                    HistoryStep::Act(.., StepPacing::Overlap),
-                    HistoryStep::Pause(RACE_HEAD_START),
-                    HistoryStep::Act(..)
-                ]
-            )
-        };
-        assert!(history.steps.windows(3).any(is_race), "{history}");
-        assert_eq!(history.to_string().parse(), Ok(history));
-    }
 }
 
 #[test]
