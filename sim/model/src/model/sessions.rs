@@ -206,6 +206,12 @@ impl ModelStep<'_> {
                             || !self.caches_handle(open.lease))
                 }
             };
+        // [MS-SMB2] 3.3.4.6 ends an oplock break early only for a durable open.
+        if open.durability == ModelDurability::Resilient
+            && open.lease == Some(ModelLeaseId::Oplock(handle))
+        {
+            self.open_mut(handle).outlasts_break = self.is_breaking(open.lease);
+        }
         match is_closed {
             true => self.force_close(handle),
             false => self.open_mut(handle).is_connected = false,

@@ -135,3 +135,20 @@ fn the_opens_of_an_application_instance_are_closed_in_any_order() {
         assert!(dialogue.demands(second, closed.clone(), ModelResponse::SUCCESS));
     }
 }
+
+#[test]
+fn only_an_oplock_break_from_before_the_disconnect_of_a_resilient_open_may_stay_pending() {
+    let mut dialogue = TestDialogue::new();
+    let caching = CacheGrant { state: LeaseState::RWH, ..CacheGrant::NONE };
+    let batch = ModelResponse::Opened(CreateGrant { caching, ..grant(CreateAction::Created) });
+    dialogue.exchange("c0 h1 create a access=rw share=rwd oplock=RWH", batch);
+    dialogue.exchange("c0 h1 resilient", ModelResponse::SUCCESS);
+    let conflicting_open = "c1 h2 open a access=r share=rwd";
+
+    let mut break_after_logoff = dialogue.clone();
+    break_after_logoff.exchange("c0 logoff", ModelResponse::SUCCESS).send(conflicting_open);
+    assert!(!break_after_logoff.is_accepted());
+
+    dialogue.send(conflicting_open);
+    assert!(dialogue.exchange("c0 logoff", ModelResponse::SUCCESS).is_accepted());
+}
