@@ -85,9 +85,16 @@ impl BreakSender {
             return;
         }
         while let Some(instance) = instance_to_notify(node, &notification) {
+            let oplock_open = open_of_oplock(node, &notification);
             if let Some(connection) = self.send_and_record(node, &notification, instance).await {
                 return self
-                    .resend_if_connection_closes(node, connection, &notification, instance)
+                    .resend_if_connection_closes(
+                        node,
+                        connection,
+                        &notification,
+                        instance,
+                        oplock_open,
+                    )
                     .await;
             }
             // The log has a session of the client that is not, or no longer, served on a connection
@@ -132,9 +139,14 @@ impl BreakSender {
         mut connection: Arc<Connection>,
         notification: &BreakNotification,
         instance: LeaseInstance,
+        oplock_open: Option<OpenRef>,
     ) {
         let Ok(_permit) = self.monitor_permits.try_acquire() else { return };
         while closes_early(&connection, || is_unacknowledged(node, notification, instance)).await {
+            // A reclaim repeats the break itself, and an oplock has no epoch by which a client could recognize a further copy.
+            if open_of_oplock(node, notification) != oplock_open {
+                return;
+            }
             sometimes!("break_lost_with_its_connection");
             let Some(other) = send(node, notification).await else { return };
             connection = other;
@@ -175,6 +187,12 @@ impl BreakSender {
             let _ = tokio::time::timeout(POLL_INTERVAL, delivered).await;
         }
     }
+}
+
+/// The open of an oplock break, in its present generation. None for a lease.
+fn open_of_oplock(node: &Node, notification: &BreakNotification) -> Option<OpenRef> {
+    let LeaseName::Oplock(open) = notification.key else { return None };
+    Some(node.cluster.state().open(open)?.open_ref())
 }
 
 /// Writes the notification to the first connection that takes it.

@@ -1,6 +1,8 @@
 //! Opens that outlive their connection because their client has requested that later ([MS-SMB2]
 //! 3.3.5.15.9, 3.3.7.1), and the values that are kept with them.
 
+use std::time::Duration;
+
 use holdfast_node::ports::Cluster;
 use holdfast_proto::NtStatus;
 use holdfast_proto::fsctl::{CtlCode, FsctlPayload, ResiliencyRequest};
@@ -9,11 +11,13 @@ use holdfast_proto::info::file::{FileModeInformation, FilePositionInformation};
 use holdfast_proto::msg::create::{CreateContexts, DurableHandleReconnect};
 use holdfast_proto::msg::ioctl::{IoctlFlags, IoctlRequest};
 use holdfast_proto::msg::lock::LockFlags;
-use holdfast_proto::msg::{CreateRequest, FileId, Response};
-use holdfast_proto::types::Dialect;
+use holdfast_proto::msg::{CreateRequest, EchoRequest, FileId, LogoffRequest};
+use holdfast_proto::opcode::Opcode;
+use holdfast_proto::types::{Dialect, OplockLevel};
 
 use crate::tests::helpers::{
-    encoded, lock_request, node, open_file, open_request, query_file_info, set_info_request,
+    client_with_guid, encoded, expect_created, expect_open, lock_request, node, open_file,
+    open_request, query_file_info, set_info_request, shared_request, status_of, wait_until,
 };
 use crate::wire_client::WireClient;
 
@@ -26,6 +30,12 @@ async fn request_resiliency(client: &mut WireClient, file_id: FileId, timeout: u
         ..Default::default()
     };
     client.call(request).await.0.status
+}
+
+fn reconnect_request(file_id: FileId) -> CreateRequest {
+    let durable_reconnect = Some(DurableHandleReconnect { file_id });
+    let contexts = CreateContexts { durable_reconnect, ..CreateContexts::default() };
+    CreateRequest { contexts, ..open_request("f") }
 }
 
 #[tokio::test]
@@ -50,10 +60,7 @@ async fn a_resilient_open_keeps_locks_position_and_mode_for_its_client() {
         tokio::task::yield_now().await;
     }
     let mut client = WireClient::on_share(&node, "data").await;
-    let durable_reconnect = Some(DurableHandleReconnect { file_id });
-    let contexts = CreateContexts { durable_reconnect, ..CreateContexts::default() };
-    let (header, response) = client.call(CreateRequest { contexts, ..open_request("f") }).await;
-    let Response::Create(back) = response else { panic!("{:?}", header.status) };
+    let back = expect_created(&mut client, reconnect_request(file_id)).await;
     assert_eq!(back.file_id.persistent, file_id.persistent);
     let found: FilePositionInformation =
         query_file_info(&mut client, back.file_id, Class::POSITION).await;
@@ -77,4 +84,28 @@ async fn dialect_2_0_2_has_no_resilient_handles() {
         let file_id = open_file(&mut client, "f").await;
         assert_eq!(request_resiliency(&mut client, file_id, 0).await, expected, "{dialect:?}");
     }
+}
+
+#[tokio::test]
+async fn the_end_of_the_old_connection_repeats_no_oplock_break_after_a_reclaim() {
+    let (node, cluster) = node();
+    let mut old = client_with_guid(&node, 1).await;
+    let batch = CreateRequest { requested_oplock_level: OplockLevel::BATCH, ..shared_request("f") };
+    let file_id = expect_open(&mut old, batch).await;
+    assert_eq!(request_resiliency(&mut old, file_id, 20_000).await, NtStatus::SUCCESS);
+    let mut contender = client_with_guid(&node, 2).await;
+    let header = contender.header(Opcode::CREATE);
+    contender.send(vec![(header, shared_request("f").into())]).await;
+    assert_eq!(old.receive().await.expect("a break").0.command, Opcode::OPLOCK_BREAK);
+    // A request that still waited would revoke the oplock of the disconnected open.
+    contender.disconnect().await;
+    wait_until(|| cluster.state().waits().count() == 0).await;
+    assert_eq!(status_of(&mut old, LogoffRequest).await, NtStatus::SUCCESS);
+
+    let mut new = client_with_guid(&node, 1).await;
+    expect_open(&mut new, reconnect_request(file_id)).await;
+    assert_eq!(new.receive().await.expect("a break").0.command, Opcode::OPLOCK_BREAK);
+    old.disconnect().await;
+    tokio::time::sleep(Duration::from_millis(100)).await;
+    assert_eq!(new.call(EchoRequest).await.0.command, Opcode::ECHO);
 }
