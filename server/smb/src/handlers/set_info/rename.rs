@@ -110,7 +110,10 @@ async fn rename_or_link(
             TargetName::Stream(name) => look_up_stream(ctx, open, name, replace_if_exists).await,
         };
         // The end of the open does not wait for a lookup, which may then have seen names that changed after that end.
-        ctx.node.gate.check_seal_and_owner(open.open_ref)?;
+        // Failures of the node itself stay as they are: a fenced node must not respond.
+        if matches!(lookup, Ok(_) | Err(RequestFailure::Status { .. })) {
+            ctx.node.gate.check_seal_and_owner(open.open_ref)?;
+        }
         let Some(lookup) = lookup? else {
             // The stream has that name already, except for its case.
             return Ok(());
