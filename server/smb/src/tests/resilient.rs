@@ -1,8 +1,10 @@
 //! Opens that outlive their connection because their client has requested that later ([MS-SMB2]
 //! 3.3.5.15.9, 3.3.7.1), and the values that are kept with them.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_node::Node;
 use holdfast_node::ports::Cluster;
 use holdfast_proto::NtStatus;
 use holdfast_proto::fsctl::{CtlCode, FsctlPayload, ResiliencyRequest};
@@ -16,8 +18,9 @@ use holdfast_proto::opcode::Opcode;
 use holdfast_proto::types::{Dialect, OplockLevel};
 
 use crate::tests::helpers::{
-    client_with_guid, encoded, expect_created, expect_open, lock_request, node, open_file,
-    open_request, query_file_info, set_info_request, shared_request, status_of, wait_until,
+    client_with_guid, encoded, expect_created, expect_open, final_response, lock_request, node,
+    open_file, open_request, query_file_info, set_info_request, shared_request, status_of,
+    wait_until,
 };
 use crate::wire_client::WireClient;
 
@@ -86,17 +89,33 @@ async fn dialect_2_0_2_has_no_resilient_handles() {
     }
 }
 
+/// The holder of a resilient open whose batch oplock is breaking, that open, and the client whose CREATE waits for it.
+async fn begin_oplock_break(node: &Arc<Node>) -> (WireClient, FileId, WireClient) {
+    let mut holder = client_with_guid(node, 1).await;
+    let batch = CreateRequest { requested_oplock_level: OplockLevel::BATCH, ..shared_request("f") };
+    let file_id = expect_open(&mut holder, batch).await;
+    assert_eq!(request_resiliency(&mut holder, file_id, 20_000).await, NtStatus::SUCCESS);
+    let mut contender = client_with_guid(node, 2).await;
+    let header = contender.header(Opcode::CREATE);
+    contender.send(vec![(header, shared_request("f").into())]).await;
+    assert_eq!(holder.receive().await.expect("a break").0.command, Opcode::OPLOCK_BREAK);
+    (holder, file_id, contender)
+}
+
+#[tokio::test]
+async fn a_create_stops_waiting_for_the_oplock_of_a_resilient_open_whose_client_leaves() {
+    let (node, cluster) = node();
+    let (mut holder, _, mut contender) = begin_oplock_break(&node).await;
+    assert_eq!(status_of(&mut holder, LogoffRequest).await, NtStatus::SUCCESS);
+    assert_eq!(cluster.state().waits().count(), 0);
+    assert_eq!(final_response(&mut contender).await.0.status, NtStatus::SUCCESS);
+    assert_eq!(cluster.state().open_count(), 2);
+}
+
 #[tokio::test]
 async fn the_end_of_the_old_connection_repeats_no_oplock_break_after_a_reclaim() {
     let (node, cluster) = node();
-    let mut old = client_with_guid(&node, 1).await;
-    let batch = CreateRequest { requested_oplock_level: OplockLevel::BATCH, ..shared_request("f") };
-    let file_id = expect_open(&mut old, batch).await;
-    assert_eq!(request_resiliency(&mut old, file_id, 20_000).await, NtStatus::SUCCESS);
-    let mut contender = client_with_guid(&node, 2).await;
-    let header = contender.header(Opcode::CREATE);
-    contender.send(vec![(header, shared_request("f").into())]).await;
-    assert_eq!(old.receive().await.expect("a break").0.command, Opcode::OPLOCK_BREAK);
+    let (mut old, file_id, contender) = begin_oplock_break(&node).await;
     // A request that still waited would revoke the oplock of the disconnected open.
     contender.disconnect().await;
     wait_until(|| cluster.state().waits().count() == 0).await;
