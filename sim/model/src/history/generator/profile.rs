@@ -185,11 +185,11 @@ impl GeneratorProfile {
         self
     }
 
-    /// Prefers three random kinds of commands, and those that change names or end opens. A race needs several of them in a row.
+    /// Prefers up to three random kinds, and those that change names or end opens. A race needs several of them in a row.
     pub fn favour_races(&mut self, random: &mut Rng) {
-        let mut distinct = self.kinds.clone();
-        distinct.dedup();
-        self.kinds.extend(random.choose_multiple(distinct, 3).repeat(20));
+        let mut candidates = self.kinds.clone();
+        candidates.dedup();
+        self.kinds.extend(random.choose_multiple(candidates, 3).repeat(20));
         self.kinds
             .extend([CommandKind::Rename, CommandKind::Delete, CommandKind::Close].repeat(10));
         // Requests that wait for an acknowledgement overtake nothing.
