@@ -22,7 +22,7 @@ use holdfast_proto::types::{AccessMask, CreateDisposition, Guid, NodeId, Session
 use tokio::runtime::Handle;
 use tokio::time::sleep;
 
-use crate::tests::helpers::{SHARE_ALL, node};
+use crate::tests::helpers::{SHARE_ALL, node, wait_until};
 use crate::wire_client::WireClient;
 
 fn open_with_disposition(create_disposition: CreateDisposition) -> CreateRequest {
@@ -142,7 +142,7 @@ async fn a_node_that_does_not_confirm_a_lease_break_is_reported() {
             testing::advance_clocks(Duration::from_millis(500));
             sleep(Duration::from_millis(50)).await;
         }
-        assert_eq!(cluster.reported_stuck(), reported);
+        wait_until(|| cluster.reported_stuck() == reported).await;
     }
     assert!(!waits.is_finished());
     let proof = FenceProof::ProcessEnded { pid: 1, lock_dropped: true };
