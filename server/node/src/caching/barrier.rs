@@ -60,6 +60,21 @@ pub async fn wait_until_replicated(node: &Node, file: FileKey) {
     }
 }
 
+/// Waits for the I/O that earlier grants on `file` may still be waiting for. A client that is denied caching because of such a
+/// grant must not see the file as it was before that I/O. A node that stays silent is not waited for any longer.
+pub async fn wait_for_earlier_grants(node: &Node, file: FileKey) {
+    let nodes = match node.cluster.state().file(file) {
+        Some(state) if state.opens().any(|open| !open.barrier_passed) => {
+            state.serving_incarnations()
+        }
+        _ => return,
+    };
+    let barrier = GrantBarrier { file, index: node.cluster.applied_index(), nodes };
+    if let Err(error) = wait_for_all_nodes(node, &barrier).await {
+        tracing::warn!(%file, %error, "opening a file whose earlier writes may not have ended");
+    }
+}
+
 async fn wait_for_all_nodes(node: &Node, barrier: &GrantBarrier) -> Result<(), BarrierTimeout> {
     if planted::is(PlantedBug::NoGrantBarrier) {
         return Ok(());
@@ -72,7 +87,7 @@ async fn wait_for_all_nodes(node: &Node, barrier: &GrantBarrier) -> Result<(), B
 /// Waits for this node's own operations. The grant comes from its own replica, which has therefore
 /// applied it.
 async fn wait_for_own_node(node: &Node, barrier: &GrantBarrier) -> Result<(), BarrierTimeout> {
-    let mut drained = pin!(node.gate.drain_file(barrier.file, barrier.index));
+    let mut drained = pin!(node.gate.drain_file(barrier.file));
     while timeout(REQUEST_TIMEOUT, &mut drained).await.is_err() {
         // A stall ends by itself, or with the client's connection. Only a hung call is a reason to
         // refuse.

@@ -60,7 +60,7 @@ impl PeerHandler for PeerResponder {
                 if !planted::is(PlantedBug::BarrierBeforeApplied) {
                     node.cluster.wait_applied(index).await;
                 }
-                let drained = node.gate.drain_file(file, index).map(|()| PeerReply::Done);
+                let drained = node.gate.drain_file_for_peer(file, index).map(|()| PeerReply::Done);
                 unless_busy(&node, None, drained).await
             }
             PeerRequest::Release { open, session } => {

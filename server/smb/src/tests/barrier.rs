@@ -1,11 +1,14 @@
 //! Grants that cannot take effect, because an operation on the file does not end.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::poll;
 use holdfast_cluster::command::{Command, FenceProof};
-use holdfast_cluster::outcome::Outcome;
+use holdfast_cluster::outcome::{GrantBarrier, Outcome};
 use holdfast_node::Node;
+use holdfast_node::caching::barrier;
 use holdfast_node::opens::gate::{IoKind, IoPermit};
 use holdfast_node::ports::Cluster;
 use holdfast_node::testing;
@@ -265,4 +268,46 @@ async fn a_lock_is_refused_when_a_call_hangs_on_storage_that_answers() {
     drop(permit);
     let (header, _) = client.call(lock_request(file, LockFlags::EXCLUSIVE_LOCK)).await;
     assert_eq!(header.status, NtStatus::SUCCESS);
+}
+
+/// All grants under a delegation have the index that the node has applied last.
+#[tokio::test]
+async fn a_barrier_waits_for_io_that_began_after_another_barrier_of_its_index() {
+    let (node, cluster) = node();
+    let (_reader, read) = with_read_in_flight(&node).await;
+    let (file, _) = cluster.state().opens().next().expect("an open");
+    let grant = GrantBarrier { file, index: 1, nodes: vec![cluster.incarnation()] };
+    let mut first = pin!(barrier::wait(&node, &grant));
+    assert!(poll!(&mut first).is_pending());
+    let (_writer, write) = with_io_in_flight(&node, IoKind::Write(0..1)).await;
+    let mut second = pin!(barrier::wait(&node, &grant));
+    assert!(poll!(&mut second).is_pending());
+
+    drop(read);
+    assert_eq!(first.await, Ok(()));
+    assert!(poll!(&mut second).is_pending());
+    drop(write);
+    assert_eq!(second.await, Ok(()));
+}
+
+#[tokio::test]
+async fn a_create_that_a_waiting_lease_denies_its_oplock_waits_too() {
+    let (node, _) = node();
+    let (_writer, permit) = with_io_in_flight(&node, IoKind::Resize).await;
+    let mut with_lease = leased();
+    with_lease.contexts.lease.as_mut().unwrap().lease_state = LeaseState::RH;
+    let with_oplock =
+        CreateRequest { requested_oplock_level: OplockLevel::BATCH, ..shared_request("f") };
+    let mut holder = WireClient::on_share(&node, "data").await;
+    let mut contender = WireClient::on_share(&node, "data").await;
+    for (client, request) in [(&mut holder, with_lease), (&mut contender, with_oplock)] {
+        let header = client.header(Opcode::CREATE);
+        client.send(vec![(header, request.into())]).await;
+        assert_eq!(client.receive().await.expect("a response").0.status, NtStatus::PENDING);
+    }
+    drop(permit);
+    let (_, Response::Create(created)) = final_response(&mut contender).await else {
+        panic!("the CREATE fails")
+    };
+    assert_eq!(created.oplock_level, OplockLevel::NONE);
 }

@@ -22,7 +22,7 @@ struct InflightTables {
     count_by_open: BTreeMap<OpenId, usize>,
     /// When each ticket in flight began, on the boot clock.
     started_at: BTreeMap<u64, Duration>,
-    /// For each barrier that waits, by file and log index: the last ticket before it.
+    /// For each barrier of another node that waits, by file and log index: the last ticket before it.
     barriers: BTreeMap<(FileKey, u64), u64>,
     /// Opens for which no operation may enter any more.
     sealed: BTreeSet<OpenRef>,
@@ -95,9 +95,15 @@ impl InflightOperations {
         self.wait_until(|tables| !tables.count_by_open.contains_key(&open)).await;
     }
 
+    /// Waits for the operations on the file that are in flight now.
+    pub(super) async fn drain_file(&self, file: FileKey) {
+        let last_ticket = self.tables.lock().last_ticket;
+        self.wait_until(|tables| tables.is_drained(file, last_ticket)).await;
+    }
+
     /// Waits for the operations on the file that began before the first call for the grant at
     /// `index`. On slow storage a busy file always has newer ones.
-    pub(super) async fn drain_file(&self, file: FileKey, index: u64) {
+    pub(super) async fn drain_file_for_peer(&self, file: FileKey, index: u64) {
         let last_ticket = {
             let mut tables = self.tables.lock();
             let mut barriers = std::mem::take(&mut tables.barriers);
@@ -197,7 +203,7 @@ mod tests {
         let older = begin(&inflight, 1, 1);
         let drain = tokio::spawn({
             let inflight = Arc::clone(&inflight);
-            async move { inflight.drain_file(file(1), 7).await }
+            async move { inflight.drain_file(file(1)).await }
         });
         tokio::time::sleep(Duration::from_millis(20)).await;
         let _newer = begin(&inflight, 2, 1);
@@ -210,11 +216,11 @@ mod tests {
     fn a_repeated_barrier_does_not_wait_for_operations_that_began_since() {
         let inflight = Arc::<InflightOperations>::default();
         let older = begin(&inflight, 1, 1);
-        assert_eq!(inflight.drain_file(file(1), 7).now_or_never(), None);
+        assert_eq!(inflight.drain_file_for_peer(file(1), 7).now_or_never(), None);
         let _newer = begin(&inflight, 2, 1);
         drop(older);
-        assert_eq!(inflight.drain_file(file(1), 7).now_or_never(), Some(()));
-        assert_eq!(inflight.drain_file(file(1), 8).now_or_never(), None);
+        assert_eq!(inflight.drain_file_for_peer(file(1), 7).now_or_never(), Some(()));
+        assert_eq!(inflight.drain_file_for_peer(file(1), 8).now_or_never(), None);
     }
 
     #[tokio::test]

@@ -344,11 +344,16 @@ impl IoGate {
         self.inflight.drain_open(open.open).await;
     }
 
-    /// Waits until all operations have ended that were reading or changing the file when this was
-    /// first called for the grant at `index`. Others are not waited for, because locks and leases
-    /// do not concern them: a sync can take minutes.
-    pub async fn drain_file(&self, file: FileKey, index: u64) {
-        self.inflight.drain_file(file, index).await;
+    /// Waits until all operations have ended that are reading or changing the file now. Others are
+    /// not waited for, because locks and leases do not concern them: a sync can take minutes.
+    pub async fn drain_file(&self, file: FileKey) {
+        self.inflight.drain_file(file).await;
+    }
+
+    /// Like [`IoGate::drain_file`], for a request that another node repeats: all calls for the log entry at `index` wait for
+    /// the same operations. Not for this node's own grants, which share one index under a delegation.
+    pub async fn drain_file_for_peer(&self, file: FileKey, index: u64) {
+        self.inflight.drain_file_for_peer(file, index).await;
     }
 
     /// When the oldest operation in flight began, on the boot clock.

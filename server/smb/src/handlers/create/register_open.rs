@@ -22,7 +22,7 @@ use holdfast_node::session::{
     ChannelSequenceState, LocalOpen, LocalOpenState, SearchState, SessionOpen,
 };
 use holdfast_proto::NtStatus;
-use holdfast_proto::types::{CreateAction, CreateOptions, LeaseState};
+use holdfast_proto::types::{CreateAction, CreateOptions, LeaseState, OplockLevel};
 use holdfast_vfs::{DirEntry, VfsError, VfsFile};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
@@ -152,6 +152,9 @@ async fn register(
         None => {}
     }
     let local = Arc::new(local);
+    if is_caching_denied(grant, response_options) {
+        Box::pin(barrier::wait_for_earlier_grants(&ctx.node, grant.file)).await;
+    }
     pass_barrier(ctx, grant).await?;
     if grant.directory {
         Box::pin(overtaken_steps::wait_for_directory(ctx, grant)).await?;
@@ -229,6 +232,15 @@ async fn open_and_read_metadata(
 /// The open, if the session has it already.
 pub(super) fn open_in_session(ctx: &RequestContext, open: OpenRef) -> Option<Arc<LocalOpen>> {
     ctx.session.file_open(open)
+}
+
+/// True for a new open of a file that has requested a lease or an oplock, and may cache nothing.
+fn is_caching_denied(grant: &OpenGrant, response_options: ResponseOptions) -> bool {
+    let is_denied = match grant.lease {
+        Some(lease) => lease.state == LeaseState::NONE,
+        None => response_options.oplock != OplockLevel::NONE && grant.oplock == 0,
+    };
+    is_denied && !grant.directory && !grant.reattached
 }
 
 /// Waits for the barrier of the grant. If that fails, the lease is withdrawn, and the open goes on
