@@ -12,11 +12,13 @@ use holdfast_node::ports::Cluster;
 use holdfast_node::session::end_open;
 use holdfast_node::testing::{self, SingleNodeCluster};
 use holdfast_proto::NtStatus;
+use holdfast_proto::header::HeaderFlags;
 use holdfast_proto::info::FileInformationClass;
+use holdfast_proto::msg::create::{DurableHandleFlags, DurableHandleRequestV2};
 use holdfast_proto::msg::{CloseRequest, CreateRequest, EchoRequest, Request, Response};
 use holdfast_proto::opcode::Opcode;
 use holdfast_proto::types::{
-    AccessMask, CreateDisposition, CreateOptions, FileTime, LeaseState, VolumeId,
+    AccessMask, CreateDisposition, CreateOptions, FileTime, Guid, LeaseState, VolumeId,
 };
 use holdfast_vfs::Vfs;
 use holdfast_vfs::memory::{
@@ -28,8 +30,8 @@ use super::alternative_names::names;
 use super::breaks::leased;
 use super::compound::{read_attributes, send_related};
 use crate::tests::helpers::{
-    SHARE_ALL, expect_created, expect_open, open_file, open_request, open_with, rename_request,
-    replace_request, shared_request, status_of, write,
+    SHARE_ALL, client_with_guid, expect_created, expect_open, final_response, open_file,
+    open_request, open_with, rename_request, replace_request, shared_request, status_of, write,
 };
 use crate::wire_client::WireClient;
 
@@ -249,5 +251,41 @@ async fn a_create_does_not_report_a_size_together_with_a_later_lease() {
 
     let response = expect_created(&mut opener, request(LeaseState::READ)).await;
     assert_eq!(response.contexts.lease.expect("a lease").lease_state, LeaseState::RH);
+    assert_eq!(response.end_of_file, 4);
+}
+
+#[tokio::test]
+async fn a_replay_in_its_own_session_does_not_report_a_lease_that_was_broken_meanwhile() {
+    let (storage, node, _) = node_with_storage();
+    let mut writer = client_with_guid(&node, 0xC2).await;
+    let file_id = open_file(&mut writer, "f").await;
+    let mut client = WireClient::on_share(&node, "data").await;
+    let mut request = leased("f", LeaseState::READ, true);
+    let flags = DurableHandleFlags::PERSISTENT;
+    request.contexts.durable_request_v2 =
+        Some(DurableHandleRequestV2 { timeout: 0, flags, create_guid: Guid([9; 16]) });
+    expect_open(&mut client, request.clone()).await;
+    let mut replay = async || {
+        let mut header = client.header(Opcode::CREATE);
+        header.flags |= HeaderFlags::REPLAY_OPERATION;
+        client.send(vec![(header, request.clone().into())]).await;
+        loop {
+            match final_response(&mut client).await {
+                (_, Response::OplockBreak(_)) => {}
+                (_, Response::Create(created)) => break created,
+                (header, _) => panic!("{:?}", header.status),
+            }
+        }
+    };
+    storage.operations.store(0, Ordering::Relaxed);
+    assert_eq!(replay().await.contexts.lease.expect("a lease").lease_state, LeaseState::READ);
+    let operations_of_replay = storage.operations.load(Ordering::Relaxed);
+    let change = async move {
+        assert_eq!(write(&mut writer, file_id, 0, b"data").await, NtStatus::SUCCESS);
+    };
+    storage.after_later_operation(operations_of_replay - 1, Box::pin(change));
+
+    let response = replay().await;
+    assert_eq!(response.contexts.lease.expect("a lease").lease_state, LeaseState::NONE);
     assert_eq!(response.end_of_file, 4);
 }

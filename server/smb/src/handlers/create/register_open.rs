@@ -63,7 +63,8 @@ pub(super) async fn register_and_respond_with(
     // A replay of the request may be working on the same open.
     let claim = node.active_work.claim(WorkItem::Open(grant.open)).await;
     if let Some(local) = open_in_session(ctx, grant.open) {
-        let metadata = respond::read_metadata(ctx, &local, response_options).await?;
+        let metadata =
+            read_metadata_and_caching_state(ctx, &mut grant, &local, response_options).await?;
         let response = respond::build_response(&local, &grant, response_options, metadata);
         return Ok(CreateAttempt::Finished(Ok(response)));
     }
@@ -160,7 +161,11 @@ async fn register(
         Box::pin(overtaken_steps::wait_for_directory(ctx, grant)).await?;
         Box::pin(watch_leased_directory(ctx, grant, &local)).await?;
     }
-    let metadata = read_metadata_and_caching_state(ctx, grant, &local, response_options).await?;
+    let metadata = match read_metadata_and_caching_state(ctx, grant, &local, response_options).await
+    {
+        Err(error) if error.is_gone() => return Err(RegistrationError::FileGone),
+        result => result?,
+    };
     let open = SessionOpen::File(Arc::clone(&local));
     if ctx.session.insert_open(local.volatile, ctx.tree.id, open).is_err() {
         return Err(match ctx.session.is_closing() {
@@ -183,7 +188,7 @@ async fn read_metadata_and_caching_state(
     grant: &mut OpenGrant,
     local: &LocalOpen,
     response_options: ResponseOptions,
-) -> Result<ResponseMetadata, RegistrationError> {
+) -> Result<ResponseMetadata, FileAccessError> {
     refresh_caching_state(ctx, grant);
     loop {
         let earlier = (grant.lease, grant.oplock);
@@ -192,7 +197,11 @@ async fn read_metadata_and_caching_state(
         refresh_caching_state(ctx, grant);
         if grant.reattached && grant.lease.is_some_and(|lease| lease.breaking) {
             // The break may have ended without this client, and this node may not have applied that yet.
-            ctx.node.cluster.read_index().await?;
+            ctx.node
+                .cluster
+                .read_index()
+                .await
+                .map_err(|error| FileAccessError::Cluster(error.into()))?;
             refresh_caching_state(ctx, grant);
         }
         if earlier == (grant.lease, grant.oplock) {
@@ -212,21 +221,15 @@ async fn open_and_read_metadata(
     grant: &OpenGrant,
     local: &LocalOpen,
     response_options: ResponseOptions,
-) -> Result<ResponseMetadata, RegistrationError> {
-    let read = async {
-        if !grant.reattached && local.entry.is_none() {
-            match descriptors::enter(&ctx.node, local, &IoKind::Other).await {
-                Err(FileAccessError::Storage(VfsError::TooManyOpenFiles))
-                    if grant.action != CreateAction::Opened => {}
-                entered => drop(entered?),
-            }
+) -> Result<ResponseMetadata, FileAccessError> {
+    if !grant.reattached && local.entry.is_none() {
+        match descriptors::enter(&ctx.node, local, &IoKind::Other).await {
+            Err(FileAccessError::Storage(VfsError::TooManyOpenFiles))
+                if grant.action != CreateAction::Opened => {}
+            entered => drop(entered?),
         }
-        respond::read_metadata(ctx, local, response_options).await
-    };
-    read.await.map_err(|error| match error.is_gone() {
-        true => RegistrationError::FileGone,
-        false => error.into(),
-    })
+    }
+    respond::read_metadata(ctx, local, response_options).await
 }
 
 /// The open, if the session has it already.
