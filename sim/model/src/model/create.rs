@@ -84,6 +84,7 @@ impl ModelStep<'_> {
             durability: ModelDurability::Volatile,
             app_instance: request.app_instance,
             lock_sequence: None,
+            is_replay_eligible: !request.access.is_empty(),
             is_connected: true,
             outlasts_break: false,
             action,

@@ -10,7 +10,9 @@ use super::tree::{FileId, StreamId};
 use super::{Open, ServerModel};
 use crate::deviation::{Deviation, ModelTolerances};
 use crate::event::{BreakNotification, HistoryRequestId, ModelResponse, ServerMessage};
-use crate::operation::{HistoryClientId, HistoryHandleId, ModelFileKind, ModelLeaseId};
+use crate::operation::{
+    HistoryClientId, HistoryHandleId, ModelDurability, ModelFileKind, ModelLeaseId,
+};
 
 /// A lease or oplock. It exists while an open belongs to it.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -364,6 +366,11 @@ impl ModelStep<'_> {
         id: ModelLeaseId,
         state: LeaseState,
     ) -> StepResult<ModelResponse> {
+        for handle in self.opens_where(|open| {
+            open.lease == Some(id) && open.durability == ModelDurability::Durable
+        }) {
+            self.open_mut(handle).is_replay_eligible = false;
+        }
         let Some(breaking) = self.leases.get(&id).and_then(|lease| lease.breaking) else {
             return match id {
                 ModelLeaseId::Oplock(handle) if !self.opens.contains_key(&handle) => {

@@ -111,6 +111,8 @@ struct Open {
     is_connected: bool,
     /// The running break of the open's lease does not end its durability.
     outlasts_break: bool,
+    /// Open.IsReplayEligible ([MS-SMB2] 3.3.5.9.10), as far as it matters to a durable open whose CREATE has no response.
+    is_replay_eligible: bool,
     /// For the response to a replay.
     action: CreateAction,
     watch: Option<DirectoryWatch>,

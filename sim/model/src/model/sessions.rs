@@ -277,8 +277,7 @@ impl ModelStep<'_> {
         let Some(open) = self.opens.get(&handle) else {
             return self.create(id, client, handle, request);
         };
-        // Open.IsReplayEligible: an open for attributes alone need not be found, unless it is persistent.
-        let is_eligible = open.durability == ModelDurability::Persistent || !open.access.is_empty();
+        let is_eligible = open.durability == ModelDurability::Persistent || open.is_replay_eligible;
         if is_eligible || self.either_way() {
             return self.reattach(handle);
         }

@@ -152,3 +152,24 @@ fn only_an_oplock_break_from_before_the_disconnect_of_a_resilient_open_may_stay_
     dialogue.send(conflicting_open);
     assert!(dialogue.exchange("c0 logoff", ModelResponse::SUCCESS).is_accepted());
 }
+
+#[test]
+fn a_replay_may_leave_a_second_durable_open_after_an_acknowledgement_for_its_lease() {
+    let client = HistoryClientId(0);
+    for (durability, acknowledges, may_stay) in
+        [("durable", true, true), ("durable", false, false), ("persistent", true, false)]
+    {
+        let mut dialogue = TestDialogue::new();
+        dialogue.send(&format!("c0 h1 create a access=r share=rwd lease=RH key=1 {durability}"));
+        if acknowledges {
+            let lease = ModelLeaseId::Key(client, LeaseNumber(1));
+            dialogue.submit(client, ClientOperation::Acknowledge(lease, LeaseState::READ));
+        }
+        dialogue.add(HistoryEvent::Disconnected(client)).log_on(0);
+        dialogue.exchange("c0 h1 reclaim", ModelResponse::Status(NtStatus::OBJECT_NAME_COLLISION));
+        // The lease key is still taken.
+        let refusal = ModelResponse::Status(NtStatus::INVALID_PARAMETER);
+        dialogue.exchange("c0 h2 create b access=r share=rwd lease=RH key=1", refusal);
+        assert_eq!(dialogue.is_accepted(), may_stay, "{durability} {acknowledges}");
+    }
+}
