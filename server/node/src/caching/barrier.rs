@@ -60,18 +60,13 @@ pub async fn wait_until_replicated(node: &Node, file: FileKey) {
     }
 }
 
-/// Waits for the I/O that earlier grants on `file` may still be waiting for. A client that is denied caching because of such a
-/// grant must not see the file as it was before that I/O. A node that stays silent is not waited for any longer.
+/// Waits for the I/O that earlier grants on `file` may still be waiting for. A response that depends on such a grant
+/// must not also depend on the size from before that I/O. A node that stays silent is not waited for any longer.
 pub async fn wait_for_earlier_grants(node: &Node, file: FileKey) {
-    let nodes = match node.cluster.state().file(file) {
-        Some(state) if state.opens().any(|open| !open.barrier_passed) => {
-            state.serving_incarnations()
-        }
-        _ => return,
-    };
+    let nodes = node.cluster.state().nodes_with_opens(file);
     let barrier = GrantBarrier { file, index: node.cluster.applied_index(), nodes };
     if let Err(error) = wait_for_all_nodes(node, &barrier).await {
-        tracing::warn!(%file, %error, "opening a file whose earlier writes may not have ended");
+        tracing::warn!(%file, %error, "responding although earlier writes to the file may not have ended");
     }
 }
 

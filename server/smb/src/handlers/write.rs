@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use holdfast_node::caching::barrier;
 use holdfast_node::change_notify;
 use holdfast_node::limits;
 use holdfast_node::opens::gate::IoKind;
@@ -192,9 +193,11 @@ async fn append(
         match append_at(ctx, open, offset..end, data.clone(), stable).await {
             Ok(Some(offset)) => return Ok(offset),
             Ok(None) => {}
-            // The conflict counts only if the end has not moved while the request waited.
+            // The conflict counts only if the end has not moved while the request waited. A change that the lock itself
+            // still waits for can move it too.
             Err(RequestFailure::Status { status: NtStatus::FILE_LOCK_CONFLICT, .. }) => {
-                locked_offset = Some(offset)
+                Box::pin(barrier::wait_for_earlier_grants(&ctx.node, open.file)).await;
+                locked_offset = Some(offset);
             }
             Err(failure) => return Err(failure),
         }

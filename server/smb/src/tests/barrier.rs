@@ -9,18 +9,20 @@ use holdfast_cluster::command::{Command, FenceProof};
 use holdfast_cluster::outcome::{GrantBarrier, Outcome};
 use holdfast_node::Node;
 use holdfast_node::caching::barrier;
+use holdfast_node::opens::descriptors;
 use holdfast_node::opens::gate::{IoKind, IoPermit};
 use holdfast_node::ports::Cluster;
 use holdfast_node::testing;
 use holdfast_node::testing::{PASSWORD, USER};
 use holdfast_proto::NtStatus;
-use holdfast_proto::header::HeaderFlags;
+use holdfast_proto::header::{Header, HeaderFlags};
 use holdfast_proto::info::FileInformationClass;
 use holdfast_proto::info::file::FileDispositionInformation;
 use holdfast_proto::msg::create::{LeaseContext, LeaseFlags, LeaseV2};
 use holdfast_proto::msg::lock::LockFlags;
 use holdfast_proto::msg::{
     CancelRequest, CloseRequest, CreateContexts, CreateRequest, FileId, Request, Response,
+    WriteRequest,
 };
 use holdfast_proto::opcode::Opcode;
 use holdfast_proto::types::{
@@ -31,7 +33,7 @@ use tokio::time::{sleep, timeout};
 use super::duties::create_terms;
 use crate::tests::helpers::{
     SHARE_ALL, encoded, expect_open, final_response, lock_request, node, open_file, open_request,
-    set_info_request, shared_request,
+    read, set_info_request, shared_request,
 };
 use crate::wire_client::WireClient;
 
@@ -68,14 +70,19 @@ fn leased() -> CreateRequest {
     }
 }
 
-/// Sends a request, and cancels it as soon as the interim response comes.
-async fn send_and_cancel(client: &mut WireClient, request: impl Into<Request>) {
+/// Sends a request that has to wait, and returns the header of its interim response.
+async fn send_until_pending(client: &mut WireClient, request: impl Into<Request>) -> Header {
     let request = request.into();
     let header = client.header(request.opcode());
     client.send(vec![(header, request)]).await;
     let (interim, _) = client.receive().await.expect("an interim response");
     assert_eq!(interim.status, NtStatus::PENDING);
-    let mut cancel = interim;
+    interim
+}
+
+/// Sends a request, and cancels it as soon as the interim response comes.
+async fn send_and_cancel(client: &mut WireClient, request: impl Into<Request>) {
+    let mut cancel = send_until_pending(client, request).await;
     cancel.command = Opcode::CANCEL;
     cancel.flags = HeaderFlags::ASYNC_COMMAND;
     client.send(vec![(cancel, CancelRequest.into())]).await;
@@ -300,14 +307,31 @@ async fn a_create_that_a_waiting_lease_denies_its_oplock_waits_too() {
         CreateRequest { requested_oplock_level: OplockLevel::BATCH, ..shared_request("f") };
     let mut holder = WireClient::on_share(&node, "data").await;
     let mut contender = WireClient::on_share(&node, "data").await;
-    for (client, request) in [(&mut holder, with_lease), (&mut contender, with_oplock)] {
-        let header = client.header(Opcode::CREATE);
-        client.send(vec![(header, request.into())]).await;
-        assert_eq!(client.receive().await.expect("a response").0.status, NtStatus::PENDING);
-    }
+    send_until_pending(&mut holder, with_lease).await;
+    send_until_pending(&mut contender, with_oplock).await;
     drop(permit);
     let (_, Response::Create(created)) = final_response(&mut contender).await else {
         panic!("the CREATE fails")
     };
     assert_eq!(created.oplock_level, OplockLevel::NONE);
+}
+
+#[tokio::test]
+async fn an_append_ignores_a_lock_at_an_end_that_an_earlier_write_is_moving() {
+    let (node, _) = node();
+    let mut appender = WireClient::on_share(&node, "data").await;
+    let file_id = open_file(&mut appender, "f").await;
+    let open = node.sessions.get(appender.session).unwrap().file_opens().pop().unwrap();
+    let slow_write = descriptors::enter(&node, &open, &IoKind::Write(0..10)).await.unwrap();
+    let mut locker = WireClient::on_share(&node, "data").await;
+    let locked = open_file(&mut locker, "f").await;
+    send_until_pending(&mut locker, lock_request(locked, LockFlags::EXCLUSIVE_LOCK)).await;
+    let append = WriteRequest { file_id, offset: u64::MAX, data: "!".into(), ..Default::default() };
+    send_until_pending(&mut appender, append).await;
+
+    slow_write.write_at(0, "0123456789".into(), false).await.unwrap();
+    slow_write.leave().await.unwrap();
+    assert_eq!(final_response(&mut locker).await.0.status, NtStatus::SUCCESS);
+    assert_eq!(final_response(&mut appender).await.0.status, NtStatus::SUCCESS);
+    assert_eq!(read(&mut locker, locked).await, "0123456789!");
 }

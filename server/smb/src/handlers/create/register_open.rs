@@ -22,7 +22,7 @@ use holdfast_node::session::{
     ChannelSequenceState, LocalOpen, LocalOpenState, SearchState, SessionOpen,
 };
 use holdfast_proto::NtStatus;
-use holdfast_proto::types::{CreateAction, CreateOptions, LeaseState, OplockLevel};
+use holdfast_proto::types::{CreateAction, CreateOptions, FileKey, LeaseState, OplockLevel};
 use holdfast_vfs::{DirEntry, VfsError, VfsFile};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
@@ -153,7 +153,7 @@ async fn register(
         None => {}
     }
     let local = Arc::new(local);
-    if is_caching_denied(grant, response_options) {
+    if is_caching_denied(grant, response_options) && may_have_waiting_grants(ctx, grant.file) {
         Box::pin(barrier::wait_for_earlier_grants(&ctx.node, grant.file)).await;
     }
     pass_barrier(ctx, grant).await?;
@@ -244,6 +244,11 @@ fn is_caching_denied(grant: &OpenGrant, response_options: ResponseOptions) -> bo
         None => response_options.oplock != OplockLevel::NONE && grant.oplock == 0,
     };
     is_denied && !grant.directory && !grant.reattached
+}
+
+fn may_have_waiting_grants(ctx: &RequestContext, file: FileKey) -> bool {
+    let state = ctx.node.cluster.state();
+    state.file(file).is_some_and(|file| file.opens().any(|open| !open.barrier_passed))
 }
 
 /// Waits for the barrier of the grant. If that fails, the lease is withdrawn, and the open goes on
