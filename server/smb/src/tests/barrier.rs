@@ -136,9 +136,7 @@ async fn a_close_that_deletes_a_directory_waits_for_its_other_nodes() {
         Command::OpenFile { terms, file, location: open.location.clone(), directory: true };
     assert!(matches!(cluster.apply_as(OTHER, open_file), Outcome::Granted(_)));
 
-    let header = client.header(Opcode::CLOSE);
-    client.send(vec![(header, CloseRequest { file_id, ..Default::default() }.into())]).await;
-    assert_eq!(client.receive().await.expect("an interim response").0.status, NtStatus::PENDING);
+    send_until_pending(&mut client, CloseRequest { file_id, ..Default::default() }).await;
     let proof = FenceProof::Command { exit_status: 0 };
     cluster.apply(Command::FenceNode { incarnation, proof, volumes: Vec::new() });
     assert_eq!(final_response(&mut client).await.0.status, NtStatus::SUCCESS);
@@ -168,9 +166,7 @@ async fn a_shared_lock_waits_for_a_write_of_its_own_open() {
     let (mut client, permit) = with_io_in_flight(&node, IoKind::Write(0..1)).await;
     let open = node.sessions.get(client.session).unwrap().file_opens().pop().unwrap();
     let file = FileId { persistent: open.open_ref.open.0, volatile: open.volatile };
-    let header = client.header(Opcode::LOCK);
-    client.send(vec![(header, lock_request(file, LockFlags::SHARED_LOCK).into())]).await;
-    assert_eq!(client.receive().await.expect("an interim response").0.status, NtStatus::PENDING);
+    send_until_pending(&mut client, lock_request(file, LockFlags::SHARED_LOCK)).await;
     drop(permit);
     assert_eq!(client.receive().await.expect("a response").0.status, NtStatus::SUCCESS);
 }
@@ -334,4 +330,22 @@ async fn an_append_ignores_a_lock_at_an_end_that_an_earlier_write_is_moving() {
     assert_eq!(final_response(&mut locker).await.0.status, NtStatus::SUCCESS);
     assert_eq!(final_response(&mut appender).await.0.status, NtStatus::SUCCESS);
     assert_eq!(read(&mut locker, locked).await, "0123456789!");
+}
+
+#[tokio::test]
+async fn an_append_that_meets_a_lock_stops_waiting_when_a_call_hangs() {
+    let (node, _) = node();
+    let mut locker = WireClient::on_share(&node, "data").await;
+    let locked = open_file(&mut locker, "f").await;
+    let (header, _) = locker.call(lock_request(locked, LockFlags::EXCLUSIVE_LOCK)).await;
+    assert_eq!(header.status, NtStatus::SUCCESS);
+    let mut appender = WireClient::on_share(&node, "data").await;
+    let file_id = open_file(&mut appender, "f").await;
+    let (_writer, hung_write) = with_io_in_flight(&node, IoKind::Write(100..101)).await;
+    let append = WriteRequest { file_id, offset: u64::MAX, data: "!".into(), ..Default::default() };
+    send_until_pending(&mut appender, append).await;
+
+    testing::advance_clocks(node.storage_health.timers().call);
+    assert_eq!(final_response(&mut appender).await.0.status, NtStatus::FILE_LOCK_CONFLICT);
+    drop(hung_write);
 }

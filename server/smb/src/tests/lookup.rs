@@ -20,10 +20,10 @@ use holdfast_proto::opcode::Opcode;
 use holdfast_proto::types::{
     AccessMask, CreateDisposition, CreateOptions, FileTime, Guid, LeaseState, VolumeId,
 };
-use holdfast_vfs::Vfs;
 use holdfast_vfs::memory::{
     ApplyFn, ImmediateEnvironment, MemoryVolume, StorageEnvironment, SubmittedOperation,
 };
+use holdfast_vfs::{Vfs, VfsError};
 use parking_lot::Mutex;
 
 use super::alternative_names::names;
@@ -43,6 +43,8 @@ struct CountingStorage {
     /// Runs after the next operation was applied, and before its issuer gets the result.
     after_next_operation: Mutex<Option<BoxFuture<'static, ()>>>,
     after_each_operation: OnceLock<Box<dyn Fn() + Send + Sync>>,
+    /// The error of the next operation.
+    next_fault: Mutex<Option<VfsError>>,
 }
 
 impl CountingStorage {
@@ -74,6 +76,10 @@ impl StorageEnvironment for CountingStorage {
                 interlude.await;
             }
         })
+    }
+
+    fn fault(&self, _: &SubmittedOperation) -> Option<VfsError> {
+        self.next_fault.lock().take()
     }
 }
 
@@ -235,6 +241,21 @@ async fn a_rename_takes_nothing_from_a_lookup_during_which_its_open_has_ended() 
         let status = status_of(&mut client, rename_request(file_id, target)).await;
         assert_eq!(status, NtStatus::FILE_CLOSED, "{target}");
     }
+}
+
+#[tokio::test]
+async fn a_rename_whose_lookup_is_fenced_gets_no_response_although_its_open_has_ended() {
+    let (storage, node, cluster) = node_with_storage();
+    let mut client = WireClient::on_share(&node, "data").await;
+    let file_id = open_file(&mut client, "f").await;
+    let open = node.sessions.get(client.session).expect("a session").file_opens()[0].open_ref;
+    *storage.next_fault.lock() = Some(VfsError::Fenced);
+    *storage.after_next_operation.lock() = Some(Box::pin(async move { node.gate.seal(open) }));
+
+    let header = client.header(Opcode::SET_INFO);
+    client.send(vec![(header, rename_request(file_id, "g").into())]).await;
+    assert!(client.receive().await.is_none());
+    assert!(cluster.node_lease().is_fenced());
 }
 
 #[tokio::test]
