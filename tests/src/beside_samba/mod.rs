@@ -11,7 +11,7 @@ mod samba;
 mod table;
 
 use std::io::Write;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ use crate::failover::machine::MachineInfo;
 use cases::{BenchmarkCase, MetricKind};
 use ctdb::CtdbCluster;
 use samba::SambaServer;
-use table::{HEADINGS, RoundMeasurement, TableRow};
+use table::{RoundMeasurement, TableRow};
 
 /// Text of `beside-samba --help`.
 pub const LONG_ABOUT: &str = "\
@@ -70,6 +70,9 @@ pub struct ComparisonArguments {
     /// Use a continuously available share, and have Samba sync its writes
     #[arg(long)]
     continuously_available: bool,
+    /// Also measure a cluster of this older "holdfast" program. It should be a release build too
+    #[arg(long, value_name = "PROGRAM")]
+    old: Option<PathBuf>,
 }
 
 impl ComparisonArguments {
@@ -118,17 +121,30 @@ struct BenchmarkTarget {
     account: TestAccount,
 }
 
+impl BenchmarkTarget {
+    fn of_cluster(cluster: &TestCluster) -> BenchmarkTarget {
+        let nodes = cluster.nodes().map(|node| cluster.address(node).to_string()).collect();
+        BenchmarkTarget { nodes, account: TestAccount::standard() }
+    }
+}
+
+/// The clusters that are compared with Samba.
+struct HoldfastTargets {
+    current: BenchmarkTarget,
+    old: Option<BenchmarkTarget>,
+}
+
 async fn compare(arguments: &ComparisonArguments) -> anyhow::Result<()> {
     let chosen = arguments.selected_cases();
     if chosen.as_ref().is_some_and(Vec::is_empty) {
         bail!("no row has such a title: docs/measurements.md lists them");
     }
-    let account = TestAccount::standard();
-    let settings =
-        ClusterSettings { program: program_under_test()?, nodes: 3, account: account.clone() };
-    let cluster = TestCluster::start(settings, ClusterKind::Plain).await?;
-    cluster.wait_until_all_listen(START_TIMEOUT).await?;
-    add_shares(&cluster).await?;
+    let old_cluster = match &arguments.old {
+        Some(program) if program.is_file() => Some(start_cluster(program.canonicalize()?).await?),
+        Some(program) => bail!("--old names {}, which is not a file", program.display()),
+        None => None,
+    };
+    let cluster = start_cluster(program_under_test()?).await?;
     let [major, minor] = samba::version()?;
     println!("{}. Samba {major}.{minor}.", MachineInfo::measure(cluster.directory())?);
     if chosen.is_none() {
@@ -137,19 +153,24 @@ async fn compare(arguments: &ComparisonArguments) -> anyhow::Result<()> {
             idle::measure(&cluster, cluster.wait_for_leader(START_TIMEOUT).await?).await?
         );
     }
-    let nodes = cluster.nodes().map(|node| cluster.address(node).to_string()).collect();
-    let holdfast = BenchmarkTarget { nodes, account };
+    let holdfast = HoldfastTargets {
+        current: BenchmarkTarget::of_cluster(&cluster),
+        old: old_cluster.as_ref().map(BenchmarkTarget::of_cluster),
+    };
     let failed =
         print_table(arguments, &holdfast, cluster.directory(), &chosen.unwrap_or_else(cases::all))
             .await?;
     cluster.stop().await?;
+    if let Some(old_cluster) = old_cluster {
+        old_cluster.stop().await?;
+    }
     if failed > 0 { Err(anyhow!("measurements that failed: {failed}")) } else { Ok(()) }
 }
 
 /// Starts the peers in `directory`, and measures each case. Returns the number of cases that failed.
 async fn print_table(
     arguments: &ComparisonArguments,
-    holdfast: &BenchmarkTarget,
+    holdfast: &HoldfastTargets,
     directory: &Path,
     cases: &[BenchmarkCase],
 ) -> anyhow::Result<usize> {
@@ -157,7 +178,7 @@ async fn print_table(
     let samba = [SambaServer::start(&home, &home, "").await?];
     let needs_ctdb = cases.iter().any(|case| case.is_beside_ctdb);
     let ctdb = if needs_ctdb { CtdbCluster::start(&directory.join("ctdb")).await? } else { None };
-    println!("\n{HEADINGS}");
+    println!("\n{}", table::headings(holdfast.old.is_some()));
     let mut failed = 0;
     for case in cases {
         let servers: &[SambaServer] = match &ctdb {
@@ -181,7 +202,11 @@ async fn print_table(
     Ok(failed)
 }
 
-async fn add_shares(cluster: &TestCluster) -> anyhow::Result<()> {
+/// Starts three nodes of `program`, with [`SHARES`].
+async fn start_cluster(program: PathBuf) -> anyhow::Result<TestCluster> {
+    let settings = ClusterSettings { program, nodes: 3, account: TestAccount::standard() };
+    let cluster = TestCluster::start(settings, ClusterKind::Plain).await?;
+    cluster.wait_until_all_listen(START_TIMEOUT).await?;
     for (share, options) in SHARES.into_iter().zip([&["--not-continuously-available"][..], &[]]) {
         let directory = cluster.volume().join(share);
         std::fs::create_dir(&directory)
@@ -190,22 +215,26 @@ async fn add_shares(cluster: &TestCluster) -> anyhow::Result<()> {
             .run_admin_command(1, &[&["share", "add", share, "--path", share], options].concat())
             .await?;
     }
-    Ok(())
+    Ok(cluster)
 }
 
 fn measure_in_turn<'c>(
     arguments: &ComparisonArguments,
     samba: &BenchmarkTarget,
-    holdfast: &BenchmarkTarget,
+    holdfast: &HoldfastTargets,
     case: &'c BenchmarkCase,
 ) -> anyhow::Result<TableRow<'c>> {
     let round = |clients| {
         let samba = measure(arguments, samba, &case.samba_share().name(), case, clients)?;
         let share = SHARES[usize::from(case.is_continuously_available)];
-        let holdfast = measure(arguments, holdfast, share, case, clients)?;
+        let measure_cluster = |cluster| {
+            measure(arguments, cluster, share, case, clients)?
+                .context("Holdfast does not offer it on this share")
+        };
         Ok(RoundMeasurement {
             samba,
-            holdfast: holdfast.context("Holdfast does not offer it on this share")?,
+            holdfast: measure_cluster(&holdfast.current)?,
+            old: holdfast.old.as_ref().map(measure_cluster).transpose()?,
         })
     };
     let rounds = |clients: &u64| (0..arguments.rounds).map(|_| round(*clients)).collect();
