@@ -4,24 +4,31 @@
 //! a versioned file of this crate, and not the toolchain's.
 
 use core::fmt;
+use std::sync::Arc;
 
 /// Version of the fold table. The meaning of every reservation depends on it, so that it can only
 /// change for the whole cluster at once.
 pub const FOLD_VERSION: u32 = 1;
 
-/// A name in folded case, for reservations and comparisons.
+/// A name in folded case, for reservations and comparisons. Clones share the text, because each change of a persistent map
+/// clones the neighbouring keys.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
-pub struct FoldedName(String);
+pub struct FoldedName(Arc<str>);
 
 impl FoldedName {
     /// Folds `name`, character by character.
     pub fn new(name: &str) -> FoldedName {
-        FoldedName(name.chars().map(fold_char).collect())
+        if !name.is_ascii() {
+            return FoldedName::from_folded(name.chars().map(fold_char).collect());
+        }
+        let mut folded = Arc::<str>::from(name);
+        Arc::make_mut(&mut folded).make_ascii_uppercase();
+        FoldedName(folded)
     }
 
     /// Creates a folded name from text that was folded before, as in the log and in snapshots.
     pub fn from_folded(folded: String) -> FoldedName {
-        FoldedName(folded)
+        FoldedName(folded.into())
     }
 
     /// The folded text.
@@ -47,5 +54,17 @@ pub fn fold_char(c: char) -> char {
     match fold_table_v1::PAIRS.binary_search_by_key(&code, |pair| pair.0) {
         Ok(at) => char::from_u32(fold_table_v1::PAIRS[at].1).unwrap_or(c),
         Err(_) => c,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_with_and_without_non_ascii_characters_fold_alike() {
+        let ascii: String = ('\0'..='\x7f').collect();
+        let expected = format!("{}Ä", FoldedName::new(&ascii).as_str());
+        assert_eq!(FoldedName::new(&format!("{ascii}ä")).as_str(), expected);
     }
 }
