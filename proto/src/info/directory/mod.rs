@@ -200,6 +200,12 @@ impl Listing {
         self.count
     }
 
+    /// How many more entries fit if they are as large as the average so far. None for an empty listing.
+    pub fn estimated_room(&self) -> Option<usize> {
+        let average_size = self.writer.len().checked_div(self.count)?;
+        Some((self.limit - self.writer.len()) / average_size)
+    }
+
     /// True if the listing has no entries.
     pub fn is_empty(&self) -> bool {
         self.count == 0
@@ -364,6 +370,20 @@ mod tests {
         let bytes = listing.finish();
         assert_eq!(bytes.len(), whole);
         assert_eq!(decode_listing(class, &bytes).map(|entries| entries.len()), Ok(1));
+    }
+
+    #[test]
+    fn the_room_is_estimated_from_the_entries_so_far() {
+        let class = DirectoryClass::IdBoth;
+        let entry_size = class.fixed_size() + 8;
+        let mut listing = Listing::new(class, 3 * entry_size + 1);
+        assert_eq!(listing.estimated_room(), None);
+        for room in [2, 1, 0] {
+            assert!(listing.push(&entry("name")));
+            assert_eq!(listing.estimated_room(), Some(room));
+        }
+        assert!(!listing.push(&entry("name")));
+        assert_eq!(listing.estimated_room(), Some(0));
     }
 
     #[test]

@@ -42,6 +42,9 @@ use crate::handlers::name_policy;
 /// one.
 const BATCH_SIZE: usize = 256;
 const SINGLE_ENTRY_BATCH_SIZE: usize = 2;
+/// Number of entries that are read beyond those that probably fit into the response. Entries that do not fit are read again
+/// for the next response, but too few cost another call to the storage.
+const READ_AHEAD_MARGIN: usize = 16;
 /// FileId64ExtdDirectoryInformation to FileIdAllExtdBothDirectoryInformation ([MS-FSCC] 2.4):
 /// classes for listings that a server need not support (3.3.5.18).
 const UNSUPPORTED_CLASSES: RangeInclusive<u8> = 78..=81;
@@ -188,7 +191,8 @@ async fn fill_listing(
                 directory = descriptors::enter(&ctx.node, open, &IoKind::Other).await?;
                 entered_at = Instant::now();
             }
-            match next_batch(ctx, open, &*directory, search, class, batch).await {
+            let wanted = listing.estimated_room().map_or(batch, |room| room + READ_AHEAD_MARGIN);
+            match next_batch(ctx, open, &*directory, search, class, batch.min(wanted)).await {
                 Ok(entries) if entries.is_empty() => break Ok(()),
                 Ok(entries) => {
                     ahead = entries.into();
