@@ -40,7 +40,7 @@ struct CacheGenerations<T> {
     previous: BTreeMap<InodeKey, CacheEntry<T>>,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 struct CacheEntry<T> {
     change_time: FileTime,
     value: T,
@@ -57,19 +57,17 @@ impl<T: Clone> AttributeCache<T> {
     pub(super) fn get(&self, statx: &Statx) -> Option<T> {
         let mut generations = self.generations.lock();
         let inode = inode(statx);
-        let is_current = generations.current.contains_key(&inode);
-        let cached = match is_current {
-            true => generations.current.get(&inode)?.clone(),
-            false => generations.previous.remove(&inode)?,
-        };
-        if cached.change_time != last_change(statx) {
-            generations.current.remove(&inode);
-            return None;
+        let is_valid = |cached: &CacheEntry<T>| cached.change_time == last_change(statx);
+        if let Some(cached) = generations.current.get(&inode) {
+            let value = is_valid(cached).then(|| cached.value.clone());
+            if value.is_none() {
+                generations.current.remove(&inode);
+            }
+            return value;
         }
+        let cached = generations.previous.remove(&inode).filter(is_valid)?;
         let value = cached.value.clone();
-        if !is_current {
-            generations.insert(inode, cached);
-        }
+        generations.insert(inode, cached);
         Some(value)
     }
 
