@@ -18,7 +18,7 @@ use tokio::sync::Semaphore;
 use super::errno::os_error;
 use super::fs_object::FsObject;
 use super::journal::{DeviceNumber, device_of};
-use super::pool::run_blocking;
+use super::pool::spawn_storage_job;
 use super::thread_role;
 use crate::VfsResult;
 
@@ -142,12 +142,9 @@ impl Drop for StorageFd {
         runtime.spawn(async move {
             // The semaphore is never closed.
             let thread = Arc::clone(&close.queue.threads).acquire_owned().await.ok();
-            let job = move || {
-                drop(close);
-                Ok(())
-            };
-            // This fails only if the runtime ends, which drops the job and so closes the descriptor, too.
-            run_blocking(thread, job).await
+            // The job is not awaited, so that its end wakes no thread. A runtime that ends drops it, and so closes the
+            // descriptor, too.
+            spawn_storage_job(thread, move || drop(close));
         });
     }
 }
@@ -192,6 +189,7 @@ mod tests {
     use std::io::{ErrorKind, Read};
     use std::os::unix::net::UnixStream;
 
+    use super::super::pool::run_blocking;
     use super::*;
 
     #[tokio::test]

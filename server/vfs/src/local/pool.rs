@@ -10,6 +10,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
 use super::mount_monitor::MountMonitor;
@@ -158,13 +159,20 @@ where
     T: Send + 'static,
     F: FnOnce() -> VfsResult<T> + Send + 'static,
 {
-    #[cfg_attr(madsim, allow(deprecated))]
-    let job = tokio::task::spawn_blocking(move || {
+    // The job panicked, or the runtime is shutting down.
+    spawn_storage_job(permit, work).await.unwrap_or(Err(VfsError::Unavailable))
+}
+
+/// Like [`run_blocking`], but the work begins at once, and need not be awaited.
+#[cfg_attr(madsim, allow(deprecated))]
+pub(super) fn spawn_storage_job<T: Send + 'static>(
+    permit: Option<OwnedSemaphorePermit>,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> JoinHandle<T> {
+    tokio::task::spawn_blocking(move || {
         let _permit = permit;
         thread_role::run_storage_job(work)
-    });
-    // The job panicked, or the runtime is shutting down.
-    job.await.unwrap_or(Err(VfsError::Unavailable))
+    })
 }
 
 #[cfg(test)]
