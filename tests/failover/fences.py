@@ -18,6 +18,7 @@ import statistics
 import subprocess
 import sys
 import tempfile
+import threading
 import time
 import types
 import uuid
@@ -36,6 +37,23 @@ LIMIT = 4.0
 PROVEN_LIMIT = 1.5
 # How long a node stands still for which nobody has a proof.
 STANDS_STILL = 5.0
+# How long clients get to send a write to a frozen node.
+SEND_TIME = 0.1
+
+
+class PausableWriter(Writer):
+    """A writer that waits between two writes while `may_write` is cleared."""
+
+    def __init__(self, cluster, number, nodes):
+        super().__init__(cluster, number, nodes)
+        self.may_write, self.is_paused = threading.Event(), threading.Event()
+        self.may_write.set()
+
+    def write_once(self):
+        if not self.may_write.is_set():
+            self.is_paused.set()
+            self.may_write.wait()
+        super().write_once()
 
 
 class TwoVolumes(Pair):
@@ -151,18 +169,23 @@ def volumes_apart(clients, loaded):
     return max(pauses) > PROVEN_LIMIT
 
 
-def ended(pid):
-    """True once no such process runs; one that nobody has waited for yet does not run."""
+def process_state(pid):
+    """The state letter of a process or thread, as in proc(5); "X" if it is gone."""
     try:
         with open(f"/proc/{pid}/stat", encoding="utf-8") as stat:
-            return stat.read().rsplit(")", 1)[1].split()[0] in "ZX"
+            return stat.read().rsplit(")", 1)[1].split()[0]
     except (FileNotFoundError, ProcessLookupError):
-        return True
+        return "X"
+
+
+def ended(pid):
+    """True once no such process runs; one that nobody has waited for yet does not run."""
+    return process_state(pid) in "ZX"
 
 
 def begin(cluster, victim, clients):
     nodes = [victim] + [node for node in range(1, cluster.count + 1) if node != victim]
-    writers = [Writer(cluster, number, nodes) for number in range(clients)]
+    writers = [PausableWriter(cluster, number, nodes) for number in range(clients)]
     for writer in writers:
         writer.start()
     time.sleep(0.7)
@@ -183,6 +206,22 @@ def lose(cluster, writers, victim, how):
     for connection in connections:
         connection.disconnect(close=False)
     return pid
+
+
+def freeze_between_writes(pid, writers):
+    """Stops a node, and has each client send it a write that it must never carry out.
+
+    Timed fencing cannot stop a write that has passed the lease check, so none may be under way at the freeze.
+    """
+    for writer in writers:
+        writer.may_write.clear()
+    until("the clients pause", lambda: all(writer.is_paused.is_set() for writer in writers))
+    os.kill(pid, signal.SIGSTOP)
+    threads = pathlib.Path(f"/proc/{pid}/task")
+    until("the node stands still", lambda: all(process_state(thread.name) in "TX" for thread in threads.iterdir()))
+    for writer in writers:
+        writer.may_write.set()
+    time.sleep(SEND_TIME)
 
 
 def finish(cluster, writers, asked):
@@ -224,6 +263,8 @@ def without_a_proof(cluster, clients, way_to_fence):
 
 def by_time(cluster, clients, how, victim):
     writers = begin(cluster, victim, clients)
+    if how == "stop":
+        freeze_between_writes(cluster.pid(victim), writers)
     pid = lose(cluster, writers, victim, how)
     counts = [writer.written for writer in writers]
     until("clients go on", lambda: all(w.written > n + 5 for w, n in zip(writers, counts)))
