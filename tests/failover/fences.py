@@ -27,7 +27,7 @@ sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "clients"))
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent))
 
 from devcluster import DevCluster, binary
-from drain import Writer, holdfast
+from drain import Writer, holdfast, log_on
 from holdclient import Client
 from membership import Pair, until
 
@@ -232,7 +232,7 @@ def finish(cluster, writers, asked):
         if writer.error or writer.is_alive():
             raise AssertionError(f"a client saw an error: {writer.error!r}")
     other = Client(cluster.user, cluster.password, cluster.share, cluster.port)
-    other.connect(cluster.address(asked))
+    log_on(other, cluster.address(asked))
     for writer in writers:
         writer.check(other)
         writer.handle.close()
