@@ -1,4 +1,5 @@
 """Starts and stops a `holdfast dev` cluster for a test, and tells about its nodes."""
+import atexit
 import os
 import pathlib
 import re
@@ -89,7 +90,16 @@ class DevCluster:
         if kind is not None:
             self.keep = True
             print(f"kept for a look: {self.dir}")
+            # After the traceback, because `tests/run` repeats only the last lines of a failed step.
+            atexit.register(print, "\n".join(self.last_warnings()))
         self.stop()
+
+    def last_warnings(self):
+        """The last log lines of each node that may explain a failure."""
+        for log in sorted(self.dir.glob("cluster/node*/log")):
+            lines = log.read_text(errors="replace").splitlines()
+            warnings = [line for line in lines if re.search(" WARN | ERROR |stopped listening", line)]
+            yield from (f"{log.parent.name}: {line[:250]}" for line in warnings[-3:])
 
     def address(self, node):
         return f"127.0.0.{node}"
