@@ -224,20 +224,25 @@ fn measure_in_turn<'c>(
     holdfast: &HoldfastTargets,
     case: &'c BenchmarkCase,
 ) -> anyhow::Result<TableRow<'c>> {
-    let round = |clients| {
+    let round = |number: u64, clients| {
         let samba = measure(arguments, samba, &case.samba_share().name(), case, clients)?;
         let share = SHARES[usize::from(case.is_continuously_available)];
         let measure_cluster = |cluster| {
             measure(arguments, cluster, share, case, clients)?
                 .context("Holdfast does not offer it on this share")
         };
-        Ok(RoundMeasurement {
-            samba,
-            holdfast: measure_cluster(&holdfast.current)?,
-            old: holdfast.old.as_ref().map(measure_cluster).transpose()?,
-        })
+        let measure_old = || holdfast.old.as_ref().map(measure_cluster).transpose();
+        // The order alternates, because a measurement may pay for the writeback of the one before it.
+        let (holdfast, old) = if number.is_multiple_of(2) {
+            (measure_cluster(&holdfast.current)?, measure_old()?)
+        } else {
+            let old = measure_old()?;
+            (measure_cluster(&holdfast.current)?, old)
+        };
+        Ok(RoundMeasurement { samba, holdfast, old })
     };
-    let rounds = |clients: &u64| (0..arguments.rounds).map(|_| round(*clients)).collect();
+    let rounds =
+        |clients: &u64| (0..arguments.rounds).map(|number| round(number, *clients)).collect();
     Ok(TableRow { case, rounds: case.clients.iter().map(rounds).collect::<anyhow::Result<_>>()? })
 }
 
