@@ -67,11 +67,13 @@ pub fn check_name(name: &str) -> Result<(), NameError> {
     if name == "." || name == ".." {
         return Err(NameError::DotName);
     }
-    let is_long = name.len() > MAX_NAME_BYTES && encode_name(name).len() > MAX_NAME_BYTES;
-    if is_long || name.encode_utf16().count() > MAX_NAME_UNITS {
+    // Neither encoding has more units than UTF-8 has bytes.
+    if name.len() > MAX_NAME_BYTES && encode_name(name).len() > MAX_NAME_BYTES
+        || name.len() > MAX_NAME_UNITS && name.encode_utf16().count() > MAX_NAME_UNITS
+    {
         return Err(NameError::TooLong);
     }
-    if name.chars().any(is_reserved_char) || !is_canonical_name(name) {
+    if has_reserved_char(name) || !is_canonical_name(name) {
         return Err(NameError::ReservedCharacter);
     }
     Ok(())
@@ -139,8 +141,22 @@ pub fn is_internal_attribute(name: &str) -> bool {
     INTERNAL_PREFIXES.iter().any(|internal| upper.starts_with(internal))
 }
 
+/// True if [`is_reserved_char`] holds for a character of `name`. Listings check every name, and a table needs no branches.
+pub(super) fn has_reserved_char(name: &str) -> bool {
+    static IS_RESERVED_BYTE: [bool; 256] = {
+        let mut table = [false; 256];
+        let mut byte = 0_u8;
+        while byte.is_ascii() {
+            table[byte as usize] = is_reserved_char(byte as char);
+            byte += 1;
+        }
+        table
+    };
+    name.bytes().fold(false, |found, byte| found | IS_RESERVED_BYTE[usize::from(byte)])
+}
+
 /// Characters that no component may hold: the controls and `"*/:<>?\|`.
-pub(super) fn is_reserved_char(c: char) -> bool {
+const fn is_reserved_char(c: char) -> bool {
     matches!(c, '\0'..='\x1f' | '"' | '*' | '/' | ':' | '<' | '>' | '?' | '\\' | '|')
 }
 

@@ -11,7 +11,7 @@
 use std::borrow::Cow;
 
 use super::is_stream;
-use super::name_rules::is_reserved_char;
+use super::name_rules::has_reserved_char;
 
 /// The private character for a control character has this code plus that of the control character.
 const CONTROL_REPLACEMENT_BASE: u32 = 0xF000;
@@ -50,7 +50,7 @@ pub fn to_client_path(path: &str) -> String {
 
 /// Converts a name of the storage to the name that clients see.
 pub fn to_client_name(name: &str) -> Cow<'_, str> {
-    if !name.contains(is_reserved_char) {
+    if !has_reserved_char(name) {
         return Cow::Borrowed(name);
     }
     Cow::Owned(replace_chars(name, |c, _| {

@@ -93,7 +93,10 @@ fn hash(name: &str) -> u64 {
         let len = c.encode_utf8(&mut encoded).len();
         encoded.into_iter().take(len)
     };
-    let hash = fnv1a(name.chars().map(fold_char).flat_map(utf8));
+    let hash = match name.is_ascii() {
+        true => fnv1a(name.bytes().map(|byte| byte.to_ascii_uppercase())),
+        false => fnv1a(name.chars().map(fold_char).flat_map(utf8)),
+    };
     hash ^ hash >> 32
 }
 

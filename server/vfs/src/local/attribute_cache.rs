@@ -21,8 +21,8 @@ const FILES_MAX: usize = 1 << 14;
 /// Upper bound for the timestamp granularity of file systems, in units of 100 ns.
 const CLOCK_TICK_MAX: u64 = 100 * 10_000;
 
-/// Device and inode number.
-type InodeKey = (u32, u32, u64);
+/// Inode number and device. The number comes first, because it decides nearly every comparison.
+type InodeKey = (u64, u32, u32);
 
 /// One value for each recently used file.
 #[derive(Debug)]
@@ -53,20 +53,20 @@ impl<T: Clone> AttributeCache<T> {
         AttributeCache { generations, has_multigrain_timestamps }
     }
 
-    /// The value of the file whose stat data is `statx`, if it is cached.
-    pub(super) fn get(&self, statx: &Statx) -> Option<T> {
+    /// What `select` takes from the value of the file whose stat data is `statx`, if it is cached.
+    pub(super) fn get<U>(&self, statx: &Statx, select: impl FnOnce(&T) -> U) -> Option<U> {
         let mut generations = self.generations.lock();
         let inode = inode(statx);
         let is_valid = |cached: &CacheEntry<T>| cached.change_time == last_change(statx);
         if let Some(cached) = generations.current.get(&inode) {
-            let value = is_valid(cached).then(|| cached.value.clone());
+            let value = is_valid(cached).then(|| select(&cached.value));
             if value.is_none() {
                 generations.current.remove(&inode);
             }
             return value;
         }
         let cached = generations.previous.remove(&inode).filter(is_valid)?;
-        let value = cached.value.clone();
+        let value = select(&cached.value);
         generations.insert(inode, cached);
         Some(value)
     }
@@ -78,7 +78,7 @@ impl<T: Clone> AttributeCache<T> {
         statx: &Statx,
         read: impl FnOnce() -> VfsResult<T>,
     ) -> VfsResult<T> {
-        if let Some(value) = self.get(statx) {
+        if let Some(value) = self.get(statx, T::clone) {
             return Ok(value);
         }
         let value = read()?;
@@ -113,7 +113,7 @@ pub(super) fn has_multigrain_timestamps(target: &FsObject<'_>, attribute: &str) 
 }
 
 fn inode(statx: &Statx) -> InodeKey {
-    (statx.stx_dev_major, statx.stx_dev_minor, statx.stx_ino)
+    (statx.stx_ino, statx.stx_dev_major, statx.stx_dev_minor)
 }
 
 #[cfg(test)]
@@ -162,7 +162,7 @@ mod tests {
             target.set_attribute("user.a", &number.to_le_bytes(), XattrFlags::empty()).unwrap();
             let read = || cache.get_or_read(&target.statx().unwrap(), || Ok(number));
             assert_eq!(read(), Ok(number));
-            assert_eq!(cache.get(&target.statx().unwrap()), Some(number));
+            assert_eq!(cache.get(&target.statx().unwrap(), Clone::clone), Some(number));
         }
     }
 
@@ -177,9 +177,9 @@ mod tests {
             statx.stx_ino = number;
             assert_eq!(cache.get_or_read(&statx, || Ok(number)), Ok(number));
             statx.stx_ino = 0;
-            assert_eq!(cache.get(&statx), Some(0));
+            assert_eq!(cache.get(&statx, Clone::clone), Some(0));
         }
         statx.stx_ino = 1;
-        assert_eq!(cache.get(&statx), None);
+        assert_eq!(cache.get(&statx, Clone::clone), None);
     }
 }

@@ -8,7 +8,6 @@
 //! The window is dropped at the end of the listing. If the windows of a volume have too many names already, it is
 //! dropped after each response.
 
-use std::collections::BTreeSet;
 use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -69,6 +68,34 @@ type SortKey = (FoldedName, String);
 
 fn sort_key(name: &str) -> SortKey {
     (FoldedName::new(name), name.to_owned())
+}
+
+/// Collects the first [`WINDOW_NAMES_MAX`] names in sort order, with memory for twice as many.
+#[derive(Default)]
+struct SmallestNames {
+    names: Vec<SortKey>,
+    /// Names were dropped. The first [`WINDOW_NAMES_MAX`] of `names` are sorted then.
+    is_truncated: bool,
+}
+
+impl SmallestNames {
+    fn insert(&mut self, name: SortKey) {
+        if self.is_truncated && name > self.names[WINDOW_NAMES_MAX - 1] {
+            return;
+        }
+        self.names.push(name);
+        if self.names.len() == 2 * WINDOW_NAMES_MAX {
+            self.sort_and_truncate();
+        }
+    }
+
+    fn sort_and_truncate(&mut self) {
+        self.names.sort_unstable();
+        // A name that is removed and created again while the directory is read may be returned twice.
+        self.names.dedup();
+        self.is_truncated |= self.names.len() > WINDOW_NAMES_MAX;
+        self.names.truncate(WINDOW_NAMES_MAX);
+    }
 }
 
 /// Sorted names that follow `after`, up to the last one read.
@@ -175,6 +202,7 @@ impl VolumeState {
                     0
                 }
             };
+            listing.entries.reserve(limit.min(window.names.len() - index));
             while index < window.names.len() && listing.entries.len() < limit {
                 let (_, name) = &window.names[index];
                 if is_temporary_name(name) {
@@ -200,8 +228,7 @@ impl VolumeState {
         after: Option<SortKey>,
         filter: NameFilter,
     ) -> VfsResult<ListingWindow> {
-        let mut names = BTreeSet::new();
-        let mut reaches_end = true;
+        let mut names = SmallestNames::default();
         for_each_name(dir, |name| {
             if !filter.accepts(name) || !is_listable(name) || self.is_hidden(key, name) {
                 return;
@@ -211,12 +238,11 @@ impl VolumeState {
                 return;
             }
             names.insert(name);
-            if names.len() > WINDOW_NAMES_MAX {
-                names.pop_last();
-                reaches_end = false;
-            }
         })?;
-        let names = names.into_iter().collect();
+        names.sort_and_truncate();
+        let SmallestNames { mut names, is_truncated } = names;
+        names.shrink_to_fit();
+        let reaches_end = !is_truncated;
         Ok(ListingWindow { filter, after, names, reaches_end, is_loaded: true, reservation: None })
     }
 }
@@ -262,6 +288,19 @@ mod tests {
         assert_eq!(list(Some("3"), 4), (4, false, 0));
         drop((others, short));
         assert_eq!(list(Some("3"), 4), (4, false, 6));
+    }
+
+    #[test]
+    fn the_smallest_names_are_kept_once_in_whatever_order_they_are_read() {
+        let name = |number: usize| sort_key(&format!("{number:06}"));
+        for count in [WINDOW_NAMES_MAX, WINDOW_NAMES_MAX + 1, 3 * WINDOW_NAMES_MAX] {
+            let mut smallest = SmallestNames::default();
+            // A prime stride visits each number once in each of the two passes.
+            (0..2 * count).for_each(|step| smallest.insert(name(step * 7919 % count)));
+            smallest.sort_and_truncate();
+            assert!(smallest.names.into_iter().eq((0..WINDOW_NAMES_MAX).map(name)));
+            assert_eq!(smallest.is_truncated, count > WINDOW_NAMES_MAX);
+        }
     }
 
     #[test]

@@ -427,13 +427,13 @@ impl VolumeState {
     fn has_stored_descriptor(&self, target: &FsObject<'_>, statx: &Statx) -> bool {
         let cached = self.caches_attributes_of(statx).then(|| match target {
             // Whoever opens the file next needs the descriptor, too.
-            FsObject::Open(_) => self.security_of(target, statx).ok(),
+            FsObject::Open(_) => self.security_of(target, statx).ok().map(|it| it.is_stored),
             // A listing may contain more files than the cache.
-            FsObject::Handle(_) | FsObject::Child(..) => self.security_cache.get(statx),
+            FsObject::Handle(_) | FsObject::Child(..) => {
+                self.security_cache.get(statx, |it| it.is_stored)
+            }
         });
-        cached
-            .flatten()
-            .map_or_else(|| has_stored_descriptor(target), |security| security.is_stored)
+        cached.flatten().unwrap_or_else(|| has_stored_descriptor(target))
     }
 
     /// Opens `path` beneath the root.

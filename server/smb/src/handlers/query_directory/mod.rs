@@ -203,8 +203,7 @@ async fn fill_listing(
         };
         comparisons += COMPARISONS_PER_NAME + entry.name.len() * search.pattern.len();
         if *is_hidden || !matches_pattern(&search.pattern, &entry.name) {
-            search.last_name = Some(entry.name.clone());
-            ahead.pop_front();
+            search.last_name = ahead.pop_front().map(|listed| listed.entry.name);
             continue;
         }
         let fits = match apple {
@@ -214,8 +213,7 @@ async fn fill_listing(
         if !fits {
             break if listing.is_empty() { Err(NtStatus::BUFFER_OVERFLOW.into()) } else { Ok(()) };
         }
-        search.last_name = Some(entry.name.clone());
-        ahead.pop_front();
+        search.last_name = ahead.pop_front().map(|listed| listed.entry.name);
         if single {
             break Ok(());
         }
@@ -263,7 +261,11 @@ async fn entries_for_client(
     for (index, entry) in entries.into_iter().enumerate() {
         let is_hidden = unreadable.as_ref().is_some_and(|flags| flags[index])
             || name_policy::is_forbidden(&ctx.tree, &entry.name);
-        let mut listed = follow_link(ctx, open, entry).await;
+        let is_followed = ctx.tree.settings.follow_links && entry.stat.kind == FileKind::Symlink;
+        let mut listed = match is_followed {
+            true => follow_link(ctx, open, entry).await,
+            false => ListedEntry::new(entry),
+        };
         let entry = &mut listed.entry;
         entry.stat = name_policy::stat_of_entry(&ctx.tree, &entry.name, entry.stat);
         shown.push(ListedEntry { is_hidden, ..listed });
@@ -298,12 +300,9 @@ async fn hidden_flags(
     Ok(Some(entries.iter().zip(stored).map(is_hidden).collect()))
 }
 
-/// Replaces a link by what it leads to, if the server follows links on this share. A link that
-/// leads out of the share, or nowhere, is listed itself, so that it can be deleted.
+/// Replaces a link by what it leads to. A link that leads out of the share, or nowhere, is listed itself, so that it can
+/// be deleted.
 async fn follow_link(ctx: &RequestContext, open: &LocalOpen, entry: DirEntry) -> ListedEntry {
-    if !ctx.tree.settings.follow_links || entry.stat.kind != FileKind::Symlink {
-        return ListedEntry::new(entry);
-    }
     let dir = open.state.lock().location.path.clone();
     match links::target_entry(&ctx.tree, ctx.node.issuer(), &dir, &entry).await {
         Some((target, location)) => {
