@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::future::BoxFuture;
-use holdfast_proto::types::{FileKey, NodeId};
+use holdfast_proto::types::{FileKey, NodeId, OpenId};
 
 use crate::change::ChangeFeed;
 use crate::command::{Command, DutyId, NodeIncarnation, SubmitId};
@@ -51,6 +51,9 @@ pub trait Cluster: Send + Sync {
     /// True if the open of `command` can be served as a [`crate::state::TransientOpen`], which nothing records.
     /// Otherwise the command has to be submitted.
     async fn allows_transient_open(&self, command: &Command) -> Result<bool, SubmitError>;
+    /// True if a delegation keeps other nodes from renaming or deleting the file of `open`, which must have a single name.
+    /// The replica is then current for that file. Counts as a use of the delegation.
+    fn delegation_covers_open(&self, open: OpenId) -> bool;
     /// True if the client of a deletion that the storage has carried out may get its response before
     /// [`Command::EndDuty`] is in the log.
     fn may_respond_before_end_duty(&self, duty: DutyId) -> bool;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use holdfast_proto::types::{FileKey, NodeId};
+use holdfast_proto::types::{FileKey, NodeId, OpenId};
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -281,6 +281,11 @@ impl Cluster for ClusterMember {
 
     async fn allows_transient_open(&self, command: &Command) -> Result<bool, SubmitError> {
         self.router().check_transient_open(command, SUBMIT_TIMEOUT).await
+    }
+
+    fn delegation_covers_open(&self, open: OpenId) -> bool {
+        let now = self.submitter.clock.boot();
+        self.replica.delegated_satisfies(|machine| machine.covers_open(open, now))
     }
 
     fn may_respond_before_end_duty(&self, duty: DutyId) -> bool {

@@ -19,7 +19,7 @@ use holdfast_cluster::members::{MemberChange, MemberChangeStatus, MemberInfo};
 use holdfast_cluster::outcome::Outcome;
 use holdfast_cluster::peer::{NoPeerReply, PeerHandler, PeerReply, PeerRequest};
 use holdfast_cluster::state::{ClusterState, NameHolder};
-use holdfast_proto::types::{FileKey, NodeId};
+use holdfast_proto::types::{FileKey, NodeId, OpenId};
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
@@ -297,6 +297,10 @@ impl<C: Cluster> Cluster for DelayedCluster<C> {
         let allowed = self.inner.allows_transient_open(command).await;
         self.maybe_delay().await;
         allowed
+    }
+
+    fn delegation_covers_open(&self, open: OpenId) -> bool {
+        self.inner.delegation_covers_open(open)
     }
 
     fn may_respond_before_end_duty(&self, duty: DutyId) -> bool {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_proto::types::{CreateOptions, FileKey, ShareId};
+use holdfast_proto::types::{CreateOptions, FileKey, OpenId, ShareId};
 
 use super::footprint::{CommandFootprint, FootprintResource};
 use super::{DelegatedMachine, OPENS_MAX};
@@ -306,6 +306,23 @@ impl DelegatedMachine {
             self.directory_usage.record_use(open.location.parent, now);
         }
         is_delegated
+    }
+
+    /// Whether no other node can rename or delete the file of `open` without a recall, provided that the file has a
+    /// single name. If so, counts as a use of the delegation.
+    pub fn covers_open(&mut self, open: OpenId, now: Duration) -> bool {
+        let in_log = || {
+            let file = self.replicated.file(self.replicated.file_of_open(open)?)?;
+            // Another open may expire, or be closed by another node, and leave a pending deletion.
+            let is_unshared =
+                !file.is_directory() && file.open_count() == 1 && file.duty().is_none();
+            let record = self.replicated.open(open)?;
+            (is_unshared && self.is_delegated_here(&record.location)).then_some(record)
+        };
+        let Some(record) = self.delegated.open(open).or_else(in_log) else { return false };
+        sometimes!("delegation_covers_an_open_in_the_log", self.delegated.open(open).is_none());
+        self.directory_usage.record_use(record.location.parent, now);
+        true
     }
 
     /// Whether CLOSE may be answered before the `EndDuty` of its deletion commits. No client may be able to observe the

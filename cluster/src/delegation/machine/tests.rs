@@ -622,3 +622,39 @@ fn a_delegated_rename_outdates_earlier_lookups_of_its_file() {
     let current = look_up(&machine, OpenDurability::None);
     granted(decide_delegated(&mut machine, current));
 }
+
+/// Opens the file in the log, as happens before its directory is delegated.
+fn open_in_log(machine: &mut DelegatedMachine) -> OpenRef {
+    let command = open_file(plain_terms(machine, AccessMask::READ_DATA), FILE);
+    granted(apply_in_log(machine, command))
+}
+
+#[test]
+fn a_delegation_covers_the_only_open_of_a_recorded_file_until_it_is_recalled() {
+    let mut machine = machine(false);
+    let first = open_in_log(&mut machine).open;
+    assert!(machine.covers_open(first, millis(1000)));
+    let second = open_in_log(&mut machine);
+    assert!(!machine.covers_open(first, millis(1000)));
+    apply_in_log(&mut machine, close_of(second));
+    assert!(machine.covers_open(first, millis(1000)));
+    assert!(machine.start_recall(DIR, millis(1000)));
+    assert!(!machine.covers_open(first, millis(1000)));
+}
+
+#[test]
+fn a_shared_delegation_covers_no_open_in_the_log() {
+    let mut machine =
+        machine_after(false, |dir, location| Command::DelegateShared { dir, location });
+    let open = open_in_log(&mut machine).open;
+    assert!(!machine.covers_open(open, millis(1000)));
+}
+
+#[test]
+fn queries_of_an_open_keep_its_directory_delegated() {
+    let mut machine = machine(false);
+    let open = open(&mut machine, millis(0));
+    assert!(machine.covers_open(open, millis(1500)));
+    assert_eq!(machine.start_returning_idle(millis(3000)), []);
+    assert_eq!(machine.start_returning_idle(millis(3500)), [DIR]);
+}

@@ -16,7 +16,7 @@ use holdfast_cluster::peer::{NoPeerReply, PeerReply, PeerRequest};
 use holdfast_cluster::signal::OnceSignal;
 use holdfast_cluster::state::{ApplyResult, ClusterState, CommandEntry, NameHolder, TransientOpen};
 use holdfast_cluster::version;
-use holdfast_proto::types::{FileKey, Guid, Incarnation, NodeId};
+use holdfast_proto::types::{FileKey, Guid, Incarnation, NodeId, OpenId};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -323,6 +323,11 @@ impl Cluster for SingleNodeCluster {
         self.require_leader()?;
         let open = TransientOpen::from_command(command);
         Ok(open.is_some_and(|open| self.state().allows_transient(self.own, open)))
+    }
+
+    /// This cluster delegates no directory.
+    fn delegation_covers_open(&self, _open: OpenId) -> bool {
+        false
     }
 
     /// This cluster delegates no directory.

@@ -66,15 +66,15 @@ async fn read_metadata(
         let metadata = read_from_descriptor(&*file, class).await;
         file.leave().await?;
         let metadata = metadata?;
+        let links = metadata.stat.links;
         if reports_names(class) {
-            Box::pin(link_count::catch_up(ctx, open)).await?;
+            Box::pin(link_count::catch_up(ctx, open, links)).await?;
         }
         let names = name_status();
         if reports_deletion && !names.has_same_deletions(&earlier_names) {
             // The size may be from before or after that change.
             continue;
         }
-        let links = metadata.stat.links;
         if !reports_deletion || open.directory || names.confirms(links, earlier_links) {
             if reports_deletion && names.delete_pending_count > 0 {
                 Box::pin(overtaken_steps::wait_for_file(ctx, names.file)).await?;

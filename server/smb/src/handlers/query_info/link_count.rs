@@ -61,10 +61,14 @@ impl NameStatus {
     }
 }
 
-/// Returns once this replica has what any node has decided about the file. No other node decides about a delegated one.
-pub(super) async fn catch_up(ctx: &RequestContext, open: &LocalOpen) -> Result<(), RequestFailure> {
+/// Returns once this replica has what any node has decided about the file. `links`: its number of names on the storage.
+pub(super) async fn catch_up(
+    ctx: &RequestContext,
+    open: &LocalOpen,
+    links: u32,
+) -> Result<(), RequestFailure> {
     let cluster = &ctx.node.cluster;
-    if !cluster.state().is_delegated_open(open.open_ref.open) {
+    if links != 1 || !cluster.delegation_covers_open(open.open_ref.open) {
         cluster.read_index().await?;
     }
     Ok(())
