@@ -32,7 +32,7 @@ impl HistoryPlayer<'_> {
                     self.transcript.add_event(HistoryEvent::RecycleBinRead(files));
                     break;
                 }
-                Err(_) if self.expects_failures && Instant::now() < deadline => {
+                Err(error) if self.is_transient(&error) && Instant::now() < deadline => {
                     sleep(self.target.timeouts.grace).await
                 }
                 Err(error) => {
@@ -45,6 +45,13 @@ impl HistoryPlayer<'_> {
         if self.transcript.anomaly().is_some() {
             self.examine_anomaly().await;
         }
+    }
+
+    /// True if another attempt may succeed. Histories that run at the same time can use up the descriptors of a node.
+    fn is_transient(&self, error: &WorkspaceError) -> bool {
+        let is_exhaustion =
+            matches!(error, WorkspaceError::Refused(_, NtStatus::INSUFFICIENT_RESOURCES));
+        self.expects_failures || self.expects_exhaustion && is_exhaustion
     }
 }
 
