@@ -37,10 +37,23 @@ const DELETION_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// `Cluster::may_respond_before_end_duty` allows it. While the storage is unavailable, the step is
 /// repeated.
 pub fn run<'a>(node: &'a Arc<Node>, duty: &'a Duty) -> BoxFuture<'a, Result<(), VfsError>> {
-    Box::pin(run_and_record(node, duty))
+    Box::pin(run_and_record(node, duty, RenameMode::NeverReplace))
 }
 
-async fn run_and_record(node: &Arc<Node>, duty: &Duty) -> Result<(), VfsError> {
+/// Like [`run`], for the request that has just begun a rename or link to a name that must be free. No attempt came before,
+/// so a link of the same file at that name is another request's.
+pub fn run_exclusive<'a>(
+    node: &'a Arc<Node>,
+    duty: &'a Duty,
+) -> BoxFuture<'a, Result<(), VfsError>> {
+    Box::pin(run_and_record(node, duty, RenameMode::Exclusive))
+}
+
+async fn run_and_record(
+    node: &Arc<Node>,
+    duty: &Duty,
+    mut free_name_mode: RenameMode,
+) -> Result<(), VfsError> {
     let incarnation = node.cluster.incarnation();
     let work_guard = node.active_work.claim(WorkItem::Duty(duty.id)).await;
     if let (true, DutyKind::Delete { file, location, .. }) =
@@ -69,7 +82,7 @@ async fn run_and_record(node: &Arc<Node>, duty: &Duty) -> Result<(), VfsError> {
             Err(_) => return Err(VfsError::Fenced),
         };
         record_creation_time(node, &duty.kind).await;
-        let result = match change_names(node, duty).await {
+        let result = match change_names(node, duty, free_name_mode).await {
             Ok(directories) => {
                 has_changed_names = true;
                 sync_directories(node, &directories).await
@@ -87,6 +100,8 @@ async fn run_and_record(node: &Arc<Node>, duty: &Duty) -> Result<(), VfsError> {
                 return result;
             }
             Err(VfsError::Unavailable) if !planted::is(PlantedBug::UnansweredStepFails) => {
+                // The storage may have carried this attempt out.
+                free_name_mode = RenameMode::NeverReplace;
                 tokio::time::sleep(RETRY_INTERVAL).await;
             }
             // The duty stays in the log and passes to another node.
@@ -261,8 +276,12 @@ fn must_sync_deletion(node: &Node, duty: &Duty) -> bool {
 }
 
 /// The storage operations of a duty. Returns the directories that must be synced afterwards, in
-/// order. The caller must have passed the gate.
-pub async fn change_names(node: &Node, duty: &Duty) -> Result<Vec<DirRef>, VfsError> {
+/// order. The caller must have passed the gate. `free_name_mode` applies to a rename or link that replaces nothing.
+pub async fn change_names(
+    node: &Node,
+    duty: &Duty,
+    free_name_mode: RenameMode,
+) -> Result<Vec<DirRef>, VfsError> {
     match &duty.kind {
         DutyKind::Delete { file, location, .. } => {
             let vfs = node.volume(file.volume).ok_or(VfsError::NotSupported)?;
@@ -297,7 +316,7 @@ pub async fn change_names(node: &Node, duty: &Duty) -> Result<Vec<DirRef>, VfsEr
                 }
                 _ => {}
             }
-            let mode = replace.map_or(RenameMode::NeverReplace, RenameMode::Replace);
+            let mode = replace.map_or(free_name_mode, RenameMode::Replace);
             let moved = match link {
                 true => vfs.link(node.issuer(), target, &to_dir, to.name(), mode).await,
                 false => {

@@ -174,10 +174,22 @@ pub struct EntryRef<'a> {
 /// What a rename does if its new name exists already.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum RenameMode {
-    /// Fails with [`VfsError::AlreadyExists`].
+    /// Fails with [`VfsError::AlreadyExists`]. A link of the file itself counts as the result of an earlier attempt.
     NeverReplace,
+    /// Like `NeverReplace`, but also fails for a link of the file itself. Not idempotent, so only for a first attempt.
+    Exclusive,
     /// Replaces the file with this key. Any other object there is [`VfsError::Replaced`].
     Replace(FileKey),
+}
+
+impl RenameMode {
+    /// Fails unless the new name may be a link of the file already.
+    fn check_own_link(self) -> VfsResult<()> {
+        match self {
+            RenameMode::Exclusive => Err(VfsError::AlreadyExists),
+            RenameMode::NeverReplace | RenameMode::Replace(_) => Ok(()),
+        }
+    }
 }
 
 /// Result of a successful rename.

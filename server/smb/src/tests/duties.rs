@@ -21,6 +21,7 @@ use holdfast_proto::types::{
     AccessMask, ClientGuid, CreateDisposition, CreateOptions, FileAttributes, OplockLevel,
     SessionId, ShareAccess, ShareId, Sid, VolumeId,
 };
+use holdfast_vfs::RenameMode;
 use holdfast_vfs::memory::MemoryVolume;
 
 use crate::tests::helpers::SHARE_ALL;
@@ -109,7 +110,7 @@ async fn a_deletion_is_done_if_its_directory_is_gone() {
     let (node, _, mut duty, _client) = node_with_deletion_duty().await;
     let DutyKind::Delete { location, .. } = &mut duty.kind else { panic!("{duty:?}") };
     location.path = "gone/f".to_owned();
-    assert_eq!(change_names(&node, &duty).await, Ok(Vec::new()));
+    assert_eq!(change_names(&node, &duty, RenameMode::NeverReplace).await, Ok(Vec::new()));
 }
 
 #[tokio::test]

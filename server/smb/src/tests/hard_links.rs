@@ -329,21 +329,52 @@ async fn a_file_gets_back_the_name_that_a_rename_in_progress_has_taken() {
     }
 }
 
-#[tokio::test]
-async fn a_link_collides_with_the_name_that_its_file_has_got_since_the_lookup() {
+/// Sends two requests for the same file that both look their new name up before either is carried out. Asserts that the
+/// second one collides.
+async fn assert_second_name_collides(
+    winner: fn(FileId) -> SetInfoRequest,
+    loser: fn(FileId) -> SetInfoRequest,
+) {
     let (node, _) = LateReplies::with_node();
-    let mut renamer = WireClient::on_share(&node, "data").await;
-    let mut linker = WireClient::on_share(&node, "data").await;
-    let first = open_file(&mut renamer, "a").await;
-    let second = open_file(&mut linker, "a").await;
+    let mut winning_client = WireClient::on_share(&node, "data").await;
+    let mut losing_client = WireClient::on_share(&node, "data").await;
+    let first = open_file(&mut winning_client, "a").await;
+    let second = open_file(&mut losing_client, "a").await;
     let mut blocker = WireClient::on_share(&node, "data").await;
     let third = open_file(&mut blocker, "a").await;
     // The slow first link makes the other two requests wait after their lookups.
     let statuses = tokio::join!(
         biased;
         status_of(&mut blocker, link_request(third, "c", false)),
-        status_of(&mut renamer, rename_request(first, "b")),
-        status_of(&mut linker, link_request(second, "b", false))
+        status_of(&mut winning_client, winner(first)),
+        status_of(&mut losing_client, loser(second))
     );
     assert_eq!(statuses, (NtStatus::SUCCESS, NtStatus::SUCCESS, NtStatus::OBJECT_NAME_COLLISION));
+}
+
+#[tokio::test]
+async fn a_link_collides_with_the_name_that_its_file_has_got_since_the_lookup() {
+    assert_second_name_collides(|id| rename_request(id, "b"), |id| link_request(id, "b", false))
+        .await;
+}
+
+#[tokio::test]
+async fn a_link_collides_with_another_spelling_of_the_new_name_of_its_file() {
+    assert_second_name_collides(|id| rename_request(id, "B"), |id| link_request(id, "b", false))
+        .await;
+}
+
+#[tokio::test]
+async fn only_one_of_two_equal_links_succeeds() {
+    assert_second_name_collides(
+        |id| link_request(id, "b", false),
+        |id| link_request(id, "b", false),
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn a_rename_collides_with_a_link_that_its_file_has_got_since_the_lookup() {
+    assert_second_name_collides(|id| link_request(id, "b", false), |id| rename_request(id, "b"))
+        .await;
 }

@@ -34,6 +34,7 @@ macro_rules! conformance_suite {
             names: exclusive_creation rename_within_and_between rename_is_idempotent
                 rename_replaces_only_what_was_meant rename_changes_case_alone
                 a_name_that_exists_in_another_case_is_taken
+                an_exclusive_name_collides_with_the_links_of_its_own_file
                 directories_do_not_move_into_themselves remove_is_idempotent_and_checks_the_key
                 a_full_directory_stays reopening_finds_the_same_file_or_none
                 a_file_has_several_names a_nameless_file_is_found_again;

@@ -121,6 +121,22 @@ pub(crate) async fn a_name_that_exists_in_another_case_is_taken(vfs: Arc<dyn Vfs
     assert_eq!(fixture.names(&fixture.root).await, ["draft", "Report"]);
 }
 
+pub(crate) async fn an_exclusive_name_collides_with_the_links_of_its_own_file(vfs: Arc<dyn Vfs>) {
+    let fixture = TestVolume::new(vfs).await;
+    let root = &fixture.root;
+    let from = entry_ref(root, "a", fixture.create_file(root, "a", "").await);
+    let mode = RenameMode::Exclusive;
+    fixture.vfs.link(ISSUER, from, root, "b", mode).await.unwrap();
+    for name in ["a", "A", "b", "B"] {
+        let linked = fixture.vfs.link(ISSUER, from, root, name, mode).await;
+        assert_eq!(linked, Err(VfsError::AlreadyExists), "{name}");
+    }
+    let renamed = fixture.vfs.rename(ISSUER, from, root, "b", mode).await;
+    assert_eq!(renamed, Err(VfsError::AlreadyExists));
+    fixture.vfs.rename(ISSUER, from, root, "A", mode).await.unwrap();
+    assert_eq!(fixture.names(root).await, ["A", "b"]);
+}
+
 pub(crate) async fn directories_do_not_move_into_themselves(vfs: Arc<dyn Vfs>) {
     let fixture = TestVolume::new(vfs).await;
     let a = fixture.create_dir(&fixture.root, "a").await;

@@ -79,16 +79,17 @@ impl VolumeState {
         if target_is_source
             && self.are_distinct_links(old.as_fd(), &from.name, new.as_fd(), name)?
         {
+            mode.check_own_link()?;
             // The file has both names: a program gave it two, or an earlier attempt was interrupted.
             self.avoid_silly_rename(old.as_fd())?;
             let removed = rustix::fs::unlinkat(&old, &*encode_name(&from.name), AtFlags::empty());
             return removed.map_err(os_error("rename")).map(|()| RenameResult::Moved);
         }
         if target.is_none() {
-            self.check_other_spellings(from, new.as_fd(), dir, name)?;
+            self.check_other_spellings(Some(from), new.as_fd(), dir, name)?;
         }
         let renamed = match (target, mode) {
-            (Some(_), RenameMode::NeverReplace) if !target_is_source => {
+            (Some(_), RenameMode::NeverReplace | RenameMode::Exclusive) if !target_is_source => {
                 Err(VfsError::AlreadyExists)
             }
             (Some((found, _)), RenameMode::Replace(expected)) if found != expected => {
@@ -101,7 +102,7 @@ impl VolumeState {
                 self.rename_replacing(old.as_fd(), &from.name, new.as_fd(), name, kind, replaced)?;
                 Ok(RenameResult::Moved)
             }
-            (None, _) | (Some(_), RenameMode::NeverReplace) => {
+            (None, _) | (Some(_), RenameMode::NeverReplace | RenameMode::Exclusive) => {
                 let kind = kind.unwrap_or(FileKind::Special);
                 let moved = match self.profile.has_silly_rename() {
                     // The file is open, so that removing its old name after a link would leave a hidden one.
@@ -184,16 +185,18 @@ impl VolumeState {
         }
     }
 
-    /// Fails if the reserved `name` denotes an entry of `dir` in another spelling, unless that entry is `from`.
+    /// Fails if the reserved `name` denotes an entry of `dir` in another spelling, unless that entry is `renamed`.
     fn check_other_spellings(
         &self,
-        from: &OwnedEntryRef,
+        renamed: Option<&OwnedEntryRef>,
         fd: BorrowedFd<'_>,
         dir: &DirRef,
         name: &str,
     ) -> VfsResult<()> {
         let is_source = |found: &str| {
-            dir.key == from.dir.key && FoldedName::new(found) == FoldedName::new(&from.name)
+            renamed.is_some_and(|from| {
+                dir.key == from.dir.key && FoldedName::new(found) == FoldedName::new(&from.name)
+            })
         };
         match self.name_cache.find(fd, dir.key, name, MissPolicy::NameReserved)? {
             Some(found) if !is_source(&found) && !self.is_hidden(dir.key, &found) => {
@@ -230,7 +233,7 @@ impl VolumeState {
         let new = self.open_dir(dir)?;
         let target = self.key_and_kind(new.as_fd(), name)?;
         if target.is_some_and(|(key, _)| key == from.key) {
-            return Ok(());
+            return mode.check_own_link();
         }
         let kind = match self.key_and_kind(old.as_fd(), &from.name)? {
             None => return Err(VfsError::NotFound),
@@ -242,10 +245,12 @@ impl VolumeState {
         };
         let linked = match (target, mode) {
             (None, _) => {
-                self.check_other_spellings(from, new.as_fd(), dir, name)?;
+                self.check_other_spellings(None, new.as_fd(), dir, name)?;
                 link(old.as_fd(), &from.name, new.as_fd(), name)
             }
-            (Some(_), RenameMode::NeverReplace) => Err(VfsError::AlreadyExists),
+            (Some(_), RenameMode::NeverReplace | RenameMode::Exclusive) => {
+                Err(VfsError::AlreadyExists)
+            }
             (Some((found, _)), RenameMode::Replace(expected)) if found != expected => {
                 Err(VfsError::Replaced { expected, found: Some(found) })
             }

@@ -317,6 +317,7 @@ impl StorageState {
         }
         if target_is_source {
             // The file has both names.
+            mode.check_own_link()?;
             self.remove(old, old_name);
             self.current_tree().touch(old, now);
             return Ok(RenameResult::Moved);
@@ -329,7 +330,7 @@ impl StorageState {
             self.trees.record_replacement(new, name, StorageState::id(key));
             self.remove(new, name);
         } else if !is_stream(name) {
-            self.check_other_spellings((old, old_name), new, name)?;
+            self.check_other_spellings(Some((old, old_name)), new, name)?;
         }
         self.current_tree().unlink(old, old_name);
         self.current_tree().link(StorageState::id(key), new, name);
@@ -358,7 +359,7 @@ impl StorageState {
         StorageState::check_new_name(new, name)?;
         let target = self.trees.current.find_exact(new, name);
         if target.is_some_and(|id| self.key(id) == key) {
-            return Ok(());
+            return mode.check_own_link();
         }
         let found = self.trees.current.find_exact(old, old_name).ok_or(VfsError::NotFound)?;
         if self.key(found) != key {
@@ -372,7 +373,7 @@ impl StorageState {
             self.trees.record_replacement(new, name, StorageState::id(key));
             self.remove(new, name);
         } else if !is_stream(name) {
-            self.check_other_spellings((old, old_name), new, name)?;
+            self.check_other_spellings(None, new, name)?;
         }
         self.current_tree().link(found, new, name);
         self.inode_mut(found)?.metadata.change = now;
@@ -380,15 +381,18 @@ impl StorageState {
         Ok(())
     }
 
-    /// Fails if `name` denotes an entry of `dir` in another spelling, unless that entry is `from`.
+    /// Fails if `name` denotes an entry of `dir` in another spelling, unless that entry is `renamed`.
     fn check_other_spellings(
         &self,
-        from: (InodeId, &str),
+        renamed: Option<(InodeId, &str)>,
         dir: InodeId,
         name: &str,
     ) -> VfsResult<()> {
-        let is_source =
-            |found: &str| dir == from.0 && FoldedName::new(found) == FoldedName::new(from.1);
+        let is_source = |found: &str| {
+            renamed.is_some_and(|(old, old_name)| {
+                dir == old && FoldedName::new(found) == FoldedName::new(old_name)
+            })
+        };
         match self.find(dir, name)? {
             Some(found) if !is_source(&found.name) => Err(VfsError::AlreadyExists),
             _ => Ok(()),
@@ -405,7 +409,7 @@ impl StorageState {
     fn check_replaceable(&self, target: InodeId, mode: RenameMode) -> VfsResult<()> {
         let found = self.key(target);
         match mode {
-            RenameMode::NeverReplace => Err(VfsError::AlreadyExists),
+            RenameMode::NeverReplace | RenameMode::Exclusive => Err(VfsError::AlreadyExists),
             RenameMode::Replace(expected) if found != expected => {
                 Err(VfsError::Replaced { expected, found: Some(found) })
             }

@@ -9,7 +9,7 @@ use std::pin::pin;
 
 use futures::future::{Either, select};
 use holdfast_cluster::command::{Command, FileLocation, NameVersion};
-use holdfast_cluster::outcome::{CommandRefusal, Outcome};
+use holdfast_cluster::outcome::{CommandRefusal, Duty, Outcome};
 use holdfast_cluster::version::RENAME_MOVES_OWN_OPENS;
 use holdfast_node::caching::break_wait;
 use holdfast_node::opens::descriptors::{self, FileAccessError};
@@ -380,11 +380,9 @@ async fn attempt(
             return Err(refusal.into());
         }
         FinalOutcome::Decided(Outcome::DutyStarted { duty }) => {
-            if let Err(error) = duties::run(&ctx.node, &duty).await {
+            let must_be_free = !replace_if_exists && !lookup.is_same_file;
+            if let Err(error) = run_duty(ctx, &duty, must_be_free).await {
                 return retry_or_fail(error, &lookup);
-            }
-            for dir in duty.changed_directories() {
-                break_wait::wait_for_directory_breaks(&ctx.node, dir).await;
             }
         }
         // Another open has moved the file there since the lookup. Its case may still have to change, and a link collides.
@@ -407,6 +405,19 @@ async fn attempt(
     }
     open.state.lock().location = lookup.to;
     Ok(RenameAttempt::Finished)
+}
+
+/// Changes the names on the storage, and waits for the breaks of directory leases. `must_be_free`: the new name collides
+/// even with a link of the file itself.
+async fn run_duty(ctx: &RequestContext, duty: &Duty, must_be_free: bool) -> Result<(), VfsError> {
+    match must_be_free {
+        true => duties::run_exclusive(&ctx.node, duty).await?,
+        false => duties::run(&ctx.node, duty).await?,
+    }
+    for dir in duty.changed_directories() {
+        break_wait::wait_for_directory_breaks(&ctx.node, dir).await;
+    }
+    Ok(())
 }
 
 /// Decides how a rename goes on whose storage step has failed.

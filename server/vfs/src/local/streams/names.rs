@@ -189,7 +189,9 @@ impl VolumeState {
         }
         let replaced = target.filter(|_| !target_is_source);
         match (&replaced, mode) {
-            (Some(_), RenameMode::NeverReplace) => return Err(VfsError::AlreadyExists),
+            (Some(_), RenameMode::NeverReplace | RenameMode::Exclusive) => {
+                return Err(VfsError::AlreadyExists);
+            }
             (Some(target), RenameMode::Replace(expected)) if owner.key_of(target) != expected => {
                 let found = Some(owner.key_of(target));
                 return Err(VfsError::Replaced { expected, found });
