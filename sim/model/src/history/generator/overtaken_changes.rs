@@ -70,11 +70,18 @@ impl HistoryGenerator<'_> {
             1 => self.open_rival(to.parent()?.parent()?, ModelFileKind::Directory),
             _ => self.open_rival(from.clone(), kind),
         }?;
-        let operation = match self.uses(ServerFeature::HardLinks) && self.percent(20) {
+        let is_link = self.uses(ServerFeature::HardLinks) && self.percent(20);
+        let operation = match is_link {
             true => HandleOperation::Link(to.clone()),
             false => HandleOperation::Rename { to: to.clone(), replace: true },
         };
         self.append_on_handle(open, operation, StepPacing::Overlap);
+        if is_link && self.random.bool() {
+            // Both requests may find the name free.
+            let rename = HandleOperation::Rename { to: to.clone(), replace: false };
+            let contender = self.pick(&[rename, HandleOperation::Link(to.clone())]);
+            self.append_on_handle(rival, contender, StepPacing::Overlap);
+        }
         let old_name = (from, CreateDisposition::CREATE);
         let probes = vec![old_name.clone(), old_name, (to.clone(), CreateDisposition::OPEN)];
         Some(PendingChange { rival, path: to, probes })
