@@ -20,26 +20,11 @@ sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "clients"))
 
 from devcluster import DevCluster, binary
 from holdclient import STATUS_LOCK_NOT_GRANTED, Client, refused
-from smbprotocol.exceptions import SMBConnectionClosed
 
 BLOCK = 512
 # The longest pause, in seconds.
 LIMITS = {"drain": 0.3, "restart": 0.3, "kill": 1.5}
 GIVE_UP = 20
-
-
-def log_on(client, address):
-    """Logs on before or after a fault. A node that has had no quorum for a moment, as on a stalled machine, turns clients away."""
-    deadline = time.monotonic() + GIVE_UP
-    while True:
-        try:
-            return client.connect(address)
-        # smbprotocol raises ValueError for a refused connection.
-        except (SMBConnectionClosed, ConnectionError, ValueError) as error:
-            if time.monotonic() > deadline:
-                raise
-            print(f"{address} does not serve, trying again: {error}", flush=True)
-            time.sleep(1)
 
 
 class Writer(threading.Thread):
@@ -49,7 +34,7 @@ class Writer(threading.Thread):
         super().__init__(daemon=True)
         self.cluster, self.number, self.nodes = cluster, number, list(nodes)
         self.client = Client(cluster.user, cluster.password, cluster.share, cluster.port)
-        log_on(self.client, cluster.address(self.nodes[0]))
+        self.client.connect(cluster.address(self.nodes[0]))
         self.handle = self.client.open(f"drain{number}.dat", lease=0)
         if not self.handle.is_persistent():
             raise AssertionError("the open is not persistent")

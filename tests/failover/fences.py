@@ -27,9 +27,10 @@ sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "clients"))
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent))
 
 from devcluster import DevCluster, binary
-from drain import Writer, holdfast, log_on
+from drain import GIVE_UP, Writer, holdfast
 from holdclient import Client
 from membership import Pair, until
+from smbprotocol.exceptions import SMBConnectionClosed
 
 # The longest pause without a proof, in seconds.
 LIMIT = 4.0
@@ -183,9 +184,23 @@ def ended(pid):
     return process_state(pid) in "ZX"
 
 
-def begin(cluster, victim, clients):
+def connect_writer(cluster, number, nodes, loaded):
+    """On a busy machine a node may lose its quorum for a moment, and turn clients away."""
+    deadline = time.monotonic() + GIVE_UP
+    while True:
+        try:
+            return PausableWriter(cluster, number, nodes)
+        # smbprotocol raises ValueError for a refused connection.
+        except (SMBConnectionClosed, ConnectionError, ValueError) as error:
+            if not loaded or time.monotonic() > deadline:
+                raise
+            print(f"node {nodes[0]} does not serve, trying again: {error}", flush=True)
+            time.sleep(1)
+
+
+def begin(cluster, victim, clients, loaded=False):
     nodes = [victim] + [node for node in range(1, cluster.count + 1) if node != victim]
-    writers = [PausableWriter(cluster, number, nodes) for number in range(clients)]
+    writers = [connect_writer(cluster, number, nodes, loaded) for number in range(clients)]
     for writer in writers:
         writer.start()
     time.sleep(0.7)
@@ -232,7 +247,7 @@ def finish(cluster, writers, asked):
         if writer.error or writer.is_alive():
             raise AssertionError(f"a client saw an error: {writer.error!r}")
     other = Client(cluster.user, cluster.password, cluster.share, cluster.port)
-    log_on(other, cluster.address(asked))
+    other.connect(cluster.address(asked))
     for writer in writers:
         writer.check(other)
         writer.handle.close()
@@ -261,8 +276,8 @@ def without_a_proof(cluster, clients, way_to_fence):
     print(f"proof    stop     {len(pauses):3} clients waited for the node: {min(pauses):.1f} s at least")
 
 
-def by_time(cluster, clients, how, victim):
-    writers = begin(cluster, victim, clients)
+def by_time(cluster, clients, how, victim, loaded):
+    writers = begin(cluster, victim, clients, loaded)
     if how == "stop":
         freeze_between_writes(cluster.pid(victim), writers)
     pid = lose(cluster, writers, victim, how)
@@ -309,7 +324,7 @@ def main():
                     cluster.wait_all()
                     leader = cluster.leader()
                     victim = leader if whom == "leader" else leader % cluster.count + 1
-                    pauses += by_time(cluster, arguments.clients, how, victim)
+                    pauses += by_time(cluster, arguments.clients, how, victim, arguments.loaded)
                 worst = max(pauses)
                 slow |= worst > LIMIT
                 print(
