@@ -11,6 +11,8 @@
 
 mod strict;
 
+use std::sync::LazyLock;
+
 use bytes::Bytes;
 use holdfast_proto::types::security_descriptor::{
     Ace, AceBody, AceFlags, Acl, AclField, SecurityControl, SecurityDescriptor,
@@ -311,10 +313,10 @@ fn administrators_descriptor(control: SecurityControl, aces: Vec<Ace>) -> Securi
 /// The descriptor that applies to the directory that a share exports. `found` is the directory's own one. A directory
 /// that is private to the server's account, as after a strict umask, becomes accessible to everybody by being shared.
 pub fn share_root_descriptor(found: Option<Bytes>) -> Option<Bytes> {
+    static SHARED: LazyLock<Bytes> =
+        LazyLock::new(|| shared_directory_descriptor(ForeignFiles::Protected).to_bytes());
     match found {
-        Some(bytes) if control(&bytes).contains(PRIVATE_TO_SERVER) => {
-            Some(shared_directory_descriptor(ForeignFiles::Protected).to_bytes())
-        }
+        Some(bytes) if control(&bytes).contains(PRIVATE_TO_SERVER) => Some(SHARED.clone()),
         found => found,
     }
 }

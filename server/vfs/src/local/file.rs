@@ -7,8 +7,8 @@
 use std::any::Any;
 use std::ops::Range;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -99,7 +99,7 @@ impl LocalFile {
             key,
             kind,
             access,
-            stat_in_memory: OnceLock::new(),
+            has_stat_in_memory: volume.has_stat_in_memory(statx),
             data_syncs: SyncGroup::default(),
             full_syncs: SyncGroup::default(),
             sync_failure: SyncFailure::new(),
@@ -144,8 +144,7 @@ impl LocalFile {
         F: Fn(&OpenFd) -> VfsResult<T> + Send + 'static,
     {
         let opened = &self.0;
-        let is_in_memory = opened.is_local
-            && *opened.stat_in_memory.get_or_init(|| opened.volume.has_stat_in_memory(opened.fd()));
+        let is_in_memory = opened.is_local && opened.has_stat_in_memory;
         if is_in_memory && let Some(result) = in_memory::attempt(|| work(opened)) {
             return result;
         }

@@ -13,7 +13,7 @@ use std::path::Path;
 
 use parking_lot::Mutex;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use rustix::fs::{AtFlags, FileType, OFlags, Statx, StatxFlags, makedev};
+use rustix::fs::{FileType, OFlags, Statx, makedev};
 use rustix::io::Errno;
 
 use super::errno::os_error;
@@ -202,13 +202,10 @@ impl VolumeState {
         Ok(query(&table, Path::new(&*root.to_string_lossy())))
     }
 
-    /// True if the stat data of an open file is in memory. On a file system that is mounted below
+    /// True if the stat data of an open file can be read again from memory. On a file system that is mounted below
     /// the volume, reading it may mean waiting for another host.
-    pub(super) fn has_stat_in_memory(&self, opened: BorrowedFd<'_>) -> bool {
-        let flags = AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC;
-        let cached_stat = || rustix::fs::statx(opened, c"", flags, StatxFlags::empty());
-        self.has_metadata_in_memory
-            && cached_stat().is_ok_and(|statx| self.subvolume.contains(&statx))
+    pub(super) fn has_stat_in_memory(&self, statx: &Statx) -> bool {
+        self.has_metadata_in_memory && self.subvolume.contains(statx)
     }
 
     /// Capacity and free space of the file system that contains the object at `path`.

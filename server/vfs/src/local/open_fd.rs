@@ -2,8 +2,8 @@
 
 use std::io::IoSliceMut;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use holdfast_proto::types::FileKey;
@@ -59,8 +59,8 @@ pub(super) struct OpenFd {
     pub(super) is_local: bool,
     /// Data was changed through this descriptor.
     pub(super) was_changed: AtomicBool,
-    /// The file's metadata can be read without blocking. Determined on first use.
-    pub(super) stat_in_memory: OnceLock<bool>,
+    /// The file's metadata can be read without blocking.
+    pub(super) has_stat_in_memory: bool,
     /// Syncs of data alone. Those in `full_syncs` include metadata.
     pub(super) data_syncs: SyncGroup,
     pub(super) full_syncs: SyncGroup,
