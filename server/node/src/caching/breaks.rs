@@ -86,7 +86,9 @@ impl BreakSender {
         }
         while let Some(instance) = instance_to_notify(node, &notification) {
             let oplock_open = open_of_oplock(node, &notification);
-            if let Some(connection) = self.send_and_record(node, &notification, instance).await {
+            if !has_only_lost_opens(node, &notification)
+                && let Some(connection) = self.send_and_record(node, &notification, instance).await
+            {
                 return self
                     .resend_if_connection_closes(
                         node,
@@ -98,7 +100,7 @@ impl BreakSender {
                     .await;
             }
             // The log has a session of the client that is not, or no longer, served on a connection
-            // here. Or another task is delivering the notification.
+            // here. Or another task is delivering the notification, or the lease may end with lost sessions.
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
@@ -187,6 +189,19 @@ impl BreakSender {
             let _ = tokio::time::timeout(POLL_INTERVAL, delivered).await;
         }
     }
+}
+
+/// True if every open of the lease is in a session of an incarnation that has ended. The log ends such sessions in steps, but a
+/// client that logged on again during a partial fence already considers its session ended ([MS-SMB2] 3.3.5.5.3).
+fn has_only_lost_opens(node: &Node, notification: &BreakNotification) -> bool {
+    let state = node.cluster.state();
+    let id = LeaseId { client_guid: notification.client_guid, key: notification.key };
+    let file = state.lease(id).and_then(|(file, _)| state.file(file));
+    state.has_lost_sessions()
+        && file.is_some_and(|file| {
+            file.lease_opens(id)
+                .all(|open| open.bound_to().is_some_and(|(owner, _)| state.has_ended(owner)))
+        })
 }
 
 /// The open of an oplock break, in its present generation. None for a lease.
