@@ -313,6 +313,11 @@ impl ClusterState {
             .sum()
     }
 
+    /// The opens that wait for a client to reclaim them, by id.
+    pub fn disconnected_opens(&self, client: ClientGuid) -> impl Iterator<Item = OpenId> {
+        self.indexes.disconnected_opens.values_of(client)
+    }
+
     /// The opens that an incarnation serves, by id.
     pub fn node_opens(&self, incarnation: NodeIncarnation) -> impl Iterator<Item = OpenId> {
         let mut opens = Vec::from_iter(

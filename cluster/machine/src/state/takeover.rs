@@ -28,7 +28,7 @@ impl ClusterState {
         if !is_valid || self.version() < TAKEOVER_BY_CLIENT {
             return Vec::new();
         }
-        let opens = self.indexes.disconnected_opens.values_of(*client_guid).filter_map(eligible);
+        let opens = self.disconnected_opens(*client_guid).filter_map(eligible);
         opens
             .filter(|open| *open.owner == *owner && open.share == *share)
             .map(Open::open_ref)

@@ -18,10 +18,10 @@ mod tree;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use holdfast_cluster::command::OpenRef;
+use holdfast_cluster::command::{NodeIncarnation, OpenRef};
 use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_cluster::signal::OnceSignal;
 use holdfast_cluster::state::{ClusterState, PrivilegeGrant};
@@ -98,6 +98,14 @@ impl LoggedOnUser {
     }
 }
 
+/// Earlier sessions of a client that its logon has replaced, although their nodes were not yet fenced on all volumes.
+#[derive(Debug)]
+pub struct LingeringSessions {
+    pub owners: BTreeMap<SessionId, NodeIncarnation>,
+    /// The time of the logon, by the boot clock.
+    pub replaced_at: Duration,
+}
+
 /// A session of this node.
 #[derive(Debug)]
 pub struct Session {
@@ -120,6 +128,8 @@ pub struct Session {
     next_tree_id: AtomicU32,
     /// Names that renames in progress are about to give.
     pub pending_renames: PendingRenames,
+    /// Set before the response to the logon, if there are any.
+    pub lingering_sessions: OnceLock<LingeringSessions>,
     pub(crate) takeover: SessionTakeover,
     /// The client has sent Apple's create context AAPL, on any channel.
     negotiated_aapl: AtomicBool,
@@ -171,6 +181,7 @@ impl Session {
             }),
             next_tree_id: AtomicU32::new(1),
             pending_renames: PendingRenames::default(),
+            lingering_sessions: OnceLock::new(),
             takeover: SessionTakeover::default(),
             negotiated_aapl: AtomicBool::new(false),
             lists_apple_attributes: AtomicBool::new(false),

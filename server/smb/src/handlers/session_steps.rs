@@ -8,7 +8,7 @@ use std::time::Duration;
 use holdfast_cluster::state::NameHolder;
 use holdfast_node::Node;
 use holdfast_node::request::RequestFailure;
-use holdfast_proto::types::{SessionId, ShareId};
+use holdfast_proto::types::{SessionId, ShareId, VolumeId};
 
 use super::overtaken_steps;
 
@@ -29,6 +29,17 @@ impl SessionSteps {
     /// The steps of a session on one share.
     pub fn on_share(node: &Node, session: SessionId, share: ShareId) -> SessionSteps {
         SessionSteps::select(node, session, |step_share| step_share == share)
+    }
+
+    /// The steps of a session on one volume.
+    pub fn on_volume(node: &Node, session: SessionId, volume: VolumeId) -> SessionSteps {
+        let SessionSteps(mut steps) = SessionSteps::of_session(node, session);
+        let state = node.cluster.state();
+        steps.retain(|step| match *step {
+            NameHolder::Intent(id) => state.intent(id).is_some_and(|it| it.volume() == volume),
+            NameHolder::Duty(id) => state.duty(id).is_some_and(|it| it.file().volume == volume),
+        });
+        SessionSteps(steps)
     }
 
     fn select(node: &Node, session: SessionId, includes: impl Fn(ShareId) -> bool) -> SessionSteps {

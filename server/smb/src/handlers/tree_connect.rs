@@ -20,7 +20,7 @@ use holdfast_proto::types::{AccessMask, Dialect, ShareId};
 use holdfast_vfs::{DirRef, Vfs, VfsError, VolumePath};
 use tracing::{error, info};
 
-use crate::handlers::audit;
+use crate::handlers::{audit, lingering_sessions};
 
 /// The longest name of a share ([MS-FSCC] 2.1.6).
 const SHARE_NAME_MAX: usize = 80;
@@ -61,6 +61,7 @@ pub async fn handle(context: SessionContext, request: TreeConnectRequest) -> Han
     {
         return Err(NtStatus::ACCESS_DENIED.into());
     }
+    lingering_sessions::wait_on_volume(&context, settings.volume).await?;
     let (volume, root) = open_root(&context, &settings).await?;
     let tree = context.session.insert_tree(|tree_id| {
         TreeConnect::Disk(Arc::new(DiskTree {

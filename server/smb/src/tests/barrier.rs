@@ -25,15 +25,13 @@ use holdfast_proto::msg::{
     WriteRequest,
 };
 use holdfast_proto::opcode::Opcode;
-use holdfast_proto::types::{
-    AccessMask, CreateOptions, Guid, LeaseState, NodeId, OplockLevel, SessionId,
-};
+use holdfast_proto::types::{AccessMask, CreateOptions, Guid, LeaseState, NodeId, OplockLevel};
 use tokio::time::{sleep, timeout};
 
 use super::duties::create_terms;
 use crate::tests::helpers::{
-    SHARE_ALL, encoded, expect_open, final_response, lock_request, node, open_file, open_request,
-    read, set_info_request, shared_request,
+    SHARE_ALL, encoded, expect_open, final_response, lock_request, log_on_at_new_node, node,
+    open_file, open_request, read, set_info_request, shared_request,
 };
 use crate::wire_client::WireClient;
 
@@ -71,7 +69,10 @@ fn leased() -> CreateRequest {
 }
 
 /// Sends a request that has to wait, and returns the header of its interim response.
-async fn send_until_pending(client: &mut WireClient, request: impl Into<Request>) -> Header {
+pub(super) async fn send_until_pending(
+    client: &mut WireClient,
+    request: impl Into<Request>,
+) -> Header {
     let request = request.into();
     let header = client.header(request.opcode());
     client.send(vec![(header, request)]).await;
@@ -81,7 +82,7 @@ async fn send_until_pending(client: &mut WireClient, request: impl Into<Request>
 }
 
 /// Sends a request, and cancels it as soon as the interim response comes.
-async fn send_and_cancel(client: &mut WireClient, request: impl Into<Request>) {
+pub(super) async fn send_and_cancel(client: &mut WireClient, request: impl Into<Request>) {
     let mut cancel = send_until_pending(client, request).await;
     cancel.command = Opcode::CANCEL;
     cancel.flags = HeaderFlags::ASYNC_COMMAND;
@@ -113,23 +114,9 @@ async fn a_close_that_deletes_a_directory_waits_for_its_other_nodes() {
     let file_id =
         expect_open(&mut client, CreateRequest { create_options, ..shared_request("f") }).await;
 
-    cluster.join(OTHER);
-    let state = cluster.state();
-    let record = state.node(OTHER).expect("it has joined");
-    let incarnation = record.node_incarnation(OTHER);
-    let session = SessionId::new(record.session_prefix, 1);
     let client_guid = Guid([0xC2; 16]);
-    let user = USER.to_owned();
-    let log_on = Command::LogOn {
-        incarnation,
-        session,
-        user,
-        client_guid,
-        dialect: 0x311,
-        path: None,
-        domain_sid: None,
-    };
-    assert_eq!(cluster.apply_as(OTHER, log_on), Outcome::Done);
+    let (incarnation, session) = log_on_at_new_node(&cluster, OTHER, client_guid);
+    let state = cluster.state();
     let (file, open) = state.opens().next().expect("an open");
     let terms = create_terms(session, client_guid, open.share);
     let open_file =

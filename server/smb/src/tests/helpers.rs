@@ -2,7 +2,10 @@
 
 use crate::wire_client::WireClient;
 use bytes::Bytes;
+use holdfast_cluster::command::{Command, NodeIncarnation};
+use holdfast_cluster::outcome::Outcome;
 use holdfast_node::Node;
+use holdfast_node::ports::Cluster;
 use holdfast_node::ports::Vfs;
 use holdfast_node::testing;
 use holdfast_node::testing::{PASSWORD, SingleNodeCluster, USER};
@@ -20,8 +23,8 @@ use holdfast_proto::msg::{
     QueryInfoRequest, ReadRequest, Request, Response, SetInfoRequest, WriteRequest,
 };
 use holdfast_proto::types::{
-    AccessMask, CreateDisposition, CreateOptions, FileAttributes, Guid, OplockLevel, SessionId,
-    ShareAccess, VolumeId,
+    AccessMask, CreateDisposition, CreateOptions, FileAttributes, Guid, NodeId, OplockLevel,
+    SessionId, ShareAccess, VolumeId,
 };
 use holdfast_proto::wire::{Reader, Writer};
 use holdfast_vfs::memory::MemoryVolume;
@@ -46,6 +49,31 @@ pub(super) async fn client_with_guid(node: &Arc<Node>, guid: u8) -> WireClient {
     assert_eq!(client.log_on(USER, PASSWORD, SessionId(0)).await, NtStatus::SUCCESS);
     assert_eq!(client.tree_connect("data").await, NtStatus::SUCCESS);
     client
+}
+
+/// Lets another node join, and logs a client on there. That node never replies.
+pub(super) fn log_on_at_new_node(
+    cluster: &SingleNodeCluster,
+    node: NodeId,
+    client_guid: Guid,
+) -> (NodeIncarnation, SessionId) {
+    cluster.join(node);
+    let state = cluster.state();
+    let record = state.node(node).expect("it has joined");
+    let incarnation = record.node_incarnation(node);
+    let session = SessionId::new(record.session_prefix, 1);
+    let user = USER.to_owned();
+    let log_on = Command::LogOn {
+        incarnation,
+        session,
+        user,
+        client_guid,
+        dialect: 0x311,
+        path: None,
+        domain_sid: None,
+    };
+    assert_eq!(cluster.apply_as(node, log_on), Outcome::Done);
+    (incarnation, session)
 }
 
 /// A CREATE that opens an existing file for reading, and shares nothing.

@@ -42,6 +42,7 @@ mod message_limits;
 mod multichannel;
 mod overload;
 mod overtaken_steps;
+mod partial_fence;
 mod pipelining;
 mod previous_versions;
 mod privileges;

@@ -24,7 +24,7 @@ use super::open_existing::{self, ExistingFile, ObservedEntry};
 use super::plan::OpenPlan;
 use super::rights::{self, EffectiveRights};
 use super::{create_or_overwrite, replay, staged_create, stream, symlink};
-use crate::handlers::{lookup_attempts, name_policy, overtaken_steps};
+use crate::handlers::{lingering_sessions, lookup_attempts, name_policy, overtaken_steps};
 
 /// Result of one attempt.
 pub(super) enum CreateAttempt {
@@ -262,6 +262,10 @@ pub(super) async fn open_or_overwrite(
     check_kind(leaf.stat.kind, terms)?;
     if leaf.stat.kind == FileKind::File {
         plan.check_trailing_backslash()?;
+        if lingering_sessions::have_open(ctx, leaf.stat.key) {
+            Box::pin(lingering_sessions::wait_on_file(ctx, leaf.stat.key)).await?;
+            return Ok(CreateAttempt::RetryLookup);
+        }
     }
     let location = locations::child(&resolved.parent, &leaf.name);
     let existing = ExistingFile { stat: leaf.stat, location, observed };

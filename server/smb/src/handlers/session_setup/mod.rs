@@ -194,15 +194,21 @@ async fn complete(
     if let SetupPurpose::Bind(session) = &purpose {
         return bind::complete(context, session, logged_on, &preauth).await;
     }
-    previous::end_previous_session(context, &logged_on.user, id, request.previous_session_id)
-        .await?;
+    let lingering =
+        previous::end_previous_session(context, &logged_on.user, id, request.previous_session_id)
+            .await?;
     let token = logged_on.verified.token.clone();
     // Every client with Kerberos can sign. Without a signature, a copy of its ticket would suffice.
     let must_sign = logged_on.user.expires.is_some()
         || request.security_mode.contains(SecurityMode::SIGNING_REQUIRED);
     let terms = log_on::log_on(context, id, logged_on, &preauth).await?;
-    if must_sign && let Some(session) = context.connection.session(id) {
-        session.signing.record_signed();
+    if let Some(session) = context.connection.session(id) {
+        if must_sign {
+            session.signing.record_signed();
+        }
+        if let Some(lingering) = lingering {
+            session.lingering_sessions.get_or_init(|| lingering);
+        }
     }
     Ok(success(id, flags_of(terms), token))
 }

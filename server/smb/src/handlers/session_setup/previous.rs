@@ -1,9 +1,11 @@
 //! PreviousSessionId ([MS-SMB2] 3.3.5.5.3): before the response to a logon, the session that it
 //! replaces has ended, its opens are detached in the log, and none of its creates, renames and
-//! deletions is in progress.
+//! deletions is in progress. Only the session of a partially fenced node lingers.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use holdfast_cluster::command::NodeIncarnation;
 use holdfast_cluster::outcome::CommandRefusal;
 use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_cluster::sometimes;
@@ -11,7 +13,7 @@ use holdfast_cluster::state::SessionRecord;
 use holdfast_node::peers::peer_silence::PeerSilenceTracker;
 use holdfast_node::ports::{PeerReply, PeerRequest};
 use holdfast_node::request::{ConnectionContext, RequestFailure};
-use holdfast_node::session::LoggedOnUser;
+use holdfast_node::session::{LingeringSessions, LoggedOnUser};
 use holdfast_node::{Node, limits, takeover};
 use holdfast_proto::types::{FoldedName, SessionId};
 use tracing::info;
@@ -49,15 +51,15 @@ fn check_dialect(context: &ConnectionContext) -> Result<(), RequestFailure> {
 }
 
 /// Ends the session `previous`, on whichever node it is, if it belongs to the same user. The
-/// session of another user is ignored, and so is the new session's own id.
+/// session of another user is ignored, and so is the new session's own id. Returns the sessions that could not be ended yet.
 pub(super) async fn end_previous_session(
     context: &ConnectionContext,
     user: &LoggedOnUser,
     new_session: SessionId,
     previous: SessionId,
-) -> Result<(), RequestFailure> {
+) -> Result<Option<LingeringSessions>, RequestFailure> {
     if previous == SessionId(0) || previous == new_session {
-        return Ok(());
+        return Ok(None);
     }
     let node = &context.node;
     // The session may have been created on another node a moment ago.
@@ -65,6 +67,42 @@ pub(super) async fn end_previous_session(
         node.cluster.read_index().await?;
     }
     check_dialect(context)?;
+    let mut owners = sessions_on_lost_nodes(context, user);
+    match end_session(node, user, new_session, previous).await? {
+        PreviousSession::Gone => owners.remove(&previous),
+        PreviousSession::Lingering(owner) => owners.insert(previous, owner),
+    };
+    Ok((!owners.is_empty()).then(|| LingeringSessions { owners, replaced_at: node.clock.boot() }))
+}
+
+/// The user's sessions from this client that no node serves any more. A client that logs on several times during a partial
+/// fence names only its latest session.
+fn sessions_on_lost_nodes(
+    context: &ConnectionContext,
+    user: &LoggedOnUser,
+) -> BTreeMap<SessionId, NodeIncarnation> {
+    let state = context.node.cluster.state();
+    state
+        .client_sessions(context.connection.client_guid())
+        .filter(|(_, owner)| !state.is_active(*owner))
+        .filter(|(id, _)| state.session(*id).is_some_and(|record| belongs_to(record, user)))
+        .collect()
+}
+
+/// What is left of the previous session when the logon is answered.
+enum PreviousSession {
+    /// Nothing that the new session has to wait for.
+    Gone,
+    /// Its opens on the volumes on which this incarnation is not fenced yet, and its storage steps.
+    Lingering(NodeIncarnation),
+}
+
+async fn end_session(
+    node: &Node,
+    user: &LoggedOnUser,
+    new_session: SessionId,
+    previous: SessionId,
+) -> Result<PreviousSession, RequestFailure> {
     let started_at = node.clock.boot();
     let mut last_reply_at = started_at;
     let mut silence = None;
@@ -74,14 +112,12 @@ pub(super) async fn end_previous_session(
             drop(state);
             return wait_for_storage_steps(node, previous, started_at).await;
         };
-        if !belongs_to(record, user) {
-            return Ok(());
-        }
         let owner = record.incarnation;
-        // If the incarnation is partially fenced, only opens on volumes without a fence proof are
-        // left. Requests for those wait.
-        if state.is_reclaimable_before_fence(owner) || state.is_partially_fenced(owner) {
-            return Ok(());
+        if !belongs_to(record, user) || state.is_reclaimable_before_fence(owner) {
+            return Ok(PreviousSession::Gone);
+        }
+        if state.is_partially_fenced(owner) {
+            return Ok(PreviousSession::Lingering(owner));
         }
         drop(state);
         if node.cluster.state().has_ended(owner) {
@@ -121,9 +157,10 @@ async fn wait_for_storage_steps(
     node: &Node,
     session: SessionId,
     started_at: Duration,
-) -> Result<(), RequestFailure> {
+) -> Result<PreviousSession, RequestFailure> {
     let steps = SessionSteps::of_session(node, session);
     sometimes!("logon_waits_for_a_create_of_its_previous_session", steps.has_intent());
     sometimes!("logon_waits_for_a_rename_or_deletion_of_its_previous_session", steps.has_duty());
-    steps.wait(node, started_at).await
+    steps.wait(node, started_at).await?;
+    Ok(PreviousSession::Gone)
 }

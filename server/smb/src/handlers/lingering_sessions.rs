@@ -1,0 +1,93 @@
+//! Sessions that a logon has replaced ([MS-SMB2] 3.3.5.5.3), but could not end because their node is partially fenced.
+//!
+//! The logon does not wait for them, so that its client can use the fenced volumes. On the other volumes their opens still
+//! count, and their writes can still reach the storage. TREE_CONNECT and CREATE wait instead, because they name a volume.
+
+use std::time::Duration;
+
+use holdfast_cluster::sometimes;
+use holdfast_cluster::state::ClusterState;
+use holdfast_node::request::{RequestContext, RequestFailure, SessionContext};
+use holdfast_node::session::Session;
+use holdfast_node::takeover;
+use holdfast_proto::NtStatus;
+use holdfast_proto::types::{FileKey, VolumeId};
+use tracing::warn;
+
+use super::session_steps::SessionSteps;
+
+/// Pause between two checks of the state.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// How long after the logon a TREE_CONNECT waits for a fence. One that hangs must block only the files of its node.
+const FENCE_WAIT_MAX: Duration = Duration::from_secs(15);
+
+/// Waits until the lingering sessions have neither opens nor storage steps on the volume, unless the client cannot wait for
+/// the volume's fence.
+pub(super) async fn wait_on_volume(
+    context: &SessionContext,
+    volume: VolumeId,
+) -> Result<(), RequestFailure> {
+    let SessionContext { node, session, .. } = context;
+    let Some(lingering) = session.lingering_sessions.get() else { return Ok(()) };
+    let started_at = node.clock.boot();
+    let deadline = match can_reclaim_on_other_volume(&node.cluster.state(), session, volume) {
+        true => started_at,
+        false => lingering.replaced_at + FENCE_WAIT_MAX,
+    };
+    for (&previous, &owner) in &lingering.owners {
+        while !node.cluster.state().is_fenced_on(owner, volume) {
+            if context.connection.is_closed() {
+                return Err(RequestFailure::Disconnect("the client has given up its tree connect"));
+            }
+            if node.clock.boot() >= deadline {
+                warn!(session = %session.id, %previous, owner = %owner.node, %volume,
+                    "a client's previous session keeps its files until its node is fenced: see `holdfast status`");
+                return Ok(());
+            }
+            sometimes!("tree_connect_waits_for_the_fence_of_its_volume");
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        if node.cluster.state().has_ended(owner) {
+            takeover::end_lost_session(node, previous).await?;
+        }
+        SessionSteps::on_volume(node, previous, volume).wait(node, started_at).await?;
+    }
+    Ok(())
+}
+
+/// A client that connects to its shares one after the other would reclaim such opens late, or after their timeout.
+fn can_reclaim_on_other_volume(state: &ClusterState, session: &Session, volume: VolumeId) -> bool {
+    state
+        .disconnected_opens(session.client_guid)
+        .filter_map(|open| state.file_of_open(open))
+        .any(|file| file.volume != volume)
+}
+
+/// True if a lingering session of the client has the file open.
+pub(super) fn have_open(ctx: &RequestContext, file: FileKey) -> bool {
+    let Some(lingering) = ctx.session.lingering_sessions.get() else { return false };
+    ctx.node.cluster.state().file(file).is_some_and(|file| {
+        file.opens()
+            .filter_map(|open| open.bound_to())
+            .any(|(_, session)| lingering.owners.contains_key(&session))
+    })
+}
+
+/// Waits while a lingering session has the file open. There is no deadline, because a late write of that session could
+/// overwrite what the client writes through a new open.
+pub(super) async fn wait_on_file(
+    ctx: &RequestContext,
+    file: FileKey,
+) -> Result<(), RequestFailure> {
+    while have_open(ctx, file) {
+        if ctx.session.is_closing() {
+            return Err(NtStatus::USER_SESSION_DELETED.into());
+        }
+        if ctx.pending.is_cancelled() || ctx.connection.is_closed() {
+            return Err(NtStatus::CANCELLED.into());
+        }
+        ctx.announce_wait();
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    Ok(())
+}
