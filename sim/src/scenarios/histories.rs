@@ -74,17 +74,18 @@ async fn play_all(
     if plan.options.newest_version() < EMPTINESS_VALIDATION {
         tolerances.deviations.insert(Deviation::DeletionRace);
     }
+    let target = target(plan, volume_of(host, plan));
     let campaign = if plan.options.home_directories {
         // Each host has a model of its own, so anything that one user sees of another is a violation.
         HistoryCampaign::new(
-            TargetServer { user: home_user(host.0.into()), ..target(plan) },
+            TargetServer { user: home_user(host.0.into()), ..target },
             tolerances,
             "home".to_owned(),
         )
     } else if plan.has_nested_share() {
-        HistoryCampaign::new(target(plan), tolerances, format!("{NESTED_ROOT}\\host{}", host.0))
+        HistoryCampaign::new(target, tolerances, format!("{NESTED_ROOT}\\host{}", host.0))
     } else {
-        HistoryCampaign::new(target(plan), tolerances, format!("host{}", host.0))
+        HistoryCampaign::new(target, tolerances, format!("host{}", host.0))
     };
     let topology = campaign.topology(features(plan));
     // Nodes begin to listen one after the other. Without faults, a refused connection ends the run.
@@ -164,13 +165,19 @@ async fn create_nested_root(campaign: &HistoryCampaign) -> Result<(), WorkspaceE
     }
 }
 
-fn target(plan: &Plan) -> TargetServer {
+/// Hosts use the volumes in pairs. A lost node is partially fenced only if it was using several volumes.
+fn volume_of(host: SimClientId, plan: &Plan) -> VolumeId {
+    let volumes: Vec<VolumeId> = plan.volumes().collect();
+    volumes[usize::from(host.0 / 2) % volumes.len()]
+}
+
+fn target(plan: &Plan, volume: VolumeId) -> TargetServer {
     let kind = ShareKind { continuously_available: true, scale_out: plan.options.scale_out };
-    let mut shares = vec![TargetShare { name: share_of(VolumeId(1)), kind, root: String::new() }];
+    let mut shares = vec![TargetShare { name: share_of(volume), kind, root: String::new() }];
     // Other shares may lose acknowledged changes at a power cut, which the model does not describe.
     if !plan.cuts_storage_power() {
         shares.push(TargetShare {
-            name: ordinary_share_of(VolumeId(1)),
+            name: ordinary_share_of(volume),
             kind: ShareKind::default(),
             root: if plan.has_nested_share() { NESTED_ROOT } else { "" }.to_owned(),
         });
