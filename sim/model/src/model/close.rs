@@ -4,6 +4,7 @@ use holdfast_proto::types::CreateAction;
 use holdfast_proto::types::LeaseState;
 
 use super::ServerModel;
+use super::leases::BreakDelivery;
 use super::step::{ModelStep, StepInterruption, StepResult};
 use super::tree::{FileLink, LastClose, LinkId, StreamId};
 
@@ -102,11 +103,19 @@ impl ModelStep<'_> {
         if let Some(lease) = open.lease
             && self.opens.values().all(|other| other.lease != open.lease)
         {
-            self.leases.remove(&lease);
+            let notification = self.leases.remove(&lease).and_then(|ended| ended.notification);
             // [MS-SMB2] 3.3.4.7 sends no notification for a lease that has ended meanwhile.
             let is_obsolete = |(_, message): &(HistoryClientId, ServerMessage)| matches!(message, ServerMessage::BreakNotification(sent) if sent.lease == lease);
             if self.outbox.iter().any(is_obsolete) && self.either_way() {
                 self.outbox.retain(|message| !is_obsolete(message));
+            }
+            // That section also uses a connection on which the client has not reclaimed the open. Such a notification
+            // may be in flight when its lease ends.
+            if let Some((notification, BreakDelivery::Uncertain)) = notification
+                && self.is_listening(open.client)
+                && self.either_way()
+            {
+                self.send(open.client, ServerMessage::BreakNotification(notification));
             }
         }
         self.tree.stream_mut(open.stream).locks.retain(|lock| lock.owner != handle);

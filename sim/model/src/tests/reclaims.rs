@@ -173,3 +173,27 @@ fn a_replay_may_leave_a_second_durable_open_after_an_acknowledgement_for_its_lea
         assert_eq!(dialogue.is_accepted(), may_stay, "{durability} {acknowledges}");
     }
 }
+
+#[test]
+fn a_break_may_arrive_after_the_end_of_its_lease_only_on_a_connection_from_before_that_end() {
+    for logs_on_early in [true, false] {
+        let mut dialogue = TestDialogue::new();
+        dialogue.log_on(2).exchange(
+            "c0 h1 create a access=rw share=rwd lease=RWH key=1 app-instance persistent",
+            created_with(LeaseState::RWH, ModelDurability::Persistent),
+        );
+        dialogue.add(HistoryEvent::Disconnected(HistoryClientId(0)));
+        if logs_on_early {
+            dialogue.log_on(0);
+        }
+        let contender = dialogue.send("c1 h2 open a access=r share=rwd");
+        dialogue.exchange("c2 h3 open a access=r share=rwd app-instance", opened());
+        dialogue.respond(contender, opened());
+        if !logs_on_early {
+            dialogue.log_on(0);
+        }
+        assert!(dialogue.is_accepted());
+        dialogue.add(break_of_first_lease(LeaseState::RWH, LeaseState::RH));
+        assert_eq!(dialogue.is_accepted(), logs_on_early);
+    }
+}
