@@ -66,7 +66,12 @@ fn can_reclaim_on_other_volume(state: &ClusterState, session: &Session, volume: 
 /// True if a lingering session of the client has the file open.
 pub(super) fn have_open(ctx: &RequestContext, file: FileKey) -> bool {
     let Some(lingering) = ctx.session.lingering_sessions.get() else { return false };
-    ctx.node.cluster.state().file(file).is_some_and(|file| {
+    let state = ctx.node.cluster.state();
+    // The list outlasts its sessions, and a file may have thousands of opens.
+    if lingering.owners.keys().all(|id| state.session(*id).is_none()) {
+        return false;
+    }
+    state.file(file).is_some_and(|file| {
         file.opens()
             .filter_map(|open| open.bound_to())
             .any(|(_, session)| lingering.owners.contains_key(&session))
