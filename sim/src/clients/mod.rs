@@ -205,8 +205,7 @@ impl ClientContext {
 
     /// The volume that a client uses. Each client uses one.
     fn volume_of(&self, client: SimClientId) -> VolumeId {
-        let volumes: Vec<VolumeId> = self.plan.volumes().collect();
-        volumes[usize::from(client.0) % volumes.len()]
+        self.plan.volume_for(usize::from(client.0))
     }
 
     fn set_connection(&self, client: SimClientId, node: u64, connection: Option<SimConnection>) {

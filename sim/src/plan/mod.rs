@@ -432,6 +432,12 @@ impl Plan {
     pub fn volumes(&self) -> impl Iterator<Item = VolumeId> + use<> {
         (1..=if self.second_fence_duration.is_some() { 2 } else { 1 }).map(VolumeId)
     }
+
+    /// Assigns the volumes round-robin.
+    pub fn volume_for(&self, index: usize) -> VolumeId {
+        let volumes: Vec<VolumeId> = self.volumes().collect();
+        volumes[index % volumes.len()]
+    }
 }
 
 /// Draws each timer from half a second to five seconds. A waiting request waits at least as long as an

@@ -74,7 +74,9 @@ async fn play_all(
     if plan.options.newest_version() < EMPTINESS_VALIDATION {
         tolerances.deviations.insert(Deviation::DeletionRace);
     }
-    let target = target(plan, volume_of(host, plan));
+    // Hosts use both volumes, so that lost nodes are partially fenced. They do so in pairs, because the recorded seeds of
+    // planted bugs have two hosts on one volume.
+    let target = target(plan, plan.volume_for(usize::from(host.0 / 2)));
     let campaign = if plan.options.home_directories {
         // Each host has a model of its own, so anything that one user sees of another is a violation.
         HistoryCampaign::new(
@@ -163,12 +165,6 @@ async fn create_nested_root(campaign: &HistoryCampaign) -> Result<(), WorkspaceE
         Err(WorkspaceError::Refused(_, NtStatus::OBJECT_NAME_COLLISION)) => Ok(()),
         created => created,
     }
-}
-
-/// Hosts use the volumes in pairs. A lost node is partially fenced only if it was using several volumes.
-fn volume_of(host: SimClientId, plan: &Plan) -> VolumeId {
-    let volumes: Vec<VolumeId> = plan.volumes().collect();
-    volumes[usize::from(host.0 / 2) % volumes.len()]
 }
 
 fn target(plan: &Plan, volume: VolumeId) -> TargetServer {
