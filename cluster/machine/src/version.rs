@@ -49,7 +49,10 @@ pub const FIRST: u32 = 1;
 ///   that they close.
 /// - 22: changes of a pending deletion that wait for the rename of their file. Renames of directories that wait for all
 ///   storage steps beneath them.
-pub const NEWEST: u32 = 22;
+pub const NEWEST: u32 = RELEASE_0_4;
+
+/// The version of release 0.4.0.
+pub const RELEASE_0_4: u32 = 23;
 
 /// The version since which a deletion or rename concerns one name of a file instead of the file.
 pub(crate) const PER_NAME_DELETION: u32 = 4;
