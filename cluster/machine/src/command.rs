@@ -174,9 +174,9 @@ pub struct OpenTerms {
     /// True if the user may read the file, whatever access the CREATE requests.
     pub may_read: bool,
     /// The file has several hard links, perhaps in directories that are delegated to other nodes. It is therefore
-    /// always decided in the log. Set only since version 5.
+    /// always decided in the log. Set only since version 8.
     pub has_hard_links: bool,
-    /// The CREATE is refused if a name on its path has changed since. Set only since version 16.
+    /// The CREATE is refused if a name on its path has changed since. Set only since version 22.
     pub looked_up_at: Option<NameVersion>,
 }
 
@@ -728,7 +728,7 @@ pub enum Command {
         link: bool,
         /// Opens of the same client beneath a directory move with it, instead of preventing its rename.
         moves_own_opens: bool,
-        /// The rename is refused if a name on the path to `to` has changed since. Set only since version 16.
+        /// The rename is refused if a name on the path to `to` has changed since. Set only since version 22.
         looked_up_at: Option<NameVersion>,
     },
     /// Ends staged creates and duties that have succeeded, and then decides `command`. This saves their own entries.

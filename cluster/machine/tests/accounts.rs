@@ -126,11 +126,11 @@ fn kerberos_keys_wait_for_their_version_and_end_with_their_password() {
         Command::PutUser { settings, replace: false }
     };
     assert!(
-        !jane(64).is_supported_in(5) && jane(64).is_supported_in(6) && jane(0).is_supported_in(1)
+        !jane(64).is_supported_in(3) && jane(64).is_supported_in(8) && jane(0).is_supported_in(1)
     );
     let Command::PutUser { settings, .. } = jane(64) else { unreachable!() };
-    assert!(settings.clone().for_version(5).kerberos_keys.0.is_empty());
-    assert_eq!(settings.clone().for_version(6), settings);
+    assert!(settings.clone().for_version(3).kerberos_keys.0.is_empty());
+    assert_eq!(settings.clone().for_version(8), settings);
     let mut cluster = TestCluster::new(NEWEST);
     assert_eq!(cluster.apply(jane(63)), Outcome::Refused(CommandRefusal::InvalidParameter));
     assert_eq!(cluster.apply(jane(64)), DONE);

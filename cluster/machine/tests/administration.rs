@@ -6,7 +6,7 @@ use common::replica::TestReplica;
 use holdfast_machine::command::{Command, SharePolicy, ShareSettings};
 use holdfast_machine::outcome::{CommandRefusal, Outcome};
 use holdfast_machine::state::FIRST_RID;
-use holdfast_machine::version::ADMINISTRATION;
+use holdfast_machine::version::{ADMINISTRATION, RELEASE_0_2};
 
 fn add_group(name: &str) -> Command {
     Command::PutGroup { name: name.to_owned() }
@@ -65,7 +65,7 @@ fn a_policy_is_stored_once_its_version_is_active() {
     let settings = ShareSettings { name: "plans".to_owned(), policy, ..ShareSettings::default() };
     let put = Command::PutShare { settings: settings.clone(), replace: false };
     assert_eq!(
-        TestReplica::at_version(ADMINISTRATION - 1).apply(put.clone()),
+        TestReplica::at_version(RELEASE_0_2).apply(put.clone()),
         Outcome::Refused(CommandRefusal::OldVersion)
     );
     let mut replica = TestReplica::at_version(ADMINISTRATION);

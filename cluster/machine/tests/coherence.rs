@@ -5,7 +5,7 @@ mod common;
 use holdfast_machine::command::{CoherenceResult, Command, FenceProof, NodeIdentity};
 use holdfast_machine::outcome::{CommandRefusal, Outcome};
 use holdfast_machine::state::{ClusterState, limits};
-use holdfast_machine::version::{COHERENCE, NEWEST};
+use holdfast_machine::version::{COHERENCE, NEWEST, RELEASE_0_2};
 use holdfast_proto::types::{Guid, NodeId, VolumeId};
 
 use common::{apply_as, bootstrap, through_snapshot};
@@ -125,7 +125,7 @@ fn a_host_serves_from_its_first_success_until_its_next_failure() {
 #[test]
 fn an_updated_cluster_goes_on_serving_its_volumes_but_not_new_ones() {
     let mut cluster = TestCluster::new(&["a", "b"]);
-    cluster.activate_version(COHERENCE - 1);
+    cluster.activate_version(RELEASE_0_2);
     cluster.apply(
         1,
         Command::RecordVolumeGuid { volume: VOLUME, guid: Guid([7; 16]), replace: false },

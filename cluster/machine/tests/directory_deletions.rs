@@ -85,7 +85,7 @@ fn a_create_ends_the_wait_of_a_deletion_for_a_lease_break() {
 
 #[test]
 fn older_versions_count_no_creates() {
-    let mut cluster = TestCluster::in_version(17);
+    let mut cluster = TestCluster::in_version(8);
     let open = open_directory(&mut cluster, CreateOptions::NONE);
     assert_eq!(cluster.state.directory_version(key(DIR)), None);
     begin_create(&mut cluster, "a");
@@ -93,6 +93,6 @@ fn older_versions_count_no_creates() {
     let delete = Command::SetDeletePending { open, pending: true, empty_at };
     assert_eq!(cluster.submit(1, delete), Outcome::Refused(CommandRefusal::OldVersion));
 
-    cluster.submit(1, Command::ActivateVersion { version: 18 });
+    cluster.submit(1, Command::ActivateVersion { version: 22 });
     assert_eq!(cluster.state.directory_version(key(DIR)), empty_at);
 }

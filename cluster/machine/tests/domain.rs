@@ -1,4 +1,4 @@
-//! Membership in a domain, and sessions of domain users: since version 6, kept in snapshots, and bounded.
+//! Membership in a domain, and sessions of domain users: since version 8, kept in snapshots, and bounded.
 
 mod common;
 
@@ -8,7 +8,7 @@ use holdfast_machine::command::{
 };
 use holdfast_machine::outcome::{CommandRefusal, Outcome};
 use holdfast_machine::state::{ClusterState, limits};
-use holdfast_machine::version::{DOMAIN, NEWEST, WINDOWS_SERVICES};
+use holdfast_machine::version::{NEWEST, RELEASE_0_1, RELEASE_0_2};
 use holdfast_proto::types::{Guid, NodeId, SessionId, Sid};
 
 use common::{apply_as, bootstrap, incarnation_of, join_command, through_snapshot};
@@ -73,7 +73,7 @@ fn set(settings: DomainSettings) -> Command {
 
 #[test]
 fn a_domain_waits_for_its_version() {
-    let mut cluster = TestCluster::new(DOMAIN - 1);
+    let mut cluster = TestCluster::new(RELEASE_0_1);
     assert_eq!(cluster.apply(set(settings())), Outcome::Refused(CommandRefusal::OldVersion));
     assert_eq!(cluster.log_on(1, r"EXAMPLE\jane"), Outcome::Refused(CommandRefusal::OldVersion));
 }
@@ -125,7 +125,7 @@ fn finish(previous: u8, next: u8) -> Command {
 #[test]
 fn password_changes_wait_for_their_version_and_spare_an_account_of_winbind() {
     let shared = DomainSettings { ntlm: NtlmRule::AllUsers, ..settings() };
-    for (version, settings) in [(WINDOWS_SERVICES - 1, settings()), (NEWEST, shared)] {
+    for (version, settings) in [(RELEASE_0_2, settings()), (NEWEST, shared)] {
         let mut cluster = TestCluster::new(version);
         assert_eq!(cluster.apply(set(settings.clone())), Outcome::Done);
         for command in [

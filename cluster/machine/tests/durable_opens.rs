@@ -23,7 +23,7 @@ fn exclusive_open(session: SessionId) -> Command {
 
 #[test]
 fn an_open_keeps_its_share_mode_against_its_own_lease() {
-    for (version, is_kept) in [(17, false), (18, true)] {
+    for (version, is_kept) in [(8, false), (22, true)] {
         let mut cluster = TestCluster::in_version(version);
         let session = cluster.session(1);
         let open = cluster.expect_grant(1, exclusive_open(session)).open;
@@ -38,7 +38,7 @@ fn an_open_keeps_its_share_mode_against_its_own_lease() {
 
 #[test]
 fn a_replay_finds_an_open_that_has_not_got_its_lease() {
-    for (version, is_found) in [(18, false), (19, true)] {
+    for (version, is_found) in [(8, false), (22, true)] {
         let mut cluster = TestCluster::in_version(version);
         let terms = OpenTerms {
             access: AccessMask::DELETE,
@@ -71,7 +71,7 @@ fn a_replay_finds_an_open_that_has_not_got_its_lease() {
 
 #[test]
 fn a_rename_respects_the_delete_on_close_of_an_open_that_it_closes() {
-    for (version, is_refused) in [(20, false), (21, true)] {
+    for (version, is_refused) in [(8, false), (22, true)] {
         let mut cluster = TestCluster::in_version(version);
         let open_with = |terms| Command::OpenFile {
             terms: OpenTerms {

@@ -38,7 +38,7 @@ fn reuse_key(cluster: &mut TestCluster) -> LeaseInstance {
 
 #[test]
 fn the_record_of_a_break_counts_only_for_its_own_lease() {
-    for (version, is_confused) in [(17, true), (18, false)] {
+    for (version, is_confused) in [(8, true), (22, false)] {
         let mut cluster = TestCluster::in_version(version);
         let earlier = reuse_key(&mut cluster);
         cluster.expect_wait(2, open_file(&cluster, 2, None));

@@ -97,7 +97,7 @@ fn the_end_of_a_delegation_outdates_lookups_in_its_directory() {
 
 #[test]
 fn lookups_are_not_validated_while_a_node_has_an_older_program() {
-    let mut cluster = TestCluster::in_version(15);
+    let mut cluster = TestCluster::in_version(8);
     let open = look_up(&cluster, 2, FILE, in_dir("a"));
     move_file(&mut cluster, FILE, in_dir("a"), in_dir("b"));
     cluster.expect_grant(2, open);
@@ -105,7 +105,7 @@ fn lookups_are_not_validated_while_a_node_has_an_older_program() {
 
 #[test]
 fn a_rename_to_the_own_name_waits_while_another_open_moves_it() {
-    for (version, waits) in [(19, false), (20, true)] {
+    for (version, waits) in [(8, false), (22, true)] {
         let mut cluster = TestCluster::in_version(version);
         let [first, second] = [1, 2].map(|node| {
             cluster.expect_grant(node, look_up(&cluster, node, FILE, in_dir("a"))).open

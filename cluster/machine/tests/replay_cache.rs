@@ -5,7 +5,7 @@ mod common;
 use holdfast_machine::command::Command;
 use holdfast_machine::outcome::{CommandRefusal, Outcome};
 use holdfast_machine::state::ClusterState;
-use holdfast_machine::version::REPLAY_CACHE;
+use holdfast_machine::version::{RELEASE_0_2, REPLAY_CACHE};
 
 use common::{apply_as, bootstrap, join_command, through_snapshot};
 
@@ -46,7 +46,7 @@ impl TestCluster {
 
 #[test]
 fn the_cache_waits_for_its_version() {
-    let mut cluster = TestCluster::new(REPLAY_CACHE - 1);
+    let mut cluster = TestCluster::new(RELEASE_0_2);
     assert_eq!(cluster.record(1, NOW, 7), Outcome::Refused(CommandRefusal::OldVersion));
 }
 

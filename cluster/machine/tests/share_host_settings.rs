@@ -5,7 +5,7 @@ mod common;
 use common::replica::TestReplica;
 use holdfast_machine::command::{Command, DirectoryLeases, ShareSettings};
 use holdfast_machine::outcome::{CommandRefusal, Outcome};
-use holdfast_machine::version::HOST_ACCESS;
+use holdfast_machine::version::{HOST_ACCESS, RELEASE_0_2};
 
 fn share() -> ShareSettings {
     ShareSettings { name: "inbox".to_owned(), ..ShareSettings::default() }
@@ -27,7 +27,7 @@ fn host_settings_are_stored_once_their_version_has_begun() {
             replace: false,
         };
         for command in [put, import] {
-            let refused = TestReplica::at_version(HOST_ACCESS - 1).apply(command.clone());
+            let refused = TestReplica::at_version(RELEASE_0_2).apply(command.clone());
             assert_eq!(refused, Outcome::Refused(CommandRefusal::OldVersion));
             let mut replica = TestReplica::at_version(HOST_ACCESS);
             assert_eq!(replica.apply(command), Outcome::Done);

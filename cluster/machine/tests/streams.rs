@@ -34,7 +34,7 @@ fn open_stream(cluster: &mut TestCluster, name: u8) -> OpenGrant {
 
 #[test]
 fn a_deletion_breaks_only_the_streams_that_are_open_by_its_name() {
-    for (version, expected) in [(16, [true, true]), (17, [true, false])] {
+    for (version, expected) in [(8, [true, true]), (22, [true, false])] {
         let mut cluster = TestCluster::in_version(version);
         open_stream(&mut cluster, b'a');
         open_stream(&mut cluster, b'b');

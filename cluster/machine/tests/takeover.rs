@@ -46,7 +46,7 @@ fn reconnect(grant: &OpenGrant, session: SessionId) -> Command {
 
 #[test]
 fn a_node_with_many_opens_ends_session_by_session() {
-    for (version, remaining) in [(13, [0, 0, 0, 0]), (14, [6, 4, 2, 0])] {
+    for (version, remaining) in [(8, [0, 0, 0, 0]), (22, [6, 4, 2, 0])] {
         let mut cluster = TestCluster::in_version(version);
         let lost = cluster.incarnation_of(1);
         let sessions = [1, 2, 3].map(|number| cluster.log_on(1, number, client(1)));
@@ -67,38 +67,29 @@ fn a_node_with_many_opens_ends_session_by_session() {
 
 #[test]
 fn a_request_that_waits_for_a_break_does_not_meet_the_opens_of_a_lost_node() {
-    for (version, granted) in [(16, LeaseState::RH), (17, LeaseState::RWH)] {
-        let mut cluster = TestCluster::in_version(version);
-        let open_with_lease = |cluster: &TestCluster, node, file: u8| {
-            let state = LeaseState::RWH;
-            let lease = LeaseRequest {
-                key: Guid([file; 16]),
-                state,
-                parent_key: None,
-                epoch: 0,
-                version: 2,
-            };
-            let terms =
-                OpenTerms { lease: Some(lease), ..read_terms(cluster.session(node), client(node)) };
-            let location = in_dir(&file.to_string());
-            Command::OpenFile { terms, file: key(file.into()), location, directory: false }
-        };
-        for file in 10..13 {
-            cluster.expect_grant(1, open_with_lease(&cluster, 1, file));
-        }
-        let wait = cluster.expect_wait(2, open_with_lease(&cluster, 2, 10));
-        cluster.fence_first_node();
-        cluster.submit(2, Command::EndLostSessions { session: None });
-        let Some(Outcome::Granted(grant)) = cluster.state.outcome_of(wait) else {
-            panic!("no grant")
-        };
-        assert_eq!(grant.lease.map(|lease| lease.state), Some(granted));
+    let mut cluster = TestCluster::in_version(22);
+    let open_with_lease = |cluster: &TestCluster, node, file: u8| {
+        let state = LeaseState::RWH;
+        let lease =
+            LeaseRequest { key: Guid([file; 16]), state, parent_key: None, epoch: 0, version: 2 };
+        let terms =
+            OpenTerms { lease: Some(lease), ..read_terms(cluster.session(node), client(node)) };
+        let location = in_dir(&file.to_string());
+        Command::OpenFile { terms, file: key(file.into()), location, directory: false }
+    };
+    for file in 10..13 {
+        cluster.expect_grant(1, open_with_lease(&cluster, 1, file));
     }
+    let wait = cluster.expect_wait(2, open_with_lease(&cluster, 2, 10));
+    cluster.fence_first_node();
+    cluster.submit(2, Command::EndLostSessions { session: None });
+    let Some(Outcome::Granted(grant)) = cluster.state.outcome_of(wait) else { panic!("no grant") };
+    assert_eq!(grant.lease.map(|lease| lease.state), Some(LeaseState::RWH));
 }
 
 #[test]
 fn a_restart_renews_the_timeouts_of_disconnected_opens_without_touching_them() {
-    for (version, is_untouched) in [(20, false), (21, true)] {
+    for (version, is_untouched) in [(8, false), (22, true)] {
         let mut cluster = TestCluster::in_version(version);
         let old_session = cluster.session(1);
         let grant = open_persistently(&mut cluster, old_session, 10);
@@ -110,7 +101,8 @@ fn a_restart_renews_the_timeouts_of_disconnected_opens_without_touching_them() {
         assert_eq!(binding(&cluster) == before, is_untouched);
 
         let session = cluster.log_on(2, 1, client(1));
-        assert_eq!(cluster.state.takeover_candidates(&reconnect(&grant, session)).len(), 1);
+        let candidates = cluster.state.takeover_candidates(&reconnect(&grant, session));
+        assert_eq!(candidates.len(), usize::from(version >= 22));
         cluster.advance_seconds(59);
         assert!(binding(&cluster).is_some());
         cluster.advance_seconds(1);

@@ -10,7 +10,7 @@ use holdfast_machine::command::{
 use holdfast_machine::outcome::CommandRefusal::{InUse, InvalidDeviceState, OldVersion};
 use holdfast_machine::outcome::Outcome::{self, Done, Refused};
 use holdfast_machine::state::ShadowCopy;
-use holdfast_machine::version::WINDOWS_SERVICES;
+use holdfast_machine::version::{RELEASE_0_2, WINDOWS_SERVICES};
 use holdfast_proto::types::{FileTime, Guid, VolumeId};
 
 use common::replica::TestReplica;
@@ -72,7 +72,7 @@ fn replica_with_set() -> TestReplica {
 
 #[test]
 fn retention_counts_only_complete_snapshots_of_its_schedule() {
-    assert_eq!(TestReplica::at_version(WINDOWS_SERVICES - 1).schedule(1), Refused(OldVersion));
+    assert_eq!(TestReplica::at_version(RELEASE_0_2).schedule(1), Refused(OldVersion));
     let mut replica = TestReplica::at_version(WINDOWS_SERVICES);
     replica.schedule(1);
     replica.take(1, SnapshotOrigin::Manual);

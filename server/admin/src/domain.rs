@@ -350,7 +350,7 @@ mod tests {
             (newest, [(true, 30), (true, 30)]),
             (newest, [(true, 30), (false, 0)]),
             (newest, [(false, 0), (true, 0)]),
-            (version::WINDOWS_SERVICES - 1, [(true, 0), (true, 0)]),
+            (version::RELEASE_0_2, [(true, 0), (true, 0)]),
         ] {
             let cluster = testing::SingleNodeCluster::at_version(version);
             for (exclusive, days) in handovers {

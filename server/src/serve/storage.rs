@@ -18,6 +18,7 @@ use holdfast_cluster::handle::{Cluster, SubmitError};
 use holdfast_cluster::outcome::{CommandRefusal, Outcome};
 use holdfast_cluster::ports::{RandomSource, StorageCheck};
 use holdfast_cluster::signal::OnceSignal;
+use holdfast_cluster::version::VOLUME_IDS;
 use holdfast_host::config::NodeConfig;
 use holdfast_host::data_directory::{VolumeRecognition, VolumeRecords};
 use holdfast_host::random::HostRandom;
@@ -36,10 +37,8 @@ const VOLUME_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const STATE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The id file of a verified volume is read again in one of this many checks.
 const CHECKS_PER_READ: u32 = 10;
-/// The first state machine version that records volume ids.
-const VOLUME_IDS_VERSION: u32 = 4;
-/// How long a node with a new volume waits for the upgrade to that version, if all members support
-/// it.
+/// How long a node with a new volume waits for the version of the state machine that records volume
+/// ids, if all members support it.
 const VERSION_UPGRADE_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a node waits for another node to create a volume's id file.
 const PEER_ID_FILE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -489,7 +488,7 @@ impl VolumesView for VolumeManager {
 }
 
 fn records_volume_ids(cluster: &dyn Cluster) -> bool {
-    cluster.state().version() >= VOLUME_IDS_VERSION
+    cluster.state().version() >= VOLUME_IDS
 }
 
 /// True if every member has joined with a program that supports volume ids. The leader then
@@ -498,7 +497,7 @@ fn all_support_volume_ids(cluster: &dyn Cluster) -> bool {
     let state = cluster.state();
     cluster.members().iter().all(|member| {
         let known = state.node(member.node).map(|record| record.identity.supported_version());
-        member.is_arbiter || known >= Some(VOLUME_IDS_VERSION)
+        member.is_arbiter || known >= Some(VOLUME_IDS)
     })
 }
 

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use holdfast_cluster::disk::sim::SimRandom;
 use holdfast_cluster::planted::PlantedBug;
+use holdfast_cluster::version;
 use serde::{Deserialize, Serialize};
 
 use super::{Plan, RuleTopic, SimFencingMode, serde_formats};
@@ -125,7 +126,7 @@ pub struct PlanOptions {
 
 impl PlanOptions {
     pub fn newest_version(&self) -> u32 {
-        self.machine_version.unwrap_or(holdfast_cluster::version::NEWEST)
+        self.machine_version.map_or(version::NEWEST, version::newest_up_to)
     }
 
     /// True if no option is set. Delegation and the kind of storage change what a run tests, not how hard it is.
@@ -216,8 +217,7 @@ impl Plan {
 
     /// Draws the options of clients that change names. Call it after the updates are drawn.
     pub(super) fn draw_name_options(&mut self) {
-        // Before version 4, files have only one name. Before version 7, a client must know the last name of a file to
-        // reclaim an open.
+        // Before version 8, files have only one name, and a client must know the last name of a file to reclaim an open.
         let is_possible =
             self.options.roles.contains(&ClientRole::NameChanger) && !self.has_updates();
         self.options.links = is_possible && self.stream(RandomStream::HardLinks).percent(60);

@@ -42,7 +42,7 @@ impl From<LeaseKey> for LeaseName {
 }
 
 /// Distinguishes a lease from earlier ones with the same key, whose epochs it repeats. Zero for oplocks, whose names are
-/// never reused, and for leases from before version 18.
+/// never reused, and for leases from before version 22.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub struct LeaseInstance(pub u32);
 

@@ -97,12 +97,12 @@ pub struct ClusterTimers {
 }
 
 impl ClusterTimers {
-    /// `break_ack_persistent_millis` of clusters that were bootstrapped before version 4 of the machine. A client that
+    /// `break_ack_persistent_millis` of clusters that were bootstrapped before version 8 of the machine. A client that
     /// wrote its cache back for longer lost the lease while it wrote.
     const SHORT_BREAK_ACK_MILLIS: u64 = 60_000;
 
-    /// The timers from version 4 on.
-    pub(crate) fn upgraded_to_version_4(self) -> ClusterTimers {
+    /// The timers from version 8 on.
+    pub(crate) fn with_longer_break_time(self) -> ClusterTimers {
         match self.break_ack_persistent_millis {
             ClusterTimers::SHORT_BREAK_ACK_MILLIS => ClusterTimers {
                 break_ack_persistent_millis: ClusterTimers::default().break_ack_persistent_millis,

@@ -2,7 +2,7 @@
 //!
 //! A delegation names its directory by key and covers the names and files directly in it, so that it does not depend on
 //! any path. No other node may open, create or rename anything there, or open the directory itself, until the holder
-//! has returned the delegation or is fenced. Before version 9, a delegation covered the whole tree beneath its
+//! has returned the delegation or is fenced. Before version 22, a delegation covered the whole tree beneath its
 //! directory.
 //!
 //! Each file is in exactly one state. Files that have a row in the replicated state are decided in the log, also for
@@ -14,8 +14,8 @@ use holdfast_proto::types::{FileKey, FoldedName, NodeId, VolumeId};
 use super::invariants::{InvariantViolation, violation};
 use super::{ClusterState, FileState, NameKey, Open, SubtreeItem, WaitNumber, limits};
 use crate::command::{Command, FileLocation, NodeIncarnation, SubmitId};
+use crate::legacy::LegacyRule;
 use crate::planted::{self, PlantedBug};
-use crate::version::{DELEGATION_BY_DIRECTORY, DELEGATION_EXCLUDES_INCOMING_OPENS};
 
 /// The right of one incarnation to decide about the files of a directory without the log.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -69,7 +69,7 @@ impl ClusterState {
 
     /// True if a delegation covers one directory, and not the tree beneath it.
     pub fn delegates_by_directory(&self) -> bool {
-        self.version() >= DELEGATION_BY_DIRECTORY
+        !self.has_legacy_rule(LegacyRule::TreeDelegation)
     }
 
     /// The delegated directories that cover `location`, or are `file` itself.
@@ -88,7 +88,7 @@ impl ClusterState {
             .take(self.delegation_search_limit())
     }
 
-    /// The most delegations that a search returns. Before version 9 only the first one was considered, and old entries
+    /// The most delegations that a search returns. Before version 22 only the first one was considered, and old entries
     /// must be applied as they were then.
     fn delegation_search_limit(&self) -> usize {
         if self.delegates_by_directory() { usize::MAX } else { 1 }
@@ -243,7 +243,7 @@ impl ClusterState {
                 .is_some_and(|record| !self.is_used_only_by(candidate, record.file(), |_| true)),
             _ => false,
         };
-        self.version() >= DELEGATION_EXCLUDES_INCOMING_OPENS
+        !self.has_legacy_rule(LegacyRule::DelegationAdmitsIncomingOpens)
             && self.subtree_items(dir).take(limits::DELEGATION_SCAN_ITEMS).any(brings_foreign_opens)
     }
 
@@ -375,7 +375,7 @@ impl ClusterState {
             .map(|(dir, delegation)| (delegation.holder, dir))
     }
 
-    /// Checks that holders are not fenced, and that no other node uses their directories. Before version 9, also checks
+    /// Checks that holders are not fenced, and that no other node uses their directories. Before version 22, also checks
     /// that delegated trees do not overlap.
     pub(crate) fn check_delegations(&self) -> Result<(), InvariantViolation> {
         for (dir, delegation) in self.delegations() {

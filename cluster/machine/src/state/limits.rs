@@ -30,7 +30,7 @@ pub const STALE_CONNECTIONS: usize = 16_384;
 pub const DELEGATIONS: usize = 4_096;
 /// Ids that come with each delegation. At 1,000 delegations a second, [`OPEN_ID_END`] is reached after eight years.
 pub const DELEGATED_IDS: u64 = 1 << 18;
-/// Ids that came with each delegation of a tree, before version 9.
+/// Ids that came with each delegation of a tree, before version 22.
 pub const TREE_DELEGATED_IDS: u64 = 1 << 24;
 /// Opens of a file in the delegated state. With the next two limits, its state always fits into one entry.
 pub const DELEGATED_FILE_OPENS: usize = 32;

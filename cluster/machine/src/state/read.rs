@@ -14,6 +14,7 @@ use crate::command::{
     ClusterTimers, DomainInfo, DomainSettings, FileLocation, LeaseInstance, LeaseName,
     MachineAccount, OpenRef, ShareSettings,
 };
+use crate::legacy::LegacyRule;
 use crate::outcome::{DutyKind, Outcome};
 use crate::planted::{self, PlantedBug};
 use crate::sometimes;
@@ -432,7 +433,7 @@ impl ClusterState {
 
     /// The intent that creates the directory of `location`. Its client must find the directory empty, or get a lease break.
     fn intent_for_parent(&self, location: &FileLocation) -> Option<IntentId> {
-        if self.version() < version::NAMES_AWAIT_NEW_DIRECTORY {
+        if self.has_legacy_rule(LegacyRule::NamesIgnoreNewDirectory) {
             return None;
         }
         let creates_parent = |intent: &Intent| {
@@ -443,7 +444,7 @@ impl ClusterState {
     }
 
     /// The directory above `location` that a node is renaming on the storage. Until that ends, the path of `location`
-    /// may be out of date. Always none before version 9, in which nothing beneath such a directory was open.
+    /// may be out of date. Always none before version 22, in which nothing beneath such a directory was open.
     pub fn moving_directory_above(&self, location: &FileLocation) -> Option<FileKey> {
         if self.version() < version::RENAME_MOVES_OWN_OPENS {
             return None;

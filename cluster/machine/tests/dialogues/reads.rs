@@ -13,7 +13,7 @@ pub fn query(state: &ClusterState, words: &CommandLine) -> Option<String> {
     Some(match words.name {
         "file" => {
             let file = state.file(words::file(words.numbered('f')));
-            file.map_or("nothing\n".to_owned(), show::file_state)
+            file.map_or("nothing\n".to_owned(), |file| show::file_state(state, file))
         }
         "deadlines" => {
             let all = state.deadlines().count();

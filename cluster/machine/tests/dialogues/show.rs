@@ -7,7 +7,7 @@ use holdfast_machine::change::DirectoryChange;
 use holdfast_machine::command::{LeaseName, NodeIncarnation, OpenDurability, SubmitId};
 use holdfast_machine::effect::Effect;
 use holdfast_machine::outcome::{BrokenLease, Duty, DutyKind, GrantBarrier, OpenGrant, Outcome};
-use holdfast_machine::state::{FileState, OpenBinding, PendingBreak, level_of_state};
+use holdfast_machine::state::{ClusterState, FileState, OpenBinding, PendingBreak, level_of_state};
 use holdfast_proto::types::{CompletionFilter, FileKey, Guid, LeaseState, OplockLevel};
 
 pub fn name(guid: Guid) -> String {
@@ -231,14 +231,16 @@ fn breaking(breaking: &Option<PendingBreak>) -> String {
     format!(" breaking to {}{further}{timer}", lease(breaking.target()))
 }
 
-pub fn file_state(state: &FileState) -> String {
+pub fn file_state(cluster: &ClusterState, state: &FileState) -> String {
     let mut text = String::new();
     for open in state.opens() {
         let binding = match open.binding {
             OpenBinding::Bound { incarnation: served, session } => {
                 format!("{} {session}", incarnation(served))
             }
-            OpenBinding::Disconnected { deadline } => format!("away until {deadline:?}"),
+            OpenBinding::Disconnected { .. } => {
+                format!("away until {:?}", cluster.expiry_of(open).unwrap())
+            }
         };
         let path = &open.location.path;
         writeln!(

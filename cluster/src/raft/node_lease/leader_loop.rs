@@ -198,9 +198,8 @@ impl LeaderLoop {
         let of_members = all.and_then(|versions| versions.into_iter().min());
         let of_incarnations =
             state.nodes().map(|(_, record)| record.identity.supported_version()).min();
-        let Some(version) =
-            of_members.min(of_incarnations).filter(|version| *version > state.version())
-        else {
+        let common = of_members.min(of_incarnations).map(crate::version::newest_up_to);
+        let Some(version) = common.filter(|version| *version > state.version()) else {
             return;
         };
         if self.in_flight.version_upgrade.swap(true, Ordering::AcqRel) {

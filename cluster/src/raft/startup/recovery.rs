@@ -27,9 +27,6 @@ use crate::raft::type_config::{
 use crate::state::{ClusterState, CommandEntry as StateEntry};
 use crate::wal::{LogPosition, WalConfig, WalError};
 
-/// The version since which the state records the marks of volumes.
-const VOLUME_IDS_VERSION: u32 = 4;
-
 /// Why a data directory cannot be read, or not become a cluster.
 #[derive(Debug, thiserror::Error)]
 pub enum RecoveryError {
@@ -230,7 +227,7 @@ impl SurvivingNode {
             }
             submit(Command::RemoveNode { node: other })?;
         }
-        if self.state.version() >= VOLUME_IDS_VERSION {
+        if self.state.version() >= crate::version::VOLUME_IDS {
             for (volume, volume_id) in volume_ids {
                 submit(Command::RecordVolumeGuid {
                     volume: *volume,

@@ -24,6 +24,7 @@ use crate::raft::log_health::LogHealth;
 use crate::raft::replica::{AppliedBatch, LocalReplica};
 use crate::raft::type_config::{EmptyResponse, Entry, LogId, StoredMembership, TypeConfig};
 use crate::state::ClusterState;
+use crate::version;
 use crate::wal::LogPosition;
 use crate::{encoding, sometimes};
 
@@ -114,6 +115,12 @@ impl StateMachine {
 
     /// Refuses versions that this program does not support. In reality, an older program could not even decode them.
     fn check_version(&self, version: u32) -> io::Result<()> {
+        if version < version::NEWEST && !version::ALL.contains(&version) {
+            return Err(invalid_data(format!(
+                "it needs version {version} of the state machine, which only unreleased programs \
+                 had. Run release 0.3.0 on all nodes until each has saved a snapshot, then update"
+            )));
+        }
         match version <= self.supported_version {
             true => Ok(()),
             false => Err(invalid_data(format!(
@@ -341,7 +348,6 @@ mod tests {
     use super::*;
     use crate::disk::sim::{SimDisk, SimLatency};
     use crate::kv::DiskStore;
-    use crate::version;
     use crate::wal::{Wal, WalConfig, WalIdentity};
 
     #[tokio::test]

@@ -96,7 +96,7 @@ impl CaseProfile {
         CaseProfile {
             has_delegation,
             version: if is_old {
-                random.u32(version::FIRST..version::NEWEST)
+                random.pick(&version::ALL[..version::ALL.len() - 1])
             } else {
                 version::NEWEST
             },

@@ -82,8 +82,9 @@ fn change_cluster(source: &mut CommandSource<'_>) -> Command {
             source.profile.timers,
         ),
         1..3 => {
-            let version = source.view.version() + source.random.u32(..4) - 1;
-            Command::ActivateVersion { version: version.min(version::NEWEST) }
+            let active = version::ALL.partition_point(|version| *version < source.view.version());
+            let index = (active + source.random.usize(..3)).saturating_sub(1);
+            Command::ActivateVersion { version: version::ALL[index.min(version::ALL.len() - 1)] }
         }
         3 => Command::FailCreate { intent: IntentId(0), untouched: source.percent(50) },
         _ => {

@@ -13,7 +13,7 @@ use super::{LogTransition, Obstacles};
 use crate::commands::{NODES, VOLUMES};
 use crate::since;
 
-/// The time for the break of a persistent open's lease, before version 4 and since.
+/// The time for the break of a persistent open's lease, before version 8 and since.
 const OLD_BREAK_MILLIS: u64 = 60_000;
 const BREAK_MILLIS: u64 = 180_000;
 

@@ -16,10 +16,10 @@ use core::net::IpAddr;
 
 use super::*;
 use crate::command::ClientPath;
+use crate::legacy::LegacyRule;
 use crate::log_time::LogTime;
 use crate::planted::{self, PlantedBug};
 use crate::state::{AddressDestination, FloatingAddress, limits};
-use crate::version::REMOVAL_AWAITS_ADDRESS_EXPIRY;
 
 /// How long after a suspicion a host may still answer for an address, if the end of the process was not observed. A
 /// suspected incarnation gets no node lease. The holder renews an address on the interface only as its lease is
@@ -171,7 +171,8 @@ impl StateTransition<'_> {
             let removal = record.moving_to.filter(|to| *to == AddressDestination::Nowhere);
             let may_be_on_host = process == HolderProcess::MayBeRunning
                 && assignable_at > now
-                && (removal.is_none() || self.state.version() >= REMOVAL_AWAITS_ADDRESS_EXPIRY);
+                && (removal.is_none()
+                    || !self.state.has_legacy_rule(LegacyRule::ImmediateAddressRemoval));
             if may_be_on_host && !planted::is(PlantedBug::AddressMovesAtOnce) {
                 self.update_address(address, |record| {
                     *record = FloatingAddress {

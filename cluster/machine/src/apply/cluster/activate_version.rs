@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::apply::*;
-use crate::version::{COHERENCE, FIRST};
+use crate::version::{COHERENCE, FIRST, RELEASE_0_2};
 
 impl StateTransition<'_> {
     pub(in crate::apply) fn activate_version(&mut self, version: u32) -> CommandResult {
@@ -15,8 +15,8 @@ impl StateTransition<'_> {
         if !all_support {
             return Err(CommandRefusal::OldVersion);
         }
-        if cluster.version < 4 && version >= 4 {
-            cluster.timers = cluster.timers.upgraded_to_version_4();
+        if cluster.version < RELEASE_0_2 && version >= RELEASE_0_2 {
+            cluster.timers = cluster.timers.with_longer_break_time();
         }
         // A new cluster goes from the first version straight to the newest. Any other has run an older program.
         if cluster.version > FIRST && cluster.version < COHERENCE && version >= COHERENCE {

@@ -11,7 +11,7 @@ use crate::state::{FileState, Open, OpenBinding, limits};
 
 impl StateTransition<'_> {
     /// Adds `files` to the replicated state, and closes those of their opens whose session has ended. If one of them
-    /// collides with the log, the whole command is refused; before version 9, that file was skipped.
+    /// collides with the log, the whole command is refused; before version 22, that file was skipped.
     ///
     /// `returned_directory`: a directory whose delegation ends with this entry.
     pub(in crate::apply) fn record_files(

@@ -6,7 +6,6 @@ use holdfast_proto::types::{ClientGuid, LeaseState};
 use crate::apply::*;
 use crate::planted::{self, PlantedBug};
 use crate::state::{LeaseId, Open};
-use crate::version::BREAK_AWAITS_LOST_SESSION;
 
 impl StateTransition<'_> {
     /// Begins a break and has the client notified. If the client is disconnected, the notification is kept.
@@ -146,7 +145,6 @@ impl StateTransition<'_> {
             open.bound_to()
                 .is_some_and(|(owner, _)| self.state.lost_incarnations.contains_key(&owner))
         };
-        self.state.version() >= BREAK_AWAITS_LOST_SESSION
-            && self.state.file(file).is_some_and(|state| state.lease_opens(id).any(is_lost))
+        self.state.file(file).is_some_and(|state| state.lease_opens(id).any(is_lost))
     }
 }

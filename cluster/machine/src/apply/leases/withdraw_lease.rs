@@ -5,8 +5,8 @@ use holdfast_proto::types::{ClientGuid, LeaseState};
 
 use crate::apply::*;
 use crate::command::{LeaseInstance, LeaseName, OpenDurability};
+use crate::legacy::LegacyRule;
 use crate::state::LeaseId;
-use crate::version::WITHDRAWAL_ENDS_DURABILITY;
 
 impl StateTransition<'_> {
     pub(in crate::apply) fn withdraw_lease(
@@ -36,7 +36,9 @@ impl StateTransition<'_> {
             self.mark_dirty(file);
             return Ok(Outcome::Done);
         }
-        if bits.contains(LeaseState::HANDLE) && self.state.version() >= WITHDRAWAL_ENDS_DURABILITY {
+        if bits.contains(LeaseState::HANDLE)
+            && !self.state.has_legacy_rule(LegacyRule::DurabilityAfterWithdrawal)
+        {
             self.end_durability(file, id);
         }
         self.update_lease(file, id, |state| state.withdraw_lease(id, bits));

@@ -6,14 +6,10 @@ use super::directory_move::MovedOpens;
 use crate::apply::*;
 use crate::command::IntentId;
 use crate::command::{DutyId, FileLocation};
+use crate::legacy::LegacyRule;
 use crate::outcome::{Duty, DutyKind};
 use crate::state::{
     Contender, FileState, Open, PathLookup, ShareMode, SubtreeItem, excess_path_bytes,
-};
-use crate::version::{DELEGATION_EXCLUDES_INCOMING_OPENS, RENAME_AWAITS_DELETIONS};
-use crate::version::{
-    OWN_NAME_AWAITS_CHANGE, RENAME_AWAITS_ABANDONED_CREATES, RENAME_AWAITS_STEPS_BENEATH,
-    RENAME_RECHECKS_DELETE_PENDING,
 };
 
 impl StateTransition<'_> {
@@ -108,14 +104,14 @@ impl StateTransition<'_> {
         let is_delete_pending = self.state.is_delete_pending_at(file, &open.location)
             || self.state.delete_pending(to.parent)
             || target.is_some_and(|target| self.state.is_delete_pending_at(target, to));
-        (is_delete_pending && self.state.version() >= RENAME_RECHECKS_DELETE_PENDING)
+        (is_delete_pending && !self.state.has_legacy_rule(LegacyRule::RenameIgnoresLateDeletion))
             .then(|| CommandRefusal::DeletePending.into())
     }
 
     /// The open has the new name already, for example from an earlier attempt of the request. That counts only while no
     /// storage step can have moved the name.
     fn decide_for_own_name(&self, to: &FileLocation) -> CommandDecision {
-        if self.state.version() >= OWN_NAME_AWAITS_CHANGE
+        if !self.state.has_legacy_rule(LegacyRule::OwnNameWithoutWait)
             && let Some(wait_target) = self.state.name_blocker(to)
         {
             return CommandDecision::Wait(wait_target);
@@ -132,7 +128,7 @@ impl StateTransition<'_> {
         file: FileKey,
         to: &FileLocation,
     ) -> bool {
-        self.state.version() >= DELEGATION_EXCLUDES_INCOMING_OPENS
+        !self.state.has_legacy_rule(LegacyRule::DelegationAdmitsIncomingOpens)
             && self.state.delegation_receiving_foreign_opens(renamer, file, to).is_some()
     }
 
@@ -340,7 +336,7 @@ impl StateTransition<'_> {
             SubtreeItem::Duty(duty) => Some(self.decide_for_duty_beneath(duty)),
             SubtreeItem::Intent(intent) => Some(self.decide_for_intent_beneath(intent)),
         })?;
-        if self.state.version() < RENAME_AWAITS_STEPS_BENEATH {
+        if self.state.has_legacy_rule(LegacyRule::StepBeneathRefusesRename) {
             return Some(decision);
         }
         // In a busy directory, steps may never cease. An open that no step concerns decides the rename at once.
@@ -354,32 +350,26 @@ impl StateTransition<'_> {
         }
     }
 
-    /// Before version 22, a create counts as an open file, unless its session has ended: then it may never have happened.
-    /// The open of a staged create may be closed already.
+    /// A create beneath the directory may never have happened, and the open of a staged one may be closed already.
     fn decide_for_intent_beneath(&self, intent: IntentId) -> CommandDecision {
-        let awaited = self.state.intent(intent).filter(|intent| {
-            self.state.version() >= RENAME_AWAITS_STEPS_BENEATH
-                || intent.staged.is_some()
-                || self.state.active_session_server(intent.terms.session).is_none()
-        });
-        match awaited.filter(|_| self.state.version() >= RENAME_AWAITS_ABANDONED_CREATES) {
+        let is_refused = self.state.has_legacy_rule(LegacyRule::StepBeneathRefusesRename);
+        match self.state.intent(intent).filter(|_| !is_refused) {
             Some(intent) => CommandDecision::Wait(WaitTarget::Name(NameKey::of(&intent.location))),
             None => CommandRefusal::AccessDenied.into(),
         }
     }
 
-    /// The rename of a directory waits for a deletion beneath it, whose client may have got its response already.
-    /// Before version 22, another storage step counts as an open file.
+    /// The rename of a directory waits for a deletion or rename beneath it, whose client may have got its response already.
     fn decide_for_duty_beneath(&self, duty: DutyId) -> CommandDecision {
         match self.state.duty(duty).map(|record| &record.duty.kind) {
             Some(DutyKind::Delete { file, .. })
-                if self.state.version() >= RENAME_AWAITS_DELETIONS =>
+                if !self.state.has_legacy_rule(LegacyRule::DeletionBeneathRefusesRename) =>
             {
                 sometimes!("rename_waits_for_a_deletion_beneath");
                 CommandDecision::Wait(WaitTarget::File(*file))
             }
             Some(DutyKind::Rename { file, .. })
-                if self.state.version() >= RENAME_AWAITS_STEPS_BENEATH =>
+                if !self.state.has_legacy_rule(LegacyRule::StepBeneathRefusesRename) =>
             {
                 CommandDecision::Wait(WaitTarget::File(*file))
             }

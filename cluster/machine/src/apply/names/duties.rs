@@ -6,10 +6,10 @@ use holdfast_proto::types::{SessionId, ShareId};
 
 use crate::apply::*;
 use crate::command::{DutyId, FileLocation, IntentId, VolumeTrouble};
+use crate::legacy::LegacyRule;
 use crate::outcome::{Duty, DutyKind};
 use crate::planted::{self, PlantedBug};
 use crate::state::{DutyRecord, NodeStatus};
-use crate::version::DUTY_SESSIONS;
 
 impl StateTransition<'_> {
     /// Begins the deletion of a file whose last open is closed, as soon as nothing else holds
@@ -123,7 +123,7 @@ impl StateTransition<'_> {
         duty: DutyId,
         session: Option<SessionId>,
     ) {
-        if self.state.version() >= DUTY_SESSIONS
+        if !self.state.has_legacy_rule(LegacyRule::DutyWithoutSession)
             && let Some(record) = self.state.duties.get_mut(&duty)
         {
             Arc::make_mut(record).session = session;

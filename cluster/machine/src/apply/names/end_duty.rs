@@ -90,7 +90,7 @@ impl StateTransition<'_> {
             })
     }
 
-    /// Moves a name of the file from `from` to `to`, with the opens by it. Before version 4, all opens of the file
+    /// Moves a name of the file from `from` to `to`, with the opens by it. Before version 8, all opens of the file
     /// moved.
     fn move_name(&mut self, file: FileKey, from: &FileLocation, to: &FileLocation) {
         let name = NameKey::of(from);

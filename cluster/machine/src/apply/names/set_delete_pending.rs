@@ -4,9 +4,9 @@ use holdfast_proto::types::AccessMask;
 
 use crate::apply::*;
 use crate::command::{DirectoryVersion, OpenRef};
+use crate::legacy::LegacyRule;
 use crate::outcome::GrantBarrier;
 use crate::state::{FileState, Open};
-use crate::version::DELETE_PENDING_AWAITS_DUTY;
 
 impl StateTransition<'_> {
     pub(in crate::apply) fn set_delete_pending(
@@ -30,7 +30,7 @@ impl StateTransition<'_> {
             return CommandRefusal::StaleOpen.into();
         };
         // This request and a rename of the file decide each other's result, so lookups must see the rename first.
-        if self.state.version() >= DELETE_PENDING_AWAITS_DUTY
+        if !self.state.has_legacy_rule(LegacyRule::DeletionMarkDuringRename)
             && self.state.file(file).and_then(FileState::duty).is_some()
         {
             return CommandDecision::Wait(WaitTarget::File(file));

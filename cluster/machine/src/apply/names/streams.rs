@@ -5,13 +5,10 @@ use holdfast_proto::types::{AccessMask, ShareAccess};
 
 use crate::apply::*;
 use crate::command::{FileLocation, OpenTerms};
+use crate::legacy::LegacyRule;
 use crate::outcome::DutyKind;
 use crate::state::NameHolder;
 use crate::state::{Contender, Intent, NameKey, ShareMode, SubtreeItem, is_stat_only};
-use crate::version::STREAM_AWAITS_REPLACEMENT;
-use crate::version::{
-    DELETION_AWAITS_STREAM_INTENTS, OVERWRITE_AWAITS_STREAM_INTENTS, STREAM_OVERWRITE_IS_WRITE,
-};
 
 impl StateTransition<'_> {
     /// Checks a requested open against the other streams of its file. `None`: nothing prevents it.
@@ -30,7 +27,7 @@ impl StateTransition<'_> {
         let file = file?;
         // An overwrite removes the streams that have no open, which includes those that are about to get one.
         if terms.disposition.overwrites()
-            && self.state.version() >= OVERWRITE_AWAITS_STREAM_INTENTS
+            && !self.state.has_legacy_rule(LegacyRule::StreamsIgnoreStorageSteps)
             && let Some(intent) = self.stream_intents(file).next()
         {
             return Some(CommandDecision::Wait(WaitTarget::Name(NameKey::of(&intent.location))));
@@ -50,13 +47,14 @@ impl StateTransition<'_> {
         let name = NameKey::of(&stream.parent_location());
         let NameHolder::Duty(duty) = self.state.reservation(&name)?.holder else { return None };
         let is_replaced = matches!(self.state.duty(duty)?.duty.kind, DutyKind::Rename { replace: Some(file), .. } if file == stream.parent);
-        (is_replaced && self.state.version() >= STREAM_AWAITS_REPLACEMENT).then_some(name)
+        (is_replaced && !self.state.has_legacy_rule(LegacyRule::StreamsIgnoreStorageSteps))
+            .then_some(name)
     }
 
     /// The name of a stream that is being created or overwritten for an open that does not share DELETE. The grant of
     /// that open checks no share modes any more.
     fn stream_intent_denying_deletion(&self, file: FileKey) -> Option<NameKey> {
-        if self.state.version() < DELETION_AWAITS_STREAM_INTENTS {
+        if self.state.has_legacy_rule(LegacyRule::StreamsIgnoreStorageSteps) {
             return None;
         }
         self.stream_intents(file)
@@ -93,7 +91,7 @@ impl StateTransition<'_> {
     fn shares_delete(&self, terms: &OpenTerms, stream: Option<FileKey>) -> bool {
         let overwrites = stream.is_some()
             && terms.disposition.overwrites()
-            && self.state.version() >= STREAM_OVERWRITE_IS_WRITE;
+            && !self.state.has_legacy_rule(LegacyRule::StreamOverwriteIsNoWrite);
         let mode = ShareMode::of_contender(terms.access, terms.share_access, overwrites);
         mode.share.contains(ShareAccess::DELETE) || is_stat_only(mode.access)
     }

@@ -7,8 +7,8 @@ use crate::apply::opens::open_end::SurvivalRule;
 use crate::apply::wait_resolution::in_deterministic_order;
 use crate::apply::*;
 use crate::command::FenceProof;
+use crate::legacy::LegacyRule;
 use crate::state::{IncarnationEnd, LostIncarnation, NodeStatus, OpenBinding};
-use crate::version::LAZY_TIMEOUT_RESTART;
 
 impl StateTransition<'_> {
     /// Ends an incarnation. Its opens wait for their clients or are closed, its sessions and waiting requests end, and
@@ -104,7 +104,7 @@ impl StateTransition<'_> {
     pub(in crate::apply) fn extend_reconnect_deadlines(&mut self) {
         let by_client = &self.state.indexes.disconnected_opens;
         sometimes!("deadlines_begin_anew", by_client.iter().next().is_some());
-        if self.state.version() >= LAZY_TIMEOUT_RESTART {
+        if !self.state.has_legacy_rule(LegacyRule::EagerTimeoutRestart) {
             self.state.timeouts_restarted_at = Some(self.state.time);
             return;
         }

@@ -5,9 +5,9 @@ use holdfast_proto::types::OpenId;
 
 use crate::apply::*;
 use crate::command::{AppInstance, FileLocation, OpenTerms};
+use crate::legacy::LegacyRule;
 use crate::planted::{self, PlantedBug};
 use crate::state::Open;
-use crate::version::APP_INSTANCE_BY_NAME;
 
 impl StateTransition<'_> {
     /// Closes what the application has open through other clients. That comes before all other checks, so that no lease
@@ -21,7 +21,7 @@ impl StateTransition<'_> {
     ) -> Option<CommandDecision> {
         let instance = terms.app_instance?;
         let has_same_name = |open: &Open| {
-            self.state.version() < APP_INSTANCE_BY_NAME
+            self.state.has_legacy_rule(LegacyRule::AppInstanceByFile)
                 || link_of(&open.location) == link_of(location)
         };
         let previous_opens: Vec<&Open> = self

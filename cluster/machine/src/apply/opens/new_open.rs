@@ -10,13 +10,14 @@ use crate::apply::*;
 use crate::command::{
     FileLocation, LeaseInstance, LeaseName, LeaseRequest, OpenDurability, OpenTerms,
 };
+use crate::legacy::LegacyRule;
 use crate::log_time::LogTime;
 use crate::outcome::{GrantBarrier, LeaseGrant, OpenGrant};
 use crate::state::{
     ConflictResolution, Contender, LeaseId, Open, OpenBinding, PathLookup, ShareMode, ShareRecord,
     excess_path_bytes, level_of_state, limits, state_of_level,
 };
-use crate::version::{LEASE_INSTANCES, OWN_LEASE_KEEPS_DURABLE_OPEN, RECHECK_AFTER_REVOCATION};
+use crate::version::LEASE_INSTANCES;
 
 /// What a new open is made of.
 pub(in crate::apply) struct NewOpen<'t> {
@@ -64,7 +65,7 @@ impl ClusterState {
                 .and_then(|id| state.lease(id))
                 .is_some_and(|lease| lease.state.contains(LeaseState::HANDLE))
         };
-        if self.version() >= OWN_LEASE_KEEPS_DURABLE_OPEN
+        if !self.has_legacy_rule(LegacyRule::OwnLeaseClosesDurableOpen)
             && resolution.opens_to_close.iter().any(is_cached_by_contender)
         {
             resolution.refusal = Some(CommandRefusal::SharingViolation);
@@ -207,7 +208,7 @@ impl StateTransition<'_> {
             self.dispatch_duty(duty);
         }
         let must_recheck = !resolution.leases_to_revoke.is_empty()
-            && self.state.version() >= RECHECK_AFTER_REVOCATION;
+            && !self.state.has_legacy_rule(LegacyRule::RevocationIgnoresShareModes);
         self.revoke_leases(file, resolution.leases_to_revoke);
         for (lease, to) in resolution.breaks {
             // A break that runs already is not begun again: a file may have thousands of leases, and each break that

@@ -5,11 +5,11 @@ use holdfast_proto::types::{LeaseState, OpenId, ShareId, Sid};
 
 use crate::apply::*;
 use crate::command::{FileLocation, OpenDurability};
+use crate::legacy::LegacyRule;
 use crate::outcome::Duty;
 use crate::outcome::RecycleRequest;
 use crate::planted::{self, PlantedBug};
 use crate::state::{FileState, LeaseId, NameKey, Open, OpenBinding};
-use crate::version::{PER_NAME_DELETION, STREAM_BREAKS_BY_NAME};
 
 /// Which opens survive the end of the session or node that served them.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -150,7 +150,7 @@ impl StateTransition<'_> {
     fn queue_deletions_of_closed_names(&mut self, file: FileKey, mut closed: ClosedOpens) {
         let state = self.file_mut(file);
         if state.delete_pending {
-            // Before version 4, a file is deleted with its last open, by the name of that open.
+            // Before version 8, a file is deleted with its last open, by the name of that open.
             let last = closed.locations.pop().filter(|_| state.opens.is_empty());
             closed.locations = last.into_iter().collect();
         } else {
@@ -166,7 +166,8 @@ impl StateTransition<'_> {
             state.exempt_lease.filter(|_| *state.exempt_lease == closed.exempt_lease);
         for (share, location) in closed.locations {
             let name = NameKey::of(&location);
-            let base_name = (self.state.version() >= STREAM_BREAKS_BY_NAME).then_some(&name);
+            let base_name =
+                (!self.state.has_legacy_rule(LegacyRule::StreamBreaksByFile)).then_some(&name);
             for stream in self.open_streams_by(file, &location) {
                 self.break_handles_for_deletion(stream, base_name);
                 self.mark_dirty(stream);
@@ -175,7 +176,7 @@ impl StateTransition<'_> {
         }
     }
 
-    /// The open streams of a file that were opened by that name of it. Before version 4: all open streams.
+    /// The open streams of a file that were opened by that name of it. Before version 8: all open streams.
     fn open_streams_by(&self, file: FileKey, location: &FileLocation) -> BTreeSet<FileKey> {
         let mut streams = self.state.open_streams(file);
         if self.uses_per_name_deletion() && !streams.is_empty() {
@@ -188,9 +189,10 @@ impl StateTransition<'_> {
         streams
     }
 
-    /// True if each name of a file is deleted and renamed separately. Before version 4, all names were affected.
+    /// True if each name of a file is deleted and renamed separately. Before version 8, all names were affected.
     pub(in crate::apply) fn uses_per_name_deletion(&self) -> bool {
-        self.state.version() >= PER_NAME_DELETION && !planted::is(PlantedBug::DeletionByFile)
+        !self.state.has_legacy_rule(LegacyRule::DeletionByFile)
+            && !planted::is(PlantedBug::DeletionByFile)
     }
 
     /// The recycle bin for a deletion through `open`. Directories and streams are not kept.

@@ -5,10 +5,10 @@ use holdfast_proto::types::{CreateAction, FoldedName, LeaseState, OpenId};
 use super::new_open::GrantKind;
 use crate::apply::*;
 use crate::command::{LeaseRequest, OpenDurability};
+use crate::legacy::LegacyRule;
 use crate::outcome::{DutyKind, GrantBarrier, OpenGrant};
 use crate::planted::{self, PlantedBug};
 use crate::state::{ClusterState, GuidUse, NodeStatus, Open};
-use crate::version::RECLAIMED_BY_OLD_NAME;
 
 impl StateTransition<'_> {
     pub(in crate::apply) fn reconnect_open(
@@ -197,7 +197,7 @@ impl ClusterState {
         let held = lease.and_then(|id| self.lease(id)).map(|(_, lease)| lease);
         // The client uses the name that it knows: the response to its rename may be lost, or others have renamed the
         // file, maybe several times.
-        if open.former_path.is_some() && self.version() >= RECLAIMED_BY_OLD_NAME {
+        if open.former_path.is_some() && !self.has_legacy_rule(LegacyRule::ReclaimByLastName) {
             return Ok(());
         }
         let names = [Some(&open.location.path), open.former_path.as_ref()];

@@ -3,6 +3,7 @@
 
 use crate::apply::*;
 use crate::command::OpenRef;
+use crate::legacy::LegacyRule;
 use crate::state::LeaseId;
 
 impl StateTransition<'_> {
@@ -14,11 +15,11 @@ impl StateTransition<'_> {
         Ok(Outcome::Done)
     }
 
-    /// Records that an acknowledgement has used every open of the lease (3.3.5.22.2). Since version 4 of the machine,
-    /// persistent opens are left out: their client may have lost its connection, and may still have to replay the
-    /// CREATE.
+    /// Records that an acknowledgement has used every open of the lease (3.3.5.22.2). Persistent opens are left out:
+    /// their client may have lost its connection, and may still have to replay the CREATE.
     pub(in crate::apply) fn record_lease_opens_used(&mut self, file: FileKey, id: LeaseId) {
-        let spares_persistent = self.state.version() >= 4;
+        let spares_persistent =
+            !self.state.has_legacy_rule(LegacyRule::AcknowledgementUsesPersistentOpens);
         let state = self.file_mut(file);
         let opens = state.lease_opens(id).filter(|open| !open.used);
         let opens = opens.filter(|open| !(spares_persistent && open.is_persistent()));

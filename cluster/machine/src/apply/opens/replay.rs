@@ -6,9 +6,9 @@ use holdfast_proto::types::{AccessMask, OpenId, OplockLevel};
 use super::new_open::GrantKind;
 use crate::apply::*;
 use crate::command::{OpenDurability, OpenTerms};
+use crate::legacy::LegacyRule;
 use crate::planted::{self, PlantedBug};
 use crate::state::{GuidUse, Open, WaitNumber, limits};
-use crate::version::REPLAY_WITHOUT_GRANTED_LEASE;
 
 impl StateTransition<'_> {
     /// Looks the CreateGuid up. `None`: the CREATE is a new one.
@@ -98,7 +98,7 @@ impl StateTransition<'_> {
         // An open gets no lease if its key still belongs to a file that is to be deleted.
         let may_have_been_denied_lease = open.lease_key.is_none()
             && open.oplock == OplockLevel::NONE.0
-            && self.state.version() >= REPLAY_WITHOUT_GRANTED_LEASE;
+            && !self.state.has_legacy_rule(LegacyRule::ReplayNeedsLease);
         let has_other_lease =
             open.lease_key != terms.lease.map(|lease| lease.key) && !may_have_been_denied_lease;
         if *open.owner != terms.owner || foreign_lease || has_other_lease {

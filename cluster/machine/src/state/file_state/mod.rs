@@ -43,7 +43,7 @@ pub struct FileState {
     pub(crate) leases: LazyBox<LeaseTable>,
     pub(crate) locks: LazyBox<Vec<ByteLock>>,
     pub(crate) waiters: LazyBox<OrdSet<WaitNumber>>,
-    /// The file is deleted with its last open, whatever its names. Set only before version 4 of the machine.
+    /// The file is deleted with its last open, whatever its names. Set only before version 8 of the machine.
     pub(crate) delete_pending: bool,
     /// Names that are deleted with the last open by them.
     pub(crate) delete_pending_names: LazyBox<Vec<DeletePendingName>>,
@@ -52,7 +52,7 @@ pub struct FileState {
     /// A rename or deletion of it is being carried out.
     pub(crate) duty: Option<DutyId>,
     /// Names whose last open is closed, and which are deleted as soon as nothing reserves them. At most one before
-    /// version 4.
+    /// version 8.
     pub(crate) queued_deletions: LazyBox<Vec<(ShareId, FileLocation)>>,
     /// The lease on the parent directory of the client that causes the pending rename or deletion. That change breaks
     /// all other leases on the directory.

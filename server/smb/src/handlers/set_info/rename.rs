@@ -10,7 +10,7 @@ use std::pin::pin;
 use futures::future::{Either, select};
 use holdfast_cluster::command::{Command, FileLocation, NameVersion};
 use holdfast_cluster::outcome::{CommandRefusal, Duty, Outcome};
-use holdfast_cluster::version::RENAME_MOVES_OWN_OPENS;
+use holdfast_cluster::version::{HARD_LINKS, RENAME_MOVES_OWN_OPENS};
 use holdfast_node::caching::break_wait;
 use holdfast_node::opens::descriptors::{self, FileAccessError};
 use holdfast_node::opens::gate::{GateError, IoKind};
@@ -30,9 +30,6 @@ use crate::handlers::create::open_path::check_share_writable;
 use crate::handlers::create::rights::EffectiveRights;
 use crate::handlers::create::{links, name, privileges};
 use crate::handlers::{lookup_attempts, name_policy, overtaken_steps};
-
-/// State machine version from which on a file may have several names.
-const LINKS_SINCE: u32 = 4;
 
 /// Whether the new name replaces the old one, or is added to it.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -79,7 +76,7 @@ pub(super) async fn link(
     if open.state.lock().location.is_stream() {
         return Err(NtStatus::INVALID_PARAMETER.into());
     }
-    if ctx.node.cluster.state().version() < LINKS_SINCE {
+    if ctx.node.cluster.state().version() < HARD_LINKS {
         return Err(NtStatus::NOT_SUPPORTED.into());
     }
     rename_or_link(ctx, open, information, NameOperation::Link).await
@@ -312,7 +309,7 @@ async fn orphan_location(
     ctx: &RequestContext,
     lookup: &TargetLookup,
 ) -> Result<Option<FileLocation>, RequestFailure> {
-    let is_supported = ctx.node.cluster.state().version() >= LINKS_SINCE;
+    let is_supported = ctx.node.cluster.state().version() >= HARD_LINKS;
     if lookup.replace.is_none() || lookup.to.is_stream() || !is_supported {
         return Ok(None);
     }

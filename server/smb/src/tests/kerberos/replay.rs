@@ -46,7 +46,7 @@ async fn an_authenticator_that_another_node_has_recorded_is_refused() {
 
 #[tokio::test]
 async fn during_an_update_a_node_remembers_authenticators_by_itself() {
-    let cluster = Arc::new(SingleNodeCluster::at_version(version::REPLAY_CACHE - 1));
+    let cluster = Arc::new(SingleNodeCluster::at_version(version::RELEASE_0_2));
     let clock = Arc::new(ManualClock);
     let random = Arc::new(testing::DeterministicRandom::default());
     let node = Arc::new(Node::new(cluster.clone(), BTreeMap::new(), clock, random, usize::MAX));

@@ -27,7 +27,7 @@ use holdfast_proto::pb::doctor::seen::Kind;
 use super::executor::{StepError, TestSide, VisibilityDelay};
 
 /// State machine version from which on all nodes support the steps about locks.
-const LOCKS_SINCE: u32 = 4;
+const LOCKS_SINCE: u32 = holdfast_cluster::version::RELEASE_0_2;
 
 /// A property that the server relies on.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

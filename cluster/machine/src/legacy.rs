@@ -1,0 +1,94 @@
+//! Rules of earlier releases that later ones have replaced.
+//!
+//! Invariant: an entry does to the state what it did when it was written, and the same on every node of a rolling update.
+//! An old rule therefore applies for as long as a version before its replacement is active.
+
+use crate::state::ClusterState;
+use crate::version::{RELEASE_0_2, RELEASE_0_3};
+
+/// What the state machine did before a release.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum LegacyRule {
+    /// A deletion or rename concerns the file with all its names.
+    DeletionByFile,
+    /// An open of a renamed file is reclaimed only by its last two names.
+    ReclaimByLastName,
+    /// The acknowledgement of a break ends the replay of persistent opens, too.
+    AcknowledgementUsesPersistentOpens,
+    /// A deletion beneath a directory counts as an open file against its rename.
+    DeletionBeneathRefusesRename,
+    /// A create or rename beneath a directory counts as an open file against its rename.
+    StepBeneathRefusesRename,
+    /// A rename goes on if an open that it closes marks one of its names for deletion.
+    RenameIgnoresLateDeletion,
+    /// A rename or link to the open's own name succeeds while that name changes.
+    OwnNameWithoutWait,
+    /// A pending deletion is set or cancelled while a name of its file changes.
+    DeletionMarkDuringRename,
+    /// Names in a new directory are used before the open of its creator is granted.
+    NamesIgnoreNewDirectory,
+    /// A duty does not name the session of its request.
+    DutyWithoutSession,
+    /// Opens of a file and of its streams do not wait for the storage steps of each other.
+    StreamsIgnoreStorageSteps,
+    /// Overwriting a stream does not count as writing against opens of its file with DELETE access.
+    StreamOverwriteIsNoWrite,
+    /// The deletion of a name breaks the leases of streams that were opened by any name.
+    StreamBreaksByFile,
+    /// A delegation covers the tree beneath its directory.
+    TreeDelegation,
+    /// A rename that waits or runs can bring opens of other nodes into a delegated directory.
+    DelegationAdmitsIncomingOpens,
+    /// An open stays durable when its lease is withdrawn.
+    DurabilityAfterWithdrawal,
+    /// A disconnected durable open is closed for a conflicting open with the same lease.
+    OwnLeaseClosesDurableOpen,
+    /// Renames and deletions ignore the share mode of a resilient open whose lease they revoke.
+    RevocationIgnoresShareModes,
+    /// A replay does not find an open that has requested a lease and got none.
+    ReplayNeedsLease,
+    /// An application closes the opens that it has by any name of the file.
+    AppInstanceByFile,
+    /// The end of an outage is recorded in the deadline of each disconnected open.
+    EagerTimeoutRestart,
+    /// A floating address is removed although the host of its fenced holder may still have it.
+    ImmediateAddressRemoval,
+}
+
+impl LegacyRule {
+    /// The first version without the rule.
+    fn replaced_in(self) -> u32 {
+        use LegacyRule::*;
+        match self {
+            DeletionByFile
+            | ReclaimByLastName
+            | AcknowledgementUsesPersistentOpens
+            | DeletionBeneathRefusesRename => RELEASE_0_2,
+            StepBeneathRefusesRename
+            | RenameIgnoresLateDeletion
+            | OwnNameWithoutWait
+            | DeletionMarkDuringRename
+            | NamesIgnoreNewDirectory
+            | DutyWithoutSession
+            | StreamsIgnoreStorageSteps
+            | StreamOverwriteIsNoWrite
+            | StreamBreaksByFile
+            | TreeDelegation
+            | DelegationAdmitsIncomingOpens
+            | DurabilityAfterWithdrawal
+            | OwnLeaseClosesDurableOpen
+            | RevocationIgnoresShareModes
+            | ReplayNeedsLease
+            | AppInstanceByFile
+            | EagerTimeoutRestart
+            | ImmediateAddressRemoval => RELEASE_0_3,
+        }
+    }
+}
+
+impl ClusterState {
+    /// True while the active version has the old rule.
+    pub(crate) fn has_legacy_rule(&self, rule: LegacyRule) -> bool {
+        self.version() < rule.replaced_in()
+    }
+}
