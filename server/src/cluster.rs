@@ -157,8 +157,8 @@ pub fn run(command: ClusterCommand) -> CommandResult {
 async fn adopt_volume(volume: u64, is_confirmed: bool, node: NodeSelector) -> CommandResult {
     let mut client = node.connect().await?;
     let status = client.status().await?;
-    let Some(missing) = status.missing_volumes.iter().find(|missing| missing.volume == volume)
-    else {
+    let mut adoptable = status.missing_volumes.iter().chain(&status.volumes_with_other_storage);
+    let Some(missing) = adoptable.find(|missing| missing.volume == volume) else {
         bail!(
             "node {} does not wait for a volume {volume}: it is this cluster's volume already, or not in the \
              node's configuration file. `holdfast status` names the volumes that a node waits for",

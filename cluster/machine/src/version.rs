@@ -84,6 +84,9 @@ pub(crate) const LEASE_INSTANCES: u32 = RELEASE_0_3;
 /// The version since which the deletion of a directory is refused if a create has begun in it since it was found empty.
 pub const EMPTINESS_VALIDATION: u32 = RELEASE_0_3;
 
+/// The version since which the log records that a node has other storage than the hosts that serve a volume.
+pub const OTHER_STORAGE: u32 = RELEASE_0_4;
+
 impl ShareSettings {
     /// The version that introduced the newest of the settings that are in use.
     fn required_version(&self) -> u32 {
@@ -113,6 +116,9 @@ impl Command {
     fn version_of_contents(&self) -> u32 {
         match self {
             Command::ActivateVersion { version } => *version,
+            Command::RecordCoherence { result: Some(result), .. } if result.has_other_storage => {
+                OTHER_STORAGE
+            }
             Command::OpenFile { terms, .. } | Command::BeginCreate { terms, .. }
                 if terms.looked_up_at.is_some() =>
             {

@@ -67,8 +67,26 @@ impl TestCluster {
     }
 
     fn record_result(&mut self, node: u64, partner: u64, passed: bool) -> Outcome {
-        let result = Some(CoherenceResult { partner: NodeId(partner), passed });
+        let result =
+            Some(CoherenceResult { partner: NodeId(partner), passed, has_other_storage: false });
         self.apply(node, Command::RecordCoherence { volume: VOLUME, result })
+    }
+
+    fn record_other_storage(&mut self, node: u64, partner: u64) -> Outcome {
+        let result =
+            CoherenceResult { partner: NodeId(partner), passed: false, has_other_storage: true };
+        self.apply(node, Command::RecordCoherence { volume: VOLUME, result: Some(result) })
+    }
+
+    fn leave(&mut self, node: u64) {
+        let incarnation = self.state.node(NodeId(node)).unwrap().node_incarnation(NodeId(node));
+        assert_eq!(self.apply(node, Command::LeaveNode { incarnation }), Outcome::Done);
+    }
+
+    fn record_guid(&mut self, node: u64, guid: u8) {
+        let record =
+            Command::RecordVolumeGuid { volume: VOLUME, guid: Guid([guid; 16]), replace: true };
+        assert_eq!(self.apply(node, record), Outcome::Done);
     }
 
     fn serving(&self, volume: VolumeId) -> Vec<u64> {
@@ -139,6 +157,35 @@ fn an_updated_cluster_goes_on_serving_its_volumes_but_not_new_ones() {
     assert_eq!(cluster.record_result(2, 1, false), Outcome::Done);
     assert_eq!(cluster.serving(VOLUME), [1, 2]);
     assert_eq!(cluster.serving(VolumeId(2)), [1]);
+}
+
+#[test]
+fn a_host_with_a_copy_does_not_inherit_the_volume() {
+    let mut cluster = TestCluster::with_volume(&["a", "b"]);
+    assert_eq!(cluster.record_other_storage(2, 1), Outcome::Done);
+    assert_eq!(cluster.record_other_storage(1, 2), Outcome::Refused(CommandRefusal::NotFound));
+    cluster.join(1, "a");
+    assert_eq!(cluster.serving(VOLUME), [1], "the other host has restarted");
+    cluster.leave(1);
+    assert_eq!(cluster.serving(VOLUME), [0; 0], "the other host is gone");
+    cluster.join(2, "b, booted again");
+    assert_eq!(cluster.serving(VOLUME), [0; 0]);
+    cluster.join(1, "a");
+    assert_eq!(cluster.record_result(2, 1, true), Outcome::Done);
+    assert_eq!(cluster.serving(VOLUME), [1, 2], "the right storage is mounted");
+}
+
+#[test]
+fn a_copy_is_recorded_after_its_partner_has_gone_and_is_served_once_it_is_adopted() {
+    let mut cluster = TestCluster::with_volume(&["a", "b"]);
+    cluster.record_guid(1, 1);
+    assert_eq!(cluster.record_result(2, 1, true), Outcome::Done);
+    cluster.leave(1);
+    assert_eq!(cluster.record_other_storage(2, 1), Outcome::Done);
+    assert_eq!(cluster.serving(VOLUME), [0; 0]);
+    cluster.record_guid(2, 2);
+    cluster.join(1, "a");
+    assert_eq!(cluster.serving(VOLUME), [2]);
 }
 
 #[test]

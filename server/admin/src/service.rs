@@ -602,11 +602,18 @@ impl Admin for AdminService {
     ) -> Result<Response<pb::Done>, Status> {
         let volume = VolumeId(request.get_ref().volume);
         let previous_state = self.storage.troubles().into_iter().find(|(id, _)| *id == volume);
-        let previous_state = previous_state.map(|(_, reason)| reason).unwrap_or_default();
+        let has_other_storage = self.cluster().is_ok_and(|cluster| {
+            cluster.state().has_other_storage(volume, cluster.incarnation().node)
+        });
+        let previous_state = match previous_state {
+            Some((_, reason)) => reason,
+            None if has_other_storage => "other storage than the cluster has served".to_owned(),
+            None => String::new(),
+        };
         let action = AdminAction::new("adopt volume", volume.0.to_string());
         let adopted = async {
             self.storage
-                .adopt(volume)
+                .adopt(volume, has_other_storage)
                 .await
                 .map_err(|error| Status::failed_precondition(error.to_string()))
         };

@@ -97,12 +97,26 @@ pub(super) fn build_status(
         in_domain: state.domain().is_some(),
         waits_for_storage: false,
         missing_volumes: Vec::new(),
+        volumes_with_other_storage: volumes_with_other_storage(cluster, &state),
         unfit_volumes: state
             .unfit_volumes()
             .iter()
             .map(|unfit| pb::UnfitVolume { volume: unfit.volume.0, why: unfit.reason.clone() })
             .collect(),
     }
+}
+
+/// The volumes of which this node has only a copy.
+fn volumes_with_other_storage(
+    cluster: &dyn Cluster,
+    state: &ClusterState,
+) -> Vec<pb::MissingVolume> {
+    let node = cluster.incarnation().node;
+    let troubles = state.node(node).into_iter().flat_map(|record| &record.volume_troubles);
+    troubles
+        .filter(|trouble| state.has_other_storage(trouble.volume, node))
+        .map(|trouble| pb::MissingVolume { volume: trouble.volume.0, why: trouble.reason.clone() })
+        .collect()
 }
 
 /// Shows unresponsive live nodes as unknown. Without a quorum the log cannot record the end of an

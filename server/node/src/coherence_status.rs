@@ -8,6 +8,15 @@ use parking_lot::Mutex;
 /// Prefix of a node's problems that concern the coherence of a volume.
 pub const COHERENCE_PROBLEM_PREFIX: &str = "coherence: ";
 
+/// Why a node with other storage than the cluster's withholds a volume, and the remedies.
+pub fn describe_other_storage(volume: VolumeId) -> String {
+    format!(
+        "its path leads to other storage than the cluster has served, perhaps an older copy. Mount the \
+         right storage. If that is lost for good, `holdfast cluster adopt-volume {}` continues with this one",
+        volume.0
+    )
+}
+
 /// The examinations that administrators wait for, and the failures to report to them.
 #[derive(Debug, Default)]
 pub struct CoherenceStatus {

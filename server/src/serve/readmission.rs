@@ -139,7 +139,7 @@ impl VolumesView for StorageReadmission {
         self.volumes.paths()
     }
 
-    async fn adopt(&self, volume: VolumeId) -> Result<(), AdoptError> {
-        self.volumes.adopt(volume).await
+    async fn adopt(&self, volume: VolumeId, has_other_storage: bool) -> Result<(), AdoptError> {
+        self.volumes.adopt(volume, has_other_storage).await
     }
 }

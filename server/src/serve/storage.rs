@@ -472,11 +472,11 @@ impl VolumesView for VolumeManager {
         self.config.volumes.clone()
     }
 
-    async fn adopt(&self, id: VolumeId) -> Result<(), AdoptError> {
+    async fn adopt(&self, id: VolumeId, has_other_storage: bool) -> Result<(), AdoptError> {
         let Some(path) = self.config.volumes.get(&id).cloned() else {
             return Err(AdoptError::NotConfigured(id));
         };
-        if !self.troubles.lock().contains_key(&id) {
+        if !has_other_storage && !self.troubles.lock().contains_key(&id) {
             return Err(AdoptError::AlreadyOwned { volume: id, path });
         }
         let cluster_id = self.cluster_id;
@@ -614,11 +614,17 @@ mod tests {
         let old = node(&scratch, "old", &real, CLUSTER_ID);
         assert_eq!(trouble(&old).await, "");
         old.verify_and_open(&cluster).await.unwrap();
-        assert!(old.adopt(ID).await.unwrap_err().to_string().contains("is this cluster's volume"));
+        assert!(
+            old.adopt(ID, false)
+                .await
+                .unwrap_err()
+                .to_string()
+                .contains("is this cluster's volume")
+        );
 
         let new = node(&scratch, "new", &real, Guid([9; 16]));
         assert!(trouble(&new).await.contains(&format!("it belongs to cluster {CLUSTER_ID}")));
-        new.adopt(ID).await.unwrap();
+        new.adopt(ID, false).await.unwrap();
         assert_eq!(trouble(&new).await, "");
         new.verify_and_open(&new_cluster).await.unwrap();
         new.verify_volume(&new_cluster, ID).await.unwrap();

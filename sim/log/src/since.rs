@@ -40,3 +40,4 @@ pub const OWN_LEASE_KEEPS_DURABLE_OPEN: u32 = 22;
 pub const OWN_NAME_AWAITS_CHANGE: u32 = 22;
 pub const RENAME_RECHECKS_DELETIONS: u32 = 22;
 pub const AWAITED_STEPS: u32 = 22;
+pub const OTHER_STORAGE: u32 = 23;

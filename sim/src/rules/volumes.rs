@@ -53,9 +53,11 @@ async fn check_coherence(run: &mut RuleRun) -> RuleResult {
     for _ in 0..STEPS {
         let node = run.any_node();
         let partner = run.any_node();
-        let result = run
-            .percent(65)
-            .then(|| CoherenceResult { partner: NodeId(partner), passed: run.percent(60) });
+        let result = run.percent(65).then(|| CoherenceResult {
+            partner: NodeId(partner),
+            passed: run.percent(60),
+            has_other_storage: false,
+        });
         run.record_step(&(node, result));
         let state = run.any_state().await?;
         let is_comparable = node != partner

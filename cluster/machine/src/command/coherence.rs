@@ -7,4 +7,6 @@ use holdfast_proto::types::NodeId;
 pub struct CoherenceResult {
     pub partner: NodeId,
     pub passed: bool,
+    /// The partner does not see the submitter's files at all. `passed` is false then. Set only since version 23.
+    pub has_other_storage: bool,
 }

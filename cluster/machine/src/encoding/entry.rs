@@ -10,7 +10,7 @@ use super::{ENTRY_FORMAT, EncodingError};
 use crate::command::{CoherenceResult, Command, StagedFile, VolumeTrouble};
 use crate::state::CommandEntry;
 
-record!(CoherenceResult => pb::CoherenceResult { partner: bare, passed: bare });
+record!(CoherenceResult => pb::CoherenceResult { partner: bare, passed: bare, has_other_storage: bare });
 record!(StagedFile => pb::StagedFile { file: msg, name: bare });
 record!(VolumeTrouble => pb::VolumeTrouble { volume: bare, kind: bare, reason: bare });
 

@@ -38,7 +38,7 @@ record!(MachineAccount => pb::MachineAccount {
 });
 record!(StagedSettings => pb::StagedSettings { transaction: bare, parts: bare, commands: many });
 record!(VolumeGuidRecord => pb::VolumeGuidRecord { volume: bare, guid: bare });
-record!(CoherenceRecord => pb::CoherenceRecord { volume: bare, node: bare, passed: bare });
+record!(CoherenceRecord => pb::CoherenceRecord { volume: bare, node: bare, passed: bare, has_other_storage: bare });
 record!(UnfitVolume => pb::UnfitVolume { volume: bare, reason: bare });
 record!(IdCounters => pb::Counters {
     joins: bare, open: bare, intent: bare, duty: bare, wait: bare, share: bare, rid: bare

@@ -2,6 +2,7 @@
 //!
 //! Invariant: nodes on different hosts may serve a volume at the same time only if a node of each host has passed the
 //! coherence test, or if the volume is exempt. Without such a node, the host of the oldest incarnation serves alone.
+//! A node whose test has found other storage counts as absent.
 
 use holdfast_proto::types::{NodeId, VolumeId};
 
@@ -16,6 +17,9 @@ pub struct CoherenceRecord {
     /// The node's last coherence test with another host has succeeded. This outlasts its incarnation, so that a node
     /// that restarts serves at once.
     pub passed: bool,
+    /// The node's last test has found that its path leads to other storage than that of the hosts that serve, such as an
+    /// older copy. Only a later test or an administrator ends this.
+    pub has_other_storage: bool,
 }
 
 impl ClusterState {
@@ -38,11 +42,19 @@ impl ClusterState {
         self.version() > version::FIRST || self.nodes().any(|(_, record)| is_old(record))
     }
 
+    /// See [`CoherenceRecord::has_other_storage`].
+    pub fn has_other_storage(&self, volume: VolumeId, node: NodeId) -> bool {
+        self.coherence_record(volume, node).is_some_and(|record| record.has_other_storage)
+    }
+
     /// True if a node may serve a volume without the risk that it misses changes of another host.
     pub fn may_serve_volume(&self, volume: VolumeId, node: NodeId) -> bool {
-        let Some(own) = self.node(node).filter(|own| !own.has_ended()) else { return false };
+        // A copy lacks acknowledged writes, so it must not take over when the other hosts are lost.
+        let is_candidate =
+            |id, record: &NodeRecord| !record.has_ended() && !self.has_other_storage(volume, id);
+        let Some(own) = self.node(node).filter(|own| is_candidate(node, own)) else { return false };
         let is_own_host = |record: &NodeRecord| record.identity.boot_id == own.identity.boot_id;
-        let running_nodes = || self.nodes().filter(|(_, record)| !record.has_ended());
+        let running_nodes = || self.nodes().filter(|(id, record)| is_candidate(*id, record));
         if running_nodes().all(|(_, record)| is_own_host(record))
             || self.is_exempt_from_coherence(volume)
         {

@@ -41,7 +41,8 @@ pub trait VolumesView: Send + Sync {
     /// Where this node has each volume.
     fn paths(&self) -> BTreeMap<VolumeId, PathBuf>;
     /// Writes a new volume id file, which assigns the volume to this cluster.
-    async fn adopt(&self, volume: VolumeId) -> Result<(), AdoptError>;
+    /// `has_other_storage` allows that for a copy of the volume, whose id file is right.
+    async fn adopt(&self, volume: VolumeId, has_other_storage: bool) -> Result<(), AdoptError>;
 }
 
 /// Why a volume was not adopted.

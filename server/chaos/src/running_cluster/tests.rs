@@ -85,7 +85,7 @@ impl VolumesView for OneVolume {
         BTreeMap::from([(VolumeId(1), self.0.clone())])
     }
 
-    async fn adopt(&self, volume: VolumeId) -> Result<(), AdoptError> {
+    async fn adopt(&self, volume: VolumeId, _: bool) -> Result<(), AdoptError> {
         Err(AdoptError::NotConfigured(volume))
     }
 }

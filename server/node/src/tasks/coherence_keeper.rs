@@ -5,6 +5,7 @@
 mod tests;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -21,8 +22,10 @@ use tokio::time::{Instant, sleep};
 use tracing::{error, info, warn};
 
 use crate::Node;
+use crate::coherence_status::describe_other_storage;
 use crate::doctor::coherence::{self, ExaminationScope, VolumeFitness};
 use crate::ports::SubmitError;
+use crate::request::submit::submit_until_decided;
 
 /// How often the replicated state is compared with what this node serves.
 const POLL_INTERVAL: Duration = Duration::from_millis(if cfg!(test) { 1 } else { 50 });
@@ -45,6 +48,7 @@ fn start_with(node: &Arc<Node>, test: Arc<dyn CoherenceTest>) -> JoinHandle<()> 
             volume,
             test: Arc::clone(&test),
             last_result: Mutex::default(),
+            is_storage_compared: AtomicBool::new(false),
         };
         keeper.enforce();
         tasks.push(async move {
@@ -62,6 +66,8 @@ enum CoherenceTestResult {
     Passed,
     /// The remedy, and what was wrong.
     Failed(String),
+    /// The partner does not see this node's files at all.
+    OtherStorage,
     /// Why the test could not be completed. This reveals nothing about the storage.
     Incomplete(String),
 }
@@ -80,19 +86,31 @@ enum RecordError {
 /// The test between this node and one on another host.
 #[async_trait]
 trait CoherenceTest: Send + Sync {
-    async fn run(&self, node: &Node, volume: VolumeId, partner: NodeId) -> CoherenceTestResult;
+    async fn run(
+        &self,
+        node: &Node,
+        volume: VolumeId,
+        scope: ExaminationScope,
+    ) -> CoherenceTestResult;
 }
 
 struct PairExamination;
 
 #[async_trait]
 impl CoherenceTest for PairExamination {
-    async fn run(&self, node: &Node, volume: VolumeId, partner: NodeId) -> CoherenceTestResult {
-        let examination =
-            match coherence::examine(node, volume, ExaminationScope::Partner(partner)).await {
-                Ok(examination) => examination,
-                Err(error) => return CoherenceTestResult::Incomplete(error.to_string()),
-            };
+    async fn run(
+        &self,
+        node: &Node,
+        volume: VolumeId,
+        scope: ExaminationScope,
+    ) -> CoherenceTestResult {
+        let examination = match coherence::examine(node, volume, scope).await {
+            Ok(examination) => examination,
+            Err(error) => return CoherenceTestResult::Incomplete(error.to_string()),
+        };
+        if examination.has_other_storage() {
+            return CoherenceTestResult::OtherStorage;
+        }
         match coherence::fitness(&examination) {
             VolumeFitness::Fit => CoherenceTestResult::Passed,
             VolumeFitness::Unfit(why) => {
@@ -119,6 +137,8 @@ struct VolumeKeeper {
     /// The newest result of this incarnation that counts. An incomplete test does not replace a
     /// complete one.
     last_result: Mutex<Option<CoherenceTestResult>>,
+    /// [`VolumeKeeper::compare_storage`] has ended.
+    is_storage_compared: AtomicBool,
 }
 
 impl VolumeKeeper {
@@ -142,12 +162,24 @@ impl VolumeKeeper {
         let state = self.node.cluster.state();
         let last_result = self.last_result.lock().clone();
         // A success is unrecorded while a new cluster waits for its last founder.
-        let may_serve = state.may_serve_volume(self.volume, self.own_id())
+        let has_permission = state.may_serve_volume(self.volume, self.own_id())
             || last_result == Some(CoherenceTestResult::Passed);
-        let withheld_reason = (!may_serve).then(|| describe_withholding(last_result.as_ref()));
+        let awaits_comparison = !self.is_storage_compared.load(Ordering::Relaxed)
+            && !self.reachable_partners(&state).is_empty();
+        let withheld_reason = if state.has_other_storage(self.volume, self.own_id()) {
+            Some(describe_other_storage(self.volume))
+        } else if !has_permission || awaits_comparison {
+            Some(describe_withholding(self.volume, last_result.as_ref()))
+        } else {
+            None
+        };
+        let may_serve = withheld_reason.is_none();
         self.node.storage_health.set_withheld(self.volume, withheld_reason);
         let warning = match last_result {
             Some(CoherenceTestResult::Failed(why)) if may_serve => Some(why),
+            Some(CoherenceTestResult::OtherStorage) if may_serve => {
+                Some(describe_other_storage(self.volume))
+            }
             _ => None,
         };
         self.node.coherence_status.set_failure(self.volume, warning);
@@ -165,6 +197,10 @@ impl VolumeKeeper {
             drop(state);
             if can_record && !is_reported {
                 self.report_volume().await;
+            } else if !self.is_storage_compared.load(Ordering::Relaxed) {
+                self.compare_storage(can_record).await;
+                self.is_storage_compared.store(true, Ordering::Relaxed);
+                self.enforce();
             } else if let Some(partner) = unrecorded_partner.filter(|_| can_record) {
                 if !self.record_late(partner).await {
                     schedule.due_at = Some(Instant::now());
@@ -200,6 +236,48 @@ impl VolumeKeeper {
         state.nodes().filter(is_partner).map(|(id, _)| id).collect()
     }
 
+    /// The partners that reach their storage.
+    fn reachable_partners(&self, state: &ClusterState) -> Vec<NodeId> {
+        let mut partners = self.partners(state);
+        partners
+            .retain(|id| state.node(*id).is_some_and(|record| !record.has_outage_of(self.volume)));
+        partners
+    }
+
+    /// Checks that a host that serves the volume sees this node's files. A success of an earlier incarnation lets this one serve
+    /// without the whole test, but the host may have mounted a copy since.
+    async fn compare_storage(&self, can_record: bool) {
+        for partner in self.reachable_partners(&self.node.cluster.state()) {
+            let run =
+                || self.test.run(&self.node, self.volume, ExaminationScope::Visibility(partner));
+            let run_and_confirm = async {
+                match run().await {
+                    CoherenceTestResult::OtherStorage => run().await,
+                    result => result,
+                }
+            };
+            // The test waits for as long as the partner's storage does. That must not keep this node from serving.
+            let outage = async {
+                while self.reachable_partners(&self.node.cluster.state()).contains(&partner) {
+                    sleep(POLL_INTERVAL).await;
+                }
+            };
+            let result = tokio::select! {
+                biased;
+                result = run_and_confirm => result,
+                () = outage => continue,
+            };
+            match result {
+                CoherenceTestResult::Incomplete(_) => {}
+                CoherenceTestResult::Passed | CoherenceTestResult::Failed(_) => return,
+                CoherenceTestResult::OtherStorage => {
+                    return self
+                        .store_result(partner, self.record(partner, result, can_record).await);
+                }
+            }
+        }
+    }
+
     /// Runs the test; none if there is no partner. A result that reverses the previous one counts
     /// only if a second test confirms it, with another partner if there is one: a cache can be
     /// missed by chance, and a fault can be the partner's.
@@ -208,12 +286,18 @@ impl VolumeKeeper {
         schedule: &mut TestSchedule,
     ) -> Option<(NodeId, CoherenceTestResult)> {
         let (partner, result) = self.test_once(schedule).await?;
-        let has_failed = matches!(*self.last_result.lock(), Some(CoherenceTestResult::Failed(_)));
+        let has_other_storage =
+            self.node.cluster.state().has_other_storage(self.volume, self.own_id());
+        let has_failed = matches!(
+            *self.last_result.lock(),
+            Some(CoherenceTestResult::Failed(_) | CoherenceTestResult::OtherStorage)
+        );
         let is_reversal = match result {
             CoherenceTestResult::Passed => has_failed,
             CoherenceTestResult::Failed(_) => {
                 self.is_recorded_as_passed(&self.node.cluster.state())
             }
+            CoherenceTestResult::OtherStorage => !has_other_storage,
             CoherenceTestResult::Incomplete(_) => false,
         };
         if !is_reversal {
@@ -230,12 +314,15 @@ impl VolumeKeeper {
         let partners = self.partners(&self.node.cluster.state());
         let partner = *partners.get(schedule.tests_started.checked_rem(partners.len())?)?;
         schedule.tests_started += 1;
-        Some((partner, self.test.run(&self.node, self.volume, partner).await))
+        let scope = ExaminationScope::Partner(partner);
+        Some((partner, self.test.run(&self.node, self.volume, scope).await))
     }
 
     async fn submit(&self, result: Option<CoherenceResult>) -> Result<(), RecordError> {
         let command = Command::RecordCoherence { volume: self.volume, result };
-        match self.node.cluster.submit(command).await? {
+        let outcome =
+            submit_until_decided(&self.node, command, "the result of a coherence test").await;
+        match outcome.ok_or(SubmitError::Ended)? {
             Outcome::Done => Ok(()),
             Outcome::Refused(CommandRefusal::NotFound) => Err(RecordError::PartnerGone),
             outcome => Err(RecordError::UnexpectedOutcome(Box::new(outcome))),
@@ -259,14 +346,16 @@ impl VolumeKeeper {
         can_record: bool,
     ) -> CoherenceTestResult {
         let passed = result == CoherenceTestResult::Passed;
-        let was_passed = self.is_recorded_as_passed(&self.node.cluster.state());
-        if !can_record
-            || matches!(result, CoherenceTestResult::Incomplete(_))
-            || passed == was_passed
-        {
+        let state = self.node.cluster.state();
+        let has_other_storage = result == CoherenceTestResult::OtherStorage
+            && state.version() >= version::OTHER_STORAGE;
+        let is_recorded = passed == self.is_recorded_as_passed(&state)
+            && has_other_storage == state.has_other_storage(self.volume, self.own_id());
+        drop(state);
+        if !can_record || matches!(result, CoherenceTestResult::Incomplete(_)) || is_recorded {
             return result;
         }
-        match self.submit(Some(CoherenceResult { partner, passed })).await {
+        match self.submit(Some(CoherenceResult { partner, passed, has_other_storage })).await {
             Ok(()) => result,
             Err(error) => CoherenceTestResult::Incomplete(error.to_string()),
         }
@@ -296,12 +385,12 @@ impl VolumeKeeper {
             CoherenceTestResult::Failed(why) => {
                 error!(volume, %partner, "the coherence test has failed: {why}")
             }
+            CoherenceTestResult::OtherStorage => {
+                error!(volume, %partner, "the coherence test has failed: {}", describe_other_storage(self.volume))
+            }
             CoherenceTestResult::Incomplete(why) => {
                 info!(volume, %partner, why, "the coherence test was not completed");
-                if matches!(
-                    *last_result,
-                    Some(CoherenceTestResult::Passed | CoherenceTestResult::Failed(_))
-                ) {
+                if !matches!(*last_result, None | Some(CoherenceTestResult::Incomplete(_))) {
                     return;
                 }
             }
@@ -318,6 +407,7 @@ struct TestSchedule {
     tests_started: usize,
     /// What the log recorded at the last poll.
     was_passed: bool,
+    had_other_storage: bool,
     was_unfit: bool,
 }
 
@@ -327,6 +417,7 @@ impl TestSchedule {
             due_at: Some(Instant::now()),
             tests_started: 0,
             was_passed: keeper.is_recorded_as_passed(state),
+            had_other_storage: state.has_other_storage(keeper.volume, keeper.own_id()),
             was_unfit: state.unfit_volume(keeper.volume).is_some(),
         }
     }
@@ -339,6 +430,15 @@ impl TestSchedule {
             *keeper.last_result.lock() = Some(CoherenceTestResult::Passed);
             self.due_at = None;
         }
+        let has_other_storage = state.has_other_storage(keeper.volume, keeper.own_id());
+        if self.had_other_storage && !has_other_storage {
+            // An administrator may have adopted this node's storage.
+            keeper
+                .last_result
+                .lock()
+                .take_if(|result| *result == CoherenceTestResult::OtherStorage);
+        }
+        self.had_other_storage = has_other_storage;
         let is_unfit = state.unfit_volume(keeper.volume).is_some();
         if is_unfit != self.was_unfit {
             // "holdfast doctor" has come to another verdict.
@@ -352,13 +452,16 @@ impl TestSchedule {
 fn next_test(after: &CoherenceTestResult) -> Option<Instant> {
     match after {
         CoherenceTestResult::Passed => None,
-        CoherenceTestResult::Failed(_) => Some(Instant::now() + RETEST_INTERVAL),
+        CoherenceTestResult::Failed(_) | CoherenceTestResult::OtherStorage => {
+            Some(Instant::now() + RETEST_INTERVAL)
+        }
         CoherenceTestResult::Incomplete(_) => Some(Instant::now() + RETRY_INTERVAL),
     }
 }
 
-fn describe_withholding(last_result: Option<&CoherenceTestResult>) -> String {
+fn describe_withholding(volume: VolumeId, last_result: Option<&CoherenceTestResult>) -> String {
     match last_result {
+        Some(CoherenceTestResult::OtherStorage) => describe_other_storage(volume),
         Some(CoherenceTestResult::Failed(why)) => {
             format!("another host serves it, and the coherence test has failed: {why}")
         }

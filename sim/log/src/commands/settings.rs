@@ -11,7 +11,7 @@ use holdfast_cluster::version;
 
 use super::{CommandSource, NODES, VOLUMES};
 use crate::random::RandomChoice;
-use crate::samples;
+use crate::{samples, since};
 
 pub fn change_address(source: &mut CommandSource<'_>) -> Option<Command> {
     let usable = Ipv4Addr::new(192, 0, 2, source.random.u8(1..5));
@@ -88,8 +88,11 @@ fn change_cluster(source: &mut CommandSource<'_>) -> Command {
         }
         3 => Command::FailCreate { intent: IntentId(0), untouched: source.percent(50) },
         _ => {
+            let passed = source.percent(60);
+            let has_other_storage =
+                !passed && source.percent(40) && source.may_use(since::OTHER_STORAGE);
             let result =
-                CoherenceResult { partner: source.pick(&NODES), passed: source.percent(60) };
+                CoherenceResult { partner: source.pick(&NODES), passed, has_other_storage };
             Command::RecordCoherence {
                 volume: source.pick(&VOLUMES),
                 result: source.pick(&[None, Some(result)]),

@@ -41,10 +41,11 @@ pub fn add_obstacles(step: &LogTransition<'_>, obstacles: &mut Obstacles) {
         Command::RecordCoherence { volume, result: Some(result) } => {
             let pair = [step.submitter().node, result.partner];
             let both_have_it = pair.iter().all(|node| has_passed(state, *volume, *node).is_some());
-            obstacles.add_if(
-                pair[0] == pair[1] || !both_have_it || !may_serve(state, *volume, result.partner),
-                NotFound,
-            );
+            let is_reference = match result.has_other_storage {
+                true => !state.has_other_storage(*volume, result.partner),
+                false => may_serve(state, *volume, result.partner),
+            };
+            obstacles.add_if(pair[0] == pair[1] || !both_have_it || !is_reference, NotFound);
         }
         // The rules of a whole cluster have a model of these.
         Command::PutShare { .. }
@@ -71,6 +72,7 @@ pub fn check(step: &LogTransition<'_>) -> Result<()> {
         }
         for node in NODES {
             ensure!(has_passed(after, volume, node) == expected_record(step, volume, node));
+            ensure!(after.has_other_storage(volume, node) == has_other_storage(step, volume, node));
             ensure!(after.may_serve_volume(volume, node) == may_serve(after, volume, node));
         }
     }
@@ -121,9 +123,22 @@ fn expected_record(step: &LogTransition<'_>, volume: VolumeId, node: NodeId) -> 
     }
 }
 
+/// A node keeps the result of its own last test.
+fn has_other_storage(step: &LogTransition<'_>, volume: VolumeId, node: NodeId) -> bool {
+    match step.successful_command() {
+        Some(Command::RecordCoherence { volume: tested, result: Some(result) })
+            if (*tested, step.submitter().node) == (volume, node) =>
+        {
+            result.has_other_storage
+        }
+        _ => step.before.has_other_storage(volume, node) && !step.after.is_removed(node),
+    }
+}
+
 /// Hosts that have passed the coherence test serve together. Without any, that of the oldest incarnation serves alone.
 fn may_serve(state: &ClusterState, volume: VolumeId, node: NodeId) -> bool {
     let mut running: Vec<_> = state.nodes().filter(|(_, record)| !record.has_ended()).collect();
+    running.retain(|(id, _)| !state.has_other_storage(volume, *id));
     let Some(&(_, own)) = running.iter().find(|(id, _)| *id == node) else { return false };
     let host = &own.identity.boot_id;
     if state.is_exempt_from_coherence(volume)

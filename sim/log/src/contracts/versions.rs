@@ -53,6 +53,9 @@ pub fn required_by(command: &Command) -> u32 {
         Delegate { .. } | RecordFiles { .. } | WatchTree { .. } => since::DELEGATION,
         DelegateShared { .. } => since::SHARED_DELEGATION,
         BreakDirectoryLeases { .. } => since::HOST_ACCESS,
+        RecordCoherence { result: Some(result), .. } if result.has_other_storage => {
+            since::OTHER_STORAGE
+        }
         ReportVolumes { .. } | RecordCoherence { .. } => since::STORAGE_HEALTH,
         EndLostSessions { .. } | BeginTakeover { .. } | EndTakeover { .. } => since::TAKEOVERS,
         BreakHandles { .. } => since::SECURITY_BREAKS,

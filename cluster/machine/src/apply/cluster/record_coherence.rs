@@ -13,14 +13,19 @@ impl StateTransition<'_> {
         result: Option<CoherenceResult>,
     ) -> CommandResult {
         let node = self.submitter().node;
-        let Some(CoherenceResult { partner, passed }) = result else {
+        let Some(CoherenceResult { partner, passed, has_other_storage }) = result else {
             return self.add_coherence_record(volume, node);
         };
         // Only a comparison with a node that serves decides anything. If two nodes fail with each other at the same
         // time, the second result is therefore refused, and one of them goes on serving.
         let has_volume = |id| self.state.coherence_record(volume, id).is_some();
         let is_comparable = partner != node && has_volume(node) && has_volume(partner);
-        if !is_comparable || !self.state.may_serve_volume(volume, partner) {
+        // The partner may have been lost since the test, which is just when a copy would take over.
+        let is_authoritative = match has_other_storage {
+            true => !self.state.has_other_storage(volume, partner),
+            false => self.state.may_serve_volume(volume, partner),
+        };
+        if !is_comparable || !is_authoritative {
             return Err(CommandRefusal::NotFound);
         }
         let cluster = self.state.cluster.as_mut().ok_or(CommandRefusal::NotFound)?;
@@ -28,6 +33,7 @@ impl StateTransition<'_> {
             if record.volume == volume && (record.node == node || passed && record.node == partner)
             {
                 record.passed = passed;
+                record.has_other_storage = has_other_storage;
             }
         }
         Ok(Outcome::Done)
@@ -43,7 +49,10 @@ impl StateTransition<'_> {
             Err(_) if records.len() >= limits::COHERENCE_RECORDS => {
                 return Err(CommandRefusal::InsufficientResources);
             }
-            Err(at) => records.insert(at, CoherenceRecord { volume, node, passed: false }),
+            Err(at) => records.insert(
+                at,
+                CoherenceRecord { volume, node, passed: false, has_other_storage: false },
+            ),
         }
         Ok(Outcome::Done)
     }

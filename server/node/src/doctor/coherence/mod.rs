@@ -78,6 +78,8 @@ pub enum ExaminationScope {
     Cluster,
     /// One other node, until the first violation.
     Partner(NodeId),
+    /// One other node, and only whether it has the same storage.
+    Visibility(NodeId),
 }
 
 /// What is examined with one partner.
@@ -102,7 +104,7 @@ pub async fn examine(
     let own_id = node.cluster.incarnation().node;
     let others = match scope {
         ExaminationScope::Cluster => other_live_nodes(node, own_id),
-        ExaminationScope::Partner(partner) => vec![partner],
+        ExaminationScope::Partner(partner) | ExaminationScope::Visibility(partner) => vec![partner],
     };
     let mut report = CoherenceReport {
         volume,
@@ -128,9 +130,12 @@ pub async fn examine(
         progress(format!("mount of node {}", inspected.0));
         inspect_mount(&mut report, &executor(inspected, 0)).await;
     }
-    if scope != ExaminationScope::Cluster && fitness(&report) != VolumeFitness::Fit {
-        return Ok(report);
-    }
+    // A host with a wrong mount has failed already, but it still matters whether it has a copy.
+    let examines_properties = match scope {
+        ExaminationScope::Cluster => true,
+        ExaminationScope::Partner(_) => fitness(&report) == VolumeFitness::Fit,
+        ExaminationScope::Visibility(_) => false,
+    };
     progress("creating the test directory".to_owned());
     let test_directory = TestDirectory::create(node, volume, run).await?;
     let own = executor(own_id, 0);
@@ -140,7 +145,9 @@ pub async fn examine(
             let partners =
                 if others.is_empty() { vec![(own_id, 1)] } else { on_side_zero(&others) };
             for (partner, side) in partners {
-                let properties = CoherenceProperty::supported_by(supported_version(node, partner));
+                let mut properties =
+                    CoherenceProperty::supported_by(supported_version(node, partner));
+                properties.retain(|_| examines_properties);
                 let plan = ExaminationPlan { run, scope, properties, progress: &progress };
                 examine_with_partner(&mut report, &plan, &own, &executor(partner, side)).await;
             }
@@ -188,6 +195,13 @@ async fn inspect_mount(examination: &mut CoherenceReport, executor: &NodeStepExe
 }
 
 impl CoherenceReport {
+    /// True if another node does not find the directory that the examining node has made.
+    pub fn has_other_storage(&self) -> bool {
+        self.directory_visibility
+            .iter()
+            .any(|(node, sees_directory)| *node != self.node && *sees_directory == Ok(false))
+    }
+
     /// True if a node did not reply.
     fn was_interrupted(&self) -> bool {
         let is_no_reply = |error: &StepError| matches!(error, StepError::NoReply(_));
@@ -245,7 +259,7 @@ async fn examine_both_directions(
     let backward = (TestSide(other), TestSide(one), observer, actor, format!("{}b", observer.0));
     let race_duration = match plan.scope {
         ExaminationScope::Cluster => Duration::MAX,
-        ExaminationScope::Partner(_) => SHORT_RACE_DURATION,
+        ExaminationScope::Partner(_) | ExaminationScope::Visibility(_) => SHORT_RACE_DURATION,
     };
     let mut no_reply: Option<StepError> = None;
     for (actor_side, observer_side, actor, observer, tag) in [forward, backward] {

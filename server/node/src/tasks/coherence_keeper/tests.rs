@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use holdfast_cluster::command::{VolumeTrouble, VolumeTroubleKind};
 use holdfast_vfs::Vfs;
 use holdfast_vfs::memory::MemoryVolume;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
@@ -13,13 +14,20 @@ use crate::testing::{self, SingleNodeCluster};
 const VOLUME: VolumeId = VolumeId(1);
 
 /// Hands each test to the [`KeeperFixture`], which decides its result.
-struct ScriptedTest(UnboundedSender<oneshot::Sender<CoherenceTestResult>>);
+struct ScriptedTest {
+    tests: UnboundedSender<oneshot::Sender<CoherenceTestResult>>,
+    /// False: the comparison of the storage at the start passes by itself.
+    scripts_comparison: bool,
+}
 
 #[async_trait]
 impl CoherenceTest for ScriptedTest {
-    async fn run(&self, _: &Node, _: VolumeId, _: NodeId) -> CoherenceTestResult {
+    async fn run(&self, _: &Node, _: VolumeId, scope: ExaminationScope) -> CoherenceTestResult {
+        if matches!(scope, ExaminationScope::Visibility(_)) && !self.scripts_comparison {
+            return CoherenceTestResult::Passed;
+        }
         let (reply, result) = oneshot::channel();
-        self.0.send(reply).unwrap();
+        self.tests.send(reply).unwrap();
         match result.await {
             Ok(result) => result,
             Err(_) => std::future::pending().await,
@@ -29,6 +37,7 @@ impl CoherenceTest for ScriptedTest {
 
 struct KeeperFixture {
     node: Arc<Node>,
+    cluster: Arc<SingleNodeCluster>,
     tests: UnboundedReceiver<oneshot::Sender<CoherenceTestResult>>,
     _tasks: JoinHandle<()>,
 }
@@ -36,6 +45,15 @@ struct KeeperFixture {
 impl KeeperFixture {
     /// Nodes 2 and 3 have passed the test with each other. `prepare` runs before the task starts.
     fn new(prepare: impl FnOnce(&SingleNodeCluster)) -> KeeperFixture {
+        KeeperFixture::start(prepare, false)
+    }
+
+    /// The node has passed in an earlier incarnation, and the test also decides the comparison of the storage.
+    fn restarted() -> KeeperFixture {
+        KeeperFixture::start(has_passed_before, true)
+    }
+
+    fn start(prepare: impl FnOnce(&SingleNodeCluster), scripts_comparison: bool) -> KeeperFixture {
         let volume: Arc<dyn Vfs> = Arc::new(MemoryVolume::new(VOLUME));
         let (node, cluster) = testing::node(BTreeMap::from([(VOLUME, volume)]));
         for (id, host) in [(NodeId(2), "two"), (NodeId(3), "three")] {
@@ -46,8 +64,8 @@ impl KeeperFixture {
         assert_eq!(cluster.apply_as(NodeId(3), passed_with_node_2()), Outcome::Done);
         prepare(&cluster);
         let (sender, tests) = unbounded_channel();
-        let tasks = start_with(&node, Arc::new(ScriptedTest(sender)));
-        KeeperFixture { node, tests, _tasks: tasks }
+        let tasks = start_with(&node, Arc::new(ScriptedTest { tests: sender, scripts_comparison }));
+        KeeperFixture { node, cluster, tests, _tasks: tasks }
     }
 
     /// Waits until the next test begins. The node has then acted on the previous one.
@@ -77,7 +95,8 @@ impl KeeperFixture {
 }
 
 fn passed_with_node_2() -> Command {
-    let result = Some(CoherenceResult { partner: NodeId(2), passed: true });
+    let result =
+        Some(CoherenceResult { partner: NodeId(2), passed: true, has_other_storage: false });
     Command::RecordCoherence { volume: VOLUME, result }
 }
 
@@ -119,9 +138,9 @@ async fn a_failure_names_the_remedy_and_is_reversed_only_by_two_successes_in_a_r
 }
 
 #[tokio::test]
-async fn a_host_that_has_passed_serves_at_once_and_until_it_fails_twice() {
+async fn a_host_that_has_passed_serves_during_its_test_and_until_it_fails_twice() {
     let mut fixture = KeeperFixture::new(has_passed_before);
-    assert!(fixture.serves());
+    fixture.until(KeeperFixture::serves).await;
     fixture.finish_test(failure()).await;
     let confirmation = fixture.next_test().await;
     assert!(fixture.serves());
@@ -139,4 +158,35 @@ async fn a_volume_that_fails_the_doctor_is_tested_again() {
     fixture.finish_test(failure()).await;
     fixture.finish_test(failure()).await;
     fixture.until(|fixture| !fixture.serves()).await;
+}
+
+#[tokio::test]
+async fn a_host_that_has_passed_does_not_serve_a_copy_after_its_restart() {
+    let mut fixture = KeeperFixture::restarted();
+    assert!(!fixture.serves(), "withheld before any client can connect");
+    for _ in 0..2 {
+        let comparison = fixture.next_test().await;
+        assert!(!fixture.serves());
+        comparison.send(CoherenceTestResult::OtherStorage).unwrap();
+    }
+    let _retest = fixture.next_test().await;
+    assert!(fixture.withheld_reason().contains("adopt-volume 1"), "{}", fixture.withheld_reason());
+    assert!(fixture.node.cluster.state().has_other_storage(VOLUME, NodeId(1)));
+}
+
+#[tokio::test]
+async fn partners_whose_storage_hangs_do_not_keep_a_restarted_host_from_serving() {
+    let mut fixture = KeeperFixture::restarted();
+    let _comparison = fixture.next_test().await;
+    assert!(!fixture.serves());
+    for partner in [2, 3] {
+        let trouble = VolumeTrouble {
+            volume: VOLUME,
+            kind: VolumeTroubleKind::Stalled,
+            reason: String::new(),
+        };
+        let report = Command::ReportVolumes { troubles: vec![trouble] };
+        assert_eq!(fixture.cluster.apply_as(NodeId(partner), report), Outcome::Done);
+    }
+    fixture.until(KeeperFixture::serves).await;
 }
