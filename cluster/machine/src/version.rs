@@ -8,7 +8,7 @@
 //! rules that a later one has replaced.
 
 use crate::command::Command;
-use crate::command::{LeaseInstance, SharePolicy, ShareSettings};
+use crate::command::{LeaseInstance, ShadowCopyStep, SharePolicy, ShareSettings};
 use crate::planted::{self, PlantedBug};
 
 /// The version with which every cluster begins.
@@ -86,6 +86,8 @@ pub const EMPTINESS_VALIDATION: u32 = RELEASE_0_3;
 
 /// The version since which the log records that a node has other storage than the hosts that serve a volume.
 pub const OTHER_STORAGE: u32 = RELEASE_0_4;
+/// The version since which a shadow copy set names the ClientGuid of its client.
+pub const SHADOW_COPY_CLIENT_GUIDS: u32 = RELEASE_0_4;
 
 impl ShareSettings {
     /// The version that introduced the newest of the settings that are in use.
@@ -119,6 +121,12 @@ impl Command {
             Command::RecordCoherence { result: Some(result), .. } if result.has_other_storage => {
                 OTHER_STORAGE
             }
+            Command::ChangeShadowCopySet {
+                step:
+                    ShadowCopyStep::SetContext { client_guid: Some(_), .. }
+                    | ShadowCopyStep::Start { client_guid: Some(_), .. },
+                ..
+            } => SHADOW_COPY_CLIENT_GUIDS,
             Command::OpenFile { terms, .. } | Command::BeginCreate { terms, .. }
                 if terms.looked_up_at.is_some() =>
             {

@@ -10,7 +10,7 @@ use holdfast_machine::command::{
 use holdfast_machine::outcome::CommandRefusal::{InUse, InvalidDeviceState, OldVersion};
 use holdfast_machine::outcome::Outcome::{self, Done, Refused};
 use holdfast_machine::state::ShadowCopy;
-use holdfast_machine::version::{RELEASE_0_2, WINDOWS_SERVICES};
+use holdfast_machine::version::{NEWEST, RELEASE_0_2, WINDOWS_SERVICES};
 use holdfast_proto::types::{FileTime, Guid, VolumeId};
 
 use common::replica::TestReplica;
@@ -62,9 +62,11 @@ fn replica_with_set() -> TestReplica {
     replica.apply(Command::PutShare { settings, replace: false });
     let share = replica.state.share_by_name("data").unwrap().id;
     let add = Add { copy: COPY, share, unc_name: String::new(), created: FileTime(1) };
-    for step in
-        [SetContext { client: "a".into(), writable: false }, Start { client: "a".into() }, add]
-    {
+    for step in [
+        SetContext { client: "a".into(), client_guid: None, writable: false },
+        Start { client: "a".into(), client_guid: None },
+        add,
+    ] {
         assert_eq!(replica.set_step(step), Done);
     }
     replica
@@ -99,7 +101,7 @@ fn a_snapshot_with_a_time_in_the_future_does_not_stop_its_schedule() {
 fn a_set_keeps_its_committed_snapshot_until_its_share_is_removed() {
     let mut replica = replica_with_set();
     assert_eq!(
-        replica.set_step(SetContext { client: "b".into(), writable: false }),
+        replica.set_step(SetContext { client: "b".into(), client_guid: None, writable: false }),
         Refused(InUse)
     );
     replica.take(1, SnapshotOrigin::ShadowCopy { set: SET });
@@ -118,6 +120,18 @@ fn a_set_keeps_its_committed_snapshot_until_its_share_is_removed() {
     assert_eq!(replica.state.obsolete_snapshots(), [at(1)]);
     replica.apply(Command::RemoveShare { name });
     assert_eq!(replica.state.obsolete_snapshots(), [at(2), at(1)]);
+}
+
+#[test]
+fn a_set_belongs_to_the_address_and_to_the_guid_of_its_client() {
+    for (address, guid, expected) in [("a", 2, Done), ("b", 1, Done), ("b", 2, Refused(InUse))] {
+        let mut replica = TestReplica::at_version(NEWEST);
+        let context =
+            SetContext { client: "a".into(), client_guid: Some(Guid([1; 16])), writable: false };
+        assert_eq!(replica.set_step(context), Done);
+        let start = Start { client: address.into(), client_guid: Some(Guid([guid; 16])) };
+        assert_eq!(replica.set_step(start), expected, "{address}, {guid}");
+    }
 }
 
 #[test]

@@ -103,15 +103,21 @@ impl SetModel {
             is_recovered: false,
         };
         let change = |step| Command::ChangeShadowCopySet { set: model.id, step };
-        let start = |client: &str| change(ShadowCopyStep::Start { client: client.to_owned() });
+        let start = |client: &str| {
+            change(ShadowCopyStep::Start { client: client.to_owned(), client_guid: None })
+        };
         expect(
             "the outcome of a start without a context",
             run.submit(start(CLIENT)).await?,
             Outcome::Refused(BAD_STATE),
         )?;
         let writable = model.is_writable;
-        run.administer(change(ShadowCopyStep::SetContext { client: CLIENT.to_owned(), writable }))
-            .await?;
+        run.administer(change(ShadowCopyStep::SetContext {
+            client: CLIENT.to_owned(),
+            client_guid: None,
+            writable,
+        }))
+        .await?;
         let in_use = Outcome::Refused(CommandRefusal::InUse);
         expect("the outcome of another client's start", run.submit(start("other")).await?, in_use)?;
         run.administer(start(CLIENT)).await?;
@@ -169,8 +175,12 @@ impl SetModel {
             ShadowCopyStep::Expire { timer_index: 0 },
         ];
         if self.status < Some(ShadowCopyStatus::Exposed) {
-            others.push(ShadowCopyStep::SetContext { client: "other".to_owned(), writable: false });
-            others.push(ShadowCopyStep::Start { client: CLIENT.to_owned() });
+            others.push(ShadowCopyStep::SetContext {
+                client: "other".to_owned(),
+                client_guid: None,
+                writable: false,
+            });
+            others.push(ShadowCopyStep::Start { client: CLIENT.to_owned(), client_guid: None });
         }
         let expire = ShadowCopyStep::Expire { timer_index: timer.map_or(0, |timer| timer.index) };
         let step = run.vary(next, 60, &others);
@@ -268,8 +278,14 @@ impl SetModel {
     async fn check_next_set(&self, run: &mut RuleRun) -> RuleResult {
         let set = run.new_guid();
         let client = "other".to_owned();
-        let context = ShadowCopyStep::SetContext { client: client.clone(), writable: false };
-        for step in [context, ShadowCopyStep::Start { client }, ShadowCopyStep::Abort] {
+        let context = ShadowCopyStep::SetContext {
+            client: client.clone(),
+            client_guid: None,
+            writable: false,
+        };
+        for step in
+            [context, ShadowCopyStep::Start { client, client_guid: None }, ShadowCopyStep::Abort]
+        {
             run.administer(Command::ChangeShadowCopySet { set, step }).await?;
         }
         self.compare(run).await

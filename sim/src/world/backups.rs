@@ -47,7 +47,11 @@ async fn take_step(world: &SimWorld, node: &Arc<Node>) -> Result<(), SnapshotFai
     node.random.fill(&mut new_id.0);
     let Some(set) = state.snapshots().sets.first() else {
         // With a name that was used before, a late call would replace the set in progress.
-        let step = ShadowCopyStep::SetContext { client: new_id.to_string(), writable: true };
+        let step = ShadowCopyStep::SetContext {
+            client: new_id.to_string(),
+            client_guid: None,
+            writable: true,
+        };
         return shadow_copies::change(node, Guid::ZERO, step).await;
     };
     match set.status {
@@ -55,7 +59,7 @@ async fn take_step(world: &SimWorld, node: &Arc<Node>) -> Result<(), SnapshotFai
             shadow_copies::change(
                 node,
                 new_id,
-                ShadowCopyStep::Start { client: set.client.clone() },
+                ShadowCopyStep::Start { client: set.client.clone(), client_guid: None },
             )
             .await
         }

@@ -50,10 +50,14 @@ pub enum SnapshotStep {
 pub enum ShadowCopyStep {
     SetContext {
         client: String,
+        /// Set only since version 23.
+        client_guid: Option<Guid>,
         writable: bool,
     },
     Start {
         client: String,
+        /// Set only since version 23.
+        client_guid: Option<Guid>,
     },
     Add {
         copy: Guid,

@@ -29,8 +29,8 @@ choice!(SnapshotStep => log::SnapshotStep, log::snapshot_step::Kind {
     Forget(log::snapshot_step::Forget) {},
 });
 choice!(ShadowCopyStep => log::ShadowCopyStep, log::shadow_copy_step::Kind {
-    SetContext(log::shadow_copy_step::SetContext) { client: bare, writable: bare },
-    Start(log::shadow_copy_step::Start) { client: bare },
+    SetContext(log::shadow_copy_step::SetContext) { client: bare, client_guid: opt, writable: bare },
+    Start(log::shadow_copy_step::Start) { client: bare, client_guid: opt },
     Add(log::shadow_copy_step::Add) { copy: bare, share: bare, unc_name: bare, created: bare },
     Prepare(log::shadow_copy_step::Prepare) {},
     Commit(log::shadow_copy_step::Commit) { snapshots: many },
@@ -46,7 +46,7 @@ record!(SnapshotCatalog => snapshot::SnapshotCatalog { schedules: many, records:
 record!(SnapshotRecord => snapshot::SnapshotRecord { id: msg, origin: msg, root: bare, status: msg });
 record!(SnapshotWorker => snapshot::SnapshotWorker { incarnation: msg, attempt: bare });
 record!(ShadowCopySet => snapshot::ShadowCopySet {
-    id: bare, client: bare, writable: bare, status: msg, copies: many, timer: opt
+    id: bare, client: bare, client_guid: opt, writable: bare, status: msg, copies: many, timer: opt
 });
 record!(SequenceTimer => snapshot::SequenceTimer { index: bare, seconds: bare });
 record!(ShadowCopy => snapshot::ShadowCopy { id: bare, share: bare, unc_name: bare, created: bare, snapshot: opt });

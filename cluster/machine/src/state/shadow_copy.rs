@@ -11,6 +11,8 @@ pub struct ShadowCopySet {
     pub id: Guid,
     /// The address of the client that has set the context.
     pub client: String,
+    /// The ClientGuid of that client.
+    pub client_guid: Option<Guid>,
     /// Clients may change the copies until the set is recovered.
     pub writable: bool,
     pub status: ShadowCopyStatus,

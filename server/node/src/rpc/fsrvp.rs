@@ -7,7 +7,7 @@ use holdfast_cluster::outcome::CommandRefusal;
 use holdfast_cluster::state::{
     ClusterState, ShadowCopy, ShadowCopySet, ShadowCopyStatus, ShareRecord,
 };
-use holdfast_cluster::version::WINDOWS_SERVICES;
+use holdfast_cluster::version::{SHADOW_COPY_CLIENT_GUIDS, WINDOWS_SERVICES};
 use holdfast_host::audit::AuditKind;
 use holdfast_proto::rpc::fsrvp::{FsrvpStatus, MAPPING_LEVEL, Request, Response};
 use holdfast_proto::rpc::pdu::{AuthLevel, FaultStatus};
@@ -71,6 +71,7 @@ impl VssAgent<'_> {
                     Guid::ZERO,
                     ShadowCopyStep::SetContext {
                         client: self.client(),
+                        client_guid: self.client_guid(),
                         writable: context.is_writable(),
                     },
                 )
@@ -81,7 +82,14 @@ impl VssAgent<'_> {
             }
             Request::StartSet { .. } => {
                 let set = self.new_id();
-                self.change(set, ShadowCopyStep::Start { client: self.client() }).await?;
+                self.change(
+                    set,
+                    ShadowCopyStep::Start {
+                        client: self.client(),
+                        client_guid: self.client_guid(),
+                    },
+                )
+                .await?;
                 Ok(Response::Id(set))
             }
             Request::AddToSet { set, share, .. } => self.add(*set, share).await,
@@ -227,6 +235,12 @@ impl VssAgent<'_> {
             .client_address()
             .map(|address| address.to_canonical().to_string())
             .unwrap_or_default()
+    }
+
+    /// None for SMB 2.0.2, whose clients all send zeros.
+    fn client_guid(&self) -> Option<Guid> {
+        Some(self.call.request.session.client_guid)
+            .filter(|guid| !guid.is_zero() && self.state.version() >= SHADOW_COPY_CLIENT_GUIDS)
     }
 
     fn new_id(&self) -> Guid {

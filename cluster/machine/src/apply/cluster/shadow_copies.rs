@@ -112,8 +112,11 @@ impl StateTransition<'_> {
         let sets = &mut self.catalog_mut()?.sets;
         let is_in_progress = |set: &mut ShadowCopySet| set.status < Exposed;
         match step {
-            ShadowCopyStep::SetContext { client, writable } => {
-                if sets.extract_if(.., is_in_progress).any(|set| set.client != *client) {
+            ShadowCopyStep::SetContext { client, client_guid, writable } => {
+                if sets
+                    .extract_if(.., is_in_progress)
+                    .any(|set| !is_of_client(&set, client, *client_guid))
+                {
                     return Err(CommandRefusal::InUse);
                 }
                 if sets.len() >= limits::SHADOW_COPY_SETS || client.len() > limits::TEXT_BYTES {
@@ -122,15 +125,16 @@ impl StateTransition<'_> {
                 Ok(ShadowCopySet {
                     id: Guid::ZERO,
                     client: client.clone(),
+                    client_guid: *client_guid,
                     writable: *writable,
                     status: ContextSet,
                     copies: Vec::new(),
                     timer: None,
                 })
             }
-            ShadowCopyStep::Start { client } => {
+            ShadowCopyStep::Start { client, client_guid } => {
                 let set = sets.extract_if(.., is_in_progress).next().ok_or(BAD_STATE)?;
-                if set.status != ContextSet || set.client != *client {
+                if set.status != ContextSet || !is_of_client(&set, client, *client_guid) {
                     return Err(CommandRefusal::InUse);
                 }
                 Ok(ShadowCopySet { id, ..set })
@@ -207,4 +211,9 @@ fn add_copy(set: &mut ShadowCopySet, copy: ShadowCopy) -> Result<(), CommandRefu
     }
     set.copies.push(copy);
     Ok(())
+}
+
+/// [MS-FSRVP] 3.1.4.2 compares addresses, but Windows spreads the calls of one session over the addresses of its channels.
+fn is_of_client(set: &ShadowCopySet, address: &str, client_guid: Option<Guid>) -> bool {
+    set.client == address || client_guid.is_some() && set.client_guid == client_guid
 }
