@@ -125,6 +125,25 @@ def changes_on_the_host(cluster, watch):
     watch.expect((REMOVED, "by the host"))
 
 
+def a_subdirectory_is_delegated_while_its_client_is_away(cluster, watch):
+    handle, client = watch.handle, watch.handle.client
+    client.drop()
+    other = client_of(cluster, 3)
+    directory(other, r"watched\held").close()
+    for _ in range(20):
+        opened(other, r"watched\held\file").close()
+    client.connect(cluster.address(2))
+    handle.reconnect(client)
+    watch.begin()
+    watch.expect_enumerate()
+    file = opened(other, r"watched\held\file")
+    hidden = FileBasicInformation()
+    hidden["file_attributes"] = 0x2
+    set_info(file, hidden)
+    file.close()
+    watch.expect((MODIFIED, r"held\file"))
+
+
 def its_client_goes_elsewhere(cluster, watch):
     handle, client = watch.handle, watch.handle.client
     client.drop()
@@ -166,6 +185,7 @@ def its_own_node_is_lost(cluster, watch):
 TESTS = [
     changes_through_every_node,
     changes_on_the_host,
+    a_subdirectory_is_delegated_while_its_client_is_away,
     its_client_goes_elsewhere,
     a_node_is_lost_with_what_it_had_to_tell,
     its_own_node_is_lost,

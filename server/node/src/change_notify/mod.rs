@@ -182,6 +182,11 @@ impl DirectoryWatches {
         })
     }
 
+    /// True if a request through the open has begun a watch on this node.
+    pub fn is_watching(&self, open: &LocalOpen) -> bool {
+        self.table.lock().watches.contains_key(&(open.file, open.open_ref))
+    }
+
     /// Withdraws a waiting request. Returns its result if there is one already.
     pub fn cancel(&self, mut pending_notify: PendingNotify) -> Option<NotifyResult> {
         let watch = |table: &mut WatchTable| {

@@ -69,7 +69,11 @@ pub async fn handle(
 async fn record_tree_watch(ctx: &RequestContext, open: &LocalOpen) -> Result<(), RequestFailure> {
     let command = Command::WatchTree { open: open.open_ref };
     let state = ctx.node.cluster.state();
-    let is_new = state.open_by_ref(open.open_ref).is_some_and(|found| !found.watches_tree);
+    // While an open is disconnected, or served by another node, directories beneath it are delegated although the log has its
+    // watch. The command recalls them.
+    let is_new = state
+        .open_by_ref(open.open_ref)
+        .is_some_and(|found| !found.watches_tree || !ctx.node.watches.is_watching(open));
     let is_supported = command.is_supported_in(state.version());
     drop(state);
     if is_new && is_supported {
