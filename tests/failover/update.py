@@ -61,7 +61,7 @@ def update(cluster, members, load, mount, delegated):
     if not away.open("away.dat", lease=0).is_persistent():
         raise AssertionError("the open is not persistent")
     away.drop()
-    new_setting = ("share", "set", cluster.share, "--file-mode", "0640", "--node-dir", cluster.node_dir(1))
+    new_setting = ("share", "set", cluster.share, "--delete-forbidden-names", "--node-dir", cluster.node_dir(1))
     for node in range(1, cluster.count + 1):
         load.begin()
         stop(cluster, node)
@@ -94,7 +94,7 @@ def update(cluster, members, load, mount, delegated):
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--old", type=pathlib.Path, required=True, help="the older program")
-    parser.add_argument("--first-release", action="store_true", help="it has no delegations, and other file ids")
+    parser.add_argument("--release", choices=["85730b2", "85973d1f", "ee82748e"], required=True, help="its commit")
     parser.add_argument("--clients", type=int, default=3)
     arguments = parser.parse_args()
     # Its own node goes: a persistent open whose answer was lost would keep the next one out.
@@ -110,12 +110,14 @@ def main():
         os.environ["HOLDFAST_BIN"] = new
         members = Members(cluster)
         try:
-            first = arguments.first_release
+            # The first release has no delegations, and other file ids.
+            first = arguments.release == "85730b2"
+            algorithm = SigningAlgorithms.AES_CMAC if arguments.release == "ee82748e" else SigningAlgorithms.AES_GMAC
             mount = None if lacking else mounts.enter_context(KernelMount(cluster, 2, ids_change=first))
             if mount:
                 mount.wait_for_progress()
             load = Load(cluster, arguments.clients, [[1, 2, 3], [2, 3, 1], [3, 1, 2]], opener=1)
-            check(signing_algorithms(load) == {SigningAlgorithms.AES_GMAC}, "no session signs with AES-GMAC")
+            check(signing_algorithms(load) == {algorithm}, "the older program signs with another algorithm")
             names = ["", "closed.dat", "drain0.dat"]
             ids = file_ids(cluster, 1, names)
             delegated = [] if first else [DelegatedOpen(cluster, node) for node in (2, 3)]

@@ -1,6 +1,7 @@
 """Clients with state that a rolling update must keep: a kernel mount, delegations and file ids."""
 
 import pathlib
+import re
 import struct
 import sys
 
@@ -15,8 +16,8 @@ from smbprotocol.create_contexts import CreateContextName, SMB2CreateContextRequ
 from smbprotocol.open import CreateOptions, ImpersonationLevel, Open
 
 # With this value of HOLDFAST_LOG, a node logs each delegation that it asks for.
-LOG_DELEGATIONS = "info,holdfast_cluster::raft::deciding=debug"
-DELEGATION_REQUESTED = "asked to decide alone"
+LOG_DELEGATIONS = "info,holdfast_cluster::raft::deciding=debug,holdfast_cluster::delegation::router=debug"
+DELEGATION_REQUESTED = re.compile("asked to decide alone|requested the delegation of a directory")
 PLAIN_OPEN = {"persistent": False, "durable": False, "lease": 0}
 
 
@@ -64,7 +65,7 @@ class DelegatedOpen:
         def is_delegated() -> bool:
             self.client.open(self.name, **PLAIN_OPEN).close()
             lines = log.read_text()[log_start:].splitlines()
-            return any(DELEGATION_REQUESTED in line and "Ok(Done)" in line for line in lines)
+            return any(DELEGATION_REQUESTED.search(line) and "Ok(Done)" in line for line in lines)
 
         until(f"node {node} holds a delegation", is_delegated)
         self.handle = self.client.open(self.name, share=0, persistent=False)
