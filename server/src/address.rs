@@ -17,7 +17,8 @@ pub const LONG_ABOUT: &str = "Manage floating addresses, which move between node
     the network (ARP, IPv6 neighbour advertisements) and resets old connections, so that clients reconnect at once.\n\n\
     A node takes addresses if its configuration file names a network interface for them (section [addresses], see \
     `holdfast config check --help`). The addresses must be unused, and belong to the network of this interface. \
-    Without floating addresses, give clients a DNS name with the addresses of all nodes.\n\n\
+    Without floating addresses, give clients a DNS name with the addresses of all nodes. Macs do not fail \
+    over by such a name.\n\n\
     A node that returns gets only addresses that no session uses. Addresses in use stay where they are until \
     `holdfast address spread` or `holdfast address move`.";
 

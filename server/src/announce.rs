@@ -20,7 +20,7 @@ pub const LONG_ABOUT: &str = "Print a service file for Avahi, so that clients fi
 /// Arguments of `holdfast share announce`.
 #[derive(Args)]
 pub struct AnnounceArguments {
-    /// DNS name of the cluster: of its floating addresses, or of all nodes
+    /// DNS name of the cluster's floating addresses. Macs reconnect only to the address that they had
     #[arg(long, value_name = "NAME")]
     host: String,
     /// Name that people see when they browse the network [default: the name of the cluster]
@@ -56,6 +56,12 @@ pub async fn run(arguments: AnnounceArguments) -> CommandResult {
         Some(name) => name,
         None => client.status().await?.cluster_name,
     };
+    if client.addresses().await?.is_empty() {
+        eprintln!(
+            "warning: the cluster has no floating address, so a Mac loses its open files with its node. \
+             Add one with `holdfast address add`, and name it with --host."
+        );
+    }
     print!("{}", service_file(&name, &host, port, &backups));
     Ok(())
 }

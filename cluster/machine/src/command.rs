@@ -178,6 +178,8 @@ pub struct OpenTerms {
     pub has_hard_links: bool,
     /// The CREATE is refused if a name on its path has changed since. Set only since version 22.
     pub looked_up_at: Option<NameVersion>,
+    /// The session has negotiated Apple's extensions. Set only since version 23.
+    pub is_apple_client: bool,
 }
 
 /// One element of a LOCK ([MS-SMB2] 2.2.26.1).

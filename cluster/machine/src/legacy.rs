@@ -4,7 +4,7 @@
 //! An old rule therefore applies for as long as a version before its replacement is active.
 
 use crate::state::ClusterState;
-use crate::version::{RELEASE_0_2, RELEASE_0_3};
+use crate::version::{RELEASE_0_2, RELEASE_0_3, RELEASE_0_4};
 
 /// What the state machine did before a release.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -53,6 +53,8 @@ pub(crate) enum LegacyRule {
     EagerTimeoutRestart,
     /// A floating address is removed although the host of its fenced holder may still have it.
     ImmediateAddressRemoval,
+    /// The epoch of a new lease advances even if no caching is granted.
+    EpochWithoutCaching,
 }
 
 impl LegacyRule {
@@ -82,6 +84,7 @@ impl LegacyRule {
             | AppInstanceByFile
             | EagerTimeoutRestart
             | ImmediateAddressRemoval => RELEASE_0_3,
+            EpochWithoutCaching => RELEASE_0_4,
         }
     }
 }

@@ -86,6 +86,8 @@ pub const EMPTINESS_VALIDATION: u32 = RELEASE_0_3;
 
 /// The version since which the log records that a node has other storage than the hosts that serve a volume.
 pub const OTHER_STORAGE: u32 = RELEASE_0_4;
+/// The version since which an open records that its client is Apple's.
+pub const APPLE_OPENS: u32 = RELEASE_0_4;
 /// The version since which a shadow copy set names the ClientGuid of its client.
 pub const SHADOW_COPY_CLIENT_GUIDS: u32 = RELEASE_0_4;
 
@@ -120,6 +122,11 @@ impl Command {
             Command::ActivateVersion { version } => *version,
             Command::RecordCoherence { result: Some(result), .. } if result.has_other_storage => {
                 OTHER_STORAGE
+            }
+            Command::OpenFile { terms, .. } | Command::BeginCreate { terms, .. }
+                if terms.is_apple_client =>
+            {
+                APPLE_OPENS
             }
             Command::ChangeShadowCopySet {
                 step:

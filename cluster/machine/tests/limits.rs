@@ -344,7 +344,7 @@ fn a_lease_is_checked_once_for_all_of_its_opens() {
         true
     };
     let mode = ShareMode { access: AccessMask::WRITE_DATA, share: ShareAccess(0) };
-    let contender = Contender { lease: None, mode, overwrites: false };
+    let contender = Contender { lease: None, mode, overwrites: false, is_apple_client: false };
     let resolution =
         cluster
             .state

@@ -102,6 +102,7 @@ impl RandomWorkload {
             app_instance,
             may_read: rng.chance(80),
             has_hard_links: false,
+            is_apple_client: false,
             looked_up_at: None,
         }
     }

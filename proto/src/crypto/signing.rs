@@ -5,8 +5,8 @@
 //! be cleared, and file data is not copied.
 //!
 //! AES-GMAC derives its nonce from the message id, so that one sender must never sign two different
-//! messages with the same id. For this reason interim responses are not signed ([MS-SMB2]
-//! 3.3.4.1.1), and neither are notifications, whose id is all ones.
+//! messages with the same id. It cannot sign interim responses ([MS-SMB2] 3.3.4.1.1), nor
+//! notifications, whose id is all ones.
 
 use core::fmt;
 

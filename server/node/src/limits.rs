@@ -149,6 +149,10 @@ pub const LOGON_ROUNDS_MAX: u32 = 8;
 /// A request that still runs after this time gets an interim response ([MS-SMB2] 3.3.4.2).
 pub const INTERIM_AFTER: Duration = Duration::from_millis(500);
 
+/// A request that has waited this long in the log counts as waiting for other clients, even if it began to wait for a step of
+/// the server. Shorter than [`INTERIM_AFTER`], at which it would count as load.
+pub const OWN_WAIT_INTERIM_AFTER: Duration = Duration::from_millis(400);
+
 /// Like [`INTERIM_AFTER`], for a CHANGE_NOTIFY whose watch has yet to begin. If the interim response comes first, the client
 /// has to list everything that it watches.
 pub const WATCH_INTERIM_AFTER: Duration = Duration::from_secs(3);

@@ -84,6 +84,7 @@ pub fn terms(
         app_instance: None,
         may_read: true,
         has_hard_links: false,
+        is_apple_client: false,
         looked_up_at: None,
     }
 }

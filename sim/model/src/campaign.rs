@@ -49,7 +49,12 @@ impl HistoryCampaign {
         if shares.len() > 1 && !matches!(shares[..], [a, b] if a != b) {
             features.remove(&ServerFeature::AppInstances);
         }
-        ServerTopology { nodes: self.target.nodes.len() as u8, shares, features }
+        ServerTopology {
+            nodes: self.target.nodes.len() as u8,
+            shares,
+            features,
+            allows_macs: false,
+        }
     }
 
     pub fn directory(&self) -> &str {

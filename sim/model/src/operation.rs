@@ -76,6 +76,8 @@ pub struct OpenParameters {
     pub attributes: FileAttributes,
     /// The open also asks for WRITE_DAC. `access` is not empty then.
     pub write_dac: bool,
+    /// The client is a Mac. It negotiates Apple's extensions, and reconnects in its own way.
+    pub apple: bool,
 }
 
 impl OpenParameters {
@@ -93,6 +95,7 @@ impl OpenParameters {
             app_instance: None,
             attributes: FileAttributes::NONE,
             write_dac: false,
+            apple: false,
         }
     }
 

@@ -581,6 +581,7 @@ fn history_in_mode(seed: u64, mode: GenerationMode) -> History {
         nodes: 3,
         shares: vec![AVAILABLE_SHARE, ShareKind::default()],
         features: ServerFeature::ALL.into(),
+        allows_macs: true,
     };
     generate(seed, mode, &topology)
 }

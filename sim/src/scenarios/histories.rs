@@ -5,10 +5,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use holdfast_cluster::version::{EMPTINESS_VALIDATION, SECURITY_BREAKS};
+use holdfast_cluster::version::{APPLE_OPENS, EMPTINESS_VALIDATION, SECURITY_BREAKS};
 use holdfast_model::campaign::HistoryCampaign;
 use holdfast_model::deviation::{Deviation, ModelTolerances};
-use holdfast_model::history::{GenerationMode, ServerFeature, ServerFeatures, generate};
+use holdfast_model::history::{
+    GenerationMode, ServerFeature, ServerFeatures, ServerTopology, generate,
+};
 use holdfast_model::operation::ShareKind;
 use holdfast_model::player::{
     DirectorySession, HistoryVerdict, PlayerTimeouts, TargetServer, TargetShare, UndecidedReason,
@@ -89,7 +91,9 @@ async fn play_all(
     } else {
         HistoryCampaign::new(target, tolerances, format!("host{}", host.0))
     };
-    let topology = campaign.topology(features(plan));
+    // The recorded seeds of planted bugs have no Macs.
+    let allows_macs = plan.options.newest_version() >= APPLE_OPENS && plan.planted.is_none();
+    let topology = ServerTopology { allows_macs, ..campaign.topology(features(plan)) };
     // Nodes begin to listen one after the other. Without faults, a refused connection ends the run.
     for node in (0..plan.nodes as usize).filter(|_| plan.faults.is_empty()) {
         while DirectorySession::connect(&campaign.target, node, 0).await.is_err() {

@@ -174,6 +174,7 @@ fn open(kind: OpenKind, prefix: u32, number: u64) -> Command {
         app_instance: None,
         may_read: true,
         has_hard_links: false,
+        is_apple_client: false,
         looked_up_at: None,
     };
     let location = FileLocation { parent: key(3), ancestors: [key(1), key(2)].into(), path };

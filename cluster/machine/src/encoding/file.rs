@@ -27,7 +27,8 @@ record!(Open => pb::Open {
     create_options_raw: bare, create_options: bare, file_attributes: bare, durability: msg,
     create_guid: opt, lease_key: opt, oplock: bare, channel_sequence: bare, action: bare,
     lock_sequences: map, search: lazy, barrier_passed: bare, former_path: lazy,
-    used: bare, app_instance: lazy, position: bare, mode: bare, watches_tree: bare
+    used: bare, app_instance: lazy, position: bare, mode: bare, watches_tree: bare,
+    is_apple_client: bare
 });
 record!(BreakNotification => pb::BreakNotification {
     client_guid: bare, key: bare, current: bare, new: bare, epoch: bare, ack_required: bare

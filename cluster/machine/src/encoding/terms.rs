@@ -76,7 +76,7 @@ record!(OpenTerms => pb::OpenTerms {
     access: bare, share_access: bare, disposition: bare, create_options_raw: bare,
     create_options: bare, file_attributes: bare, durability: msg, create_guid: opt, replay: bare,
     lease: opt, oplock: bare, channel_sequence: bare, continuously_available: bare,
-    app_instance: opt, may_read: bare, has_hard_links: bare, looked_up_at: opt
+    app_instance: opt, may_read: bare, has_hard_links: bare, looked_up_at: opt, is_apple_client: bare
 });
 record!(NameVersion => pb::NameVersion { replicated: bare, delegated: bare });
 record!(AppInstance => pb::AppInstance { id: bare, version: opt });

@@ -11,7 +11,7 @@ use imbl::OrdSet;
 
 use super::*;
 use crate::command::{
-    ClusterTimers, DomainInfo, DomainSettings, FileLocation, LeaseInstance, LeaseName,
+    ClusterTimers, Command, DomainInfo, DomainSettings, FileLocation, LeaseInstance, LeaseName,
     MachineAccount, OpenRef, ShareSettings,
 };
 use crate::legacy::LegacyRule;
@@ -291,7 +291,7 @@ impl ClusterState {
     }
 
     /// An open with the key and the state of its file, by one lookup of each.
-    pub(crate) fn open_with_file(&self, id: OpenId) -> Option<(FileKey, &FileState, &Open)> {
+    pub fn open_with_file(&self, id: OpenId) -> Option<(FileKey, &FileState, &Open)> {
         let key = self.file_of_open(id)?;
         let file = self.file(key)?;
         Some((key, file, file.open(id)?))
@@ -607,6 +607,17 @@ impl ClusterState {
         let mut found =
             self.layers().filter_map(|layer| layer.waits.get(layer.indexes.waits.get(&submit)?));
         found.next().map(|wait| wait.as_ref())
+    }
+
+    /// True if a request waits for a client, to release a lock or to acknowledge a break. Other waits end with a step of the
+    /// server.
+    pub fn waits_for_client(&self, submit: SubmitId) -> bool {
+        let has_break = |file: &FileState| file.leases().any(|(_, lease)| lease.breaking.is_some());
+        self.wait(submit).is_some_and(|wait| match (&wait.command, &wait.target) {
+            (Command::Lock { .. }, _) => true,
+            (_, WaitTarget::File(file)) => self.file(*file).is_some_and(has_break),
+            (_, WaitTarget::Name(_) | WaitTarget::Intent(_)) => false,
+        })
     }
 
     /// The outcome of a submit, as long as it is remembered. [`Outcome::Waiting`] while the request waits.

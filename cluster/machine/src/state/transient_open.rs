@@ -96,7 +96,12 @@ impl ClusterState {
             && terms.access.contains(AccessMask::READ_CONTROL)
             && self.is_shared_with_others(location.parent, incarnation);
         let mode = ShareMode::of_contender(terms.access, terms.share_access, false);
-        let contender = Contender { lease: None, mode, overwrites: false };
+        let contender = Contender {
+            lease: None,
+            mode,
+            overwrites: false,
+            is_apple_client: terms.is_apple_client,
+        };
         let reachable = |lease| self.is_lease_reachable(lease);
         let is_ending = |incarnation| !self.is_active(incarnation);
         let has_no_conflict = |state: &FileState| {

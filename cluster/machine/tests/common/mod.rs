@@ -90,6 +90,7 @@ pub fn read_terms(session: SessionId, client_guid: ClientGuid) -> OpenTerms {
         app_instance: None,
         may_read: true,
         has_hard_links: false,
+        is_apple_client: false,
         looked_up_at: None,
     }
 }

@@ -186,6 +186,7 @@ impl TestCluster {
             app_instance: open_metadata::app_instance(words),
             may_read: !words.has("unreadable"),
             has_hard_links: false,
+            is_apple_client: false,
             looked_up_at: None,
         }
     }

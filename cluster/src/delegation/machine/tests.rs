@@ -115,6 +115,7 @@ fn durable_open(machine: &DelegatedMachine, replay: bool) -> Command {
         app_instance: None,
         may_read: true,
         has_hard_links: false,
+        is_apple_client: false,
         looked_up_at: None,
     };
     let parent = FileKey { file: 1, ..DIR };

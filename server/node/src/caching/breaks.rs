@@ -28,6 +28,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
 use tracing::{debug, warn};
 
+use super::missed_breaks::awaits_reclaim;
 use crate::Node;
 use crate::connection::{Connection, ConnectionId};
 use crate::framing::{OutgoingProtection, OutgoingResponse, encode_frames};
@@ -87,6 +88,7 @@ impl BreakSender {
         while let Some(instance) = instance_to_notify(node, &notification) {
             let oplock_open = open_of_oplock(node, &notification);
             if !has_only_lost_opens(node, &notification)
+                && !awaits_reclaim(node, lease_of(&notification))
                 && let Some(connection) = self.send_and_record(node, &notification, instance).await
             {
                 return self
@@ -100,7 +102,8 @@ impl BreakSender {
                     .await;
             }
             // The log has a session of the client that is not, or no longer, served on a connection
-            // here. Or another task is delivering the notification, or the lease may end with lost sessions.
+            // here. Or another task is delivering the notification, the lease may end with lost sessions,
+            // or it awaits its reclaim.
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
@@ -195,13 +198,17 @@ impl BreakSender {
 /// client that logged on again during a partial fence already considers its session ended ([MS-SMB2] 3.3.5.5.3).
 fn has_only_lost_opens(node: &Node, notification: &BreakNotification) -> bool {
     let state = node.cluster.state();
-    let id = LeaseId { client_guid: notification.client_guid, key: notification.key };
+    let id = lease_of(notification);
     let file = state.lease(id).and_then(|(file, _)| state.file(file));
     state.has_lost_sessions()
         && file.is_some_and(|file| {
             file.lease_opens(id)
                 .all(|open| open.bound_to().is_some_and(|(owner, _)| state.has_ended(owner)))
         })
+}
+
+fn lease_of(notification: &BreakNotification) -> LeaseId {
+    LeaseId { client_guid: notification.client_guid, key: notification.key }
 }
 
 /// The open of an oplock break, in its present generation. None for a lease.
@@ -251,7 +258,7 @@ fn is_unacknowledged(
     instance: LeaseInstance,
 ) -> bool {
     let state = node.cluster.state();
-    let id = LeaseId { client_guid: notification.client_guid, key: notification.key };
+    let id = lease_of(notification);
     state.lease_instance(id, instance).is_some_and(|(_, lease)| {
         lease.epoch == notification.epoch && lease.breaking.is_some() == notification.ack_required
     })
@@ -261,7 +268,8 @@ fn is_unacknowledged(
 fn is_recorded_as_sent(node: &Node, client_guid: ClientGuid, key: LeaseName, epoch: u16) -> bool {
     let state = node.cluster.state();
     let id = LeaseId { client_guid, key };
-    let reachable = state.lease(id).filter(|_| state.is_lease_reachable(id));
+    let reachable =
+        state.lease(id).filter(|_| state.is_lease_reachable(id) && !awaits_reclaim(node, id));
     reachable.is_none_or(|(_, lease)| lease.is_notification_sent(epoch))
 }
 
@@ -273,7 +281,7 @@ fn is_recorded_as_sent(node: &Node, client_guid: ClientGuid, key: LeaseName, epo
 /// record may be late. A client may ignore a copy from before, so it gets another one.
 fn instance_to_notify(node: &Node, notification: &BreakNotification) -> Option<LeaseInstance> {
     let state = node.cluster.state();
-    let id = LeaseId { client_guid: notification.client_guid, key: notification.key };
+    let id = lease_of(notification);
     let (_, lease) = state.lease(id)?;
     let is_sent = lease.breaking.is_some_and(|breaking| breaking.timer.is_some());
     let is_due = lease.pending_notification() == Some(notification)
@@ -378,7 +386,7 @@ fn local_opens_of_lease(
     notification: &BreakNotification,
     incarnation: NodeIncarnation,
 ) -> Vec<(OpenRef, SessionId)> {
-    let id = LeaseId { client_guid: notification.client_guid, key: notification.key };
+    let id = lease_of(notification);
     let Some((file, _)) = state.lease(id) else { return Vec::new() };
     let Some(file) = state.file(file) else { return Vec::new() };
     let bound = file.lease_opens(id).filter_map(|open| Some((open.open_ref(), open.bound_to()?)));
@@ -401,7 +409,7 @@ async fn record_sent(node: &Arc<Node>, notification: &BreakNotification, instanc
 
 /// Builds a Lease Break Notification ([MS-SMB2] 3.3.4.7). Only leases of version 2 have an epoch.
 fn lease_message(node: &Node, notification: &BreakNotification, key: LeaseKey) -> Bytes {
-    let id = LeaseId { client_guid: notification.client_guid, key: notification.key };
+    let id = lease_of(notification);
     let version = node.cluster.state().lease(id).map(|(_, lease)| lease.version);
     let mut flags = LeaseBreakFlags::NONE;
     if notification.ack_required {

@@ -17,7 +17,7 @@ use crate::limits;
 /// How one response is protected.
 #[derive(Clone, Copy, Debug)]
 pub enum OutgoingProtection<'a> {
-    /// Not protected: responses before a session exists, and interim responses.
+    /// Not protected: responses before a session exists.
     Clear,
     /// Signed with the session's key.
     Signed(&'a SessionSecurity),

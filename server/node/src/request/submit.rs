@@ -1,16 +1,17 @@
 //! Submits commands that may have to wait, and waits for their final outcome.
 
+use std::pin::pin;
 use std::time::Duration;
 
 use futures::future::{Either, select};
-use holdfast_cluster::command::{Command, OpenRef};
+use holdfast_cluster::command::{Command, OpenRef, SubmitId};
 use holdfast_cluster::outcome::{CommandRefusal, Outcome};
 use holdfast_cluster::planted::{self, PlantedBug};
 use tracing::warn;
 
-use crate::Node;
 use crate::ports::SubmitError;
 use crate::request::{PendingRequest, RequestContext, RequestFailure};
+use crate::{Node, limits};
 
 /// Pause before a command is submitted again.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
@@ -60,7 +61,15 @@ async fn submit_and_wait_unless(
 ) -> Result<FinalOutcome, RequestFailure> {
     let outcome = match node.cluster.submit(command).await? {
         Outcome::Waiting(wait) => {
-            pending.announce_wait();
+            let abandoned = async {
+                let announcement = announce_unless_short(node, pending, wait);
+                // The announcement is dropped if the request is abandoned first.
+                if let Either::Left(((), abandoned)) =
+                    select(pin!(announcement), pin!(abandoned)).await
+                {
+                    abandoned.await;
+                }
+            };
             let settled = node.cluster.wait_settled(wait);
             match select(settled, Box::pin(abandoned)).await {
                 Either::Left((outcome, _)) => outcome?,
@@ -79,6 +88,15 @@ async fn submit_and_wait_unless(
         Outcome::Refused(refusal) => FinalOutcome::Refused(refusal),
         outcome => FinalOutcome::Decided(outcome),
     })
+}
+
+/// Lets the request get its interim response: at once if it waits for a client, and otherwise only if the wait lasts. Most
+/// waits for the server's own steps are over in milliseconds, and an interim response takes a compound apart.
+async fn announce_unless_short(node: &Node, pending: &PendingRequest, wait: SubmitId) {
+    if !node.cluster.state().waits_for_client(wait) {
+        tokio::time::sleep(limits::OWN_WAIT_INTERIM_AFTER).await;
+    }
+    pending.announce_wait();
 }
 
 /// Records in the log that the client has used an open, if this node serves the open and that is

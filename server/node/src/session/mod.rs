@@ -45,6 +45,7 @@ pub use tree::{
 
 use crate::Node;
 use crate::access::AccessToken;
+use crate::caching::missed_breaks::MissedBreaks;
 use crate::connection::Connection;
 use crate::framing::SessionSecurity;
 use crate::limits;
@@ -131,6 +132,8 @@ pub struct Session {
     /// Set before the response to the logon, if there are any.
     pub lingering_sessions: OnceLock<LingeringSessions>,
     pub(crate) takeover: SessionTakeover,
+    /// The lease breaks that have begun before the logon. Set before a connection serves the session.
+    pub missed_breaks: OnceLock<MissedBreaks>,
     /// The client has sent Apple's create context AAPL, on any channel.
     negotiated_aapl: AtomicBool,
     /// READ_DIR_ATTR was agreed on in that context.
@@ -183,6 +186,7 @@ impl Session {
             pending_renames: PendingRenames::default(),
             lingering_sessions: OnceLock::new(),
             takeover: SessionTakeover::default(),
+            missed_breaks: OnceLock::new(),
             negotiated_aapl: AtomicBool::new(false),
             lists_apple_attributes: AtomicBool::new(false),
             drained: AtomicBool::new(false),

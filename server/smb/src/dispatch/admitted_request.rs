@@ -275,12 +275,15 @@ impl AdmittedRequest {
         Ok(())
     }
 
-    /// 3.3.5.2.7.2: a related request may use the FileId of the request before it.
+    /// 3.3.5.2.7.2: a related request uses the FileId of the request before it, whatever its own is.
     fn effective_file_id(&self, requested: FileId) -> Result<FileId, RequestFailure> {
-        if self.info.related && requested == FileId::ANY {
-            return self.inherited_file_id.ok_or_else(|| NtStatus::INVALID_HANDLE.into());
+        match self.inherited_file_id {
+            Some(inherited) => Ok(inherited),
+            None if self.info.related && requested == FileId::ANY => {
+                Err(NtStatus::INVALID_HANDLE.into())
+            }
+            None => Ok(requested),
         }
-        Ok(requested)
     }
 
     /// Finds the open in the session. Both parts of the FileId and the tree connect have to match.

@@ -2,6 +2,7 @@
 //! the final responses ([MS-SMB2] 3.3.5.2.7, 3.3.4.1, 3.3.4.2).
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_cluster::command::OpenRef;
@@ -29,6 +30,10 @@ use super::response_protection::ResponseProtection;
 use super::undelivered_opens::UndeliveredOpens;
 use super::{RequestWithFileId, StartedHandler};
 use crate::handlers::query_info::needs_only_entry;
+
+/// How often a Mac gets another interim response. It gives a request up 120 s after the last one, without a CANCEL.
+const APPLE_INTERIM_INTERVAL: Duration =
+    Duration::from_millis(if cfg!(test) { 20 } else { 45_000 });
 
 /// A response that is ready to be sent.
 struct ReadyResponse {
@@ -295,6 +300,8 @@ impl CompoundRunner {
                 return RequestResult::refused(status);
             }
         }
+        let repeats_interim = header.command != Opcode::CHANGE_NOTIFY
+            && admitted.session.as_ref().is_some_and(|session| session.has_negotiated_aapl());
         let resolver = admitted_request::OpenResolver::new(&admitted);
         let StartedHandler { file_id, future } = match (entry.start)(admitted) {
             Ok(started) => started,
@@ -315,7 +322,7 @@ impl CompoundRunner {
             self.context.file_id = file_id;
         }
         let (result, is_async) = if entry.allows_interim {
-            self.await_with_interim(future, pending, header, protection).await
+            self.await_with_interim(future, pending, header, protection, repeats_interim).await
         } else {
             (future.await, false)
         };
@@ -329,6 +336,7 @@ impl CompoundRunner {
         pending: &PendingRequest,
         header: Header,
         protection: &ResponseProtection,
+        repeats_interim: bool,
     ) -> (HandlerResult, bool) {
         let delay = match header.command {
             Opcode::CHANGE_NOTIFY => limits::WATCH_INTERIM_AFTER,
@@ -346,29 +354,40 @@ impl CompoundRunner {
         // The handler may wait for something that itself waits for an earlier response.
         self.uses_separate_frames |= !self.ready.is_empty();
         self.flush();
-        let is_async = self.connection.try_mark_async(&header, pending);
-        match is_async {
-            true => self.send_interim_response(header, protection),
-            false => pending.deny_interim_response(),
+        if !self.connection.try_mark_async(&header, pending) {
+            pending.deny_interim_response();
+            return (future.await, false);
         }
-        (future.await, is_async)
+        self.send_interim_response(
+            header,
+            self.connection.grant_credits(header.credits),
+            protection,
+        );
+        if !repeats_interim {
+            return (future.await, true);
+        }
+        loop {
+            match tokio::time::timeout(APPLE_INTERIM_INTERVAL, &mut future).await {
+                Ok(result) => return (result, true),
+                Err(_) => self.send_interim_response(header, 0, protection),
+            }
+        }
     }
 
-    /// Sends the interim response, which is never signed ([MS-SMB2] 3.3.4.1.1).
-    fn send_interim_response(&mut self, header: Header, protection: &ResponseProtection) {
+    /// Sends an interim response. [MS-SMB2] 3.3.4.1.1 does not demand its signature, but go-smb2 does.
+    fn send_interim_response(
+        &mut self,
+        header: Header,
+        credits: u16,
+        protection: &ResponseProtection,
+    ) {
         let mut response = header.response(NtStatus::PENDING);
         response.form = HeaderForm::Async { async_id: header.message_id };
-        response.credits = self.connection.grant_credits(header.credits);
-        let protection = match protection {
-            ResponseProtection::Signed(_) | ResponseProtection::Clear => ResponseProtection::Clear,
-            ResponseProtection::Encrypted(security) => {
-                ResponseProtection::Encrypted(security.clone())
-            }
-        };
+        response.credits = credits;
         let response = ReadyResponse {
             header: response,
             response: self.error_response(None),
-            protection,
+            protection: protection.clone(),
             required_open: None,
             granted_open: None,
         };

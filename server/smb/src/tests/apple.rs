@@ -31,7 +31,7 @@ fn afp_info() -> Vec<u8> {
     b"AFP\0\0\0\x01\0".iter().copied().chain([0; 8]).chain(0..32).chain([0; 12]).collect()
 }
 
-async fn negotiate(client: &mut WireClient, capabilities: AppleCapabilities) {
+pub(super) async fn negotiate(client: &mut WireClient, capabilities: AppleCapabilities) {
     let mut request = open_request("");
     request.contexts.apple =
         Some(AppleQuery { topics: AppleTopics::SERVER_CAPABILITIES, capabilities });

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use holdfast_node::Node;
 use holdfast_node::testing::{PASSWORD, USER};
 use holdfast_proto::NtStatus;
+use holdfast_proto::header::HeaderFlags;
 use holdfast_proto::msg::create::{
     DurableHandleFlags, DurableHandleReconnectV2, DurableHandleRequestV2, LeaseContext, LeaseFlags,
     LeaseV2,
@@ -101,8 +102,7 @@ fn lease_of(created: &CreateResponse) -> LeaseState {
     created.contexts.lease.map_or(NONE, |lease| lease.lease_state)
 }
 
-/// The change of the holder's lease, as a notification reports it. The holder may get two: one when
-/// it logs on, and one with its open.
+/// The change of the holder's lease, as a notification reports it.
 async fn next_lease_break(holder: &mut WireClient) -> (LeaseState, LeaseState) {
     loop {
         if let Some(Response::OplockBreak(notification)) =
@@ -196,6 +196,11 @@ async fn check_case(
     };
 
     let mut holder = client(node, 1).await;
+    assert_eq!(holder.call(EchoRequest).await.0.status, NtStatus::SUCCESS);
+    assert!(
+        holder.notifications.as_ref().is_some_and(Vec::is_empty),
+        "{case}: a break precedes the reclaim"
+    );
     request.contexts.durable_request_v2 = None;
     request.contexts.durable_reconnect_v2 =
         Some(DurableHandleReconnectV2 { file_id, create_guid: HOLDERS_CREATE, flags });
@@ -251,4 +256,39 @@ async fn an_absent_holder_affects_requests_as_in_the_table() {
             .await;
         }
     }
+}
+
+#[tokio::test]
+async fn a_create_cannot_be_replayed_after_its_open_was_reconnected() {
+    let (node, _) = node();
+    let original = persistent_open("a", R, ContendingOpen::Read);
+    let file_id = open_and_disconnect(&node, original.clone(), false).await;
+    let mut holder = client(&node, 1).await;
+    let mut reconnect = original.clone();
+    reconnect.contexts.durable_request_v2 = None;
+    reconnect.contexts.durable_reconnect_v2 = Some(DurableHandleReconnectV2 {
+        file_id,
+        create_guid: HOLDERS_CREATE,
+        flags: DurableHandleFlags::PERSISTENT,
+    });
+    expect_created(&mut holder, reconnect).await;
+    let mut header = holder.header(Opcode::CREATE);
+    header.flags |= HeaderFlags::REPLAY_OPERATION;
+    holder.send(vec![(header, original.into())]).await;
+    assert_eq!(final_response(&mut holder).await.0.status, NtStatus::FILE_NOT_AVAILABLE);
+}
+
+#[tokio::test]
+async fn a_lease_without_caching_keeps_the_epoch_of_its_request() {
+    let (node, _) = node();
+    let mut holder = client(&node, 1).await;
+    let locked =
+        expect_created(&mut holder, persistent_open("a", NONE, ContendingOpen::Read)).await;
+    let lock =
+        lock_request(locked.file_id, LockFlags::EXCLUSIVE_LOCK | LockFlags::FAIL_IMMEDIATELY);
+    assert_eq!(holder.call(lock).await.0.status, NtStatus::SUCCESS);
+    let request =
+        CreateRequest { name: "a".to_owned(), share_access: SHARE_ALL, ..leased(HOLDERS_KEY, R) };
+    let lease = expect_created(&mut holder, request).await.contexts.lease.unwrap();
+    assert_eq!((lease.lease_state, lease.v2.unwrap().epoch), (NONE, 0));
 }

@@ -55,6 +55,7 @@ pub(super) fn create_terms(
         app_instance: None,
         may_read: true,
         has_hard_links: false,
+        is_apple_client: false,
         looked_up_at: None,
     }
 }

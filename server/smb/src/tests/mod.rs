@@ -4,6 +4,7 @@
 mod alternative_names;
 mod app_instance;
 mod apple;
+mod apple_handles;
 mod barrier;
 mod break_delivery;
 mod breaks;
@@ -31,6 +32,7 @@ mod hard_links;
 mod helpers;
 mod host_tree;
 mod hung_storage;
+mod interim_responses;
 mod interrupted_create;
 mod kerberos;
 mod large_directories;
@@ -234,7 +236,7 @@ async fn a_waiting_lock_gets_an_interim_and_a_final_response() {
     waiter.send(vec![(header, lock_request(contending, LockFlags::EXCLUSIVE_LOCK).into())]).await;
     let (interim, _) = waiter.receive().await.unwrap();
     assert_eq!((interim.status, interim.message_id), (NtStatus::PENDING, header.message_id));
-    assert!(!interim.flags.contains(HeaderFlags::SIGNED) && interim.credits > 0);
+    assert!(interim.flags.contains(HeaderFlags::SIGNED) && interim.credits > 0);
     // Other requests are answered meanwhile.
     assert_eq!(waiter.call(EchoRequest).await.0.status, NtStatus::SUCCESS);
 

@@ -71,6 +71,7 @@ impl CommandSource<'_> {
         terms.has_hard_links = file.is_some_and(|file| self.tree.link_count(file) > 1)
             && self.may_use(since::DELEGATION);
         terms.looked_up_at = self.name_version();
+        terms.is_apple_client = self.percent(15) && self.may_use(since::APPLE_OPENS);
         terms.create_options = self.pick(&[CreateOptions::NONE, CreateOptions::WRITE_THROUGH]);
         let may_delete = access.contains(AccessMask::DELETE) && !location.path.is_empty();
         if may_delete && self.percent(self.profile.delete_on_close_percent) {

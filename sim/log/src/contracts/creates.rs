@@ -32,6 +32,7 @@ pub struct FileRequest {
     pub file: FileKey,
     pub mode: ShareMode,
     pub lease: Option<LeaseId>,
+    pub is_apple_client: bool,
 }
 
 pub fn requested_lease(terms: &OpenTerms) -> Option<LeaseId> {
@@ -97,14 +98,19 @@ pub fn add_obstacles(step: &LogTransition<'_>, is_outdated: bool, obstacles: &mu
             obstacles.add_if(state.delete_pending(stream), DeletePending);
             add_sharing_obstacles(
                 step,
-                FileRequest { file: stream, mode: DELETER, lease: None },
+                FileRequest { file: stream, mode: DELETER, lease: None, is_apple_client: false },
                 obstacles,
             );
         }
     }
     add_application_obstacles(step, terms, location, file, obstacles);
     let mode = ShareMode::of_contender(terms.access, terms.share_access, is_writing);
-    let request = FileRequest { file, mode, lease: requested_lease(terms) };
+    let request = FileRequest {
+        file,
+        mode,
+        lease: requested_lease(terms),
+        is_apple_client: terms.is_apple_client,
+    };
     add_sharing_obstacles(step, request, obstacles);
     add_caching_obstacles(step, request, is_writing, obstacles);
     names::allow_for_closed_opens(step, obstacles);
@@ -227,7 +233,8 @@ pub fn add_sharing_obstacles(
         let has_other_lease = request.lease.is_none() || open.lease_id() != request.lease;
         let caches_handle = caches(state, open, LeaseState::HANDLE);
         let is_away = open.is_disconnected() && open.is_persistent();
-        if is_away && has_other_lease && !is_directory {
+        let concerns_mac = request.is_apple_client || open.is_apple_client;
+        if is_away && has_other_lease && !is_directory && !concerns_mac {
             let is_locked = |state| {
                 has_locks(state, request.file) && !caches(step.before, open, LeaseState::WRITE)
             };

@@ -67,6 +67,7 @@ fn check_new_open(
     open: &Open,
 ) -> Result<()> {
     ensure!(*open.owner == terms.owner, "the open belongs to another user");
+    ensure!(open.is_apple_client == terms.is_apple_client);
     if let Command::OpenFile { location, .. } | Command::GrantCreate { location, .. } =
         step.command()
     {

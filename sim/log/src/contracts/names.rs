@@ -149,7 +149,7 @@ fn add_target_directory_obstacles(
         ShareMode { access: AccessMask::WRITE_DATA, share: ShareAccess::READ | ShareAccess::WRITE };
     creates::add_sharing_obstacles(
         step,
-        FileRequest { file: directory, mode, lease: None },
+        FileRequest { file: directory, mode, lease: None, is_apple_client: false },
         obstacles,
     );
 }

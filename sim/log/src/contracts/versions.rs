@@ -19,6 +19,7 @@ pub fn required_by(command: &Command) -> u32 {
     match command {
         OpenFile { terms, .. } | BeginCreate { terms, .. } => newest_used([
             (terms.has_hard_links, since::DELEGATION),
+            (terms.is_apple_client, since::APPLE_OPENS),
             (matches!(command, BeginCreate { staged: Some(_), .. }), since::STAGED_CREATES),
             (terms.looked_up_at.is_some(), since::LOOKUP_VALIDATION),
         ]),

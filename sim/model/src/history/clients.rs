@@ -265,7 +265,10 @@ fn applies_to(operation: &HandleOperation, open: &OpenParameters) -> bool {
         HandleOperation::Lock(_) | HandleOperation::Unlock(..) => {
             is_file && open.access.intersects(AccessMask::READ_DATA | AccessMask::WRITE_DATA)
         }
-        HandleOperation::Rename { to, .. } => has_own_name && to.stream.is_none(),
+        // A Mac may rename a directory in which it has opens, which the model does not know.
+        HandleOperation::Rename { to, .. } => {
+            has_own_name && to.stream.is_none() && (is_file || !open.apple)
+        }
         HandleOperation::Link(to) => has_own_name && is_file && to.stream.is_none(),
         HandleOperation::ListStreams | HandleOperation::SetAttributes(_) => has_own_name && is_file,
         HandleOperation::Deny(_) => has_own_name && is_file && open.write_dac,

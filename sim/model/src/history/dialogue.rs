@@ -124,6 +124,7 @@ impl Display for OpenParameters {
         )?;
         f.write_str(&attributes(self.attributes))?;
         f.write_str(&flag(self.write_dac, "write-dac"))?;
+        f.write_str(&flag(self.apple, "apple"))?;
         match self.caching {
             CachingRequest::None => {}
             CachingRequest::Oplock(state) => write!(f, " oplock={}", letters(CACHING, state.0))?,

@@ -198,6 +198,7 @@ fn open_request(
             .then(|| ModelAppInstance { version: words.number("version") }),
         attributes: FileAttributes(words.letters("attributes", ATTRIBUTES).unwrap_or(0)),
         write_dac: words.flag("write-dac"),
+        apple: words.flag("apple"),
     };
     // The model has no rules for invalid parameters, and its directory must stay.
     let may_delete = request.access.contains(AccessMask::DELETE);

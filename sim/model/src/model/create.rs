@@ -83,6 +83,7 @@ impl ModelStep<'_> {
             parent_lease: self.parent_lease_of_open(&creation),
             durability: ModelDurability::Volatile,
             app_instance: request.app_instance,
+            is_of_mac: request.apple,
             lock_sequence: None,
             is_replay_eligible: !request.access.is_empty(),
             is_connected: true,
@@ -273,7 +274,9 @@ impl ModelStep<'_> {
             }
             self.locate_earlier_instance(creation.id, creation.client, instance, link, stream)?;
         }
-        self.refuse_for_absent_client(|open| open.stream.file == file)?;
+        self.refuse_for_absent_client(|open| {
+            open.stream.file == file && keeps_out(open, stream, request)
+        })?;
         // [MS-FSA] 2.1.5.1 has this check only for the directories of the path. The model requires it for the last
         // name, too, and of Holdfast for streams: new opens could otherwise put a deletion off for ever.
         self.refuse_if(self.tree.links[&link].delete_pending, NtStatus::DELETE_PENDING)?;
@@ -381,4 +384,14 @@ impl ModelStep<'_> {
             self.tree.file_mut(stream.file).creation_time = ModelValue::Any;
         }
     }
+}
+
+/// True if a disconnected persistent open may keep a CREATE from its file. If either client is a Mac, only share modes count.
+fn keeps_out(absent: &Open, stream: StreamId, request: &OpenParameters) -> bool {
+    let access = match request.disposition {
+        CreateDisposition::OPEN => request.access,
+        _ => request.access | AccessMask::WRITE_DATA,
+    };
+    let mode = ShareMode { stream, access, share: request.share };
+    !(absent.is_of_mac || request.apple) || mode.conflicts_with(absent.share_mode())
 }

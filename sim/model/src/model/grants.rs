@@ -129,8 +129,9 @@ impl ModelStep<'_> {
                 states.iter_mut().for_each(|state| *state = state.without(LeaseState::READ));
             }
             let state = states.into_iter().find(|state| self.can_cache(handle, id, *state));
-            // [MS-SMB2] 3.3.5.9.11 increments the epoch if the object store has granted something.
-            let keeps_epoch = state.is_none() && self.other_server_may();
+            // [MS-SMB2] 3.3.5.9.11 increments the epoch if the object store has granted something. It may have done so
+            // and withdrawn it.
+            let keeps_epoch = state.is_none_or(LeaseState::is_empty) && self.either_way();
             let lease = Lease {
                 client: open.client,
                 stream: open.stream,

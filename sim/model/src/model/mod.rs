@@ -105,6 +105,7 @@ struct Open {
     parent_lease: Option<ModelLeaseId>,
     durability: ModelDurability,
     app_instance: Option<ModelAppInstance>,
+    is_of_mac: bool,
     /// The number of the last LOCK that had one, if it has succeeded.
     lock_sequence: Option<LockSequenceNumber>,
     /// False while the open waits for its client to reconnect.

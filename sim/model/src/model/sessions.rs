@@ -260,7 +260,9 @@ impl ModelStep<'_> {
         };
         // The name must be that of the lease. The section does not say whether renames by others change that.
         let is_renamed = self.tree.resolve(&path.names) != Some(open.link);
-        if is_renamed && matches!(open.lease, Some(ModelLeaseId::Key(..))) && self.either_way() {
+        // A Mac names the file instead of the open.
+        let is_name_checked = open.is_of_mac || matches!(open.lease, Some(ModelLeaseId::Key(..)));
+        if is_renamed && is_name_checked && self.either_way() {
             return refuse(NtStatus::INVALID_PARAMETER);
         }
         self.reattach(handle)

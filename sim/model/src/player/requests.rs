@@ -12,8 +12,9 @@ use holdfast_proto::info::file::{
 use holdfast_proto::info::{FileInformationClass, Information};
 use holdfast_proto::msg::change_notify::ChangeNotifyFlags;
 use holdfast_proto::msg::create::{
-    AppInstanceId, AppInstanceVersion, DurableHandleFlags, DurableHandleReconnect,
-    DurableHandleReconnectV2, DurableHandleRequestV2, LeaseContext, LeaseFlags, LeaseV2,
+    AppInstanceId, AppInstanceVersion, AppleCapabilities, AppleQuery, AppleTopics,
+    DurableHandleFlags, DurableHandleReconnect, DurableHandleReconnectV2, DurableHandleRequestV2,
+    LeaseContext, LeaseFlags, LeaseV2,
 };
 use holdfast_proto::msg::ioctl::IoctlFlags;
 use holdfast_proto::msg::lock::{LockElement, LockFlags};
@@ -27,8 +28,8 @@ use holdfast_proto::msg::{
 };
 use holdfast_proto::types::security_descriptor::{Ace, Acl, AclField};
 use holdfast_proto::types::{
-    AccessMask, CompletionFilter, CreateOptions, FileAttributes, FileId, FileTime, Guid,
-    LeaseState, OplockLevel, SecurityDescriptor, Sid,
+    AccessMask, CompletionFilter, CreateDisposition, CreateOptions, FileAttributes, FileId,
+    FileTime, Guid, LeaseState, OplockLevel, SecurityDescriptor, Sid,
 };
 
 use super::target::{TargetServer, TargetShare};
@@ -197,6 +198,10 @@ impl WireCodec {
         if open.write_dac {
             request.desired_access |= AccessMask::WRITE_DAC;
         }
+        request.contexts.apple = open.apple.then_some(AppleQuery {
+            topics: AppleTopics::SERVER_CAPABILITIES,
+            capabilities: AppleCapabilities::NONE,
+        });
         if open.delete_on_close {
             request.create_options |= CreateOptions::DELETE_ON_CLOSE;
         }
@@ -245,6 +250,15 @@ impl WireCodec {
             durability: ModelDurability::Volatile,
             ..handle.request.clone()
         };
+        if open.apple
+            && handle.durability == ModelDurability::Persistent
+            && open.caching == CachingRequest::None
+        {
+            // A Mac repeats its DH2Q, without the flag for persistence.
+            let durability = ModelDurability::Durable;
+            let open = OpenParameters { durability, disposition: CreateDisposition::OPEN, ..open };
+            return self.create(handle.client, id, &open);
+        }
         let mut request = self.create(handle.client, id, &open);
         let file_id = self.handles[&id].file_id;
         if handle.durability == ModelDurability::Resilient {

@@ -64,7 +64,7 @@ fn a_lease_that_is_granted_nothing_may_keep_its_epoch() {
     let mut dialogue = locked_file();
     let response = opened_with(LeaseState::NONE, 0);
     dialogue.exchange("c1 h2 open a access=r share=rwd lease=RH key=2", response);
-    assert!(dialogue.is_only_for_other_servers());
+    assert!(dialogue.is_accepted());
 }
 
 #[test]

@@ -265,7 +265,7 @@ impl StateTransition<'_> {
     ) -> Option<CommandDecision> {
         let directory = self.state.file(file).is_some_and(FileState::is_directory);
         let mode = ShareMode::of_rename_destination(directory);
-        let contender = Contender { lease: None, mode, overwrites: false };
+        let contender = Contender { lease: None, mode, overwrites: false, is_apple_client: false };
         self.resolve_share_conflicts(dir, |state| state.open_conflicts(dir, &contender))
     }
 

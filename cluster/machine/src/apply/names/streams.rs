@@ -107,7 +107,7 @@ impl StateTransition<'_> {
         if self.state.delete_pending(stream) {
             return Some(CommandRefusal::DeletePending.into());
         }
-        let contender = Contender { lease: None, mode, overwrites: false };
+        let contender = Contender { lease: None, mode, overwrites: false, is_apple_client: false };
         self.resolve_share_conflicts(stream, |state| {
             let resolution = state.open_conflicts(stream, &contender)?;
             sometimes!("stream_keeps_its_file_from_deletion", resolution.refusal.is_some());

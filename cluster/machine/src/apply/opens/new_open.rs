@@ -175,6 +175,7 @@ impl StateTransition<'_> {
                 .map(|lease| LeaseId { client_guid: terms.client_guid, key: lease.key.into() }),
             mode: ShareMode::of_contender(terms.access, terms.share_access, overwrites),
             overwrites,
+            is_apple_client: terms.is_apple_client,
         };
         loop {
             if self.state.is_delete_pending_at(file, location) {
@@ -289,6 +290,7 @@ impl StateTransition<'_> {
             app_instance: terms.app_instance.into(),
             position: 0,
             watches_tree: false,
+            is_apple_client: terms.is_apple_client,
             mode: 0,
         };
         self.add_open(new.file, open);
@@ -332,8 +334,9 @@ impl StateTransition<'_> {
             true => LeaseInstance::beginning_with(open),
             false => LeaseInstance::default(),
         };
+        let counts_empty_grant = self.state.has_legacy_rule(LegacyRule::EpochWithoutCaching);
         self.update_lease(new.file, id, |file| {
-            file.grant_lease(client, &request, instance, deletes)
+            file.grant_lease(client, &request, instance, deletes, counts_empty_grant)
         });
         let (_, lease) = self.state.lease(id)?;
         Some(lease.to_grant(request.key))

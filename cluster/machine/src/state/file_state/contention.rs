@@ -24,6 +24,8 @@ pub struct Contender {
     pub mode: ShareMode,
     /// The content is about to be replaced.
     pub overwrites: bool,
+    /// The client has negotiated Apple's extensions.
+    pub is_apple_client: bool,
 }
 
 /// What has to happen before a contender can be granted.
@@ -117,7 +119,10 @@ impl FileState {
         if self.directory || planted::is(PlantedBug::AbsentOpensShareAll) {
             return None;
         }
-        for open in self.opens.disconnected_persistent() {
+        // Macs take no lease with a persistent open, so each of their files would be reserved. Nor do they repeat a refused
+        // CREATE. Share modes, locks and lease breaks protect the absent client all the same.
+        let concerns_mac = |open: &Open| contender.is_apple_client || open.is_apple_client;
+        for open in self.opens.disconnected_persistent().filter(|open| !concerns_mac(open)) {
             if open.lease_id().is_some() && open.lease_id() == contender.lease {
                 continue;
             }

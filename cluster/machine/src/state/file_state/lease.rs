@@ -230,6 +230,7 @@ impl FileState {
         request: &LeaseRequest,
         instance: LeaseInstance,
         delete_on_close: bool,
+        counts_empty_grant: bool,
     ) {
         let id = LeaseId { client_guid, key: LeaseName::Key(request.key) };
         let requested = match is_valid_lease_state(request.state) {
@@ -239,7 +240,10 @@ impl FileState {
         };
         if self.lease(id).is_none() {
             let state = self.best_grantable_state(id, requested);
-            let lease = Lease::new(state, request.epoch.wrapping_add(1), request.version);
+            // 3.3.5.9.11: the epoch counts changes of the state.
+            let has_changed = !state.is_empty() || counts_empty_grant;
+            let lease =
+                Lease::new(state, request.epoch.wrapping_add(has_changed.into()), request.version);
             self.insert_lease(id, Lease { instance, parent_key: request.parent_key, ..lease });
         }
         let fits = self.can_hold(id, requested);

@@ -76,6 +76,8 @@ pub struct Open {
     pub mode: u32,
     /// The client watches the directory with everything beneath it.
     pub watches_tree: bool,
+    /// The client has negotiated Apple's extensions.
+    pub is_apple_client: bool,
 }
 
 impl Open {

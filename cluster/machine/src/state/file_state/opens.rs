@@ -302,6 +302,7 @@ mod tests {
             position: 0,
             mode: 0,
             watches_tree: false,
+            is_apple_client: false,
         }
     }
 

@@ -34,6 +34,7 @@ mod symlink;
 
 use futures::future::BoxFuture;
 use holdfast_cluster::state::LeaseId;
+use holdfast_cluster::version::APPLE_OPENS;
 use holdfast_node::request::{HandlerResult, RequestContext};
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::CreateRequest;
@@ -97,9 +98,12 @@ async fn serve(ctx: RequestContext, mut request: CreateRequest) -> HandlerResult
         dialect: negotiated.map_or(Dialect::SMB_2_0_2, |negotiated| negotiated.dialect),
         channel_sequence: ctx.info.channel_sequence,
         is_replay: ctx.info.replay,
+        is_apple_client: ctx.session.has_negotiated_aapl(),
     };
     match plan::plan(&request, &caller, &ctx.tree)? {
         CreatePlan::Open(mut plan) => {
+            plan.terms.is_apple_client =
+                caller.is_apple_client && ctx.node.cluster.state().version() >= APPLE_OPENS;
             replay::record_used_opens(&ctx, &plan).await?;
             if let Some(lease) = plan.terms.lease {
                 let id = LeaseId { client_guid: caller.client_guid, key: lease.key.into() };

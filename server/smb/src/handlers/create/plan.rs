@@ -47,6 +47,8 @@ pub struct CreateCaller<'a> {
     pub channel_sequence: u16,
     /// The header has SMB2_FLAGS_REPLAY_OPERATION.
     pub is_replay: bool,
+    /// The session has negotiated Apple's extensions.
+    pub is_apple_client: bool,
 }
 
 /// What a CREATE leads to.
@@ -165,12 +167,15 @@ pub enum DurableContextVersion {
     V1,
     /// DH2Q.
     V2,
+    /// DH2Q without the flag for persistence. Only that tells a Mac that it can reconnect the open once more.
+    AppleReconnect,
 }
 
 /// A reconnect to an existing open (DH2C, DHnC).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ReconnectPlan {
-    pub file_id: FileId,
+    /// None if the CreateGuid and the name identify the open.
+    pub file_id: Option<FileId>,
     /// None for DHnC.
     pub create_guid: Option<CreateGuid>,
     pub persistent: bool,
@@ -187,7 +192,7 @@ pub fn plan(
 ) -> Result<CreatePlan, NtStatus> {
     let contexts = &request.contexts;
     check_contexts(request)?;
-    if let Some(reconnect) = reconnect(request, caller) {
+    if let Some(reconnect) = reconnect(request, caller, tree) {
         return Ok(CreatePlan::Reconnect(Box::new(reconnect)));
     }
     let ParsedName { components, ending } = name::parse(&request.name)?;
@@ -229,6 +234,7 @@ pub fn plan(
         app_instance: app_instance::from_contexts(contexts, caller.dialect),
         may_read: false,
         has_hard_links: false,
+        is_apple_client: false,
         looked_up_at: None,
     };
     let plan = OpenPlan {
@@ -267,18 +273,26 @@ fn response_options(request: &CreateRequest, durable: DurableContextVersion) -> 
 
 /// Plans a reconnect. Of the rest of the request only the lease's key counts, and with it the name
 /// (3.3.5.9.7, 3.3.5.9.12).
-fn reconnect(request: &CreateRequest, caller: &CreateCaller<'_>) -> Option<ReconnectPlan> {
+fn reconnect(
+    request: &CreateRequest,
+    caller: &CreateCaller<'_>,
+    tree: &DiskTree,
+) -> Option<ReconnectPlan> {
     let contexts = &request.contexts;
     let (file_id, create_guid, persistent) =
         match (&contexts.durable_reconnect_v2, &contexts.durable_reconnect) {
-            (Some(v2), _) => (v2.file_id, Some(v2.create_guid), is_persistent(v2.flags)),
-            (None, Some(v1)) => (v1.file_id, None, false),
-            (None, None) => return None,
+            (Some(v2), _) => (Some(v2.file_id), Some(v2.create_guid), is_persistent(v2.flags)),
+            (None, Some(v1)) => (Some(v1.file_id), None, false),
+            (None, None) => (None, Some(apple_reconnect_guid(request, caller, tree)?), true),
         };
+    let is_apple_reconnect = caller.is_apple_client && persistent && contexts.lease.is_none();
     let response_options = ResponseOptions {
         max_access: contexts.max_access,
         on_disk_id: false,
-        durable: DurableContextVersion::None,
+        durable: match is_apple_reconnect {
+            true => DurableContextVersion::AppleReconnect,
+            false => DurableContextVersion::None,
+        },
         oplock: OplockLevel::BATCH,
         apple: contexts.apple,
     };
@@ -291,6 +305,26 @@ fn reconnect(request: &CreateRequest, caller: &CreateCaller<'_>) -> Option<Recon
         components: name::parse(&request.name).map(|name| name.components).unwrap_or_default(),
         response_options,
     })
+}
+
+/// The CreateGuid of the persistent open that a Mac wants back. At its first reconnect, it sends no DH2C, but repeats its DH2Q
+/// without the flag for persistence. Its other CREATEs have that flag, or ask for a lease.
+fn apple_reconnect_guid(
+    request: &CreateRequest,
+    caller: &CreateCaller<'_>,
+    tree: &DiskTree,
+) -> Option<CreateGuid> {
+    let durable = request.contexts.durable_request_v2.as_ref()?;
+    let opens_persistently = caller.is_apple_client
+        && caller.supports_persistent_handles
+        && tree.settings.continuously_available;
+    let can_become_durable = is_persistent(durable.flags)
+        || request.contexts.lease.is_some()
+        || request.requested_oplock_level == OplockLevel::BATCH;
+    let is_reconnect = opens_persistently
+        && !can_become_durable
+        && request.create_disposition == CreateDisposition::OPEN;
+    is_reconnect.then_some(durable.create_guid)
 }
 
 /// 3.3.5.9: context names have a minimum length. 3.3.5.9.6, .7, .10, .12: some durable contexts

@@ -1,16 +1,20 @@
 //! DH2C and DHnC: reconnects a client to its open, on this node or another ([MS-SMB2] 3.3.5.9.12,
-//! 3.3.5.9.7).
+//! 3.3.5.9.7). Also serves the DH2Q by which a Mac reconnects.
+
+use std::sync::atomic::Ordering;
 
 use holdfast_cluster::command::Command;
 use holdfast_cluster::outcome::Outcome;
+use holdfast_cluster::state::{GuidUse, Open};
 use holdfast_node::peers::open_owner::{BoundOpen, ReleaseReply};
 use holdfast_node::request::submit::FinalOutcome;
-use holdfast_node::request::{HandlerResult, RequestContext};
+use holdfast_node::request::{HandlerResult, RequestContext, RequestFailure};
 use holdfast_node::takeover;
 use holdfast_proto::NtStatus;
 use holdfast_proto::types::OpenId;
-use holdfast_vfs::name_matches;
+use holdfast_vfs::{VfsError, name_matches};
 
+use super::links::{self, FinalLink};
 use super::open_path::CreateAttempt;
 use super::plan::ReconnectPlan;
 use super::{owner_requests, register_open, submit};
@@ -21,15 +25,19 @@ const OWNER_CHANGES_MAX: usize = 16;
 /// Serves a CREATE that reconnects to an open.
 pub async fn run(ctx: &RequestContext, plan: &ReconnectPlan) -> HandlerResult {
     ctx.connection.record_recovery_step();
+    let id = match plan.file_id {
+        Some(file_id) => OpenId(file_id.persistent),
+        None => find_by_create_guid(ctx, plan).await?,
+    };
     for _ in 0..OWNER_CHANGES_MAX {
-        let command = reconnect_command(ctx, plan);
+        let command = reconnect_command(ctx, plan, id, path(ctx, plan, id).await?);
         let outcome = match takeover::reclaim(ctx, &command).await? {
             Some(grant) => FinalOutcome::Decided(Outcome::Granted(Box::new(grant))),
             None => submit::submit_once(ctx, command).await?,
         };
         match outcome {
             FinalOutcome::Refused(refusal) => {
-                if let Some(bound_open) = open_awaiting_fence(ctx, plan) {
+                if let Some(bound_open) = open_awaiting_fence(ctx, id) {
                     owner_requests::request_release(ctx, bound_open).await?;
                 }
                 return Err(refusal.into());
@@ -38,9 +46,14 @@ pub async fn run(ctx: &RequestContext, plan: &ReconnectPlan) -> HandlerResult {
                 if register_open::open_in_session(ctx, grant.open).is_some() {
                     return Err(NtStatus::OBJECT_NAME_NOT_FOUND.into());
                 }
+                let open = grant.open;
                 if let CreateAttempt::Finished(result) =
                     register_open::register_and_respond(ctx, *grant, plan.response_options).await?
                 {
+                    // A client that reconnects has got the response to its CREATE, which therefore cannot be replayed.
+                    if let Some(local) = register_open::open_in_session(ctx, open) {
+                        local.used.store(true, Ordering::Relaxed);
+                    }
                     return result;
                 }
             }
@@ -60,33 +73,96 @@ pub async fn run(ctx: &RequestContext, plan: &ReconnectPlan) -> HandlerResult {
 
 /// The client's open, if its owner is partially fenced. A write through it may still reach the
 /// storage, so the client must not get a refusal before the fence is complete.
-fn open_awaiting_fence(ctx: &RequestContext, plan: &ReconnectPlan) -> Option<BoundOpen> {
+fn open_awaiting_fence(ctx: &RequestContext, id: OpenId) -> Option<BoundOpen> {
     let state = ctx.node.cluster.state();
-    let open = state.open(OpenId(plan.file_id.persistent))?;
+    let open = state.open(id)?;
     let (owner, session) = open.bound_to()?;
     let awaits = open.client_guid == ctx.session.client_guid && state.is_partially_fenced(owner);
     awaits.then(|| BoundOpen { open: open.open_ref(), owner, session })
 }
 
-/// The requested path, spelled as in the storage if it leads to the open.
-fn path(ctx: &RequestContext, plan: &ReconnectPlan) -> String {
-    let components = plan.components.iter().map(String::as_str);
-    let requested: Vec<&str> = ctx.tree.root.path.components().chain(components).collect();
+/// The client's persistent open with the CreateGuid, which the request must name. Without one the request fails: a new open
+/// would hide from the client that it has lost its locks.
+async fn find_by_create_guid(
+    ctx: &RequestContext,
+    plan: &ReconnectPlan,
+) -> Result<OpenId, RequestFailure> {
+    let is_own = |open: &&Open| open.client_guid == ctx.session.client_guid && open.is_persistent();
+    // This replica has the open, because it has applied the logon that followed it.
     let state = ctx.node.cluster.state();
-    if let Some(open) = state.open(OpenId(plan.file_id.persistent)) {
-        let names: Vec<&str> = open.location.path.split('/').collect();
-        if names.len() == requested.len()
-            && requested.iter().zip(&names).all(|(part, name)| name_matches(part, name))
-        {
-            return open.location.path.clone();
-        }
+    let id = plan.create_guid.and_then(|guid| {
+        state.create_guid_uses(guid).find_map(|(_, guid_use)| match guid_use {
+            GuidUse::Open(id) => state.open(id).filter(is_own).map(|open| open.id),
+            GuidUse::Intent(_) | GuidUse::Wait(_) => None,
+        })
+    });
+    drop(state);
+    let id = id.ok_or(NtStatus::OBJECT_NAME_NOT_FOUND)?;
+    let path = path(ctx, plan, id).await?;
+    // A client knows a renamed file by any of its names.
+    let may_be_named = || {
+        ctx.node.cluster.state().open_with_file(id).is_none_or(|(_, file, open)| {
+            open.location.path == path || open.former_path.is_some() || file.duty().is_some()
+        })
+    };
+    if !may_be_named() {
+        ctx.node.cluster.read_index().await?;
     }
-    requested.join("/")
+    may_be_named().then_some(id).ok_or_else(|| NtStatus::INVALID_PARAMETER.into())
 }
 
-fn reconnect_command(ctx: &RequestContext, plan: &ReconnectPlan) -> Command {
+/// The requested path, spelled as in the storage if it leads to the open.
+async fn path(
+    ctx: &RequestContext,
+    plan: &ReconnectPlan,
+    id: OpenId,
+) -> Result<String, RequestFailure> {
+    let in_volume = |components: &[String]| -> Vec<String> {
+        ctx.tree
+            .root
+            .path
+            .components()
+            .map(str::to_owned)
+            .chain(components.iter().cloned())
+            .collect()
+    };
+    let requested = in_volume(&plan.components);
+    let stored = ctx
+        .node
+        .cluster
+        .state()
+        .open(id)
+        .map(|open| (open.location.path.clone(), open.former_path.is_some()));
+    let Some((stored, was_renamed)) = stored else { return Ok(requested.join("/")) };
+    let is_stored = |path: &[String]| {
+        path.len() == stored.split('/').count()
+            && path.iter().zip(stored.split('/')).all(|(part, name)| name_matches(part, name))
+    };
+    if is_stored(&requested) {
+        return Ok(stored);
+    }
+    // The log has the path to which links have led.
+    let is_name_checked = !was_renamed && (plan.lease.is_some() || plan.file_id.is_none());
+    if is_name_checked && ctx.tree.settings.follow_links {
+        let _permit = ctx.node.gate.enter_for_lookup().await?;
+        match links::follow(&ctx.tree, ctx.node.issuer(), &plan.components, FinalLink::Follow).await
+        {
+            Ok(target) if is_stored(&in_volume(&target.path)) => return Ok(stored),
+            Ok(_) | Err(VfsError::NotFound | VfsError::PathNotFound) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Ok(requested.join("/"))
+}
+
+fn reconnect_command(
+    ctx: &RequestContext,
+    plan: &ReconnectPlan,
+    id: OpenId,
+    path: String,
+) -> Command {
     Command::ReconnectOpen {
-        open: OpenId(plan.file_id.persistent),
+        open: id,
         session: ctx.session.id,
         client_guid: ctx.session.client_guid,
         owner: ctx.session.sid.clone(),
@@ -94,7 +170,7 @@ fn reconnect_command(ctx: &RequestContext, plan: &ReconnectPlan) -> Command {
         create_guid: plan.create_guid,
         persistent: plan.persistent,
         lease: plan.lease,
-        path: path(ctx, plan),
+        path,
         channel_sequence: ctx.info.channel_sequence,
     }
 }

@@ -18,7 +18,7 @@ use holdfast_proto::types::{AccessMask, FileId, LeaseState, OplockLevel};
 use holdfast_vfs::{FileKind, FileStat, VfsError};
 
 use super::plan::{DurableContextVersion, ResponseOptions};
-use super::rights::{self, EffectiveRights};
+use super::rights::EffectiveRights;
 use super::{apple, links};
 use crate::handlers::name_policy;
 use crate::handlers::query_info::serial_number;
@@ -93,8 +93,16 @@ fn response(
         durable: (response_options.durable == DurableContextVersion::V1
             && durability != OpenDurability::None)
             .then(DurableHandleResponse::default),
-        durable_v2: durable_v2_context(durability)
-            .filter(|_| response_options.durable == DurableContextVersion::V2),
+        durable_v2: match response_options.durable {
+            DurableContextVersion::None | DurableContextVersion::V1 => None,
+            DurableContextVersion::V2 => durable_v2_context(durability),
+            DurableContextVersion::AppleReconnect => {
+                durable_v2_context(durability).map(|context| DurableHandleResponseV2 {
+                    flags: DurableHandleFlags::NONE,
+                    ..context
+                })
+            }
+        },
         lease: grant.lease.as_ref().map(lease_context),
         max_access,
         query_on_disk_id: response_options.on_disk_id.then(|| OnDiskId {
@@ -120,8 +128,8 @@ fn response(
     }
 }
 
-/// 3.3.5.9.5: the access that MAXIMUM_ALLOWED would grant. Left out if the client has it already,
-/// by the file's change time.
+/// 3.3.5.9.5: the access that the file's permissions grant, whatever its attributes. Left out if the
+/// client has it already, by the file's change time.
 async fn maximal_access(
     ctx: &RequestContext,
     local: &LocalOpen,
@@ -139,8 +147,7 @@ async fn maximal_access(
     let rights =
         EffectiveRights::of_root(local.security(stored_descriptor?).as_ref(), ctx.session.token())
             .map_err(|status| FileAccessError::Cluster(status.into()))?;
-    let grantable = rights.grantable() & ctx.tree.maximal_access;
-    let maximal_access = rights::without_readonly(grantable, stat);
+    let maximal_access = rights.grantable() & ctx.tree.maximal_access;
     Ok(MaximalAccessResponse { query_status: NtStatus::SUCCESS, maximal_access })
 }
 

@@ -11,7 +11,7 @@ use holdfast_proto::types::Dialect;
 
 /// Supported signing algorithms, in order of preference. AES-GMAC is left out: its nonce is the
 /// message id, which repeats on the connections of a session, and a repeated nonce lets a man in
-/// the middle forge signatures (CVE-2026-126983).
+/// the middle forge signatures (CVE-2026-126983). The signature of an interim response would repeat it, too.
 const SIGNING_ALGORITHMS: [SigningAlgorithm; 2] =
     [SigningAlgorithm::AesCmac, SigningAlgorithm::HmacSha256];
 

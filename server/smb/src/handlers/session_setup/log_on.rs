@@ -9,6 +9,7 @@ use holdfast_node::Node;
 use holdfast_node::access::privilege_grants;
 use holdfast_node::active_work::WorkItem;
 use holdfast_node::auth::UnixIds;
+use holdfast_node::caching::missed_breaks::MissedBreaks;
 use holdfast_node::connection::SessionChannel;
 use holdfast_node::framing::{SecurityTerms, SessionSecurity};
 use holdfast_node::request::{ConnectionContext, RequestFailure};
@@ -82,6 +83,7 @@ pub(super) async fn log_on(
     let state = node.cluster.state();
     let grants = privilege_grants(&state);
     let session = Session::new(id, user, grants, node.clock.boot(), security.clone(), connection);
+    session.missed_breaks.get_or_init(|| MissedBreaks::at_logon(&state, session.client_guid));
     let session = Arc::new(session);
     let channel = SessionChannel { session: session.clone(), security };
     let is_added = node.sessions.insert(session.clone()) && connection.add_session(channel);

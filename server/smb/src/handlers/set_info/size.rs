@@ -10,7 +10,7 @@ use holdfast_proto::info::file::{
     FileAllocationInformation, FileEndOfFileInformation, FileValidDataLengthInformation,
 };
 use holdfast_proto::types::{AccessMask, FileAttributes, Privileges};
-use holdfast_vfs::{VfsFile, VfsResult};
+use holdfast_vfs::{SetTimes, VfsFile, VfsResult};
 
 use super::require_access;
 use crate::handlers::held_times;
@@ -92,7 +92,11 @@ async fn set(
 async fn apply(file: &dyn VfsFile, size: SizeChange, stable: bool) -> VfsResult<()> {
     match size {
         SizeChange::EndOfFile(length) => file.set_len(length).await?,
-        SizeChange::Allocation(length) => file.allocate(length).await?,
+        SizeChange::Allocation(length) => {
+            file.allocate(length).await?;
+            // [MS-FSA] 2.1.5.15.1: ChangeTime advances even if the size is the same.
+            file.set_times(SetTimes::default()).await?;
+        }
     }
     if stable {
         file.sync().await?;

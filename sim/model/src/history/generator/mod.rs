@@ -21,7 +21,8 @@ use crate::deviation::ModelTolerances;
 use crate::event::{HistoryEvent, HistoryRequestId};
 use crate::model::ServerModel;
 use crate::operation::{
-    ClientOperation, HandleOperation, HistoryClientId, HistoryHandleId, OpenParameters, ShareKind,
+    CachingRequest, ClientOperation, HandleOperation, HistoryClientId, HistoryHandleId,
+    ModelDurability, OpenParameters, ShareKind,
 };
 use crate::path::ModelPath;
 use fastrand::Rng;
@@ -58,6 +59,8 @@ pub struct ServerTopology {
     /// All shares have the same directory.
     pub shares: Vec<ShareKind>,
     pub features: ServerFeatures,
+    /// Some clients may be Macs. Only Holdfast is known to serve them as the model demands.
+    pub allows_macs: bool,
 }
 
 struct HistoryGenerator<'a> {
@@ -66,6 +69,8 @@ struct HistoryGenerator<'a> {
     profile: GeneratorProfile,
     /// The share of each client.
     shares: Vec<u8>,
+    /// Every second client is a Mac.
+    has_macs: bool,
     model: ServerModel,
     clients: ClientTracker,
     steps: Vec<HistoryStep>,
@@ -100,6 +105,7 @@ pub fn generate(seed: u64, mode: GenerationMode, topology: &ServerTopology) -> H
         topology,
         profile,
         shares,
+        has_macs: topology.allows_macs && Rng::with_seed(seed.rotate_left(7)).u8(..4) == 0,
         model: ServerModel::default(),
         clients: ClientTracker::default(),
         steps: Vec::new(),
@@ -275,9 +281,20 @@ impl HistoryGenerator<'_> {
     fn append_step(
         &mut self,
         client: HistoryClientId,
-        command: ClientCommand,
+        mut command: ClientCommand,
         pace: StepPacing,
     ) -> bool {
+        if let ClientCommand::Open(_, open) = &mut command
+            && self.has_macs
+            && client.0.is_multiple_of(2)
+        {
+            open.apple = true;
+            // A Mac asks for persistence where it can, and then for no lease.
+            if open.durability != ModelDurability::Volatile {
+                open.durability = ModelDurability::Persistent;
+                open.caching = CachingRequest::None;
+            }
+        }
         match &command {
             ClientCommand::LogOn { share, .. } => {
                 let share = self.topology.shares[usize::from(*share)];

@@ -1,0 +1,186 @@
+//! Persistent opens of Macs, in the shapes that the source of Apple's client (SMBClient 494) sends.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use holdfast_cluster::command::Command;
+use holdfast_node::{Node, testing};
+use holdfast_proto::NtStatus;
+use holdfast_proto::msg::create::{
+    AppleCapabilities, DurableHandleFlags, DurableHandleReconnectV2, DurableHandleRequestV2,
+    LeaseContext, LeaseFlags, LeaseV2,
+};
+use holdfast_proto::msg::lock::LockFlags;
+use holdfast_proto::msg::{CreateRequest, CreateResponse};
+use holdfast_proto::types::{
+    AccessMask, CreateDisposition, FileId, Guid, LeaseState, OplockLevel, ShareAccess, VolumeId,
+};
+use holdfast_vfs::Vfs;
+use holdfast_vfs::local::LocalVolume;
+
+use crate::tests::apple::negotiate;
+use crate::tests::helpers::{
+    SHARE_ALL, client_with_guid, close, expect_created, lock_request, node, open_request,
+    status_of, wait_until, write,
+};
+use crate::wire_client::WireClient;
+
+const CREATE_GUID: Guid = Guid([0xC1; 16]);
+const EXCLUSIVE: LockFlags = LockFlags::EXCLUSIVE_LOCK.union(LockFlags::FAIL_IMMEDIATELY);
+
+async fn mac(node: &Arc<Node>, guid: u8) -> WireClient {
+    let mut client = client_with_guid(node, guid).await;
+    negotiate(&mut client, AppleCapabilities::NONE).await;
+    client
+}
+
+fn plain(name: &str, desired_access: AccessMask) -> CreateRequest {
+    CreateRequest { desired_access, share_access: SHARE_ALL, ..open_request(name) }
+}
+
+/// The CREATE of a Mac's first reconnect.
+fn reopen(name: &str) -> CreateRequest {
+    let mut request = plain(name, AccessMask::READ_DATA | AccessMask::WRITE_DATA);
+    request.contexts.durable_request_v2 = Some(DurableHandleRequestV2 {
+        timeout: 0,
+        flags: DurableHandleFlags::NONE,
+        create_guid: CREATE_GUID,
+    });
+    request
+}
+
+fn persistent_open(name: &str, share_access: ShareAccess) -> CreateRequest {
+    let mut request = CreateRequest {
+        create_disposition: CreateDisposition::OPEN_IF,
+        share_access,
+        ..reopen(name)
+    };
+    request.contexts.durable_request_v2.as_mut().unwrap().flags = DurableHandleFlags::PERSISTENT;
+    request
+}
+
+/// The CREATE of each later reconnect.
+fn reconnect(name: &str, file_id: FileId) -> CreateRequest {
+    let mut request = open_request(name);
+    request.contexts.durable_reconnect_v2 = Some(DurableHandleReconnectV2 {
+        file_id,
+        create_guid: CREATE_GUID,
+        flags: DurableHandleFlags::PERSISTENT,
+    });
+    request
+}
+
+async fn disconnect(node: &Arc<Node>, client: WireClient) {
+    let session = client.session;
+    client.disconnect().await;
+    wait_until(|| node.sessions.get(session).is_none()).await;
+}
+
+/// Leaves a disconnected open with a lock behind.
+async fn open_and_sleep(
+    node: &Arc<Node>,
+    mut client: WireClient,
+    request: CreateRequest,
+) -> FileId {
+    let file_id = expect_created(&mut client, request).await.file_id;
+    assert_eq!(status_of(&mut client, lock_request(file_id, EXCLUSIVE)).await, NtStatus::SUCCESS);
+    disconnect(node, client).await;
+    file_id
+}
+
+fn durable_flags(response: &CreateResponse) -> Option<DurableHandleFlags> {
+    response.contexts.durable_v2.map(|context| context.flags)
+}
+
+#[tokio::test]
+async fn a_mac_gets_its_open_and_its_lock_back_at_each_reconnect() {
+    let (node, _) = node();
+    let original =
+        open_and_sleep(&node, mac(&node, 1).await, persistent_open("a", SHARE_ALL)).await;
+    for request in [reopen("A"), reconnect("a", original), reconnect("a", original)] {
+        let mut client = mac(&node, 1).await;
+        let response = expect_created(&mut client, request).await;
+        assert_eq!(response.file_id.persistent, original.persistent);
+        assert_eq!(durable_flags(&response), Some(DurableHandleFlags::NONE));
+        let other = expect_created(&mut client, plain("a", AccessMask::READ_DATA)).await.file_id;
+        assert_eq!(
+            status_of(&mut client, lock_request(other, EXCLUSIVE)).await,
+            NtStatus::LOCK_NOT_GRANTED
+        );
+        assert_eq!(write(&mut client, response.file_id, 0, b"x").await, NtStatus::SUCCESS);
+        disconnect(&node, client).await;
+    }
+}
+
+#[tokio::test]
+async fn a_mac_gets_no_open_of_another_client_or_file_and_no_new_one() {
+    let (node, _) = node();
+    open_and_sleep(&node, mac(&node, 1).await, persistent_open("a", SHARE_ALL)).await;
+    assert_eq!(
+        status_of(&mut mac(&node, 2).await, reopen("a")).await,
+        NtStatus::OBJECT_NAME_NOT_FOUND
+    );
+    assert_eq!(status_of(&mut mac(&node, 1).await, reopen("b")).await, NtStatus::INVALID_PARAMETER);
+    assert_eq!(node.cluster.state().open_count(), 1);
+}
+
+#[tokio::test]
+async fn only_conflicts_keep_others_from_an_absent_client_if_either_is_a_mac() {
+    for (is_holder_mac, is_contender_mac) in [(true, true), (true, false), (false, true)] {
+        let (node, _) = node();
+        let client = async |is_mac, guid| match is_mac {
+            true => mac(&node, guid).await,
+            false => client_with_guid(&node, guid).await,
+        };
+        open_and_sleep(
+            &node,
+            client(is_holder_mac, 1).await,
+            persistent_open("a", ShareAccess::READ),
+        )
+        .await;
+        let mut other = client(is_contender_mac, 2).await;
+        expect_created(&mut other, plain("a", AccessMask::READ_ATTRIBUTES)).await;
+        let reader = expect_created(&mut other, plain("a", AccessMask::READ_DATA)).await.file_id;
+        assert_eq!(
+            status_of(&mut other, lock_request(reader, EXCLUSIVE)).await,
+            NtStatus::LOCK_NOT_GRANTED
+        );
+        assert_eq!(
+            status_of(&mut other, plain("a", AccessMask::WRITE_DATA)).await,
+            NtStatus::FILE_NOT_AVAILABLE
+        );
+    }
+}
+
+#[tokio::test]
+async fn an_open_through_a_link_is_reconnected_by_the_name_of_the_link() {
+    let directory = tempfile::tempdir().unwrap();
+    std::fs::write(directory.path().join("target"), "x").unwrap();
+    std::os::unix::fs::symlink("target", directory.path().join("link")).unwrap();
+    let volume: Arc<dyn Vfs> = Arc::new(LocalVolume::open(directory.path(), VolumeId(1)).unwrap());
+    let (node, cluster) = testing::node(BTreeMap::from([(VolumeId(1), volume)]));
+    let mut settings = node.cluster.state().share_by_name("data").unwrap().settings.clone();
+    settings.follow_links = true;
+    cluster.apply(Command::PutShare { settings, replace: true });
+    let leased = |mut request: CreateRequest| {
+        request.requested_oplock_level = OplockLevel::LEASE;
+        request.contexts.lease = Some(LeaseContext {
+            lease_key: Guid([0xC2; 16]),
+            lease_state: LeaseState::RWH,
+            flags: LeaseFlags::NONE,
+            v2: Some(LeaseV2::default()),
+        });
+        request
+    };
+
+    let windows = client_with_guid(&node, 1).await;
+    let original = open_and_sleep(&node, windows, leased(persistent_open("link", SHARE_ALL))).await;
+    let mut windows = client_with_guid(&node, 1).await;
+    let reclaimed = expect_created(&mut windows, leased(reconnect("link", original))).await.file_id;
+    close(&mut windows, reclaimed).await;
+
+    let original =
+        open_and_sleep(&node, mac(&node, 2).await, persistent_open("link", SHARE_ALL)).await;
+    let reclaimed = expect_created(&mut mac(&node, 2).await, reopen("link")).await.file_id;
+    assert_eq!(reclaimed.persistent, original.persistent);
+}
