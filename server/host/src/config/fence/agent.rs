@@ -164,6 +164,9 @@ fn check_name(name: &str) -> Result<(), InvalidSetting> {
         "action" | "option" => "Holdfast chooses the action; leave it out",
         "help" | "version" => "the agent would succeed without doing anything; leave it out",
         "missing_as_off" => "a host that the agent cannot find may still write; leave it out",
+        "network_fencing" => {
+            "the host would keep running, and write when it is let in again; leave it out"
+        }
         "verbose" | "verbose_level" | "debug" | "debug_file" => {
             "the agent would log its secrets; leave it out, and run the agent by hand to debug it"
         }
@@ -245,6 +248,7 @@ mod tests {
             (with("parameters = { \"ip=a\" = \"b\" }"), "only letters"),
             (with("parameters = { action = \"status\" }"), "chooses the action"),
             (with("parameters = { missing_as_off = true }"), "may still write"),
+            (with("parameters = { network_fencing = true }"), "would keep running"),
             (with("parameters = { verbose = true }"), "would log its secrets"),
             (format!("[fence]\ncommand = [\"/bin/true\"]\n{}", with("")), "keep one fence method"),
         ] {

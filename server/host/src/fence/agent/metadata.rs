@@ -9,10 +9,18 @@ use quick_xml::Reader;
 use quick_xml::events::{BytesStart, Event};
 
 use crate::config::{AgentParameters, closest_match};
+use crate::fence::error::{FenceMethodError, method_error};
 
 /// Only agents that switch power offer `reboot`. One that closes a port of a switch leaves the host running, and its
 /// `on` would let the fenced process write again.
 const REQUIRED_ACTIONS: [&str; 4] = ["off", "status", "on", "reboot"];
+/// Agents that offer all of these actions, and report a host as off that may still run.
+const AGENTS_WITHOUT_POWER_SWITCH: [(&str, &str); 4] = [
+    ("fence_aws_vpc_net", "only blocks the network of a host"),
+    ("fence_crosslink", "takes a host that does not answer for one that is off"),
+    ("fence_dummy", "only pretends to switch"),
+    ("fence_evacuate", "only moves the instances of a host"),
+];
 
 const PASSWORD_ON_COMMAND_LINE: &str = "the agent would put the password on the command line of ipmitool, where \
     every user can read it; leave it out, and set ipmitool_path to a script with the line: exec ipmitool \"$@\" -f FILE";
@@ -20,6 +28,8 @@ const PASSWORD_ON_COMMAND_LINE: &str = "the agent would put the password on the 
 /// The actions and parameters of an agent.
 #[derive(Debug, Default)]
 pub(super) struct AgentMetadata {
+    /// The agent's own name, whatever its file is called.
+    name: String,
     actions: BTreeSet<String>,
     parameters: BTreeMap<String, ParameterMetadata>,
 }
@@ -55,6 +65,9 @@ impl AgentMetadata {
                 _ => continue,
             };
             match element.name().0 {
+                "resource-agent" => {
+                    metadata.name = attribute(&element, "name")?.unwrap_or_default()
+                }
                 "action" => metadata.actions.extend(attribute(&element, "name")?),
                 "parameter" => {
                     current_parameter = attribute(&element, "name")?.unwrap_or_default();
@@ -70,9 +83,18 @@ impl AgentMetadata {
         }
     }
 
-    /// The first action that a power fence needs and the agent lacks.
-    pub(super) fn missing_action(&self) -> Option<&'static str> {
-        REQUIRED_ACTIONS.into_iter().find(|action| !self.actions.contains(*action))
+    /// Fails unless the agent's `off` ends everything that runs on a host.
+    pub(super) fn check_switches_power(&self) -> Result<(), FenceMethodError> {
+        let missing = REQUIRED_ACTIONS.into_iter().find(|action| !self.actions.contains(*action));
+        let known = AGENTS_WITHOUT_POWER_SWITCH.iter().find(|(name, _)| *name == self.name);
+        let reason = match (missing, known) {
+            (Some(action), _) => format!("has no action \"{action}\""),
+            (None, Some((_, reason))) => (*reason).to_owned(),
+            (None, None) => return Ok(()),
+        };
+        Err(method_error!(
+            "it {reason}; name an agent that switches the power of hosts, or use fence.command"
+        ))
     }
 
     /// Returns a message for each parameter of one host that is unknown, invalid, missing or unsafe.

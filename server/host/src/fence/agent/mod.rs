@@ -1,7 +1,7 @@
 //! Fencing by an agent of Pacemaker, such as `fence_ipmilan`, which switches the power of a host.
 //!
-//! The proof is that the agent's action `off` has succeeded, and that its action `status` then reports the host as off.
-//! No process of the host survives that, so the host may be turned on again.
+//! The proof is that the agent's action `status` reports the host as off: at once, or after its action `off` has
+//! succeeded. No process of the host survives `off`, so the host may then be turned on again.
 
 mod metadata;
 mod power_switch;
@@ -19,6 +19,7 @@ use holdfast_cluster::command::{NodeIdentity, NodeIncarnation};
 use holdfast_cluster::ports::FenceError;
 use holdfast_proto::types::NodeId;
 use parking_lot::Mutex;
+use tokio::sync::OnceCell;
 
 use super::error::{FenceMethodError, method_error};
 use super::history::{FenceCommandRun, FenceEvidence, FenceRecord};
@@ -32,6 +33,8 @@ pub(super) struct AgentFencer {
     command: FenceCommand,
     /// The power switch of each configured host, by the address at which other nodes reach the host.
     switches: BTreeMap<IpAddr, Arc<PowerSwitch>>,
+    /// Set once the agent's metadata have shown that it is a power switch.
+    switches_power: OnceCell<()>,
     context: FenceContext,
     /// The latest incarnation of each other node.
     peers: Mutex<BTreeMap<NodeId, PeerFenceState>>,
@@ -60,7 +63,13 @@ impl AgentFencer {
             (*address, Arc::new(PowerSwitch::new(program, agent.power_on.then_some(delays))))
         });
         let switches = switches.collect();
-        AgentFencer { command: agent.command.clone(), switches, context, peers: Mutex::default() }
+        AgentFencer {
+            command: agent.command.clone(),
+            switches,
+            switches_power: OnceCell::new(),
+            context,
+            peers: Mutex::default(),
+        }
     }
 
     fn program_name(&self) -> String {
@@ -96,7 +105,12 @@ impl AgentFencer {
             return Err(method_error!("a node does not turn its own host off"));
         }
         match address.and_then(|address| self.switches.get(&address)) {
-            Some(switch) => switch.turn_off().await,
+            Some(switch) => {
+                // A node also runs with an agent that has failed the check.
+                let check = async || read_metadata(&self.command).await?.check_switches_power();
+                self.switches_power.get_or_try_init(check).await?;
+                switch.turn_off().await
+            }
             None => Err(FenceMethodError(missing_host_message(&identity.peer_address))),
         }
     }
@@ -109,12 +123,8 @@ impl AgentFencer {
     async fn settings_problems(&self) -> Result<Vec<String>, FenceMethodError> {
         self.command.check_program()?;
         let metadata = read_metadata(&self.command).await?;
-        if let Some(action) = metadata.missing_action() {
-            return Err(method_error!(
-                "it has no action \"{action}\"; name an agent that switches the power of hosts, or \
-                 use fence.command"
-            ));
-        }
+        metadata.check_switches_power()?;
+        self.switches_power.get_or_init(async || ()).await;
         let mut hosts: BTreeSet<IpAddr> =
             self.peers.lock().values().filter_map(|peer| peer.address).collect();
         hosts.insert(self.own_address());

@@ -24,11 +24,20 @@ const OUTPUT_TAIL_MAX: usize = 500;
 const SECRET_PART_MIN: usize = 3;
 /// Exit status of the action `status` for a host that is off.
 const EXIT_STATUS_OFF: i32 = 2;
+/// What the library of the agents prints if it finds the host in the requested state.
+const ALREADY_MESSAGE: &str = "Success: Already";
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum PowerState {
     On,
     Off,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum SwitchOutcome {
+    Switched,
+    /// The agent has found the host in the requested state, and has done nothing.
+    Unchanged,
 }
 
 /// An agent with the parameters for one host.
@@ -53,14 +62,20 @@ impl ActionResult {
 
 impl AgentProgram {
     /// Switches the power. The agent waits until the controller reports the new state.
-    pub(super) async fn set_power(&self, state: PowerState) -> Result<(), FenceMethodError> {
+    pub(super) async fn set_power(
+        &self,
+        state: PowerState,
+    ) -> Result<SwitchOutcome, FenceMethodError> {
         let action = match state {
             PowerState::On => "on",
             PowerState::Off => "off",
         };
         let result = self.run(action).await?;
         match result.termination {
-            Termination::Exited(0) => Ok(()),
+            Termination::Exited(0) if result.output.contains(ALREADY_MESSAGE) => {
+                Ok(SwitchOutcome::Unchanged)
+            }
+            Termination::Exited(0) => Ok(SwitchOutcome::Switched),
             _ => Err(result.into_error()),
         }
     }

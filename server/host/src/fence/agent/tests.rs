@@ -38,7 +38,7 @@ action=$(printf '%s\n' "$input" | sed -n 's/^action=//p')
 echo "$action" >>actions
 [ ! -e "before-$action" ] || . "./before-$action"
 case $action in
-off) touch off ;;
+off) [ ! -e off ] || echo "Success: Already OFF"; touch off ;;
 on) rm -f off ;;
 status) [ ! -e off ] || exit 2 ;;
 esac
@@ -115,18 +115,18 @@ async fn a_host_is_turned_off_and_on_once_for_each_incarnation() {
     let site = TestSite::new();
     let fencer = site.fencer();
     fencer.fence(INCARNATION, &identity(2)).await.unwrap();
-    site.await_actions("off status on").await;
+    site.await_actions("status off status on").await;
     let input = fs::read_to_string(site.path("input")).unwrap();
     assert_eq!(input, format!("action=on\nplug=2\npassword={SECRET}\n"));
     assert_eq!(fencer.context.history.records().len(), 1);
 
     fencer.fence(INCARNATION, &identity(2)).await.unwrap();
-    assert_eq!(site.actions(), "off status on");
+    assert_eq!(site.actions(), "status off status on");
     fencer
         .fence(NodeIncarnation { number: Incarnation(8), ..INCARNATION }, &identity(2))
         .await
         .unwrap();
-    site.await_actions("off status on off status on").await;
+    site.await_actions("status off status on status off status on").await;
 }
 
 #[tokio::test]
@@ -156,18 +156,75 @@ async fn a_host_is_turned_on_although_nobody_waits_for_the_proof_any_more() {
     let identity = identity(2);
     tokio::select! {
         result = fencer.fence(INCARNATION, &identity) => panic!("{result:?}"),
-        () = site.await_actions("off") => {}
+        () = site.await_actions("status off") => {}
     }
     fs::write(site.path("go"), "").unwrap();
-    site.await_actions("off status on on").await;
+    site.await_actions("status off status on on").await;
 }
 
 #[tokio::test]
-async fn a_host_is_turned_on_after_a_failed_attempt() {
+async fn a_host_is_turned_on_although_the_confirmation_has_failed() {
     let site = TestSite::new();
-    site.run_before("off", "touch off; exit 1");
+    site.run_before("status", "[ ! -e off ] || exit 1");
     site.fencer().fence(INCARNATION, &identity(2)).await.unwrap_err();
-    site.await_actions("off on").await;
+    site.await_actions("status off status on").await;
+}
+
+/// Waits until the power cycles of the fencer have ended, with whatever they turn on.
+async fn await_power_cycles(fencer: &AgentFencer) {
+    while fencer.switches.values().any(|switch| Arc::strong_count(switch) > 1) {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+}
+
+/// The agents for vSphere, vCloud, Oracle VM and Nutanix report such a machine as off, and resume it for `on`.
+#[tokio::test]
+async fn a_suspended_machine_is_never_resumed() {
+    for (action, suspension, expected) in [
+        ("status", "touch off", "status"),
+        ("off", "touch off", "status off status"),
+        ("off", "touch off; echo another task is in progress; exit 1", "status off status"),
+    ] {
+        let site = TestSite::new();
+        site.run_before(action, suspension);
+        let fencer = site.fencer();
+        if fencer.fence(INCARNATION, &identity(2)).await.is_err() {
+            fencer.fence(INCARNATION, &identity(2)).await.unwrap();
+        }
+        await_power_cycles(&fencer).await;
+        assert_eq!(site.actions(), expected, "{suspension}");
+    }
+}
+
+#[tokio::test]
+async fn the_power_stays_on_if_the_node_returns_while_its_controller_is_asked() {
+    let site = TestSite::new();
+    site.run_before("status", "until [ -e go ]; do sleep 0.01; done");
+    let fencer = site.fencer();
+    let identity = identity(2);
+    tokio::select! {
+        result = fencer.fence(INCARNATION, &identity) => panic!("{result:?}"),
+        () = site.await_actions("status") => {}
+    }
+    fs::write(site.path("go"), "").unwrap();
+    await_power_cycles(&fencer).await;
+    assert_eq!(site.actions(), "status");
+}
+
+#[tokio::test]
+async fn an_agent_that_switches_no_power_is_reported_and_never_run() {
+    for (metadata, expected) in [
+        (METADATA.replace("fence_test", "fence_aws_vpc_net"), "only blocks the network"),
+        (METADATA.replace("<action name=\"reboot\"/>", ""), "no action \"reboot\""),
+    ] {
+        let site = TestSite::new();
+        fs::write(site.path("metadata"), metadata).unwrap();
+        let fencer = site.fencer();
+        assert!(fencer.check().await.unwrap_err().to_string().contains(expected));
+        let error = fencer.fence(INCARNATION, &identity(2)).await.unwrap_err();
+        assert!(error.to_string().contains(expected), "{error}");
+        assert_eq!(site.actions(), "");
+    }
 }
 
 #[tokio::test]
