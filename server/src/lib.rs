@@ -171,6 +171,9 @@ enum TopLevelCommand {
     /// Stop a process, and continue it after some time
     #[command(hide = true)]
     FreezeProcess(serve::FreezeArguments),
+    /// Send the commands of the CephFS fence to Ceph's metadata servers
+    #[command(hide = true)]
+    MdsClient,
     /// Listen on the SMB port, and pass the socket to `holdfast chaos` in another network namespace
     #[command(hide = true)]
     PassListener { socket: std::path::PathBuf },
@@ -211,6 +214,7 @@ fn run_command(command: TopLevelCommand) -> ExitCode {
         TopLevelCommand::Chaos(arguments) => holdfast_chaos::run(arguments),
         TopLevelCommand::Serve(arguments) => serve::run(arguments),
         TopLevelCommand::MountHelper(arguments) => mount_helper::run(&arguments),
+        TopLevelCommand::MdsClient => holdfast_host::fence::run_mds_client().map_err(Into::into),
         TopLevelCommand::FreezeProcess(arguments) => serve::freeze_process(&arguments),
         TopLevelCommand::Cluster(command) => cluster::run(command),
         TopLevelCommand::Apply(arguments) => apply::run(&arguments),

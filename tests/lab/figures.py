@@ -2,7 +2,8 @@
 
 A client writes through a persistent handle, and gives a silent connection up after 2 s. The exit status is 1 if a
 handle or an acknowledged write is lost, if a write arrives late, if a host does not serve again, if a stall gets a node
-fenced, or if `holdfast verify` finds a wrong answer. Times are printed, but not judged. Takes root.
+fenced, or if `holdfast verify` finds a wrong answer. The only time that is judged is that of mds-loss, and
+not with --loaded or --short. Takes root.
 """
 
 import argparse
@@ -17,10 +18,14 @@ import time
 from collections.abc import Callable
 
 from cephfs_lab import open_lab
+
+# isort: split
+from ceph_cluster import FILE_SYSTEM
 from devcluster import binary
 from first_day import by, manual, said
 from hosts import until
 from linux_client import LINK
+from mds_loss import lose_hosts_with_mds
 from remote_vss import SHARE as VSS_SHARE
 from remote_vss import check_failover, check_samba_clients, write
 from size_limit import LIMIT, check_size_limit, check_size_on_mount
@@ -32,6 +37,8 @@ from writer import PASSWORD, SHARE, USER, Damage, LockingWriter, Writer, serves
 RETURN_LIMIT = 300
 NETWORK_OUTAGE_SECONDS = 6
 VERIFY_NOT_DECIDED = 3
+# Seconds from a standby metadata server's being active until the handles of a lost host are back.
+STANDBY_DELAY_LIMIT = 5
 
 
 @dataclasses.dataclass
@@ -50,7 +57,17 @@ HOST_FAULTS = {
     "mount-death": HostFault(lambda _, host: host.signal_program("ceph-fuse", signal.SIGKILL)),
 }
 STALLED_DAEMONS = {"osd-stall": "ceph-osd", "mds-stall": "ceph-mds"}
-EXPERIMENTS = ["manual", "size-limit", "snapshots", *HOST_FAULTS, *STALLED_DAEMONS, "network-outage", "verify", "speed"]
+EXPERIMENTS = [
+    "manual",
+    "size-limit",
+    "snapshots",
+    *HOST_FAULTS,
+    *STALLED_DAEMONS,
+    "network-outage",
+    "mds-loss",
+    "verify",
+    "speed",
+]
 
 
 @dataclasses.dataclass
@@ -114,6 +131,17 @@ def measure_host_fault(lab, name, fault, hosts):
     return Result(name, figures, damage == Damage())
 
 
+def measure_mds_loss(lab, count: int, is_loaded: bool) -> Result:
+    rounds = lose_hosts_with_mds(lab, count)
+    delays = [each.delay for each in rounds]
+    damage = sum((each.damage for each in rounds), Damage())
+    figures = (
+        f"{count} rounds, handles back p50 {percentile(delays, 50):.2f} s, max {max(delays):.2f} s after the standby "
+        f"is active; no call hangs; {describe_damage(damage, [writer for each in rounds for writer in each.writers])}"
+    )
+    return Result("mds-loss", figures, damage == Damage() and (is_loaded or max(delays) <= STANDBY_DELAY_LIMIT))
+
+
 def measure_outage(lab, name, seconds, begin, end):
     """An outage that hits all hosts alike, while clients of all nodes write and lock one file."""
     blocklist = lab.ceph.blocklist()
@@ -162,6 +190,15 @@ def own_address_towards(host):
     return re.search(r" src (\S+)", run("ip", "route", "get", host.address))[1]
 
 
+def check_forbidden_snapshot(lab) -> None:
+    """Ceph refuses a snapshot inside a subvolume with the same error as one that the file system forbids."""
+    lab.ceph.host.run(f"ceph fs set {FILE_SYSTEM} allow_new_snaps false")
+    message = lab.hosts[0].run("holdfast snapshot create", check=False).stderr
+    lab.ceph.host.run(f"ceph fs set {FILE_SYSTEM} allow_new_snaps true")
+    if "inside a subvolume" not in message or "capabilities" in message:
+        raise AssertionError(f"a forbidden snapshot is reported as: {message}")
+
+
 def take_shadow_copies(lab):
     first = lab.hosts[0]
     first.run(f"install -d -o holdfast -g holdfast /srv/holdfast/{VSS_SHARE}")
@@ -181,6 +218,7 @@ def take_shadow_copies(lab):
     check_samba_clients(servers[1])
     first.run("holdfast snapshot list-sets | cut -d ' ' -f 1 | xargs -rn 1 holdfast snapshot delete-set --yes")
     until("all snapshots are deleted", lambda: not first.run("ls /srv/holdfast/.snap").stdout, RETURN_LIMIT)
+    check_forbidden_snapshot(lab)
     return Result("snapshots", "a shadow copy set is finished after the loss of its node; Samba's clients pass", True)
 
 
@@ -240,6 +278,8 @@ def run_experiment(lab, name, arguments):
         yield from (measure_stall(lab, name, seconds) for seconds in arguments.stall_seconds)
     elif name == "network-outage":
         yield measure_network_outage(lab)
+    elif name == "mds-loss":
+        yield measure_mds_loss(lab, arguments.rounds, arguments.loaded)
     elif name == "speed":
         yield from (Result(workload, figures, True) for workload, figures in measure_speed(lab))
     else:
@@ -253,11 +293,12 @@ def parse_arguments():
         "--only", nargs="+", choices=EXPERIMENTS, default=EXPERIMENTS, metavar="NAME", help="%(choices)s"
     )
     parser.add_argument("--rounds", type=int, default=25, metavar="N", help="of each fault of a host (default: 25)")
+    parser.add_argument("--loaded", action="store_true", help="the machine is busy: do not judge times")
     parser.add_argument("--stall-seconds", type=int, nargs="+", default=[8, 30, 120], help="default: 8 30 120")
     parser.add_argument("--verify-seconds", type=int, default=1200, help="default: 1200")
     parser.add_argument("--logs", type=pathlib.Path, metavar="DIR", help="keep the logs of all hosts there")
     if parser.parse_args().short:
-        parser.set_defaults(rounds=1, stall_seconds=[8], verify_seconds=10, only=EXPERIMENTS[:-1])
+        parser.set_defaults(rounds=1, loaded=True, stall_seconds=[8], verify_seconds=10, only=EXPERIMENTS[:-1])
     arguments = parser.parse_args()
     if min(arguments.rounds, arguments.verify_seconds, *arguments.stall_seconds) < 1:
         parser.error("rounds and seconds must be at least 1")

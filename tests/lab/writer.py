@@ -109,6 +109,8 @@ class Writer(threading.Thread):
         self.error_statuses = set()
         self.longest_wait = 0.0
         self.reconnects = 0
+        # Wall-clock time, for comparison with the times in Ceph's maps.
+        self.first_reconnect_at = None
         self.has_lost_handle = False
         self.stopping = threading.Event()
 
@@ -149,6 +151,7 @@ class Writer(threading.Thread):
                     return
                 time.sleep(RECONNECT_INTERVAL)
                 continue
+            self.first_reconnect_at = self.first_reconnect_at or time.time()
             self.reconnects += 1
             return
 

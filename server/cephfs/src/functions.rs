@@ -46,6 +46,7 @@ library!(Librados = "librados.so.2" {
     rados_create(*mut RawHandle, CStrPointer) -> c_int;
     rados_conf_read_file(RawHandle, CStrPointer) -> c_int;
     rados_conf_set(RawHandle, CStrPointer, CStrPointer) -> c_int;
+    rados_conf_get(RawHandle, CStrPointer, *mut c_char, usize) -> c_int;
     rados_connect(RawHandle) -> c_int;
     rados_shutdown(RawHandle);
     rados_mon_command(
@@ -68,7 +69,6 @@ library!(Libcephfs = "libcephfs.so.2" {
     ceph_create(*mut RawHandle, CStrPointer) -> c_int;
     ceph_conf_read_file(RawHandle, CStrPointer) -> c_int;
     ceph_conf_set(RawHandle, CStrPointer, CStrPointer) -> c_int;
-    ceph_conf_get(RawHandle, CStrPointer, *mut c_char, usize) -> c_int;
     ceph_init(RawHandle) -> c_int;
     ceph_shutdown(RawHandle);
     ceph_mds_command(

@@ -7,7 +7,7 @@ mod functions;
 mod metadata_client;
 mod rados_client;
 
-use std::ffi::{CString, c_char, c_int};
+use std::ffi::{CStr, CString, c_char, c_int};
 use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -28,24 +28,35 @@ pub struct CephClientSettings {
 }
 
 impl CephClientSettings {
-    /// Options that override `ceph.conf`.
-    fn options(&self) -> Result<Vec<(CString, CString)>, CephError> {
+    /// Overrides options of `ceph.conf` and of the monitors. `set` is the library's function for that.
+    fn override_options(
+        &self,
+        mut set: impl FnMut(&CStr, &CStr) -> c_int,
+    ) -> Result<(), CephError> {
         let seconds = self.timeout.as_secs().max(1).to_string();
         let keyring = self.keyring.to_string_lossy();
         let options = [
-            ("keyring", &*keyring),
-            ("client_mount_timeout", &seconds),
-            ("rados_mon_op_timeout", &seconds),
-            ("rados_osd_op_timeout", &seconds),
+            (c"keyring", &*keyring),
+            (c"client_mount_timeout", &seconds),
+            (c"rados_mon_op_timeout", &seconds),
+            (c"rados_osd_op_timeout", &seconds),
             // A monitor may have been on the host that was lost. By default, the client turns to another one after 30 s.
-            ("mon_client_ping_interval", "1"),
-            ("mon_client_ping_timeout", "3"),
+            (c"mon_client_ping_interval", "1"),
+            (c"mon_client_ping_timeout", "3"),
             // The libraries' message about a malformed keyring quotes the key.
-            ("log_file", ""),
-            ("log_to_stderr", "false"),
-            ("err_to_stderr", "false"),
+            (c"log_file", ""),
+            (c"log_to_stderr", "false"),
+            (c"err_to_stderr", "false"),
         ];
-        options.into_iter().map(|(name, value)| Ok((c_string(name)?, c_string(value)?))).collect()
+        for (name, value) in options {
+            check_errno(set(name, &c_string(value)?))?;
+        }
+        // Only the primary OSD accepts writes, so the reply of a replica says nothing about the blocklist. A library
+        // that does not know this option always asks the primary.
+        match check_errno(set(c"rados_replica_read_policy", c"default")) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+            Ok(_) | Err(_) => Ok(()),
+        }
     }
 }
 
@@ -119,5 +130,37 @@ impl Drop for ReplyBuffer {
             // SAFETY: the library to which `free` belongs has allocated the buffer, and nothing refers to it any more.
             unsafe { (self.free)(self.start) };
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The read policy after the overrides, in a library that answers an attempt to set it with `result`.
+    fn read_policy(result: c_int) -> Result<CString, CephError> {
+        let settings = CephClientSettings {
+            config: "/etc/ceph/ceph.conf".into(),
+            user: "fence".to_owned(),
+            keyring: "/etc/ceph/keyring".into(),
+            timeout: Duration::from_secs(30),
+        };
+        let mut policy = c"balance".to_owned();
+        settings.override_options(|name, value| {
+            if name != c"rados_replica_read_policy" {
+                return 0;
+            }
+            policy = value.to_owned();
+            result
+        })?;
+        Ok(policy)
+    }
+
+    #[test]
+    fn reads_go_to_the_primary_osd_or_the_client_does_not_connect() {
+        let (unknown_option, invalid_value) = (-2, -22);
+        assert_eq!(read_policy(0).as_deref(), Ok(c"default"));
+        assert!(read_policy(unknown_option).is_ok());
+        assert!(read_policy(invalid_value).is_err());
     }
 }

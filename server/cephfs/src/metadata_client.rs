@@ -1,6 +1,6 @@
 //! Clients of the metadata servers: one that sends them commands, and one that exists to be fenced.
 
-use std::ffi::{CStr, c_int};
+use std::ffi::c_int;
 use std::ptr::{null, null_mut};
 
 use crate::functions::{Libcephfs, RawHandle};
@@ -33,9 +33,9 @@ impl MetadataClient {
         // SAFETY: the handle is valid, and the library copies the strings, which end with NUL.
         unsafe {
             check_errno((library.ceph_conf_read_file)(handle, config.as_ptr()))?;
-            for (name, value) in settings.options()? {
-                check_errno((library.ceph_conf_set)(handle, name.as_ptr(), value.as_ptr()))?;
-            }
+            settings.override_options(|name, value| {
+                (library.ceph_conf_set)(handle, name.as_ptr(), value.as_ptr())
+            })?;
             // The rights of the Ceph user decide about a trial file, not those of the Unix user.
             check_errno((library.ceph_conf_set)(
                 handle,
@@ -48,6 +48,9 @@ impl MetadataClient {
     }
 
     /// Sends a command in JSON to the metadata server with that global id, and returns its output.
+    ///
+    /// Never returns if the server dies before it replies. The library cancels commands when it gets a new MDS map, and
+    /// only a mounted client gets one.
     pub fn mds_command(&self, mds_gid: u64, command: &str) -> Result<String, CephError> {
         let mds_gid = c_string(&mds_gid.to_string())?;
         let command = c_string(command)?;
@@ -69,22 +72,6 @@ impl MetadataClient {
             )
         };
         output.into_output(result, &message)
-    }
-
-    /// The value that `ceph.conf` and the monitors give an option of clients.
-    pub fn option(&self, name: &str) -> Result<String, CephError> {
-        let name = c_string(name)?;
-        let mut value = [0_u8; 256];
-        // SAFETY: the handle is valid, and the library writes at most the given length.
-        check_errno(unsafe {
-            (self.library.ceph_conf_get)(
-                self.handle,
-                name.as_ptr(),
-                value.as_mut_ptr().cast(),
-                value.len(),
-            )
-        })?;
-        Ok(CStr::from_bytes_until_nul(&value).unwrap_or_default().to_string_lossy().into_owned())
     }
 }
 

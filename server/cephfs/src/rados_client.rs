@@ -1,6 +1,6 @@
 //! A client of the monitors and the OSDs.
 
-use std::ffi::CString;
+use std::ffi::{CStr, CString};
 use std::io;
 use std::ptr::{null, null_mut};
 
@@ -34,9 +34,9 @@ impl RadosClient {
         // SAFETY: the handle is valid, and the library copies the strings, which end with NUL.
         unsafe {
             check_errno((library.rados_conf_read_file)(handle, config.as_ptr()))?;
-            for (name, value) in settings.options()? {
-                check_errno((library.rados_conf_set)(handle, name.as_ptr(), value.as_ptr()))?;
-            }
+            settings.override_options(|name, value| {
+                (library.rados_conf_set)(handle, name.as_ptr(), value.as_ptr())
+            })?;
             check_errno((library.rados_connect)(handle))?;
         }
         Ok(client)
@@ -62,6 +62,22 @@ impl RadosClient {
             )
         };
         output.into_output(result, &message)
+    }
+
+    /// The value that `ceph.conf` and the monitors give an option of clients.
+    pub fn option(&self, name: &str) -> Result<String, CephError> {
+        let name = c_string(name)?;
+        let mut value = [0_u8; 256];
+        // SAFETY: the handle is valid, and the library writes at most the given length.
+        check_errno(unsafe {
+            (self.library.rados_conf_get)(
+                self.handle,
+                name.as_ptr(),
+                value.as_mut_ptr().cast(),
+                value.len(),
+            )
+        })?;
+        Ok(CStr::from_bytes_until_nul(&value).unwrap_or_default().to_string_lossy().into_owned())
     }
 
     /// Fetches the newest OSD map. An OSD replies to later requests of this client only when it has that map, too.

@@ -164,14 +164,14 @@ fn spawn(
 
 /// A program and the processes that it started, as far as they stayed in its process group. They
 /// are killed when this value is dropped.
-struct ProcessGroup {
+pub(crate) struct ProcessGroup {
     process: ProcessHandle,
     /// The child is not reaped before the group is killed. Until then, no other process gets its id.
     child: Option<Child>,
 }
 
 impl ProcessGroup {
-    fn new(mut child: Child) -> io::Result<ProcessGroup> {
+    pub(crate) fn new(mut child: Child) -> io::Result<ProcessGroup> {
         match ProcessHandle::of_child(child.id()) {
             Ok(process) => Ok(ProcessGroup { process, child: Some(child) }),
             Err(error) => {

@@ -32,10 +32,12 @@ pub enum SnapshotError {
         "btrfs refuses: run the node as root, or as the owner of the subvolumes with the mount option user_subvol_rm_allowed"
     )]
     BtrfsPermission,
-    #[error(
-        "CephFS refuses: give the mount's client the flag \"s\" in its MDS capabilities, and run `ceph fs set NAME allow_new_snaps true`"
-    )]
+    #[error("CephFS refuses: give the mount's client the flag \"s\" in its MDS capabilities")]
     CephPermission,
+    #[error(
+        "CephFS allows no snapshot of this directory. If it is inside a subvolume, mount the subvolume's own directory, such as /volumes/GROUP/NAME, or a directory outside of subvolumes. Otherwise run `ceph fs set NAME allow_new_snaps true`"
+    )]
+    CephForbidden,
     #[error(
         "CephFS has reached its limit of snapshots for the directory: keep fewer, or raise mds_max_snaps_per_dir"
     )]

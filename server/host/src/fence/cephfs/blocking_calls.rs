@@ -1,4 +1,7 @@
-//! Runs calls that may never return: those of Ceph's libraries, and those on a mount.
+//! Runs calls that block for as long as Ceph is unreachable: those of librados, and those on a mount.
+//!
+//! A call that does not return when Ceph does would keep its permit for good. Such calls belong in a process that can be
+//! killed, as in `mds_process`.
 
 use std::sync::Arc;
 

@@ -5,17 +5,19 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use holdfast_cephfs::{CephClientSettings, CephError, MetadataClient, RadosClient};
+use holdfast_cephfs::{CephClientSettings, CephError, RadosClient};
 use serde_json::Value;
 use tokio::sync::Mutex;
 
 use super::blocking_calls::BlockingCalls;
+use super::mds_process::MdsProcess;
 use crate::config::CephFsFenceSettings;
 use crate::fence::error::{FenceMethodError, method_error};
 
 /// The capabilities that the Ceph user needs, as arguments of `ceph auth caps`.
 const CAPABILITIES: &str = "mon 'allow r, allow command \"osd blocklist\" with blocklistop=add' \
                             mds 'allow *' osd 'allow rw namespace=holdfast-fence'";
+const INSTALL_LIBRARIES: &str = "Install Ceph's libraries: apt install libcephfs2 librados2";
 
 /// Why a request to Ceph failed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -37,7 +39,8 @@ impl From<CephRequestError> for FenceMethodError {
 pub(super) trait CephCluster: Send + Sync {
     /// Returns the output of a command of the monitors.
     async fn monitor_command(&self, command: Value) -> Result<String, CephRequestError>;
-    /// Returns the output of a command of the metadata server with that global id.
+    /// Returns the output of a command of the metadata server with that global id. Never returns if that server
+    /// dies. Dropping the future ends the command.
     async fn mds_command(&self, mds_gid: u64, command: Value) -> Result<String, CephRequestError>;
     /// Returns when the placement group of each object has replied under the newest OSD map, or a later one.
     async fn probe_objects(&self, pool: i64, names: Vec<String>) -> Result<(), CephRequestError>;
@@ -48,15 +51,11 @@ pub(super) trait CephCluster: Send + Sync {
 /// Stays connected between requests, so that a fence does not wait for authentication.
 pub(super) struct LibraryConnection {
     settings: CephClientSettings,
-    clients: Mutex<Option<Arc<CephClients>>>,
-    calls: BlockingCalls,
-    /// Separate from `calls`, so that metadata servers that hang cannot prevent a client from being blocklisted.
-    mds_calls: BlockingCalls,
-}
-
-struct CephClients {
-    rados: RadosClient,
-    metadata: MetadataClient,
+    rados: Mutex<Option<Arc<RadosClient>>>,
+    monitor_calls: BlockingCalls,
+    /// Separate from `monitor_calls`, so that OSDs that do not reply cannot prevent a client from being blocklisted.
+    osd_calls: BlockingCalls,
+    mds_process: MdsProcess,
 }
 
 impl LibraryConnection {
@@ -64,43 +63,51 @@ impl LibraryConnection {
     pub fn new(fence: &CephFsFenceSettings) -> LibraryConnection {
         LibraryConnection {
             settings: client_settings(fence),
-            clients: Mutex::default(),
-            calls: BlockingCalls::default(),
-            mds_calls: BlockingCalls::default(),
+            rados: Mutex::default(),
+            monitor_calls: BlockingCalls::default(),
+            osd_calls: BlockingCalls::default(),
+            mds_process: MdsProcess::new(client_settings(fence)),
         }
     }
 
-    async fn clients(&self) -> Result<Arc<CephClients>, CephRequestError> {
-        let mut clients = self.clients.lock().await;
-        if let Some(clients) = &*clients {
-            return Ok(clients.clone());
+    async fn rados(&self) -> Result<Arc<RadosClient>, CephRequestError> {
+        let mut rados = self.rados.lock().await;
+        if let Some(rados) = &*rados {
+            return Ok(rados.clone());
         }
         let settings = self.settings.clone();
-        let connected = self.calls.run(move || connect(&settings)).await.map_err(other_error)?;
-        Ok(clients.insert(Arc::new(connected.map_err(other_error)?)).clone())
+        let connected =
+            self.monitor_calls.run(move || connect(&settings)).await.map_err(other_error)?;
+        Ok(rados.insert(Arc::new(connected.map_err(other_error)?)).clone())
     }
 
     async fn request<T: Send + 'static>(
         &self,
         calls: &BlockingCalls,
         description: String,
-        call: impl FnOnce(&CephClients) -> Result<T, CephError> + Send + 'static,
+        call: impl FnOnce(&RadosClient) -> Result<T, CephError> + Send + 'static,
     ) -> Result<T, CephRequestError> {
-        let clients = self.clients().await?;
-        let error = match calls.run(move || call(&clients)).await.map_err(other_error)? {
-            Ok(output) => return Ok(output),
-            Err(error) => error,
-        };
-        let mut message = format!("{description}: {error}");
-        if error.kind() == ErrorKind::PermissionDenied {
+        let rados = self.rados().await?;
+        let result = calls.run(move || call(&rados)).await.map_err(other_error)?;
+        if result.as_ref().is_err_and(|error| error.kind() == ErrorKind::PermissionDenied) {
             // A session keeps the capabilities that its user had when it was opened. Reconnecting picks up new ones.
-            *self.clients.lock().await = None;
-            let user = &self.settings.user;
-            message += &format!(
-                ". Give the Ceph user its rights: ceph auth caps client.{user} {CAPABILITIES}"
-            );
+            *self.rados.lock().await = None;
         }
-        Err(CephRequestError { kind: error.kind(), message })
+        result.map_err(|error| self.explain(&description, &error))
+    }
+
+    fn explain(&self, description: &str, error: &CephError) -> CephRequestError {
+        let user = &self.settings.user;
+        let remedy = match (error, error.kind()) {
+            (CephError::Library(_), _) => format!(". {INSTALL_LIBRARIES}"),
+            (_, ErrorKind::PermissionDenied) => {
+                format!(
+                    ". Give the Ceph user its rights: ceph auth caps client.{user} {CAPABILITIES}"
+                )
+            }
+            _ => String::new(),
+        };
+        CephRequestError { kind: error.kind(), message: format!("{description}: {error}{remedy}") }
     }
 }
 
@@ -108,29 +115,31 @@ impl LibraryConnection {
 impl CephCluster for LibraryConnection {
     async fn monitor_command(&self, command: Value) -> Result<String, CephRequestError> {
         let description = format!("Ceph's monitors, {}", command["prefix"]);
-        let call = move |clients: &CephClients| clients.rados.monitor_command(&command.to_string());
-        self.request(&self.calls, description, call).await
+        let call = move |rados: &RadosClient| rados.monitor_command(&command.to_string());
+        self.request(&self.monitor_calls, description, call).await
     }
 
     async fn mds_command(&self, mds_gid: u64, command: Value) -> Result<String, CephRequestError> {
         let description = format!("metadata server {mds_gid}, {}", command["prefix"]);
-        let call = move |clients: &CephClients| {
-            clients.metadata.mds_command(mds_gid, &command.to_string())
-        };
-        self.request(&self.mds_calls, description, call).await
+        match self.mds_process.command(mds_gid, command.to_string()).await {
+            Ok(result) => result.map_err(|error| self.explain(&description, &error)),
+            Err(error) => Err(other_error(method_error!(
+                "{description}: the process \"holdfast mds-client\" has failed: {error}"
+            ))),
+        }
     }
 
     async fn probe_objects(&self, pool: i64, names: Vec<String>) -> Result<(), CephRequestError> {
-        let call = move |clients: &CephClients| {
-            clients.rados.wait_for_latest_osd_map()?;
-            clients.rados.stat_objects(pool, super::NAMESPACE, &names)
+        let call = move |rados: &RadosClient| {
+            rados.wait_for_latest_osd_map()?;
+            rados.stat_objects(pool, super::NAMESPACE, &names)
         };
-        self.request(&self.calls, format!("the OSDs of pool {pool}"), call).await
+        self.request(&self.osd_calls, format!("the OSDs of pool {pool}"), call).await
     }
 
     async fn client_option(&self, name: &'static str) -> Result<String, CephRequestError> {
-        let call = move |clients: &CephClients| clients.metadata.option(name);
-        self.request(&self.calls, format!("Ceph's option {name}"), call).await
+        let call = move |rados: &RadosClient| rados.option(name);
+        self.request(&self.monitor_calls, format!("Ceph's option {name}"), call).await
     }
 }
 
@@ -143,7 +152,7 @@ pub(super) fn client_settings(fence: &CephFsFenceSettings) -> CephClientSettings
     }
 }
 
-fn connect(settings: &CephClientSettings) -> Result<CephClients, FenceMethodError> {
+fn connect(settings: &CephClientSettings) -> Result<RadosClient, FenceMethodError> {
     // The libraries report a file that they cannot read by an error number alone.
     for (key, path) in [("config", &settings.config), ("keyring", &settings.keyring)] {
         File::open(path).map_err(|error| {
@@ -153,9 +162,7 @@ fn connect(settings: &CephClientSettings) -> Result<CephClients, FenceMethodErro
             )
         })?;
     }
-    let explain = |error| explain_connect_error(settings, &error);
-    let rados = RadosClient::connect(settings).map_err(explain)?;
-    Ok(CephClients { rados, metadata: MetadataClient::connect(settings).map_err(explain)? })
+    RadosClient::connect(settings).map_err(|error| explain_connect_error(settings, &error))
 }
 
 fn explain_connect_error(settings: &CephClientSettings, error: &CephError) -> FenceMethodError {
@@ -164,13 +171,12 @@ fn explain_connect_error(settings: &CephClientSettings, error: &CephError) -> Fe
     let keyring = settings.keyring.display();
     let remedy = match (error, error.kind()) {
         (CephError::Library(_), _) => {
-            return method_error!(
-                "{error}. Install Ceph's libraries: apt install libcephfs2 librados2"
-            );
+            return method_error!("{error}. {INSTALL_LIBRARIES}");
         }
         (_, ErrorKind::TimedOut) => format!("Check mon_host in {config}, and the network"),
         _ => format!(
-            "Check {config}, and that {keyring} has the key of \"ceph auth get client.{user}\""
+            "Check {config}, and that {keyring} has the key of \"ceph auth get client.{user}\". A key of \
+             the type aes256k needs the libraries of Ceph 19.2.6, 20.2.4 or later"
         ),
     };
     method_error!("cannot connect to Ceph as client.{user}: {error}. {remedy}")

@@ -23,11 +23,14 @@ use tokio::time::sleep;
 use super::NAMESPACE;
 use super::connection::CephCluster;
 use super::placement::{RJENKINS, object_names_for_all_groups};
+use super::reply::parse_reply;
 use crate::fence::error::{FenceMethodError, method_error};
 
 /// The first and the longest interval at which a metadata server is polled until it has closed a session.
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(5);
 const POLL_INTERVAL_MAX: Duration = Duration::from_millis(200);
+/// How often the MDS map is read while a metadata server has not replied.
+const MDS_MAP_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Four times the number that Ceph allows by default. Bounds the search for object names.
 const PLACEMENT_GROUPS_MAX: u32 = 1 << 18;
 
@@ -307,7 +310,28 @@ impl CephFileSystem {
     ) -> Result<T, FenceMethodError> {
         command["format"] = "json".into();
         let command_name = command["prefix"].to_string();
-        parse_reply(&self.cluster.mds_command(mds_gid, command).await?, &command_name)
+        tokio::select! {
+            biased;
+            output = self.cluster.mds_command(mds_gid, command) => parse_reply(&output?, &command_name),
+            error = self.await_mds_failure(mds_gid) => Err(error),
+        }
+    }
+
+    /// Returns when the monitors no longer list the metadata server as active, or cannot be asked. A dead server never
+    /// replies, and its standby has another id.
+    async fn await_mds_failure(&self, mds_gid: u64) -> FenceMethodError {
+        loop {
+            sleep(MDS_MAP_POLL_INTERVAL).await;
+            match self.mds_map().await.and_then(|map| active_mds_gids(&map)) {
+                Ok(active) if active.contains(&mds_gid) => {}
+                Ok(_) => {
+                    return method_error!(
+                        "metadata server {mds_gid} was replaced before it replied"
+                    );
+                }
+                Err(error) => return error,
+            }
+        }
     }
 }
 
@@ -341,10 +365,4 @@ fn without_protocol(address: &str) -> &str {
 fn is_single_client_address(address: &str) -> bool {
     let nonce = address.rsplit_once('/').and_then(|(_, nonce)| nonce.parse::<u32>().ok());
     nonce.is_some_and(|nonce| nonce != 0)
-}
-
-/// Reads the first JSON value. `osd blocklist ls` prints a second one, with address ranges.
-fn parse_reply<T: DeserializeOwned>(output: &str, command: &str) -> Result<T, FenceMethodError> {
-    T::deserialize(&mut serde_json::Deserializer::from_str(output))
-        .map_err(|error| method_error!("cannot read Ceph's reply to {command}: {error}"))
 }

@@ -7,7 +7,9 @@
 mod blocking_calls;
 mod connection;
 mod file_system;
+mod mds_process;
 mod placement;
+mod reply;
 #[cfg(test)]
 mod tests;
 mod trial;
@@ -33,6 +35,7 @@ use crate::config::CephFsFenceSettings;
 use crate::mounts::{MountError, MountTable, RemountRequest};
 use connection::LibraryConnection;
 use file_system::{CephFileSystem, MdsSession};
+pub use mds_process::run_mds_client;
 pub use trial::fence_trial_client;
 
 /// The RADOS namespace in which the fence's Ceph user may read and write. No file of a volume has data there.

@@ -15,6 +15,7 @@ const CLIENT: u64 = 4174;
 const FAR_FUTURE: &str = "9999-12-23T23:09:19.970585+0000";
 /// The global ids of the servers of ranks 0 and 1.
 const MDS_GIDS: [u64; 2] = [100, 101];
+const STANDBY_GID: u64 = 102;
 
 /// A file system "files" with two ranks, which both have a session of [`CLIENT`], and two data pools.
 #[derive(Default)]
@@ -26,6 +27,11 @@ struct FakeCeph {
     /// A server that has the map, and does not close the session.
     mds_keeping_session: Option<u64>,
     rank_1_replays: bool,
+    /// The server of rank 0 is dead, and is replaced by [`STANDBY_GID`] once it was sent a command.
+    is_rank_0_dead: bool,
+    has_standby_taken_over: bool,
+    /// Ceph 18.2.0 to 18.2.4.
+    prints_infinity: bool,
     /// A pool whose OSDs do not answer.
     failing_pool: Option<i64>,
     may_not_blocklist: bool,
@@ -44,6 +50,14 @@ impl CephCluster for Mutex<FakeCeph> {
         let reply = match command["prefix"].as_str().unwrap() {
             "fsid" => json!({"fsid": "cluster"}),
             "osd stat" => json!({"epoch": 12 + ceph.blocklist_additions}),
+            "osd pool ls" if ceph.prints_infinity => {
+                let pool = |id| {
+                    format!(
+                        r#"{{"pool_id":{id},"pg_num":8,"object_hash":2,"read_balance":{{"score_acting":inf}}}}"#
+                    )
+                };
+                return Ok(format!("[{},{}]", pool(2), pool(3)));
+            }
             "osd pool ls" => json!([
                 {"pool_id": 1, "pg_num": 8, "object_hash": 2},
                 {"pool_id": 2, "pg_num": 32, "object_hash": 2},
@@ -54,7 +68,7 @@ impl CephCluster for Mutex<FakeCeph> {
             }
             "fs get" => json!({"mdsmap": {"in": [0, 1], "data_pools": [2, 3], "info": {
                 "gid_099": {"gid": 99, "rank": 0, "state": "up:standby-replay"},
-                "gid_100": {"gid": 100, "rank": 0, "state": "up:active"},
+                "gid_100": {"gid": if ceph.has_standby_taken_over { STANDBY_GID } else { 100 }, "rank": 0, "state": "up:active"},
                 "gid_101": {"gid": 101, "rank": 1, "state": if ceph.rank_1_replays { "up:replay" } else { "up:active" }},
             }}}),
             "osd blocklist ls" => {
@@ -83,7 +97,11 @@ impl CephCluster for Mutex<FakeCeph> {
     }
 
     async fn mds_command(&self, mds_gid: u64, command: Value) -> Result<String, CephRequestError> {
-        assert!(MDS_GIDS.contains(&mds_gid));
+        assert!(MDS_GIDS.contains(&mds_gid) || mds_gid == STANDBY_GID);
+        if mds_gid == MDS_GIDS[0] && self.lock().is_rank_0_dead {
+            self.lock().has_standby_taken_over = true;
+            return std::future::pending().await;
+        }
         let ceph = self.lock();
         let epoch = if ceph.mds_with_old_osd_map == Some(mds_gid) {
             12
@@ -179,6 +197,24 @@ async fn an_eviction_that_is_not_sure_is_no_proof() {
         );
         assert!(fencer.context.history.records().is_empty());
     }
+}
+
+#[tokio::test]
+async fn an_attempt_ends_when_its_metadata_server_is_replaced() {
+    let (mut fencer, _) =
+        fencer_of(FakeCeph { is_rank_0_dead: true, ..FakeCeph::default() }, "files");
+    fencer.timeout = Duration::from_secs(30);
+    let error = fencer.fence(INCARNATION, &identity(client())).await.unwrap_err();
+    assert!(error.to_string().contains("server 100 was replaced"), "{error}");
+    fencer.fence(INCARNATION, &identity(client())).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_bare_inf_in_the_list_of_pools_does_not_prevent_the_proof() {
+    let (fencer, ceph) =
+        fencer_of(FakeCeph { prints_infinity: true, ..FakeCeph::default() }, "files");
+    fencer.fence(INCARNATION, &identity(client())).await.unwrap();
+    assert_eq!(ceph.lock().probed_pools, [(2, 8, 1), (3, 8, 1)].into());
 }
 
 #[tokio::test]

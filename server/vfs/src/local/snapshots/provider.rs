@@ -99,7 +99,8 @@ impl LocalProvider {
         result.map_err(|errno| match (errno, &self.method) {
             (Errno::EXIST, _) => SnapshotError::Exists,
             (Errno::PERM | Errno::ACCESS, SnapshotMethod::Btrfs) => SnapshotError::BtrfsPermission,
-            (Errno::PERM | Errno::ACCESS, SnapshotMethod::CephFs) => SnapshotError::CephPermission,
+            (Errno::ACCESS, SnapshotMethod::CephFs) => SnapshotError::CephPermission,
+            (Errno::PERM, SnapshotMethod::CephFs) => SnapshotError::CephForbidden,
             (Errno::MLINK, SnapshotMethod::CephFs) => SnapshotError::CephLimit,
             _ => os_error("create or delete a snapshot")(errno).into(),
         })
