@@ -91,6 +91,11 @@ pub trait Fencer: Send + Sync {
     fn spares_successor(&self, _identity: &NodeIdentity) -> bool {
         false
     }
+    /// True if the join of a restarted process proves the end of the incarnation on `volumes`. [`Fencer::fence`] is then
+    /// held back, or cancelled, when such a process connects.
+    fn is_restart_a_proof(&self, _identity: &NodeIdentity, _volumes: &[VolumeId]) -> bool {
+        false
+    }
     /// True if [`Fencer::fence`] may cut the incarnation off while its process runs on. The log must then record the
     /// attempt before it begins.
     fn may_leave_running(&self, _identity: &NodeIdentity, _volumes: &[VolumeId]) -> bool {

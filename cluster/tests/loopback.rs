@@ -12,13 +12,15 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use authority::TestCa;
-use holdfast_cluster::command::{FenceProof, NodeIdentity, NodeIncarnation, OpenRef};
+use holdfast_cluster::command::{
+    FenceProof, NodeIdentity, NodeIncarnation, OpenRef, VolumeTrouble, VolumeTroubleKind,
+};
 use holdfast_cluster::disk::{Disk, LocalDisk};
 use holdfast_cluster::handle::Cluster;
 use holdfast_cluster::kv::{KeyValueStore, SledStore};
 use holdfast_cluster::outcome::Outcome;
 use holdfast_cluster::peer::{NoPeerReply, PeerHandler, PeerReply, PeerRequest};
-use holdfast_cluster::ports::{FenceError, Fencer};
+use holdfast_cluster::ports::{FenceError, Fencer, NoStorage, StorageCheck};
 use holdfast_cluster::raft::{
     ClusterMember, DataDirectoryRecord, MemberPorts, PeerCredentials, PeerSecurity, RecoveryError,
     StartError, StartedMember, SurvivingNode,
@@ -43,6 +45,8 @@ struct TestCluster {
     registry: Arc<FenceRegistry>,
     clock: Arc<TestClock>,
     peer_handler: Arc<dyn PeerHandler>,
+    /// The storage of the nodes that are started next.
+    storage: Arc<dyn StorageCheck>,
     directories: DataDirectories,
 }
 
@@ -84,6 +88,7 @@ impl TestCluster {
             registry: Arc::new(FenceRegistry::default()),
             clock: Arc::new(TestClock(Instant::now())),
             peer_handler: Arc::new(StubPeerHandler),
+            storage: Arc::new(NoStorage),
             directories,
         }
     }
@@ -115,7 +120,7 @@ impl TestCluster {
             clock: self.clock.clone(),
             random: Arc::new(TestRandom(Mutex::new(node * 1000 + machine.boots))),
             fencer,
-            storage: Arc::new(holdfast_cluster::ports::NoStorage),
+            storage: self.storage.clone(),
             peer_handler: self.peer_handler.clone(),
         };
         let mut config = config(machine.node, &machine.address, machine.boots);
@@ -173,6 +178,55 @@ impl Fencer for PowerSwitch {
             false => self.turned_off.lock().push(incarnation),
         }
         Ok(FenceProof::Command { exit_status: 0 })
+    }
+}
+
+/// A power switch that takes its time, on storage where the end of a process is a proof.
+#[derive(Default)]
+struct SlowPowerSwitch {
+    attempts: AtomicU64,
+    /// Each attempt holds a clone until it is cancelled.
+    under_way: Arc<()>,
+}
+
+#[async_trait]
+impl Fencer for SlowPowerSwitch {
+    fn prepare(&self, _incarnation: NodeIncarnation, _identity: &NodeIdentity) {}
+
+    async fn wait_for_exit(&self, _incarnation: NodeIncarnation, _identity: &NodeIdentity) {
+        std::future::pending().await
+    }
+
+    fn is_restart_a_proof(&self, _identity: &NodeIdentity, _volumes: &[VolumeId]) -> bool {
+        true
+    }
+
+    fn may_leave_running(&self, _identity: &NodeIdentity, _volumes: &[VolumeId]) -> bool {
+        true
+    }
+
+    async fn fence(
+        &self,
+        _incarnation: NodeIncarnation,
+        _identity: &NodeIdentity,
+        _volumes: &[VolumeId],
+    ) -> Result<FenceProof, FenceError> {
+        let _under_way = self.under_way.clone();
+        self.attempts.fetch_add(1, Ordering::SeqCst);
+        std::future::pending().await
+    }
+}
+
+/// Storage that never answers, so that a node votes and does not join.
+struct StalledStorage;
+
+impl StorageCheck for StalledStorage {
+    fn volume_troubles(&self) -> Vec<VolumeTrouble> {
+        vec![VolumeTrouble {
+            volume: VolumeId(1),
+            kind: VolumeTroubleKind::Stalled,
+            reason: String::new(),
+        }]
     }
 }
 
@@ -263,6 +317,32 @@ async fn rebooted_hosts_are_not_fenced_by_a_power_switch() {
         futures::future::join_all(nodes.iter().map(|node| node.shutdown())).await;
     }
     assert_eq!(*turned_off.lock(), []);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restarted_node_gets_time_to_join_before_its_power_goes() {
+    let mut world = TestCluster::new(3).await;
+    let switch = Arc::new(SlowPowerSwitch::default());
+    let start = |world: &mut TestCluster, node| {
+        tokio::spawn(world.start_future_with(node, switch.clone(), Box::new(|_| {})))
+    };
+    let mut nodes = Vec::new();
+    for started in [1, 2, 3].map(|node| start(&mut world, node)) {
+        nodes.push(started.await.expect("no panic").expect("joined").node);
+    }
+    let is_fencing = || Arc::strong_count(&switch.under_way) > 1;
+    nodes.pop().expect("the third node").shutdown().await;
+    wait_until("the fence begins", is_fencing).await;
+
+    world.storage = Arc::new(StalledStorage);
+    let restarted = start(&mut world, 3);
+    wait_until("the fence is cancelled", || !is_fencing()).await;
+    let attempts = switch.attempts.load(Ordering::SeqCst);
+    // The node never joins, so its time runs out, although the leader names another fencer every two seconds.
+    wait_until("the fence begins again", || switch.attempts.load(Ordering::SeqCst) > attempts)
+        .await;
+    restarted.abort();
+    futures::future::join_all(nodes.iter().map(|node| node.shutdown())).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

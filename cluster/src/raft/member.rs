@@ -22,6 +22,7 @@ use super::network::{
 use super::node_lease::fencing::FencingService;
 use super::node_lease::grantor::LeaseGrantor;
 use super::node_lease::timing::RENEWAL_INTERVAL;
+use super::peers::successors::PeerProcess;
 use super::replica::LocalReplica;
 use super::storage::Raft;
 use super::task_scope::TaskScope;
@@ -471,8 +472,8 @@ impl PeerServices for MemberServices {
         pb::Renewed { verdict: verdict.to_wire().into(), ..pb::Renewed::default() }
     }
 
-    fn record_boot_id(&self, node: u64, boot_id: String) {
-        self.fencing.record_boot_id(NodeId(node), boot_id);
+    fn record_process(&self, node: u64, process: PeerProcess) {
+        self.fencing.record_process(NodeId(node), process);
     }
 
     fn request_fence(&self, incarnation: NodeIncarnation, requester: FenceRequester) {

@@ -39,6 +39,7 @@ use crate::raft::messages::{
 };
 use crate::raft::peers::identities::PeerIdentities;
 use crate::raft::peers::log_ends::NodeProcess;
+use crate::raft::peers::successors::PeerProcess;
 use crate::raft::storage::Raft;
 use crate::raft::storage::snapshot_store::SnapshotContent;
 use crate::raft::task_scope::TaskScope;
@@ -53,8 +54,8 @@ pub trait PeerServices: Send + Sync {
     async fn read_index(&self, from: NodeId) -> pb::ReadAt;
     /// Renews another node's lease, if this node leads.
     async fn renew(&self, incarnation: NodeIncarnation, health: RenewalHealth) -> pb::Renewed;
-    /// Records the boot id of the host on which a node runs.
-    fn record_boot_id(&self, node: u64, boot_id: String);
+    /// Records which process of a node has connected.
+    fn record_process(&self, node: u64, process: PeerProcess);
     /// Records that a node is to be fenced although it renews its lease.
     fn request_fence(&self, incarnation: NodeIncarnation, requester: FenceRequester);
     /// Takes the next step of a change of the members, if this node leads.
@@ -182,7 +183,8 @@ impl IncomingStream {
             );
             return self.replies.reply(0, FrameBody::TurnedAway(reason));
         }
-        self.services.record_boot_id(peer, hello.boot_id);
+        let process_id = hello.log.as_ref().map(|log| log.life);
+        self.services.record_process(peer, PeerProcess { boot_id: hello.boot_id, process_id });
         self.replies.reply(0, FrameBody::Welcome(self.identity.welcome()));
         loop {
             match inbound.message().await.map(|packet| packet.map(from_packet)) {

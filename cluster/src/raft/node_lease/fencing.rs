@@ -13,7 +13,7 @@ use futures::stream::FuturesUnordered;
 use holdfast_proto::types::{NodeId, VolumeId};
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use crate::command::{Command, FenceProof, NodeIdentity, NodeIncarnation};
 use crate::handle::SubmitError;
@@ -22,6 +22,7 @@ use crate::planted::{self, PlantedBug};
 use crate::ports::{Clock, FenceError, Fencer};
 use crate::raft::incarnations;
 use crate::raft::incarnations::IncarnationStatus;
+use crate::raft::peers::successors::{PeerProcess, Successors};
 use crate::raft::submit::submitter::CommandSubmitter;
 use crate::shared_ticks;
 use crate::state::ClusterState;
@@ -33,8 +34,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// The maximum backoff after repeated failures. Shorter than [`super::timing::FENCER_TIMEOUT`].
 const RETRY_PAUSE_MAX: Duration = Duration::from_millis(1600);
-/// How long a node whose host has rebooted gets to fence its own previous incarnation, before this node does.
-const SELF_FENCE_TIMEOUT: Duration = Duration::from_secs(30);
 const SUBMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Watches the other incarnations, and fences them.
@@ -47,8 +46,7 @@ pub struct FencingService {
     /// For each incarnation, the attempts of this node that were recorded as in progress and have not failed. Locked
     /// while a [`FencingStatus`] is submitted, so that the log sees the changes in order.
     attempts_in_progress: tokio::sync::Mutex<BTreeMap<NodeIncarnation, usize>>,
-    /// The last boot id that each node reported for its host.
-    boot_ids: Mutex<BTreeMap<NodeId, String>>,
+    successors: Successors,
 }
 
 /// The tasks that this node runs for one other incarnation.
@@ -86,13 +84,20 @@ impl FencingService {
     ) -> Arc<FencingService> {
         let tasks = Mutex::default();
         let attempts_in_progress = Default::default();
-        let boot_ids = Mutex::default();
-        Arc::new(FencingService { submitter, fencer, clock, tasks, attempts_in_progress, boot_ids })
+        let successors = Successors::default();
+        Arc::new(FencingService {
+            submitter,
+            fencer,
+            clock,
+            tasks,
+            attempts_in_progress,
+            successors,
+        })
     }
 
-    /// Records the boot id of the host on which a node runs.
-    pub fn record_boot_id(&self, node: NodeId, boot_id: String) {
-        self.boot_ids.lock().insert(node, boot_id);
+    /// Records which process of a node has connected.
+    pub fn record_process(&self, node: NodeId, process: PeerProcess) {
+        self.successors.record(node, process);
     }
 
     /// Runs until the node closes.
@@ -208,7 +213,6 @@ impl FencingService {
     ) {
         let is_named_fencer = trigger == FenceTrigger::NamedAsFencer;
         let mut pause = RETRY_PAUSE;
-        let started_at = Instant::now();
         loop {
             match incarnations::status(&self.submitter.replica.state(), incarnation) {
                 Some(IncarnationStatus::Suspected { fencer })
@@ -229,9 +233,10 @@ impl FencingService {
             // If the process may survive the fence, the log must record the attempt first, so that the incarnation gets
             // no further lease.
             let must_record_attempt = self.fencer.may_leave_running(identity, volumes);
+            let yields_to_restart =
+                must_record_attempt && self.fencer.is_restart_a_proof(identity, volumes);
             if must_record_attempt
-                && started_at.elapsed() < SELF_FENCE_TIMEOUT
-                && self.has_rebooted(incarnation, identity)
+                && self.successors.is_awaited(incarnation, identity, yields_to_restart)
             {
                 sleep(RETRY_PAUSE).await;
                 continue;
@@ -240,7 +245,12 @@ impl FencingService {
                 sleep(RETRY_PAUSE).await;
                 continue;
             }
-            let result = self.fencer.fence(incarnation, identity, volumes).await;
+            let result = tokio::select! {
+                biased;
+                // The attempt stays in the log as in progress, because it may have had its effect already.
+                () = self.successors.wait_for_restart(incarnation, identity), if yields_to_restart => continue,
+                result = self.fencer.fence(incarnation, identity, volumes) => result,
+            };
             if must_record_attempt && result.is_err() {
                 self.record_attempt_failed(incarnation).await;
             }
@@ -262,14 +272,6 @@ impl FencingService {
             sleep(pause).await;
             pause = (pause * 2).min(RETRY_PAUSE_MAX);
         }
-    }
-
-    /// Whether the node has connected with another boot id than that of `identity`. It will then fence its previous
-    /// incarnation itself, and a fence command that powers the host off would hit the new incarnation.
-    fn has_rebooted(&self, incarnation: NodeIncarnation, identity: &NodeIdentity) -> bool {
-        let boot_ids = self.boot_ids.lock();
-        let reported = boot_ids.get(&incarnation.node).filter(|reported| !reported.is_empty());
-        reported.is_some_and(|reported| *reported != identity.boot_id)
     }
 
     /// Records in the log that the incarnation is about to lose access to volumes. Returns whether that was committed.

@@ -41,6 +41,13 @@ pub struct NodeProcess {
     pub process_id: u64,
 }
 
+/// The [`NodeProcess::process_id`] of the process that joins with this identity.
+pub fn process_id_of(identity: &NodeIdentity) -> u64 {
+    let host = crc32c::crc32c(identity.boot_id.as_bytes());
+    let process = crc32c::crc32c_append(host, &identity.pid.to_le_bytes());
+    (u64::from(process) << 32) ^ identity.process_start ^ 1 << 63
+}
+
 /// This node's own log, as the node reports it.
 pub struct OwnLogEnd {
     /// Identifies this process: no other process of this node has the same number.
@@ -52,10 +59,7 @@ pub struct OwnLogEnd {
 impl OwnLogEnd {
     /// The log of a process, which is not open yet.
     pub fn new(identity: &NodeIdentity) -> OwnLogEnd {
-        let host = crc32c::crc32c(identity.boot_id.as_bytes());
-        let process = crc32c::crc32c_append(host, &identity.pid.to_le_bytes());
-        let process_id = (u64::from(process) << 32) ^ identity.process_start ^ 1 << 63;
-        OwnLogEnd { process_id, log: OnceLock::new() }
+        OwnLogEnd { process_id: process_id_of(identity), log: OnceLock::new() }
     }
 
     /// Sets the log when it is open. `snapshot_end` is the last entry in the saved snapshot.
