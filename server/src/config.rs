@@ -11,7 +11,7 @@ use holdfast_cluster::clock::HostClock;
 use holdfast_cluster::ports::Clock;
 use holdfast_host::certificates::CertificateDirectory;
 use holdfast_host::config::NodeConfig;
-use holdfast_host::fence::{FenceContext, NodeFencer};
+use holdfast_host::fence::{FenceContext, NodeFencer, missing};
 use holdfast_smb::transport::quic::QuicService;
 
 /// Commands for configuration files.
@@ -83,10 +83,10 @@ pub(crate) const EXAMPLE_CONFIG: &str = r#"A configuration file:
   [fence]                          # needed if the nodes are on several hosts
   command = ["/usr/local/sbin/cut-off", "now"]   # absolute path; no shell
   timeout_seconds = 30             # 1 to 600; then the command is killed
-  use = "process"                  # default: SIGKILL for nodes of this host,
-                                   # the command for others. "command": always
-                                   # the command, for storage that can write
-                                   # after a process has ended (FUSE, NFS)
+  use = "command"                  # default: also for a process that has ended,
+                                   # whose writes the storage may still carry
+                                   # out. "process": its end is a proof; unsafe
+                                   # on NFS, FUSE and cluster file systems
   unfence_command = ["/usr/local/sbin/let-in"]   # optional: undoes the command.
                                    # Root runs it on the fenced host, between
                                    # unmounting and mounting the volume
@@ -151,7 +151,7 @@ The fence command cuts a node off from the storage, or turns its host off. The o
   - Any other exit status, or a timeout, proves nothing. The files stay blocked, and the command runs again.
   - Several nodes can run the command at the same time, and repeatedly. When one run has succeeded, the others are killed.
   - The command does not run for a node whose host has rebooted since.
-  - With use = "command", it also runs for a node that was started again without having ended in order. Another node runs it, or, after 5 s, the node itself. Until then, the node does not join.
+  - Unless use = "process" is set, it also runs for a node that was started again without having ended in order. Another node runs it, or, after 5 s, the node itself. Until then, the node does not join.
   - Without an unfence_command, give a host its storage back yourself, before `holdfast serve` starts there again.
   - Standard input is empty. The first 4 KiB of the output are logged. Processes that the command leaves in its process group are killed.
   - If a volume has a command of its own, its files are taken over as soon as that command has succeeded. The cut-off node must be started again. Use the same commands on every node.
@@ -190,6 +190,9 @@ pub fn run(command: ConfigCommand) -> CommandResult {
     let ConfigCommand::Check { file, config } = command;
     let file = file.map_or_else(|| config.path(), Ok)?;
     let config = NodeConfig::load(&file)?;
+    if let Some(warning) = missing::warning_for_config(&config) {
+        eprintln!("warning: {warning}");
+    }
     for missing in missing_on_this_host(&config) {
         eprintln!("warning: {missing}");
     }

@@ -94,6 +94,7 @@ fn run_checks(arguments: &DoctorArguments) -> anyhow::Result<DoctorReport> {
     let findings = runtime.block_on(async {
         let mut findings = host::examine(&config, trials).await;
         findings.extend(cephfs_fence::examine(&config).await);
+        findings.extend(crate::fence_findings::examine(&config).await);
         findings.extend(examine_cluster(&config, &progress).await);
         findings
     });

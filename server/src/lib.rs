@@ -14,6 +14,7 @@ mod core_dumps;
 mod directory_access;
 mod doctor;
 mod domain;
+mod fence_findings;
 mod fencing;
 mod file;
 mod file_paths;

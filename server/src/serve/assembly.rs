@@ -25,7 +25,8 @@ use holdfast_host::certificates::{
 use holdfast_host::config::NodeConfig;
 use holdfast_host::data_directory::DataDirectory;
 use holdfast_host::fence::{
-    FenceContext, FenceHistory, NodeFencer, WatchdogFeeder, start_watchdog,
+    FENCE_TROUBLE_PREFIX, FenceContext, FenceHistory, NodeFencer, WatchdogFeeder, missing,
+    start_watchdog,
 };
 use holdfast_host::random::HostRandom;
 use holdfast_node::Node;
@@ -90,10 +91,10 @@ pub async fn run(
     let security = peer_security(config, resources, cluster_id, &clock)?;
     let credentials = security.credentials().cloned();
     let cluster_config = cluster_config(config, resources, security, snapshots);
+    let watchdog_seconds = cluster_config.identity.watchdog_seconds;
     let joined_slot = Arc::<OnceLock<JoinedNode>>::default();
     let stop = OnceSignal::default();
-    let last_log_write = resources.data_directory.log_modified_at();
-    let pre_join = PreJoinState { view: view.clone(), last_log_write };
+    let pre_join = pre_join_state(&view, resources);
     let admin =
         admin_service(config, &joined_slot, &fence_log, waits_to_be_added, &storage, pre_join);
     start_http_servers(config, &admin);
@@ -138,7 +139,7 @@ pub async fn run(
         };
     let node = joined.build_node(volumes);
     node.storage_health.set_remounted_at_restart(storage.evictable_volumes());
-    let feeder = joined.start_watchdogs(&node).await?;
+    let feeder = joined.start_watchdogs(&node, watchdog_seconds).await?;
     let _keeper = start_domain_keeper(&node, &resources.data_directory);
     start_coherence_tests(config, &node);
     let services = ClientServices::start(config, &node, &peers, started.effects, address_port);
@@ -230,6 +231,10 @@ impl ClientServices {
     }
 }
 
+fn pre_join_state(view: &Arc<raft::StartupView>, resources: &ProcessResources) -> PreJoinState {
+    PreJoinState { view: view.clone(), last_log_write: resources.data_directory.log_modified_at() }
+}
+
 /// A process that has joined the cluster, with the dependencies of its SMB server.
 struct JoinedProcess<'a> {
     config: &'a NodeConfig,
@@ -284,6 +289,7 @@ impl JoinedProcess<'_> {
         let listen_addresses = self.config.smb_listen.iter().map(SocketAddr::ip).collect();
         node.addresses.set_host(Arc::new(HostInterfaces), listen_addresses);
         let report = trouble_report(
+            self.config.clone(),
             self.raft_node.clone(),
             self.credentials.clone(),
             self.fence_log.clone(),
@@ -306,10 +312,14 @@ impl JoinedProcess<'_> {
 
     /// Starts the process watchdog, and arms the host's watchdog device. A node that cannot arm it
     /// leaves the cluster.
-    async fn start_watchdogs(&self, node: &Node) -> anyhow::Result<Option<WatchdogFeeder>> {
+    async fn start_watchdogs(
+        &self,
+        node: &Node,
+        declared_seconds: u32,
+    ) -> anyhow::Result<Option<WatchdogFeeder>> {
         let lease = self.raft_node.node_lease().clone();
         start_watchdog(lease, node.gate.operation_count(), self.clock.clone())?;
-        let armed = watchdog_device::arm(self.config, node);
+        let armed = watchdog_device::arm(self.config, declared_seconds, node);
         if armed.is_err() {
             leave(&self.raft_node).await;
             self.raft_node.shutdown().await;
@@ -436,6 +446,7 @@ fn joined_node(
 
 /// Builds the callback that reports this node's log, certificate and fence problems to other nodes.
 fn trouble_report(
+    config: NodeConfig,
     raft_node: Arc<raft::ClusterMember>,
     credentials: Option<Arc<PeerCredentials>>,
     fence_log: Arc<FenceHistory>,
@@ -450,7 +461,10 @@ fn trouble_report(
         let expiry_warning = expiry_warning
             .map(|until| format!("its certificate is valid until {}", format_date(until)));
         let quic = quic.as_ref().and_then(|quic| quic.problem(HostClock.wall()));
-        log.into_iter().chain(expiry_warning).chain(quic).chain(fence_log.troubles()).collect()
+        let no_fence = missing::warning_for_cluster(&config, &raft_node.state());
+        let no_fence = no_fence.map(|warning| format!("{FENCE_TROUBLE_PREFIX}{warning}"));
+        let fence = no_fence.into_iter().chain(fence_log.troubles());
+        log.into_iter().chain(expiry_warning).chain(quic).chain(fence).collect()
     })
 }
 

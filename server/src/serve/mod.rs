@@ -24,10 +24,11 @@ use holdfast_cluster::command::NodeIdentity;
 use holdfast_cluster::ports::Clock;
 use holdfast_cluster::raft::{SnapshotConfig, StartError};
 use holdfast_cluster::version;
-use holdfast_host::config::{NodeConfig, WatchdogSettings};
+use holdfast_host::config::NodeConfig;
 use holdfast_host::data_directory::{
     DataDirectory, DataDirectoryLock, IncarnationLock, ProcessStamp,
 };
+use holdfast_host::fence::declared_watchdog_seconds;
 use holdfast_host::random::HostRandom;
 use holdfast_proto::types::VolumeId;
 use holdfast_vfs::local::BLOCKING_THREADS_MAX;
@@ -185,11 +186,7 @@ fn node_identity(config: &NodeConfig, resources: &ProcessResources) -> NodeIdent
         fence_command_volumes: volumes_by_command.collect(),
         // Filled in later, when the volumes are mounted.
         storage_clients: Vec::new(),
-        watchdog_seconds: config
-            .fence
-            .watchdog
-            .as_ref()
-            .map_or(0, WatchdogSettings::timeout_seconds),
+        watchdog_seconds: config.fence.watchdog.as_ref().map_or(0, declared_watchdog_seconds),
     }
 }
 

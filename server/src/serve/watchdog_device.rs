@@ -12,16 +12,23 @@ use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 /// Arms the configured device, if there is one. The node has joined, and serves no client yet.
-pub(super) fn arm(config: &NodeConfig, node: &Node) -> anyhow::Result<Option<WatchdogFeeder>> {
+pub(super) fn arm(
+    config: &NodeConfig,
+    declared_seconds: u32,
+    node: &Node,
+) -> anyhow::Result<Option<WatchdogFeeder>> {
     let Some(settings) = &config.fence.watchdog else { return Ok(None) };
     let lease = node.cluster.node_lease().clone();
-    let feeder = WatchdogFeeder::arm(settings, lease, node.clock.clone()).map_err(|error| {
-        let remedy = match error.kind() {
-            io::ErrorKind::ResourceBusy => "; stop the other program that uses it, such as systemd",
-            _ => "",
-        };
-        anyhow!("cannot arm the watchdog {}: {error}{remedy}", settings.device.display())
-    })?;
+    let feeder = WatchdogFeeder::arm(settings, declared_seconds, lease, node.clock.clone())
+        .map_err(|error| {
+            let remedy = match error.kind() {
+                io::ErrorKind::ResourceBusy => {
+                    "; stop the other program that uses it, such as systemd"
+                }
+                _ => "",
+            };
+            anyhow!("cannot arm the watchdog {}: {error}{remedy}", settings.device.display())
+        })?;
     Ok(Some(feeder))
 }
 

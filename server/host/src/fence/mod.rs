@@ -24,6 +24,8 @@ mod history;
 #[cfg(not(madsim))]
 mod method;
 #[cfg(not(madsim))]
+pub mod missing;
+#[cfg(not(madsim))]
 mod node_fencer;
 #[cfg(not(madsim))]
 mod recovery;
@@ -59,4 +61,4 @@ pub use same_host::SameHostFencer;
 #[cfg(not(madsim))]
 pub use watchdog::{TERMINATION_MESSAGE, start_watchdog, terminate_process};
 #[cfg(not(madsim))]
-pub use watchdog_device::WatchdogFeeder;
+pub use watchdog_device::{WatchdogFeeder, declared_watchdog_seconds};

@@ -21,6 +21,7 @@ use tokio::time::{Instant, sleep};
 use super::cephfs::CephFsFencer;
 use super::history::FenceHistory;
 use super::method::{self, FenceContext, MethodFencer};
+use super::missing;
 use super::same_host::SameHostFencer;
 use super::watchdog_device::{self, WatchdogFencer};
 use crate::config::{FenceCommand, FencePolicy, FenceSettings, WatchdogSettings};
@@ -184,7 +185,15 @@ impl NodeFencer {
             });
         }
         let Some(method) = &fencer.method else {
-            return self.same_host.fence(incarnation, identity).await;
+            return self.same_host.fence(incarnation, identity).await.map_err(
+                |error| match error {
+                    FenceError::Unsupported(_, detail) => FenceError::Unsupported(
+                        incarnation,
+                        missing::explain_loss(incarnation.node, &detail),
+                    ),
+                    error @ FenceError::NoProof(..) => error,
+                },
+            );
         };
         if fencer.policy == FencePolicy::KillLocalProcess
             && !requires_command_proof(identity, volumes)
@@ -247,6 +256,10 @@ impl Fencer for NodeFencer {
     fn spares_successor(&self, identity: &NodeIdentity) -> bool {
         !identity.storage_clients.is_empty()
             && self.volumes.iter().all(|volume| self.cephfs(*volume).is_some())
+    }
+
+    fn is_restart_a_proof(&self, identity: &NodeIdentity, volumes: &[VolumeId]) -> bool {
+        !requires_command_proof(identity, volumes)
     }
 
     /// True if the fence may cut the incarnation off while its process keeps running. The caller must then record the

@@ -175,8 +175,8 @@ pub fn evaluate_volume(
         FileSystemClass::Remote if !is_fenced_by_command => finding.warn(
             "the storage may still carry out writes of a node whose process was killed, although a \
              killed process counts as fenced",
-            "set [fence] command to a program that cuts nodes off from this storage, with \
-             use = \"command\"",
+            "set [fence] command to a program that cuts nodes off from this storage, without \
+             use = \"process\"",
         ),
         FileSystemClass::ContainerLayer => finding.warn(
             "the volume is deleted with its container",

@@ -78,6 +78,8 @@ impl FenceMethod {
 }
 
 /// Whether killing a node's process counts as a proof, where this host can observe the process. The setting `use`.
+///
+/// Wherever a method or a watchdog is configured, the setting defaults to [`FencePolicy::AlwaysUseMethod`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum FencePolicy {
     /// Nodes of this host are killed. The method is used for other hosts, and if the kill produces no proof.
@@ -133,6 +135,11 @@ impl FenceSettings {
         }
     }
 
+    /// True if a method can cut other hosts off from the volume.
+    pub fn has_method(&self, volume: VolumeId) -> bool {
+        self.method.is_some() || self.per_volume.contains_key(&volume)
+    }
+
     /// The command that undoes the volume's fence command for this host.
     pub fn unfence_command(&self, volume: VolumeId) -> Option<&FenceCommand> {
         self.unfence_commands.get(&self.per_volume.contains_key(&volume).then_some(volume))
@@ -171,7 +178,11 @@ impl FenceSettings {
                 section.reject("use", message);
             }
         }
-        let policy = policy.unwrap_or_default();
+        // Storage that several hosts share can carry out writes of a process that has ended.
+        let policy = policy.unwrap_or(match method.is_some() || watchdog.is_some() {
+            true => FencePolicy::AlwaysUseMethod,
+            false => FencePolicy::KillLocalProcess,
+        });
         Some(FenceSettings {
             method,
             policy,
@@ -182,7 +193,8 @@ impl FenceSettings {
         })
     }
 
-    /// Reads the section `[volume.fence]` of a volume. If `use` is missing, that of `[fence]` applies.
+    /// Reads the section `[volume.fence]` of a volume. If `use` is missing, that of `[fence]` applies, provided that
+    /// `[fence]` has a method or a watchdog.
     pub(super) fn read_volume(&mut self, volume: VolumeId, section: &ConfigSection<'_>) {
         let Some(FenceSection { method, policy, unfence }) = read_fence_section(section) else {
             return;
@@ -195,8 +207,10 @@ impl FenceSettings {
             );
         };
         self.unfence_commands.extend(unfence.map(|command| (Some(volume), command)));
-        self.per_volume
-            .insert(volume, VolumeFence { method, policy: policy.unwrap_or(self.policy) });
+        let has_common_fence = self.method.is_some() || self.watchdog.is_some();
+        let policy = policy.or(has_common_fence.then_some(self.policy));
+        let policy = policy.unwrap_or(FencePolicy::AlwaysUseMethod);
+        self.per_volume.insert(volume, VolumeFence { method, policy });
     }
 
     /// The section `[fence]`. Empty if there is neither a method nor a watchdog.
@@ -324,8 +338,23 @@ mod tests {
 
         assert_eq!(settings("").unwrap(), FenceSettings::default());
         let plain = settings("[fence]\ncommand = [\"/bin/true\"]\n").unwrap();
-        assert_eq!(plain.policy, FencePolicy::KillLocalProcess);
         assert_eq!(plain.method.unwrap().timeout(), TIMEOUT_DEFAULT);
+    }
+
+    #[test]
+    fn the_end_of_a_process_is_a_proof_only_without_a_fence_or_on_request() {
+        let command = "command = [\"/bin/true\"]\n";
+        for (section, needs_fence) in [
+            (String::new(), false),
+            (format!("[fence]\n{command}"), true),
+            (format!("[volume.fence]\n{command}"), true),
+            ("[fence.watchdog]\ndevice = \"/nowhere\"\n".to_owned(), true),
+            (format!("[fence]\n{command}use = \"process\"\n"), false),
+            (format!("[volume.fence]\n{command}[fence]\n{command}use = \"process\"\n"), false),
+        ] {
+            let read = settings(&section).unwrap();
+            assert_eq!(read.requires_command_proof(VolumeId(1)), needs_fence, "{section}");
+        }
     }
 
     #[test]

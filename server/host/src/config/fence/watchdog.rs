@@ -41,7 +41,6 @@ impl WatchdogSettings {
         Some(WatchdogSettings { device: device?, timeout })
     }
 
-    /// The timeout as a node declares it when it joins.
     pub fn timeout_seconds(&self) -> u32 {
         u32::try_from(self.timeout.as_secs()).unwrap_or(u32::MAX)
     }

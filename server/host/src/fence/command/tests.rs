@@ -223,7 +223,7 @@ async fn a_fence_program_that_has_vanished_is_reported_before_it_is_needed() {
 }
 
 #[tokio::test]
-async fn the_fence_command_is_only_used_for_other_hosts_by_default() {
+async fn with_use_process_the_fence_command_is_only_used_for_other_hosts() {
     let success = || Some(script("exit 0", Path::new("/")));
     let by_command = FenceProof::Command { exit_status: 0 };
     let elsewhere = identity();
@@ -234,7 +234,11 @@ async fn the_fence_command_is_only_used_for_other_hosts_by_default() {
         fencer.fence(INCARNATION, &elsewhere, &[]).await,
         Err(FenceError::Unsupported(..))
     ));
-    let FenceFailure { incarnation, attempts, .. } = log.failures()[0].clone();
+    let FenceFailure { incarnation, attempts, reason, .. } = log.failures()[0].clone();
+    assert!(
+        reason.contains("no fence is configured") && reason.contains("--confirm-off"),
+        "{reason}"
+    );
     assert_eq!(
         (incarnation, attempts),
         (INCARNATION, 1),

@@ -9,6 +9,7 @@ use std::time::Duration;
 use holdfast_cluster::handle::NodeLease;
 use holdfast_cluster::ports::Clock;
 
+use super::arming;
 use super::device::WatchdogDevice;
 use crate::config::WatchdogSettings;
 
@@ -29,16 +30,19 @@ pub struct WatchdogFeeder {
 }
 
 impl WatchdogFeeder {
-    /// Arms the device.
+    /// Arms the device. `declared_seconds` is what this incarnation has declared when it joined.
     ///
     /// Call this only after the node has joined. Opening the device restarts a timer that the previous process has left
     /// running, and other nodes rely on that timer until the previous incarnation has ended in the log.
     pub fn arm(
         settings: &WatchdogSettings,
+        declared_seconds: u32,
         lease: Arc<NodeLease>,
         clock: Arc<dyn Clock>,
     ) -> io::Result<WatchdogFeeder> {
-        let device = WatchdogDevice::arm(&settings.device, settings.timeout)?;
+        let declared = Duration::from_secs(declared_seconds.into());
+        let device =
+            arming::arm(WatchdogDevice::open(&settings.device)?, settings.timeout, declared)?;
         tracing::info!(device = %settings.device.display(), "the watchdog device is armed");
         WatchdogFeeder::start(device, move || lease.is_valid_at(clock.boot()))
     }

@@ -3,12 +3,14 @@
 //!
 //! Unlike a fence method, this observes nothing. Unlike timed fencing, it is safe when the process is frozen.
 
+mod arming;
 mod device;
 mod feeder;
 #[cfg(test)]
 mod tests;
 
 use std::os::unix::fs::FileTypeExt;
+use std::path::Path;
 use std::time::Duration;
 
 use holdfast_cluster::command::{NodeIdentity, NodeIncarnation};
@@ -75,6 +77,16 @@ impl WatchdogFencer {
             evidence,
         });
     }
+}
+
+/// The time within which the device resets this host after the last feeding, as a node declares it when it joins.
+pub fn declared_watchdog_seconds(settings: &WatchdogSettings) -> u32 {
+    declared_seconds_by(Path::new("/sys"), settings)
+}
+
+fn declared_seconds_by(sysfs: &Path, settings: &WatchdogSettings) -> u32 {
+    let identity = device::identity_in_sysfs(sysfs, &settings.device).unwrap_or_default();
+    settings.timeout_seconds() * arming::expirations_until_reset(&identity)
 }
 
 /// Tests whether this process could use the device. It is not opened, because that would arm it.

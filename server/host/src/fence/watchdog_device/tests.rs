@@ -96,3 +96,18 @@ fn the_check_names_a_path_that_is_no_device() {
     assert!(problem("/nowhere/watchdog").contains("load its driver"));
     assert!(problem("/proc").contains("is not a device"));
 }
+
+#[test]
+fn twice_the_timeout_is_declared_for_intels_timer() {
+    let sysfs = tempfile::TempDir::new().unwrap();
+    // This character device stands in for the watchdog, and is not opened.
+    let settings =
+        WatchdogSettings { device: "/dev/null".into(), timeout: Duration::from_secs(10) };
+    assert_eq!(declared_seconds_by(sysfs.path(), &settings), 10);
+    let directory = sysfs.path().join("dev/char/1:3");
+    std::fs::create_dir_all(&directory).unwrap();
+    for (identity, expected) in [("iTCO_wdt\n", 20), ("Software Watchdog\n", 10)] {
+        std::fs::write(directory.join("identity"), identity).unwrap();
+        assert_eq!(declared_seconds_by(sysfs.path(), &settings), expected);
+    }
+}
