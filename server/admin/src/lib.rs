@@ -8,6 +8,7 @@ mod access_explanation;
 mod acl;
 mod addresses;
 mod audit;
+mod built_in_names;
 mod client;
 pub mod console;
 mod doctor;

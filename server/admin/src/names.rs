@@ -2,6 +2,8 @@
 
 use tonic::Status;
 
+use crate::built_in_names;
+
 /// The longest user name that all clients accept.
 const USER_NAME_MAX: usize = 64;
 /// The longest share name ([MS-SRVS] 2.2.4.23 leaves it open; clients stop at 80).
@@ -26,12 +28,14 @@ impl From<InvalidName> for Status {
 /// Refuses the name of a new user if clients could not use it or people could not see all of it.
 pub fn check_user_name(name: &str) -> Result<(), InvalidName> {
     check_stored_user_name(name)?;
+    check_not_reserved(name)?;
     check_visible("a user's name", name)
 }
 
 /// Refuses the name of a new group if clients could not show it or people could not see all of it.
 pub fn check_group_name(name: &str) -> Result<(), InvalidName> {
     check_stored_group_name(name)?;
+    check_not_reserved(name)?;
     check_visible("a group's name", name)
 }
 
@@ -67,6 +71,15 @@ pub fn check_stored_share_name(name: &str) -> Result<(), InvalidName> {
         )));
     }
     check_syntax("a share's name", name, SHARE_NAME_MAX, "\"/\\[]:;|=,+*?<>")
+}
+
+fn check_not_reserved(name: &str) -> Result<(), InvalidName> {
+    if built_in_names::is_reserved(name) {
+        return Err(InvalidName(format!(
+            "\"{name}\" is the name or SID of a built-in account; choose another name"
+        )));
+    }
+    Ok(())
 }
 
 /// Refuses characters by which two names could look the same, or a name could reorder the text

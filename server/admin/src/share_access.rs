@@ -2,7 +2,7 @@
 
 use holdfast_cluster::command::{Command, ShareEntry};
 use holdfast_cluster::outcome::CommandRefusal;
-use holdfast_cluster::state::ClusterState;
+use holdfast_cluster::state::{ClusterState, limits};
 use holdfast_node::Node;
 use holdfast_node::access::{AccessToken, granted_by_share, privilege_grants};
 use holdfast_node::auth::{DomainNameCache, cluster_sid, groups_of_user, sid_of_user};
@@ -11,6 +11,7 @@ use holdfast_node::server_identity::ServerIdentity;
 use holdfast_proto::types::{AccessMask, FileTime, Sid};
 use tonic::Status;
 
+use super::built_in_names::{self, NameUse};
 use super::pb;
 use super::refusals::refusal_status;
 
@@ -59,6 +60,14 @@ impl<'a> PrincipalResolver<'a> {
     /// cluster this is the SID of the cluster, which the user keeps whatever other SID the settings
     /// name.
     pub(super) fn resolve_name(&self, name: &str) -> Result<Sid, Status> {
+        self.resolve_name_for(name, NameUse::Other)
+    }
+
+    fn resolve_name_for(&self, name: &str, name_use: NameUse) -> Result<Sid, Status> {
+        let built_in = built_in_names::resolve(self.state, name, name_use);
+        if let Some(sid) = built_in.map_err(|error| Status::invalid_argument(error.to_string()))? {
+            return Ok(sid);
+        }
         if let Ok(sid) = name.parse::<Sid>() {
             return match (sid.authority, &sid.sub_authorities[..]) {
                 (5, [21, _, _, _, _] | [32, _] | [11]) | (1, [0]) => Ok(sid),
@@ -96,14 +105,18 @@ impl<'a> PrincipalResolver<'a> {
         let cluster_id = self.identity.cluster_id;
         let mut users = self.state.users();
         match users.find(|user| cluster_sid(cluster_id, user.rid) == *sid) {
-            Some(user) => Some(user.settings.name.clone()),
+            Some(user) => Some(built_in_names::name_in_rules(&user.settings.name)),
             None => self.with_context(|facts| {
                 let found = principals::by_sid(facts, sid)?;
-                let is_foreign = found.domain.sid.sub_authorities.first() == Some(&21)
-                    && found.domain.name != facts.identity.names.netbios;
-                Some(match is_foreign {
-                    true => format!(r"{}\{}", found.domain.name, found.name),
-                    false => found.name,
+                let is_own = found.domain.name == facts.identity.names.netbios;
+                let is_built_in =
+                    principals::built_in_sid(cluster_id, &found.name).as_ref() == Some(sid);
+                Some(if is_own && !is_built_in {
+                    built_in_names::name_in_rules(&found.name)
+                } else if !is_own && found.domain.sid.sub_authorities.first() == Some(&21) {
+                    format!(r"{}\{}", found.domain.name, found.name)
+                } else {
+                    found.name
                 })
             }),
         }
@@ -121,7 +134,7 @@ pub(super) async fn change_command(
     let access = AccessMask(request.access) & AccessMask::FILE_ALL;
     let entry = |name: &String| {
         Ok::<_, Status>(ShareEntry {
-            sid: resolver.resolve_name(name)?,
+            sid: resolver.resolve_name_for(name, NameUse::of_entry(request.denied))?,
             access,
             denied: request.denied,
         })
@@ -156,8 +169,9 @@ pub(super) async fn change_command(
 pub(super) fn change_refusal_status(refusal: CommandRefusal, share: &str) -> Status {
     match refusal {
         CommandRefusal::InvalidParameter => Status::failed_precondition(format!(
-            "share \"{share}\": this would leave no entry, or too many. Without entries every user may use the share; \
-             `holdfast share revoke {share} --all` does that"
+            "share \"{share}\": this would leave no entry, or more than {}. Without entries every user may use the \
+             share; `holdfast share revoke {share} --all` does that",
+            limits::SHARE_ENTRIES
         )),
         other => refusal_status(other, &format!("share \"{share}\"")),
     }

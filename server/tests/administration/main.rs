@@ -5,6 +5,7 @@
 mod adoption;
 mod apply;
 mod audit_log;
+mod built_in_names;
 mod input_files;
 mod settings_import;
 mod support;

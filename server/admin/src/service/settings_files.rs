@@ -15,7 +15,7 @@ use crate::settings::transaction;
 use crate::settings::{self, PlanMode, SettingsFile, SettingsPlan, SettingsProblems};
 use crate::share_access::PrincipalResolver;
 use crate::size_limit;
-use crate::{addresses, pb, volumes};
+use crate::{addresses, built_in_names, pb, volumes};
 
 /// Bytes of the problems in a reply: more than a line for each user that a cluster can hold.
 const REPLY_PROBLEM_BYTES: usize = 16 << 20;
@@ -110,7 +110,7 @@ impl AdminService {
         let resolver = PrincipalResolver::new(&state, node)?;
         let mut names = file.names_in_rights();
         names.retain(|name| {
-            state.user_by_name(name).is_none() && state.group_by_name(name).is_none()
+            !built_in_names::has_account(&state, built_in_names::account_name(name))
         });
         resolver.look_up(node, names.clone().into_iter(), [].iter()).await;
         Ok(names

@@ -14,6 +14,7 @@ use super::formats::{
     deserialize_from_str, is_default, lease_rule, networks, octal, serialize_display, size,
 };
 use crate::audit::{self, UnknownAuditKind};
+use crate::built_in_names;
 
 /// A key that lists users and groups, and the entry that each of them gets.
 pub(super) struct NamedRight {
@@ -292,17 +293,23 @@ impl AccessSection {
 /// The SID by which the entry of a share names a user or group of the cluster.
 pub(super) fn account_sid(state: &ClusterState, name: &str) -> Option<Sid> {
     let cluster_id = state.cluster()?.cluster_id;
+    let name = built_in_names::account_name(name);
     let user = state.user_by_name(name).map(|user| cluster_sid(cluster_id, user.rid));
     user.or_else(|| Some(sid_of_group(cluster_id, state.group_by_name(name)?)))
 }
 
-/// The inverse of [`account_sid`], with `Everyone`.
+/// The inverse of [`account_sid`], with `Everyone` unless that name is ambiguous.
 pub(super) fn account_names(state: &ClusterState) -> BTreeMap<Sid, String> {
+    const EVERYONE: &str = "Everyone";
     let users = state.users().map(|user| user.settings.name.as_str());
-    let names = users.chain(state.groups().map(|group| group.name.as_str())).chain(["Everyone"]);
+    let accounts = users.chain(state.groups().map(|group| group.name.as_str()));
+    let mut names: BTreeMap<Sid, String> = accounts
+        .filter_map(|name| Some((account_sid(state, name)?, built_in_names::name_in_rules(name))))
+        .collect();
+    if !built_in_names::has_account(state, EVERYONE) {
+        names.insert(Sid::everyone(), EVERYONE.to_owned());
+    }
     names
-        .map(|name| (account_sid(state, name).unwrap_or_else(Sid::everyone), name.to_owned()))
-        .collect()
 }
 
 pub(super) fn first_volume() -> u64 {

@@ -3,7 +3,7 @@
 
 use holdfast_cluster::state::{GroupRecord, UserRecord};
 use holdfast_proto::rpc::lsarpc::{Domain, PrimaryDomain, SidUse};
-use holdfast_proto::types::{FoldedName, Sid};
+use holdfast_proto::types::{FoldedName, Guid, Sid};
 
 use super::RpcContext;
 use crate::auth::{
@@ -13,6 +13,10 @@ use crate::auth::{
 /// Last part of the SID of the group that contains all users of the cluster, as in
 /// [`crate::access::AccessToken`].
 const USERS_GROUP: u32 = 513;
+const USERS_GROUP_NAME: &str = "Domain Users";
+
+/// Stands for the cluster's own domain, whatever its name is, as in `.\jane` on Windows.
+pub const LOCAL_DOMAIN: &str = ".";
 
 /// Domain, authority, further parts of the domain's SID, last part of the SID, type and name.
 type WellKnownPrincipal = (&'static str, u64, &'static [u32], u32, SidUse, &'static str);
@@ -143,7 +147,8 @@ pub fn query_for_name(context: &RpcContext<'_>, name: &str) -> Option<DomainQuer
     let (domain, name) = parts(name);
     let domain = domain.filter(|domain| !domain.is_empty() && !name.is_empty())?;
     let own = &context.identity.names;
-    let is_own = [&own.netbios, &own.dns].into_iter().any(|own| own.eq_ignore_ascii_case(domain));
+    let is_own =
+        [&own.netbios, &own.dns, LOCAL_DOMAIN].iter().any(|own| own.eq_ignore_ascii_case(domain));
     if is_own || by_name(context, &format!(r"{domain}\{name}")).is_some() {
         return None;
     }
@@ -172,13 +177,26 @@ fn parts(name: &str) -> (Option<&str>, &str) {
     }
 }
 
-/// Finds the user or group with this name, with or without its domain. Users come first.
+/// The SID of the built-in user or group with this name, which has no domain.
+pub fn built_in_sid(cluster_id: Guid, name: &str) -> Option<Sid> {
+    let name = FoldedName::new(name);
+    if name == FoldedName::new(USERS_GROUP_NAME) {
+        return Some(cluster_sid(cluster_id, USERS_GROUP));
+    }
+    well_known().find(|known| FoldedName::new(&known.name) == name).map(|known| known.sid)
+}
+
+/// Finds the user or group with this name, with or without its domain. A built-in name without a
+/// domain never means an account of the cluster, so that no account can stand in for `Everyone`.
 pub fn by_name(context: &RpcContext<'_>, name: &str) -> Option<SecurityPrincipal> {
+    if let Some(sid) = built_in_sid(context.identity.cluster_id, name) {
+        return by_sid(context, &sid);
+    }
     let (domain, name) = parts(name);
     let own = own_domain(context);
     let matches_domain =
         |known: &str| domain.is_none_or(|domain| known.eq_ignore_ascii_case(domain));
-    if matches_domain(&own.name) || matches_domain(&context.identity.names.dns) {
+    if [&own.name, &context.identity.names.dns, LOCAL_DOMAIN].into_iter().any(matches_domain) {
         if let Some(user) = context.state.user_by_name(name) {
             return Some(of_user(context, user));
         }
@@ -234,7 +252,7 @@ fn of_group(context: &RpcContext<'_>, group: &GroupRecord) -> SecurityPrincipal 
 }
 
 fn users_group(own: Domain) -> SecurityPrincipal {
-    principal(own, USERS_GROUP, SidUse::GROUP, "Domain Users")
+    principal(own, USERS_GROUP, SidUse::GROUP, USERS_GROUP_NAME)
 }
 
 fn well_known() -> impl Iterator<Item = SecurityPrincipal> {

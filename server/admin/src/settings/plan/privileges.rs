@@ -6,6 +6,7 @@ use holdfast_cluster::command::Command;
 use holdfast_proto::types::{Privileges, Sid};
 
 use super::{PlanBuilder, PlanStep};
+use crate::built_in_names::NameUse;
 use crate::policy_values::parse_privileges;
 use crate::settings::share_section::account_names;
 
@@ -17,7 +18,7 @@ impl PlanBuilder<'_> {
         for (index, section) in self.file.privileges.iter().enumerate() {
             let item =
                 self.item(format!("privileges of \"{}\"", section.account), "privilege", index);
-            let sid = self.resolve_account(&item, "account", &section.account);
+            let sid = self.resolve_account(&item, "account", &section.account, NameUse::Other);
             let granted = self.check(&item, "grant", parse_privileges(&section.grant));
             let (Some(sid), Some(granted)) = (sid, granted) else { continue };
             let held = unlisted.remove(&sid).unwrap_or_default();

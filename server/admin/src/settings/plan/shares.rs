@@ -7,6 +7,7 @@ use holdfast_cluster::state::{ShareRecord, limits};
 use holdfast_proto::types::{ShareId, Sid};
 
 use super::{PlanBuilder, PlanItem, PlanMode, PlanStep};
+use crate::built_in_names::{self, NameUse};
 use crate::settings::SettingsFile;
 use crate::settings::changes::differences;
 use crate::settings::share_section::{ShareSection, account_names, account_sid};
@@ -59,6 +60,7 @@ impl PlanBuilder<'_> {
         item: &PlanItem,
         key: &str,
         name: &str,
+        name_use: NameUse,
     ) -> Option<Sid> {
         if let Ok(sid) = name.parse() {
             return Some(sid);
@@ -67,8 +69,11 @@ impl PlanBuilder<'_> {
             self.require_apply(item, "rights by name");
             return None;
         };
-        let sid =
-            account_sid(&self.dry_run.state, name).or_else(|| foreign_names.get(name).cloned());
+        let built_in = built_in_names::resolve(&self.dry_run.state, name, name_use);
+        let sid = self
+            .check(item, key, built_in)?
+            .or_else(|| account_sid(&self.dry_run.state, name))
+            .or_else(|| foreign_names.get(name).cloned());
         let hint = if name.contains(['\\', '@']) {
             "; names of a domain need a domain controller, those of other domains winbind; or else give the SID"
         } else {
@@ -88,7 +93,7 @@ impl PlanBuilder<'_> {
                 self.require_apply(item, "rights by name");
                 break;
             }
-            let sid = self.resolve_account(item, right.key, name);
+            let sid = self.resolve_account(item, right.key, name, NameUse::of_entry(right.denied));
             entries.extend(sid.map(|sid| ShareEntry {
                 sid,
                 access: right.access,
