@@ -194,7 +194,7 @@ fn print(acl: &pb::FileAcl, format: &ListFormat) -> CommandResult {
         );
         return Ok(());
     }
-    println!("Owner: {}", acl.owner);
+    println!("Owner: {}", holdfast_input::printable(&acl.owner));
     format.print(&acl.entries, entry_json, COLUMNS, |entry| {
         COLUMNS.iter().map(|(_, cell)| cell(entry)).collect::<Vec<_>>().join("  ")
     });

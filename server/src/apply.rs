@@ -9,6 +9,7 @@ use holdfast_admin::pb::{self, import_step::Kind};
 use holdfast_cli::node_selector::{NodeSelector, print_success};
 use holdfast_cli::{CommandResult, block_on};
 use holdfast_input::SizeLimit;
+use holdfast_input::printable;
 
 use crate::confirmation::confirm;
 use crate::settings::{error_in_file, format_step, is_change};
@@ -68,7 +69,7 @@ pub fn run(arguments: &ApplyArguments) -> CommandResult {
             .map_err(|error| error_in_file(file, error))?;
         for step in steps.iter().filter(|step| step.kind() != Kind::Same) {
             println!("{}", format_step(step));
-            step.details.iter().for_each(|detail| println!("           {detail}"));
+            step.details.iter().for_each(|detail| println!("           {}", printable(detail)));
         }
         let changes = match steps.iter().filter(|step| is_change(step)).count() {
             0 => return print_success("No changes."),

@@ -5,6 +5,7 @@ use holdfast_admin::pb;
 use holdfast_cli::CommandResult;
 use holdfast_cli::json;
 use holdfast_cli::node_selector::NodeSelector;
+use holdfast_input::printable;
 use serde_json::{Value, json};
 
 use super::file::{format_access, format_serving_node, resolve_paths};
@@ -39,14 +40,14 @@ pub async fn run(arguments: FileWhyArguments) -> CommandResult {
 }
 
 fn format_file_use(file: &pb::FileUse) -> String {
-    let mut text = format!("{}\n", file.path);
+    let mut text = format!("{}\n", printable(&file.path));
     for holder in &file.holders {
         let Some(open) = &holder.open else { continue };
         let client = if open.client.is_empty() { "" } else { &format!(" at {}", open.client) };
         text += &format!(
             "  open {} by {}{client}, {}, access {}{}\n",
             open.id,
-            open.user,
+            printable(&open.user),
             format_serving_node(open),
             format_access(open),
             format_caching(holder)
@@ -66,7 +67,11 @@ fn format_file_use(file: &pb::FileUse) -> String {
             0 => "until the client gives up".to_owned(),
             remaining => format!("for at most {} s", remaining.div_ceil(1000)),
         };
-        text += &format!("  WAITS  on node {}: {}, {remaining}\n", waiter.node, waiter.what);
+        text += &format!(
+            "  WAITS  on node {}: {}, {remaining}\n",
+            waiter.node,
+            printable(&waiter.what)
+        );
     }
     text
 }

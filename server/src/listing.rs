@@ -5,6 +5,7 @@ use std::io::{self, IsTerminal};
 
 use clap::Args;
 use holdfast_cli::json;
+use holdfast_input::printable;
 use serde_json::Value;
 
 /// Headings of a table, each with a function that returns the cell of an item.
@@ -37,7 +38,7 @@ impl ListFormat {
         } else if io::stdout().is_terminal() {
             print!("{}", format_table(items, columns));
         } else {
-            items.iter().for_each(|item| println!("{}", replace_control_characters(&line(item))));
+            items.iter().for_each(|item| println!("{}", printable(&line(item))));
         }
     }
 
@@ -54,12 +55,6 @@ impl ListFormat {
     }
 }
 
-/// Replaces control characters, which would act on the terminal or break the line. Comments and
-/// file names can have them.
-pub(super) fn replace_control_characters(text: &str) -> String {
-    text.chars().map(|c| if c.is_control() { '\u{fffd}' } else { c }).collect()
-}
-
 /// A table with headings. Empty cells contain a hyphen. Empty if there are no items.
 fn format_table<T>(items: &[T], columns: TableColumns<'_, T>) -> String {
     if items.is_empty() {
@@ -67,8 +62,7 @@ fn format_table<T>(items: &[T], columns: TableColumns<'_, T>) -> String {
     }
     let mut rows =
         vec![columns.iter().map(|(heading, _)| (*heading).to_owned()).collect::<Vec<_>>()];
-    let cells =
-        |item| columns.iter().map(|(_, cell)| replace_control_characters(&cell(item))).collect();
+    let cells = |item| columns.iter().map(|(_, cell)| printable(&cell(item))).collect();
     rows.extend(items.iter().map(cells));
     for cell in rows.iter_mut().flatten().filter(|cell| cell.is_empty()) {
         cell.push('-');

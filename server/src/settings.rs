@@ -104,7 +104,7 @@ pub fn is_change(step: &pb::ImportStep) -> bool {
 }
 
 pub fn format_step(step: &pb::ImportStep) -> String {
-    let what = &step.what;
+    let what = holdfast_input::printable(&step.what);
     match step.kind() {
         Kind::Adds => format!("add      {what}"),
         Kind::Replaces => format!("change   {what}"),

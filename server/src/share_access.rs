@@ -140,7 +140,7 @@ fn format_entry(entry: &pb::ShareAccessEntry) -> String {
     let right = if entry.denied { "denied" } else { access_name(entry.access) };
     match entry.name.is_empty() {
         true => format!("{}  {right}", entry.sid),
-        false => format!("{}  {right}  ({})", entry.name, entry.sid),
+        false => format!("{}  {right}  ({})", holdfast_input::printable(&entry.name), entry.sid),
     }
 }
 

@@ -8,11 +8,10 @@ use holdfast_admin::pb;
 use holdfast_admin::pb::node::Standing;
 use holdfast_host::certificates::{EXPIRY_WARNING_PERIOD, format_date};
 use holdfast_host::fence::FENCE_TROUBLE_PREFIX;
+use holdfast_input::printable;
 use holdfast_node::coherence_status::COHERENCE_PROBLEM_PREFIX;
 use holdfast_smb::transport::quic::QUIC_PROBLEM_PREFIX;
 use serde_json::{Value, json};
-
-use super::listing::replace_control_characters;
 
 const SECONDS_PER_DAY: u64 = 24 * 60 * 60;
 
@@ -70,7 +69,7 @@ fn format_blocked_directories(status: &pb::StatusReply) -> String {
     let is_blocking =
         |node: &&pb::Node| node.standing() == Standing::Suspected && node.delegations > 0;
     let line = |node: &pb::Node| {
-        let paths = replace_control_characters(&node.delegated_paths.join(", "));
+        let paths = printable(&node.delegated_paths.join(", "));
         let more = match node.delegations.saturating_sub(node.delegated_paths.len() as u64) {
             0 => String::new(),
             count => format!(" and {count} more"),

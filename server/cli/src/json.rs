@@ -62,13 +62,13 @@ impl Formatter for LineFormatter {
         write!(writer, "{value:.3}")
     }
 
-    /// Escapes DEL and the C1 controls. JSON allows them, but they would act on a terminal.
+    /// Escapes DEL, the C1 controls and those of the text direction. JSON allows them, but they would act on a terminal.
     fn write_string_fragment<W: ?Sized + io::Write>(
         &mut self,
         writer: &mut W,
         fragment: &str,
     ) -> io::Result<()> {
-        fragment.chars().try_for_each(|c| match c.is_control() {
+        fragment.chars().try_for_each(|c| match holdfast_input::acts_on_display(c) {
             true => write!(writer, "\\u{:04x}", u32::from(c)),
             false => write!(writer, "{c}"),
         })
@@ -84,14 +84,14 @@ mod tests {
     #[test]
     fn json_text_is_escaped() {
         let value = json!({
-            "name": "a \"b\" \\ \n \u{1b} \u{7f} \u{9b} ä",
+            "name": "a \"b\" \\ \n \u{1b} \u{7f} \u{9b} \u{202e} ä",
             "up": true,
             "load": 0.5,
             "list": [1, null],
         });
         assert_eq!(
             to_string(&value),
-            r#"{"name": "a \"b\" \\ \n \u001b \u007f \u009b ä", "up": true, "load": 0.500, "list": [1, null]}"#
+            r#"{"name": "a \"b\" \\ \n \u001b \u007f \u009b \u202e ä", "up": true, "load": 0.500, "list": [1, null]}"#
         );
     }
 }

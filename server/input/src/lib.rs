@@ -4,6 +4,7 @@
 //! so that the editor makes no difference. Other encodings cannot be distinguished reliably, and are refused.
 
 mod decoding;
+mod display;
 mod duration;
 #[cfg(test)]
 mod tests;
@@ -16,6 +17,7 @@ use std::path::Path;
 use zeroize::Zeroizing;
 
 pub use decoding::{EncodingProblem, decode};
+pub use display::{acts_on_display, printable};
 pub use duration::parse_duration;
 
 /// The size limit of one kind of input. `docs/input-files.md` lists all of them.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use holdfast_cluster::state::{ClusterState, NodeStatus, Open, WaitTarget};
 use holdfast_proto::types::{AccessMask, FileKey, ShareAccess};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 use serde_json::{Value, json};
 
 use crate::file_use::describe_request;
@@ -16,10 +16,17 @@ const PAGE_ROWS: usize = 50;
 #[derive(Serialize)]
 pub(super) struct TableRow {
     pub id: String,
+    #[serde(serialize_with = "serialize_printable")]
     pub cells: Vec<String>,
+    #[serde(serialize_with = "serialize_printable")]
     pub problems: Vec<String>,
     /// The request that the row's button sends with `id`.
     pub action: Option<&'static str>,
+}
+
+/// Browsers obey direction controls even in text nodes, so that a name could show as another one.
+fn serialize_printable<S: Serializer>(texts: &[String], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_seq(texts.iter().map(|text| holdfast_input::printable(text)))
 }
 
 #[derive(Deserialize)]
@@ -154,4 +161,16 @@ fn describe_use(open: &Open, locks: u32) -> String {
         text += &format!("; locked ranges: {locks}");
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_cannot_reorder_its_cell() {
+        let session = pb::Session { user: "a\u{202e}bc".to_owned(), ..pb::Session::default() };
+        let page = sessions(&[session], &TableQuery { filter: String::new(), page: 0 });
+        assert_eq!(page["rows"][0]["cells"][0], "a\u{fffd}bc");
+    }
 }

@@ -270,7 +270,9 @@ fn table_html(
     let mut text =
         format!("<h2>{title}</h2>\n<table>\n<thead><tr>{headings}</tr></thead>\n<tbody>\n");
     for row in rows.take(ROWS_MAX) {
-        let cells = row.map(|cell| format!("<td>{}</td>", escape(cell))).concat();
+        let cells = row
+            .map(|cell| format!("<td>{}</td>", escape(holdfast_input::printable(&cell))))
+            .concat();
         let _ = writeln!(text, "<tr>{cells}</tr>");
     }
     text += "</tbody>\n</table>\n";
