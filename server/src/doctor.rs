@@ -2,6 +2,7 @@
 //! clients.
 
 mod progress;
+mod quorum;
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -106,13 +107,15 @@ async fn examine_cluster(config: &NodeConfig, progress: &ProgressPrinter) -> Vec
     let directory = DataDirectory::at(&config.data_directory);
     let reply_timeout = host::reply_timeout(config);
     match AdminClient::connect_with_timeout(&directory, reply_timeout).await {
-        Ok(mut client) => match examine_through_node(&mut client, config, progress).await {
-            Ok(findings) => findings,
-            Err(error) => vec![
-                DoctorFinding::ok("cluster", format!("node {} gave no answer", config.id.0))
-                    .fail(error.to_string(), "look at `holdfast status` and the node's log"),
-            ],
-        },
+        Ok(mut client) => {
+            let examination = examine_through_node(&mut client, config, progress);
+            quorum::while_present(&directory, examination).await.unwrap_or_else(|error| {
+                vec![
+                    DoctorFinding::ok("cluster", format!("node {} gave no answer", config.id.0))
+                        .fail(error.to_string(), "look at `holdfast status` and the node's log"),
+                ]
+            })
+        }
         // The node may be running, but this user may not ask it.
         Err(error @ AdminError::PermissionDenied { .. }) => {
             vec![

@@ -1,6 +1,7 @@
 //! `holdfast status`: shows one node's view of its cluster.
 
 use clap::Args;
+use holdfast_admin::health::{self, volume_troubles};
 use holdfast_admin::pb;
 use holdfast_admin::pb::node::Standing;
 use holdfast_cli::json;
@@ -52,15 +53,14 @@ fn format_status(status: &pb::StatusReply) -> String {
     }
     if status.waits_for_storage {
         return format!(
-            "node {} has not joined: a volume of its settings does not answer yet. If that lasts, look after \
-             the storage or its mount; then the node goes on by itself\n",
+            "node {} has not joined: a volume of its settings does not answer yet. Check the mount. The node \
+             joins automatically when the volume responds\n",
             status.node
         );
     }
     if status.waits_to_be_added {
         return format!(
-            "node {0} is no member yet: it waits for `holdfast node add {0}`, asked of a node of the \
-             cluster\n",
+            "node {0} is not a cluster member yet. Run `holdfast node add {0}` on an existing node\n",
             status.node
         );
     }
@@ -119,15 +119,6 @@ fn format_volume_warnings(status: &pb::StatusReply) -> String {
     });
     let troubled = volume_troubles(status).map(|trouble| format!("VOLUME    {trouble}\n"));
     troubled.chain(unfit).chain(timed).collect()
-}
-
-/// Every volume that a node cannot serve, as a phrase that begins with its number.
-pub fn volume_troubles(status: &pb::StatusReply) -> impl Iterator<Item = String> {
-    status.nodes.iter().flat_map(|node| {
-        node.volume_troubles.iter().map(|trouble| {
-            format!("{} is {} on node {}: {}", trouble.volume, trouble.state, node.id, trouble.why)
-        })
-    })
 }
 
 /// True if the local node cannot serve one of its volumes.
@@ -253,6 +244,7 @@ fn status_json(status: &pb::StatusReply) -> Value {
     let missing =
         |missing: &pb::MissingVolume| json!({ "volume": missing.volume, "why": missing.why });
     let unfit = |unfit: &pb::UnfitVolume| json!({ "volume": unfit.volume, "why": unfit.why });
+    let verdict = health::assess(status, HostClock.wall());
     json!({
         "cluster": status.cluster_name,
         "cluster_id": format_cluster_id(status),
@@ -283,6 +275,9 @@ fn status_json(status: &pb::StatusReply) -> Value {
         "nodes": json::array(&status.nodes, node_json),
         "fencings": json::array(&status.fencings, fencing::proof_json),
         "fencing_failures": json::array(&status.fencing_failures, fencing::failure_json),
+        "health": verdict.state.label(),
+        "findings": verdict.findings,
+        "quorum": health::has_quorum(status),
     })
 }
 

@@ -4,13 +4,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use holdfast_admin::health::{VoterCount, has_quorum, reported_troubles};
 use holdfast_admin::pb;
 use holdfast_admin::pb::node::Standing;
 use holdfast_host::certificates::{EXPIRY_WARNING_PERIOD, format_date};
-use holdfast_host::fence::FENCE_TROUBLE_PREFIX;
 use holdfast_input::printable;
-use holdfast_node::coherence_status::COHERENCE_PROBLEM_PREFIX;
-use holdfast_smb::transport::quic::QUIC_PROBLEM_PREFIX;
 use serde_json::{Value, json};
 
 const SECONDS_PER_DAY: u64 = 24 * 60 * 60;
@@ -29,18 +27,19 @@ pub fn format_all(status: &pb::StatusReply, now: Duration) -> String {
 
 /// Lists the members that a node without a quorum does not reach. Empty if it has a quorum.
 fn format_quorum(status: &pb::StatusReply) -> String {
-    if status.unreached.is_empty() {
+    if has_quorum(status) {
         return String::new();
     }
-    let votes = |node: &&pb::Node| matches!(node.role.as_str(), "votes" | "arbiter");
-    let voters = status.nodes.iter().filter(votes).count();
-    let is_unreachable = |id: u64| status.unreached.iter().any(|unreached| unreached.node == id);
-    let reachable =
-        status.nodes.iter().filter(votes).filter(|node| !is_unreachable(node.id)).count();
+    let voters = VoterCount::of(status);
+    let remedy = match voters.reached < voters.quorum() {
+        true => "Start the others, each with the data directory that it had, or fix the network",
+        false => "They have no leader. If that lasts, read the logs of the nodes",
+    };
     let mut text = format!(
-        "QUORUM    {reachable} of {voters} voting nodes are reached, {} are needed. Start the others, each \
-         with the data directory that it had, or fix the network; then this node goes on by itself\n",
-        voters / 2 + 1
+        "QUORUM    {} of {} voting nodes are reached, {} are needed. {remedy}\n",
+        voters.reached,
+        voters.total,
+        voters.quorum()
     );
     for unreached in &status.unreached {
         let pb::Unreached { node, address, why: reason } = unreached;
@@ -100,18 +99,6 @@ fn format_versions(status: &pb::StatusReply) -> String {
 fn format_troubles(status: &pb::StatusReply) -> String {
     let line = |(node, trouble)| format!("TROUBLE   node {node}: {trouble}\n");
     reported_troubles(status).map(line).collect()
-}
-
-/// The problems that nodes report, by node id. The local node's are omitted because the status has
-/// more detailed fields, except for its fence, QUIC and the coherence of its volumes.
-pub fn reported_troubles(status: &pb::StatusReply) -> impl Iterator<Item = (u64, &String)> {
-    let all = status.nodes.iter().flat_map(|node| node.troubles.iter().map(|it| (node.id, it)));
-    all.filter(|(node, trouble)| {
-        *node != status.node
-            || trouble.starts_with(FENCE_TROUBLE_PREFIX)
-            || trouble.starts_with(QUIC_PROBLEM_PREFIX)
-            || trouble.starts_with(COHERENCE_PROBLEM_PREFIX)
-    })
 }
 
 /// Reports when a node's certificates expire. Empty for a node without certificates. `now` is the
@@ -257,6 +244,6 @@ mod tests {
             "{output}"
         );
         assert!(output.ends_with("node 3 at 127.0.0.3:7: refused\n"), "{output}");
-        assert_eq!(format_quorum(&pb::StatusReply::default()), "");
+        assert_eq!(format_quorum(&pb::StatusReply { leader: 1, ..Default::default() }), "");
     }
 }

@@ -134,6 +134,14 @@ fn nodes_report_a_missing_quorum_and_conflicting_data_directories() {
     drop(two);
     wait_for_text("QUORUM    1 of 2 voting nodes are reached, 2 are needed", status);
     assert!(status().contains(&format!("node 2 at 127.0.0.2:{}: ", scratch.ports[1])));
+    assert!(status().contains("leader    none known"), "{}", status());
+    let doctor = Command::new("timeout")
+        .args(["60", PROGRAM, "doctor", "--trials", "--config", settings.to_str().unwrap()])
+        .output()
+        .unwrap();
+    let report = String::from_utf8_lossy(&doctor.stdout);
+    assert_eq!(doctor.status.code(), Some(1), "{report}");
+    assert!(report.contains("no quorum: node 1 does not reach 2"), "{report}");
 
     // A node of another cluster takes the place of node 2. It waits if its volume is this
     // cluster's, and starts with a volume of its own.

@@ -16,6 +16,7 @@ mod domain;
 mod faults;
 mod file_use;
 mod files;
+pub mod health;
 mod http;
 mod members;
 pub mod monitoring;

@@ -55,7 +55,8 @@ pub(super) fn build_status(
     if !cluster.node_lease().is_connected() {
         let is_responsive = |node: NodeId| node == incarnation.node || reports.contains_key(&node);
         mark_unresponsive_unknown(&mut nodes, is_responsive);
-        leader = leader.filter(|leader| is_responsive(*leader));
+        // Raft keeps its last leader when the quorum is lost. Only an arbiter, which has no lease, must go by that.
+        leader = leader.filter(|leader| view.is_arbiter() && is_responsive(*leader));
     }
     pb::StatusReply {
         node: incarnation.node.0,

@@ -23,6 +23,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// How long a drained node that is to leave the cluster may take to become idle.
 const RETIRE_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// Start of every problem with QUIC that a node reports: each names a key of the section `[quic]`.
+pub const QUIC_PROBLEM_PREFIX: &str = "quic.";
+
 /// Reports what is wrong with the log and the certificates of this node, as text for people.
 pub type ProblemReporter = Arc<dyn Fn() -> Vec<String> + Send + Sync>;
 

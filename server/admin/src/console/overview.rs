@@ -2,18 +2,25 @@
 
 use std::collections::BTreeMap;
 
+use holdfast_cluster::clock::HostClock;
+use holdfast_cluster::ports::Clock;
 use holdfast_cluster::state::ClusterState;
+use holdfast_input::printable;
 use serde_json::{Value, json};
 
 use super::tables::TableRow;
+use crate::health::{self, HealthState};
 use crate::pb::{self, node::Standing};
 
 pub(super) fn build(status: &pb::StatusReply, state: &ClusterState) -> Value {
     let nodes: Vec<TableRow> = status.nodes.iter().map(|node| node_row(status, node)).collect();
     let volumes = volume_rows(status, state);
     let addresses: Vec<TableRow> = status.addresses.iter().map(address_row).collect();
+    let verdict = health::assess(status, HostClock.wall());
     let has_problem = |rows: &[TableRow]| rows.iter().any(|row| !row.problems.is_empty());
-    let headline = if status.leader == 0 {
+    let headline = if verdict.state == HealthState::Good {
+        "All nodes are healthy"
+    } else if health::quorum_problem(status).is_some() {
         "No quorum: this page may be out of date"
     } else if has_problem(&nodes) {
         "A node needs attention"
@@ -24,12 +31,14 @@ pub(super) fn build(status: &pb::StatusReply, state: &ClusterState) -> Value {
     } else if status.nodes.iter().any(|node| node.withdrawn) {
         "A node is drained"
     } else {
-        "All nodes are healthy"
+        "The cluster needs attention"
     };
+    let findings = if verdict.state == HealthState::Good { Vec::new() } else { verdict.findings };
     json!({
         "cluster": status.cluster_name,
         "node": status.node,
         "headline": headline,
+        "findings": printable(&findings.join("; ")),
         "nodes": nodes,
         "volumes": volumes,
         "addresses": addresses,
@@ -38,16 +47,19 @@ pub(super) fn build(status: &pb::StatusReply, state: &ClusterState) -> Value {
 
 fn node_row(status: &pb::StatusReply, node: &pb::Node) -> TableRow {
     let (state, action) = match node.standing() {
+        _ if node.role == "arbiter" => ("arbiter", None),
+        _ if node.role == "removed" => ("removed", None),
         Standing::Live if node.withdrawn => ("drained", Some("resume_node")),
         Standing::Live if node.smb_address.is_empty() => ("live", None),
         Standing::Live => ("live", Some("drain_node")),
         Standing::Suspected => ("suspected", None),
         Standing::Fenced => ("fenced", None),
         Standing::Left => ("stopped", None),
-        Standing::Unknown => ("not joined", None),
+        Standing::Unknown if node.incarnation == 0 => ("not joined", None),
+        Standing::Unknown => ("unknown", None),
     };
     let mut problems = node.troubles.clone();
-    if node.standing() != Standing::Live {
+    if node.standing() != Standing::Live && health::node_warning(node).is_some() {
         problems.push(if node.detail.is_empty() {
             "it serves no clients".to_owned()
         } else {
@@ -113,4 +125,42 @@ fn address_row(address: &pb::Address) -> TableRow {
     let cells =
         vec![address.address.clone(), node, address.clients.to_string(), address.detail.clone()];
     TableRow { id: address.address.clone(), cells, problems, action: None }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn headline(change: fn(&mut pb::StatusReply)) -> Value {
+        let node = |id, role: &str, standing: Standing| pb::Node {
+            id,
+            role: role.to_owned(),
+            standing: standing.into(),
+            ..pb::Node::default()
+        };
+        let nodes = vec![
+            node(1, "votes", Standing::Live),
+            node(2, "removed", Standing::Left),
+            node(3, "arbiter", Standing::Unknown),
+        ];
+        let mut status =
+            pb::StatusReply { node: 1, leader: 1, serving: true, nodes, ..Default::default() };
+        change(&mut status);
+        build(&status, &ClusterState::default())["headline"].take()
+    }
+
+    #[test]
+    fn the_headline_follows_the_verdict_of_the_status() {
+        assert_eq!(headline(|_| {}), "All nodes are healthy");
+        assert_eq!(
+            headline(
+                |status| status.unreached = vec![pb::Unreached { node: 3, ..Default::default() }]
+            ),
+            "No quorum: this page may be out of date"
+        );
+        assert_eq!(
+            headline(|status| status.log_trouble = "the disk is full".to_owned()),
+            "The cluster needs attention"
+        );
+    }
 }

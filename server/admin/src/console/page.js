@@ -6,8 +6,8 @@
 /** @typedef {{seconds: number, name: string, description: string}} TimelineStep */
 /** @typedef {{node: number, started_at: number, steps: TimelineStep[], waits_for_clients: boolean}} Failover */
 /**
- * @typedef {{cluster: string, node: number, headline: string, read_only: boolean, nodes: TableRow[], volumes: TableRow[],
- *   addresses: TableRow[], failovers: Failover[]}} Overview
+ * @typedef {{cluster: string, node: number, headline: string, findings: string, read_only: boolean, nodes: TableRow[],
+ *   volumes: TableRow[], addresses: TableRow[], failovers: Failover[]}} Overview
  */
 
 const POLL_MILLIS = 1500;
@@ -143,6 +143,7 @@ function showOverview(overview) {
   document.title = `${overview.cluster}: ${overview.headline}`;
   setText("origin", `Cluster ${overview.cluster}, seen from node ${overview.node}${isReadOnly ? ", read-only" : ""}`);
   setText("headline", overview.headline);
+  setText("findings", overview.findings);
   showTable("nodes", overview.nodes);
   showTable("volumes", overview.volumes);
   showTable("addresses", overview.addresses);

@@ -3,7 +3,9 @@
 use std::fmt::{self, Debug};
 use std::sync::Arc;
 
+use holdfast_cluster::clock::HostClock;
 use holdfast_cluster::durations::{BOUNDS_MICROS, DurationCounts, DurationHistogram};
+use holdfast_cluster::ports::Clock;
 use holdfast_node::metrics::MetricsSnapshot;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::prometheus_text;
@@ -12,10 +14,10 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
 use tonic::{Request, Status};
 
-use crate::pb;
 use crate::pb::admin_server::Admin;
 use crate::pb::node::Standing;
 use crate::service::AdminService;
+use crate::{health, pb};
 
 pub const CONTENT_TYPE: &str = prometheus_text::CONTENT_TYPE;
 
@@ -112,12 +114,21 @@ type GaugeSample = (&'static str, &'static str, f64);
 fn gauges(status: &pb::StatusReply) -> Vec<GaugeSample> {
     let local_node = status.nodes.iter().find(|node| node.id == status.node);
     let flag = |value: bool| f64::from(u8::from(value));
-    let has_quorum = status.leader != 0 && status.unreached.is_empty();
+    let verdict = health::assess(status, HostClock.wall());
     let seconds = |micros: u64| micros as f64 / 1e6;
     let unassigned = status.addresses.iter().filter(|address| address.node == 0).count();
     vec![
         ("serving", "1 if the node serves clients", flag(status.serving)),
-        ("quorum", "1 if the node reaches a leader with a quorum", flag(has_quorum)),
+        (
+            "quorum",
+            "1 if the node reaches a leader with a quorum",
+            flag(health::has_quorum(status)),
+        ),
+        (
+            "health",
+            "0 if all is well, 1 if something needs attention, 2 if the node is down",
+            f64::from(verdict.state as u8),
+        ),
         ("leader", "1 if the node leads the cluster", flag(status.leader == status.node)),
         (
             "drained",
@@ -318,6 +329,7 @@ mod tests {
         prometheus_text::encode(&mut page, &registry).unwrap();
         for line in [
             "holdfast_quorum 1.0\n",
+            "holdfast_health 2.0\n",
             "holdfast_raft_term 5.0\n",
             "cluster=\"a \\\"b\\\"\",node=\"1\"} 1\n",
             "holdfast_node_state{id=\"2\",state=\"down\"} 1\n",

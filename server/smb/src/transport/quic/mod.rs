@@ -42,9 +42,6 @@ use super::explain_bind_error;
 /// How long a node that exits waits for its connections to close.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Begins each text of [`QuicService::problem`], as part of the name of a setting.
-pub const QUIC_PROBLEM_PREFIX: &str = "quic.";
-
 /// Why a node cannot offer QUIC. Each message begins with the setting to correct.
 #[derive(Debug, thiserror::Error)]
 pub enum QuicError {
