@@ -90,8 +90,8 @@ enum TopLevelCommand {
         SIGTERM ends the node in order, and other nodes continue at once with what it served. A node that the \
         others have fenced ends itself with SIGKILL. Run it under a supervisor that always starts it again \
         (systemd: Restart=always, RestartSec=0.1, StartLimitIntervalSec=0). As a systemd service with Type=notify, \
-        it exits with 3 if the cluster refuses the node for good, because it was removed or lost its data \
-        (RestartPreventExitStatus=3).\n\n\
+        it exits with 3 if a restart cannot help: the configuration file is wrong, or the cluster refuses the node \
+        because it was removed or lost its data (RestartPreventExitStatus=3).\n\n\
         The log goes to standard error. The environment variable HOLDFAST_LOG sets its level, for example info, \
         debug or holdfast_server=trace.")]
     Serve(serve::ServeArguments),
@@ -213,7 +213,6 @@ fn run_command(command: TopLevelCommand) -> ExitCode {
     let result = match command {
         TopLevelCommand::Dev(arguments) => holdfast_chaos::dev::run(arguments),
         TopLevelCommand::Chaos(arguments) => holdfast_chaos::run(arguments),
-        TopLevelCommand::Serve(arguments) => serve::run(arguments),
         TopLevelCommand::MountHelper(arguments) => mount_helper::run(&arguments),
         TopLevelCommand::MdsClient => holdfast_host::fence::run_mds_client().map_err(Into::into),
         TopLevelCommand::FreezeProcess(arguments) => serve::freeze_process(&arguments),
@@ -249,6 +248,7 @@ fn run_command(command: TopLevelCommand) -> ExitCode {
             return health::run(&arguments.node);
         }
         TopLevelCommand::Status(arguments) => status::run(arguments),
+        TopLevelCommand::Serve(arguments) => return serve::run(arguments),
         TopLevelCommand::Doctor(arguments) => return doctor::run(&arguments),
         TopLevelCommand::Verify(arguments) => return verify::run(&arguments),
     };
@@ -256,7 +256,7 @@ fn run_command(command: TopLevelCommand) -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("holdfast: {error}");
-            serve::exit_status(&error, std::env::var_os("NOTIFY_SOCKET").is_some())
+            ExitCode::FAILURE
         }
     }
 }

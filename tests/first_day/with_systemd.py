@@ -121,6 +121,24 @@ def live(container, package):
         raise AssertionError("an update did not restart the node")
     said("an update of the package restarts the node")
 
+    container.run("cp /etc/holdfast/holdfast.toml /root/good.toml && sed -i s/^folder/flder/ /etc/holdfast/holdfast.toml")
+    container.run("systemctl restart holdfast", check=False)
+    until("a node with a typo stays off", lambda: container.property("ActiveState") == "failed")
+    said("a node with a typo in its configuration stays off")
+
+    container.run("sed s,/srv/holdfast,/srv/absent, /root/good.toml >/etc/holdfast/holdfast.toml")
+    container.run("""printf '[fence]\\ncommand = ["/bin/false"]\\nunfence_command = ["/bin/true"]\\n' >>/etc/holdfast/holdfast.toml""")
+    container.run("systemctl start --no-block holdfast")
+    until("the node waits", lambda: "waits for volume 1" in container.property("StatusText"))
+    helper = "systemctl show --value --property=MainPID holdfast-mount"
+    before = container.run(helper).stdout
+    if "does not serve yet" not in container.run(f"dpkg --install /root/{package.name}").stderr:
+        raise AssertionError("an update does not say that the node waits")
+    if container.run(helper).stdout in (before, "0\n"):
+        raise AssertionError("an update did not restart the mount helper")
+    container.run("cp /root/good.toml /etc/holdfast/holdfast.toml && systemctl stop holdfast && systemctl start holdfast")
+    said("an update restarts the mount helper, and ends although the node cannot serve")
+
     container.run("systemctl stop holdfast")
     if container.property("Result") != "success" or "ended in order" not in container.run("journalctl -u holdfast").stdout:
         raise AssertionError(container.run("systemctl status holdfast", check=False).stdout)

@@ -24,9 +24,9 @@ use holdfast_cluster::command::NodeIdentity;
 use holdfast_cluster::ports::Clock;
 use holdfast_cluster::raft::{SnapshotConfig, StartError};
 use holdfast_cluster::version;
-use holdfast_host::config::NodeConfig;
+use holdfast_host::config::{ConfigError, NodeConfig};
 use holdfast_host::data_directory::{
-    DataDirectory, DataDirectoryLock, IncarnationLock, ProcessStamp,
+    DataDirectory, DataDirectoryError, DataDirectoryLock, IncarnationLock, ProcessStamp,
 };
 use holdfast_host::fence::declared_watchdog_seconds;
 use holdfast_host::random::HostRandom;
@@ -42,9 +42,8 @@ pub use process::log_to_stderr;
 /// flood the journal.
 const FAILED_RUN_DURATION_MIN: Duration = Duration::from_secs(1);
 
-/// Exit status for systemd if the cluster has permanently rejected the node, because it was removed
-/// or has lost its votes.
-const EXIT_REJECTED: u8 = 3;
+/// Exit status for systemd if a restart cannot help until an administrator acts.
+const EXIT_PERMANENT: u8 = 3;
 
 /// What to serve.
 #[derive(Args)]
@@ -59,16 +58,22 @@ pub struct ServeArguments {
     snapshot_every: Option<u64>,
 }
 
-pub fn run(arguments: ServeArguments) -> CommandResult {
+/// Runs the node. Under systemd, the exit status tells whether to start it again. Other supervisors
+/// get 1 for every failure.
+pub fn run(arguments: ServeArguments) -> ExitCode {
     let started_at = HostClock.boot();
-    let result = run_node(arguments);
-    if result.is_err() && std::env::var_os("NOTIFY_SOCKET").is_some() {
-        let remaining =
-            FAILED_RUN_DURATION_MIN.saturating_sub(HostClock.boot().saturating_sub(started_at));
-        #[allow(clippy::disallowed_methods, reason = "the runtime has ended")]
-        std::thread::sleep(remaining);
+    let Err(error) = run_node(arguments) else { return ExitCode::SUCCESS };
+    eprintln!("holdfast: {error}");
+    if !systemd::is_service() {
+        return ExitCode::FAILURE;
     }
-    result
+    if is_permanent(&error) {
+        return ExitCode::from(EXIT_PERMANENT);
+    }
+    let elapsed = HostClock.boot().saturating_sub(started_at);
+    #[allow(clippy::disallowed_methods, reason = "the runtime has ended")]
+    std::thread::sleep(FAILED_RUN_DURATION_MIN.saturating_sub(elapsed));
+    ExitCode::FAILURE
 }
 
 fn run_node(arguments: ServeArguments) -> CommandResult {
@@ -95,13 +100,16 @@ fn run_node(arguments: ServeArguments) -> CommandResult {
     }
 }
 
-/// The exit status after an error. [`EXIT_REJECTED`] signals to systemd that a restart cannot help.
-/// Other supervisors always get 1.
-pub fn exit_status(error: &anyhow::Error, notifies_systemd: bool) -> ExitCode {
-    match error.downcast_ref::<StartError>() {
-        Some(StartError::Rejected(_)) if notifies_systemd => ExitCode::from(EXIT_REJECTED),
-        _ => ExitCode::FAILURE,
-    }
+/// True for failures that every restart would repeat: the cluster has removed the node or misses
+/// its votes, or the configuration is wrong. A disk, port or interface that is missing may appear later.
+fn is_permanent(error: &anyhow::Error) -> bool {
+    use DataDirectoryError::{OtherMembers, OtherNode, OtherRole};
+    matches!(error.downcast_ref(), Some(StartError::Rejected(_)))
+        || matches!(error.downcast_ref(), Some(ConfigError::Invalid { .. }))
+        || matches!(
+            error.downcast_ref(),
+            Some(OtherMembers { .. } | OtherNode { .. } | OtherRole(_))
+        )
 }
 
 /// The data directory and the locks that this process holds until it exits.
@@ -113,6 +121,8 @@ struct ProcessResources {
 }
 
 async fn serve(config: NodeConfig, snapshots: SnapshotConfig) -> anyhow::Result<ShutdownReason> {
+    // `systemctl reload` sends SIGHUP, which would end a node that has no certificates to reload.
+    let _hangup = signal(SignalKind::hangup())?;
     // Other nodes take the released locks as proof that this process has exited. A storage call
     // that hangs may outlive everything else here, so the locks are leaked and only the exit
     // releases them.
@@ -209,14 +219,12 @@ mod tests {
         [[cluster.peer]]\nid = 1\naddress = \"127.0.0.1:1\"\n[[volume]]\nid = 1\npath = \"volume\"\n";
 
     #[test]
-    fn only_a_refused_node_tells_systemd_to_give_up() {
-        let status = |error: anyhow::Error| format!("{:?}", exit_status(&error, true));
-        let refused = format!("{:?}", ExitCode::from(EXIT_REJECTED));
-        let removed = || anyhow::Error::from(StartError::Rejected("it was removed".to_owned()));
-        assert_eq!(status(removed()), refused);
-        assert_ne!(format!("{:?}", exit_status(&removed(), false)), refused);
-        assert_ne!(status(StartError::Closed.into()), refused);
-        assert_ne!(status(anyhow!("the disk is full")), refused);
+    fn only_what_a_restart_would_repeat_tells_systemd_to_give_up() {
+        assert!(is_permanent(&StartError::Rejected("it was removed".to_owned()).into()));
+        assert!(is_permanent(&DataDirectoryError::OtherRole("node".into()).into()));
+        assert!(!is_permanent(&DataDirectoryError::Uninitialized("node".into()).into()));
+        assert!(!is_permanent(&StartError::Closed.into()));
+        assert!(!is_permanent(&anyhow!("the disk is full")));
     }
 
     #[tokio::test]

@@ -32,6 +32,11 @@ const TIMEOUT_EXTENSION: Duration = Duration::from_secs(30);
 /// How long a stopping node keeps extending its timeout. After that, systemd's own timeout applies.
 const STOP_DURATION_MAX: Duration = Duration::from_secs(300);
 
+/// True if a service manager has started this process, and waits for its notifications.
+pub fn is_service() -> bool {
+    env::var_os("NOTIFY_SOCKET").is_some()
+}
+
 /// The socket on which the service manager receives messages.
 struct NotifySocket {
     socket: UnixDatagram,

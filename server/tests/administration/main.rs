@@ -7,6 +7,7 @@ mod apply;
 mod audit_log;
 mod built_in_names;
 mod input_files;
+mod service;
 mod settings_import;
 mod support;
 mod user_import;
