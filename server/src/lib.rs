@@ -52,14 +52,21 @@ mod why;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
+use std::sync::LazyLock;
 
 use clap::{CommandFactory, Parser, Subcommand};
 use holdfast_host::broken_pipe::exit_on_broken_pipe;
+use holdfast_host::build_info;
+
+const COMMIT: &str = env!("HOLDFAST_BUILD_COMMIT");
+static VERSION: LazyLock<String> = LazyLock::new(|| {
+    build_info::describe(build_info::VERSION, COMMIT, holdfast_cluster::version::NEWEST)
+});
 
 #[derive(Parser)]
 #[command(
     name = "holdfast",
-    version,
+    version = VERSION.as_str(),
     about = "A continuously available SMB file server",
     long_about = "A continuously available SMB file server.\n\n\
         Several nodes serve the same shares from the same storage. If a node fails, the others continue with the \
@@ -190,6 +197,7 @@ pub fn main() -> ExitCode {
     if let Err(error) = core_dumps::disable() {
         eprintln!("holdfast: a crash may leave a core dump, which would hold keys: {error}");
     }
+    build_info::set_commit(COMMIT);
     let command = match parse_command_line(std::env::args_os()) {
         Ok(arguments) => arguments.command,
         Err(error) => error.exit(),

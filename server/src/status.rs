@@ -178,12 +178,13 @@ pub fn format_node(node: &pb::Node) -> String {
     let drained = if node.withdrawn { ", DRAINED" } else { "" };
     let standing = standing_name(node);
     let detail = if node.detail.is_empty() { String::new() } else { format!(" ({})", node.detail) };
+    let host = node.host().map_or("unknown".to_owned(), |host| host.to_string());
     format!(
-        "node {:<3} {standing}{drained}{detail}  {}  incarnation {}  clients {}  pid {}  opens {}  sessions {}  {}\n",
+        "node {:<3} {standing}{drained}{detail}  {}  incarnation {}  clients {}  pid {}  opens {}  sessions {}  {}  host {host}\n",
         node.id,
         node.name,
         node.incarnation,
-        node.smb_address,
+        node.client_address(),
         node.pid,
         node.opens,
         node.sessions,
@@ -199,11 +200,12 @@ pub const NODE_COLUMNS: TableColumns<'static, pb::Node> = &[
         format!("{}{}", standing_name(node), if node.withdrawn { ", drained" } else { "" })
     }),
     ("ROLE", |node| node.role.clone()),
-    ("CLIENTS AT", |node| node.smb_address.clone()),
+    ("HOST", |node| node.host().map(|host| host.to_string()).unwrap_or_default()),
+    ("CLIENTS AT", pb::Node::client_address),
     ("SESSIONS", |node| node.sessions.to_string()),
     ("OPEN FILES", |node| node.opens.to_string()),
     ("PID", |node| node.pid.to_string()),
-    ("PROGRAM", |node| node.program.clone()),
+    ("PROGRAM", |node| format!("{} {}", node.program, node.commit).trim().to_owned()),
     ("NOTE", |node| node.detail.clone()),
 ];
 
@@ -235,6 +237,10 @@ pub fn node_json(node: &pb::Node) -> Value {
         "troubles": node.troubles,
         "volume_troubles": json::array(&node.volume_troubles, volume_trouble),
         "unproven_volumes": node.unproven_volumes,
+        "host": node.host().map(|host| host.to_string()),
+        "client_address": node.client_address(),
+        "commit": json::nonempty(&node.commit),
+        "state_machine_version": json::nonzero(node.machine_version.into()),
     })
 }
 
@@ -275,6 +281,10 @@ fn status_json(status: &pb::StatusReply) -> Value {
         "nodes": json::array(&status.nodes, node_json),
         "fencings": json::array(&status.fencings, fencing::proof_json),
         "fencing_failures": json::array(&status.fencing_failures, fencing::failure_json),
+        "program": json::nonempty(&status.program),
+        "commit": json::nonempty(&status.commit),
+        "state_machine_version": json::nonzero(status.machine_version.into()),
+        "active_state_machine_version": json::nonzero(status.active_machine_version.into()),
         "health": verdict.state.label(),
         "findings": verdict.findings,
         "quorum": health::has_quorum(status),
@@ -294,6 +304,19 @@ mod tests {
         assert!(output.starts_with("node 3   live, DRAINED  "), "{output}");
         let output = json::to_string(&status_json(&status));
         assert!(output.contains("\"standing\": \"live\", \"withdrawn\": true"), "{output}");
+    }
+
+    #[test]
+    fn a_node_that_listens_on_all_addresses_is_shown_with_that_of_its_host() {
+        let line = |smb_address: &str, peer_address: &str| {
+            let (smb_address, peer_address) = (smb_address.to_owned(), peer_address.to_owned());
+            format_node(&pb::Node { smb_address, peer_address, ..pb::Node::default() })
+        };
+        assert!(line("0.0.0.0:445", "192.0.2.2:14451").contains("  clients 192.0.2.2:445  "));
+        assert!(line("0.0.0.0:445", "[2001:db8::2]:14451").contains("  clients 0.0.0.0:445  "));
+        let separate = line("198.51.100.2:445", "192.0.2.2:14451");
+        assert!(separate.contains("  clients 198.51.100.2:445  "), "{separate}");
+        assert!(separate.ends_with("  host 192.0.2.2\n"), "{separate}");
     }
 
     #[test]

@@ -7,6 +7,7 @@ use std::time::Duration;
 use holdfast_admin::health::{VoterCount, has_quorum, reported_troubles};
 use holdfast_admin::pb;
 use holdfast_admin::pb::node::Standing;
+use holdfast_host::build_info;
 use holdfast_host::certificates::{EXPIRY_WARNING_PERIOD, format_date};
 use holdfast_input::printable;
 use serde_json::{Value, json};
@@ -81,19 +82,35 @@ fn format_blocked_directories(status: &pb::StatusReply) -> String {
     status.nodes.iter().filter(is_blocking).map(line).collect()
 }
 
-/// The versions of the nodes' programs. Empty if no node reports one.
+/// The programs of the nodes, and the state machine in use. Empty if no node reports them.
 fn format_versions(status: &pb::StatusReply) -> String {
-    let mut nodes_by_version: BTreeMap<&str, Vec<String>> = BTreeMap::new();
-    for node in status.nodes.iter().filter(|node| !node.program.is_empty()) {
-        nodes_by_version.entry(&node.program).or_default().push(node.id.to_string());
+    let mut nodes_by_program: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for node in &status.nodes {
+        // An arbiter reports to no other node, but knows its own program.
+        let (version, commit, machine_version) = match node.id == status.node && status.arbiter {
+            true => (&status.program, &status.commit, status.machine_version),
+            false => (&node.program, &node.commit, node.machine_version),
+        };
+        let program = match machine_version {
+            0 => version.clone(),
+            _ => build_info::describe(version, commit, machine_version),
+        };
+        if !version.is_empty() {
+            nodes_by_program.entry(program).or_default().push(node.id.to_string());
+        }
     }
-    let versions = nodes_by_version.iter();
-    let versions =
-        versions.map(|(version, nodes)| format!("{version} on node {}", nodes.join(", ")));
-    match nodes_by_version.len() {
-        0 => String::new(),
-        _ => format!("program   {}\n", versions.collect::<Vec<_>>().join("; ")),
+    let programs: Vec<String> = nodes_by_program
+        .iter()
+        .map(|(program, nodes)| format!("{program} on node {}", nodes.join(", ")))
+        .collect();
+    let mut text = String::new();
+    if !programs.is_empty() {
+        text += &format!("program   {}\n", programs.join("; "));
     }
+    if status.active_machine_version != 0 {
+        text += &format!("in use    state machine {}\n", status.active_machine_version);
+    }
+    text
 }
 
 fn format_troubles(status: &pb::StatusReply) -> String {

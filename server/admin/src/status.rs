@@ -1,12 +1,15 @@
 //! The status reply: one node's view of its cluster.
 
 use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use holdfast_cluster::command::{FenceProof, NodeIdentity, VolumeTrouble};
 use holdfast_cluster::handle::Cluster;
 use holdfast_cluster::members::MemberInfo;
 use holdfast_cluster::state::{ClusterState, IncarnationEnd, NodeRecord, NodeStatus};
+use holdfast_cluster::version;
+use holdfast_host::build_info;
 use holdfast_host::fence::{FenceEvidence, FenceFailure, FenceHistory, FenceRecord};
 use holdfast_node::{Node, storage_health};
 use holdfast_proto::pb::doctor::Serving;
@@ -19,6 +22,25 @@ use super::{addresses, pb};
 
 /// Maximum number of one node's delegated directories that the status lists.
 const DELEGATED_PATHS_MAX: usize = 10;
+
+impl pb::Node {
+    /// The address of the node's host, as the other nodes know it. None if the status has none.
+    pub fn host(&self) -> Option<IpAddr> {
+        self.peer_address.parse::<SocketAddr>().ok().map(|address| address.ip())
+    }
+
+    /// An address at which clients can connect. For a node that listens on all addresses, this is that of its host.
+    pub fn client_address(&self) -> String {
+        match (self.smb_address.parse::<SocketAddr>(), self.host()) {
+            (Ok(listen), Some(host))
+                if listen.ip().is_unspecified() && (listen.is_ipv6() || host.is_ipv4()) =>
+            {
+                SocketAddr::new(host, listen.port()).to_string()
+            }
+            _ => self.smb_address.clone(),
+        }
+    }
+}
 
 /// Status of a node that waits for its storage, for a quorum, or to be added.
 pub(super) fn status_before_join(
@@ -33,6 +55,9 @@ pub(super) fn status_before_join(
         waits_to_be_added,
         waits_for_storage: !storage.are_all_found(),
         missing_volumes: storage.troubles().into_iter().map(trouble).collect(),
+        program: build_info::VERSION.to_owned(),
+        commit: build_info::commit().to_owned(),
+        machine_version: version::NEWEST,
         ..pb::StatusReply::default()
     }
 }
@@ -97,6 +122,10 @@ pub(super) fn build_status(
         listen_trouble: view.listen_trouble().unwrap_or_default(),
         in_domain: state.domain().is_some(),
         waits_for_storage: false,
+        program: build_info::VERSION.to_owned(),
+        commit: build_info::commit().to_owned(),
+        machine_version: version::NEWEST,
+        active_machine_version: state.version(),
         missing_volumes: Vec::new(),
         volumes_with_other_storage: volumes_with_other_storage(cluster, &state),
         unfit_volumes: state
@@ -177,6 +206,7 @@ fn list_nodes(
             node.withdrawn = report.withdrawn;
             node.troubles = report.troubles.clone();
             node.program = report.program.clone();
+            node.commit = report.commit.clone();
         }
     }
     nodes
@@ -204,6 +234,7 @@ fn node_to_proto(state: &ClusterState, id: NodeId, record: &NodeRecord) -> pb::N
         smb_address: record.identity.smb_address.clone(),
         peer_address: record.identity.peer_address.clone(),
         pid: record.identity.pid,
+        machine_version: record.identity.supported_version(),
         opens: state.node_open_count(incarnation) as u64,
         sessions: state.node_sessions(incarnation).count() as u64,
         delegations: delegated().count() as u64,

@@ -4,6 +4,7 @@
 pub mod addresses;
 pub mod audit;
 pub mod broken_pipe;
+pub mod build_info;
 #[cfg(not(madsim))]
 pub mod certificates;
 pub mod cluster_identity;

@@ -131,6 +131,7 @@ async fn serve(config: NodeConfig, snapshots: SnapshotConfig) -> anyhow::Result<
         node = config.id.0,
         folder = %config.data_directory.display(),
         pid = resources.stamp.pid,
+        version = crate::VERSION.as_str(),
         "starting"
     );
     let mut terminate = signal(SignalKind::terminate())?;

@@ -11,3 +11,4 @@ mod service;
 mod settings_import;
 mod support;
 mod user_import;
+mod versions;

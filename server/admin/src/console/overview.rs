@@ -82,7 +82,7 @@ fn node_row(status: &pb::StatusReply, node: &pb::Node) -> TableRow {
     let cells = vec![
         format!("{} ({})", node.id, node.name),
         format!("{state}{leader}"),
-        node.smb_address.clone(),
+        node.client_address(),
         node.sessions.to_string(),
         node.opens.to_string(),
     ];

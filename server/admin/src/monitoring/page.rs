@@ -74,6 +74,12 @@ impl Collector for MetricsPage {
         if let Some(term) = self.raft_term {
             writer.gauge("raft_term", "Raft term, which each election increases", term as f64)?;
         }
+        let active = f64::from(self.status.active_machine_version);
+        writer.gauge(
+            "state_machine_version",
+            "Version of the state machine that the cluster uses",
+            active,
+        )?;
         writer.nodes(&self.status)?;
         writer.volume_troubles(&self.status)?;
         writer.requests(&self.counts)?;
@@ -218,11 +224,13 @@ impl MetricWriter<'_, '_> {
 
     fn info(&mut self, status: &pb::StatusReply) -> fmt::Result {
         let labels = [
-            ("version", env!("CARGO_PKG_VERSION").to_owned()),
+            ("version", status.program.clone()),
+            ("commit", status.commit.clone()),
+            ("state_machine", status.machine_version.to_string()),
             ("cluster", status.cluster_name.clone()),
             ("node", status.node.to_string()),
         ];
-        let help = "Version of the program, name of the cluster and number of the node";
+        let help = "Version, commit and newest state machine of the program, name of the cluster and number of the node";
         let mut metric = self.0.encode_descriptor("build_info", help, None, MetricType::Gauge)?;
         metric.encode_family(&labels)?.encode_gauge(&1_u64)
     }
@@ -315,6 +323,10 @@ mod tests {
             leader: 1,
             cluster_name: "a \"b\"".to_owned(),
             nodes: vec![node],
+            program: "0.4.0".to_owned(),
+            commit: "0123abcd".to_owned(),
+            machine_version: 23,
+            active_machine_version: 22,
             ..pb::StatusReply::default()
         };
         let row = OpcodeCounts { opcode: Opcode::READ, times: times.snapshot(), errors: 3 };
@@ -330,6 +342,8 @@ mod tests {
         for line in [
             "holdfast_quorum 1.0\n",
             "holdfast_health 2.0\n",
+            "holdfast_build_info{version=\"0.4.0\",commit=\"0123abcd\",state_machine=\"23\",",
+            "holdfast_state_machine_version 22.0\n",
             "holdfast_raft_term 5.0\n",
             "cluster=\"a \\\"b\\\"\",node=\"1\"} 1\n",
             "holdfast_node_state{id=\"2\",state=\"down\"} 1\n",

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_cluster::command::SessionEndReason;
+use holdfast_host::build_info;
 use holdfast_proto::pb::doctor as pb;
 use holdfast_proto::pb::doctor::{reply, request, step};
 use holdfast_proto::types::{NodeId, SessionId, VolumeId};
@@ -206,8 +207,9 @@ pub async fn handle_request(
             let withdrawn = node.service.is_withdrawn();
             let serves = node.service.is_listening() && !withdrawn;
             let troubles = node.problems();
-            let program = env!("CARGO_PKG_VERSION").to_owned();
-            reply::Kind::Serving(pb::Serving { serves, withdrawn, troubles, program })
+            let program = build_info::VERSION.to_owned();
+            let commit = build_info::commit().to_owned();
+            reply::Kind::Serving(pb::Serving { serves, withdrawn, troubles, program, commit })
         }
         Some(request::Kind::ListClients(_)) => {
             let registered = witness_registrations(node);
