@@ -17,7 +17,7 @@ use holdfast_proto::types::Guid;
 
 use super::certificates::{self, CertificatesCommand};
 use super::config::describe_initial_members;
-use super::confirmation::confirm;
+use super::confirmation::confirm_on_terminal;
 use super::recover::{self, RecoverArguments};
 use super::settings::{self, ExportSettingsArguments, ImportSettingsArguments};
 use super::token;
@@ -100,8 +100,8 @@ pub enum ClusterCommand {
         long_about = "Take over a volume that has no volume id file, or that of another cluster.\n\n\
             The volume id file .holdfast/volume identifies each volume. A node that does not find that of its \
             cluster serves nothing, because the storage may not be mounted. `holdfast status` names the volume. Run \
-            this command on the waiting node. It shows what the node has found, and asks. Then it writes a new \
-            id file, and every node that finds it continues.\n\n\
+            this command on the waiting node. It shows what the node has found, and asks if it runs on a terminal. \
+            Then it writes a new id file, and every node that finds it continues.\n\n\
             Check first that the right storage is mounted. If you take over an empty mount point, clients see no \
             files.\n\n\
             DANGER: if the volume belongs to another cluster, make sure that no node of that cluster runs, or ever \
@@ -173,7 +173,7 @@ async fn adopt_volume(volume: u64, is_confirmed: bool, node: NodeSelector) -> Co
          still serves clients, files are destroyed.",
         status.node, missing.why
     );
-    confirm(&prompt, is_confirmed)?;
+    confirm_on_terminal(&prompt, is_confirmed)?;
     client.adopt_volume(volume).await?;
     print_success(format_args!(
         "Volume {volume} is this cluster's now: its nodes go on by themselves."

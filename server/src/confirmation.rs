@@ -29,3 +29,16 @@ pub fn confirm(prompt: &str, is_confirmed: bool) -> anyhow::Result<()> {
         false => Err(anyhow!("nothing was done")),
     }
 }
+
+/// Like [`confirm`], but without a terminal this prints the prompt and goes on. For commands that
+/// an earlier release carried out without asking, so that its scripts keep working.
+///
+/// # Errors
+/// The answer is not "yes".
+pub fn confirm_on_terminal(prompt: &str, is_confirmed: bool) -> anyhow::Result<()> {
+    if is_confirmed || io::stdin().is_terminal() {
+        return confirm(prompt, is_confirmed);
+    }
+    eprintln!("{prompt}\nGoing on: there is no terminal to ask at.");
+    Ok(())
+}

@@ -1,9 +1,11 @@
 //! `holdfast cluster adopt-volume`.
 
-use crate::support::{TestHost, assert_failure, assert_success, wait_until};
+use std::fs::File;
+
+use crate::support::{TestHost, assert_failure, assert_success, program, wait_until};
 
 #[test]
-fn the_volume_of_another_cluster_is_adopted_only_after_confirmation() {
+fn the_volume_of_another_cluster_is_adopted_by_a_script_or_after_confirmation() {
     let first = TestHost::serving();
     wait_until("the volume has an id file", || first.path("volume/.holdfast/volume").exists());
     let id_file = || first.read("volume/.holdfast/volume");
@@ -19,11 +21,20 @@ fn the_volume_of_another_cluster_is_adopted_only_after_confirmation() {
     second.write("node.toml", second.read("node.toml").replace(&own, &foreign));
     second.restart();
     second.wait_for_status("it belongs to cluster");
-    let prompt = assert_failure(second.run("cluster adopt-volume 1"), "add --yes");
-    assert!(prompt.contains("it belongs to cluster"), "{prompt}");
+    // `script` gives the command a terminal, and types the answer.
+    second.write("answer", "no\n");
+    let mut on_terminal = second.command("script");
+    on_terminal.args(["-qec", &format!("{} cluster adopt-volume 1", program()), "/dev/null"]);
+    let asked = on_terminal.stdin(File::open(second.path("answer")).unwrap()).output().unwrap();
+    let screen = String::from_utf8_lossy(&asked.stdout);
+    assert_eq!(asked.status.code(), Some(1), "{screen}");
+    assert!(
+        screen.contains("it belongs to cluster") && screen.contains("nothing was done"),
+        "{screen}"
+    );
     assert_eq!(id_file(), before);
 
-    assert_success(second.run("cluster adopt-volume 1 --yes"));
+    assert_success(second.run("cluster adopt-volume 1"));
     second.wait_for_status(", serving,");
     assert_ne!(id_file(), before);
     let action = second.audit_log("adopt volume").pop().unwrap();
