@@ -20,7 +20,7 @@ use super::config::describe_initial_members;
 use super::confirmation::confirm_on_terminal;
 use super::recover::{self, RecoverArguments};
 use super::settings::{self, ExportSettingsArguments, ImportSettingsArguments};
-use super::token;
+use super::{next_steps, token};
 
 /// Commands for a cluster as a whole.
 #[derive(Subcommand)]
@@ -33,16 +33,18 @@ pub enum ClusterCommand {
             the nodes with `holdfast serve`. The data directory must be empty, or not exist.\n\n\
             All nodes of a new cluster must list the same [[cluster.peer]] entries. The cluster is bootstrapped with these \
             nodes.\n\n\
-            If the configuration files name certificates, use --authority instead of --cluster-id. The first command \
-            creates the CA, which also stores the cluster's id. See `holdfast cluster certificates --help`.\n\n\
+            If the configuration files name certificates, use --authority instead of --cluster-id. That creates the CA, \
+            which also stores the cluster's id. Nodes on other hosts take --token: there, --authority would create \
+            another CA and a second cluster. See `holdfast cluster certificates --help`.\n\n\
             To add a node to an existing cluster, use --join. Its configuration file must list the node itself as \
             [[cluster.peer]], and need not list the others. See `holdfast node add --help`.",
         after_help = "Three nodes:\n  \
             holdfast cluster init --config node1.toml\n  \
             holdfast cluster init --config node2.toml --cluster-id ID\n  \
             holdfast cluster init --config node3.toml --cluster-id ID\n\n\
-            With certificates, for each node:\n  \
-            holdfast cluster init --config node1.toml --authority AUTHORITY\n\n\
+            With certificates, on the first host and on each other one:\n  \
+            holdfast cluster init --authority AUTHORITY\n  \
+            holdfast cluster init --token\n\n\
             To join an existing cluster:\n  \
             holdfast cluster init --config node4.toml --cluster-id ID --join"
     )]
@@ -231,11 +233,10 @@ async fn init(
     if !options.join {
         println!("The cluster begins with {}", describe_initial_members(&config));
     }
+    println!("Start the node:\n  {}", next_steps::start_command(&file, &config));
     if !options.join && cluster_id.is_none() && config.peers.len() > 1 {
-        println!("For each of the others, with its own configuration file:");
-        println!("  {}", init_command_for_peers(id, &name, authority.as_deref()));
+        print!("{}", next_steps::peer_steps(&config, id, &name, authority.as_deref()));
     }
-    println!("Then: holdfast serve --config {}", file.display());
     if options.join {
         println!(
             "And on a node of the cluster: holdfast node add {} --address {} --config FILE",
@@ -287,16 +288,6 @@ fn ensure_no_second_cluster(config: &NodeConfig, argument: Option<&str>) -> anyh
         )),
         _ => Ok(()),
     }
-}
-
-/// The command that creates the data directories of the other nodes of a new cluster.
-fn init_command_for_peers(id: Guid, name: &str, authority: Option<&Path>) -> String {
-    let cluster_argument = match authority {
-        None => format!("--cluster-id {id}"),
-        Some(directory) => format!("--authority {}", directory.display()),
-    };
-    let name = if name == DEFAULT_NAME { String::new() } else { format!(" --name {name}") };
-    format!("holdfast cluster init --config FILE {cluster_argument}{name}")
 }
 
 pub(super) fn parse_cluster_id(text: &str) -> anyhow::Result<Guid> {
@@ -375,17 +366,5 @@ mod tests {
             try_init(&second, None, Some(&authority), false).await.unwrap_err().to_string();
         assert!(refused.starts_with("an existing CA"), "{refused}");
         try_init(&second, None, Some(&authority), true).await.unwrap();
-    }
-
-    #[test]
-    fn the_command_for_other_nodes_repeats_the_cluster_name() {
-        let command = |name, authority| init_command_for_peers(CLUSTER, name, authority);
-        let plain = format!("holdfast cluster init --config FILE --cluster-id {CLUSTER}");
-        assert_eq!(command(DEFAULT_NAME, None), plain);
-        assert_eq!(command("FILES", None), format!("{plain} --name FILES"));
-        assert_eq!(
-            command("FILES", Some(Path::new("/a"))),
-            "holdfast cluster init --config FILE --authority /a --name FILES"
-        );
     }
 }

@@ -3,16 +3,20 @@
 use std::net::{SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 
-use anyhow::bail;
+use anyhow::{anyhow, bail};
 use clap::Subcommand;
-use holdfast_cli::node_selector::{ConfigFileArgument, print_success};
+use holdfast_cli::node_selector::{ConfigFileArgument, DEFAULT_CONFIG_FILE, print_success};
 use holdfast_cli::{CommandResult, block_on};
 use holdfast_cluster::clock::HostClock;
 use holdfast_cluster::ports::Clock;
 use holdfast_host::certificates::CertificateDirectory;
 use holdfast_host::config::NodeConfig;
+use holdfast_host::data_directory::DataDirectory;
 use holdfast_host::fence::{FenceContext, NodeFencer, missing};
 use holdfast_smb::transport::quic::QuicService;
+use rustix::fs::Access;
+
+use crate::node_account::{FULL_DIRECTORY_ACCESS, NodeAccount, is_denied};
 
 /// Commands for configuration files.
 #[derive(Subcommand)]
@@ -188,27 +192,64 @@ pub(super) fn describe_initial_members(config: &NodeConfig) -> String {
 
 pub fn run(command: ConfigCommand) -> CommandResult {
     let ConfigCommand::Check { file, config } = command;
+    let is_named = file.is_some() || config.is_named();
     let file = file.map_or_else(|| config.path(), Ok)?;
     let config = NodeConfig::load(&file)?;
     if let Some(warning) = missing::warning_for_config(&config) {
         eprintln!("warning: {warning}");
     }
-    for missing in missing_on_this_host(&config) {
+    let verdict = if is_for_this_host(&config) {
+        let account = NodeAccount::of(&DataDirectory::at(&config.data_directory));
+        account.run(|| check_host(&file, &config, &account)).map_err(|error| {
+            match account.is_below_this_process() {
+                true => anyhow!("{error}\nThis was checked as the node's user, {account}."),
+                false => error,
+            }
+        })?;
+        "good"
+    } else {
+        let problem = format!(
+            "cluster.listen: this host has no address {}, so the node cannot run here. Give each host its own node.id \
+             and cluster.listen",
+            config.peer_listen.ip()
+        );
+        // Scripts check the files of all hosts in one place. The file that this host's commands use must be its own.
+        if !is_named || file == Path::new(DEFAULT_CONFIG_FILE) {
+            bail!("{}: {problem}", file.display());
+        }
+        eprintln!("warning: {problem}, and run this check there, too");
+        "valid for another host; its volumes, certificates and fence were not checked"
+    };
+    print_success(format_args!("{}: {}", file.display(), format_summary(&config, verdict)))
+}
+
+/// Checks what the node needs of its host. The calling thread must have the node's ids.
+fn check_host(file: &Path, config: &NodeConfig, account: &NodeAccount) -> CommandResult {
+    for missing in missing_on_this_host(config) {
         eprintln!("warning: {missing}");
     }
-    if is_for_this_host(&config) {
-        if let Some(quic) = &config.quic
-            && let Some(warning) = QuicService::check(quic, HostClock.wall())?
-        {
-            eprintln!("warning: {warning}");
-        }
-        let problems = block_on(fence_problems(&config))?;
-        if !problems.is_empty() {
-            let problems = problems.join("\n");
-            bail!("{}: the fence cannot work: {problems}", file.display());
-        }
+    if is_denied(file, Access::READ_OK) {
+        eprintln!("warning: the node's user {account} may not read {}", file.display());
     }
-    print_success(format_args!("{}: {}", file.display(), format_summary(&config)))
+    for (id, path) in
+        config.volumes.iter().filter(|(_, path)| is_denied(path, FULL_DIRECTORY_ACCESS))
+    {
+        let remedy = account.write_remedy(path);
+        eprintln!(
+            "warning: volume {}: the node's user {account} may not write to it: {remedy}",
+            id.0
+        );
+    }
+    if let Some(quic) = &config.quic
+        && let Some(warning) = QuicService::check(quic, HostClock.wall())?
+    {
+        eprintln!("warning: {warning}");
+    }
+    let problems = block_on(fence_problems(config))?;
+    if !problems.is_empty() {
+        bail!("{}: the fence cannot work: {}", file.display(), problems.join("\n"));
+    }
+    Ok(())
 }
 
 fn is_for_this_host(config: &NodeConfig) -> bool {
@@ -221,11 +262,8 @@ async fn fence_problems(config: &NodeConfig) -> anyhow::Result<Vec<String>> {
     Ok(NodeFencer::new(&config.fence, FenceContext::for_checks(config)?).check().await)
 }
 
-/// Names what the node needs and this host lacks. Empty if the file is for another host.
+/// Names what the node needs and this host lacks.
 fn missing_on_this_host(config: &NodeConfig) -> Vec<String> {
-    if !is_for_this_host(config) {
-        return Vec::new();
-    }
     let mut missing = Vec::new();
     for (id, path) in config.volumes.iter().filter(|(_, path)| !path.is_dir()) {
         missing.push(format!(
@@ -238,7 +276,7 @@ fn missing_on_this_host(config: &NodeConfig) -> Vec<String> {
         config.certificates.as_ref().map(|at| CertificateDirectory::at(at).identity_path());
     if let Some(identity) = identity.filter(|identity| !identity.exists()) {
         missing.push(format!(
-            "cluster.certificates: there is no {} yet. `holdfast cluster init --authority DIR` creates it",
+            "cluster.certificates: there is no {} yet. `holdfast cluster init` creates it",
             identity.display()
         ));
     }
@@ -253,7 +291,7 @@ fn missing_on_this_host(config: &NodeConfig) -> Vec<String> {
     missing
 }
 
-fn format_summary(config: &NodeConfig) -> String {
+fn format_summary(config: &NodeConfig, verdict: &str) -> String {
     let clients = match config.is_arbiter() {
         true => "an arbiter, for no clients".to_owned(),
         false => format!("for clients on {}", format_addresses(&config.smb_listen)),
@@ -271,7 +309,7 @@ fn format_summary(config: &NodeConfig) -> String {
         false => "",
     };
     format!(
-        "node {}, {clients}{quic}: good\nThe cluster begins with {}{joins}{faults}",
+        "node {}, {clients}{quic}: {verdict}\nThe cluster begins with {}{joins}{faults}",
         config.id.0,
         describe_initial_members(config)
     )
@@ -289,7 +327,10 @@ mod tests {
                 "[node]\nid = 1\nfolder = \"n\"\n[cluster]\nlisten = \"127.0.0.1:1\"\n{peers}\
                  [[volume]]\nid = 1\npath = \"v\"\n"
             );
-            super::format_summary(&NodeConfig::parse(Path::new("/etc/n.toml"), &text).unwrap())
+            super::format_summary(
+                &NodeConfig::parse(Path::new("/etc/n.toml"), &text).unwrap(),
+                "good",
+            )
         };
         let alone = summary(&peer(1));
         assert!(alone.starts_with("node 1, for clients on 0.0.0.0:445: good\n"), "{alone}");
@@ -318,6 +359,5 @@ mod tests {
             warnings[1].contains("/nowhere/c/node.pem") && warnings[2].contains("none0"),
             "{warnings:#?}"
         );
-        assert_eq!(missing("192.0.2.1:1"), [""; 0], "it is another host's");
     }
 }

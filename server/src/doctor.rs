@@ -1,6 +1,7 @@
 //! `holdfast doctor`: checks that this host and the cluster can meet the guarantees given to
 //! clients.
 
+mod permissions;
 mod progress;
 mod quorum;
 
@@ -10,8 +11,8 @@ use std::time::Duration;
 use clap::Args;
 use holdfast_admin::{AdminClient, AdminError, finding_from_wire, pb};
 use holdfast_chaos::dev;
-use holdfast_cli::json;
-use holdfast_cli::node_selector::ConfigFileArgument;
+use holdfast_cli::node_selector::NodeSelector;
+use holdfast_cli::{block_on, json};
 use holdfast_cluster::clock::HostClock;
 use holdfast_host::config::NodeConfig;
 use holdfast_host::data_directory::DataDirectory;
@@ -21,6 +22,7 @@ use holdfast_node::doctor::{
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
+use crate::node_account::NodeAccount;
 use progress::ProgressPrinter;
 
 /// How often the progress of an examination is polled.
@@ -36,7 +38,8 @@ pub const LONG_ABOUT: &str = "Test clocks, disks, the network, and whether nodes
     together with this one: what one node creates, writes, renames, removes or locks, the other must see at once. The \
     test uses a hidden directory of the volume (.holdfast-doctor), which is empty afterwards. Clients can go on working. \
     The test takes as long as the storage needs; every 5 s, its progress goes to standard error.\n\n\
-    Run this on every host, because each has its own disks and clock.";
+    Run this on every host, because each has its own disks and clock. Run by root, the tests of the host have the \
+    permissions of the node's user.";
 
 pub const AFTER_HELP: &str = "Exit status:\n  \
     0  every test has passed; there may be warnings\n  \
@@ -49,7 +52,7 @@ pub const AFTER_HELP: &str = "Exit status:\n  \
 #[derive(Args)]
 pub struct DoctorArguments {
     #[command(flatten)]
-    config: ConfigFileArgument,
+    node: NodeSelector,
     /// Print a JSON object, for programs
     #[arg(long)]
     json: bool,
@@ -87,28 +90,48 @@ fn exit_status(findings: &[DoctorFinding]) -> u8 {
 type DoctorReport = (NodeConfig, Vec<DoctorFinding>);
 
 fn run_checks(arguments: &DoctorArguments) -> anyhow::Result<DoctorReport> {
-    let config = arguments.config.load()?;
+    let config = arguments.node.config()?;
     let trials =
         arguments.trials || config.data_directory.parent().is_some_and(dev::is_dev_directory);
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let progress = ProgressPrinter::start("disks and volumes of this host")?;
-    let findings = runtime.block_on(async {
-        let mut findings = host::examine(&config, trials).await;
-        findings.extend(cephfs_fence::examine(&config).await);
-        findings.extend(crate::fence_findings::examine(&config).await);
-        findings.extend(examine_cluster(&config, &progress).await);
-        findings
-    });
+    let account = NodeAccount::of(&DataDirectory::at(&config.data_directory));
+    let mut findings =
+        account.run(|| block_on(async { Ok(examine_host(&config, &account, trials).await) }))?;
+    findings.extend(block_on(async { Ok(crate::fence_findings::examine(&config).await) })?);
+    findings.extend(block_on(async { Ok(examine_cluster(&config, &account, &progress).await) })?);
     Ok((config, findings))
 }
 
+async fn examine_host(
+    config: &NodeConfig,
+    account: &NodeAccount,
+    trials: bool,
+) -> Vec<DoctorFinding> {
+    // The tests of a volume that is closed to the node would name wrong causes.
+    let mut accessible = config.clone();
+    let mut closed = Vec::new();
+    accessible.volumes.retain(|id, path| {
+        permissions::examine_volume(account, *id, path)
+            .map(|finding| closed.push(finding))
+            .is_none()
+    });
+    let mut findings = host::examine(&accessible, trials).await;
+    findings.extend(closed);
+    findings.extend(cephfs_fence::examine(&accessible).await);
+    findings
+}
+
 /// Examines what needs a running node on this host.
-async fn examine_cluster(config: &NodeConfig, progress: &ProgressPrinter) -> Vec<DoctorFinding> {
+async fn examine_cluster(
+    config: &NodeConfig,
+    account: &NodeAccount,
+    progress: &ProgressPrinter,
+) -> Vec<DoctorFinding> {
     let directory = DataDirectory::at(&config.data_directory);
     let reply_timeout = host::reply_timeout(config);
     match AdminClient::connect_with_timeout(&directory, reply_timeout).await {
         Ok(mut client) => {
-            let examination = examine_through_node(&mut client, config, progress);
+            let examination = examine_through_node(&mut client, config, account, progress);
             quorum::while_present(&directory, examination).await.unwrap_or_else(|error| {
                 vec![
                     DoctorFinding::ok("cluster", format!("node {} gave no answer", config.id.0))
@@ -133,6 +156,7 @@ async fn examine_cluster(config: &NodeConfig, progress: &ProgressPrinter) -> Vec
 async fn examine_through_node(
     client: &mut AdminClient,
     config: &NodeConfig,
+    account: &NodeAccount,
     progress: &ProgressPrinter,
 ) -> Result<Vec<DoctorFinding>, AdminError> {
     progress.set("connections to the other nodes");
@@ -142,6 +166,7 @@ async fn examine_through_node(
     }
     progress.set("domain");
     let mut findings: Vec<DoctorFinding> = findings.into_iter().map(finding_from_wire).collect();
+    findings.extend(permissions::examine_shares(account, config, &client.shares().await?));
     // An older node does not support the request.
     if let Ok(domain) = client.domain_status().await
         && !domain.realm.is_empty()

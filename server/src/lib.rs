@@ -26,7 +26,9 @@ mod listing;
 mod mac_metadata;
 mod members;
 mod mount_helper;
+mod next_steps;
 mod node;
+mod node_account;
 mod packaging;
 mod privilege;
 mod progress_poller;
@@ -93,7 +95,8 @@ enum TopLevelCommand {
     Chaos(holdfast_chaos::ChaosArguments),
     /// Run one node
     #[command(long_about = "Run one node.\n\n\
-        `holdfast cluster init` must have created its data directory.\n\n\
+        `holdfast cluster init` must have created its data directory. Run the node as the user who owns that \
+        directory.\n\n\
         SIGTERM ends the node in order, and other nodes continue at once with what it served. A node that the \
         others have fenced ends itself with SIGKILL. Run it under a supervisor that always starts it again \
         (systemd: Restart=always, RestartSec=0.1, StartLimitIntervalSec=0). As a systemd service with Type=notify, \

@@ -56,10 +56,10 @@ pub async fn run(arguments: RecoverArguments) -> CommandResult {
     chown_to_directory_owner(directory.path())?;
     recovered?;
     print_success(format_args!(
-        "Node {} is the only member of its cluster now. Start it:\n  holdfast serve --config {}\n\
+        "Node {} is the only member of its cluster now. Start it:\n  {}\n\
          Then add new nodes: see `holdfast node add --help`.",
         config.id.0,
-        file.display()
+        super::next_steps::start_command(&file, &config)
     ))
 }
 

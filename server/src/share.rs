@@ -27,6 +27,7 @@ use super::share_access::{
     self, AllowArguments, DenyArguments, RevokeArguments, ShowAccessArguments,
 };
 use crate::directory_access;
+use crate::node_account::NodeAccount;
 
 /// How long a persistent open waits for its client, unless the command line sets another time.
 pub const DEFAULT_CA_TIMEOUT_MILLIS: u64 = 180_000;
@@ -303,7 +304,7 @@ async fn add(arguments: AddShareArguments) -> CommandResult {
         policy: Some(arguments.policy.apply_to(pb::SharePolicy::default())),
     };
     let volume = arguments.node.volumes()?.remove(&VolumeId(share.volume));
-    let path = share.path.clone();
+    let account = NodeAccount::of(&arguments.node.data_directory()?);
     let mut client = arguments.node.connect().await?;
     let added = client.put_share(pb::Put::Add, share.clone()).await;
     match (added, arguments.follow_links) {
@@ -316,18 +317,40 @@ async fn add(arguments: AddShareArguments) -> CommandResult {
     }
     verify_options(&mut client, &share).await?;
     println!("Share \"{}\" is added.", arguments.name);
-    if share.policy.is_some_and(|policy| policy.strict_permissions || policy.home_directories) {
-        println!("`holdfast why USER {}` shows what a user may do there.", arguments.name);
-    } else {
-        println!(
-            "{}",
-            directory_access::explain(
-                volume.as_deref().map(|volume| volume.join(&path)).as_deref()
-            )
+    // Opening the volume may create directories in it, which must be the node's. That needs a runtime whose threads
+    // have the node's ids.
+    tokio::task::spawn_blocking(move || {
+        account.run(|| block_on(explain_directory(&account, &share, volume.as_deref())))
+    })
+    .await?
+}
+
+/// Reports who may use the directory of a new share. `volume` is the path of its volume, if that is known.
+async fn explain_directory(
+    account: &NodeAccount,
+    share: &pb::Share,
+    volume: Option<&Path>,
+) -> CommandResult {
+    let directory = volume.map(|volume| directory_access::directory_of(volume, share));
+    if let Some(directory) = &directory
+        && let Some(problem) = directory_access::node_problem(account, directory, share)
+    {
+        eprintln!(
+            "warning: {}: {problem}: {}",
+            directory.display(),
+            account.write_remedy(directory)
         );
+    } else if share
+        .policy
+        .as_ref()
+        .is_some_and(|policy| policy.strict_permissions || policy.home_directories)
+    {
+        println!("`holdfast why USER {}` shows what a user may do there.", share.name);
+    } else {
+        println!("{}", directory_access::explain(account, directory.as_deref()));
     }
     match volume {
-        Some(volume) => explain_mac_metadata(&volume, &path).await,
+        Some(volume) => explain_mac_metadata(volume, &share.path).await,
         None => Ok(()),
     }
 }

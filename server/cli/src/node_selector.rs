@@ -19,7 +19,9 @@ use super::CommandResult;
 /// Environment variable with the path of the configuration file, if no argument names it.
 const CONFIG_VARIABLE: &str = "HOLDFAST_CONFIG";
 /// The configuration file to use if neither an argument nor the environment names one.
-const DEFAULT_CONFIG_FILE: &str = "/etc/holdfast/holdfast.toml";
+pub const DEFAULT_CONFIG_FILE: &str = "/etc/holdfast/holdfast.toml";
+/// The name of the configuration file that `holdfast dev` keeps in each data directory.
+const CONFIG_IN_DATA_DIRECTORY: &str = "node.toml";
 
 /// The configuration file of a node on this host.
 #[derive(Args)]
@@ -43,6 +45,11 @@ impl ConfigFileArgument {
                 Path::new(DEFAULT_CONFIG_FILE),
             ),
         }
+    }
+
+    /// True if the command line names the file.
+    pub fn is_named(&self) -> bool {
+        self.config.is_some()
     }
 
     /// Reads and checks the file.
@@ -74,6 +81,27 @@ impl NodeSelector {
             Some(data_directory) => DataDirectory::at(data_directory),
             None => DataDirectory::at(self.file.load()?.data_directory),
         })
+    }
+
+    /// The node's configuration. For a data directory, that is the file in it, or else this host's default file.
+    ///
+    /// # Errors
+    /// The file is invalid, or neither of them names the data directory.
+    pub fn config(&self) -> anyhow::Result<NodeConfig> {
+        let Some(directory) = &self.node_dir else { return self.file.load() };
+        let wanted = directory.canonicalize();
+        let wanted = wanted.map_err(|error| anyhow!("{}: {error}", directory.display()))?;
+        let candidates = [Some(directory.join(CONFIG_IN_DATA_DIRECTORY)), self.file.path().ok()];
+        for file in candidates.into_iter().flatten().filter(|file| file.exists()) {
+            let config = NodeConfig::load(&file)?;
+            if config.data_directory.canonicalize().is_ok_and(|found| found == wanted) {
+                return Ok(config);
+            }
+        }
+        Err(anyhow!(
+            "{}: the configuration file of this data directory is unknown. Pass --config FILE instead",
+            directory.display()
+        ))
     }
 
     /// Paths of the volumes on this host. Empty if the arguments name no configuration file, but a

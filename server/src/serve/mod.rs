@@ -6,6 +6,7 @@
 
 mod assembly;
 mod faults;
+mod ownership;
 mod process;
 mod readmission;
 mod storage;
@@ -101,10 +102,12 @@ fn run_node(arguments: ServeArguments) -> CommandResult {
 }
 
 /// True for failures that every restart would repeat: the cluster has removed the node or misses
-/// its votes, or the configuration is wrong. A disk, port or interface that is missing may appear later.
+/// its votes, or the configuration or the owner of its files is wrong.
+/// A disk, port or interface that is missing may appear later.
 fn is_permanent(error: &anyhow::Error) -> bool {
     use DataDirectoryError::{OtherMembers, OtherNode, OtherRole};
     matches!(error.downcast_ref(), Some(StartError::Rejected(_)))
+        || error.is::<ownership::OwnershipError>()
         || matches!(error.downcast_ref(), Some(ConfigError::Invalid { .. }))
         || matches!(
             error.downcast_ref(),
@@ -156,6 +159,7 @@ async fn serve(config: NodeConfig, snapshots: SnapshotConfig) -> anyhow::Result<
 fn acquire_resources(config: &NodeConfig) -> anyhow::Result<ProcessResources> {
     let data_directory = DataDirectory::at(&config.data_directory);
     data_directory.check_initialized()?;
+    ownership::check(&data_directory)?;
     let directory_lock = DataDirectoryLock::acquire(&data_directory)?;
     data_directory
         .write_pid()

@@ -1,12 +1,17 @@
 //! A cluster of one node in a temporary directory, and files as people save them.
 
-use std::fs::{self, File};
+use std::fs::{self, File, Permissions};
 use std::net::TcpListener;
+use std::os::unix::fs::{PermissionsExt, chown};
+use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
+
+/// The user and group of nodes that do not run as root.
+pub const NODE_USER: u32 = 4_711;
 
 /// The program under test: that of this build, unless `HOLDFAST_BIN` names another.
 pub fn program() -> String {
@@ -55,14 +60,34 @@ pub fn encoding_variants(clean: &str) -> Vec<(&'static str, Vec<u8>)> {
 pub struct TestHost {
     directory: TempDir,
     node: Option<Child>,
+    /// None if the node runs as the user of the test.
+    node_user: Option<u32>,
 }
 
 impl TestHost {
     pub fn new() -> TestHost {
-        let host = TestHost { directory: TempDir::new().unwrap(), node: None };
+        let host = TestHost { directory: TempDir::new().unwrap(), node: None, node_user: None };
         fs::create_dir(host.path("volume")).unwrap();
         host.configure();
         host
+    }
+
+    /// A host on which the data directory belongs to [`NODE_USER`], as after the installation of
+    /// the package. None unless the test runs as root.
+    pub fn of_another_user() -> Option<TestHost> {
+        if !rustix::process::geteuid().is_root() {
+            eprintln!("not run: it takes root");
+            return None;
+        }
+        let mut host = TestHost::new();
+        host.node_user = Some(NODE_USER);
+        fs::set_permissions(host.directory.path(), Permissions::from_mode(0o755)).unwrap();
+        fs::create_dir(host.path("node")).unwrap();
+        chown(host.path("node"), Some(NODE_USER), Some(NODE_USER)).unwrap();
+        // The build directory may be closed to other users.
+        let copy = host.command("cp").args([&program(), "holdfast"]).output();
+        assert_success(copy.unwrap());
+        Some(host)
     }
 
     /// A host whose node serves.
@@ -94,7 +119,12 @@ impl TestHost {
     pub fn restart(&mut self) {
         self.kill();
         let log = File::create(self.path("node.log")).unwrap();
-        self.node = Some(self.command(&program()).arg("serve").stderr(log).spawn().unwrap());
+        let mut command = self.command(&program());
+        if let Some(user) = self.node_user {
+            command = self.command("./holdfast");
+            command.uid(user).gid(user);
+        }
+        self.node = Some(command.arg("serve").stderr(log).spawn().unwrap());
     }
 
     fn kill(&mut self) {

@@ -28,6 +28,11 @@ pub enum VolumeRecordError {
     #[error("is not there: {0}. Is it mounted?")]
     UnreadableIdFile(io::Error),
     #[error(
+        "is closed to the node's user (id {user}): permission denied. Run `chown {user} {path}` and \
+         `chown -R {user} {path}/.holdfast*`"
+    )]
+    PermissionDenied { path: PathBuf, user: u32 },
+    #[error(
         "is not this cluster's volume: is it mounted? It has no volume id file. If it was restored without its \
          directory .holdfast, `holdfast cluster adopt-volume {}` creates a new one",
         .0.0
@@ -103,7 +108,13 @@ impl VolumeRecords {
         let recorded = read_record(&self.id_record)?;
         let root = self.describe_root();
         let found = VolumeIdFile::read(&self.path);
-        let found = found.map_err(VolumeRecordError::UnreadableIdFile)?;
+        let found = found.map_err(|error| match error.kind() {
+            ErrorKind::PermissionDenied => VolumeRecordError::PermissionDenied {
+                path: self.path.clone(),
+                user: rustix::process::geteuid().as_raw(),
+            },
+            _ => VolumeRecordError::UnreadableIdFile(error),
+        })?;
         let Some(found) = found else {
             if !recorded.is_empty() {
                 return Err(VolumeRecordError::MissingIdFile(self.volume));

@@ -1,0 +1,70 @@
+//! Commands that root runs for a node of another user, as with the package.
+
+use std::fs;
+use std::os::unix::fs::chown;
+
+use crate::support::{NODE_USER, TestHost, assert_failure, assert_success, program, wait_until};
+
+fn give_volume_to(host: &TestHost, user: u32) {
+    chown(host.path("volume"), Some(user), Some(user)).unwrap();
+}
+
+/// The report of `holdfast doctor`. Its exit status also depends on how busy this machine is.
+fn doctor(host: &TestHost) -> String {
+    String::from_utf8(host.run("doctor --trials").stdout).unwrap()
+}
+
+#[test]
+fn root_leaves_nothing_that_the_node_cannot_use() {
+    let Some(mut host) = TestHost::of_another_user() else { return };
+    let report = doctor(&host);
+    assert_eq!(fs::read_dir(host.path("volume")).unwrap().count(), 0, "{report}");
+    assert!(report.contains("volume 1: permissions") && report.contains("run `chown "), "{report}");
+    let warnings = String::from_utf8(host.run("config check").stderr).unwrap();
+    assert!(warnings.contains("may not write to it"), "{warnings}");
+
+    give_volume_to(&host, NODE_USER);
+    assert!(assert_success(host.run("cluster init")).contains("# as user "));
+    let serve = host.command("timeout").args(["20", &program(), "serve"]).output();
+    assert_failure(serve.unwrap(), "could not open the files that root would leave");
+    assert!(doctor(&host).contains("volume 1: sync"));
+    host.restart();
+    host.wait_for_status(", serving,");
+    let foreign = host.command("find").args(["node", "volume", "-uid", "0"]).output().unwrap();
+    assert_eq!(assert_success(foreign), "");
+}
+
+#[test]
+fn what_root_has_left_before_is_named_with_its_remedy() {
+    let Some(mut host) = TestHost::of_another_user() else { return };
+    give_volume_to(&host, NODE_USER);
+    assert_success(host.command("mkdir").args(["-m", "700", "volume/.holdfast"]).output().unwrap());
+    host.start();
+    host.wait_for_status(&format!(
+        "`chown -R {NODE_USER} {}/.holdfast*`",
+        host.path("volume").display()
+    ));
+
+    host.write("node/wal/of-root", "");
+    host.restart();
+    wait_until("the node names the file", || host.read("node.log").contains("of-root: user id"));
+}
+
+#[test]
+fn the_directory_of_a_share_is_judged_for_the_nodes_user() {
+    let Some(mut host) = TestHost::of_another_user() else { return };
+    give_volume_to(&host, NODE_USER);
+    host.start();
+    host.wait_for_status(", serving,");
+    let advice = assert_success(host.run("share add projects"));
+    assert!(!advice.contains("chown"), "{advice}");
+    assert!(!doctor(&host).contains("permissions"));
+
+    give_volume_to(&host, 0);
+    let report = doctor(&host);
+    let is_failure =
+        |line: &str| line.starts_with("FAIL") && line.contains("share projects: permissions");
+    assert!(report.lines().any(is_failure), "{report}");
+    let warning = String::from_utf8(host.run("share add plans").stderr).unwrap();
+    assert!(warning.contains("no client can add files"), "{warning}");
+}
