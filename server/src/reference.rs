@@ -110,6 +110,7 @@ fn the_page_of_limits_is_current() {
         ("nodes", NODES_MAX),
         ("volumes", cluster::VOLUME_GUIDS),
         ("shares", cluster::SHARES),
+        ("bytes of the comment or the path of a share, in UTF-8", cluster::TEXT_BYTES),
         ("entries in the access list of a share", cluster::SHARE_ENTRIES),
         ("names or networks in each list of a share", cluster::POLICY_ENTRIES),
         ("changes in one run of `holdfast apply`", cluster::SETTINGS_CHANGES),

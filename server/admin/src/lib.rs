@@ -13,6 +13,7 @@ mod client;
 pub mod console;
 mod doctor;
 mod domain;
+mod exceeded_limits;
 mod faults;
 mod file_use;
 mod files;

@@ -8,6 +8,7 @@ mod audit_log;
 mod built_in_names;
 mod host_checks;
 mod input_files;
+mod limits;
 mod node_user;
 mod service;
 mod settings_import;

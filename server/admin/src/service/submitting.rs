@@ -7,7 +7,7 @@ use tonic::{Response, Status};
 use super::{AdminService, JoinedNode};
 use crate::audit::AdminAction;
 use crate::refusals::{refusal_status, submit_error_status};
-use crate::{pb, size_limit};
+use crate::{exceeded_limits, pb, size_limit};
 
 impl AdminService {
     /// Submits a command and converts its outcome. `subject` is a phrase such as "user Jane".
@@ -30,7 +30,8 @@ impl AdminService {
         let submitted = async {
             match cluster.submit(command.clone()).await {
                 Ok(Outcome::Done) => Ok(Response::new(pb::Done {})),
-                Ok(Outcome::Refused(refusal)) => Err(explain_refusal(refusal)),
+                Ok(Outcome::Refused(refusal)) => Err(exceeded_limits::status(&command, refusal)
+                    .unwrap_or_else(|| explain_refusal(refusal))),
                 Ok(other) => Err(Status::internal(format!("unexpected outcome {other:?}"))),
                 Err(error) => Err(submit_error_status(error)),
             }

@@ -33,6 +33,7 @@ pub use fence::{
     AgentParameters, CephFsFenceSettings, FenceAgent, FenceCommand, FenceMethod, FencePolicy,
     FenceSettings, VolumeFence, WatchdogSettings,
 };
+use holdfast_cluster::state::limits;
 use holdfast_input::{InputError, SizeLimit};
 use holdfast_proto::types::{NodeId, VolumeId};
 pub use metrics::MetricsSettings;
@@ -393,6 +394,15 @@ fn read_volumes(
              path = \"/srv/holdfast\"",
         );
         return None;
+    }
+    if let Some(entry) = entries.get(limits::VOLUME_GUIDS) {
+        let limit = limits::VOLUME_GUIDS;
+        entry.reject(
+            "id",
+            &format!(
+                "a cluster has at most {limit} volumes; shares can use directories of one volume"
+            ),
+        );
     }
     for entry in &entries {
         let id = entry.required("id", |value| value.number(1..=u64::from(u32::MAX))).map(VolumeId);

@@ -18,6 +18,7 @@ use holdfast_proto::types::{FoldedName, Guid, Sid};
 use super::dry_run::DryRun;
 use super::problems::SectionLines;
 use super::{SettingsFile, SettingsProblems};
+use crate::exceeded_limits;
 use crate::pb::{self, import_step::Kind};
 use crate::refusals::{refusal_status, share_removal_status};
 
@@ -183,13 +184,16 @@ impl PlanBuilder<'_> {
             step.commands.clear();
             step.details.clear();
         }
-        if let Err(refusal) =
-            step.commands.iter().try_for_each(|command| self.dry_run.apply(command))
-        {
-            let status = match &step.commands[..] {
-                [Command::RemoveShare { name }] => share_removal_status(refusal, name),
-                _ => refusal_status(refusal, &item.subject),
-            };
+        let refused = step
+            .commands
+            .iter()
+            .find_map(|command| Some((command, self.dry_run.apply(command).err()?)));
+        if let Some((command, refusal)) = refused {
+            let status =
+                exceeded_limits::status(command, refusal).unwrap_or_else(|| match command {
+                    Command::RemoveShare { name } => share_removal_status(refusal, name),
+                    _ => refusal_status(refusal, &item.subject),
+                });
             self.problems.push(item.with_line("name", status.message()));
         }
         self.steps.push(step);
