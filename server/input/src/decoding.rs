@@ -41,13 +41,13 @@ pub fn decode(bytes: &[u8]) -> Result<String, InputError> {
     Err(InputError::Encoding { line: 1 + text[..offset].matches('\n').count(), problem })
 }
 
-/// True if the bytes end with CR or LF in their encoding.
-pub(super) fn has_line_end(bytes: &[u8]) -> bool {
+/// True if the bytes end with LF in their encoding.
+pub(super) fn ends_with_line_feed(bytes: &[u8]) -> bool {
     let has_whole_units = bytes.len().is_multiple_of(2);
     match bytes {
-        [0xff, 0xfe, rest @ ..] => has_whole_units && matches!(rest, [.., b'\r' | b'\n', 0]),
-        [0xfe, 0xff, rest @ ..] => has_whole_units && matches!(rest, [.., 0, b'\r' | b'\n']),
-        _ => matches!(bytes, [.., b'\r' | b'\n']),
+        [0xff, 0xfe, rest @ ..] => has_whole_units && matches!(rest, [.., b'\n', 0]),
+        [0xfe, 0xff, rest @ ..] => has_whole_units && matches!(rest, [.., 0, b'\n']),
+        _ => matches!(bytes, [.., b'\n']),
     }
 }
 

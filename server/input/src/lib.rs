@@ -62,6 +62,8 @@ pub enum InputError {
     /// `line` counts from 1.
     #[error("line {line}: {problem}")]
     Encoding { line: usize, problem: EncodingProblem },
+    #[error("the line has a carriage return (CR) before its end; remove that")]
+    CarriageReturnInLine,
 }
 
 impl From<InputError> for io::Error {
@@ -113,6 +115,9 @@ pub fn read_pem(source: impl Read) -> Result<String, InputError> {
 
 /// Reads the first line, without its end. Blanks stay, because they may belong to a password. This does not wait for
 /// the end of the source, which a script may keep open.
+///
+/// # Errors
+/// Text follows a CR. Taking that for the line's end could silently shorten a password.
 pub fn read_line(source: impl BufRead, limit: SizeLimit) -> Result<Zeroizing<String>, InputError> {
     let mut bytes = Zeroizing::new(Vec::with_capacity(limit.bytes + 1));
     for byte in source.bytes() {
@@ -120,13 +125,15 @@ pub fn read_line(source: impl BufRead, limit: SizeLimit) -> Result<Zeroizing<Str
         if bytes.len() > limit.bytes {
             return Err(InputError::TooLarge(limit));
         }
-        if decoding::has_line_end(&bytes) {
+        if decoding::ends_with_line_feed(&bytes) {
             break;
         }
     }
     let mut line = Zeroizing::new(decode(&bytes)?);
-    if line.ends_with('\n') {
-        line.pop();
+    let length = line.trim_end_matches('\n').len();
+    line.truncate(length);
+    if line.contains('\n') {
+        return Err(InputError::CarriageReturnInLine);
     }
     Ok(line)
 }

@@ -66,9 +66,10 @@ fn a_line_keeps_its_blanks_and_is_read_without_the_rest() {
     // In UTF-16, U+010A and U+0A00 contain the byte of LF.
     let password = " pä\u{10a}\u{a00}\u{100}ss ";
     for bytes in variants(&format!("{password}\n")) {
-        let source = BufReader::new(bytes.as_slice().chain(io::repeat(b'x')));
-        assert_eq!(*read_line(source, SizeLimit::PASSWORD).unwrap(), password, "{bytes:x?}");
+        assert_eq!(*read_line(&bytes[..], SizeLimit::PASSWORD).unwrap(), password, "{bytes:x?}");
     }
+    let endless = BufReader::new(b"first\r\n".chain(io::repeat(b'x')));
+    assert_eq!(*read_line(endless, SizeLimit::PASSWORD).unwrap(), "first");
     assert_eq!(*read_line(&b"no end"[..], SizeLimit::PASSWORD).unwrap(), "no end");
 }
 

@@ -58,6 +58,9 @@ fn a_password_is_read_however_it_was_saved() {
         if form == "trailing blanks" {
             // Blanks belong to a password, and a tab cannot be part of one.
             assert_failure(output, "no control characters");
+        } else if form == "CR" {
+            // The CR may as well be a part of the password, which must not be cut there.
+            assert_failure(output, "carriage return");
         } else {
             assert_success(output);
             assert_eq!(hash(), expected, "{form}");
