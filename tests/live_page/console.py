@@ -9,6 +9,7 @@ import os
 import pathlib
 import shutil
 import signal
+import ssl
 import subprocess
 import sys
 import threading
@@ -63,6 +64,37 @@ def check_guards(cluster, port, token):
     assert status(token, " " * 5000) == 413
     holdfast(cluster, "console", "remove-token", "viewer", node=3)
     assert [status(viewer) for _ in range(6)] == [401] * 5 + [429]
+    assert status(token) == 200, "wrong tokens from the same address lock a valid one out"
+
+
+def check_proxy(cluster, port, token):
+    """nginx with the configuration of the manual, in front of node 1."""
+    manual = (pathlib.Path(__file__).resolve().parents[2] / "docs/console.md").read_text()
+    server = manual.split("```nginx\n")[1].split("```")[0]
+    proxy = f"127.0.0.1:{free_port()}"
+    for example, actual in {
+        "listen 443": f"listen {proxy}",
+        "192.0.2.1:9443": f"{cluster.address(1)}:{port}",
+        "/etc/nginx/console.crt": "certificate.pem",
+        "/etc/nginx/holdfast-ca.crt": "certificate.pem",
+        "/etc/nginx/console.key": "key.pem",
+        "node1.example.org": "console",
+    }.items():
+        server = server.replace(example, actual)
+    buffers = "".join(f"{kind}_temp_path nginx;" for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
+    main = "daemon off; master_process off; pid nginx.pid; events {}"
+    (cluster.dir / "nginx.conf").write_text(f"{main} http {{ access_log off; {buffers}\n{server} }}")
+    context = ssl.create_default_context(cafile=cluster.dir / "certificate.pem")
+    context.check_hostname = False
+    with subprocess.Popen(["nginx", "-e", "stderr", "-p", cluster.dir, "-c", "nginx.conf"]) as nginx:
+        try:
+            wait_until("nginx listens", (cluster.dir / "nginx.pid").exists)
+            with contextlib.closing(http.client.HTTPSConnection(proxy, timeout=20, context=context)) as connection:
+                headers = {"Authorization": f"Bearer {token}", "Origin": f"https://{proxy}"}
+                connection.request("POST", "/api", '"overview"', headers)
+                assert connection.getresponse().status == 200
+        finally:
+            nginx.terminate()
 
 
 @contextlib.contextmanager
@@ -174,6 +206,7 @@ def main():
         holdfast(cluster, "audit", "set", "administration")
         token = holdfast(cluster, "console", "add-token", "alice").strip()
         check_guards(cluster, port, token)
+        check_proxy(cluster, port, token)
         browser = playwright.chromium.launch(executable_path=shutil.which("chromium"))
         page = browser.new_page(viewport=DESKTOP, ignore_https_errors=True)
         address = f"https://{cluster.address(1)}:{port}/"

@@ -1,4 +1,4 @@
-//! Limits failed logons for each client address.
+//! Limits the failed logons that are logged for each client address.
 
 use std::collections::VecDeque;
 use std::net::{IpAddr, Ipv6Addr};
@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 const FAILURES_MAX: usize = 5;
 const WINDOW: Duration = Duration::from_secs(60);
-/// Beyond this the oldest failure is forgotten, so that many addresses can neither fill the memory nor lock everybody out.
+/// Beyond this the oldest failure is forgotten, so that many addresses cannot fill the memory.
 const REMEMBERED_FAILURES: usize = 4_096;
 
 /// Recent failures, the oldest first.

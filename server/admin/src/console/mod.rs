@@ -36,6 +36,7 @@ pub const BASE_STYLE: &str = include_str!("base.css");
 
 const CONNECTIONS_MAX: usize = 64;
 const BODY_BYTES_MAX: usize = 4_096;
+const WRONG_TOKEN: &str = "This token is wrong, or was removed.";
 
 /// Path, content type and content.
 const FILES: [(&str, &str, &str); 4] = [
@@ -114,7 +115,7 @@ impl ConsoleServer {
         response
     }
 
-    /// Keeps other sites from using up a browser's logon attempts. Without TLS, they could point their name at loopback.
+    /// Keeps other sites from sending requests through a browser. Without TLS, they could point their name at loopback.
     fn is_from_own_page(&self, headers: &HeaderMap) -> bool {
         let Some(host) =
             headers.get(HOST).and_then(|host| Authority::try_from(host.as_bytes()).ok())
@@ -168,20 +169,20 @@ impl ConsoleServer {
                 "This node has not joined its cluster yet. Use another one.",
             )
         })?;
-        let mut logons = self.logons.lock();
-        if logons.is_blocked(client, Instant::now()) {
-            return Err(text_response(
-                StatusCode::TOO_MANY_REQUESTS,
-                "Too many failed logons. Wait a minute.",
-            ));
-        }
         let secret = headers
             .get(AUTHORIZATION)
             .and_then(|header| header.as_bytes().strip_prefix(b"Bearer "));
-        secret.and_then(|secret| tokens::find(&state, secret)).cloned().ok_or_else(|| {
+        // A valid token is never blocked: behind a proxy, all users have one address. Tokens have
+        // 128 random bits, so the limit is not what prevents guessing.
+        if let Some(token) = secret.and_then(|secret| tokens::find(&state, secret)) {
+            return Ok(token.clone());
+        }
+        let mut logons = self.logons.lock();
+        if !logons.is_blocked(client, Instant::now()) {
             logons.record_failure(client, Instant::now());
             tracing::warn!(%client, "console: refused an unknown token");
-            text_response(StatusCode::UNAUTHORIZED, "This token is wrong, or was removed.")
-        })
+            return Err(text_response(StatusCode::UNAUTHORIZED, WRONG_TOKEN));
+        }
+        Err(text_response(StatusCode::TOO_MANY_REQUESTS, WRONG_TOKEN))
     }
 }

@@ -61,7 +61,7 @@ async function call(request) {
   }).catch(() => {
     throw new Error("This node does not reply. Your token also works on the console of another node.");
   });
-  if (response.status === 401) sessionStorage.removeItem("token");
+  if (response.status === 401 || response.status === 429) sessionStorage.removeItem("token");
   if (!response.ok) throw new Error(await response.text());
   return response.json();
 }
