@@ -47,6 +47,8 @@ pub fn write_man_pages(arguments: &ManPagesArguments, program: Command) -> Comma
 
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+
     use clap::CommandFactory;
     use tempfile::TempDir;
 
@@ -65,5 +67,45 @@ mod tests {
         }
         let page = fs::read_to_string(directory.join("holdfast-cluster-init.1")).unwrap();
         assert!(page.contains("Create the data directory"), "{page}");
+    }
+
+    /// The files of the repository that the Debian package contains.
+    fn packaged_files() -> Vec<PathBuf> {
+        let manifest: toml::Table = include_str!("../Cargo.toml").parse().unwrap();
+        let assets = manifest["package"]["metadata"]["deb"]["assets"].as_array().unwrap();
+        let sources = assets.iter().map(|asset| asset[0].as_str().unwrap());
+        let mut files = Vec::new();
+        for source in sources.filter(|source| source.starts_with("../")) {
+            let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(source);
+            match source.ends_with('*') {
+                true => files.extend(
+                    fs::read_dir(path.parent().unwrap()).unwrap().map(|it| it.unwrap().path()),
+                ),
+                false => files.push(path),
+            }
+        }
+        files
+            .iter()
+            .filter(|path| path.is_file())
+            .map(|path| path.canonicalize().unwrap())
+            .collect()
+    }
+
+    #[test]
+    fn the_package_contains_every_page_to_which_its_pages_link() {
+        let files = packaged_files();
+        for page in files.iter().filter(|file| file.extension().is_some_and(|it| it == "md")) {
+            for link in fs::read_to_string(page).unwrap().split("](").skip(1) {
+                let target = link.split([')', '#']).next().unwrap();
+                if target.ends_with(".md") && !target.contains("://") {
+                    let path = page.with_file_name(target).canonicalize();
+                    assert!(
+                        path.is_ok_and(|path| files.contains(&path)),
+                        "{}: {target}",
+                        page.display()
+                    );
+                }
+            }
+        }
     }
 }
