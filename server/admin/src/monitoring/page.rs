@@ -68,7 +68,7 @@ impl Collector for MetricsPage {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let mut writer = MetricWriter(&mut encoder);
         writer.info(&self.status)?;
-        for (name, help, value) in gauges(&self.status) {
+        for (name, help, value) in [health_gauges(&self.status), gauges(&self.status)].concat() {
             writer.gauge(name, help, value)?;
         }
         if let Some(term) = self.raft_term {
@@ -116,13 +116,13 @@ impl Collector for MetricsPage {
 
 type GaugeSample = (&'static str, &'static str, f64);
 
-/// Single values. Names of times end with their unit.
-fn gauges(status: &pb::StatusReply) -> Vec<GaugeSample> {
-    let local_node = status.nodes.iter().find(|node| node.id == status.node);
-    let flag = |value: bool| f64::from(u8::from(value));
+fn flag(value: bool) -> f64 {
+    f64::from(u8::from(value))
+}
+
+/// Whether the node does its work.
+fn health_gauges(status: &pb::StatusReply) -> Vec<GaugeSample> {
     let verdict = health::assess(status, HostClock.wall());
-    let seconds = |micros: u64| micros as f64 / 1e6;
-    let unassigned = status.addresses.iter().filter(|address| address.node == 0).count();
     vec![
         ("serving", "1 if the node serves clients", flag(status.serving)),
         (
@@ -135,6 +135,15 @@ fn gauges(status: &pb::StatusReply) -> Vec<GaugeSample> {
             "0 if all is well, 1 if something needs attention, 2 if the node is down",
             f64::from(verdict.state as u8),
         ),
+    ]
+}
+
+/// Single values. Names of times end with their unit.
+fn gauges(status: &pb::StatusReply) -> Vec<GaugeSample> {
+    let local_node = status.nodes.iter().find(|node| node.id == status.node);
+    let seconds = |micros: u64| micros as f64 / 1e6;
+    let unassigned = status.addresses.iter().filter(|address| address.node == 0).count();
+    vec![
         ("leader", "1 if the node leads the cluster", flag(status.leader == status.node)),
         (
             "drained",
