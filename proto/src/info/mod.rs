@@ -62,6 +62,10 @@ open_enum! {
         DISPOSITION_EX = 64;
         RENAME_EX = 65;
         LINK_EX = 72;
+        ID_64_EXTD_DIRECTORY = 78;
+        ID_64_EXTD_BOTH_DIRECTORY = 79;
+        ID_ALL_EXTD_DIRECTORY = 80;
+        ID_ALL_EXTD_BOTH_DIRECTORY = 81;
     }
 }
 

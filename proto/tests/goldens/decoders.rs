@@ -168,6 +168,10 @@ static DECODERS: LazyLock<Vec<(String, Decoder)>> = LazyLock::new(|| {
         ("info_listing_id_full", |bytes| listing(DirectoryClass::IdFull, bytes)),
         ("info_listing_id_extd", |bytes| listing(DirectoryClass::IdExtd, bytes)),
         ("info_listing_id_extd_both", |bytes| listing(DirectoryClass::IdExtdBoth, bytes)),
+        ("info_listing_id_64_extd", |bytes| listing(DirectoryClass::Id64Extd, bytes)),
+        ("info_listing_id_64_extd_both", |bytes| listing(DirectoryClass::Id64ExtdBoth, bytes)),
+        ("info_listing_id_all_extd", |bytes| listing(DirectoryClass::IdAllExtd, bytes)),
+        ("info_listing_id_all_extd_both", |bytes| listing(DirectoryClass::IdAllExtdBoth, bytes)),
     ];
     decoders.extend(others.map(|(name, decoder)| (name.to_owned(), decoder)));
     decoders

@@ -79,8 +79,17 @@ impl NtlmV2Response<'_> {
 }
 
 impl<'a> Authenticate<'a> {
-    /// Decodes a message, on the server's side.
+    /// Decodes a message by its own flags alone.
     pub fn decode(message: &'a [u8]) -> Result<Authenticate<'a>, DecodeError> {
+        Authenticate::decode_answer(message, NegotiateFlags::NONE)
+    }
+
+    /// Decodes the answer to a challenge with the flags `negotiated`. Some clients do not repeat the flags, and leave
+    /// the field empty. The negotiated flags then apply.
+    pub fn decode_answer(
+        message: &'a [u8],
+        negotiated: NegotiateFlags,
+    ) -> Result<Authenticate<'a>, DecodeError> {
         let mut r = Reader::new(message);
         decode_preamble(&mut r, AUTHENTICATE)?;
         let lm_response = Span::decode(&mut r)?;
@@ -89,7 +98,8 @@ impl<'a> Authenticate<'a> {
         let user = Span::decode(&mut r)?;
         let workstation = Span::decode(&mut r)?;
         let encrypted_session_key = Span::decode(&mut r)?;
-        let flags = NegotiateFlags(r.u32()?);
+        let sent = NegotiateFlags(r.u32()?);
+        let flags = if sent.is_empty() { negotiated } else { sent };
 
         // Version and MIC exist only if there is space for them before the first variable part.
         let first_part =

@@ -61,10 +61,15 @@ pub fn verify(
         let proof = hmac_md5(key.expose(), &[exchange.server_challenge, response.signed]);
         bool::from(proof.ct_eq(&response.proof)).then_some((key, proof))
     };
-    // Both are computed, so that a refusal takes the same time for every name.
-    let windows = prove(hash.v2(&message.user, &message.domain));
-    let unicode = prove(hash.v2_of_unicode(&message.user, &message.domain));
-    let (key, proof) = windows.or(unicode).ok_or(LogonRefusal::WrongPassword)?;
+    // Some clients name a domain, but compute their proof without it (3.2.5.1.2), or with its upper case.
+    let domains = [message.domain.as_str(), "", &message.domain.to_uppercase()];
+    // All are computed, so that a refusal takes the same time for every name.
+    let proven = domains.map(|domain| {
+        let windows = prove(hash.v2(&message.user, domain));
+        let unicode = prove(hash.v2_of_unicode(&message.user, domain));
+        windows.or(unicode)
+    });
+    let (key, proof) = proven.into_iter().flatten().next().ok_or(LogonRefusal::WrongPassword)?;
     // With NTLMv2 the key exchange key is the session base key.
     verify_with_key(Key128::new(hmac_md5(key.expose(), &[&proof])), exchange, message, response)
 }

@@ -5,10 +5,9 @@
 
 mod apple;
 mod both;
+mod extended;
 mod full;
 mod id_both;
-mod id_extd;
-mod id_extd_both;
 mod id_full;
 mod names;
 mod plain;
@@ -51,7 +50,7 @@ pub struct DirectoryEntry {
     pub allocation_size: u64,
     /// Attributes of the file.
     pub attributes: FileAttributes,
-    /// Size of the extended attributes. For a reparse point, its tag.
+    /// Size of the extended attributes. For a reparse point its tag, in classes without a field for that.
     pub ea_size: u32,
     /// Tag of the reparse point, in classes with a field for it.
     pub reparse_tag: u32,
@@ -78,11 +77,19 @@ pub enum DirectoryClass {
     IdExtd,
     /// FileIdExtdBothDirectoryInformation.
     IdExtdBoth,
+    /// FileId64ExtdDirectoryInformation.
+    Id64Extd,
+    /// FileId64ExtdBothDirectoryInformation.
+    Id64ExtdBoth,
+    /// FileIdAllExtdDirectoryInformation.
+    IdAllExtd,
+    /// FileIdAllExtdBothDirectoryInformation.
+    IdAllExtdBoth,
 }
 
 impl DirectoryClass {
     /// Every layout.
-    pub const ALL: [DirectoryClass; 8] = [
+    pub const ALL: [DirectoryClass; 12] = [
         DirectoryClass::Plain,
         DirectoryClass::Full,
         DirectoryClass::Both,
@@ -91,6 +98,10 @@ impl DirectoryClass {
         DirectoryClass::IdFull,
         DirectoryClass::IdExtd,
         DirectoryClass::IdExtdBoth,
+        DirectoryClass::Id64Extd,
+        DirectoryClass::Id64ExtdBoth,
+        DirectoryClass::IdAllExtd,
+        DirectoryClass::IdAllExtdBoth,
     ];
 
     /// The layout of this class. `None` if the class is not one of listings.
@@ -109,6 +120,10 @@ impl DirectoryClass {
             DirectoryClass::IdFull => FileInformationClass::ID_FULL_DIRECTORY,
             DirectoryClass::IdExtd => FileInformationClass::ID_EXTD_DIRECTORY,
             DirectoryClass::IdExtdBoth => FileInformationClass::ID_EXTD_BOTH_DIRECTORY,
+            DirectoryClass::Id64Extd => FileInformationClass::ID_64_EXTD_DIRECTORY,
+            DirectoryClass::Id64ExtdBoth => FileInformationClass::ID_64_EXTD_BOTH_DIRECTORY,
+            DirectoryClass::IdAllExtd => FileInformationClass::ID_ALL_EXTD_DIRECTORY,
+            DirectoryClass::IdAllExtdBoth => FileInformationClass::ID_ALL_EXTD_BOTH_DIRECTORY,
         }
     }
 
@@ -123,12 +138,23 @@ impl DirectoryClass {
             DirectoryClass::IdFull => 80,
             DirectoryClass::IdExtd => 88,
             DirectoryClass::IdExtdBoth => 114,
+            DirectoryClass::Id64Extd => 80,
+            DirectoryClass::Id64ExtdBoth => 106,
+            DirectoryClass::IdAllExtd => 96,
+            DirectoryClass::IdAllExtdBoth => 122,
         }
     }
 
     /// True if the layout has the 8.3 name.
     pub const fn has_short_name(self) -> bool {
-        matches!(self, DirectoryClass::Both | DirectoryClass::IdBoth | DirectoryClass::IdExtdBoth)
+        use DirectoryClass::*;
+        matches!(self, Both | IdBoth | IdExtdBoth | Id64ExtdBoth | IdAllExtdBoth)
+    }
+
+    /// True if the layout has a field for the reparse tag. The others put the tag in place of EaSize.
+    pub const fn has_reparse_tag(self) -> bool {
+        use DirectoryClass::*;
+        !matches!(self, Plain | Full | Both | Names | IdBoth | IdFull)
     }
 
     fn encode(self, entry: &DirectoryEntry, w: &mut Writer) {
@@ -139,8 +165,12 @@ impl DirectoryClass {
             DirectoryClass::Names => names::encode(entry, w),
             DirectoryClass::IdBoth => id_both::encode(entry, w),
             DirectoryClass::IdFull => id_full::encode(entry, w),
-            DirectoryClass::IdExtd => id_extd::encode(entry, w),
-            DirectoryClass::IdExtdBoth => id_extd_both::encode(entry, w),
+            DirectoryClass::IdExtd
+            | DirectoryClass::IdExtdBoth
+            | DirectoryClass::Id64Extd
+            | DirectoryClass::Id64ExtdBoth
+            | DirectoryClass::IdAllExtd
+            | DirectoryClass::IdAllExtdBoth => extended::encode(self, entry, w),
         }
     }
 
@@ -152,8 +182,12 @@ impl DirectoryClass {
             DirectoryClass::Names => names::decode(r),
             DirectoryClass::IdBoth => id_both::decode(r),
             DirectoryClass::IdFull => id_full::decode(r),
-            DirectoryClass::IdExtd => id_extd::decode(r),
-            DirectoryClass::IdExtdBoth => id_extd_both::decode(r),
+            DirectoryClass::IdExtd
+            | DirectoryClass::IdExtdBoth
+            | DirectoryClass::Id64Extd
+            | DirectoryClass::Id64ExtdBoth
+            | DirectoryClass::IdAllExtd
+            | DirectoryClass::IdAllExtdBoth => extended::decode(self, r),
         }
     }
 }
@@ -328,7 +362,7 @@ mod tests {
         if class == Plain {
             seen.ea_size = 0;
         }
-        if !matches!(class, IdExtd | IdExtdBoth) {
+        if !class.has_reparse_tag() {
             seen.reparse_tag = 0;
         }
         if matches!(class, Plain | Full | Both) {

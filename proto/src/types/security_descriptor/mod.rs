@@ -120,7 +120,8 @@ impl SecurityDescriptor {
         })
     }
 
-    /// Appends the descriptor: header, lists, owner, group.
+    /// Appends the descriptor: header, owner, group, lists. [MS-DTYP] allows any order, but some clients ignore the
+    /// offsets and expect this one, which Samba sends.
     pub fn encode(&self, w: &mut Writer) {
         w.nested(|w| {
             let mut control = self.control.without(DERIVED) | SecurityControl::SELF_RELATIVE;
@@ -134,16 +135,16 @@ impl SecurityDescriptor {
             w.u8(0);
             w.u16(control.0);
             let [owner, group, sacl, dacl] = [w.slot32(), w.slot32(), w.slot32(), w.slot32()];
-            for (slot, acl) in [(sacl, &self.sacl), (dacl, &self.dacl)] {
-                if let Some(acl) = acl.list() {
-                    w.fill32_here(slot);
-                    acl.encode(w);
-                }
-            }
             for (slot, sid) in [(owner, &self.owner), (group, &self.group)] {
                 if let Some(sid) = sid {
                     w.fill32_here(slot);
                     sid.encode(w);
+                }
+            }
+            for (slot, acl) in [(sacl, &self.sacl), (dacl, &self.dacl)] {
+                if let Some(acl) = acl.list() {
+                    w.fill32_here(slot);
+                    acl.encode(w);
                 }
             }
         });
@@ -236,6 +237,14 @@ mod tests {
                 }
             }
         }
+    }
+
+    #[test]
+    fn the_parts_follow_in_the_order_of_their_offset_fields() {
+        let bytes = full().to_bytes();
+        let mut r = Reader::new(&bytes[4..FIXED]);
+        let offsets = [(); 4].map(|()| r.u32().unwrap() as usize);
+        assert!(offsets[0] == FIXED && offsets.is_sorted(), "{offsets:?}");
     }
 
     #[test]

@@ -242,6 +242,10 @@ fn directory_of(class: DirectoryClass) -> &'static str {
         DirectoryClass::IdFull => "info_listing_id_full",
         DirectoryClass::IdExtd => "info_listing_id_extd",
         DirectoryClass::IdExtdBoth => "info_listing_id_extd_both",
+        DirectoryClass::Id64Extd => "info_listing_id_64_extd",
+        DirectoryClass::Id64ExtdBoth => "info_listing_id_64_extd_both",
+        DirectoryClass::IdAllExtd => "info_listing_id_all_extd",
+        DirectoryClass::IdAllExtdBoth => "info_listing_id_all_extd_both",
     }
 }
 

@@ -291,7 +291,7 @@ impl PendingLogon {
     /// Session.SessionKey, if the client has logged on with the password of `nt_hash`.
     fn session_key(&self, nt_hash: &NtHash) -> Option<Key128> {
         let challenge = Challenge::decode(&self.challenge).ok()?;
-        let message = Authenticate::decode(&self.authenticate).ok()?;
+        let message = Authenticate::decode_answer(&self.authenticate, challenge.flags).ok()?;
         let Ok(ResponseKind::NtlmV2(response)) = message.kind() else { return None };
         let exchange = Exchange {
             negotiate: &self.negotiate,

@@ -494,7 +494,7 @@ impl AuthAcceptor {
         messages: NtlmMessages,
         list_mic: Option<Vec<u8>>,
     ) -> Result<AuthStep, AuthError> {
-        let authenticate = Authenticate::decode(message)?;
+        let authenticate = Authenticate::decode_answer(message, messages.flags)?;
         match authenticate.kind()? {
             ResponseKind::Anonymous => {
                 return Ok(AuthStep::Anonymous(self.final_token_without_mic()));
@@ -558,6 +558,7 @@ fn challenge(
     Ok(NtlmMessages {
         negotiate: message.to_vec(),
         challenge: challenge.encode(),
+        flags: challenge.flags,
         server_challenge,
     })
 }
@@ -653,6 +654,52 @@ mod tests {
             let (server, client) = run(raw, prefers_ntlm, "secret").unwrap();
             assert_eq!(server, client);
         }
+    }
+
+    /// Logs on with a proof for `proof_domain`, after `alter` has changed the AUTHENTICATE_MESSAGE.
+    fn run_altered(
+        proof_domain: &'static str,
+        password: &str,
+        alter: impl FnOnce(Authenticate<'_>) -> Vec<u8>,
+    ) -> Result<(), AuthError> {
+        let mut acceptor = AuthAcceptor::default();
+        let mut step =
+            |token: &[u8]| acceptor.step(token, OfferedMechanisms::NTLM, &names(), [7; 8], NOW);
+        let AuthStep::Continue(challenge) = step(&first())? else { panic!("no challenge") };
+        // Without the server's time the client adds no MIC, which would cover the changed fields.
+        let challenge = Challenge { target_info: AvPairs::new(), ..Challenge::decode(&challenge)? };
+        let random = ClientRandom { challenge: [3; 8], session_key: Key128::new([5; 16]) };
+        let client = ClientLogon { domain: proof_domain, ..logon("alice", password) };
+        let answer = client.answer(FLAGS, &first(), &challenge.encode(), NOW, &random)?;
+        let message = alter(Authenticate::decode(&answer.message)?);
+        let AuthStep::Claim(claim) = step(&message)? else { panic!("no claim") };
+        assert_eq!(claim.user(), "alice");
+        let verified = claim.verify(&NtHash::of_password("secret"))?;
+        assert_eq!(verified.session_key.short(), answer.session_key);
+        Ok(())
+    }
+
+    #[test]
+    fn the_negotiated_flags_apply_to_an_answer_without_flags() {
+        let without_flags = |message: Authenticate<'_>| {
+            let mut bytes = message.encode();
+            bytes[60..64].fill(0);
+            bytes
+        };
+        assert_eq!(run_altered("Work", "secret", without_flags), Ok(()));
+    }
+
+    #[test]
+    fn a_proof_may_omit_the_named_domain_or_have_it_in_upper_case() {
+        let in_work = |message: Authenticate<'_>| {
+            Authenticate { domain: "Work".to_owned(), ..message }.encode()
+        };
+        let refused = Err(AuthError::Refused(LogonRefusal::WrongPassword));
+        for proof_domain in ["Work", "WORK", ""] {
+            assert_eq!(run_altered(proof_domain, "secret", in_work), Ok(()), "{proof_domain}");
+            assert_eq!(run_altered(proof_domain, "wrong", in_work), refused, "{proof_domain}");
+        }
+        assert_eq!(run_altered("Other", "secret", in_work), refused);
     }
 
     #[test]

@@ -17,6 +17,8 @@ pub(super) struct NtlmMessages {
     pub(super) negotiate: Vec<u8>,
     pub(super) challenge: Vec<u8>,
     pub(super) server_challenge: [u8; 8],
+    /// The flags of `challenge`.
+    pub(super) flags: NegotiateFlags,
 }
 
 /// The client's list of mechanisms in SPNEGO, with its signature.
@@ -72,7 +74,7 @@ impl NtlmClaim {
 
     /// What a domain controller needs to verify the claim.
     pub fn domain_request(&self) -> Result<PasswordRequest, AuthError> {
-        let message = Authenticate::decode(&self.authenticate)?;
+        let message = Authenticate::decode_answer(&self.authenticate, self.messages.flags)?;
         Ok(PasswordRequest {
             user: message.user,
             domain: message.domain,
@@ -101,7 +103,8 @@ impl NtlmClaim {
         &self,
         verified: &VerifiedAuth,
     ) -> Option<(SessionSecurity, SessionSecurity)> {
-        let flags = Authenticate::decode(&self.authenticate).ok()?.flags;
+        let flags =
+            Authenticate::decode_answer(&self.authenticate, self.messages.flags).ok()?.flags;
         if !flags.contains(NegotiateFlags::SIGN) {
             return None;
         }
@@ -123,7 +126,7 @@ impl NtlmClaim {
             &NtlmV2Response<'_>,
         ) -> Result<AcceptedLogon, LogonRefusal>,
     ) -> Result<VerifiedAuth, AuthError> {
-        let message = Authenticate::decode(&self.authenticate)?;
+        let message = Authenticate::decode_answer(&self.authenticate, self.messages.flags)?;
         let ResponseKind::NtlmV2(response) = message.kind()? else {
             return Err(AuthError::WeakResponse);
         };

@@ -13,9 +13,12 @@ use holdfast_node::testing;
 use holdfast_proto::NtStatus;
 use holdfast_proto::fsctl::{CtlCode, FsctlPayload, SetSparse};
 use holdfast_proto::info::file::{
-    FileBasicInformation, FileNameInformation, FileRenameInformation, FileStandardInformation,
+    FileBasicInformation, FileInternalInformation, FileNameInformation, FileRenameInformation,
+    FileStandardInformation,
 };
-use holdfast_proto::info::filesystem::FileFsSectorSizeInformation;
+use holdfast_proto::info::filesystem::{
+    FileFsAttributeInformation, FileFsSectorSizeInformation, FileSystemAttributes,
+};
 use holdfast_proto::info::{
     FileInformationClass as Class, FileSystemInformationClass, Information,
 };
@@ -119,6 +122,45 @@ async fn meaningless_values_are_invalid_parameters() {
 }
 
 #[tokio::test]
+async fn the_listing_classes_of_windows_11_have_their_fields_at_the_specified_offsets() {
+    let (node, _) = node();
+    let mut client = WireClient::on_share(&node, "data").await;
+    let file = open_file(&mut client, "f").await;
+    let id: FileInternalInformation = query_file_info(&mut client, file, Class::INTERNAL).await;
+    // [MS-FSCC] 2.4.18 to 2.4.21: the class, the offsets of its file ids, and that of its name.
+    for (class, id_offsets, name_offset) in
+        [(78, &[72][..], 80), (79, &[72], 106), (80, &[72, 80], 96), (81, &[72, 80], 122)]
+    {
+        let request = QueryDirectoryRequest {
+            file_information_class: class,
+            file_id: open_file(&mut client, "").await,
+            file_name: "f".to_owned(),
+            output_buffer_length: 1000,
+            ..Default::default()
+        };
+        let (header, response) = client.call(request).await;
+        let Response::QueryDirectory(listing) = response else {
+            panic!("class {class}: {:?}", header.status)
+        };
+        assert_eq!(&listing.output[name_offset..], b"f\0", "class {class}");
+        for offset in id_offsets {
+            assert_eq!(listing.output[*offset..][..8], encoded(&id), "class {class}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_file_system_announces_hard_links() {
+    let (node, _) = node();
+    let mut client = WireClient::on_share(&node, "data").await;
+    let file = open_file(&mut client, "f").await;
+    let class = FileSystemInformationClass::ATTRIBUTE.0;
+    let found: FileFsAttributeInformation =
+        query_info(&mut client, file, InfoType::FILESYSTEM, class).await;
+    assert!(found.attributes.contains(FileSystemAttributes::SUPPORTS_HARD_LINKS));
+}
+
+#[tokio::test]
 async fn directory_queries_refuse_other_information_classes() {
     let (node, _) = node();
     let mut client = WireClient::on_share(&node, "data").await;
@@ -132,10 +174,6 @@ async fn directory_queries_refuse_other_information_classes() {
     for (class, expected) in [
         (Class::BASIC.0, NtStatus::INVALID_INFO_CLASS),
         (77, NtStatus::INVALID_INFO_CLASS),
-        (78, NtStatus::NOT_SUPPORTED),
-        (79, NtStatus::NOT_SUPPORTED),
-        (80, NtStatus::NOT_SUPPORTED),
-        (81, NtStatus::NOT_SUPPORTED),
         (82, NtStatus::INVALID_INFO_CLASS),
     ] {
         let request = QueryDirectoryRequest {

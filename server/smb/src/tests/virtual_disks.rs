@@ -77,3 +77,15 @@ async fn the_zero_token_works_without_block_cloning() {
         );
     }
 }
+
+/// [MS-SMB2] 3.3.5.15: by this status Hyper-V learns that the server has no shared virtual disks.
+#[tokio::test]
+async fn controls_for_shared_virtual_disks_are_invalid_device_requests() {
+    let (node, _) = node();
+    let mut client = WireClient::on_share(&node, "data").await;
+    let file = open_file(&mut client, "disk.vhdx").await;
+    for code in [0x9_0300, 0x9_0304, 0x9_0364].map(CtlCode) {
+        let (status, _) = ioctl(&mut client, file, code, Bytes::new()).await;
+        assert_eq!(status, NtStatus::INVALID_DEVICE_REQUEST, "{code:?}");
+    }
+}

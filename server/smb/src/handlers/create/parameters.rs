@@ -15,8 +15,10 @@ const INVALID_OPTIONS: CreateOptions = CreateOptions(0xFF00_0000);
 /// CREATE_TREE_CONNECTION.
 const UNSUPPORTED_OPTIONS: CreateOptions =
     CreateOptions(CreateOptions::OPEN_BY_FILE_ID.0 | CreateOptions::RESERVE_OPFILTER.0 | 0x80);
-/// Options that are valid together with DIRECTORY_FILE ([MS-FSA]: ValidDirectoryCreateOptions).
-const DIRECTORY_OPTIONS: CreateOptions = CreateOptions(0x00A1_F533);
+/// Options that are valid together with DIRECTORY_FILE: ValidDirectoryCreateOptions of [MS-FSA], and the one option
+/// beyond them that a server must ignore ([MS-SMB2] 2.2.13).
+const DIRECTORY_OPTIONS: CreateOptions =
+    CreateOptions(0x00A1_F533).union(CreateOptions::DISALLOW_EXCLUSIVE);
 /// The attributes that [MS-FSCC] 2.6 defines. Those that are not supported are ignored: programs
 /// that copy a file pass on whatever attributes its source has.
 const DEFINED_ATTRIBUTES: FileAttributes = SETTABLE_ATTRIBUTES
@@ -165,6 +167,15 @@ mod tests {
             ..request(CreateOptions::DIRECTORY_FILE)
         };
         assert_eq!(check(&overwriting), Err(NtStatus::INVALID_PARAMETER));
+    }
+
+    /// [MS-SMB2] 2.2.13.
+    #[test]
+    fn options_that_a_server_must_ignore_are_ignored_for_directories() {
+        for option in [0x10, 0x20, 0x100, 0x400, 0x1_0000, 0x2_0000, 0x80_0000] {
+            let options = CreateOptions::DIRECTORY_FILE | CreateOptions(option);
+            assert_eq!(check(&request(options)), Ok(()), "{option:#x}");
+        }
     }
 
     #[test]

@@ -5,7 +5,6 @@ mod apple;
 mod dfs_links;
 
 use std::collections::VecDeque;
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -45,9 +44,6 @@ const SINGLE_ENTRY_BATCH_SIZE: usize = 2;
 /// Number of entries that are read beyond those that probably fit into the response. Entries that do not fit are read again
 /// for the next response, but too few cost another call to the storage.
 const READ_AHEAD_MARGIN: usize = 16;
-/// FileId64ExtdDirectoryInformation to FileIdAllExtdBothDirectoryInformation ([MS-FSCC] 2.4):
-/// classes for listings that a server need not support (3.3.5.18).
-const UNSUPPORTED_CLASSES: RangeInclusive<u8> = 78..=81;
 /// Maximum length of a search pattern in characters: no name is longer.
 const PATTERN_MAX: usize = 255;
 /// A search in a large directory takes long. After this time it releases its open for a moment, so
@@ -116,11 +112,7 @@ fn check(open: &LocalOpen, request: &QueryDirectoryRequest) -> Result<DirectoryC
         return Err(NtStatus::ACCESS_DENIED);
     }
     let class = FileInformationClass(request.file_information_class);
-    let refusal = match UNSUPPORTED_CLASSES.contains(&class.0) {
-        true => NtStatus::NOT_SUPPORTED,
-        false => NtStatus::INVALID_INFO_CLASS,
-    };
-    let class = DirectoryClass::from_class(class).ok_or(refusal)?;
+    let class = DirectoryClass::from_class(class).ok_or(NtStatus::INVALID_INFO_CLASS)?;
     if request.output_buffer_length > limits::MAX_IO_SIZE {
         return Err(NtStatus::INVALID_PARAMETER);
     }
@@ -375,8 +367,12 @@ fn directory_entry(entry: &DirEntry, class: DirectoryClass) -> DirectoryEntry {
         end_of_file: stat.len,
         allocation_size: stat.allocated,
         attributes: stat.attributes,
-        // [MS-FSCC] 2.4.8: for a reparse point this field contains its tag.
-        ea_size: if tag == ReparseTag::NONE { entry.ea_size } else { tag.0 },
+        // [MS-FSCC] 2.4.8: for a reparse point this field contains its tag, unless the class has a field for that.
+        ea_size: if tag == ReparseTag::NONE || class.has_reparse_tag() {
+            entry.ea_size
+        } else {
+            tag.0
+        },
         reparse_tag: tag.0,
         file_id: u128::from(stat.index_number()),
         ..DirectoryEntry::default()

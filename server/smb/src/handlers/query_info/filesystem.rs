@@ -174,6 +174,7 @@ fn attribute(ctx: &RequestContext, name_max: u32) -> FileFsAttributeInformation 
             | FileSystemAttributes::SUPPORTS_REPARSE_POINTS
             | FileSystemAttributes::SUPPORTS_OBJECT_IDS
             | FileSystemAttributes::NAMED_STREAMS
+            | FileSystemAttributes::SUPPORTS_HARD_LINKS
             | FileSystemAttributes::SUPPORTS_EXTENDED_ATTRIBUTES
             | shared,
         // The volume counts bytes, and clients count characters. The value is right for ASCII
