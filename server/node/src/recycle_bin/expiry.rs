@@ -103,7 +103,9 @@ impl ExpiryPass<'_> {
     async fn clean_bin(&self, root: &DirRef) -> VfsResult<()> {
         let bin = managed_directories::find(self.node, self.vfs, root, super::DIRECTORY_NAME);
         let Some(bin) = self.gated(bin).await? else { return Ok(()) };
-        for user in self.subdirectories(&bin).await? {
+        // The directory may have been a user's own before it became a bin. What that user has stored never expires.
+        let subdirectories = self.subdirectories(&bin).await?.into_iter();
+        for user in subdirectories.filter(|user| super::is_recycled(user.path.as_str())) {
             for day in self.entries(&user).await? {
                 if self.is_expired(&day.name) {
                     log_failure(user.path.as_str(), self.remove_tree(&user, &day).await);

@@ -49,7 +49,7 @@ pub async fn recycle(
         let patterns = &share.settings.policy.recycle_exclude;
         directories.iter().chain([&file.name]).any(|name| wildcard::matches_any(patterns, name))
     });
-    let is_in_share = file.dir.path.is_within(&root) && !super::contains(file.dir.path.as_str());
+    let is_in_share = file.dir.path.is_within(&root) && !super::is_recycled(file.dir.path.as_str());
     if is_excluded || !is_in_share {
         return Ok(RecycleResult::Bypassed);
     }
@@ -124,7 +124,7 @@ impl RecycleStep<'_> {
     /// Returns the directory that the file moves to.
     async fn create_directories(&self) -> VfsResult<DirRef> {
         let root = self.vfs.share_root(self.node.issuer(), &self.root).await?;
-        let public = private_descriptor(Sid::administrators(), Sid::everyone(), SHARE_READ);
+        let public = super::bin_descriptor();
         let access = SHARE_READ | AccessMask::DELETE | AccessMask::DELETE_CHILD;
         let private = private_descriptor(Sid::administrators(), self.user.clone(), access);
         let mut directory =

@@ -5,7 +5,7 @@ use holdfast_node::session::{DiskTree, LocalOpen};
 use holdfast_node::{recycle_bin, wildcard};
 use holdfast_proto::NtStatus;
 use holdfast_proto::types::{FileAttributes, Privileges};
-use holdfast_vfs::{FileStat, ResolvedPath, VolumePath};
+use holdfast_vfs::{FileKind, FileStat, ResolvedPath, VolumePath};
 
 use crate::dfs::DfsNamespace;
 
@@ -74,13 +74,21 @@ pub fn check_new_name(ctx: &RequestContext, resolved: &ResolvedPath) -> Result<(
 
 /// Only deletions add names to a recycle bin, and users who may restore a backup.
 pub fn check_new_directory(ctx: &RequestContext, resolved: &ResolvedPath) -> Result<(), NtStatus> {
-    let is_in_bin = recycle_bin::contains(resolved.parent.path.as_str())
-        || recycle_bin::contains(&resolved.name);
+    let path = resolved.parent.path.join(&resolved.name);
+    let state = ctx.node.cluster.state();
+    let is_in_bin = recycle_bin::is_reserved(&state, ctx.tree.settings.volume, path.as_str());
     if is_in_bin && !ctx.session.token().has_privilege(Privileges::RESTORE) {
         Err(NtStatus::ACCESS_DENIED)
     } else {
         Ok(())
     }
+}
+
+/// True for a recycled file, or a stream of it, that has another hard link. Changing it would change that file, too.
+pub fn is_recycled_hard_link(resolved: &ResolvedPath, stat: &FileStat) -> bool {
+    stat.kind == FileKind::File
+        && stat.links > 1
+        && recycle_bin::is_recycled(resolved.parent.path.as_str())
 }
 
 pub fn is_in_recycle_bin(open: &LocalOpen) -> bool {

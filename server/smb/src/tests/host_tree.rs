@@ -2,6 +2,7 @@
 //! pipes and sockets.
 
 mod programs;
+mod recycle_bin;
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;

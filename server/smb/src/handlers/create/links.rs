@@ -6,6 +6,7 @@
 //! the path that it stands for. So no path leads out of the share, whatever is moved or replaced
 //! meanwhile. At worst, another location in the share is found than was meant.
 
+use holdfast_node::recycle_bin;
 use holdfast_node::session::{DiskTree, LocalOpen};
 use holdfast_proto::fsctl::ReparseTag;
 use holdfast_proto::types::FileAttributes;
@@ -204,12 +205,16 @@ enum TargetPath {
 }
 
 /// Reads the target of a link. `None` if it leads out of the share, or to a path that only clients
-/// can resolve.
+/// can resolve, or if it was deleted.
 async fn read_target(
     tree: &DiskTree,
     issuer: IoIssuer,
     link: &ResolvedPath,
 ) -> VfsResult<Option<TargetPath>> {
+    // Clients take a followed link for its target, so emptying a recycle bin would empty the target.
+    if recycle_bin::is_recycled(link.parent.path.as_str()) {
+        return Ok(None);
+    }
     let kind = link.leaf.as_ref().map(|leaf| leaf.stat.kind);
     let (Some(FileKind::Symlink), Some(location)) = (kind, link.file_ref()) else {
         // Made by a client: a file that contains its target.

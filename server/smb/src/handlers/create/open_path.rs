@@ -281,6 +281,9 @@ pub(super) async fn open_or_overwrite(
         // The storage would delete or move the directory without its links.
         maximal_access = maximal_access.without(AccessMask::DELETE);
     }
+    if name_policy::is_recycled_hard_link(resolved, &leaf.stat) {
+        maximal_access = maximal_access.without(access_shared_by_links(plan));
+    }
     let granted = check_attributes(&leaf.stat, plan).and_then(|()| {
         let rights = EffectiveRights::below_root(&resolved.security, ctx.session.token())?;
         Ok(rights::grant_access(rights, &leaf.stat, plan, maximal_access)?)
@@ -308,6 +311,17 @@ pub(super) async fn open_or_overwrite(
         return Box::pin(open_existing::run(ctx, &plan, &existing)).await;
     }
     attempt
+}
+
+/// The rights by which an open changes a file under all of its names. WRITE_ATTRIBUTES is left out, because clients need
+/// it to delete one name of a read-only file.
+fn access_shared_by_links(plan: &OpenPlan) -> AccessMask {
+    let changes = AccessMask::WRITE_DATA
+        | AccessMask::APPEND_DATA
+        | AccessMask::WRITE_EA
+        | AccessMask::WRITE_DAC
+        | AccessMask::WRITE_OWNER;
+    if plan.stream().is_some() { changes | AccessMask::DELETE } else { changes }
 }
 
 /// 3.3.5.9 <315>: if an open on a continuously available share excludes writers, a client that does

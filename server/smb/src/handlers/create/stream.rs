@@ -16,6 +16,7 @@ use super::open_path::{
 };
 use super::plan::OpenPlan;
 use super::rights::{self, EffectiveRights};
+use crate::handlers::name_policy;
 
 /// The file that has the stream, or is to have it.
 struct BaseFile {
@@ -92,6 +93,9 @@ async fn create_missing_stream(
         return create_or_overwrite::run(ctx, plan, resolved, None).await;
     }
     check_attributes(file, plan)?;
+    if name_policy::is_recycled_hard_link(resolved, file) {
+        return Err(NtStatus::ACCESS_DENIED.into());
+    }
     let rights = EffectiveRights::below_root(&resolved.security, ctx.session.token())?;
     rights.with_privileges(plan.privileges).check_write()?;
     let access = rights::grant_access(rights, file, plan, ctx.tree.maximal_access)?;

@@ -3,6 +3,7 @@
 
 mod apple;
 mod dfs_links;
+mod recycle_bins;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -229,6 +230,7 @@ async fn next_batch(
         true => Vec::new(),
         false => entries_for_client(ctx, open, directory, stored).await?,
     };
+    recycle_bins::hide(ctx, open, directory, search, &mut batch).await?;
     dfs_links::merge(ctx, open, directory, search, &mut batch).await?;
     if class == DirectoryClass::IdBoth && ctx.session.lists_apple_attributes() && !batch.is_empty()
     {
