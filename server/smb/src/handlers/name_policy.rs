@@ -99,23 +99,45 @@ pub fn is_forbidden(tree: &DiskTree, name: &str) -> bool {
     wildcard::matches_any(&tree.settings.policy.forbidden_names, name)
 }
 
-/// Adds FILE_ATTRIBUTE_HIDDEN if the share hides this name.
-pub fn stat_of_entry(tree: &DiskTree, name: &str, stat: FileStat) -> FileStat {
-    if !wildcard::matches_any(&tree.settings.policy.hidden_names, name) {
-        return stat;
-    }
+/// True if the share shows every file of this name as hidden.
+pub fn is_hidden(tree: &DiskTree, name: &str) -> bool {
+    wildcard::matches_any(&tree.settings.policy.hidden_names, name)
+}
+
+fn with_hidden(stat: FileStat) -> FileStat {
     FileStat {
         attributes: stat.attributes.without(FileAttributes::NORMAL) | FileAttributes::HIDDEN,
         ..stat
     }
 }
 
+/// Adds FILE_ATTRIBUTE_HIDDEN if the share hides this name.
+pub fn stat_of_entry(tree: &DiskTree, name: &str, stat: FileStat) -> FileStat {
+    if is_hidden(tree, name) { with_hidden(stat) } else { stat }
+}
+
 /// Like [`stat_of_entry`], for the name by which a file is open.
 pub fn stat_of_open(tree: &DiskTree, open: &LocalOpen, stat: FileStat) -> FileStat {
+    if is_open_by_hidden_name(tree, open) { with_hidden(stat) } else { stat }
+}
+
+/// True if the share hides the name by which a file, or a stream of it, is open.
+pub fn is_open_by_hidden_name(tree: &DiskTree, open: &LocalOpen) -> bool {
     if tree.settings.policy.hidden_names.is_empty() || open.file == tree.root.key {
-        return stat;
+        return false;
     }
     let state = open.state.lock();
     let name = state.location.path.rsplit('/').find(|name| !holdfast_vfs::is_stream(name));
-    stat_of_entry(tree, name.unwrap_or_default(), stat)
+    is_hidden(tree, name.unwrap_or_default())
+}
+
+/// The attributes to store for a file whose name the share hides. Clients send back the HIDDEN that they were shown. If
+/// that were stored, the file would stay hidden under its next name. So they can keep or clear a stored HIDDEN, but not
+/// add one.
+pub fn without_derived_hidden(requested: FileAttributes, stored: FileAttributes) -> FileAttributes {
+    if stored.contains(FileAttributes::HIDDEN) {
+        requested
+    } else {
+        requested.without(FileAttributes::HIDDEN)
+    }
 }

@@ -30,6 +30,7 @@ mod file_times;
 mod final_sync;
 mod hard_links;
 mod helpers;
+mod hidden_names;
 mod host_tree;
 mod hung_storage;
 mod interim_responses;

@@ -4,7 +4,7 @@
 use super::open_existing::ExistingFile;
 use super::plan::OpenPlan;
 use super::rights;
-use crate::handlers::extended_attributes;
+use crate::handlers::{extended_attributes, name_policy};
 use bytes::Bytes;
 use holdfast_cluster::command::{FileLocation, IntentId};
 use holdfast_cluster::gap::{self, Gap};
@@ -101,6 +101,9 @@ pub(super) fn new_file_params(
     let kind = if plan.wants_directory() { FileKind::Directory } else { FileKind::File };
     let list = plan.new_file.extended_attributes.as_ref();
     let mut attributes = plan.terms.file_attributes;
+    if name_policy::is_hidden(&ctx.tree, &resolved.name) {
+        attributes = name_policy::without_derived_hidden(attributes, FileAttributes::NONE);
+    }
     if kind == FileKind::File {
         attributes |= FileAttributes::ARCHIVE;
     }
@@ -289,8 +292,12 @@ async fn overwrite(
     };
     let supersede = plan.terms.disposition == CreateDisposition::SUPERSEDE;
     // [MS-FSA] 2.1.5.1.2: the old attributes of the file are not kept.
-    let requested_attributes =
+    let mut requested_attributes =
         plan.terms.file_attributes.without(FileAttributes::NOT_CONTENT_INDEXED);
+    if name_policy::is_hidden(&ctx.tree, existing.location.name()) {
+        requested_attributes =
+            name_policy::without_derived_hidden(requested_attributes, existing.stat.attributes);
+    }
     let parameters = OverwriteParams {
         attributes: requested_attributes | FileAttributes::ARCHIVE,
         supersede,

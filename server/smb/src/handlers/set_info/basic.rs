@@ -10,6 +10,7 @@ use holdfast_proto::types::{AccessMask, CompletionFilter, FileAttributes, FileTi
 use holdfast_vfs::{SetTimes, VfsFile, VfsResult};
 
 use super::require_access;
+use crate::handlers::name_policy;
 
 pub(super) async fn set(
     ctx: &RequestContext,
@@ -25,7 +26,11 @@ pub(super) async fn set(
         information.last_write_time,
         information.change_time,
     );
-    let result = apply(&*file, &information, held.change, open.stable_writes).await;
+    let result = async {
+        let information = without_derived_hidden(ctx, open, &*file, information).await?;
+        apply(&*file, &information, held.change, open.stable_writes).await
+    }
+    .await;
     open.descriptor.record_changes(changes(&information));
     if result.is_ok() {
         open.state.lock().frozen_times = held;
@@ -76,6 +81,25 @@ fn changes(information: &FileBasicInformation) -> CompletionFilter {
         }
     }
     changes
+}
+
+/// Removes HIDDEN from the attributes if the file only has it by its name.
+async fn without_derived_hidden(
+    ctx: &RequestContext,
+    open: &LocalOpen,
+    file: &dyn VfsFile,
+    information: FileBasicInformation,
+) -> VfsResult<FileBasicInformation> {
+    if !information.attributes.contains(FileAttributes::HIDDEN)
+        || !name_policy::is_open_by_hidden_name(&ctx.tree, open)
+    {
+        return Ok(information);
+    }
+    let stored = file.stat().await?.attributes;
+    // Without any attribute the request would change nothing, instead of clearing the others.
+    let attributes = name_policy::without_derived_hidden(information.attributes, stored)
+        | FileAttributes::NORMAL;
+    Ok(FileBasicInformation { attributes, ..information })
 }
 
 async fn apply(
