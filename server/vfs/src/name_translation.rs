@@ -64,6 +64,15 @@ pub fn to_client_name(name: &str) -> Cow<'_, str> {
     }))
 }
 
+/// Converts the name of a stream on the storage, without its leading colon, to the name that clients see. Of the
+/// characters that are replaced in names of files, only two are invalid here ([MS-FSCC] 2.1.5.3).
+pub fn to_client_stream_name(name: &str) -> String {
+    replace_chars(name, |c, _| {
+        let found = REPLACEMENTS.iter().find(|(original, _)| *original == c);
+        found.filter(|_| matches!(c, ':' | '\\')).map(|(_, replacement)| *replacement)
+    })
+}
+
 /// The character that clients may send in place of `last`, the last character of a name.
 pub fn trailing_replacement(last: char) -> Option<char> {
     TRAILING_REPLACEMENTS

@@ -3,6 +3,7 @@
 use holdfast_proto::types::FileKey;
 
 use crate::hash::{fnv1a, mix};
+use crate::name_translation::to_client_stream_name;
 
 /// Prefix and suffix that Samba's `streams_xattr` adds to the names of streams.
 const PREFIX: &str = "user.DosStream.";
@@ -33,18 +34,24 @@ pub(super) struct StreamPointer {
 
 /// Name of the attribute for the stream `name`, which begins with a colon.
 pub(super) fn attribute(name: &str) -> String {
-    format!("{PREFIX}{}{SUFFIX}", name.trim_start_matches(':'))
+    format!("{PREFIX}{}{SUFFIX}", name.strip_prefix(':').unwrap_or(name))
 }
 
 /// Name of the attribute in which Samba stores part `number` of a stream. The first part is 1.
 pub(super) fn continuation_attribute(name: &str, number: u8) -> String {
-    format!("{CONTINUATION_PREFIX}{number}.{}{SUFFIX}", name.trim_start_matches(':'))
+    format!("{CONTINUATION_PREFIX}{number}.{}{SUFFIX}", name.strip_prefix(':').unwrap_or(name))
 }
 
-/// Name of the stream that is stored in this attribute. `None` for other attributes.
+/// Name of the stream that is stored in this attribute, as it is spelt there. `None` for other attributes.
 pub(super) fn stream_name(attribute: &str) -> Option<String> {
     let name = attribute.strip_prefix(PREFIX)?.strip_suffix(SUFFIX)?;
     Some(format!(":{name}"))
+}
+
+/// The name that clients and the rest of the server use for a stream. With `fruit:encoding = native`, Samba stores names
+/// that clients cannot send, such as `:com.apple.metadata:_kMDItemUserTags`.
+pub(super) fn client_name(stored_name: &str) -> String {
+    format!(":{}", to_client_stream_name(stored_name.strip_prefix(':').unwrap_or(stored_name)))
 }
 
 /// The id of a stream that is stored in its attribute. It is computed from the file and the name.

@@ -25,6 +25,7 @@ mod names;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
 use holdfast_proto::types::{FileKey, fold_char};
@@ -37,6 +38,7 @@ use super::fs_object::FsObject;
 use super::open_fd::{FdAccess, reopen, try_lock_file};
 use super::sync_group::sync_failed;
 use super::volume::{VolumeState, kind_of};
+use crate::name_translation::to_storage_name;
 use crate::{
     DirRef, FileKind, FileRef, FileStat, StorageLock, StreamInfo, VfsError, VfsResult,
     client_attributes,
@@ -130,17 +132,41 @@ impl StreamOwner<'_> {
 
     /// All named streams, in order of name.
     fn streams(&self) -> VfsResult<Vec<NamedStream>> {
+        let names: BTreeSet<String> =
+            self.stored_names()?.iter().map(|stored| attribute::client_name(stored)).collect();
+        let found = names.iter().map(|name| self.find_exact(name));
+        found.filter_map(Result::transpose).collect()
+    }
+
+    /// The names of all streams, as their attributes spell them.
+    fn stored_names(&self) -> VfsResult<Vec<String>> {
         let attributes = self.target().attribute_names().map_err(os_error("list attributes"))?;
-        let names = attributes.iter().filter_map(|attribute| attribute::stream_name(attribute));
-        let found = names.map(|name| self.find_exact(&name)).collect::<VfsResult<Vec<_>>>()?;
-        Ok(found.into_iter().flatten().collect())
+        Ok(attributes.iter().filter_map(|attribute| attribute::stream_name(attribute)).collect())
+    }
+
+    /// The spellings under which the stream `name` is stored, or else `name`. The first one counts. There are two if an
+    /// older release, which did not find Samba's spelling, has created the stream again.
+    fn spellings(&self, name: &str) -> VfsResult<Vec<String>> {
+        let mut spellings = Vec::new();
+        if to_storage_name(name).is_some() {
+            spellings = self.stored_names()?;
+            spellings.retain(|stored| attribute::client_name(stored) == name);
+            spellings.sort_by_key(|stored| stored != name);
+        }
+        if spellings.is_empty() {
+            spellings.push(name.to_owned());
+        }
+        Ok(spellings)
     }
 
     /// The stream of exactly this name.
     fn find_exact(&self, name: &str) -> VfsResult<Option<NamedStream>> {
         const OPERATION: &str = "read a stream";
-        let value =
-            self.target().attribute(&attribute::attribute(name)).map_err(os_error(OPERATION))?;
+        let spelling = &self.spellings(name)?[0];
+        let value = self
+            .target()
+            .attribute(&attribute::attribute(spelling))
+            .map_err(os_error(OPERATION))?;
         let Some((mut stored, continuations)) = value.map(StreamContent::decode) else {
             return Ok(None);
         };
@@ -151,7 +177,7 @@ impl StreamOwner<'_> {
         }
         if let StreamContent::Inline(content) = &mut stored {
             for number in 1..=continuations {
-                let attribute = attribute::continuation_attribute(name, number);
+                let attribute = attribute::continuation_attribute(spelling, number);
                 match self.target().attribute(&attribute).map_err(os_error(OPERATION))? {
                     Some(continuation) => content.extend(continuation),
                     None => break,
@@ -183,14 +209,19 @@ impl StreamOwner<'_> {
             || self.volume.was_identified_as(&self.target(), pointer.owner)?)
     }
 
-    /// The stream with this name. Its name is matched exactly first, then case-insensitively.
+    /// The stream with this name. Its name is matched exactly first, then case-insensitively, and last with the characters
+    /// for which the client may have sent replacements.
     fn find_ignoring_case(&self, name: &str) -> VfsResult<Option<NamedStream>> {
         if let Some(found) = self.find_exact(name)? {
             return Ok(Some(found));
         }
         let fold = |name: &str| name.chars().map(fold_char).collect::<Vec<_>>();
-        let requested = fold(name);
-        Ok(self.streams()?.into_iter().find(|stream| fold(&stream.name) == requested))
+        let streams = self.streams()?;
+        let find = |name: &str| {
+            let requested = fold(name);
+            streams.iter().find(|stream| fold(&stream.name) == requested).cloned()
+        };
+        Ok(find(name).or_else(|| find(&attribute::client_name(&to_storage_name(name)?))))
     }
 
     /// The stream with this id. `name` is its last known name.
@@ -220,11 +251,21 @@ impl StreamOwner<'_> {
 
     /// Writes the attribute of a stream.
     fn store_stream(&self, name: &str, stored: &StreamContent) -> VfsResult<()> {
-        let value = stored.encode();
+        let spelling = &self.spellings(name)?[0];
         self.target()
-            .set_attribute(&attribute::attribute(name), &value, XattrFlags::empty())
+            .set_attribute(&attribute::attribute(spelling), &stored.encode(), XattrFlags::empty())
             .map_err(stream_attribute_error("store a stream"))?;
-        self.remove_continuations(name)
+        self.remove_continuations(spelling)
+    }
+
+    /// Removes the attributes of a stream. The spelling that counts goes last, so that no crash uncovers another one.
+    fn remove_attributes(&self, name: &str) -> VfsResult<()> {
+        for spelling in self.spellings(name)?.iter().rev() {
+            let attribute = attribute::attribute(spelling);
+            self.target().remove_attribute(&attribute).map_err(os_error("remove a stream"))?;
+            self.remove_continuations(spelling)?;
+        }
+        Ok(())
     }
 
     /// Removes all continuation attributes that Samba has used for this stream.

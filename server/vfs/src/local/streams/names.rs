@@ -13,6 +13,7 @@ use crate::local::names::OwnedEntryRef;
 use crate::local::open_fd::FdAccess;
 use crate::local::staging::{decode_marker, encode_marker};
 use crate::local::volume::VolumeState;
+use crate::name_rules::STREAMS_DIRECTORY;
 use crate::{
     DirEntry, DirRef, FileKind, FileRef, FileStat, IntentMarker, MarkedObject, RemoveResult,
     RenameMode, RenameResult, StreamInfo, VfsError, VfsResult, check_stream_name, is_stream,
@@ -42,9 +43,7 @@ impl StreamOwner<'_> {
 
     /// Removes a stream with its content and its marker.
     fn remove(&self, stream: &NamedStream) -> VfsResult<()> {
-        let attribute = attribute::attribute(&stream.name);
-        self.target().remove_attribute(&attribute).map_err(os_error("remove a stream"))?;
-        self.remove_continuations(&stream.name)?;
+        self.remove_attributes(&stream.name)?;
         self.remove_marker(stream.id)?;
         match &stream.content {
             // Other files may point to content that came with a copy of the volume.
@@ -75,10 +74,21 @@ impl VolumeState {
         owner.stat(&owner.expect_stream(name, location.key)?)
     }
 
-    /// The named streams of an open file.
+    /// The named streams of an open file that clients can open. One that they cannot must not hide the others.
     pub(in crate::local) fn streams_of(&self, fd: BorrowedFd<'_>) -> VfsResult<Vec<StreamInfo>> {
         let owner = self.reopen_owner(fd, FdAccess::ReadOnly)?;
-        owner.streams()?.iter().map(|stream| owner.info(stream)).collect()
+        let mut listed = Vec::new();
+        for stream in owner.streams()?.iter().filter(|it| check_stream_name(&it.name).is_ok()) {
+            match owner.info(stream) {
+                Err(VfsError::NotFound) => tracing::warn!(
+                    file = %owner.key,
+                    stream = stream.name,
+                    "a stream is not listed: its content is missing from {STREAMS_DIRECTORY} in the volume's root"
+                ),
+                info => listed.push(info?),
+            }
+        }
+        Ok(listed)
     }
 
     /// Creates an empty stream. Its marker is written first. Under the reservation of the name, a node that finds both
@@ -206,8 +216,7 @@ impl VolumeState {
             owner.remove_marker(replaced.id)?;
             self.remove_external(&StreamPointer { owner: owner.key.file, id: replaced.id })?;
         }
-        let old = attribute::attribute(&stream.name);
-        owner.target().remove_attribute(&old).map_err(os_error("rename a stream"))?;
+        owner.remove_attributes(&stream.name)?;
         owner.record_write()?;
         Ok(RenameResult::Moved)
     }

@@ -1,4 +1,4 @@
-//! Large streams where volumes and files were copied by other programs.
+//! Streams that other programs have stored, copied or damaged.
 
 use std::os::fd::AsFd;
 use std::path::Path;
@@ -8,8 +8,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_proto::types::VolumeId;
+use rustix::fs::XattrFlags;
 use tokio::sync::Mutex;
 
+use super::attribute::attribute;
 use super::external::{FINGERPRINT_ATTRIBUTE, stream_directory_path};
 use crate::conformance::{ISSUER, TestVolume, entry_ref};
 use crate::local::LocalVolume;
@@ -137,4 +139,63 @@ async fn previous_versions_have_large_streams() {
         let expected = if at == times[2] { (vec![100], None) } else { whole };
         assert_eq!(streams(&fixture, &file).await, expected, "{at:?}");
     }
+}
+
+#[tokio::test]
+async fn a_stream_whose_content_is_missing_does_not_hide_the_others() {
+    let scratch = ScratchDirectory::new();
+    let fixture = open(scratch.path()).await;
+    let file = with_streams(&fixture, "f", 1).await;
+    std::fs::remove_dir_all(scratch.path().join(stream_directory_path(file.key.file))).unwrap();
+    assert_eq!(stream_names(&fixture, &file).await, [":s"]);
+}
+
+async fn stream_names(fixture: &TestVolume, file: &DirRef) -> Vec<String> {
+    let streams = fixture.open(&file.file_ref()).await.streams().await.unwrap();
+    streams.into_iter().skip(1).map(|stream| stream.name).collect()
+}
+
+const NATIVE_TAGS: &str = ":com.apple.metadata:_kMDItemUserTags";
+const CLIENT_TAGS: &str = ":com.apple.metadata\u{F022}_kMDItemUserTags";
+
+/// Creates the file `f` with streams whose content is their name, as Samba stores them.
+async fn with_samba_streams(scratch: &ScratchDirectory, names: &[&str]) -> (TestVolume, DirRef) {
+    let path = scratch.path().join("f");
+    std::fs::write(&path, "").unwrap();
+    for name in names {
+        let value = format!("{name}\0");
+        rustix::fs::setxattr(&path, attribute(name), value.as_bytes(), XattrFlags::empty())
+            .unwrap();
+    }
+    let fixture = open(scratch.path()).await;
+    let file = found(&fixture, "f").await;
+    (fixture, file)
+}
+
+#[tokio::test]
+async fn streams_with_native_names_are_listed_found_and_written_in_place() {
+    let scratch = ScratchDirectory::new();
+    let (fixture, file) = with_samba_streams(&scratch, &[NATIVE_TAGS, ":why?", ":a/b"]).await;
+    assert_eq!(stream_names(&fixture, &file).await, [CLIENT_TAGS, ":why?"]);
+    assert!(fixture.key(&file, ":WHY\u{F025}").await.is_some());
+
+    let key = fixture.key(&file, CLIENT_TAGS).await.unwrap();
+    let tags = fixture.open(&file.child(CLIENT_TAGS, key)).await;
+    assert_eq!(tags.read_at(0, 100).await.unwrap(), NATIVE_TAGS);
+    tags.write_at(0, Bytes::from("red"), false).await.unwrap();
+    let mut value = [0; 100];
+    rustix::fs::getxattr(scratch.path().join("f"), attribute(NATIVE_TAGS), &mut value).unwrap();
+    assert!(value.starts_with(b"red"), "Samba finds what was written");
+}
+
+#[tokio::test]
+async fn a_stream_with_two_spellings_is_listed_once_and_removed_wholly() {
+    let scratch = ScratchDirectory::new();
+    let (fixture, file) = with_samba_streams(&scratch, &[NATIVE_TAGS, CLIENT_TAGS]).await;
+    assert_eq!(stream_names(&fixture, &file).await, [CLIENT_TAGS]);
+    let key = fixture.key(&file, CLIENT_TAGS).await.unwrap();
+    let tags = fixture.open(&file.child(CLIENT_TAGS, key)).await;
+    assert_eq!(tags.read_at(0, 100).await.unwrap(), CLIENT_TAGS);
+    fixture.vfs.remove(ISSUER, entry_ref(&file, CLIENT_TAGS, key)).await.unwrap();
+    assert_eq!(stream_names(&fixture, &file).await, [""; 0]);
 }
