@@ -1,15 +1,18 @@
 //! `holdfast import-mac-metadata`: converts tags and resource forks of Macs in a tree that Samba
 //! has served.
 
-use std::path::PathBuf;
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
 
-use anyhow::bail;
+use anyhow::{anyhow, bail};
 use clap::Args;
 use holdfast_cli::node_selector::print_success;
 use holdfast_cli::{CommandResult, block_on};
 use holdfast_proto::types::VolumeId;
-use holdfast_vfs::local::LocalVolume;
-use holdfast_vfs::mac_metadata::scan;
+use holdfast_vfs::byte_names::encode_name;
+use holdfast_vfs::local::{LocalVolume, VolumeIdFile};
+use holdfast_vfs::mac_metadata::{ScanOptions, scan};
 use holdfast_vfs::{IoIssuer, Vfs, VolumePath};
 
 pub const LONG_ABOUT: &str = "Take over tags and resource forks that Samba stored for Macs.\n\n\
@@ -34,11 +37,24 @@ pub struct MacMetadataArguments {
 
 pub fn run(arguments: MacMetadataArguments) -> CommandResult {
     block_on(async {
+        let path = VolumePath::parse(&arguments.path)?;
+        check_volume(&arguments.volume, &path)?;
         // Only nodes need the volume's number.
         let volume = LocalVolume::open(&arguments.volume, VolumeId(0))?;
         let issuer = IoIssuer::default();
-        let root = volume.share_root(issuer, &VolumePath::parse(&arguments.path)?).await?;
-        let report = scan(&volume, issuer, root, !arguments.dry_run, u64::MAX).await?;
+        let root = volume.share_root(issuer, &path).await?;
+        // Another volume, and a snapshot of this one, have their own directory for large streams.
+        let is_volume =
+            |directory: &VolumePath| VolumeIdFile::exists(&host_path(&arguments.volume, directory));
+        let options = ScanOptions {
+            convert: !arguments.dry_run,
+            is_excluded: &is_volume,
+            ..ScanOptions::SEARCH
+        };
+        let report = scan(&volume, issuer, root, options).await?;
+        for path in &report.excluded {
+            eprintln!("{path}: skipped, because it is another volume or a snapshot");
+        }
         for (path, error) in &report.failed {
             eprintln!("{path}: {error}");
         }
@@ -54,4 +70,33 @@ pub fn run(arguments: MacMetadataArguments) -> CommandResult {
             false => format!("Tags and resource forks of {found} files were taken over."),
         })
     })
+}
+
+/// Checks that `folder` is the root of the volume that contains its directory `path`. Resource forks are stored below
+/// the root, so with any other directory no node would find them, and their `._` files would be gone.
+fn check_volume(folder: &Path, path: &VolumePath) -> anyhow::Result<()> {
+    let canonical =
+        |path: &Path| path.canonicalize().map_err(|error| anyhow!("{}: {error}", path.display()));
+    let root = canonical(folder)?;
+    let directory = canonical(&host_path(folder, path))?;
+    let Some(volume) = directory.ancestors().find(|ancestor| VolumeIdFile::exists(ancestor)) else {
+        bail!(
+            "{} is not a volume: it has no readable file .holdfast/volume. Nothing was changed. Name the path of a \
+             [[volume]] in the node's configuration file. If the volume is new, start the node first",
+            folder.display()
+        );
+    };
+    if volume != root {
+        bail!(
+            "{} is not the root of the volume that contains these files. Nothing was changed. Run: holdfast \
+             import-mac-metadata {volume:?} --path {:?}",
+            folder.display(),
+            directory.strip_prefix(volume)?
+        );
+    }
+    Ok(())
+}
+
+fn host_path(volume: &Path, path: &VolumePath) -> PathBuf {
+    volume.join(OsStr::from_bytes(&encode_name(path.as_str())))
 }

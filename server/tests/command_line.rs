@@ -11,6 +11,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
+use holdfast_proto::types::{Guid, VolumeId};
+use holdfast_vfs::local::VolumeIdFile;
 use tempfile::TempDir;
 
 use common::{PROGRAM, holdfast};
@@ -226,4 +228,38 @@ fn nodes_end_with_the_dev_that_started_them() {
         assert!(started_at.elapsed() < Duration::from_secs(5), "the node outlives dev");
         std::thread::sleep(Duration::from_millis(10));
     }
+}
+
+/// Stores the file `f` in a new directory, with a resource fork of 2,000 bytes in the AppleDouble file `._f`.
+fn store_file_of_mac(directory: &Path) -> PathBuf {
+    fs::create_dir_all(directory).unwrap();
+    fs::write(directory.join("f"), "").unwrap();
+    let magic_and_version = [0x0005_1607_u32, 0x0002_0000].map(u32::to_be_bytes).concat();
+    let fork_entry = [2_u32, 38, 2000].map(u32::to_be_bytes).concat();
+    let content = [&magic_and_version[..], &[0; 16], &[0, 1], &fork_entry, &[7; 2000]].concat();
+    fs::write(directory.join("._f"), content).unwrap();
+    directory.join("._f")
+}
+
+#[test]
+fn metadata_of_macs_is_only_converted_from_the_root_of_its_own_volume() {
+    let scratch = TestDirectory::new();
+    let volume = scratch.path().canonicalize().unwrap();
+    let share = volume.join("share");
+    let nested = share.join("nested");
+    let [own, foreign] = [&share, &nested].map(|directory| store_file_of_mac(directory));
+    let import = |folder: &Path, path: &str| {
+        holdfast(&["import-mac-metadata", path_str(folder), "--path", path])
+    };
+    assert_failure(&import(&volume, ""), "is not a volume");
+
+    for (id, root) in [(1, &volume), (2, &nested)] {
+        VolumeIdFile::create(root, Guid([1; 16]), VolumeId(id), Guid([2; 16])).unwrap();
+    }
+    assert_failure(&import(&share, ""), &format!("{volume:?} --path \"share\""));
+    assert_failure(&import(&volume, "share/nested"), &format!("{nested:?} --path \"\""));
+    assert!(own.exists() && foreign.exists() && !share.join(".holdfast").exists());
+
+    assert!(import(&volume, "share").status.success());
+    assert!(!own.exists() && foreign.exists());
 }

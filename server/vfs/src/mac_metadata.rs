@@ -38,17 +38,35 @@ pub struct MacMetadataReport {
     pub first_found: Option<VolumePath>,
     /// Files whose metadata could not be converted, and why.
     pub failed: Vec<(VolumePath, VfsError)>,
+    /// Directories that were left out.
+    pub excluded: Vec<VolumePath>,
 }
 
-/// Examines a directory tree, but at most `entries_max` files and directories. With `convert`, converts the metadata
-/// that it finds.
+/// What a [`scan`] examines and does.
+#[derive(Clone, Copy)]
+pub struct ScanOptions<'a> {
+    /// Convert the metadata that is found.
+    pub convert: bool,
+    /// The most files and directories that are examined.
+    pub entries_max: u64,
+    /// True for a directory that is left out with all of its content.
+    pub is_excluded: &'a (dyn Fn(&VolumePath) -> bool + Sync),
+}
+
+impl ScanOptions<'_> {
+    /// Examines the whole tree, and changes nothing.
+    pub const SEARCH: ScanOptions<'static> =
+        ScanOptions { convert: false, entries_max: u64::MAX, is_excluded: &|_| false };
+}
+
+/// Examines a directory tree.
 pub async fn scan(
     vfs: &dyn Vfs,
     issuer: IoIssuer,
     root: DirRef,
-    convert: bool,
-    entries_max: u64,
+    options: ScanOptions<'_>,
 ) -> VfsResult<MacMetadataReport> {
+    let ScanOptions { convert, entries_max, is_excluded } = options;
     let converter = MetadataConverter { vfs, issuer, convert };
     let mut report = MacMetadataReport::default();
     let mut dirs = vec![root];
@@ -63,6 +81,10 @@ pub async fn scan(
                 }
                 report.examined += 1;
                 let path = dir.path.join(&entry.name);
+                if entry.stat.kind == FileKind::Directory && is_excluded(&path) {
+                    report.excluded.push(path);
+                    continue;
+                }
                 match converter.convert_entry(&dir, &*opened, entry).await {
                     Ok(false) => {}
                     Ok(true) => {
@@ -255,8 +277,14 @@ mod tests {
         let marked = fixture.open(&open("marked", keys[0])).await;
         marked.set_extended_attribute(NETATALK_ATTRIBUTE, double).await.unwrap();
 
-        let run_scan =
-            |convert| scan(&*fixture.vfs, ISSUER, fixture.root.clone(), convert, u64::MAX);
+        let run_scan = |convert| {
+            scan(
+                &*fixture.vfs,
+                ISSUER,
+                fixture.root.clone(),
+                ScanOptions { convert, ..ScanOptions::SEARCH },
+            )
+        };
         let report = run_scan(false).await.unwrap();
         assert_eq!((report.examined, report.found), (5, 2));
         assert_eq!(report.first_found.unwrap().as_str(), "._forked");
@@ -288,7 +316,8 @@ mod tests {
             let stream = fixture.open(&owner.child(RESOURCE_FORK_STREAM, key.unwrap())).await;
             stream.write_at(0, Bytes::from(before), false).await.unwrap();
 
-            scan(&*fixture.vfs, ISSUER, root.clone(), true, u64::MAX).await.unwrap();
+            let options = ScanOptions { convert: true, ..ScanOptions::SEARCH };
+            scan(&*fixture.vfs, ISSUER, root.clone(), options).await.unwrap();
             assert_eq!(stream.read_at(0, 100).await.unwrap(), expected);
         }
     }

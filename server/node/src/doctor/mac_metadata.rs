@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use holdfast_vfs::local::LocalVolume;
-use holdfast_vfs::mac_metadata::scan;
+use holdfast_vfs::mac_metadata::{ScanOptions, scan};
 use holdfast_vfs::{IoIssuer, Vfs, VolumePath};
 
 use super::DoctorFinding;
@@ -20,7 +20,8 @@ pub async fn first_unconverted_file(
 ) -> Option<VolumePath> {
     let issuer = IoIssuer::default();
     let root = volume.share_root(issuer, directory).await.ok()?;
-    scan(volume, issuer, root, false, FILES_MAX).await.ok()?.first_found
+    let options = ScanOptions { entries_max: FILES_MAX, ..ScanOptions::SEARCH };
+    scan(volume, issuer, root, options).await.ok()?.first_found
 }
 
 /// What an operator can do about such metadata. `volume` is the volume's path on this host.

@@ -74,6 +74,11 @@ impl VolumeIdFile {
         VolumeIdFile::read_in(open_root(root)?.as_fd())
     }
 
+    /// True if this process finds an id file in the directory, whatever it contains.
+    pub fn exists(root: &Path) -> bool {
+        root.join(STAGING_DIRECTORY).join(ID_FILE_NAME).is_file()
+    }
+
     pub(super) fn read_in(root: BorrowedFd<'_>) -> io::Result<Option<VolumeIdFile>> {
         let path = format!("{STAGING_DIRECTORY}/{ID_FILE_NAME}");
         let file = match open_beneath(root, &path, OFlags::RDONLY, Mode::empty()) {
