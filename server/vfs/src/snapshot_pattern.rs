@@ -1,10 +1,16 @@
 //! Pattern for the paths of a volume's snapshots, such as `.snapshots/%Y-%m-%dT%H%M%SZ`. The time
-//! in the path is the snapshot's, in UTC.
+//! in the path is the snapshot's, in UTC. A `*` beside the time stands for any label or number. With `*` in place of the
+//! time, the snapshots are snapper's, which records their times in files.
 
 use holdfast_proto::types::{DateTime, FileTime};
 use thiserror::Error;
 
 use super::VolumePath;
+
+/// The most wildcards in a pattern. Each multiplies the work of matching a name by up to its length.
+const WILDCARDS_MAX: usize = 2;
+/// What the names of Holdfast's own snapshots have in place of a wildcard.
+const OWN_LABEL: &str = "holdfast";
 
 /// A path below the root of a volume. One of its components contains the time.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -22,6 +28,8 @@ pub struct SnapshotPattern {
 enum PatternPart {
     Text(String),
     Field(char),
+    /// Any text, also none.
+    Wildcard,
 }
 
 /// Reason why a snapshot pattern is invalid.
@@ -33,11 +41,15 @@ pub enum SnapshotPatternError {
     )]
     Path,
     /// No component contains the time, several do, or year, month or day is missing.
-    #[error("exactly one directory of the path must contain the time: at least %Y, %m and %d")]
+    #[error(
+        "exactly one directory of the path must contain the time: at least %Y, %m and %d, or * as in snapper's .snapshots/*/snapshot"
+    )]
     Time,
     /// Another letter than those of the time's fields follows a `%`, or a field occurs twice.
     #[error("a time consists of %Y, %m, %d, %H, %M and %S, each at most once")]
     Field,
+    #[error("a pattern has at most {WILDCARDS_MAX} wildcards (*)")]
+    Wildcards,
 }
 
 impl SnapshotPattern {
@@ -50,17 +62,23 @@ impl SnapshotPattern {
             part => VolumePath::parse(&part.join("/")).map_err(|_| SnapshotPatternError::Path),
         };
         let time_components: Vec<usize> =
-            (0..components.len()).filter(|index| components[*index].contains('%')).collect();
+            (0..components.len()).filter(|index| components[*index].contains(['%', '*'])).collect();
         let [index] = time_components[..] else { return Err(SnapshotPatternError::Time) };
         if index == 0 {
             return Err(SnapshotPatternError::Path);
         }
-        Ok(SnapshotPattern {
+        let pattern = SnapshotPattern {
             text: text.to_owned(),
             directory: path(&components[..index])?,
             name_format: parts(components[index])?,
             root_in_snapshot: path(&components[index + 1..])?,
-        })
+        };
+        // Snapper's file with the time lies beside the snapshot, so the path has to continue.
+        let is_snappers = pattern.is_snappers() && !pattern.ends_with_time();
+        if !is_snappers && !pattern.has_fields("Ymd") {
+            return Err(SnapshotPatternError::Time);
+        }
+        Ok(pattern)
     }
 
     /// The pattern as it was written.
@@ -83,33 +101,39 @@ impl SnapshotPattern {
         self.directory.components().count() + 1 + self.root_in_snapshot.components().count()
     }
 
-    /// Time of the snapshot with this name. `None` if the name does not match the pattern.
+    /// Time of the snapshot with this name. `None` if the name does not match the pattern, or has no time.
     pub fn time_of(&self, name: &str) -> Option<FileTime> {
-        let mut rest = name;
-        let mut date_time = DateTime::default();
-        for part in &self.name_format {
-            match part {
-                PatternPart::Text(text) => rest = rest.strip_prefix(text.as_str())?,
-                PatternPart::Field(field) => {
-                    let digits = rest.get(..width(*field))?;
-                    rest = &rest[digits.len()..];
-                    digits.bytes().all(|byte| byte.is_ascii_digit()).then_some(())?;
-                    *value(&mut date_time, *field) = digits.parse().ok()?;
-                }
-            }
-        }
-        rest.is_empty().then(|| date_time.to_file_time())?
+        match_parts(&self.name_format, name, DateTime::default())
     }
 
-    /// Path of the volume's root in the snapshot of this time. `None` if no name of a snapshot has the time.
+    /// Path of the volume's root in the snapshot that Holdfast makes at this time. `None` if no name has the time.
     pub fn root_at(&self, time: FileTime) -> Option<VolumePath> {
-        let snapshot = self.directory.join(&self.name_at(time)?);
-        Some(self.root_in_snapshot.components().fold(snapshot, |path, name| path.join(name)))
+        Some(self.root_in(&self.name_at(time)?))
+    }
+
+    /// Path of the volume's root in the snapshot with this name.
+    pub(crate) fn root_in(&self, name: &str) -> VolumePath {
+        let snapshot = self.directory.join(name);
+        self.root_in_snapshot.components().fold(snapshot, |path, name| path.join(name))
     }
 
     /// True if every second has a name.
     pub fn has_seconds(&self) -> bool {
-        "HMS".chars().all(|field| self.name_format.contains(&PatternPart::Field(field)))
+        self.has_fields("HMS")
+    }
+
+    fn has_fields(&self, fields: &str) -> bool {
+        fields.chars().all(|field| self.name_format.contains(&PatternPart::Field(field)))
+    }
+
+    /// True if the name of a snapshot does not follow from its time.
+    pub(crate) fn has_wildcard(&self) -> bool {
+        self.name_format.contains(&PatternPart::Wildcard)
+    }
+
+    /// True if snapshots have any name, and snapper has recorded their times.
+    pub(crate) fn is_snappers(&self) -> bool {
+        self.name_format == [PatternPart::Wildcard]
     }
 
     /// True if a snapshot is a copy of the volume's root, and not of a directory above it.
@@ -117,13 +141,14 @@ impl SnapshotPattern {
         self.root_in_snapshot.is_root()
     }
 
-    /// The inverse of [`SnapshotPattern::time_of`].
+    /// The name of the snapshot that Holdfast makes at this time.
     pub(crate) fn name_at(&self, time: FileTime) -> Option<String> {
         let mut fields = DateTime::of(time);
         let mut name = String::new();
         for part in &self.name_format {
             match part {
                 PatternPart::Text(text) => name += text,
+                PatternPart::Wildcard => name += OWN_LABEL,
                 PatternPart::Field(field) => {
                     let value = *value(&mut fields, *field);
                     let width = width(*field);
@@ -137,32 +162,46 @@ impl SnapshotPattern {
     }
 }
 
+/// The time in `name`, if that matches `parts`. `date_time` has the fields that earlier parts have matched.
+fn match_parts(parts: &[PatternPart], name: &str, mut date_time: DateTime) -> Option<FileTime> {
+    let Some((part, later_parts)) = parts.split_first() else {
+        return name.is_empty().then(|| date_time.to_file_time())?;
+    };
+    match part {
+        PatternPart::Text(text) => {
+            match_parts(later_parts, name.strip_prefix(text.as_str())?, date_time)
+        }
+        PatternPart::Field(field) => {
+            let (digits, rest) = name.split_at_checked(width(*field))?;
+            digits.bytes().all(|byte| byte.is_ascii_digit()).then_some(())?;
+            *value(&mut date_time, *field) = digits.parse().ok()?;
+            match_parts(later_parts, rest, date_time)
+        }
+        PatternPart::Wildcard => (0..=name.len())
+            .filter_map(|skipped| name.get(skipped..))
+            .find_map(|rest| match_parts(later_parts, rest, date_time)),
+    }
+}
+
 fn parts(name: &str) -> Result<Vec<PatternPart>, SnapshotPatternError> {
+    if name.matches('*').count() > WILDCARDS_MAX {
+        return Err(SnapshotPatternError::Wildcards);
+    }
     let mut parts = Vec::new();
-    let mut text = String::new();
     let mut characters = name.chars();
     while let Some(c) = characters.next() {
-        if c != '%' {
-            text.push(c);
-            continue;
+        match (c, parts.last_mut()) {
+            ('*', _) => parts.push(PatternPart::Wildcard),
+            ('%', _) => {
+                let field = characters.next().filter(|field| "YmdHMS".contains(*field));
+                let field = field.map(PatternPart::Field).filter(|field| !parts.contains(field));
+                parts.push(field.ok_or(SnapshotPatternError::Field)?);
+            }
+            (_, Some(PatternPart::Text(text))) => text.push(c),
+            _ => parts.push(PatternPart::Text(c.to_string())),
         }
-        let field = characters.next().filter(|field| "YmdHMS".contains(*field));
-        let field = PatternPart::Field(field.ok_or(SnapshotPatternError::Field)?);
-        if parts.contains(&field) {
-            return Err(SnapshotPatternError::Field);
-        }
-        if !text.is_empty() {
-            parts.push(PatternPart::Text(std::mem::take(&mut text)));
-        }
-        parts.push(field);
     }
-    if !text.is_empty() {
-        parts.push(PatternPart::Text(text));
-    }
-    match ['Y', 'm', 'd'].iter().all(|field| parts.contains(&PatternPart::Field(*field))) {
-        true => Ok(parts),
-        false => Err(SnapshotPatternError::Time),
-    }
+    Ok(parts)
 }
 
 fn width(field: char) -> usize {
@@ -221,6 +260,22 @@ mod tests {
     }
 
     #[test]
+    fn a_wildcard_matches_any_label_or_number() {
+        let time = at(2024, 2, 29, 13);
+        for (pattern, name) in [
+            ("autosnap_%Y-%m-%d_%H:%M:%S_*", "autosnap_2024-02-29_13:00:00_hourly"),
+            ("zfs-auto-snap_*-%Y-%m-%d-%H%M", "zfs-auto-snap_täglich-2-2024-02-29-1300"),
+            ("*.%Y%m%dT%H%M*", "home.20240229T1300"),
+            ("*.%Y%m%dT%H%M*", "home.20240229T1300_1"),
+        ] {
+            let pattern = SnapshotPattern::parse(&format!(".snap/{pattern}")).expect(pattern);
+            assert_eq!(pattern.time_of(name), Some(time), "{name}");
+            assert_eq!(pattern.time_of(&name.replace("29", "30")), None, "{name}");
+            assert!(pattern.name_at(time).is_some_and(|own| own.contains(OWN_LABEL)), "{name}");
+        }
+    }
+
+    #[test]
     fn invalid_snapshot_patterns_are_refused() {
         use SnapshotPatternError::*;
         for (text, expected) in [
@@ -236,6 +291,10 @@ mod tests {
             (".snapshots/%Y-%m-%d-%j", Field),
             (".snapshots/%Y-%m-%d-%Y", Field),
             (".snapshots/%Y-%m-%d%", Field),
+            (".snapshots/*", Time),
+            (".snapshots/daily-*/snapshot", Time),
+            (".snapshots/*/%Y-%m-%d", Time),
+            (".snapshots/*%Y*%m*%d", Wildcards),
         ] {
             assert_eq!(SnapshotPattern::parse(text), Err(expected), "{text}");
         }

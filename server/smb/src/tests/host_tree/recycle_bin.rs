@@ -26,7 +26,7 @@ async fn client_with_bin(scratch: &TempDir) -> (Arc<Node>, WireClient) {
         ..ShareSettings::default()
     };
     cluster.apply(Command::PutShare { settings, replace: false });
-    let mut client = add_and_connect_user(&node, &cluster, "joe").await.0;
+    let mut client = add_and_connect_user(&node, &cluster, "joe", Vec::new()).await;
     assert_eq!(client.tree_connect("kept").await, NtStatus::SUCCESS);
     (node, client)
 }

@@ -7,13 +7,15 @@
 mod btrfs;
 mod ceph_fuse;
 mod provider;
+mod snapper;
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::os::fd::AsFd;
 use std::path::Path;
 use std::sync::Arc;
 
-use holdfast_proto::types::{FileTime, VolumeId};
+use holdfast_proto::types::{DateTime, FileTime, VolumeId};
+use parking_lot::Mutex;
 use rustix::fs::OFlags;
 use rustix::io::Errno;
 
@@ -29,6 +31,9 @@ pub(super) use provider::{SnapshotMethod, provider_for};
 pub(super) struct VolumeSnapshots {
     pattern: SnapshotPattern,
     volume: Arc<VolumeState>,
+    /// The names of the snapshots at the last listing. A request for the versions of a file opens every snapshot, and
+    /// must not list them all again for each.
+    known_names: Mutex<BTreeMap<FileTime, String>>,
 }
 
 impl VolumeSnapshots {
@@ -39,7 +44,7 @@ impl VolumeSnapshots {
     ) -> Result<VolumeSnapshots, VolumeOpenError> {
         let mut volume = VolumeState::open(root, id, VolumeView::Snapshots)?;
         volume.snapshot_depth = pattern.depth();
-        Ok(VolumeSnapshots { pattern, volume: Arc::new(volume) })
+        Ok(VolumeSnapshots { pattern, volume: Arc::new(volume), known_names: Mutex::default() })
     }
 
     /// The view through which the snapshots are accessed.
@@ -54,20 +59,61 @@ impl VolumeSnapshots {
 
     /// Times of the snapshots, the newest first. Without the directory there are none.
     pub(super) fn times(&self) -> VfsResult<Vec<FileTime>> {
+        let names = self.list()?;
+        let times = names.keys().rev().copied().collect();
+        *self.known_names.lock() = names;
+        Ok(times)
+    }
+
+    /// The name of the snapshot for each time. Of several snapshots of one second, all nodes choose the same.
+    fn list(&self) -> VfsResult<BTreeMap<FileTime, String>> {
         let flags = OFlags::PATH | OFlags::DIRECTORY;
         let directory = match self.volume.open_path(self.pattern.directory(), flags) {
             Ok(directory) => directory,
-            Err(Errno::NOENT) => return Ok(Vec::new()),
+            Err(Errno::NOENT) => return Ok(BTreeMap::new()),
             Err(errno) => return Err(os_error("open the directory of snapshots")(errno)),
         };
-        let mut times = BTreeSet::new();
-        for_each_name(directory.as_fd(), |name| times.extend(self.pattern.time_of(name)))?;
-        Ok(times.into_iter().rev().collect())
+        let mut names = Vec::new();
+        for_each_name(directory.as_fd(), |name| names.push(name.to_owned()))?;
+        names.retain(|name| !matches!(name.as_str(), "." | ".."));
+        names.sort();
+        Ok(names.into_iter().filter_map(|name| Some((self.time_of(&name)?, name))).collect())
+    }
+
+    /// The time of the snapshot with this name. One whose time is unknown must not hide the others.
+    fn time_of(&self, name: &str) -> Option<FileTime> {
+        if !self.pattern.is_snappers() {
+            return self.pattern.time_of(name);
+        }
+        let path = self.pattern.directory().join(name);
+        snapper::time_of(&self.volume, &path).unwrap_or_else(|error| {
+            tracing::warn!(%path, %error, "a snapshot is not listed: its time cannot be read");
+            None
+        })
+    }
+
+    /// Path of the volume's root in the snapshot of this second.
+    fn root_at(&self, time: FileTime) -> VfsResult<Option<VolumePath>> {
+        if !self.pattern.has_wildcard() {
+            return Ok(self.pattern.root_at(time));
+        }
+        let Some(second) = DateTime::of(time).to_file_time() else { return Ok(None) };
+        let known_name = || self.known_names.lock().get(&second).cloned();
+        // The snapshot may have been deleted, and snapper may have given its number to a new one.
+        let is_current = |name: &String| {
+            let root = self.pattern.root_in(name);
+            self.time_of(name) == Some(second) && self.volume.open_path(&root, OFlags::PATH).is_ok()
+        };
+        let name = match known_name().filter(is_current) {
+            Some(name) => Some(name),
+            None => self.times().map(|_| known_name())?,
+        };
+        Ok(name.map(|name| self.pattern.root_in(&name)))
     }
 
     /// The directory that a share exports, in the snapshot taken at `time`.
     pub(super) fn share_root(&self, share: &VolumePath, time: FileTime) -> VfsResult<DirRef> {
-        let root = self.pattern.root_at(time).ok_or(VfsError::PathNotFound)?;
+        let root = self.root_at(time)?.ok_or(VfsError::PathNotFound)?;
         let path = share.components().fold(root, |path, name| path.join(name));
         self.volume.share_root(&path)
     }
@@ -77,11 +123,13 @@ impl VolumeSnapshots {
 mod tests {
     use std::fs;
 
+    use bytes::Bytes;
+
     use super::super::LocalVolume;
     use super::super::tests::ScratchDirectory;
     use super::*;
-    use crate::OpenAccess;
     use crate::conformance::{ISSUER, TestVolume};
+    use crate::{OpenAccess, Vfs};
 
     const PATTERN: &str = ".snapshots/%Y-%m-%dT%H%M%SZ";
 
@@ -133,5 +181,72 @@ mod tests {
             fixture.vfs.snapshot_share_root(ISSUER, &other, times[0]).await,
             Err(VfsError::PathNotFound)
         );
+    }
+
+    /// The content of `f` in each snapshot, the newest first.
+    async fn versions(volume: &LocalVolume) -> Vec<Bytes> {
+        let mut versions = Vec::new();
+        for time in volume.snapshots(ISSUER).await.unwrap() {
+            versions.push(version_at(volume, time).await.unwrap());
+        }
+        versions
+    }
+
+    async fn version_at(volume: &LocalVolume, time: FileTime) -> VfsResult<Bytes> {
+        let root = volume.snapshot_share_root(ISSUER, &VolumePath::root(), time).await?;
+        let file = volume.resolve(ISSUER, &root, &["f"]).await?.file_ref().unwrap();
+        volume.open(ISSUER, &file, OpenAccess::READ).await?.read_at(0, 100).await
+    }
+
+    fn store(scratch: &ScratchDirectory, path: &str, content: &str) {
+        let path = scratch.path().join(".snapshots").join(path);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, content).unwrap();
+    }
+
+    fn open(scratch: &ScratchDirectory, pattern: &str) -> LocalVolume {
+        let pattern = SnapshotPattern::parse(pattern).unwrap();
+        LocalVolume::with_snapshots(scratch.path(), VolumeId(7), Some(pattern)).unwrap()
+    }
+
+    #[tokio::test]
+    async fn snapshots_with_any_label_are_previous_versions() {
+        let scratch = ScratchDirectory::new();
+        store(&scratch, "autosnap_2024-02-28_00:00:01_daily/f", "midnight");
+        store(&scratch, "autosnap_2024-02-28_00:00:01_hourly/f", "midnight");
+        store(&scratch, "autosnap_2024-02-28_01:00:00_hourly/f", "one");
+        store(&scratch, "syncoid_2024-02-28/f", "other");
+        let volume = open(&scratch, ".snapshots/autosnap_%Y-%m-%d_%H:%M:%S_*");
+        assert_eq!(versions(&volume).await, ["one", "midnight"]);
+
+        let midnight = volume.snapshots(ISSUER).await.unwrap()[1];
+        let hourly = scratch.path().join(".snapshots/autosnap_2024-02-28_00:00:01_hourly");
+        fs::remove_dir_all(hourly).unwrap();
+        assert_eq!(version_at(&volume, midnight).await.unwrap(), "midnight");
+    }
+
+    #[tokio::test]
+    async fn snapshots_of_snapper_have_the_times_that_it_has_recorded() {
+        let scratch = ScratchDirectory::new();
+        let snapshot = |number: u32, date: &str| {
+            let info = format!(
+                "<?xml version=\"1.0\"?>\n<snapshot>\n  <type>single</type>\n  <num>{number}</num>\n  \
+                 <date>{date}</date>\n</snapshot>\n"
+            );
+            store(&scratch, &format!("{number}/info.xml"), &info);
+            store(&scratch, &format!("{number}/snapshot/f"), date);
+        };
+        snapshot(9, "2024-02-28 23:00:00");
+        snapshot(10, "2024-02-29 00:00:00");
+        snapshot(11, "damaged");
+        store(&scratch, "12/snapshot/f", "unfinished");
+        store(&scratch, "grub-snapshot.cfg", "");
+        let volume = open(&scratch, ".snapshots/*/snapshot");
+        assert_eq!(versions(&volume).await, ["2024-02-29 00:00:00", "2024-02-28 23:00:00"]);
+
+        let newest = volume.snapshots(ISSUER).await.unwrap()[0];
+        assert_eq!(newest, FileTime::from_unix(1_709_164_800, 0));
+        snapshot(10, "2024-03-01 00:00:00");
+        assert_eq!(version_at(&volume, newest).await, Err(VfsError::PathNotFound));
     }
 }
