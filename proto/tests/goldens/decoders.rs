@@ -150,7 +150,7 @@ static DECODERS: LazyLock<Vec<(String, Decoder)>> = LazyLock::new(|| {
         };
     }
     for_each_information!(classes);
-    let others: [(&str, Decoder); 17] = [
+    let others: [(&str, Decoder); 21] = [
         ("auth_spnego", spnego_token),
         ("auth_ntlm_negotiate", ntlm_negotiate),
         ("auth_ntlm_challenge", ntlm_challenge),

@@ -45,7 +45,7 @@ async fn hidden_that_a_client_sends_back_ends_with_the_name() {
     set_attributes(&mut client, file, FileAttributes::HIDDEN).await;
     assert_eq!(attributes(&mut client, file).await, FileAttributes::HIDDEN);
     rename(&mut client, file, "f").await;
-    assert_eq!(attributes(&mut client, file).await, FileAttributes::NORMAL);
+    assert_eq!(attributes(&mut client, file).await, FileAttributes::ARCHIVE);
 }
 
 #[tokio::test]
@@ -72,5 +72,5 @@ async fn hidden_that_was_set_under_another_name_stays() {
     rename(&mut client, file, ".f").await;
     set_attributes(&mut client, file, FileAttributes::HIDDEN).await;
     rename(&mut client, file, "f").await;
-    assert_eq!(attributes(&mut client, file).await, FileAttributes::HIDDEN);
+    assert!(attributes(&mut client, file).await.contains(FileAttributes::HIDDEN));
 }

@@ -191,6 +191,14 @@ async fn first_link(
     Ok(resolved.leaf.as_ref().is_some_and(is_link).then_some((index, resolved)))
 }
 
+/// True for a link that the server would follow if it were not in a recycle bin. It is opened itself, so that programs
+/// that do not know links can walk through the bin.
+pub fn is_recycled_link(tree: &DiskTree, resolved: &ResolvedPath) -> bool {
+    tree.settings.follow_links
+        && is_host_symlink(resolved)
+        && recycle_bin::is_recycled(resolved.parent.path.as_str())
+}
+
 /// True for a symbolic link of the storage, false for a reparse point that a client has set.
 fn is_host_symlink(link: &ResolvedPath) -> bool {
     link.leaf.as_ref().is_some_and(|leaf| leaf.stat.kind == FileKind::Symlink)

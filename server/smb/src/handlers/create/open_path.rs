@@ -213,7 +213,8 @@ pub(super) async fn resolve(
     };
     name_policy::check_resolved(ctx, &resolved, creates)?;
     let opens_link_itself = plan.terms.create_options.contains(CreateOptions::OPEN_REPARSE_POINT)
-        || resolved.reparse_point.is_none() && plan.is_only_for_delete_or_rename();
+        || resolved.reparse_point.is_none() && plan.is_only_for_delete_or_rename()
+        || links::is_recycled_link(&ctx.tree, &resolved);
     match &resolved.leaf {
         Some(leaf) if leaf.stat.reparse_tag != ReparseTag::NONE && !opens_link_itself => {
             let point = resolved.reparse_point.as_ref();

@@ -61,6 +61,8 @@ async fn a_deleted_symbolic_link_leads_nowhere_until_it_is_restored() {
         assert_eq!(status, NtStatus::OBJECT_PATH_NOT_FOUND, "{target:?}");
 
         let name = format!(r"{day}\link");
+        let itself = try_open_shared(&mut client, open_request(&name)).await.unwrap();
+        close(&mut client, itself).await;
         let request = CreateRequest { desired_access: AccessMask::DELETE, ..open_request(&name) };
         let link = expect_open(&mut client, request).await;
         let restored = if target == live { "restored" } else { "dangling" };
