@@ -47,6 +47,8 @@ def home_directories(cluster):
     expect_status(client(cluster, "homes", "joe"), "get link/diary -", "")
     (homes / "test").symlink_to("jane")
     expect_status(client(cluster, "homes", "test"), "ls", "BAD_NETWORK_NAME")
+    holdfast(cluster, "share", "set", "homes", "--by-user-name", "no")
+    expect_status(client(cluster, "jane"), "ls", "BAD_NETWORK_NAME")
 
 
 def networks(cluster):
@@ -75,6 +77,11 @@ def hidden_and_forbidden_names(cluster):
         expect_status(jane, f'get "{path}" -', "OBJECT_")
     for command in (f"{PUT} new.exe", "rename .profile new.exe", "hardlink .profile new.exe", "mkdir new.exe"):
         expect_status(jane, command, "ACCESS_DENIED")
+    client(cluster, "demo", node=2).do("mkdir names/old", f"{PUT} names/old/setup.exe")
+    expect_status(jane, "rmdir old", "DIRECTORY_NOT_EMPTY")
+    holdfast(cluster, "share", "set", "names", "--delete-forbidden-names")
+    jane.do("rmdir old")
+    assert not (directory / "old").exists()
 
 
 def recycle_bin(cluster):

@@ -94,7 +94,9 @@ pub const SHADOW_COPY_CLIENT_GUIDS: u32 = RELEASE_0_4;
 impl ShareSettings {
     /// The version that introduced the newest of the settings that are in use.
     fn required_version(&self) -> u32 {
-        if self.policy != SharePolicy::default() {
+        if self.policy.has_settings_of_release_0_4() {
+            RELEASE_0_4
+        } else if self.policy != SharePolicy::default() {
             ADMINISTRATION
         } else if self.has_host_settings() {
             HOST_ACCESS

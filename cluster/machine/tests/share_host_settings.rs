@@ -3,9 +3,9 @@
 mod common;
 
 use common::replica::TestReplica;
-use holdfast_machine::command::{Command, DirectoryLeases, ShareSettings};
+use holdfast_machine::command::{Command, DirectoryLeases, SharePolicy, ShareSettings};
 use holdfast_machine::outcome::{CommandRefusal, Outcome};
-use holdfast_machine::version::{HOST_ACCESS, RELEASE_0_2};
+use holdfast_machine::version::{HOST_ACCESS, RELEASE_0_2, RELEASE_0_3, RELEASE_0_4};
 
 fn share() -> ShareSettings {
     ShareSettings { name: "inbox".to_owned(), ..ShareSettings::default() }
@@ -47,5 +47,25 @@ fn modes_with_special_bits_or_without_the_owner_are_refused() {
     ] {
         let outcome = replica.apply(Command::PutShare { settings, replace: false });
         assert_eq!(outcome, Outcome::Refused(CommandRefusal::InvalidParameter));
+    }
+}
+
+#[test]
+fn settings_for_former_samba_servers_wait_for_their_version() {
+    let strict = SharePolicy { strict_permissions: true, ..SharePolicy::default() };
+    for policy in [
+        SharePolicy { by_user_name: Some(false), ..strict.clone() },
+        SharePolicy { home_domain: Some("EXAMPLE".to_owned()), ..strict.clone() },
+        SharePolicy { unix_owners: true, ..strict.clone() },
+        SharePolicy { delete_forbidden_names: true, ..strict.clone() },
+        SharePolicy { keep_acls_after_chmod: true, ..strict },
+    ] {
+        let settings = ShareSettings { policy, ..share() };
+        let put = Command::PutShare { settings: settings.clone(), replace: false };
+        let refused = TestReplica::at_version(RELEASE_0_3).apply(put.clone());
+        assert_eq!(refused, Outcome::Refused(CommandRefusal::OldVersion));
+        let mut replica = TestReplica::at_version(RELEASE_0_4);
+        assert_eq!(replica.apply(put), Outcome::Done);
+        assert_eq!(replica.state.share_by_name("inbox").unwrap().settings, settings);
     }
 }

@@ -74,7 +74,7 @@ pub(super) async fn explain(
         .ok_or_else(|| refusal_status(CommandRefusal::NotFound, &format!("share \"{share}\"")))?;
     let mut settings = record.settings.clone();
     if settings.policy.home_directories {
-        let home = home_directories::directory_name(&user.name)
+        let home = home_directories::home_name(&settings.policy, &user.name)
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
         settings.path = format!("{}/{home}", settings.path.trim_matches('/'));
     }

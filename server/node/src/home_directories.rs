@@ -1,10 +1,11 @@
 //! Shares that show each user a directory of their own.
 
+use holdfast_cluster::command::{SharePolicy, ShareSettings};
 use holdfast_cluster::state::{ClusterState, ShareRecord};
 use holdfast_proto::types::{AccessMask, FoldedName};
 use holdfast_vfs::{DirRef, Vfs, VfsResult, check_name};
 
-use crate::session::Session;
+use crate::session::{Session, owner_of_new_files};
 use crate::{Node, managed_directories};
 
 /// `jane` for a user of the cluster, and `jane@example` for `EXAMPLE\jane`. Users of the cluster have no `@` in their names.
@@ -20,28 +21,58 @@ pub fn directory_name(user: &str) -> VfsResult<String> {
     Ok(name.to_ascii_lowercase())
 }
 
-/// The share that `name` denotes for a user. The user's own name stands for the first share of home directories.
+/// The name of a user's home directory in a share: like [`directory_name`], but without the share's `home_domain`.
+///
+/// # Errors
+/// The result would not be a single, valid component of a path.
+pub fn home_name(policy: &SharePolicy, user: &str) -> VfsResult<String> {
+    let home_domain = policy.home_domain.as_deref().map(FoldedName::new);
+    match user.split_once('\\') {
+        // A name with `@` or `\` keeps its domain, or it would denote the directory of another domain's user.
+        Some((domain, name))
+            if Some(FoldedName::new(domain)) == home_domain && !name.contains(['@', '\\']) =>
+        {
+            directory_name(name)
+        }
+        _ => directory_name(user),
+    }
+}
+
+/// The share that `name` denotes for a user. The user's own name stands for the first share with `by_user_name`, or else
+/// for the first share of home directories that does not exclude it.
 pub fn share_for<'s>(state: &'s ClusterState, name: &str, user: &str) -> Option<&'s ShareRecord> {
     state.share_by_name(name).or_else(|| {
-        let is_own_name = FoldedName::new(name) == FoldedName::new(user.rsplit('\\').next()?);
-        state.shares().find(|share| is_own_name && share.settings.policy.home_directories)
+        if FoldedName::new(name) != FoldedName::new(user.rsplit('\\').next()?) {
+            return None;
+        }
+        let chosen = state.shares().find(|share| share.settings.policy.by_user_name == Some(true));
+        chosen.or_else(|| state.shares().find(|share| accepts_user_name(&share.settings.policy)))
     })
+}
+
+/// True if clients may have reached a share under the name of their user.
+pub fn accepts_user_name(policy: &SharePolicy) -> bool {
+    policy.by_user_name.unwrap_or(policy.home_directories)
 }
 
 /// The home directory of the session's user, created if it is missing. The caller must have passed the gate.
 pub async fn open(
     node: &Node,
     vfs: &dyn Vfs,
+    settings: &ShareSettings,
     share_root: &DirRef,
     session: &Session,
 ) -> VfsResult<DirRef> {
-    let name = directory_name(&session.user)?;
+    let name = home_name(&settings.policy, &session.user)?;
     let security = managed_directories::private_descriptor(
         session.sid.clone(),
         session.sid.clone(),
         AccessMask::FILE_ALL,
     );
-    let home = managed_directories::find_or_create(node, vfs, share_root, &name, &security).await?;
+    let owner = owner_of_new_files(settings, session.token());
+    let home =
+        managed_directories::find_or_create_owned(node, vfs, share_root, &name, &security, owner)
+            .await?;
     // A node that has created the directory may have failed before its sync.
     vfs.sync_dir(node.issuer(), share_root).await?;
     Ok(home)
@@ -50,6 +81,24 @@ pub async fn open(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_users_of_the_home_domain_lose_its_name() {
+        let policy =
+            SharePolicy { home_domain: Some("example".to_owned()), ..SharePolicy::default() };
+        for (user, home) in [
+            (r"EXAMPLE\Jane", "jane"),
+            (r"OTHER\jane", "jane@other"),
+            (r"EXAMPLE\jane@other", "jane@other@example"),
+            ("joe", "joe"),
+        ] {
+            assert_eq!(home_name(&policy, user).unwrap(), home);
+        }
+        for user in [r"EXAMPLE\..", r"EXAMPLE\", r"EXAMPLE\OTHER\jane"] {
+            assert!(home_name(&policy, user).is_err(), "{user}");
+        }
+        assert_eq!(home_name(&SharePolicy::default(), r"EXAMPLE\jane").unwrap(), "jane@example");
+    }
 
     #[test]
     fn no_user_name_leads_out_of_the_share() {

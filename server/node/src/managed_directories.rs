@@ -12,7 +12,7 @@ use holdfast_proto::types::security_descriptor::{
     Ace, AceFlags, Acl, AclField, SecurityControl, SecurityDescriptor,
 };
 use holdfast_proto::types::{AccessMask, FileAttributes, FileKey, FoldedName, Sid};
-use holdfast_vfs::{CreateParams, DirRef, FileKind, Vfs, VfsError, VfsResult};
+use holdfast_vfs::{CreateParams, DirRef, FileKind, UnixOwner, Vfs, VfsError, VfsResult};
 
 use crate::Node;
 
@@ -56,11 +56,24 @@ pub async fn find_or_create(
     name: &str,
     security: &Bytes,
 ) -> VfsResult<DirRef> {
+    find_or_create_owned(node, vfs, parent, name, security, None).await
+}
+
+/// Like [`find_or_create`]. A new directory belongs to `owner` on the host.
+pub async fn find_or_create_owned(
+    node: &Node,
+    vfs: &dyn Vfs,
+    parent: &DirRef,
+    name: &str,
+    security: &Bytes,
+    owner: Option<UnixOwner>,
+) -> VfsResult<DirRef> {
     if let Some(existing) = find(node, vfs, parent, name).await? {
         return Ok(existing);
     }
     let params = CreateParams {
         security: Some(security.clone()),
+        owner,
         stable: true,
         ..CreateParams::new(FileKind::Directory, FileAttributes::NONE)
     };

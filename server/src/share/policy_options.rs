@@ -56,6 +56,12 @@ pub(super) struct PolicyOptions {
     /// Show each user only a subdirectory with that user's name, which is created on first use
     #[arg(long, group = "ShareChanges", value_name = "yes|no", num_args = 0..=1, default_missing_value = "true", value_parser = parse_yes_or_no)]
     home_directories: Option<bool>,
+    /// Let users reach the share under their own names, as in //server/jane [default: the first share with home directories]
+    #[arg(long, group = "ShareChanges", value_name = "yes|no", num_args = 0..=1, default_missing_value = "true", value_parser = parse_yes_or_no)]
+    by_user_name: Option<bool>,
+    /// Give users of this domain the home directory jane, instead of jane@example
+    #[arg(long, group = "ShareChanges", value_name = "DOMAIN|none")]
+    home_domain: Option<String>,
     /// Admit only clients in these networks, such as 192.0.2.0/24
     #[arg(long, group = "ShareChanges", value_name = "NETWORK,...|none", value_delimiter = ',')]
     allowed_networks: Option<Vec<String>>,
@@ -74,6 +80,9 @@ pub(super) struct PolicyOptions {
     /// Do not let clients list, open or create matching names, such as '*.exe'
     #[arg(long, group = "ShareChanges", value_name = "PATTERN,...|none", value_delimiter = ',')]
     forbidden_names: Option<Vec<String>>,
+    /// Let users delete a directory that contains only forbidden names. These are deleted permanently with it
+    #[arg(long, group = "ShareChanges", value_name = "yes|no", num_args = 0..=1, default_missing_value = "true", value_parser = parse_yes_or_no)]
+    delete_forbidden_names: Option<bool>,
     /// Leave the share out of the list of shares. Clients can still connect to it by its name
     #[arg(long, group = "ShareChanges", value_name = "yes|no", num_args = 0..=1, default_missing_value = "true", value_parser = parse_yes_or_no)]
     unlisted: Option<bool>,
@@ -83,6 +92,12 @@ pub(super) struct PolicyOptions {
     /// With strict permissions, also grant what Samba's module acl_xattr grants, such as deleting a writable file
     #[arg(long, group = "ShareChanges", value_name = "yes|no", num_args = 0..=1, default_missing_value = "true", value_parser = parse_yes_or_no)]
     acl_xattr_rules: Option<bool>,
+    /// With strict permissions, apply an ACL that Samba wrote even if owner, mode or POSIX ACL have changed since
+    #[arg(long, group = "ShareChanges", value_name = "yes|no", num_args = 0..=1, default_missing_value = "true", value_parser = parse_yes_or_no)]
+    keep_acls_after_chmod: Option<bool>,
+    /// Give new files to the Unix user and primary group of their creator. The nodes must run as root
+    #[arg(long, group = "ShareChanges", value_name = "yes|no", num_args = 0..=1, default_missing_value = "true", value_parser = parse_yes_or_no)]
+    unix_owners: Option<bool>,
     /// Refuse clients with an older version of SMB
     #[arg(long, group = "ShareChanges", value_name = "2.1|3.0|3.0.2|3.1.1|none")]
     min_dialect: Option<String>,
@@ -120,6 +135,13 @@ impl PolicyOptions {
             scale_out: self.scale_out.unwrap_or(old.scale_out),
             dfs_links: merge_dfs_links(old.dfs_links, self.dfs_link),
             time_machine_limit: self.time_machine_limit.map_or(old.time_machine_limit, |new| new.0),
+            by_user_name: self.by_user_name.or(old.by_user_name),
+            home_domain: self.home_domain.or(old.home_domain).filter(|domain| domain != NONE),
+            unix_owners: self.unix_owners.unwrap_or(old.unix_owners),
+            delete_forbidden_names: self
+                .delete_forbidden_names
+                .unwrap_or(old.delete_forbidden_names),
+            keep_acls_after_chmod: self.keep_acls_after_chmod.unwrap_or(old.keep_acls_after_chmod),
         }
     }
 }
@@ -140,9 +162,15 @@ pub(super) fn describe(share: &pb::Share) -> Vec<String> {
         list("hidden names", &policy.hidden_names),
         list("forbidden names", &policy.forbidden_names),
         flag("home directories", policy.home_directories),
+        flag("by user name", policy.by_user_name == Some(true)),
+        flag("not by user name", policy.by_user_name == Some(false)),
+        policy.home_domain.as_ref().map(|domain| format!("home domain {domain}")),
+        flag("delete forbidden names", policy.delete_forbidden_names),
         flag("unlisted", policy.unlisted),
         flag("strict permissions", policy.strict_permissions),
         flag("acl_xattr rules", policy.acl_xattr_rules),
+        flag("ACLs kept after chmod", policy.keep_acls_after_chmod),
+        flag("Unix owners", policy.unix_owners),
         policy.min_dialect.as_ref().map(|dialect| format!("SMB {dialect} or later")),
         flag("scale-out", policy.scale_out),
         policy.time_machine_limit.map(|bytes| format!("Time Machine limit {}", format_size(bytes))),
@@ -174,5 +202,10 @@ pub(super) fn to_json(share: &pb::Share) -> Value {
         "scale_out": policy.scale_out,
         "dfs_links": dfs_links,
         "time_machine_limit": policy.time_machine_limit,
+        "by_user_name": policy.by_user_name,
+        "home_domain": policy.home_domain,
+        "unix_owners": policy.unix_owners,
+        "delete_forbidden_names": policy.delete_forbidden_names,
+        "keep_acls_after_chmod": policy.keep_acls_after_chmod,
     })
 }

@@ -24,6 +24,14 @@ impl fmt::Debug for IntentMarker {
     }
 }
 
+/// The Unix ids to which a new object belongs.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct UnixOwner {
+    pub user: u32,
+    /// A set-group-id directory overrides it. `None`: the group of the server's account.
+    pub group: Option<u32>,
+}
+
 /// Parameters for creating a file or directory.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CreateParams {
@@ -40,6 +48,8 @@ pub struct CreateParams {
     /// Unix mode, limited by a default ACL of the directory. `None`: the mode from that ACL, or owner-only access
     /// without one. Irrelevant to clients if `security` is given.
     pub mode: Option<u32>,
+    /// `None`, or if the server may not give files away: the server's account.
+    pub owner: Option<UnixOwner>,
     /// Extended attributes: names and values.
     pub extended_attributes: Vec<(String, Bytes)>,
     /// True if the object must be stable no later than its name, which becomes stable with
@@ -61,6 +71,7 @@ impl CreateParams {
             allocation: 0,
             security: None,
             mode: None,
+            owner: None,
             extended_attributes: Vec::new(),
             stable: false,
             in_own_directory: false,
@@ -98,6 +109,8 @@ pub struct StagedObject {
     pub kind: FileKind,
     /// [`CreateParams::mode`], which takes effect when the directory is known.
     pub mode: Option<u32>,
+    /// [`CreateParams::owner`], which takes effect together with the mode.
+    pub owner: Option<UnixOwner>,
     /// See [`CreateParams::stable`].
     pub stable: bool,
 }

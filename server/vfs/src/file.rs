@@ -10,7 +10,7 @@ use bytes::Bytes;
 use holdfast_proto::fsctl::{IntegritySetting, ReparsePoint};
 use holdfast_proto::types::{FileAttributes, FileKey};
 
-use super::unix_rights::UnixRights;
+use super::unix_rights::{StrictPermissions, UnixRights};
 use super::{
     DirEntry, DirListing, FileKind, FileStat, NameFilter, OverwriteParams, SetTimes, StreamInfo,
     VfsError, VfsResult, zeros,
@@ -135,6 +135,14 @@ pub trait VfsFile: Send + Sync + fmt::Debug {
     /// has neither.
     async fn unix_rights(&self) -> VfsResult<Option<UnixRights>> {
         Ok(None)
+    }
+
+    /// Like [`VfsFile::security_descriptor`], on a share with strict permissions.
+    async fn strict_security_descriptor(
+        &self,
+        _strict: StrictPermissions,
+    ) -> VfsResult<Option<Bytes>> {
+        self.security_descriptor().await
     }
 
     /// Replaces the security descriptor that is stored with the file.

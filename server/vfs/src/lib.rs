@@ -65,7 +65,9 @@ use bytes::Bytes;
 use holdfast_proto::fsctl::ReparsePoint;
 use holdfast_proto::types::{FileAttributes, FileKey, FileTime, VolumeId};
 
-pub use creation::{CreateParams, CreatedFile, IntentMarker, MarkedObject, StagedObject};
+pub use creation::{
+    CreateParams, CreatedFile, IntentMarker, MarkedObject, StagedObject, UnixOwner,
+};
 pub use entry::{
     DirEntry, DirListing, FSCTL_ATTRIBUTES, FileKind, FileStat, FileTimes, SETTABLE_ATTRIBUTES,
     SetTimes, StreamInfo, VolumeStatistics, client_attributes, ea_size,

@@ -14,6 +14,7 @@ const DIALECTS: [(&str, Dialect); 4] = [
     ("3.0.2", Dialect::SMB_3_0_2),
     ("3.1.1", Dialect::SMB_3_1_1),
 ];
+const NETBIOS_NAME_CHARS_MAX: usize = 15;
 
 /// Restrictions and optional features of a share. The default has none.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
@@ -47,6 +48,16 @@ pub struct SharePolicy {
     pub dfs_links: Vec<DfsLink>,
     /// The size of the disk that Time Machine sees, in bytes.
     pub time_machine_limit: Option<u64>,
+    /// Whether users reach the share under their own names. `None`: only if it has home directories, and no share has `true`.
+    pub by_user_name: Option<bool>,
+    /// The NetBIOS name of a domain whose users have home directories without the domain in the name.
+    pub home_domain: Option<String>,
+    /// New files and directories belong to the Unix ids of their user, instead of the node's account.
+    pub unix_owners: bool,
+    /// A directory that contains only forbidden names counts as empty, and they are deleted with it.
+    pub delete_forbidden_names: bool,
+    /// With strict permissions, an ACL that Samba wrote still applies after a change of owner, mode or POSIX ACL.
+    pub keep_acls_after_chmod: bool,
 }
 
 /// Why a share cannot have a policy.
@@ -56,6 +67,12 @@ pub enum InvalidPolicy {
     MinDialect,
     #[error("the rules of acl_xattr need strict permissions")]
     AclXattrRules,
+    #[error("keeping ACLs after chmod needs strict permissions")]
+    KeepAclsAfterChmod,
+    #[error(
+        "the domain of home directories is a NetBIOS name of 1 to {NETBIOS_NAME_CHARS_MAX} characters, such as EXAMPLE"
+    )]
+    HomeDomain,
     #[error("a size limit is between 1 MiB and 4 EiB; name the unit, as in 500GiB")]
     SizeLimit(&'static str),
     #[error("DFS link {0:?}: {1}")]
@@ -76,6 +93,8 @@ impl InvalidPolicy {
         match self {
             InvalidPolicy::MinDialect => "min_dialect",
             InvalidPolicy::AclXattrRules => "acl_xattr_rules",
+            InvalidPolicy::KeepAclsAfterChmod => "keep_acls_after_chmod",
+            InvalidPolicy::HomeDomain => "home_domain",
             InvalidPolicy::DfsLink(..) => "dfs_links",
             InvalidPolicy::RecycleDays => "recycle_days",
             InvalidPolicy::SizeLimit(key)
@@ -100,6 +119,12 @@ impl SharePolicy {
         }
         if self.acl_xattr_rules && !self.strict_permissions {
             problems.push(InvalidPolicy::AclXattrRules);
+        }
+        if self.keep_acls_after_chmod && !self.strict_permissions {
+            problems.push(InvalidPolicy::KeepAclsAfterChmod);
+        }
+        if self.home_domain.as_deref().is_some_and(|domain| !is_netbios_name(domain)) {
+            problems.push(InvalidPolicy::HomeDomain);
         }
         for (key, limit) in
             [("size_limit", self.size_limit), ("time_machine_limit", self.time_machine_limit)]
@@ -134,6 +159,15 @@ impl SharePolicy {
         problems
     }
 
+    /// True if a setting is in use that release 0.4.0 has introduced.
+    pub(crate) fn has_settings_of_release_0_4(&self) -> bool {
+        self.by_user_name.is_some()
+            || self.home_domain.is_some()
+            || self.unix_owners
+            || self.delete_forbidden_names
+            || self.keep_acls_after_chmod
+    }
+
     /// False for paths, and for the wildcards of DOS.
     pub fn is_valid_pattern(pattern: &str) -> bool {
         (1..=255).contains(&pattern.len()) && !pattern.contains(['/', '\\', '<', '>', '"'])
@@ -155,6 +189,11 @@ impl SharePolicy {
         (self.allowed_networks.is_empty() || is_in(&self.allowed_networks))
             && !is_in(&self.denied_networks)
     }
+}
+
+fn is_netbios_name(name: &str) -> bool {
+    (1..=NETBIOS_NAME_CHARS_MAX).contains(&name.chars().count())
+        && !name.contains(|c: char| c.is_control() || r#"\/:*?"<>|"#.contains(c))
 }
 
 impl ShareSettings {

@@ -82,6 +82,11 @@ fn policy_from_proto(policy: pb::SharePolicy) -> Result<SharePolicy, Status> {
         min_dialect: policy.min_dialect,
         scale_out: policy.scale_out,
         time_machine_limit: policy.time_machine_limit,
+        by_user_name: policy.by_user_name,
+        home_domain: policy.home_domain,
+        unix_owners: policy.unix_owners,
+        delete_forbidden_names: policy.delete_forbidden_names,
+        keep_acls_after_chmod: policy.keep_acls_after_chmod,
         dfs_links: policy
             .dfs_links
             .into_iter()
@@ -108,6 +113,11 @@ fn policy_to_proto(policy: SharePolicy) -> pb::SharePolicy {
         min_dialect: policy.min_dialect,
         scale_out: policy.scale_out,
         time_machine_limit: policy.time_machine_limit,
+        by_user_name: policy.by_user_name,
+        home_domain: policy.home_domain,
+        unix_owners: policy.unix_owners,
+        delete_forbidden_names: policy.delete_forbidden_names,
+        keep_acls_after_chmod: policy.keep_acls_after_chmod,
         dfs_links: policy
             .dfs_links
             .into_iter()

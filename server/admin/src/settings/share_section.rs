@@ -97,6 +97,16 @@ pub(super) struct ShareSection {
     scale_out: bool,
     #[serde(default, with = "size", skip_serializing_if = "is_default")]
     time_machine_limit: Option<u64>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    by_user_name: Option<bool>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    home_domain: Option<String>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    unix_owners: bool,
+    #[serde(default, skip_serializing_if = "is_default")]
+    delete_forbidden_names: bool,
+    #[serde(default, skip_serializing_if = "is_default")]
+    keep_acls_after_chmod: bool,
     /// The targets of each link.
     #[serde(default, skip_serializing_if = "is_default")]
     dfs_links: BTreeMap<String, Vec<String>>,
@@ -157,6 +167,11 @@ impl ShareSection {
             min_dialect: settings.policy.min_dialect.clone(),
             scale_out: settings.policy.scale_out,
             time_machine_limit: settings.policy.time_machine_limit,
+            by_user_name: settings.policy.by_user_name,
+            home_domain: settings.policy.home_domain.clone(),
+            unix_owners: settings.policy.unix_owners,
+            delete_forbidden_names: settings.policy.delete_forbidden_names,
+            keep_acls_after_chmod: settings.policy.keep_acls_after_chmod,
             dfs_links: settings
                 .policy
                 .dfs_links
@@ -268,6 +283,11 @@ impl ShareSection {
                 min_dialect: self.min_dialect.clone(),
                 scale_out: self.scale_out,
                 time_machine_limit: self.time_machine_limit,
+                by_user_name: self.by_user_name,
+                home_domain: self.home_domain.clone(),
+                unix_owners: self.unix_owners,
+                delete_forbidden_names: self.delete_forbidden_names,
+                keep_acls_after_chmod: self.keep_acls_after_chmod,
                 dfs_links: self
                     .dfs_links
                     .clone()

@@ -22,9 +22,18 @@ pub enum DirectoryContent {
 
 /// Reads the directory. It counts as empty only if no create or rename that began before was still under way.
 pub async fn check(node: &Node, open: &LocalOpen) -> Result<DirectoryContent, FileAccessError> {
+    check_with(node, open, || descriptors::is_empty(node, open)).await
+}
+
+/// Like [`check`], with the caller's own test of whether the directory counts as empty.
+pub async fn check_with<E, F: Future<Output = Result<bool, E>>>(
+    node: &Node,
+    open: &LocalOpen,
+    is_empty: impl Fn() -> F,
+) -> Result<DirectoryContent, E> {
     loop {
         let state = node.cluster.state();
-        if !descriptors::is_empty(node, open).await? {
+        if !is_empty().await? {
             return Ok(DirectoryContent::Entries);
         }
         if !state.has_storage_steps_in(open.file) {

@@ -40,7 +40,8 @@ use memberships::{GroupMemberships, MembershipHistory};
 pub use pending_renames::{PendingRenameGuard, PendingRenames};
 pub use table::SessionTable;
 pub use tree::{
-    DiskTree, TreeConnect, audit_mask, maximal_access, security_descriptor, volume_for_share,
+    DiskTree, TreeConnect, audit_mask, maximal_access, owner_of_new_files, security_descriptor,
+    volume_for_share,
 };
 
 use crate::Node;

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use holdfast_cluster::command::{ShareEntry, ShareSettings};
 use holdfast_cluster::state::{ClusterState, ShareRecord};
-use holdfast_proto::types::{AccessMask, ShareId};
+use holdfast_proto::types::{AccessMask, ShareId, Sid};
 use holdfast_vfs::unix_rights::StrictPermissions;
-use holdfast_vfs::{DirRef, Vfs};
+use holdfast_vfs::{DirRef, UnixOwner, Vfs};
 use holdfast_vfs::{VfsFile, VfsResult};
 
 use crate::access::{self, AccessToken};
@@ -40,12 +40,29 @@ pub async fn security_descriptor(
     settings: &ShareSettings,
     file: &dyn VfsFile,
 ) -> VfsResult<Option<Bytes>> {
-    if let Some(strict) = strict_permissions(settings)
-        && let Some(rights) = file.unix_rights().await?
-    {
-        return Ok(Some(strict.descriptor(&rights)));
+    match strict_permissions(settings) {
+        Some(strict) => file.strict_security_descriptor(strict).await,
+        None => file.security_descriptor().await,
     }
-    file.security_descriptor().await
+}
+
+/// The Unix ids to which a user's new files belong on a share. `None`: the node's account.
+///
+/// The ids of a host account follow those in the user's settings, and take precedence. In both, the primary group
+/// directly follows the user id.
+pub fn owner_of_new_files(settings: &ShareSettings, token: AccessToken<'_>) -> Option<UnixOwner> {
+    if !settings.policy.unix_owners {
+        return None;
+    }
+    let id_in = |sid: &Sid, sid_of: fn(u32) -> Sid| {
+        // To `chown`, the largest id means "unchanged".
+        sid.sub_authorities.last().copied().filter(|id| *id != u32::MAX && *sid == sid_of(*id))
+    };
+    token.groups.iter().enumerate().rev().find_map(|(index, sid)| {
+        let user = id_in(sid, Sid::unix_user)?;
+        let group = token.groups.get(index + 1).and_then(|next| id_in(next, Sid::unix_group));
+        Some(UnixOwner { user, group })
+    })
 }
 
 /// The view of a volume whose paths resolve to the security descriptors that apply on a share.
@@ -57,7 +74,8 @@ pub fn volume_for_share(volume: &Arc<dyn Vfs>, settings: &ShareSettings) -> Arc<
 
 fn strict_permissions(settings: &ShareSettings) -> Option<StrictPermissions> {
     let strict = StrictPermissions::new(settings.file_mode, settings.directory_mode)
-        .with_acl_xattr_rules(settings.policy.acl_xattr_rules);
+        .with_acl_xattr_rules(settings.policy.acl_xattr_rules)
+        .with_outdated_descriptors(settings.policy.keep_acls_after_chmod);
     settings.policy.strict_permissions.then_some(strict)
 }
 

@@ -8,6 +8,7 @@ pub mod referrals;
 
 use holdfast_cluster::command::DfsLink;
 use holdfast_cluster::state::ClusterState;
+use holdfast_node::home_directories;
 use holdfast_node::request::RequestContext;
 use holdfast_proto::NtStatus;
 use holdfast_proto::types::{ShareId, fold_char};
@@ -62,7 +63,8 @@ pub fn normalize_name(ctx: &RequestContext, name: &mut String) {
     }
     let Some((share, path)) = split_share(name) else { return };
     let user = ctx.session.user.rsplit('\\').next().unwrap_or_default();
-    let is_own_home = settings.policy.home_directories && is_same_name(share, user);
+    let is_own_home =
+        home_directories::accepts_user_name(&settings.policy) && is_same_name(share, user);
     if is_own_home || is_same_name(share, &settings.name) {
         *name = path.to_owned();
     }

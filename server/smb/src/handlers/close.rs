@@ -21,7 +21,7 @@ use holdfast_proto::types::{CompletionFilter, CreateOptions, FileKey};
 use holdfast_vfs::{FileStat, VfsError, VfsResult};
 use tracing::warn;
 
-use crate::handlers::{audit, name_policy, overtaken_steps};
+use crate::handlers::{audit, forbidden_content, name_policy, overtaken_steps};
 
 /// Serves a CLOSE of a file or directory.
 pub async fn handle(
@@ -69,6 +69,7 @@ async fn close(
         return Ok(HandlerResponse::success(response(request.flags, stat.as_ref())));
     }
     let delete_on_close = open.create_options.contains(CreateOptions::DELETE_ON_CLOSE);
+    forbidden_content::remove_before_close(ctx, open).await?;
     let _claim = ctx.node.active_work.claim(WorkItem::Open(open.open_ref)).await;
     // The open stays in its session's table until it is synced, so that an end of the session waits for that.
     let sync_result = teardown::seal_for_close(&ctx.node, open, first_sync).await;

@@ -18,6 +18,7 @@ mod enumerate_snapshots;
 mod extended_attributes;
 mod file_regions;
 pub mod flush;
+mod forbidden_content;
 #[cfg(feature = "smbtorture")]
 pub mod force_unacked_timeout;
 pub mod held_times;

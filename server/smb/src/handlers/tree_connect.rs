@@ -169,7 +169,8 @@ async fn open_root(
     let _permit = node.gate.enter_for_lookup().await?;
     let root = match volume.share_root(node.issuer(), &path).await {
         Ok(root) if settings.policy.home_directories => {
-            Box::pin(home_directories::open(node, &**volume, &root, &context.session)).await
+            Box::pin(home_directories::open(node, &**volume, settings, &root, &context.session))
+                .await
         }
         root => root,
     };

@@ -1,6 +1,7 @@
 //! Files on the host that no SMB client has made: symbolic links, names in other character sets,
 //! pipes and sockets.
 
+mod former_samba;
 mod programs;
 mod recycle_bin;
 

@@ -118,6 +118,7 @@ pub(crate) async fn a_staged_file_is_complete(vfs: Arc<dyn Vfs>) {
     let fixture = TestVolume::new(vfs).await;
     let root = &fixture.root;
     let new = CreateParams {
+        owner: None,
         kind: FileKind::File,
         attributes: FileAttributes::READONLY | FileAttributes::SYSTEM,
         creation: Some(FileTime(131_000_000_000_000_000)),

@@ -163,6 +163,7 @@ impl VolumeState {
             statx,
             kind: params.kind,
             mode: params.mode,
+            owner: params.owner,
             site,
             may_have_acls,
         }

@@ -31,7 +31,7 @@ use super::sparse;
 use super::sync_group::{SyncFailure, SyncGroup, sync_failed};
 use super::volume::{StatFields, VolumeState, kind_of};
 use super::walk;
-use crate::unix_rights::UnixRights;
+use crate::unix_rights::{StrictPermissions, UnixRights};
 use crate::{
     DirEntry, DirListing, FileKind, FileRef, FileStat, NameFilter, OpenAccess, OverwriteParams,
     SETTABLE_ATTRIBUTES, SetTimes, StreamInfo, VfsError, VfsFile, VfsResult, zeros,
@@ -443,6 +443,21 @@ impl VfsFile for LocalFile {
             let statx = opened.target().statx().map_err(os_error("statx"))?;
             let security = opened.volume.security_of(&opened.target(), &statx)?;
             Ok(Some(security.descriptor))
+        })
+        .await
+    }
+
+    async fn strict_security_descriptor(
+        &self,
+        strict: StrictPermissions,
+    ) -> VfsResult<Option<Bytes>> {
+        if self.0.kind == FileKind::Symlink {
+            return Ok(None);
+        }
+        self.run_read_only(move |opened| {
+            let statx = opened.target().statx().map_err(os_error("statx"))?;
+            let security = opened.volume.security_of(&opened.target(), &statx)?;
+            Ok(Some(security.for_share(Some(strict)).descriptor))
         })
         .await
     }

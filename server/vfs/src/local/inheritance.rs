@@ -1,4 +1,4 @@
-//! Group, mode, POSIX ACLs and `chattr` flags of new objects.
+//! Owner, group, mode, POSIX ACLs and `chattr` flags of new objects.
 //!
 //! An object is created with owner-only access, mostly in the staging directory. It inherits nothing by being moved to
 //! its directory, so the server applies what the kernel would have applied there, and removes what was inherited from
@@ -8,9 +8,10 @@
 
 use std::collections::BTreeSet;
 use std::os::fd::BorrowedFd;
+use std::sync::Once;
 
 use parking_lot::Mutex;
-use rustix::fs::{Gid, IFlags, Mode, Statx, XattrFlags};
+use rustix::fs::{Gid, IFlags, Mode, Statx, Uid, XattrFlags};
 use rustix::io::Errno;
 
 use super::fs_object::FsObject;
@@ -18,8 +19,8 @@ use super::node_staging::NodeStaging;
 use super::open_fd::{FdAccess, reopen};
 use super::posix_acl::{self, ACCESS_ACL_ATTRIBUTE, DEFAULT_ACL_ATTRIBUTE};
 use super::volume::{DIRECTORY_MODE, FILE_MODE};
-use crate::FileKind;
 use crate::unix_rights::{AclEntry, AclTag, UnixRights};
+use crate::{FileKind, UnixOwner};
 
 /// The flags of `chattr` that are inherited on btrfs, ext4 and others. With `+C`, btrfs overwrites the data of
 /// databases and virtual machines in place.
@@ -60,6 +61,8 @@ pub(super) struct NewObject<'a> {
     pub kind: FileKind,
     /// See [`CreateParams::mode`](crate::CreateParams::mode).
     pub mode: Option<u32>,
+    /// See [`CreateParams::owner`](crate::CreateParams::owner).
+    pub owner: Option<UnixOwner>,
     pub site: CreationSite<'a>,
     /// False if the file system is known to have no POSIX ACLs.
     pub may_have_acls: bool,
@@ -68,8 +71,8 @@ pub(super) struct NewObject<'a> {
 /// The group of a new object.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum GroupInheritance {
-    /// The group of the server's account.
-    ServerGroup,
+    /// The group of the server's account, or the primary group of the new owner.
+    NotInherited,
     /// The group of a set-group-id directory.
     Inherited,
     /// The object should have the group of a set-group-id directory, and cannot get it.
@@ -89,7 +92,35 @@ impl NewObject<'_> {
         let flags_changed = report("chattr flags", self.inherit_flags(parent.fd));
         let permissions_changed =
             report("group, mode or POSIX ACL", self.inherit_permissions(parent));
-        flags_changed || permissions_changed
+        let owner_changed = report("owner", self.give_to_owner(parent.statx));
+        flags_changed || permissions_changed || owner_changed
+    }
+
+    /// Only root tries it: with CAP_CHOWN alone, the server would lose its own access to the object.
+    fn give_to_owner(&self, parent: &Statx) -> Result<bool, Errno> {
+        static REFUSAL_WARNING: Once = Once::new();
+        let Some(owner) = self.owner else { return Ok(false) };
+        let group = owner.group.filter(|_| !passes_on_group(parent)).map(Gid::from_raw);
+        let result = if rustix::process::geteuid().is_root() {
+            rustix::fs::fchown(self.fd, Some(Uid::from_raw(owner.user)), group)
+        } else {
+            Err(Errno::PERM)
+        };
+        match result {
+            Ok(()) => Ok(true),
+            // EINVAL: the user has no id in this user namespace, or at the NFS server.
+            Err(errno @ (Errno::PERM | Errno::INVAL)) => {
+                REFUSAL_WARNING.call_once(|| {
+                    tracing::warn!(
+                        user = owner.user, %errno,
+                        "new files keep the account of this node as their owner: unix_owners needs a \
+                         node that runs as root, and on NFS an export with no_root_squash"
+                    );
+                });
+                Ok(false)
+            }
+            Err(errno) => Err(errno),
+        }
     }
 
     fn inherit_flags(&self, parent: BorrowedFd<'_>) -> Result<bool, Errno> {
@@ -155,7 +186,7 @@ impl NewObject<'_> {
             {
                 set_group(server_group)?;
             }
-            return Ok(GroupInheritance::ServerGroup);
+            return Ok(GroupInheritance::NotInherited);
         }
         let group = parent.stx_gid;
         if object.stx_gid == group {

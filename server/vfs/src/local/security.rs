@@ -43,7 +43,7 @@ pub(super) fn effective_unix_rights(target: &FsObject<'_>) -> VfsResult<Option<U
     let statx = target.statx().map_err(os_error("statx"))?;
     match stored(target, &statx)? {
         StoredDescriptor::Valid(_) => Ok(None),
-        StoredDescriptor::Absent | StoredDescriptor::Outdated => {
+        StoredDescriptor::Absent | StoredDescriptor::Outdated(_) => {
             unix_rights(target, &statx).map(Some)
         }
     }
@@ -62,46 +62,56 @@ pub(super) struct ObjectSecurity {
     pub is_stored: bool,
     /// What `descriptor` was derived from, unless it is stored.
     pub unix_rights: Option<Arc<UnixRights>>,
+    /// A descriptor of Samba's that a later `chmod`, `chown` or `setfacl` has made invalid.
+    pub outdated_descriptor: Option<Bytes>,
 }
 
 impl ObjectSecurity {
     /// Reads the security of the object whose stat data is `statx`.
     pub(super) fn read(target: &FsObject<'_>, statx: &Statx) -> VfsResult<ObjectSecurity> {
-        let stored = stored(target, statx)?;
-        if let StoredDescriptor::Valid(descriptor) = stored {
-            return Ok(ObjectSecurity {
-                traverse_descriptor: None,
-                descriptor,
-                is_stored: true,
-                unix_rights: None,
-            });
-        }
+        let outdated_descriptor = match stored(target, statx)? {
+            StoredDescriptor::Valid(descriptor) => return Ok(ObjectSecurity::stored(descriptor)),
+            StoredDescriptor::Outdated(descriptor) => Some(descriptor),
+            StoredDescriptor::Absent => None,
+        };
         let rights = unix_rights(target, statx)?;
         let descriptor = rights.descriptor(server_account());
         let traverse_descriptor = (!rights.is_traversable_by_all()).then(|| descriptor.clone());
         Ok(ObjectSecurity {
             traverse_descriptor,
             descriptor,
-            is_stored: stored == StoredDescriptor::Outdated,
+            is_stored: outdated_descriptor.is_some(),
             unix_rights: Some(Arc::new(rights)),
+            outdated_descriptor,
         })
+    }
+
+    fn stored(descriptor: Bytes) -> ObjectSecurity {
+        ObjectSecurity {
+            traverse_descriptor: None,
+            descriptor,
+            is_stored: true,
+            unix_rights: None,
+            outdated_descriptor: None,
+        }
     }
 
     /// The descriptors that apply on a share with or without strict permissions.
     pub(super) fn for_share(self, strict: Option<StrictPermissions>) -> ObjectSecurity {
         let Some(strict) = strict else { return self };
-        let descriptor =
-            self.unix_rights.as_ref().map_or(self.descriptor, |rights| strict.descriptor(rights));
-        ObjectSecurity { traverse_descriptor: Some(descriptor.clone()), descriptor, ..self }
+        let kept = self.outdated_descriptor.clone().filter(|_| strict.keeps_outdated_descriptors());
+        let security = kept.map_or(self, ObjectSecurity::stored);
+        let rights = security.unix_rights.as_ref();
+        let descriptor = rights.map_or(security.descriptor, |rights| strict.descriptor(rights));
+        ObjectSecurity { traverse_descriptor: Some(descriptor.clone()), descriptor, ..security }
     }
 }
 
 /// The descriptor that is stored with an object.
-#[derive(PartialEq, Eq)]
 enum StoredDescriptor {
     Absent,
     /// A later `chmod`, `chown` or `setfacl` made it invalid.
-    Outdated,
+    Outdated(Bytes),
     Valid(Bytes),
 }
 
@@ -111,13 +121,15 @@ fn stored(target: &FsObject<'_>, statx: &Statx) -> VfsResult<StoredDescriptor> {
         return Ok(StoredDescriptor::Valid(own.into()));
     }
     let Some(value) = read(SAMBA_ATTRIBUTE)? else { return Ok(StoredDescriptor::Absent) };
-    if let Some(hash) = hash_of_rights(&value)
-        && *hash != samba_hash(&unix_rights(target, statx)?)
-    {
-        return Ok(StoredDescriptor::Outdated);
-    }
+    let hash = hash_of_rights(&value).copied();
     // An unknown format must not count as no descriptor. It is returned unchanged, and decoding it fails.
-    Ok(StoredDescriptor::Valid(from_samba(&value).unwrap_or(value).into()))
+    let descriptor = from_samba(&value).unwrap_or(value).into();
+    match hash {
+        Some(hash) if hash != samba_hash(&unix_rights(target, statx)?) => {
+            Ok(StoredDescriptor::Outdated(descriptor))
+        }
+        _ => Ok(StoredDescriptor::Valid(descriptor)),
+    }
 }
 
 /// The user and group under which this process runs.
@@ -311,6 +323,11 @@ mod tests {
         assert_eq!(security(&target), of(1000));
         mode(0o600);
         assert_eq!(security(&target), rights_of(&target));
+        for kept in [false, true] {
+            let strict = StrictPermissions::new(None, None).with_outdated_descriptors(kept);
+            let read = ObjectSecurity::read(&target, &target.statx().unwrap()).unwrap();
+            assert_eq!(read.for_share(Some(strict)).descriptor == of(1000), kept);
+        }
         mode(0o640);
         assert_eq!(security(&target), of(1000));
         // Without a hash, the descriptor applies whatever the mode is.

@@ -83,6 +83,7 @@ impl VolumeState {
                 key,
                 kind: params.kind,
                 mode: params.mode,
+                owner: params.owner,
                 stable: params.stable,
             })
         };
@@ -134,6 +135,7 @@ impl VolumeState {
             statx,
             kind: staged.kind,
             mode: staged.mode,
+            owner: staged.owner,
             site,
             may_have_acls: self.may_have_posix_acl(statx),
         };

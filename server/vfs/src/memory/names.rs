@@ -207,6 +207,7 @@ impl StorageState {
             key: self.key(id),
             kind: params.kind,
             mode: params.mode,
+            owner: params.owner,
             stable: params.stable,
         })
     }

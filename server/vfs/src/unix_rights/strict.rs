@@ -16,6 +16,8 @@ pub struct StrictPermissions {
     owner_may_delete: bool,
     /// True if write permission on a file also grants DELETE, as with Samba's module `acl_xattr`.
     writers_may_delete: bool,
+    /// True if a descriptor of Samba's stays valid when owner, mode or POSIX ACL change.
+    keeps_outdated_descriptors: bool,
 }
 
 impl StrictPermissions {
@@ -25,12 +27,22 @@ impl StrictPermissions {
             directory_mode,
             owner_may_delete: true,
             writers_may_delete: false,
+            keeps_outdated_descriptors: false,
         }
     }
 
     #[must_use]
     pub fn with_acl_xattr_rules(self, enabled: bool) -> StrictPermissions {
         StrictPermissions { writers_may_delete: enabled, ..self }
+    }
+
+    #[must_use]
+    pub fn with_outdated_descriptors(self, kept: bool) -> StrictPermissions {
+        StrictPermissions { keeps_outdated_descriptors: kept, ..self }
+    }
+
+    pub fn keeps_outdated_descriptors(self) -> bool {
+        self.keeps_outdated_descriptors
     }
 
     /// For the entries of a directory. A sticky one grants DELETE_CHILD only to its own owner.

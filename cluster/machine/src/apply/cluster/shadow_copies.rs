@@ -178,6 +178,7 @@ impl StateTransition<'_> {
                 recycle_days: None,
                 scale_out: false,
                 dfs_links: Vec::new(),
+                by_user_name: original.policy.by_user_name.and(Some(false)),
                 ..original.policy
             },
             ..original

@@ -12,6 +12,7 @@ use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_node::access;
 use holdfast_node::locations;
 use holdfast_node::request::{RequestContext, RequestFailure};
+use holdfast_node::session::owner_of_new_files;
 use holdfast_proto::NtStatus;
 use holdfast_proto::types::security_descriptor::SecurityDescriptor;
 use holdfast_proto::types::{CreateAction, CreateDisposition, FileAttributes, FileKey};
@@ -114,6 +115,7 @@ pub(super) fn new_file_params(
             FileKind::Directory => ctx.tree.settings.directory_mode,
             _ => ctx.tree.settings.file_mode,
         },
+        owner: owner_of_new_files(&ctx.tree.settings, ctx.session.token()),
         extended_attributes: list.map(extended_attributes::parse).transpose()?.unwrap_or_default(),
         stable: ctx.tree.settings.continuously_available,
         in_own_directory: is_in_own_directory(ctx, resolved),

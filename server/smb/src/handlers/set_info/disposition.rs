@@ -5,7 +5,7 @@ use holdfast_cluster::outcome::{CommandRefusal, Outcome};
 use holdfast_node::caching::barrier;
 use holdfast_node::duties;
 use holdfast_node::opens::descriptors;
-use holdfast_node::opens::emptiness::{self, DirectoryContent};
+use holdfast_node::opens::emptiness::DirectoryContent;
 use holdfast_node::request::submit::{FinalOutcome, submit_and_wait};
 use holdfast_node::request::{RequestContext, RequestFailure};
 use holdfast_node::session::LocalOpen;
@@ -16,7 +16,7 @@ use holdfast_proto::info::file::{
 use holdfast_proto::types::{AccessMask, FileAttributes};
 
 use super::require_access;
-use crate::handlers::overtaken_steps;
+use crate::handlers::{forbidden_content, overtaken_steps};
 
 /// Whether the READONLY attribute prevents a deletion.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -112,7 +112,7 @@ async fn check_deletable(
         return Err(NtStatus::CANNOT_DELETE.into());
     }
     let empty_at = match open.directory {
-        true => match emptiness::check(&ctx.node, open).await? {
+        true => match forbidden_content::check_emptiness(ctx, open).await? {
             DirectoryContent::Empty(version) => version,
             DirectoryContent::Entries => return Err(NtStatus::DIRECTORY_NOT_EMPTY.into()),
         },

@@ -57,9 +57,13 @@ fn scratch() -> ScratchDirectory {
 
 /// Creates an object in `dir` in every way, and returns the rights that all of them have.
 fn create(scratch: &ScratchDirectory, kind: FileKind, mode: Option<u32>) -> UnixRights {
+    create_from(scratch, CreateParams { mode, ..CreateParams::new(kind, FileAttributes::NONE) })
+}
+
+fn create_from(scratch: &ScratchDirectory, new: CreateParams) -> UnixRights {
+    let CreateParams { kind, mode, .. } = new;
     let volume = scratch.volume_state();
     let dir = volume.share_root(&VolumePath::parse("dir").unwrap()).unwrap();
-    let new = CreateParams { mode, ..CreateParams::new(kind, FileAttributes::NONE) };
     let stable = CreateParams { stable: true, ..new.clone() };
     let node = holdfast_proto::types::NodeId(1);
     let names =
@@ -175,4 +179,29 @@ fn a_file_of_another_account_is_overwritten_and_keeps_its_owner_and_mode() {
     });
     assert_eq!(fs::read(&path).unwrap(), b"");
     assert_eq!(rights(&path), before);
+}
+
+#[test]
+fn root_gives_new_objects_to_their_owner_and_a_set_group_id_directory_decides_the_group() {
+    let is_root = rustix::process::geteuid().is_root();
+    let owner = Some(UnixOwner { user: 1001, group: Some(100) });
+    for kind in KINDS {
+        let scratch = scratch();
+        let directory = scratch.path().join("dir");
+        let new = |mode| CreateParams {
+            mode: Some(mode),
+            owner,
+            ..CreateParams::new(kind, FileAttributes::NONE)
+        };
+        let server = rights(&directory).owner;
+        let created = create_from(&scratch, new(0o750));
+        let expected = if is_root { (1001, 100) } else { (server.user, server.group) };
+        assert_eq!((created.owner.user, created.owner.group), expected);
+        assert_eq!(created.mode & 0o7777, 0o750);
+        set_group(&directory);
+        let created = create_from(&scratch, new(0o770));
+        assert_eq!(created.owner.user, expected.0);
+        assert_eq!(created.owner.group, rights(&directory).owner.group);
+        assert_eq!(created.mode & SET_GROUP_ID != 0, kind == FileKind::Directory);
+    }
 }

@@ -18,6 +18,7 @@ use super::{INLINE_LEN_MAX, StreamOwner};
 use crate::local::file::{LocalFile, checked_end};
 use crate::local::open_fd::FdAccess;
 use crate::local::volume::VolumeState;
+use crate::unix_rights::StrictPermissions;
 use crate::{
     DirEntry, DirListing, FileKind, FileRef, FileStat, OpenAccess, OverwriteParams, SetTimes,
     StreamInfo, VfsError, VfsFile, VfsResult, zeros,
@@ -319,6 +320,13 @@ impl VfsFile for LocalStream {
 
     async fn security_descriptor(&self) -> VfsResult<Option<Bytes>> {
         self.0.file.security_descriptor().await
+    }
+
+    async fn strict_security_descriptor(
+        &self,
+        strict: StrictPermissions,
+    ) -> VfsResult<Option<Bytes>> {
+        self.0.file.strict_security_descriptor(strict).await
     }
 
     async fn set_security_descriptor(&self, descriptor: Bytes) -> VfsResult<()> {
