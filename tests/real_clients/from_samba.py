@@ -133,6 +133,13 @@ def probe(port):
     return results
 
 
+def new_owners(root):
+    """User and group of all that `probe` has created. With `acl_xattr`, Samba ignores the set-group-id bit."""
+    created = (path for pattern in ("by-*", "dir-*") for path in root.rglob(pattern))
+    created = (path for path in created if not path.is_relative_to(root / "lists/of-group"))
+    return {path.relative_to(root): (path.stat().st_uid, path.stat().st_gid) for path in created}
+
+
 def documented(command, replacements):
     line = re.search(rf"^ *holdfast ({command} .*)$", (ROOT / "docs/from-samba.md").read_text(), re.MULTILINE)[1]
     return [binary(), *(replacements.get(word, word) for word in shlex.split(line, comments=True))]
@@ -159,12 +166,14 @@ def compare(home):
         run("cp", "-a", *volume.iterdir(), volume_of(cluster))
         run(*documented("apply", {}), "--yes", "--node-dir", cluster.node_dir(1), cwd=home)
         found = probe(cluster.port)
+        owners = new_owners(volume_of(cluster))
     differences = [key for key in expected if expected[key] != found[key]]
     for key in differences:
         print("only Holdfast grants" if found[key] else "only Samba grants", *key)
     grants = sum(expected.values())
     print(f"{grants} grants and {len(expected) - grants} refusals of Samba, {len(differences)} differ")
     assert grants and not differences
+    assert owners and owners == new_owners(tree), set(owners.items()) ^ set(new_owners(tree).items())
 
 
 def main():

@@ -9,6 +9,7 @@ use holdfast_admin::check_group_name;
 use holdfast_proto::types::{FoldedName, Sid};
 use uzers::os::unix::UserExt;
 
+use super::name_service::{HostNameService, NameService};
 use super::pam::PamRestrictions;
 use super::smb_conf::SambaConfig;
 use crate::user_import::{AccountLine, parse_account};
@@ -20,6 +21,7 @@ pub struct SambaUser {
     pub disabled: bool,
     pub sid: Sid,
     /// The SIDs that no group of the cluster gives the user. With those of Unix ids, modes apply on hosts without the account.
+    /// It begins with the Unix user and the primary group, which new files get.
     pub extra_sids: Vec<Sid>,
     pub home: PathBuf,
 }
@@ -36,7 +38,6 @@ pub struct SambaGroup {
     pub is_in_cluster: bool,
 }
 
-#[derive(Default)]
 pub struct SambaAccounts {
     pub users: BTreeMap<FoldedName, SambaUser>,
     /// By group id.
@@ -46,6 +47,20 @@ pub struct SambaAccounts {
     /// What was left out or disabled, and why.
     pub notes: Vec<String>,
     pub pam: PamRestrictions,
+    pub names: Box<dyn NameService>,
+}
+
+impl Default for SambaAccounts {
+    fn default() -> SambaAccounts {
+        SambaAccounts {
+            users: BTreeMap::new(),
+            groups: BTreeMap::new(),
+            shares_with_permissions: BTreeSet::new(),
+            notes: Vec::new(),
+            pam: PamRestrictions::default(),
+            names: Box::new(HostNameService),
+        }
+    }
 }
 
 impl SambaAccounts {
@@ -113,7 +128,10 @@ impl SambaAccounts {
                 nt_hash: account.nt_hash,
                 disabled: account.disabled || restriction.is_some(),
                 sid,
-                extra_sids: vec![Sid::unix_user(unix.uid())],
+                extra_sids: vec![
+                    Sid::unix_user(unix.uid()),
+                    Sid::unix_group(unix.primary_group_id()),
+                ],
                 home: unix.home_dir().to_owned(),
             },
         );
@@ -148,9 +166,10 @@ impl SambaAccounts {
             let mut sids = BTreeSet::from([Sid::unix_group(*gid), group.sid.clone()]);
             sids.retain(|sid| !group.is_in_cluster || *sid != group.sid);
             for member in &group.members {
-                self.users
-                    .entry(FoldedName::new(member))
-                    .and_modify(|user| user.extra_sids.extend(sids.iter().cloned()));
+                self.users.entry(FoldedName::new(member)).and_modify(|user| {
+                    let known = BTreeSet::from_iter(user.extra_sids.iter().cloned());
+                    user.extra_sids.extend(sids.difference(&known).cloned());
+                });
             }
         }
         self.notes.extend(mappings.values().map(|(name, _)| {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
+use anyhow::ensure;
 use holdfast_proto::types::{Sid, VolumeId};
 use serde_json::{Value, json};
 
@@ -10,32 +11,44 @@ use super::accounts::SambaAccounts;
 use super::parameters::ParameterStatus;
 use super::shares::{self, ConvertedShare};
 use super::smb_conf::{ConfParameter, SambaConfig};
+use super::warnings;
 
 pub struct SambaConversion {
     config: SambaConfig,
     accounts: SambaAccounts,
     /// In the order of the sections. An error is the reason why one is left out.
     shares: Vec<anyhow::Result<ConvertedShare>>,
+    warnings: Vec<&'static str>,
 }
 
 impl SambaConversion {
+    /// Fails if no section becomes a share: `holdfast apply --delete` would remove every share of the cluster.
     pub fn new(
         mut config: SambaConfig,
         accounts: Option<SambaAccounts>,
         volumes: &BTreeMap<VolumeId, PathBuf>,
-    ) -> SambaConversion {
+    ) -> anyhow::Result<SambaConversion> {
         let shares: Vec<_> = config
             .shares
             .iter()
             .map(|section| shares::convert(&config, section, accounts.as_ref(), volumes))
             .collect();
-        let converted = config
+        let converted: Vec<_> = config
             .shares
             .iter()
             .zip(&shares)
             .filter(|(_, share)| share.is_ok())
-            .map(|(section, _)| section);
+            .map(|(section, _)| section)
+            .collect();
+        ensure!(
+            !converted.is_empty(),
+            "no section can become a share, so nothing was written:\n  {}",
+            share_notes(&config, &shares).join("\n  ")
+        );
+        let mut warnings = warnings::differing_defaults(&config, &converted);
+        warnings.extend(accounts.is_none().then_some(UNCHECKED_NAMES));
         let in_effect: BTreeSet<usize> = converted
+            .into_iter()
             .chain([&config.global])
             .flat_map(|section| section.effective.values().copied())
             .collect();
@@ -59,7 +72,7 @@ impl SambaConversion {
                 Vec::from_iter(reasons).join("; ")
             ));
         }
-        SambaConversion { config, accounts: accounts.unwrap_or_default(), shares }
+        Ok(SambaConversion { config, accounts: accounts.unwrap_or_default(), shares, warnings })
     }
 
     pub fn settings_file(&self) -> String {
@@ -117,15 +130,11 @@ impl SambaConversion {
             }
             lines.push(String::new());
         }
-        for (section, share) in self.config.shares.iter().zip(&self.shares) {
-            match share {
-                Ok(share) => {
-                    lines.extend(share.closed_because.iter().map(|reason| {
-                        format!("[{}] is CLOSED to every user: {reason}", section.name)
-                    }))
-                }
-                Err(reason) => lines.push(format!("[{}] is left out: {reason}", section.name)),
-            }
+        lines.extend(self.warnings.iter().map(|warning| format!("Warning: {warning}")));
+        lines.push(String::new());
+        lines.extend(share_notes(&self.config, &self.shares));
+        if self.shares.iter().flatten().any(|share| !share.closed_because.is_empty()) {
+            lines.push(HOW_TO_OPEN.to_owned());
         }
         lines.extend(self.accounts.notes.iter().cloned());
         let count = |status| {
@@ -165,12 +174,34 @@ impl SambaConversion {
                 "closed_because": share.as_ref().map_or(&[][..], |share| &share.closed_because),
             })
         });
-        json!({ "parameters": Value::from_iter(parameters), "shares": Value::from_iter(shares), "accounts": self.accounts.notes })
+        json!({ "parameters": Value::from_iter(parameters), "shares": Value::from_iter(shares), "accounts": self.accounts.notes, "warnings": self.warnings })
     }
 
     fn section_name(&self, parameter: &ConfParameter) -> &str {
         parameter.share.map_or("global", |share| &self.config.shares[share].name)
     }
+}
+
+const UNCHECKED_NAMES: &str = "With --without-users, neither share permissions nor the names in lists of users were checked. \
+    Compare with `sharesec --view-all`, look for netgroups, and remove groups that smb.conf names without @.";
+const HOW_TO_OPEN: &str = "To open a closed share, deal with each of its reasons, then remove \"Everyone\" from its `deny` in the settings file.";
+
+/// A line for each section that is left out, and for each reason why a share is closed.
+fn share_notes(config: &SambaConfig, shares: &[anyhow::Result<ConvertedShare>]) -> Vec<String> {
+    let mut lines = Vec::new();
+    for (section, share) in config.shares.iter().zip(shares) {
+        let name = &section.name;
+        match share {
+            Ok(share) => lines.extend(
+                share
+                    .closed_because
+                    .iter()
+                    .map(|reason| format!("[{name}] is CLOSED to every user: {reason}")),
+            ),
+            Err(reason) => lines.push(format!("[{name}] is left out: {reason}")),
+        }
+    }
+    lines.iter().map(|line| printable(line)).collect()
 }
 
 const TAKEN_OVER: &str = "taken over";

@@ -2,14 +2,19 @@
 
 mod accounts;
 mod conversion;
+mod dfs_links;
+mod name_service;
 mod networks;
 mod pam;
+mod parameter_tables;
 mod parameters;
+mod paths;
 mod rights;
 mod shares;
 mod smb_conf;
 #[cfg(test)]
 mod tests;
+mod warnings;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -28,7 +33,7 @@ use crate::settings::error_in_file;
 
 pub const LONG_ABOUT: &str = "Convert the configuration, users and groups of a Samba server to a file for `holdfast apply`.\n\n\
     Run it as root on Samba's host. It needs no cluster, and Samba can keep running. The report says of each parameter whether \
-    it is taken over, needless or not supported. A share with a restriction that Holdfast cannot enforce is closed to every \
+    it is taken over, needless or not supported. A share with a parameter that is not known to be harmless is closed to every \
     user, until you edit the file.\n\n\
     The file contains the password hashes of the users: keep it secret.";
 
@@ -63,7 +68,7 @@ pub fn run(arguments: &FromSambaArguments) -> CommandResult {
     let accounts = (!arguments.without_users)
         .then(|| SambaAccounts::read(&arguments.smb_conf, &config))
         .transpose()?;
-    let conversion = SambaConversion::new(config, accounts, &volumes);
+    let conversion = SambaConversion::new(config, accounts, &volumes)?;
     write_atomically(output, conversion.settings_file().as_bytes(), 0o600)
         .map_err(|error| error_in_file(output, error))?;
     if arguments.json {

@@ -35,12 +35,12 @@ impl HostList {
         list
     }
 
+    /// Unlike in hosts_access(5), exceptions do not nest: in Samba, all that follows the first `EXCEPT` is excepted.
     fn contains(&self, address: IpAddr) -> bool {
-        let matching = self
-            .parts
-            .iter()
-            .take_while(|part| part.iter().any(|network| network.contains(&address)));
-        matching.count() % 2 == 1
+        let matches = |part: &Vec<IpNet>| part.iter().any(|network| network.contains(&address));
+        self.parts
+            .split_first()
+            .is_some_and(|(listed, excepted)| matches(listed) && !excepted.iter().any(matches))
     }
 }
 
@@ -86,7 +86,10 @@ impl HostRules {
 pub fn convert(rules: &[HostRules]) -> (&'static str, Vec<IpNet>) {
     let lists = rules.iter().flat_map(|rules| [&rules.allow, &rules.deny]);
     let mut named: Vec<IpNet> = lists.flat_map(|list| list.parts.concat()).collect();
-    named.extend(LOCALHOST.map(IpNet::from));
+    // Only a list can treat the local host differently.
+    if rules.iter().any(|rules| !rules.allow.parts.is_empty() || !rules.deny.parts.is_empty()) {
+        named.extend(LOCALHOST.map(IpNet::from));
+    }
     let mut allowed = Vec::new();
     let mut denied = Vec::new();
     let mut undecided = all_networks();

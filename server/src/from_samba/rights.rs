@@ -5,9 +5,11 @@
 
 use std::collections::BTreeSet;
 
+use holdfast_admin::check_group_name;
 use holdfast_proto::types::{FoldedName, Sid};
 
-use super::parameters::{ParameterStatus, key_of};
+use super::name_service::AccountKind;
+use super::parameters::ParameterStatus;
 use super::shares::ShareConverter;
 use super::smb_conf::split_list;
 
@@ -41,6 +43,39 @@ impl ListedPrincipal {
         let selected: Vec<String> =
             users.iter().filter(|user| is_in_list(user) == inside).cloned().collect();
         Some(if selected.len() == users.len() { vec![self.name.clone()] } else { selected })
+    }
+}
+
+/// How the users whom Samba matches with a word may differ from those of its principal. Each has its explanation.
+enum Doubt {
+    /// Samba may match more users, which matters in a list that denies.
+    Wider(String),
+    /// Samba may match fewer users, which matters in a list that grants.
+    Narrower(String),
+    /// Samba may match other users.
+    Ambiguous(String),
+    /// Samba certainly matches nobody.
+    Ignored(String),
+}
+
+/// The meaning of one word of a list.
+struct ResolvedWord {
+    principal: Option<ListedPrincipal>,
+    doubt: Option<Doubt>,
+}
+
+impl ResolvedWord {
+    fn exact(principal: ListedPrincipal) -> ResolvedWord {
+        ResolvedWord { principal: Some(principal), doubt: None }
+    }
+
+    fn unresolved(word: &str) -> ResolvedWord {
+        let reason = format!("{word} cannot be resolved, and is left out; name its users instead");
+        ResolvedWord { principal: None, doubt: Some(Doubt::Wider(reason)) }
+    }
+
+    fn ignored(reason: String) -> ResolvedWord {
+        ResolvedWord { principal: None, doubt: Some(Doubt::Ignored(reason)) }
     }
 }
 
@@ -100,60 +135,132 @@ impl ShareConverter<'_> {
         let denies = matches!(parameter, "invalid users" | "read list");
         let mut found = Vec::new();
         for word in split_list(self.value(parameter)) {
-            let may_match_somebody =
-                word.contains(['%', '&', '\\']) || self.is_domain_member() && word != "root";
-            match self.principal(&word) {
-                Some(principal) => found.push(principal),
-                None if denies && may_match_somebody => self.report(
-                    parameter,
-                    ParameterStatus::restricts(format!("{word} cannot be resolved")),
-                ),
-                None => self.report(
-                    parameter,
-                    ParameterStatus::unsupported(format!(
-                        "{word} is left out: it names no user of Samba"
-                    )),
-                ),
+            let ResolvedWord { principal, doubt } = self.resolve(&word);
+            let status = match doubt {
+                Some(Doubt::Wider(reason)) if denies => Some(ParameterStatus::Restricts(reason)),
+                Some(Doubt::Narrower(reason)) if !denies => {
+                    Some(ParameterStatus::Restricts(reason))
+                }
+                Some(Doubt::Ambiguous(reason)) => Some(ParameterStatus::Restricts(reason)),
+                Some(Doubt::Wider(reason) | Doubt::Ignored(reason)) => {
+                    Some(ParameterStatus::Unsupported(reason))
+                }
+                Some(Doubt::Narrower(_)) | None => None,
+            };
+            if let Some(status) = status {
+                self.report(parameter, status);
             }
+            found.extend(principal);
         }
         found
     }
 
-    fn principal(&self, word: &str) -> Option<ListedPrincipal> {
+    fn resolve(&self, word: &str) -> ResolvedWord {
         if matches!(word, "%U" | "%u") || self.is_homes() && matches!(word, "%S" | "%D%w%S") {
-            return Some(ListedPrincipal::by_name(EVERYONE));
+            return ResolvedWord::exact(ListedPrincipal::by_name(EVERYONE));
         }
         let word = word.replace("%S", &self.section.name);
         let name = word.trim_start_matches(['@', '+', '&']);
         let prefix = &word[..word.len() - name.len()];
         if name.contains('%') || prefix == "&" {
-            return None;
+            return ResolvedWord::unresolved(&word);
         }
-        if name.parse::<Sid>().is_ok() {
-            return Some(ListedPrincipal::by_name(name));
+        if prefix.is_empty() && name.parse::<Sid>().is_ok() {
+            return ResolvedWord::exact(ListedPrincipal::by_name(name));
         }
-        if let Some(local) = self.local_principal(name, !prefix.is_empty()) {
-            return Some(local);
-        }
-        let separator = self.value("winbind separator").chars().next().unwrap_or('\\');
-        let has_default_domain =
-            self.value("winbind use default domain") == "yes" && name != "root";
-        match name
-            .split_once(separator)
-            .or(has_default_domain.then(|| (self.value("workgroup"), name)))
+        let kind = if prefix.is_empty() { AccountKind::User } else { AccountKind::Group };
+        let mut resolved = self.resolve_name(&word, name, kind);
+        // Samba looks for a netgroup as well.
+        let may_be_netgroup = prefix.contains(['@', '&'])
+            && self.accounts.is_some_and(|accounts| !accounts.names.lacks_netgroup(name));
+        if may_be_netgroup
+            && !matches!(resolved.doubt, Some(Doubt::Ambiguous(_) | Doubt::Narrower(_)))
         {
-            Some((domain, name)) => self
-                .is_domain_member()
-                .then(|| ListedPrincipal::by_name(format!("{domain}\\{name}"))),
-            // `holdfast apply` resolves the name. A Unix group of this name is not the well-known one.
-            None => (self.accounts.is_none() && !name.eq_ignore_ascii_case(EVERYONE))
-                .then(|| ListedPrincipal::by_name(name)),
+            let reason = format!("{word} may be a netgroup; name its users instead");
+            resolved.doubt = Some(Doubt::Wider(reason));
+        }
+        resolved
+    }
+
+    fn resolve_name(&self, word: &str, name: &str, kind: AccountKind) -> ResolvedWord {
+        let is_member = self.config.is_domain_member();
+        if let Some((domain, name)) = name.split_once(self.winbind_separator()) {
+            return if is_member {
+                self.resolve_in_domain(word, domain, name, kind)
+            } else {
+                ResolvedWord::unresolved(word)
+            };
+        }
+        let has_default_domain =
+            is_member && self.value("winbind use default domain") == "yes" && name != "root";
+        if let Some(local) = self.local_principal(name, kind) {
+            let doubt = if has_default_domain {
+                Some(Doubt::Ambiguous(format!(
+                    "{word} is local, but Samba prefers a name of the domain; if it has one, write that instead"
+                )))
+            } else {
+                (is_member && kind == AccountKind::Group).then(|| {
+                    Doubt::Wider(format!(
+                        "users of the domain in {word} are left out; name them too"
+                    ))
+                })
+            };
+            return ResolvedWord { principal: Some(local), doubt };
+        }
+        if has_default_domain {
+            return self.resolve_in_domain(word, &self.config.workgroup(), name, kind);
+        }
+        let Some(accounts) = self.accounts else {
+            // `holdfast apply` resolves the name. A Unix group with a built-in name is not the built-in group.
+            let is_ordinary =
+                check_group_name(name).is_ok() && !name.eq_ignore_ascii_case(EVERYONE);
+            return if is_ordinary {
+                ResolvedWord::exact(ListedPrincipal::by_name(name))
+            } else {
+                ResolvedWord::unresolved(word)
+            };
+        };
+        let matches_nobody = match kind {
+            AccountKind::User => name == "root" || !is_member && !name.contains('\\'),
+            AccountKind::Group => !is_member && accounts.names.has_unix_group(name),
+        };
+        if matches_nobody {
+            ResolvedWord::ignored(format!("{word} is left out: it names no user of Samba"))
+        } else {
+            ResolvedWord::unresolved(word)
         }
     }
 
-    fn local_principal(&self, name: &str, is_group: bool) -> Option<ListedPrincipal> {
+    fn resolve_in_domain(
+        &self,
+        word: &str,
+        domain: &str,
+        name: &str,
+        kind: AccountKind,
+    ) -> ResolvedWord {
+        let for_winbind = format!("{domain}{}{name}", self.winbind_separator());
+        let actual =
+            self.accounts.and_then(|accounts| accounts.names.domain_account_kind(&for_winbind));
+        if actual.is_some_and(|actual| actual != kind) {
+            return ResolvedWord::ignored(format!(
+                "{word} is left out, as by Samba: groups need a leading @, and users must not have one"
+            ));
+        }
+        let doubt = (actual.is_none() && kind == AccountKind::User).then(|| {
+            Doubt::Narrower(format!(
+                "winbind has not confirmed that {word} is a user, and Samba ignores a group without @; remove it \
+                 if it is a group"
+            ))
+        });
+        ResolvedWord {
+            principal: Some(ListedPrincipal::by_name(format!("{domain}\\{name}"))),
+            doubt,
+        }
+    }
+
+    fn local_principal(&self, name: &str, kind: AccountKind) -> Option<ListedPrincipal> {
         let accounts = self.accounts?;
-        if !is_group {
+        if kind == AccountKind::User {
             let user = accounts.users.get(&FoldedName::new(name))?;
             return Some(ListedPrincipal {
                 name: user.name.clone(),
@@ -168,10 +275,5 @@ impl ShareConverter<'_> {
         let name =
             if group.is_in_cluster { group.unix_name.clone() } else { group.sid.to_string() };
         Some(ListedPrincipal { name, users: Some(group.members.clone()) })
-    }
-
-    fn is_domain_member(&self) -> bool {
-        matches!(&*key_of(self.value("security")), "ads" | "domain")
-            || key_of(self.value("server role")).starts_with("member")
     }
 }

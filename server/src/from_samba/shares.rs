@@ -1,10 +1,9 @@
 //! Converts one section of `smb.conf` to a `[[share]]`.
 
 use std::collections::BTreeMap;
-use std::os::unix::fs::MetadataExt;
-use std::path::{Component, Path, PathBuf};
+use std::path::PathBuf;
 
-use anyhow::{Context, ensure};
+use anyhow::ensure;
 use holdfast_admin::check_share_name;
 use holdfast_cluster::command::SharePolicy;
 use holdfast_cluster::state::limits;
@@ -12,7 +11,8 @@ use holdfast_proto::types::{FoldedName, VolumeId};
 
 use super::accounts::SambaAccounts;
 use super::networks::{self, HostList, HostRules};
-use super::parameters::{ParameterStatus, key_of};
+use super::parameters::{ParameterStatus, key_of, parse_boolean};
+use super::paths::ShareDirectory;
 use super::rights::EVERYONE;
 use super::smb_conf::{ConfSection, SambaConfig, split_list};
 
@@ -42,7 +42,7 @@ pub struct ConvertedShare {
 }
 
 pub struct ShareConverter<'a> {
-    config: &'a SambaConfig,
+    pub(super) config: &'a SambaConfig,
     pub(super) section: &'a ConfSection,
     /// None with `--without-users`.
     pub(super) accounts: Option<&'a SambaAccounts>,
@@ -69,11 +69,13 @@ pub fn convert(
     ensure!(!is_for_printers, "Holdfast serves no printers");
     check_share_name(&section.name)?;
     converter.set("name", section.name.as_str());
-    converter.convert_path(volumes)?;
+    let directory = converter.convert_path(volumes)?;
     converter.convert_options();
     converter.convert_min_protocol();
     converter.convert_names();
     converter.convert_modules();
+    converter.check_unused_acl(&directory);
+    converter.convert_dfs_links(&directory);
     converter.convert_networks();
     converter.convert_rights();
     converter.close_if_restricted();
@@ -106,70 +108,21 @@ impl<'a> ShareConverter<'a> {
             .extend(section.effective.get(&key_of(parameter)).map(|index| (*index, status)));
     }
 
+    /// Denies every user, for a reason that belongs to no single parameter.
+    pub(super) fn close(&mut self, reason: String) {
+        self.result.closed_because.push(reason);
+    }
+
+    pub(super) fn winbind_separator(&self) -> char {
+        self.value("winbind separator").chars().next().unwrap_or('\\')
+    }
+
+    fn uses_acl_xattr(&self) -> bool {
+        split_list(self.value("vfs objects")).iter().any(|module| module == "acl_xattr")
+    }
+
     pub(super) fn is_homes(&self) -> bool {
         self.section.name.eq_ignore_ascii_case("homes")
-    }
-
-    fn convert_path(&mut self, volumes: &BTreeMap<VolumeId, PathBuf>) -> anyhow::Result<()> {
-        let path = PathBuf::from(
-            self.value("path")
-                .replace("%S", if self.is_homes() { "%U" } else { &self.section.name }),
-        );
-        let homes = if path == Path::new("%H") || path == Path::new("") && self.is_homes() {
-            Some(self.parent_of_unix_homes())
-        } else {
-            path.parent()
-                .filter(|_| path.ends_with("%U") || path.ends_with("%u"))
-                .map(Path::to_owned)
-        };
-        let directory = homes.as_ref().unwrap_or(&path);
-        ensure!(
-            !directory.to_string_lossy().contains('%'),
-            "a path can have a variable only at its end, and only the user's name"
-        );
-        ensure!(directory.is_absolute(), "it has no absolute path");
-        let directory = without_links(directory);
-        let in_volume = volumes
-            .iter()
-            .filter_map(|(id, root)| Some((id, directory.strip_prefix(without_links(root)).ok()?)));
-        let in_volume = in_volume
-            .filter(|(_, path)| !path.components().any(|part| part == Component::ParentDir));
-        let (volume, path) = in_volume
-            .min_by_key(|(_, path)| path.as_os_str().len())
-            .with_context(|| format!("{directory:?} is in no volume: add one, or pass --volume"))?;
-        self.set("volume", i64::try_from(volume.0)?);
-        self.set("path", &*path.to_string_lossy());
-        if homes.is_some() {
-            self.set("home_directories", true);
-        }
-        let mut above_root = directory.ancestors().skip(usize::from(homes.is_none()));
-        if let Some(private) = above_root
-            .find(|path| path.metadata().is_ok_and(|metadata| metadata.mode() & 0o011 != 0o011))
-        {
-            self.result.closed_because.push(format!("the mode of {private:?} keeps some users out, but directories above a share do not count here"));
-        }
-        Ok(())
-    }
-
-    /// The directory that contains most home directories. Users whose home is elsewhere are denied.
-    fn parent_of_unix_homes(&mut self) -> PathBuf {
-        let users = self.accounts.into_iter().flat_map(|accounts| accounts.users.values());
-        let mut counts: BTreeMap<&Path, usize> = BTreeMap::new();
-        for parent in users
-            .clone()
-            .filter(|user| user.home.ends_with(&user.name))
-            .filter_map(|user| user.home.parent())
-        {
-            *counts.entry(parent).or_default() += 1;
-        }
-        let parent = counts
-            .into_iter()
-            .max_by_key(|(_, count)| *count)
-            .map_or(Path::new("/home"), |(parent, _)| parent);
-        self.denied.extend(
-            users.filter(|user| user.home != parent.join(&user.name)).map(|user| user.name.clone()),
-        );
-        parent.to_owned()
     }
 
     fn convert_options(&mut self) {
@@ -194,6 +147,7 @@ impl<'a> ShareConverter<'a> {
             // For [homes], Samba then lists the user's own name instead.
             ("unlisted", true, self.value("browseable") == "no" && !self.is_homes()),
             ("hide_unreadable", true, self.value("hide unreadable") == "yes"),
+            ("delete_forbidden_names", true, self.value("delete veto files") == "yes"),
             ("follow_links", false, self.value("follow symlinks") == "no"),
         ] {
             if differs_from_default {
@@ -201,6 +155,7 @@ impl<'a> ShareConverter<'a> {
             }
         }
         self.set("strict_permissions", true);
+        self.set("unix_owners", true);
         let mode = |parameter, default| {
             u32::from_str_radix(self.value(parameter), 8).unwrap_or(default) & 0o777
         };
@@ -286,6 +241,9 @@ impl<'a> ShareConverter<'a> {
         }
         if !take(&["acl_xattr"]).is_empty() {
             self.set("acl_xattr_rules", true);
+            if parse_boolean(self.value("acl_xattr:ignore system acls")) == Some(true) {
+                self.set("keep_acls_after_chmod", true);
+            }
         }
         take(&BUILT_IN_MODULES);
         for module in take(&OPTIONAL_MODULES) {
@@ -297,8 +255,20 @@ impl<'a> ShareConverter<'a> {
         for module in modules {
             self.report(
                 "vfs objects",
-                ParameterStatus::restricts(format!("there is no module {module}")),
+                ParameterStatus::restricts(format!("there is no module {module}; if it kept users out, restrict them with deny or `holdfast acl set`")),
             );
+        }
+    }
+
+    /// Without `acl_xattr`, Samba ignores the ACLs that the module has stored earlier or for another share. Holdfast does not.
+    fn check_unused_acl(&mut self, directory: &ShareDirectory) {
+        let (ShareDirectory::Common(path) | ShareDirectory::ParentOfHomes(path)) = directory;
+        let has_acl = rustix::fs::getxattr(path, "security.NTACL", &mut [0_u8; 0]).is_ok();
+        if has_acl && !self.uses_acl_xattr() {
+            self.close(format!(
+                "{path:?} has an ACL, which Samba ignored without acl_xattr, but which overrides the mode here; \
+                 check it and those beneath it with `holdfast acl show`"
+            ));
         }
     }
 
@@ -339,6 +309,9 @@ impl<'a> ShareConverter<'a> {
             .effective
             .values()
             .chain(&self.config.unread_include)
+            .filter(|index| {
+                self.uses_acl_xattr() || !parameters[**index].key.starts_with("acl_xattr:")
+            })
             .map(|index| (*index, &parameters[*index].status));
         let statuses =
             statuses.chain(self.result.findings.iter().map(|(index, status)| (*index, status)));
@@ -367,9 +340,4 @@ impl<'a> ShareConverter<'a> {
         }
         self.set_list("deny", denied);
     }
-}
-
-/// A directory that does not exist on this host stays as it is.
-fn without_links(path: &Path) -> PathBuf {
-    path.canonicalize().unwrap_or_else(|_| path.to_owned())
 }

@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::Path;
 
-use anyhow::{anyhow, bail};
+use anyhow::{anyhow, bail, ensure};
 use holdfast_cluster::state::limits;
 use holdfast_input::{InputError, SizeLimit};
 
-use super::parameters::{self, ParameterStatus};
+use super::parameter_tables::UNKNOWN;
+use super::parameters::{self, ParameterStatus, key_of};
 
 const INCLUDE_DEPTH_MAX: usize = 16;
 /// Bytes of all files together. A file counts each time it is included.
@@ -61,15 +62,33 @@ impl SambaConfig {
             bail!("nothing was written:\n  {}", reader.errors.join("\n  "));
         }
         let mut config = reader.config;
+        ensure!(
+            !config.shares.is_empty(),
+            "{} defines no share, so nothing was written. Pass Samba's smb.conf; if its shares are in the registry, \
+             include a file with the output of `net conf list`",
+            path.display()
+        );
+        if !config.is_domain_member() {
+            let unused = config.parameters.iter_mut().filter(|parameter| {
+                parameters::is_for_domain_members(&parameter.key)
+                    && matches!(parameter.status, ParameterStatus::Restricts(_))
+            });
+            for parameter in unused {
+                parameter.status =
+                    ParameterStatus::needless("the server is not a member of a domain");
+            }
+        }
         config.unread_include = config.parameters.iter().position(|parameter| {
-            parameter.key == "include" && parameter.status != ParameterStatus::TakenOver
+            parameter.key == "include" && matches!(parameter.status, ParameterStatus::Restricts(_))
         });
         // A share has the global defaults of the moment of its header. Samba looks these parameters up later.
-        let late = config
-            .global
-            .effective
-            .iter()
-            .filter(|(key, _)| key.contains(':') || parameters::is_global(key));
+        // An unknown one may be of either kind.
+        let unknown = ParameterStatus::restricts(UNKNOWN);
+        let late = config.global.effective.iter().filter(|(key, index)| {
+            key.contains(':')
+                || parameters::is_global(key)
+                || config.parameters[**index].status == unknown
+        });
         for (key, index) in late {
             for share in &mut config.shares {
                 let own = share.effective.entry(key.clone()).or_insert(*index);
@@ -81,12 +100,20 @@ impl SambaConfig {
         Ok(config)
     }
 
+    pub fn is_domain_member(&self) -> bool {
+        let value = |name| key_of(self.value(&self.global, name).unwrap_or_default());
+        matches!(&*value("security"), "ads" | "domain")
+            || value("server role").starts_with("member")
+    }
+
+    /// The NetBIOS name of the domain, as Samba spells it in paths.
+    pub fn workgroup(&self) -> String {
+        self.value(&self.global, "workgroup").unwrap_or("WORKGROUP").to_uppercase()
+    }
+
     /// The value of a parameter. `name` may have spaces.
     pub fn value(&self, section: &ConfSection, name: &str) -> Option<&str> {
-        section
-            .effective
-            .get(&parameters::key_of(name))
-            .map(|index| self.parameters[*index].value.as_str())
+        section.effective.get(&key_of(name)).map(|index| self.parameters[*index].value.as_str())
     }
 }
 
@@ -124,16 +151,15 @@ impl ConfReader {
     /// A repeated header continues its section.
     fn begin_section(&mut self, name: &str) {
         let SambaConfig { global, shares, .. } = &mut self.config;
-        self.current_share =
-            (!matches!(&*parameters::key_of(name), "global" | "globals")).then(|| {
-                *self.share_indexes.entry(name.to_lowercase()).or_insert_with(|| {
-                    shares.push(ConfSection {
-                        name: name.to_owned(),
-                        effective: global.effective.clone(),
-                    });
-                    shares.len() - 1
-                })
-            });
+        self.current_share = (!matches!(&*key_of(name), "global" | "globals")).then(|| {
+            *self.share_indexes.entry(name.to_lowercase()).or_insert_with(|| {
+                shares.push(ConfSection {
+                    name: name.to_owned(),
+                    effective: global.effective.clone(),
+                });
+                shares.len() - 1
+            })
+        });
     }
 
     fn section(&mut self) -> &mut ConfSection {
@@ -162,6 +188,9 @@ impl ConfReader {
         });
         self.config.parameters[index].status = match &*key {
             "" => ParameterStatus::needless("Samba ignores a line that is not NAME = VALUE"),
+            "include" | "copy" if value.is_empty() => {
+                ParameterStatus::needless("it is switched off")
+            }
             "include" => self.include(place, &value, depth)?,
             "copy" => self.copy(place, &value),
             key if share.is_some() && parameters::is_global(key) => {
