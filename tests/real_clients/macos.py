@@ -59,7 +59,7 @@ def mac(cluster, node, guid=None):
 
 def lock(handle):
     element = SMB2LockElement()
-    element["offset"], element["length"] = 0, 2**64 - 1
+    element["offset"], element["length"] = 0, 2**63 - 1
     element["flags"] = LockFlags.SMB2_LOCKFLAG_EXCLUSIVE_LOCK | LockFlags.SMB2_LOCKFLAG_FAIL_IMMEDIATELY
     handle.lock([element])
 
