@@ -66,32 +66,11 @@ impl VssAgent<'_> {
             Request::SetContext(context) if !context.is_valid() => {
                 Err(FsrvpStatus::UNSUPPORTED_CONTEXT)
             }
-            Request::SetContext(context) => {
-                self.change(
-                    Guid::ZERO,
-                    ShadowCopyStep::SetContext {
-                        client: self.client(),
-                        client_guid: self.client_guid(),
-                        writable: context.is_writable(),
-                    },
-                )
-                .await
-            }
+            Request::SetContext(context) => self.set_context(context.is_writable()).await,
             Request::StartSet { client_set } if client_set.is_zero() => {
                 Err(FsrvpStatus::INVALID_ARGUMENT)
             }
-            Request::StartSet { .. } => {
-                let set = self.new_id();
-                self.change(
-                    set,
-                    ShadowCopyStep::Start {
-                        client: self.client(),
-                        client_guid: self.client_guid(),
-                    },
-                )
-                .await?;
-                Ok(Response::Id(set))
-            }
+            Request::StartSet { .. } => self.start_set().await,
             Request::AddToSet { set, share, .. } => self.add(*set, share).await,
             Request::PrepareSet { set, .. } => {
                 self.change(self.set(*set)?.id, ShadowCopyStep::Prepare).await
@@ -132,6 +111,18 @@ impl VssAgent<'_> {
                 self.delete_mapping(*set, *copy, share).await
             }
         }
+    }
+
+    async fn set_context(&self, writable: bool) -> MethodResult {
+        let (client, client_guid) = (self.client(), self.client_guid());
+        self.change(Guid::ZERO, ShadowCopyStep::SetContext { client, client_guid, writable }).await
+    }
+
+    async fn start_set(&self) -> MethodResult {
+        let set = self.new_id();
+        let (client, client_guid) = (self.client(), self.client_guid());
+        self.change(set, ShadowCopyStep::Start { client, client_guid }).await?;
+        Ok(Response::Id(set))
     }
 
     async fn add(&self, set: Guid, unc_name: &str) -> MethodResult {
