@@ -127,7 +127,7 @@ impl ShareConverter<'_> {
         most.map_or(Path::new("/home"), |(parent, _)| parent).to_owned()
     }
 
-    /// Such users would get a directory that is not theirs.
+    /// Users whose home is elsewhere would get a directory that is not theirs.
     fn deny_users_with_home_outside(&mut self, parent: Option<&Path>) {
         let users = self.accounts.into_iter().flat_map(|accounts| accounts.users.values());
         let elsewhere =

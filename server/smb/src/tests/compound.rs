@@ -79,21 +79,24 @@ async fn a_compound_closes_its_open_after_file_closed() {
     let file_id = open_file(&mut client, "f").await;
     client.call(CloseRequest { file_id, ..Default::default() }).await;
     let acknowledgment = OplockBreak { oplock_level: OplockLevel::NONE, file_id };
-    // The first is refused by its handler, the second before a handler runs.
-    let failing: [Request; 2] = [
-        OplockBreakAcknowledgment::Oplock(acknowledgment).into(),
-        ReadRequest { file_id, length: 10, ..Default::default() }.into(),
-    ];
-    for request in failing {
-        let statuses = send_related(
-            &mut client,
-            vec![open_request("f").into(), request, read_inherited(0), close_inherited()],
-        )
-        .await;
-        let closed = NtStatus::FILE_CLOSED;
-        assert_eq!(statuses, [NtStatus::SUCCESS, closed, closed, NtStatus::SUCCESS]);
-        assert_eq!(node.cluster.state().open_count(), 0);
-    }
+    let failing = OplockBreakAcknowledgment::Oplock(acknowledgment).into();
+    let requests = vec![open_request("f").into(), failing, read_inherited(0), close_inherited()];
+    let statuses = send_related(&mut client, requests).await;
+    let closed = NtStatus::FILE_CLOSED;
+    assert_eq!(statuses, [NtStatus::SUCCESS, closed, closed, NtStatus::SUCCESS]);
+    assert_eq!(node.cluster.state().open_count(), 0);
+}
+
+#[tokio::test]
+async fn a_related_request_inherits_the_file_id_whatever_its_own_is() {
+    let (node, _) = node();
+    let mut client = WireClient::on_share(&node, "data").await;
+    let file_id = open_file(&mut client, "f").await;
+    client.call(CloseRequest { file_id, ..Default::default() }).await;
+    let read = ReadRequest { file_id, length: 10, ..Default::default() }.into();
+    let statuses =
+        send_related(&mut client, vec![open_request("f").into(), read, close_inherited()]).await;
+    assert_eq!(statuses, [NtStatus::SUCCESS, NtStatus::END_OF_FILE, NtStatus::SUCCESS]);
 }
 
 #[tokio::test]
