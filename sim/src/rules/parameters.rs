@@ -103,7 +103,11 @@ pub async fn check(run: &mut RuleRun) -> RuleResult {
     let directory = run.new_name();
     observer.open_briefly(requests::create_directory(&directory)).await?;
     for _ in 0..CASES {
-        let case = CreateCase::draw(run, &directory);
+        let mut case = CreateCase::draw(run, &directory);
+        if is_available && case.request.create_disposition == CreateDisposition::OPEN {
+            // Once a case has negotiated AAPL, this would be a Mac's reconnect.
+            case.request.contexts.durable_request_v2 = None;
+        }
         run.begin_case(&case);
         case.create_existing(&observer).await?;
         let opened = client.try_open(case.request.clone()).await?;
@@ -328,11 +332,11 @@ impl CreateCase {
             expect("the allocation of the requested size", is_allocated, true)?;
         }
         let maximal = open.contexts.max_access.map(|context| context.maximal_access);
-        let is_read_only = attributes.contains(FileAttributes::READONLY) && !self.opens_directory();
+        // The attribute READONLY does not count here.
         expect(
             "the right to write in the maximal access",
             maximal.map(|access| access.contains(AccessMask::WRITE_DATA)),
-            request.contexts.max_access.map(|_| !is_read_only),
+            request.contexts.max_access.map(|_| true),
         )?;
         let topics = open.contexts.apple.as_ref().map(|answer| {
             [answer.capabilities.is_some(), answer.volume.is_some(), answer.model.is_some()]

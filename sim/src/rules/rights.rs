@@ -347,8 +347,7 @@ impl RightsCase {
                 }
                 expect("the granted access", granted, expected)?;
                 let maximal = open.contexts.max_access.map(|context| context.maximal_access);
-                let by_list = self.without_read_only(self.file & self.visitor.share);
-                expect("the maximal access", maximal, Some(by_list))?;
+                expect("the maximal access", maximal, Some(self.file & self.visitor.share))?;
             }
         }
         visitor.close(open.file_id).await
