@@ -75,7 +75,8 @@ impl NodeAccount {
     fn switch_thread(&self) -> io::Result<()> {
         let groups: Vec<Gid> =
             self.supplementary_groups.iter().copied().map(Gid::from_raw).collect();
-        let (user, group) = (Uid::from_raw(self.user), Gid::from_raw(self.group));
+        let user = Uid::from_raw(self.user);
+        let group = Gid::from_raw(self.group);
         set_thread_groups(&groups)?;
         set_thread_res_gid(group, group, group)?;
         Ok(set_thread_res_uid(user, user, user)?)

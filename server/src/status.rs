@@ -309,7 +309,8 @@ mod tests {
     #[test]
     fn a_node_that_listens_on_all_addresses_is_shown_with_that_of_its_host() {
         let line = |smb_address: &str, peer_address: &str| {
-            let (smb_address, peer_address) = (smb_address.to_owned(), peer_address.to_owned());
+            let smb_address = smb_address.to_owned();
+            let peer_address = peer_address.to_owned();
             format_node(&pb::Node { smb_address, peer_address, ..pb::Node::default() })
         };
         assert!(line("0.0.0.0:445", "192.0.2.2:14451").contains("  clients 192.0.2.2:445  "));

@@ -158,7 +158,8 @@ mod tests {
 
     #[test]
     fn reads_go_to_the_primary_osd_or_the_client_does_not_connect() {
-        let (unknown_option, invalid_value) = (-2, -22);
+        let unknown_option = -2;
+        let invalid_value = -22;
         assert_eq!(read_policy(0).as_deref(), Ok(c"default"));
         assert!(read_policy(unknown_option).is_ok());
         assert!(read_policy(invalid_value).is_err());

@@ -7,7 +7,8 @@ use crate::support::{TestHost, assert_success};
 #[test]
 fn version_and_status_name_release_commit_and_state_machine() {
     let host = TestHost::serving();
-    let (release, commit) = (env!("CARGO_PKG_VERSION"), env!("HOLDFAST_BUILD_COMMIT"));
+    let release = env!("CARGO_PKG_VERSION");
+    let commit = env!("HOLDFAST_BUILD_COMMIT");
     let machine = holdfast_cluster::version::NEWEST;
     let program = format!("{release} (commit {commit}, state machine {machine})");
     assert_eq!(assert_success(host.run("--version")), format!("holdfast {program}\n"));

@@ -114,13 +114,15 @@ impl VssAgent<'_> {
     }
 
     async fn set_context(&self, writable: bool) -> MethodResult {
-        let (client, client_guid) = (self.client(), self.client_guid());
+        let client = self.client();
+        let client_guid = self.client_guid();
         self.change(Guid::ZERO, ShadowCopyStep::SetContext { client, client_guid, writable }).await
     }
 
     async fn start_set(&self) -> MethodResult {
         let set = self.new_id();
-        let (client, client_guid) = (self.client(), self.client_guid());
+        let client = self.client();
+        let client_guid = self.client_guid();
         self.change(set, ShadowCopyStep::Start { client, client_guid }).await?;
         Ok(Response::Id(set))
     }
