@@ -28,6 +28,8 @@ def start_cluster(site):
         install_fence(host)
         address = f'address = "{NETWORK}.3:14451"\n'
         text = host.file(CONFIG).read_text().replace(address, address + 'role = "arbiter"\n')
+        # By default, the host of a killed node would be turned off.
+        text = text.replace("\n[fence]\n", '\n[fence]\nuse = "process"\n')
         if host.number == 3:
             text = re.sub(r"^(\[\[volume\]\]|\[addresses\])\n(\w.*\n)*", "", text, flags=re.MULTILINE)
         host.file(CONFIG).write_text(text)
