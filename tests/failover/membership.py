@@ -135,7 +135,7 @@ class Members:
     def waits(self, node):
         """Until a new node waits to be added."""
         until(f"node {node} waits", lambda: self.hears(node))
-        if f"waits for `holdfast node add {node}`" not in self.cluster.status(node):
+        if f"Run `holdfast node add {node}`" not in self.cluster.status(node):
             raise AssertionError(self.cluster.status(node))
 
     def hears(self, node):
