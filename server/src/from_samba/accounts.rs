@@ -21,7 +21,7 @@ pub struct SambaUser {
     pub disabled: bool,
     pub sid: Sid,
     /// The SIDs that no group of the cluster gives the user. With those of Unix ids, modes apply on hosts without the account.
-    /// It begins with the Unix user and the primary group, which new files get.
+    /// The list begins with the Unix user and the primary group, which new files get.
     pub extra_sids: Vec<Sid>,
     pub home: PathBuf,
 }

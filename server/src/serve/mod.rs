@@ -224,7 +224,7 @@ mod tests {
         [[cluster.peer]]\nid = 1\naddress = \"127.0.0.1:1\"\n[[volume]]\nid = 1\npath = \"volume\"\n";
 
     #[test]
-    fn only_what_a_restart_would_repeat_tells_systemd_to_give_up() {
+    fn only_errors_that_a_restart_would_repeat_are_permanent() {
         assert!(is_permanent(&StartError::Rejected("it was removed".to_owned()).into()));
         assert!(is_permanent(&DataDirectoryError::OtherRole("node".into()).into()));
         assert!(!is_permanent(&DataDirectoryError::Uninitialized("node".into()).into()));

@@ -14,7 +14,7 @@ fn a_reload_does_not_end_a_node_without_certificates() {
 }
 
 #[test]
-fn systemd_is_told_not_to_restart_a_node_with_a_wrong_configuration() {
+fn a_wrong_configuration_prevents_restarts_by_systemd() {
     let host = TestHost::new();
     let _manager = UnixDatagram::bind(host.path("notify")).unwrap();
     let exit_status = || {
