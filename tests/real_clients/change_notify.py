@@ -19,6 +19,7 @@ from smbprotocol.file_info import FileBasicInformation, FileRenameInformation, I
 from smbprotocol.open import CreateOptions, SMB2SetInfoRequest
 
 ANYTHING = 0xFFF
+LIST_DIRECTORY = 0x1
 ADDED, REMOVED, MODIFIED, OLD, NEW = (
     FileAction.FILE_ACTION_ADDED, FileAction.FILE_ACTION_REMOVED, FileAction.FILE_ACTION_MODIFIED,
     FileAction.FILE_ACTION_RENAMED_OLD_NAME, FileAction.FILE_ACTION_RENAMED_NEW_NAME,
@@ -125,23 +126,28 @@ def changes_on_the_host(cluster, watch):
     watch.expect((REMOVED, "by the host"))
 
 
-def a_subdirectory_is_delegated_while_its_client_is_away(cluster, watch):
-    handle, client = watch.handle, watch.handle.client
+def a_subdirectory_is_delegated_while_its_client_is_away(cluster, _):
+    client = client_of(cluster, 1)
+    # Beneath an open with DELETE access, no directory would be delegated.
+    handle = directory(client, "tree", access=LIST_DIRECTORY, persistent=True, durable=True)
+    watch = Watch(handle)
+    directory(client, r"tree\held").close()
+    watch.expect((ADDED, "held"))
     client.drop()
     other = client_of(cluster, 3)
-    directory(other, r"watched\held").close()
     for _ in range(20):
-        opened(other, r"watched\held\file").close()
+        opened(other, r"tree\held\file").close()
     client.connect(cluster.address(2))
     handle.reconnect(client)
     watch.begin()
     watch.expect_enumerate()
-    file = opened(other, r"watched\held\file")
+    file = opened(other, r"tree\held\file")
     hidden = FileBasicInformation()
     hidden["file_attributes"] = 0x2
     set_info(file, hidden)
     file.close()
     watch.expect((MODIFIED, r"held\file"))
+    handle.close()
 
 
 def its_client_goes_elsewhere(cluster, watch):
