@@ -244,37 +244,62 @@ impl VolumeKeeper {
         partners
     }
 
+    /// True if a partner has clients on the volume, whose writes a copy would lack.
+    fn is_served_by_partner(&self) -> bool {
+        let state = self.node.cluster.state();
+        let serves = |record: &NodeRecord| {
+            record.volume_troubles.iter().all(|trouble| trouble.volume != self.volume)
+        };
+        self.partners(&state).into_iter().any(|id| state.node(id).is_some_and(serves))
+    }
+
     /// Checks that a host that serves the volume sees this node's files. A success of an earlier incarnation lets this one serve
     /// without the whole test, but the host may have mounted a copy since.
+    ///
+    /// An incomplete comparison is repeated only while a partner serves. Otherwise nodes that restart together on a full volume,
+    /// where no test can create its files, would all withhold it.
     async fn compare_storage(&self, can_record: bool) {
-        for partner in self.reachable_partners(&self.node.cluster.state()) {
-            let run =
-                || self.test.run(&self.node, self.volume, ExaminationScope::Visibility(partner));
-            let run_and_confirm = async {
-                match run().await {
-                    CoherenceTestResult::OtherStorage => run().await,
-                    result => result,
-                }
-            };
-            // The test waits for as long as the partner's storage does. That must not keep this node from serving.
-            let outage = async {
-                while self.reachable_partners(&self.node.cluster.state()).contains(&partner) {
-                    sleep(POLL_INTERVAL).await;
-                }
-            };
-            let result = tokio::select! {
-                biased;
-                result = run_and_confirm => result,
-                () = outage => continue,
-            };
-            match result {
-                CoherenceTestResult::Incomplete(_) => {}
-                CoherenceTestResult::Passed | CoherenceTestResult::Failed(_) => return,
-                CoherenceTestResult::OtherStorage => {
-                    return self
-                        .store_result(partner, self.record(partner, result, can_record).await);
+        loop {
+            for partner in self.reachable_partners(&self.node.cluster.state()) {
+                match self.compare_with(partner).await {
+                    None => {}
+                    Some(CoherenceTestResult::Passed | CoherenceTestResult::Failed(_)) => return,
+                    Some(result) => {
+                        let result = self.record(partner, result, can_record).await;
+                        let is_copy = result == CoherenceTestResult::OtherStorage;
+                        self.store_result(partner, result);
+                        if is_copy {
+                            return;
+                        }
+                    }
                 }
             }
+            if !self.is_served_by_partner() {
+                return;
+            }
+            sleep(RETRY_INTERVAL).await;
+        }
+    }
+
+    /// Compares the storage with that of one partner; none if the partner or its storage is lost meanwhile.
+    async fn compare_with(&self, partner: NodeId) -> Option<CoherenceTestResult> {
+        let run = || self.test.run(&self.node, self.volume, ExaminationScope::Visibility(partner));
+        let run_and_confirm = async {
+            match run().await {
+                CoherenceTestResult::OtherStorage => run().await,
+                result => result,
+            }
+        };
+        // The test waits for as long as the partner's storage does. That must not keep this node from serving.
+        let outage = async {
+            while self.reachable_partners(&self.node.cluster.state()).contains(&partner) {
+                sleep(POLL_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            result = run_and_confirm => Some(result),
+            () = outage => None,
         }
     }
 

@@ -79,6 +79,14 @@ impl KeeperFixture {
         self.next_test().await.send(result).unwrap();
     }
 
+    fn report_trouble_of_partners(&self, kind: VolumeTroubleKind) {
+        for partner in [NodeId(2), NodeId(3)] {
+            let trouble = VolumeTrouble { volume: VOLUME, kind, reason: String::new() };
+            let report = Command::ReportVolumes { troubles: vec![trouble] };
+            assert_eq!(self.cluster.apply_as(partner, report), Outcome::Done);
+        }
+    }
+
     fn serves(&self) -> bool {
         self.node.storage_health.serves(VOLUME)
     }
@@ -107,6 +115,10 @@ fn has_passed_before(cluster: &SingleNodeCluster) {
 
 fn failure() -> CoherenceTestResult {
     CoherenceTestResult::Failed("stale data. Remedy: actimeo=0".to_owned())
+}
+
+fn full_volume() -> CoherenceTestResult {
+    CoherenceTestResult::Incomplete("no space left".to_owned())
 }
 
 #[tokio::test]
@@ -175,18 +187,33 @@ async fn a_host_that_has_passed_does_not_serve_a_copy_after_its_restart() {
 }
 
 #[tokio::test]
+async fn an_incomplete_comparison_is_repeated_while_another_host_serves() {
+    let mut fixture = KeeperFixture::restarted();
+    for _ in 0..4 {
+        fixture.finish_test(full_volume()).await;
+    }
+    let comparison = fixture.next_test().await;
+    assert!(!fixture.serves());
+    assert!(fixture.withheld_reason().contains("no space"), "{}", fixture.withheld_reason());
+    comparison.send(CoherenceTestResult::Passed).unwrap();
+    fixture.until(KeeperFixture::serves).await;
+}
+
+#[tokio::test]
+async fn hosts_that_restart_together_on_a_full_volume_do_not_all_withhold_it() {
+    let mut fixture = KeeperFixture::restarted();
+    fixture.report_trouble_of_partners(VolumeTroubleKind::Withheld);
+    for _ in 0..2 {
+        fixture.finish_test(full_volume()).await;
+    }
+    fixture.until(KeeperFixture::serves).await;
+}
+
+#[tokio::test]
 async fn partners_whose_storage_hangs_do_not_keep_a_restarted_host_from_serving() {
     let mut fixture = KeeperFixture::restarted();
     let _comparison = fixture.next_test().await;
     assert!(!fixture.serves());
-    for partner in [2, 3] {
-        let trouble = VolumeTrouble {
-            volume: VOLUME,
-            kind: VolumeTroubleKind::Stalled,
-            reason: String::new(),
-        };
-        let report = Command::ReportVolumes { troubles: vec![trouble] };
-        assert_eq!(fixture.cluster.apply_as(NodeId(partner), report), Outcome::Done);
-    }
+    fixture.report_trouble_of_partners(VolumeTroubleKind::Stalled);
     fixture.until(KeeperFixture::serves).await;
 }
