@@ -14,11 +14,11 @@ use holdfast_chaos::dev;
 use holdfast_cli::node_selector::NodeSelector;
 use holdfast_cli::{block_on, json};
 use holdfast_cluster::clock::HostClock;
-use holdfast_host::config::NodeConfig;
-use holdfast_host::data_directory::DataDirectory;
-use holdfast_node::doctor::{
+use holdfast_doctor::{
     DoctorFinding, Severity, cephfs_fence, domain, host, reachability, worst_severity,
 };
+use holdfast_host::config::NodeConfig;
+use holdfast_host::data_directory::DataDirectory;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 

@@ -5,10 +5,10 @@
 use std::time::Duration;
 
 use holdfast_admin::{AdminClient, AdminError, pb};
+use holdfast_doctor::DoctorFinding;
 use holdfast_host::config::NodeConfig;
 use holdfast_host::data_directory::DataDirectory;
 use holdfast_host::fence::{FENCE_TROUBLE_PREFIX, missing};
-use holdfast_node::doctor::DoctorFinding;
 
 const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -62,7 +62,7 @@ fn finding(node: u64, figure: &str) -> DoctorFinding {
 
 #[cfg(test)]
 mod tests {
-    use holdfast_node::doctor::Severity;
+    use holdfast_doctor::Severity;
 
     use super::*;
 

@@ -13,7 +13,7 @@ use holdfast_cli::argument_values::{parse_ca_timeout, parse_volume_id, parse_yes
 use holdfast_cli::node_selector::{NodeSelector, print_success};
 use holdfast_cli::{CommandResult, block_on};
 use holdfast_cluster::command::DirectoryLeases;
-use holdfast_node::doctor::mac_metadata;
+use holdfast_doctor::mac_metadata;
 use holdfast_proto::types::{FoldedName, VolumeId};
 use holdfast_vfs::VolumePath;
 use holdfast_vfs::local::LocalVolume;

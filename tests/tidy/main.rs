@@ -41,7 +41,10 @@ const PRODUCT_CRATES: &[&str] = &[
     "holdfast_cli",
     "holdfast_admin",
     "holdfast_smb",
+    "holdfast_doctor",
+    "holdfast_rpc",
     "holdfast_node",
+    "holdfast_auth",
     "holdfast_host",
     "holdfast_vfs",
     "holdfast_input",
@@ -49,7 +52,7 @@ const PRODUCT_CRATES: &[&str] = &[
     "holdfast_machine",
 ];
 const COMMAND_LINE_CRATES: &[&str] = PRODUCT_CRATES.split_at(5).0;
-const SERVER_CRATES: &[&str] = PRODUCT_CRATES.split_at(10).0;
+const SERVER_CRATES: &[&str] = PRODUCT_CRATES.split_at(13).0;
 
 /// The top-level modules of a crate, from the lowest layer to the highest. A module imports from no higher layer.
 /// [`OTHER_MODULES`] stands for the root of the crate and all modules that are not named. Cargo keeps the order of the crates
@@ -61,13 +64,11 @@ const LAYERS: &[(&str, &[&str])] = &[
         &[
             "limits",
             "access",
-            "auth",
             "ports",
             "server_identity",
             "metrics",
             "framing",
             OTHER_MODULES,
-            "doctor",
             "tasks",
             "testing",
         ],

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use holdfast_auth::{DomainUser, UnixIds, groups_of_user, sid_of_user};
 use holdfast_cluster::command::ShareSettings;
 use holdfast_cluster::outcome::CommandRefusal;
 use holdfast_cluster::state::ShareRecord;
 use holdfast_node::Node;
 use holdfast_node::access::{self, AccessRule, AccessToken, SHARE_READ, granted_by_share};
-use holdfast_node::auth::{DomainUser, UnixIds, groups_of_user, sid_of_user};
 use holdfast_node::session::{security_descriptor, volume_for_share};
 use holdfast_node::{home_directories, recycle_bin, wildcard};
 use holdfast_proto::types::security_descriptor::{AceBody, SecurityDescriptor};

@@ -8,7 +8,7 @@ use holdfast_cluster::command::Command;
 use holdfast_cluster::handle::Cluster;
 use holdfast_cluster::peer::{PeerReply, PeerRequest};
 use holdfast_cluster::state::{AddressDestination, ClusterState, FloatingAddress};
-use holdfast_node::doctor::peer_requests::{self, AddressCheck};
+use holdfast_doctor::peer_requests::{self, AddressCheck};
 use holdfast_proto::types::NodeId;
 use tonic::Status;
 

@@ -4,8 +4,8 @@
 //! means could open a share in either direction, so the rule has to say it: `.\everyone` or `S-1-1-0`.
 
 use holdfast_cluster::state::ClusterState;
-use holdfast_node::rpc::principals::{LOCAL_DOMAIN, built_in_sid};
 use holdfast_proto::types::{Guid, Sid};
+use holdfast_rpc::principals::{LOCAL_DOMAIN, built_in_sid};
 
 /// What a name is resolved for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -6,10 +6,10 @@ use futures::future::join_all;
 use holdfast_cluster::command::Command;
 use holdfast_cluster::outcome::Outcome;
 use holdfast_cluster::state::NodeStatus;
+use holdfast_doctor::coherence::{self, VolumeFitness};
+use holdfast_doctor::network::PathLimits;
+use holdfast_doctor::{DoctorFinding, Severity, availability, clock_rate, network};
 use holdfast_node::Node;
-use holdfast_node::doctor::coherence::{self, VolumeFitness};
-use holdfast_node::doctor::network::PathLimits;
-use holdfast_node::doctor::{DoctorFinding, Severity, availability, clock_rate, network};
 use holdfast_proto::types::{NodeId, VolumeId};
 use tonic::Status;
 

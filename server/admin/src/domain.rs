@@ -4,13 +4,13 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use holdfast_auth::keytab::{self, KeytabEntry, OldKeyPolicy};
 use holdfast_cluster::command::{Command, DomainSettings, Keytab, MachineAccountUpdate, NtlmRule};
 use holdfast_cluster::outcome::CommandRefusal;
 use holdfast_cluster::state::{ClusterState, limits};
 use holdfast_cluster::version;
+use holdfast_doctor::domain::check_keys;
 use holdfast_node::Node;
-use holdfast_node::auth::keytab::{self, KeytabEntry, OldKeyPolicy};
-use holdfast_node::doctor::domain::check_keys;
 use holdfast_node::server_identity::ServerIdentity;
 use holdfast_node::tasks::machine_password::{
     changeable_account, is_change_wanted, next_change_in,
@@ -317,9 +317,9 @@ fn summarize_keys(entries: &[KeytabEntry<'_>], now: Duration) -> Vec<pb::DomainK
 mod tests {
     use std::collections::BTreeMap;
 
+    use holdfast_auth::test_keytabs::{TestKey, key, keytab};
     use holdfast_node::ports::Cluster;
     use holdfast_node::testing;
-    use holdfast_node::testing::keytabs::{TestKey, key, keytab};
 
     use super::*;
 

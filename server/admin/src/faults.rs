@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use holdfast_cluster::handle::Cluster;
 use holdfast_cluster::peer::{PeerReply, PeerRequest};
-use holdfast_node::doctor::peer_requests;
+use holdfast_doctor::peer_requests;
 use holdfast_proto::pb::doctor;
 use holdfast_proto::types::{NodeId, VolumeId};
 use tonic::Status;

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use holdfast_auth::sid_of_user;
 use holdfast_cluster::handle::SubmitError;
 use holdfast_cluster::outcome::CommandRefusal;
 use holdfast_cluster::state::{ClusterState, Open};
-use holdfast_node::auth::sid_of_user;
 use holdfast_node::open_files::CloseOpenError;
 use holdfast_node::{Node, open_files};
 use holdfast_proto::types::{FileKey, LeaseState, OpenId, Sid};

@@ -13,12 +13,12 @@ use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
 use async_trait::async_trait;
+use holdfast_auth::cluster_sid;
 use holdfast_cluster::command::Command;
 use holdfast_cluster::handle::Cluster;
 use holdfast_cluster::outcome::CommandRefusal;
+use holdfast_doctor::network::PathLimits;
 use holdfast_host::fence::FenceHistory;
-use holdfast_node::auth::cluster_sid;
-use holdfast_node::doctor::network::PathLimits;
 use holdfast_node::metrics::MetricsSnapshot;
 use holdfast_node::open_files::SuspectedHolderPolicy;
 use holdfast_node::{Node, open_files};

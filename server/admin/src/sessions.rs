@@ -7,7 +7,7 @@ use futures::future::join_all;
 use holdfast_cluster::handle::Cluster;
 use holdfast_cluster::peer::{PeerReply, PeerRequest};
 use holdfast_cluster::state::{ClusterState, NodeStatus, SessionRecord};
-use holdfast_node::doctor::peer_requests;
+use holdfast_doctor::peer_requests;
 use holdfast_proto::types::{NodeId, SessionId};
 use tonic::Status;
 

@@ -1,14 +1,14 @@
 //! Who may use a share, as administrators see and change it.
 
+use holdfast_auth::{DomainNameCache, cluster_sid, groups_of_user, sid_of_user};
 use holdfast_cluster::command::{Command, ShareEntry};
 use holdfast_cluster::outcome::CommandRefusal;
 use holdfast_cluster::state::{ClusterState, limits};
 use holdfast_node::Node;
 use holdfast_node::access::{AccessToken, granted_by_share, privilege_grants};
-use holdfast_node::auth::{DomainNameCache, cluster_sid, groups_of_user, sid_of_user};
-use holdfast_node::rpc::{RpcContext, principals};
 use holdfast_node::server_identity::ServerIdentity;
 use holdfast_proto::types::{AccessMask, FileTime, Sid};
+use holdfast_rpc::{RpcContext, principals};
 use tonic::Status;
 
 use super::built_in_names::{self, NameUse};

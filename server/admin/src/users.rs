@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use holdfast_auth::{sid_of_group, sid_of_user};
 use holdfast_cluster::command::{Command, KerberosKeys, UserSettings};
 use holdfast_cluster::state::{ClusterState, GroupRecord, UserRecord};
-use holdfast_node::auth::{sid_of_group, sid_of_user};
 use holdfast_proto::types::{Guid, Sid};
 use tonic::Status;
 

@@ -2,13 +2,11 @@
 
 pub mod access;
 pub mod active_work;
-pub mod auth;
 pub mod caching;
 pub mod change_listeners;
 pub mod change_notify;
 pub mod coherence_status;
 pub mod connection;
-pub mod doctor;
 pub mod duties;
 pub mod faults;
 pub mod framing;
@@ -22,11 +20,11 @@ pub mod metrics;
 pub mod offload_tokens;
 pub mod open_files;
 pub mod opens;
+pub mod password_attempts;
 pub mod peers;
 pub mod ports;
 pub mod recycle_bin;
 pub mod request;
-pub mod rpc;
 pub mod server_identity;
 pub mod service;
 pub mod session;
@@ -47,6 +45,10 @@ use std::net::IpAddr;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use holdfast_auth::{
+    DomainNameCache, DomainPasswordVerifier, DomainQuery, DomainServiceError, HostUsers,
+    KerberosVerifier, NameServiceError, OfferedMechanisms, UnixIds,
+};
 use holdfast_cluster::command::{ClientPath, NtlmRule};
 use holdfast_host::addresses::{InterfaceAddress, NodeAddresses};
 use holdfast_host::audit::{AuditEvent, AuditKind, AuditLog};
@@ -55,10 +57,6 @@ use holdfast_vfs::IoIssuer;
 use parking_lot::Mutex;
 
 use crate::active_work::ActiveWork;
-use crate::auth::{
-    DomainNameCache, DomainPasswordVerifier, DomainQuery, DomainServiceError, HostUsers,
-    KerberosVerifier, NameServiceError, OfferedMechanisms, UnixIds,
-};
 use crate::caching::breaks::BreakSender;
 use crate::change_listeners::ChangeListeners;
 use crate::change_notify::DirectoryWatches;
@@ -72,6 +70,7 @@ use crate::offload_tokens::TokenBudget;
 use crate::opens::descriptors::DescriptorPool;
 use crate::opens::gate::IoGate;
 use crate::opens::syncs::SyncTracker;
+use crate::password_attempts::PasswordAttempts;
 use crate::ports::{Clock, Cluster, RandomSource, Vfs};
 use crate::service::{ProblemReporter, ServiceState};
 use crate::session::SessionTable;
@@ -121,7 +120,7 @@ pub struct Node {
     /// Clients of other nodes that have registered for a notification when their node is lost.
     pub witness: WitnessRegistry,
     /// Recent attempts of users to change their passwords, through any node.
-    pub password_attempts: rpc::password_attempts::PasswordAttempts,
+    pub password_attempts: PasswordAttempts,
     /// Shares in which a staged file could not be moved into a subvolume, or below a quota.
     pub shares_without_staging: Mutex<BTreeSet<ShareId>>,
     offload_budget: TokenBudget,

@@ -5,6 +5,10 @@
 
 use std::time::Duration;
 
+pub use holdfast_auth::limits::{
+    FIRST_TOKEN_MAX, KERBEROS_TOKEN_MAX, LOGON_ROUNDS_MAX, LOGON_TIME_MAX,
+};
+
 /// MaxTransactSize, MaxReadSize and MaxWriteSize ([MS-SMB2] 2.2.4). Equal on all nodes.
 pub const MAX_IO_SIZE: u32 = 8 << 20;
 
@@ -92,9 +96,6 @@ pub const KEEPALIVE_IDLE: Duration = Duration::from_secs(10);
 /// over.
 pub const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
 
-/// How long a connection may stay without a session.
-pub const LOGON_TIME_MAX: Duration = Duration::from_secs(45);
-
 /// The most client connections of one node.
 pub const CONNECTIONS_MAX: usize = 16_384;
 
@@ -134,17 +135,6 @@ pub const PIPES_PER_SESSION_MAX: usize = 64;
 
 /// The longest security token of a SESSION_SETUP: its length field has two bytes.
 pub const SECURITY_TOKEN_MAX: usize = u16::MAX as usize;
-
-/// The most bytes that an authentication stores of its first token. The limit applies to the NTLM
-/// message, and also to the list of mechanisms.
-pub const FIRST_TOKEN_MAX: usize = 4 << 10;
-
-/// The longest Kerberos token: that of a user in about a thousand groups. Windows has the same
-/// limit ([MS-KILE] 3.1.1.2, MaxTokenSize). It is verified at once and not stored.
-pub const KERBEROS_TOKEN_MAX: usize = 48 << 10;
-
-/// The most round trips of one authentication.
-pub const LOGON_ROUNDS_MAX: u32 = 8;
 
 /// A request that still runs after this time gets an interim response ([MS-SMB2] 3.3.4.2).
 pub const INTERIM_AFTER: Duration = Duration::from_millis(500);

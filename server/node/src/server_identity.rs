@@ -3,12 +3,11 @@
 //! do not change during a rolling update, because all of them follow from the replicated state and
 //! this file.
 
+use holdfast_auth::ServerNames;
 use holdfast_cluster::command::{DomainSettings, NtlmRule};
 use holdfast_cluster::state::ClusterState;
 use holdfast_proto::msg::negotiate::{GlobalCapabilities, SecurityMode};
 use holdfast_proto::types::{Dialect, Guid};
-
-use crate::auth::ServerNames;
 
 /// The server requires signing. Only shares with `--accept-unsigned` are open to clients that
 /// cannot sign.

@@ -6,8 +6,7 @@ use bytes::Bytes;
 use holdfast_node::request::{
     AssignedId, HandlerResponse, HandlerResult, PipeContext, RequestFailure,
 };
-use holdfast_node::rpc::PipeOpen;
-use holdfast_node::rpc::channel::PipeChannel;
+use holdfast_node::session::PipeOpen;
 use holdfast_node::session::SessionOpen;
 use holdfast_proto::NtStatus;
 use holdfast_proto::fsctl::CtlCode;
@@ -20,9 +19,10 @@ use holdfast_proto::msg::{
     FlushResponse, IoctlRequest, IoctlResponse, QueryInfoRequest, QueryInfoResponse, ReadRequest,
     ReadResponse, WriteRequest, WriteResponse,
 };
-use holdfast_proto::types::{CreateAction, FileAttributes, OpenId};
+use holdfast_proto::types::{CreateAction, FileAttributes};
 use holdfast_proto::wire::Writer;
-use tokio::sync::{Mutex, MutexGuard};
+use holdfast_rpc::channel::PipeChannel;
+use tokio::sync::MutexGuard;
 
 use crate::handlers::ioctl::unsupported_control_status;
 use crate::handlers::write::check_offset_and_channel;
@@ -43,14 +43,9 @@ pub async fn create(context: PipeContext, request: CreateRequest) -> HandlerResu
     if request.impersonation_level.0 >= ImpersonationLevel::DELEGATE.0 {
         return Err(NtStatus::BAD_IMPERSONATION_LEVEL.into());
     }
-    let channel = PipeChannel::open(&request.name).ok_or(NtStatus::OBJECT_NAME_NOT_FOUND)?;
     let volatile = context.node.next_volatile_id();
-    let pipe = PipeOpen {
-        volatile,
-        persistent: OpenId(u64::MAX - 1),
-        tree: context.tree,
-        channel: Mutex::new(channel),
-    };
+    let pipe = PipeChannel::open(&request.name, volatile, context.tree)
+        .ok_or(NtStatus::OBJECT_NAME_NOT_FOUND)?;
     let file_id = FileId { persistent: pipe.persistent.0, volatile };
     let open = SessionOpen::Pipe(Arc::new(pipe));
     let inserted = context.session.insert_open(volatile, context.tree, open);
@@ -106,7 +101,7 @@ pub async fn read(
     pipe: Arc<PipeOpen>,
     request: ReadRequest,
 ) -> HandlerResult {
-    let fetched = pipe.channel.lock().await.read(request.length as usize);
+    let fetched = PipeChannel::lock(&pipe).await.read(request.length as usize);
     let (data, more) = fetched.ok_or(PIPE_EMPTY)?;
     let reply = HandlerResponse::success(ReadResponse { data, ..ReadResponse::default() });
     Ok(if more { reply.with_status(NtStatus::BUFFER_OVERFLOW) } else { reply })
@@ -166,7 +161,7 @@ async fn write_and_process<'a>(
     pipe: &'a PipeOpen,
     bytes: &[u8],
 ) -> Result<MutexGuard<'a, PipeChannel>, RequestFailure> {
-    let mut channel = pipe.channel.lock().await;
+    let mut channel = PipeChannel::lock(pipe).await;
     if let Err(error) = channel.write(bytes, context).await {
         tracing::debug!(%error, "a named pipe is broken");
         return Err(NtStatus::PIPE_DISCONNECTED.into());

@@ -3,9 +3,9 @@
 use std::path::Path;
 
 use holdfast_admin::pb;
+use holdfast_doctor::DoctorFinding;
 use holdfast_host::config::NodeConfig;
 use holdfast_input::printable;
-use holdfast_node::doctor::DoctorFinding;
 use holdfast_proto::types::VolumeId;
 use holdfast_vfs::name_rules::{DOCTOR_DIRECTORY, STAGING_DIRECTORY};
 

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use holdfast_admin::{AdminClient, AdminError, health};
+use holdfast_doctor::DoctorFinding;
 use holdfast_host::data_directory::DataDirectory;
-use holdfast_node::doctor::DoctorFinding;
 use tokio::time::sleep;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

@@ -9,12 +9,18 @@ use anyhow::{anyhow, bail};
 use async_trait::async_trait;
 use holdfast_admin::monitoring::{self, LogLatencies};
 use holdfast_admin::{AdminService, JoinedNode, NodeView, PreJoinState, ServeError};
+use holdfast_auth::{
+    DirectoryChain, DnsLocator, LdapDirectory, NameService, SystemKerberos, WinbindClient,
+};
 use holdfast_cluster::clock::HostClock;
 use holdfast_cluster::handle::Cluster;
 use holdfast_cluster::members::MemberInfo;
 use holdfast_cluster::ports::{Clock, RandomSource};
 use holdfast_cluster::raft::{self, PeerCredentials, PeerSecurity};
 use holdfast_cluster::signal::OnceSignal;
+use holdfast_doctor::ExaminationSides;
+use holdfast_doctor::coherence_keeper;
+use holdfast_doctor::network::PathLimits;
 use holdfast_host::addresses::FloatingAddressPort;
 use holdfast_host::addresses::linux::{HostInterface, HostInterfaces};
 use holdfast_host::audit;
@@ -30,12 +36,7 @@ use holdfast_host::fence::{
 };
 use holdfast_host::random::HostRandom;
 use holdfast_node::Node;
-use holdfast_node::auth::{
-    DirectoryChain, DnsLocator, LdapDirectory, NameService, SystemKerberos, WinbindClient,
-};
-use holdfast_node::doctor::network::PathLimits;
 use holdfast_node::service::ProblemReporter;
-use holdfast_node::tasks::coherence_keeper;
 use holdfast_node::tasks::domain_identity;
 use holdfast_node::tasks::domain_keeper::DomainKeeper;
 use holdfast_node::tasks::machine_password::MachinePasswordKeeper;
@@ -80,7 +81,7 @@ pub async fn run(
     let clock: Arc<dyn Clock> = Arc::new(HostClock);
     let random: Arc<dyn RandomSource> = Arc::new(HostRandom);
     let fence_log = Arc::<FenceHistory>::default();
-    let peers = Arc::<PeerResponder>::default();
+    let peers = Arc::new(PeerResponder::new(ExaminationSides::default()));
     let quic = start_quic(config, &clock, &random)?;
     let address_port = open_interface(config, quic.as_deref())?;
     let descriptor_limits = process::raise_descriptor_limit();

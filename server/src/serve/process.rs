@@ -14,7 +14,7 @@ const DEFAULT_LOG_FILTER: &str = "info,openraft=error";
 /// Environment variable with the log levels.
 const LOG_VARIABLE: &str = "HOLDFAST_LOG";
 /// The crates that the log target `holdfast_server` includes, as `holdfast_NAME`.
-const SERVER_CRATES: [&str; 5] = ["admin", "host", "node", "smb", "vfs"];
+const SERVER_CRATES: [&str; 8] = ["admin", "auth", "doctor", "host", "node", "rpc", "smb", "vfs"];
 
 /// Has the kernel kill this process when its parent exits. Must be called on the main thread, which
 /// lives as long as the process.

@@ -6,15 +6,13 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use holdfast_auth::keytab::{self, PasswordKey};
+use holdfast_auth::{ControllerLocator, DomainController, DomainServiceError, MachinePrincipal};
 use holdfast_cluster::command::{
     Command, DomainSettings, Keytab, MachineAccountUpdate, MachinePassword,
 };
 use holdfast_cluster::handle::Cluster;
 use holdfast_node::Node;
-use holdfast_node::auth::keytab::{self, PasswordKey};
-use holdfast_node::auth::{
-    ControllerLocator, DomainController, DomainServiceError, MachinePrincipal,
-};
 use holdfast_node::tasks::machine_password::MachinePasswordKeeper;
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};

@@ -14,6 +14,7 @@ use holdfast_cluster::raft::{
     BootstrapConfig, ClusterMember as Member, DataDirectoryRecord, MemberConfig, MemberPorts,
     PeerSecurity, SnapshotConfig,
 };
+use holdfast_doctor::ExaminationSides;
 use holdfast_host::addresses::FloatingAddressPort;
 use holdfast_host::fence::watchdog;
 use holdfast_node::Node;
@@ -100,7 +101,7 @@ async fn serve(world: &Arc<SimWorld>, number: u64, boot: u64) -> Result<String, 
     let kv: Arc<dyn KeyValueStore> = Arc::new(DiskStore::open(kv_disk).await?);
     let clock: Arc<dyn Clock> = Arc::new(machine.clock.clone());
     let random = Arc::new(NodeRandom::new(world.plan.seed, number, boot));
-    let peers = Arc::<PeerResponder>::default();
+    let peers = Arc::new(PeerResponder::new(ExaminationSides::default()));
     let ports = MemberPorts {
         disk: log_disk,
         kv,

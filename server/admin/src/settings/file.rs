@@ -5,11 +5,11 @@
 
 use std::net::IpAddr;
 
+use holdfast_auth::{groups_in_settings, keytab, sid_of_group, sid_of_user};
 use holdfast_cluster::command::{DomainSettings, KerberosKeys, Keytab, NtlmRule, UserSettings};
 use holdfast_cluster::ports::RandomSource;
 use holdfast_cluster::state::{ClusterState, GroupRecord, UserRecord};
 use holdfast_host::random::HostRandom;
-use holdfast_node::auth::{groups_in_settings, keytab, sid_of_group, sid_of_user};
 use holdfast_proto::types::{Guid, Sid};
 use serde::{Deserialize, Serialize};
 

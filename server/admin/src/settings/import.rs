@@ -70,18 +70,18 @@ where
 
 #[cfg(test)]
 mod tests {
+    use holdfast_auth::groups_of_user;
     use holdfast_cluster::command::{DomainSettings, Keytab, NtlmRule, ShareEntry, ShareSettings};
-    use holdfast_node::auth::groups_of_user;
     use holdfast_node::testing::SingleNodeCluster;
     use holdfast_proto::types::AccessMask;
 
     use super::*;
     use crate::pb::import_step::Kind;
     use crate::settings::{PlanMode, SettingsFile, SettingsProblems};
+    use holdfast_auth::sid_of_group;
     use holdfast_cluster::command::UserSettings;
     use holdfast_cluster::outcome::CommandRefusal;
     use holdfast_cluster::state::ClusterState;
-    use holdfast_node::auth::sid_of_group;
     use holdfast_proto::types::Sid;
 
     /// One key for `f@R`.

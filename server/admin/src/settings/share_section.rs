@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use holdfast_auth::{cluster_sid, sid_of_group};
 use holdfast_cluster::command::{DfsLink, DirectoryLeases, ShareEntry, SharePolicy, ShareSettings};
 use holdfast_cluster::state::{ClusterState, ShareRecord};
 use holdfast_node::access::{SHARE_CHANGE, SHARE_READ};
-use holdfast_node::auth::{cluster_sid, sid_of_group};
 use holdfast_proto::types::{AccessMask, Sid, VolumeId};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};

@@ -10,10 +10,10 @@ use holdfast_admin::{
 };
 use holdfast_cluster::handle::Cluster as _;
 use holdfast_cluster::members::MemberInfo;
+use holdfast_doctor::network::PathLimits;
 use holdfast_host::certificates::CertificateExpiry;
 use holdfast_host::fence::FenceHistory;
 use holdfast_node::Node;
-use holdfast_node::doctor::network::PathLimits;
 use holdfast_node::faults::{FencedNode, NodeFault, NodeFaultInjector};
 use holdfast_node::testing::{SingleNodeCluster, node};
 use holdfast_proto::NtStatus;

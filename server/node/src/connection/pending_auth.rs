@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use holdfast_auth::AuthAcceptor;
 use holdfast_proto::types::SessionId;
 
 use super::Connection;
-use crate::auth::AuthAcceptor;
 use crate::limits;
 
 /// An authentication that waits for the client's next token.

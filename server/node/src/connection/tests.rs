@@ -4,12 +4,12 @@
 use std::time::Duration;
 
 use futures::FutureExt;
+use holdfast_auth::AuthAcceptor;
 use holdfast_proto::crypto::SigningAlgorithm;
 use holdfast_proto::msg::negotiate::GlobalCapabilities;
 use holdfast_proto::types::Dialect;
 
 use super::*;
-use crate::auth::AuthAcceptor;
 use crate::framing::InboundProtection;
 
 fn negotiated() -> ConnectionParameters {

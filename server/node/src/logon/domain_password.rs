@@ -1,9 +1,10 @@
 //! Logons of domain users with NTLM, where that is allowed: a domain controller verifies the
 //! password.
 
+use holdfast_auth::{AuthError, DomainLogonError, DomainPasswordVerifier, DomainUser, NtlmClaim};
+
 use super::{CompletedLogon, domain_user};
 use crate::Node;
-use crate::auth::{AuthError, DomainLogonError, DomainPasswordVerifier, DomainUser, NtlmClaim};
 
 /// Has a domain controller verify the claim.
 pub(super) async fn authenticate(

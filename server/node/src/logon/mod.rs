@@ -8,20 +8,20 @@ mod ticket;
 
 use std::time::Duration;
 
-use holdfast_cluster::state::{ClusterState, UserRecord};
-use holdfast_proto::auth::ntlmv2::{LogonRefusal, NtHash};
-use holdfast_proto::types::FileTime;
-
-use crate::Node;
-use crate::auth::{
+use holdfast_auth::{
     AuthAcceptor, AuthError, AuthStep, DomainUser, NtlmClaim, VerifiedAuth, groups_of_user,
     sid_of_user,
 };
+use holdfast_cluster::state::{ClusterState, UserRecord};
+use holdfast_proto::auth::ntlmv2::{LogonRefusal, NtHash};
+use holdfast_proto::types::FileTime;
+pub use replay::LocalReplayCache;
+pub use ticket::authenticate_ticket;
+
+use crate::Node;
 use crate::request::RequestFailure;
 use crate::server_identity::ServerIdentity;
 use crate::session::{AccountKind, LoggedOnUser};
-pub use replay::LocalReplayCache;
-pub use ticket::authenticate_ticket;
 
 /// A user who has proven to know the password, or to own the ticket.
 #[derive(Debug)]

@@ -1,10 +1,10 @@
 //! The cause of a refused NTLM logon, for the log. The client gets the same status for every cause.
 
+use holdfast_auth::{AuthError, NtlmClaim};
 use holdfast_cluster::command::{DomainSettings, NtlmRule};
 use holdfast_cluster::state::ClusterState;
 
 use super::find_user;
-use crate::auth::{AuthError, NtlmClaim};
 
 /// Why no password of the cluster's users matches a claim.
 pub(super) fn cause(

@@ -1,5 +1,6 @@
 //! Refuses a Kerberos authenticator that any node has accepted before ([MS-KILE] 3.1.1.1).
 
+use holdfast_auth::{AuthError, AuthenticatorId};
 use holdfast_cluster::command::Command;
 use holdfast_cluster::outcome::{CommandRefusal, Outcome};
 use holdfast_cluster::state::ReplayCache;
@@ -7,7 +8,6 @@ use holdfast_cluster::version;
 use parking_lot::Mutex;
 
 use crate::Node;
-use crate::auth::{AuthError, AuthenticatorId};
 use crate::request::RequestFailure;
 
 /// Authenticators that this node has accepted while other nodes ran a program without the

@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
+use holdfast_auth::{
+    AuthAcceptor, AuthError, AuthStep, DomainLogonError, DomainUser, KerberosTicket, TicketStep,
+    VerifiedAuth,
+};
 use holdfast_cluster::state::ClusterState;
 use holdfast_proto::auth::pac::LogonInformation;
 
 use super::{CompletedLogon, cluster_user, domain_user, replay};
 use crate::Node;
-use crate::auth::{
-    AuthAcceptor, AuthError, AuthStep, DomainLogonError, DomainUser, KerberosTicket, TicketStep,
-    VerifiedAuth,
-};
 use crate::request::RequestFailure;
 use crate::server_identity::ServerIdentity;
 use crate::session::LoggedOnUser;

@@ -4,6 +4,7 @@
 
 use bytes::Bytes;
 use futures::future::join_all;
+use holdfast_auth::sid_of_user;
 use holdfast_cluster::command::DutyId;
 use holdfast_cluster::outcome::RecycleRequest;
 use holdfast_cluster::planted::{self, PlantedBug};
@@ -15,7 +16,6 @@ use holdfast_vfs::name_translation::to_client_name;
 use holdfast_vfs::{DirRef, EntryRef, MAX_DEPTH, RenameMode, Vfs, VfsError, VfsResult, VolumePath};
 
 use crate::access::SHARE_READ;
-use crate::auth::sid_of_user;
 use crate::managed_directories::{find_or_create, private_descriptor};
 use crate::{Node, home_directories, wildcard};
 

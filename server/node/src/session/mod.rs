@@ -13,6 +13,7 @@ mod local_open;
 mod logon_state;
 mod memberships;
 mod pending_renames;
+mod pipe_open;
 mod table;
 mod tree;
 
@@ -38,6 +39,7 @@ pub use local_open::{LocalOpen, LocalOpenState, SearchState};
 use logon_state::LogonState;
 use memberships::{GroupMemberships, MembershipHistory};
 pub use pending_renames::{PendingRenameGuard, PendingRenames};
+pub use pipe_open::PipeOpen;
 pub use table::SessionTable;
 pub use tree::{
     DiskTree, TreeConnect, audit_mask, maximal_access, owner_of_new_files, security_descriptor,
@@ -50,7 +52,6 @@ use crate::caching::missed_breaks::MissedBreaks;
 use crate::connection::Connection;
 use crate::framing::SessionSecurity;
 use crate::limits;
-use crate::rpc::PipeOpen;
 use crate::takeover::SessionTakeover;
 
 /// An entry of Session.OpenTable.

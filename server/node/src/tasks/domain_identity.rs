@@ -4,13 +4,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_auth::LdapDirectory;
 use holdfast_cluster::command::{Command, MachineAccountUpdate};
 use holdfast_cluster::outcome::Outcome;
 use holdfast_cluster::version;
 use tracing::warn;
 
 use crate::Node;
-use crate::auth::LdapDirectory;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Bounds of the pause after a failure, which doubles.

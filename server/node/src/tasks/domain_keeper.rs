@@ -5,12 +5,12 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_auth::{SystemKerberos, keytab};
 use holdfast_cluster::command::Keytab;
 use holdfast_host::data_directory::{DataDirectory, with_path, write_atomically};
 use tracing::{error, info, warn};
 
 use crate::Node;
-use crate::auth::{SystemKerberos, keytab};
 
 /// How often the replicated state is compared. Until then, a node that has not seen a new key
 /// refuses its tickets.
@@ -114,12 +114,12 @@ impl DomainKeeper {
 mod tests {
     use std::collections::BTreeMap;
 
+    use holdfast_auth::keytab::OldKeyPolicy;
+    use holdfast_auth::test_keytabs::{DAY, key, keytab};
     use holdfast_cluster::command::{Command, DomainSettings};
 
     use super::*;
-    use crate::auth::keytab::OldKeyPolicy;
     use crate::testing;
-    use crate::testing::keytabs::{DAY, key, keytab};
 
     #[tokio::test]
     async fn a_replaced_key_leaves_the_file_without_another_handover() {

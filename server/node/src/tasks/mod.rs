@@ -1,7 +1,6 @@
 //! Background work of a node: effects of log entries, replies to other nodes, the keytab, probes of
 //! the storage and repair.
 
-pub mod coherence_keeper;
 #[cfg(not(madsim))]
 pub mod domain_identity;
 #[cfg(not(madsim))]

@@ -5,6 +5,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use bytes::Bytes;
 use futures::FutureExt;
 use holdfast_cluster::command::{Command, NodeIncarnation, OpenRef, SessionEndReason};
 use holdfast_cluster::planted::{self, PlantedBug};
@@ -17,8 +18,6 @@ use tracing::info;
 
 use crate::active_work::WorkItem;
 use crate::caching::break_wait;
-use crate::doctor::ExaminationSides;
-use crate::doctor::peer_requests;
 use crate::ports::{PeerHandler, PeerReply, PeerRequest};
 use crate::request::submit;
 use crate::session::{end_open, end_session};
@@ -34,16 +33,24 @@ const STORAGE_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long the end of a session waits for the log before the reply is "not now". Also shorter than the requester's timeout.
 const LOG_WAIT_MAX: Duration = Duration::from_millis(500);
 
+/// Replies to [`PeerRequest::Examine`], which carries the requests of the crates above this one.
+#[async_trait]
+pub trait ExaminationHandler: Send + Sync {
+    async fn handle(&self, node: &Arc<Node>, request: Bytes) -> PeerReply;
+}
+
 /// Handles requests for one node. Before the node serves, and after its end, every reply is "not
 /// now".
-#[derive(Default)]
 pub struct PeerResponder {
     node: Mutex<Weak<Node>>,
-    /// Examinations by `holdfast doctor` in which this node takes part.
-    examination_sides: ExaminationSides,
+    examinations: Box<dyn ExaminationHandler>,
 }
 
 impl PeerResponder {
+    pub fn new(examinations: impl ExaminationHandler + 'static) -> PeerResponder {
+        PeerResponder { node: Mutex::default(), examinations: Box::new(examinations) }
+    }
+
     /// Handles requests for `node` from now on.
     pub fn serve(&self, node: &Arc<Node>) {
         *self.node.lock() = Arc::downgrade(node);
@@ -109,9 +116,7 @@ impl PeerHandler for PeerResponder {
             }
             // The cluster answers these itself.
             PeerRequest::ClaimFile { .. } | PeerRequest::RecallClaim { .. } => PeerReply::NotNow,
-            PeerRequest::Examine(encoded) => {
-                peer_requests::handle_request(&node, &self.examination_sides, &encoded).await
-            }
+            PeerRequest::Examine(encoded) => self.examinations.handle(&node, encoded).await,
         }
     }
 }

@@ -1,7 +1,7 @@
 //! A cluster of one node for tests: every command is applied to the state at once.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -42,7 +42,7 @@ pub struct SingleNodeCluster {
     end_delay: Mutex<Option<Arc<OnceSignal>>>,
     reported_stuck: Mutex<Vec<NodeIncarnation>>,
     /// Answers requests that this node sends to itself.
-    peers: OnceLock<Arc<dyn PeerHandler>>,
+    peers: Mutex<Option<Arc<dyn PeerHandler>>>,
 }
 
 #[derive(Default)]
@@ -127,7 +127,7 @@ impl SingleNodeCluster {
             submit_delay: Mutex::default(),
             end_delay: Mutex::default(),
             reported_stuck: Mutex::default(),
-            peers: OnceLock::new(),
+            peers: Mutex::default(),
         };
         cluster.apply(Command::ActivateVersion { version: active_version });
         cluster
@@ -225,7 +225,7 @@ impl SingleNodeCluster {
 
     /// Sets the handler of requests that this node sends to itself.
     pub fn set_peers(&self, peers: Arc<dyn PeerHandler>) {
-        assert!(self.peers.set(peers).is_ok(), "the peer handler is set once");
+        *self.peers.lock() = Some(peers);
     }
 
     fn require_leader(&self) -> Result<(), SubmitError> {
@@ -370,7 +370,8 @@ impl Cluster for SingleNodeCluster {
         request: PeerRequest,
         timeout: Duration,
     ) -> Result<PeerReply, NoPeerReply> {
-        match self.peers.get().filter(|_| peer == self.own.node) {
+        let peers = self.peers.lock().clone();
+        match peers.filter(|_| peer == self.own.node) {
             Some(peers) => tokio::time::timeout(timeout, peers.handle(self.own, request))
                 .await
                 .map_err(|_| NoPeerReply(peer)),

@@ -1,7 +1,6 @@
 //! Environment of unit tests: a cluster of one node that applies commands at once. Clocks and
 //! random numbers are the same in every run.
 
-pub mod keytabs;
 mod local_cluster;
 mod log_capture;
 mod panics;
@@ -12,6 +11,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use async_trait::async_trait;
+use bytes::Bytes;
 use holdfast_cluster::command::{Command, ShareSettings, UserSettings};
 use holdfast_proto::auth::ntlmv2::NtHash;
 use holdfast_proto::types::VolumeId;
@@ -21,9 +22,9 @@ pub use log_capture::LogCapture;
 pub use panics::PanicCounter;
 
 use crate::Node;
-use crate::ports::{Clock, RandomSource, Vfs};
+use crate::ports::{Clock, PeerReply, RandomSource, Vfs};
 use crate::tasks::effects;
-use crate::tasks::peer_responder::PeerResponder;
+use crate::tasks::peer_responder::{ExaminationHandler, PeerResponder};
 
 /// A clock that only moves by [`advance_clocks`].
 #[derive(Debug, Default)]
@@ -103,11 +104,30 @@ pub fn node_with(
     let clock = Arc::new(ManualClock);
     let random = Arc::new(DeterministicRandom::default());
     let node = Arc::new(Node::new(cluster.clone(), volumes, clock, random, descriptors));
-    let peers = Arc::new(PeerResponder::default());
-    peers.serve(&node);
-    cluster.set_peers(peers);
+    serve_peers(&node, &cluster, NoExaminations);
     tokio::spawn(carry_out_effects(Arc::downgrade(&node), cluster.clone()));
     (node, cluster)
+}
+
+/// Lets the node reply to its own peer requests.
+pub fn serve_peers(
+    node: &Arc<Node>,
+    cluster: &SingleNodeCluster,
+    examinations: impl ExaminationHandler + 'static,
+) {
+    let peers = Arc::new(PeerResponder::new(examinations));
+    peers.serve(node);
+    cluster.set_peers(peers);
+}
+
+/// Stands in for `holdfast-doctor`, whose tests replace it by [`serve_peers`].
+struct NoExaminations;
+
+#[async_trait]
+impl ExaminationHandler for NoExaminations {
+    async fn handle(&self, _: &Arc<Node>, _: Bytes) -> PeerReply {
+        PeerReply::NotNow
+    }
 }
 
 /// Carries out the effects of log entries, as a real node does.

@@ -25,7 +25,7 @@ pub use interfaces::{NodeAvailability, WitnessInterface, WitnessReport};
 pub use registration::WitnessClient;
 use registration::WitnessRegistration;
 pub use report_exchange::exchange_reports;
-pub(crate) use report_exchange::handle_report;
+pub use report_exchange::handle_report;
 
 /// The witness service of a node, without its connections.
 #[derive(Debug, Default)]

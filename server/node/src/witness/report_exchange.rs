@@ -38,7 +38,7 @@ pub async fn exchange_reports(node: &Node) {
 }
 
 /// Records the report in another node's request. Returns this node's report, for the reply.
-pub(crate) fn handle_report(node: &Node, received: &pb::NodeReport) -> pb::NodeReport {
+pub fn handle_report(node: &Node, received: &pb::NodeReport) -> pb::NodeReport {
     let (peer, report) = report_from_proto(received);
     node.witness.record_report(peer, report);
     report_to_proto(node.cluster.incarnation().node, &node.witness.own_report(node))

@@ -14,7 +14,7 @@ use holdfast_node::request::{
     ConnectionContext, HandlerResponse, HandlerResult, PendingRequest, PipeContext, RequestContext,
     RequestFailure, RequestInfo, SessionContext,
 };
-use holdfast_node::rpc::PipeOpen;
+use holdfast_node::session::PipeOpen;
 use holdfast_node::session::{LocalOpen, OutstandingRequest, Session, SessionOpen, TreeConnect};
 use holdfast_proto::NtStatus;
 use holdfast_proto::fsctl::CtlCode;

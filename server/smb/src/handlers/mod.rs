@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use holdfast_node::request::{HandlerResult, PipeContext};
-use holdfast_node::rpc::PipeOpen;
+use holdfast_node::session::PipeOpen;
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::OplockBreakAcknowledgment;
 

@@ -9,7 +9,6 @@ use holdfast_node::request::nt_status;
 use holdfast_node::request::{
     AssignedId, HandlerResponse, HandlerResult, RequestFailure, SessionContext,
 };
-use holdfast_node::rpc::IPC_SHARE;
 use holdfast_node::session::volume_for_share;
 use holdfast_node::session::{DiskTree, TreeConnect, audit_mask, maximal_access};
 use holdfast_proto::NtStatus;
@@ -17,6 +16,7 @@ use holdfast_proto::msg::tree_connect::{ShareCapabilities, ShareFlags, ShareType
 use holdfast_proto::msg::{TreeConnectRequest, TreeConnectResponse};
 use holdfast_proto::opcode::Opcode;
 use holdfast_proto::types::{AccessMask, Dialect, ShareId};
+use holdfast_rpc::IPC_SHARE;
 use holdfast_vfs::{DirRef, Vfs, VfsError, VolumePath};
 use tracing::{error, info};
 

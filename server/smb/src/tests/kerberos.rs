@@ -12,13 +12,13 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::future::join_all;
+use holdfast_auth::{
+    AuthenticatorId, KerberosTicket, KerberosVerifier, TicketError, TicketSigner, TicketStep,
+};
 use holdfast_cluster::command::{Command, DomainSettings, NtlmRule, UserSettings};
 use holdfast_cluster::outcome::Outcome;
 use holdfast_cluster::version;
 use holdfast_node::Node;
-use holdfast_node::auth::{
-    AuthenticatorId, KerberosTicket, KerberosVerifier, TicketError, TicketSigner, TicketStep,
-};
 use holdfast_node::limits;
 use holdfast_node::ports::{Clock, Cluster};
 use holdfast_node::testing;

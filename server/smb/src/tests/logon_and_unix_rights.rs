@@ -7,9 +7,9 @@ use std::os::unix::fs::{PermissionsExt, chown};
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use holdfast_auth::{HostUsers, NameServiceError, UnixIds};
 use holdfast_cluster::command::{Command, ShareSettings, UserSettings};
 use holdfast_node::Node;
-use holdfast_node::auth::{HostUsers, NameServiceError, UnixIds};
 use holdfast_node::ports::Cluster;
 use holdfast_node::testing;
 use holdfast_node::testing::{PASSWORD, SingleNodeCluster, USER};

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_auth::sid_of_user;
 use holdfast_cluster::command::Command;
 use holdfast_node::Node;
-use holdfast_node::auth::sid_of_user;
 use holdfast_node::ports::Cluster;
 use holdfast_node::recycle_bin::expiry::remove_expired;
 use holdfast_node::testing::USER;

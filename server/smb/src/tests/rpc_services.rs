@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use holdfast_cluster::command::Command;
 use holdfast_node::Node;
-use holdfast_node::rpc::cluster_sessions;
 use holdfast_node::session::TreeConnect;
 use holdfast_node::testing::{self, USER};
 use holdfast_proto::NtStatus;
@@ -13,6 +12,7 @@ use holdfast_proto::msg::{FileId, ReadRequest, Response, WriteRequest};
 use holdfast_proto::rpc::pdu::{Bind, PresentationContext, Request};
 use holdfast_proto::rpc::{NetStatus, Pdu, PduBody, SyntaxId, samr, srvsvc};
 use holdfast_proto::types::{NodeId, Sid};
+use holdfast_rpc::cluster_sessions;
 
 use super::helpers::{expect_open, node, open_request, status_of};
 use crate::wire_client::WireClient;

@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use holdfast_auth::cluster_sid;
 use holdfast_cluster::command::{Command, ShareEntry, ShareSettings, UserSettings};
 use holdfast_cluster::outcome::Outcome;
 use holdfast_node::Node;
 use holdfast_node::access::SHARE_READ;
-use holdfast_node::auth::cluster_sid;
 use holdfast_node::ports::Cluster;
 use holdfast_node::testing::{self, PASSWORD, SingleNodeCluster, USER};
 use holdfast_proto::NtStatus;

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use holdfast_node::Node;
 use holdfast_node::limits;
-use holdfast_node::rpc::security::{AssociationError, RpcSecurity};
 use holdfast_node::session::LoggedOnUser;
 use holdfast_proto::rpc::pdu::{
     AcceptedContext, Bind, BindNak, Fault, FaultStatus, MAX_CONTEXTS, MAX_FRAGMENT, MIN_FRAGMENT,
@@ -14,6 +13,7 @@ use holdfast_proto::rpc::pdu::{
 use holdfast_proto::rpc::{
     Pdu, PduBody, RequestAssembler, SyntaxId, epm, fragment_secured_response, witness,
 };
+use holdfast_rpc::security::{AssociationError, RpcSecurity};
 
 /// A call whose results are not sent yet.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -4,7 +4,6 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use holdfast_cluster::state::ClusterState;
-use holdfast_node::rpc::IPC_SHARE;
 use holdfast_node::session::LoggedOnUser;
 use holdfast_node::witness::{NodeAvailability, WitnessClient, WitnessInterface};
 use holdfast_node::{Node, home_directories};
@@ -15,6 +14,7 @@ use holdfast_proto::rpc::witness::{
 };
 use holdfast_proto::rpc::{NetStatus, SyntaxId, epm, witness};
 use holdfast_proto::types::{Guid, Sid};
+use holdfast_rpc::IPC_SHARE;
 
 use super::association::RpcAssociation;
 use super::connection::ConnectionEndpoints;

@@ -10,10 +10,10 @@ use futures::future::{AbortHandle, BoxFuture, abortable};
 use futures::stream::FuturesUnordered;
 use holdfast_node::Node;
 use holdfast_node::limits;
-use holdfast_node::rpc::security::AssociationError;
 use holdfast_proto::rpc::pdu::{FaultStatus, HEADER};
 use holdfast_proto::rpc::witness::notified;
 use holdfast_proto::rpc::{NetStatus, Pdu};
+use holdfast_rpc::security::AssociationError;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::{Instant, sleep_until, timeout};
 

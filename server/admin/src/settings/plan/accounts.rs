@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use holdfast_auth::{cluster_sid, groups_in_settings, sid_of_group, sid_of_user};
 use holdfast_cluster::command::{Command, UserSettings};
 use holdfast_cluster::state::UserRecord;
-use holdfast_node::auth::{cluster_sid, groups_in_settings, sid_of_group, sid_of_user};
 use holdfast_proto::types::{FoldedName, Sid};
 
 use super::{Kind, PlanBuilder, PlanItem, PlanStep, missing_names};

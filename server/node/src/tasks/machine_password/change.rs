@@ -8,15 +8,15 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use holdfast_auth::keytab::{
+    self, AES_256, KeytabEntry, KeytabError, OldKeyPolicy, PasswordKey, RC4,
+};
+use holdfast_auth::{DomainController, DomainServiceError, MachineCredentials};
 use holdfast_cluster::command::{Command, Keytab, MachineAccountUpdate, MachinePassword};
 use holdfast_cluster::outcome::{CommandRefusal, Outcome};
 use holdfast_cluster::state::limits;
 
 use crate::Node;
-use crate::auth::keytab::{
-    self, AES_256, KeytabEntry, KeytabError, OldKeyPolicy, PasswordKey, RC4,
-};
-use crate::auth::{DomainController, DomainServiceError, MachineCredentials};
 use crate::ports::SubmitError;
 
 /// Length of a password, as Windows chooses it.

@@ -19,7 +19,7 @@ use change::{PasswordChange, accepted_key, submit};
 pub use change::{PasswordChangeError, changeable_account};
 
 use crate::Node;
-use crate::auth::{ControllerLocator, keytab};
+use holdfast_auth::{ControllerLocator, keytab};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Twice the interval in which nodes load new keys. A node that is slower lets logons wait.

@@ -3,6 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use async_trait::async_trait;
+use holdfast_auth::keytab::{OldKeyPolicy, PasswordKey};
+use holdfast_auth::test_keytabs::{TestKey, key, keytab};
+use holdfast_auth::{DomainController, DomainServiceError, MachinePrincipal};
 use holdfast_cluster::command::{Command, Keytab, MachinePassword};
 use holdfast_cluster::outcome::Outcome;
 use holdfast_proto::types::NodeId;
@@ -11,10 +14,7 @@ use sha2::{Digest, Sha256};
 use tokio::sync::Notify;
 
 use super::*;
-use crate::auth::keytab::{OldKeyPolicy, PasswordKey};
-use crate::auth::{DomainController, DomainServiceError, MachinePrincipal};
 use crate::ports::{Clock, Cluster};
-use crate::testing::keytabs::{TestKey, key, keytab};
 use crate::testing::{DeterministicRandom, ManualClock, SingleNodeCluster, advance_clocks};
 
 /// Calls of the controller in a change without faults.

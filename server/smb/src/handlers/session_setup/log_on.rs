@@ -3,12 +3,12 @@
 
 use std::sync::Arc;
 
+use holdfast_auth::UnixIds;
 use holdfast_cluster::command::{Command, SessionEndReason};
 use holdfast_cluster::outcome::Outcome;
 use holdfast_node::Node;
 use holdfast_node::access::privilege_grants;
 use holdfast_node::active_work::WorkItem;
-use holdfast_node::auth::UnixIds;
 use holdfast_node::caching::missed_breaks::MissedBreaks;
 use holdfast_node::connection::SessionChannel;
 use holdfast_node::framing::{SecurityTerms, SessionSecurity};

@@ -11,9 +11,9 @@ mod previous;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use holdfast_auth::{AuthAcceptor, AuthError, AuthStep};
 use holdfast_cluster::command::SessionEndReason;
 use holdfast_node::access::privilege_grants;
-use holdfast_node::auth::{AuthAcceptor, AuthError, AuthStep};
 use holdfast_node::connection::PendingAuth;
 use holdfast_node::framing::{ClientMisuse, SecurityTerms};
 use holdfast_node::limits;

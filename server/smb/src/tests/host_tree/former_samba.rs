@@ -6,9 +6,9 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use holdfast_auth::{HostUsers, NameServiceError, UnixIds};
 use holdfast_cluster::command::{Command, SharePolicy, ShareSettings};
 use holdfast_node::Node;
-use holdfast_node::auth::{HostUsers, NameServiceError, UnixIds};
 use holdfast_node::testing::{self, USER};
 use holdfast_proto::NtStatus;
 use holdfast_proto::info::FileInformationClass;
