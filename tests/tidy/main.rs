@@ -20,11 +20,7 @@ const NEVER_KNOWS: &[(&str, &[&str], &str)] = &[
     ),
     ("server/vfs/src", &["NtStatus", "holdfast_cluster"], "the storage decides nothing"),
     ("server/smb/src/handlers", &["openraft", "vfs::local", "vfs::memory"], "handlers know ports"),
-    (
-        "server/node/src/opens/gate",
-        &["NtStatus", "holdfast_proto::msg"],
-        "the gate knows no messages",
-    ),
+    ("server/node/src/gate", &["NtStatus", "holdfast_proto::msg"], "the gate knows no messages"),
     ("server/node/src/access", &["NtStatus"], "access control lists are pure"),
     ("proto/client", PRODUCT_CRATES, "clients must be able to disagree with the server"),
     ("sim/model", PRODUCT_CRATES, "a mistake that model and server share is invisible"),
@@ -59,24 +55,57 @@ const SERVER_CRATES: &[&str] = PRODUCT_CRATES.split_at(13).0;
 /// themselves, and `cluster/tests/layers.rs` that of `cluster/src`.
 const LAYERS: &[(&str, &[&str])] = &[
     ("server/host/src/", &["config", OTHER_MODULES]),
-    (
-        "server/node/src/",
-        &[
-            "limits",
-            "access",
-            "ports",
-            "server_identity",
-            "metrics",
-            "framing",
-            OTHER_MODULES,
-            "tasks",
-            "testing",
-        ],
-    ),
+    ("server/node/src/", NODE_LAYERS),
     ("server/smb/src/", &[OTHER_MODULES, "witness", "address_keeper", "incarnation"]),
     ("server/chaos/src/", &["local_cluster", OTHER_MODULES, "dev"]),
 ];
 const OTHER_MODULES: &str = "*";
+
+/// Every module of `server/node`. Those above `Node` may be passed that type, which the root of the crate puts together.
+/// A connection and its sessions refer to each other, and so share a layer.
+const NODE_LAYERS: &[&str] = &[
+    "limits",
+    "access",
+    "ports",
+    "server_identity",
+    "metrics",
+    "framing",
+    "gate",
+    "descriptors",
+    "locations",
+    "active_work",
+    "password_attempts",
+    "faults",
+    "coherence_status",
+    "Node",
+    "lock_holders",
+    "managed_directories",
+    "recycle_bin",
+    "wildcard",
+    "tunnel_cache",
+    "offload_tokens",
+    "storage_health",
+    "connection session",
+    "home_directories",
+    "time_machine",
+    "service",
+    "witness",
+    "request",
+    "logon",
+    "takeover",
+    "peers",
+    "open_files",
+    "snapshots",
+    "caching",
+    "change_notify",
+    "change_listeners",
+    "recycling",
+    "duties",
+    "opens",
+    "tasks",
+    "testing",
+    "lib",
+];
 
 /// Prefixes of paths in documents, and the directories that they stand for.
 const DOCUMENT_ROOTS: &[(&str, &str)] = &[
@@ -183,7 +212,8 @@ fn rules_about_forbidden_words_name_existing_folders() {
 /// Index in `layers` of a file below a crate's `src`, or of a path such as `auth::keytab`.
 fn layer(layers: &[&str], path: &str) -> Option<usize> {
     let module = path.trim_start().split(|c: char| !c.is_alphanumeric() && c != '_').next()?;
-    let position = |name: &str| layers.iter().position(|layer| *layer == name);
+    let position =
+        |name: &str| layers.iter().position(|layer| layer.split(' ').any(|module| module == name));
     position(module).or_else(|| position(OTHER_MODULES))
 }
 
@@ -203,6 +233,9 @@ fn modules_import_only_lower_layers() {
             let Some(file) = name.strip_prefix(directory) else { continue };
             if file.contains("tests") {
                 continue;
+            }
+            if layer(layers, file).is_none() {
+                broken.push(format!("{name}: its module has no layer"));
             }
             let product = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
             for (number, line) in code(product) {

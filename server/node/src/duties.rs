@@ -18,9 +18,9 @@ use holdfast_vfs::{DirRef, EntryRef, IntentMarker, RenameMode, VfsError};
 use tracing::{debug, info, warn};
 
 use crate::active_work::{WorkGuard, WorkItem};
-use crate::opens::gate::GateError;
+use crate::gate::GateError;
 use crate::ports::{SubmitError, Vfs};
-use crate::recycle_bin::{self, RecycleResult};
+use crate::recycling::{self, RecycleResult};
 use crate::request::RequestFailure;
 use crate::request::submit::submit_until_decided;
 use crate::{Node, locations};
@@ -343,14 +343,8 @@ async fn recycle_or_remove(
     duty: &Duty,
 ) -> Result<Option<DirRef>, VfsError> {
     if let Some(request) = &duty.recycle {
-        let recycling = recycle_bin::recycle(
-            node,
-            vfs,
-            target,
-            request,
-            duty.id,
-            must_sync_deletion(node, duty),
-        );
+        let recycling =
+            recycling::recycle(node, vfs, target, request, duty.id, must_sync_deletion(node, duty));
         if let RecycleResult::Moved(directory) = Box::pin(recycling).await? {
             return Ok(Some(directory));
         }

@@ -3,9 +3,8 @@
 //! The log binds the opens provisionally to the new session. This node reports which of them were reclaimed as soon as
 //! another request waits for one, or the client has stopped reconnecting.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use holdfast_cluster::command::{Command, OpenRef};
@@ -14,8 +13,8 @@ use holdfast_cluster::outcome::OpenGrant;
 use holdfast_cluster::state::limits::TAKEOVER_OPENS;
 use holdfast_cluster::state::{ClusterState, WaitTarget};
 use holdfast_cluster::{sometimes, task};
-use holdfast_proto::types::{SessionId, ShareId};
-use tokio::sync::{Mutex, Notify, Semaphore, SemaphorePermit};
+use holdfast_proto::types::SessionId;
+use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 
 use crate::Node;
 use crate::active_work::WorkItem;
@@ -49,22 +48,6 @@ impl Default for NodeTakeovers {
             begun: Notify::new(),
         }
     }
-}
-
-/// The takeover by one session.
-#[derive(Debug, Default)]
-pub struct SessionTakeover {
-    /// Locked while opens are being moved, so that further reconnects wait for that.
-    progress: Mutex<TakeoverProgress>,
-    is_ending: AtomicBool,
-}
-
-#[derive(Debug, Default)]
-struct TakeoverProgress {
-    /// Each share is taken over once. Two sessions of a client would otherwise pass its opens back and forth.
-    shares: BTreeSet<ShareId>,
-    /// On the boot clock.
-    last_reclaim_at: Duration,
 }
 
 /// Ends a session whose incarnation has ended, sooner than the leader would reach it.

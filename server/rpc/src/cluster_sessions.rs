@@ -7,7 +7,7 @@ use holdfast_cluster::command::SessionEndReason;
 use holdfast_cluster::peer::EXAMINE_BYTES_MAX;
 use holdfast_cluster::version::WINDOWS_SERVICES;
 use holdfast_node::Node;
-use holdfast_node::session::end_session;
+use holdfast_node::opens::end::end_session;
 use holdfast_proto::pb::doctor::{self as pb, reply, request};
 use holdfast_proto::rpc::NetStatus;
 use holdfast_proto::types::{NodeId, SessionId};

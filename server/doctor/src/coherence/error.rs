@@ -1,6 +1,6 @@
 //! Why this node cannot run an examination, or one of its steps.
 
-use holdfast_node::opens::gate::GateError;
+use holdfast_node::gate::GateError;
 use holdfast_vfs::{VfsError, VolumePath};
 use tokio::task::JoinError;
 

@@ -28,13 +28,12 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
 use tracing::{debug, warn};
 
-use super::missed_breaks::awaits_reclaim;
 use crate::Node;
 use crate::connection::{Connection, ConnectionId};
 use crate::framing::{OutgoingProtection, OutgoingResponse, encode_frames};
 use crate::limits;
 use crate::request::submit::submit_until_decided;
-use crate::session::{LocalOpen, Session};
+use crate::session::{LocalOpen, Session, awaits_reclaim};
 
 /// How long a notification waits for the response that grants its lease.
 const GRANT_RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);

@@ -3,4 +3,3 @@
 pub mod barrier;
 pub mod break_wait;
 pub mod breaks;
-pub mod missed_breaks;

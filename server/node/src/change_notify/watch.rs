@@ -161,7 +161,7 @@ mod tests {
     use holdfast_proto::info::notify::{FileAction, decode_changes};
 
     use super::*;
-    use crate::request::PendingRequest;
+    use crate::connection::PendingRequest;
 
     fn added(name: &str) -> FileNotifyInformation {
         FileNotifyInformation { action: FileAction::ADDED, name: name.to_owned() }

@@ -5,6 +5,7 @@
 
 mod load;
 mod pending_auth;
+mod pending_request;
 mod signing_queue;
 #[cfg(test)]
 mod tests;
@@ -30,10 +31,10 @@ use crate::framing::{
     SessionSecurity, transport_prefix,
 };
 use crate::limits;
-use crate::request::PendingRequest;
 use crate::session::Session;
 pub use load::NodeLoad;
 pub use pending_auth::PendingAuth;
+pub use pending_request::PendingRequest;
 pub use signing_queue::SigningQueue;
 use unacked_timeout::UnackedTimeout;
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use holdfast_cluster::command::DirectoryVersion;
 use holdfast_cluster::sometimes;
 
-use super::descriptors::{self, FileAccessError};
+use super::file_access::{self, FileAccessError};
 use crate::Node;
 use crate::session::LocalOpen;
 
@@ -22,7 +22,7 @@ pub enum DirectoryContent {
 
 /// Reads the directory. It counts as empty only if no create or rename that began before was still under way.
 pub async fn check(node: &Node, open: &LocalOpen) -> Result<DirectoryContent, FileAccessError> {
-    check_with(node, open, || descriptors::is_empty(node, open)).await
+    check_with(node, open, || file_access::is_empty(node, open)).await
 }
 
 /// Like [`check`], with the caller's own test of whether the directory counts as empty.

@@ -5,9 +5,8 @@ use holdfast_cluster::outcome::{BrokenLease, Outcome};
 use holdfast_cluster::planted::{self, PlantedBug};
 
 use crate::caching::break_wait;
-use crate::opens::descriptors;
-use crate::opens::descriptors::{FileAccessError, FileGuard};
-use crate::opens::gate::{GateError, IoKind};
+use crate::gate::{GateError, IoKind};
+use crate::opens::file_access::{self, FileAccessError, FileGuard};
 use crate::request::submit::{FinalOutcome, submit_and_wait};
 use crate::request::{RequestContext, RequestFailure};
 use crate::session::LocalOpen;
@@ -42,8 +41,8 @@ pub async fn begin_io<'a>(
     loop {
         let has_broken_leases = !pending_breaks.by_log_index.is_empty();
         let entered = match has_broken_leases {
-            true => descriptors::enter_after_break(&ctx.node, open, io).await,
-            false => descriptors::enter(&ctx.node, open, io).await,
+            true => file_access::enter_after_break(&ctx.node, open, io).await,
+            false => file_access::enter(&ctx.node, open, io).await,
         };
         match entered {
             Ok(file) => {

@@ -1,9 +1,8 @@
-//! Access to the file of an open: the gate, descriptors, I/O that breaks leases first, syncs, and
-//! the end of opens.
+//! Operations on opens: access to their files, I/O that breaks leases first, syncs, and their end.
 
-pub mod descriptors;
 pub mod emptiness;
-pub mod gate;
+pub mod end;
+pub mod file_access;
 pub mod gated_io;
 pub mod syncs;
 pub mod teardown;

@@ -13,8 +13,8 @@ use holdfast_vfs::VfsResult;
 use parking_lot::Mutex;
 
 use crate::Node;
-use crate::opens::descriptors;
-use crate::opens::gate::IoKind;
+use crate::gate::IoKind;
+use crate::opens::file_access;
 use crate::request::RequestFailure;
 use crate::session::LocalOpen;
 
@@ -68,7 +68,7 @@ pub async fn make_stable(node: &Node, open: &LocalOpen) -> VfsResult<()> {
 
 /// Passes the gate and syncs the data of an open, for a request of its client.
 pub async fn flush(node: &Node, open: &LocalOpen) -> Result<(), RequestFailure> {
-    let file = descriptors::enter(node, open, &IoKind::Other).await?;
+    let file = file_access::enter(node, open, &IoKind::Other).await?;
     let synced = make_stable(node, open).await;
     file.leave().await?;
     Ok(synced?)

@@ -13,7 +13,7 @@ use holdfast_proto::types::OpenId;
 use holdfast_vfs::{VfsError, VfsResult};
 use tracing::{debug, warn};
 
-use crate::opens::gate::GateError;
+use crate::gate::GateError;
 use crate::opens::syncs;
 use crate::session::LocalOpen;
 use crate::{Node, change_notify, duties};

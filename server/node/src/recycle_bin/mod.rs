@@ -5,7 +5,6 @@
 //! they hold through every share and in snapshots.
 
 pub mod expiry;
-mod recycling;
 
 use std::time::Duration;
 
@@ -13,7 +12,6 @@ use bytes::Bytes;
 use holdfast_cluster::state::ClusterState;
 use holdfast_proto::types::security_descriptor::SecurityDescriptor;
 use holdfast_proto::types::{DateTime, FileTime, Privileges, Sid, VolumeId, fold_char};
-pub(crate) use recycling::{RecycleResult, recycle};
 
 use crate::access::{AccessToken, SHARE_READ};
 use crate::managed_directories::private_descriptor;
@@ -72,7 +70,7 @@ pub fn is_reserved(state: &ClusterState, volume: VolumeId, path: &str) -> bool {
 }
 
 /// The descriptor with which the server creates a recycle bin.
-fn bin_descriptor() -> Bytes {
+pub(crate) fn bin_descriptor() -> Bytes {
     private_descriptor(Sid::administrators(), Sid::everyone(), SHARE_READ)
 }
 
@@ -87,7 +85,7 @@ fn owner_of(user_directory: &str) -> Option<Sid> {
 }
 
 /// The name of the directory for a time since 1970, in UTC. Names sort like their days.
-fn day_name(time: Duration) -> String {
+pub(crate) fn day_name(time: Duration) -> String {
     let DateTime { year, month, day, .. } =
         DateTime::of(FileTime::from_unix(time.as_secs().cast_signed(), 0));
     format!("{year:04}-{month:02}-{day:02}")

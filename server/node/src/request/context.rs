@@ -7,8 +7,7 @@ use bytes::Bytes;
 use holdfast_proto::types::SessionId;
 
 use crate::Node;
-use crate::connection::Connection;
-use crate::request::PendingRequest;
+use crate::connection::{Connection, PendingRequest};
 use crate::session::{DiskTree, Session};
 
 /// Fields of the request's header, and how it was protected.

@@ -3,12 +3,10 @@
 
 mod context;
 pub mod nt_status;
-mod pending;
 mod reply;
 pub mod submit;
 
 pub use context::{
     CompoundOpenUse, ConnectionContext, PipeContext, RequestContext, RequestInfo, SessionContext,
 };
-pub use pending::PendingRequest;
 pub use reply::{AssignedId, HandlerResponse, HandlerResult, RequestFailure};

@@ -8,7 +8,7 @@ use holdfast_proto::msg::{FileId, Response};
 use holdfast_proto::types::SessionId;
 use holdfast_vfs::VfsError;
 
-use crate::opens::gate::GateError;
+use crate::gate::GateError;
 use crate::ports::SubmitError;
 use crate::request::nt_status;
 

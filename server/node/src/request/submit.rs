@@ -9,8 +9,9 @@ use holdfast_cluster::outcome::{CommandRefusal, Outcome};
 use holdfast_cluster::planted::{self, PlantedBug};
 use tracing::warn;
 
+use crate::connection::PendingRequest;
 use crate::ports::SubmitError;
-use crate::request::{PendingRequest, RequestContext, RequestFailure};
+use crate::request::{RequestContext, RequestFailure};
 use crate::{Node, limits};
 
 /// Pause before a command is submitted again.

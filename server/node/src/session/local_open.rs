@@ -18,9 +18,8 @@ use holdfast_vfs::{DirEntry, OpenAccess, VolumePath};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
-use super::{ChannelSequenceState, FrozenTimes};
-use crate::change_notify::EarlierSteps;
-use crate::opens::descriptors::OpenDescriptor;
+use super::{ChannelSequenceState, EarlierSteps, FrozenTimes};
+use crate::descriptors::OpenDescriptor;
 
 /// One open of this node. CREATE adds it. CLOSE, or whatever else ends it, removes it.
 #[derive(Debug)]
@@ -37,7 +36,7 @@ pub struct LocalOpen {
     /// snapshot.
     pub root: VolumePath,
     pub file: FileKey,
-    /// Used only through [`crate::opens::descriptors`].
+    /// Used only through [`crate::descriptors`].
     pub descriptor: OpenDescriptor,
     /// Only for a transient open: the file's entry at the moment of the open. Queries then need no
     /// call to the storage.

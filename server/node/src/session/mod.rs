@@ -7,14 +7,16 @@
 mod activity;
 mod channel_sequence;
 mod client_signing;
-mod end;
+mod earlier_steps;
 mod frozen_times;
 mod local_open;
 mod logon_state;
 mod memberships;
+mod missed_breaks;
 mod pending_renames;
 mod pipe_open;
 mod table;
+mod takeover_progress;
 mod tree;
 
 use std::collections::BTreeMap;
@@ -32,15 +34,17 @@ use parking_lot::Mutex;
 
 pub use channel_sequence::{ChannelSequenceState, OutstandingRequest};
 pub use client_signing::ClientSigning;
-pub use end::end_open;
-pub use end::{end_session, end_tree, end_unserved_session};
+pub use earlier_steps::EarlierSteps;
 pub use frozen_times::FrozenTimes;
 pub use local_open::{LocalOpen, LocalOpenState, SearchState};
 use logon_state::LogonState;
 use memberships::{GroupMemberships, MembershipHistory};
+pub use missed_breaks::MissedBreaks;
+pub(crate) use missed_breaks::awaits_reclaim;
 pub use pending_renames::{PendingRenameGuard, PendingRenames};
 pub use pipe_open::PipeOpen;
 pub use table::SessionTable;
+use takeover_progress::SessionTakeover;
 pub use tree::{
     DiskTree, TreeConnect, audit_mask, maximal_access, owner_of_new_files, security_descriptor,
     volume_for_share,
@@ -48,11 +52,9 @@ pub use tree::{
 
 use crate::Node;
 use crate::access::AccessToken;
-use crate::caching::missed_breaks::MissedBreaks;
 use crate::connection::Connection;
 use crate::framing::SessionSecurity;
 use crate::limits;
-use crate::takeover::SessionTakeover;
 
 /// An entry of Session.OpenTable.
 #[derive(Clone, Debug)]
@@ -141,8 +143,8 @@ pub struct Session {
     /// READ_DIR_ATTR was agreed on in that context.
     lists_apple_attributes: AtomicBool,
     /// The session is ending, and its I/O has drained.
-    drained: AtomicBool,
-    ended: OnceSignal,
+    pub(crate) drained: AtomicBool,
+    pub(crate) ended: OnceSignal,
 }
 
 #[derive(Debug, Default)]
@@ -448,26 +450,26 @@ impl Session {
     }
 
     /// Stops additions to the tables. True for the first caller.
-    fn begin_closing(&self) -> bool {
+    pub(crate) fn begin_closing(&self) -> bool {
         !std::mem::replace(&mut self.tables.lock().closing, true)
     }
 
     /// The opens of files of one tree connect.
-    fn opens_of_tree(&self, tree: u32) -> Vec<Arc<LocalOpen>> {
+    pub(crate) fn opens_of_tree(&self, tree: u32) -> Vec<Arc<LocalOpen>> {
         let mut opens = files(self.tables.lock().opens.values());
         opens.retain(|open| open.tree == tree);
         opens
     }
 
     /// Removes every open of a tree connect that was removed before.
-    fn remove_opens_of_tree(&self, tree: u32) {
+    pub(crate) fn remove_opens_of_tree(&self, tree: u32) {
         let SessionTables { opens, volatile_ids, .. } = &mut *self.tables.lock();
         opens.retain(|_, open| open.tree() != tree);
         volatile_ids.retain(|_, volatile| opens.contains_key(volatile));
     }
 
     /// Removes every open and every tree connect.
-    fn clear(&self) {
+    pub(crate) fn clear(&self) {
         let mut tables = self.tables.lock();
         tables.trees.clear();
         tables.opens.clear();

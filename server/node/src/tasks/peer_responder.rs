@@ -18,9 +18,9 @@ use tracing::info;
 
 use crate::active_work::WorkItem;
 use crate::caching::break_wait;
+use crate::opens::end::{end_open, end_session};
 use crate::ports::{PeerHandler, PeerReply, PeerRequest};
 use crate::request::submit;
-use crate::session::{end_open, end_session};
 use crate::{Node, duties, service, storage_health};
 
 /// How long a withdrawal may take before the reply is "not now".

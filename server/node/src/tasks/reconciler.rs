@@ -23,7 +23,7 @@ use holdfast_proto::types::SessionId;
 use tracing::{info, warn};
 
 use crate::active_work::WorkItem;
-use crate::session::{end_session, end_unserved_session};
+use crate::opens::end::{end_session, end_unserved_session};
 use crate::{Node, duties, takeover};
 
 /// Pause between two scans.

@@ -4,9 +4,9 @@
 use std::sync::Arc;
 
 use holdfast_node::Node;
-use holdfast_node::connection::{Connection, SigningQueue};
+use holdfast_node::connection::{Connection, PendingRequest, SigningQueue};
 use holdfast_node::framing::{ClientMisuse, InboundProtection, InboundRequest, SessionSecurity};
-use holdfast_node::request::{CompoundOpenUse, PendingRequest, RequestFailure, RequestInfo};
+use holdfast_node::request::{CompoundOpenUse, RequestFailure, RequestInfo};
 use holdfast_node::session::{Session, TreeConnect};
 use holdfast_proto::NtStatus;
 #[cfg(feature = "smbtorture")]

@@ -7,15 +7,16 @@ use std::sync::Arc;
 use bytes::Bytes;
 use holdfast_cluster::command::OpenRef;
 use holdfast_node::Node;
-use holdfast_node::connection::Connection;
+use holdfast_node::connection::{Connection, PendingRequest};
 use holdfast_node::framing::ClientMisuse;
 use holdfast_node::limits;
 use holdfast_node::request::{
-    ConnectionContext, HandlerResponse, HandlerResult, PendingRequest, PipeContext, RequestContext,
-    RequestFailure, RequestInfo, SessionContext,
+    ConnectionContext, HandlerResponse, HandlerResult, PipeContext, RequestContext, RequestFailure,
+    RequestInfo, SessionContext,
 };
-use holdfast_node::session::PipeOpen;
-use holdfast_node::session::{LocalOpen, OutstandingRequest, Session, SessionOpen, TreeConnect};
+use holdfast_node::session::{
+    LocalOpen, OutstandingRequest, PipeOpen, Session, SessionOpen, TreeConnect,
+};
 use holdfast_proto::NtStatus;
 use holdfast_proto::fsctl::CtlCode;
 use holdfast_proto::header::Header;

@@ -7,12 +7,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use holdfast_cluster::command::OpenRef;
 use holdfast_node::Node;
-use holdfast_node::connection::{Connection, OutboundFrame, SigningQueue};
+use holdfast_node::connection::{Connection, OutboundFrame, PendingRequest, SigningQueue};
 use holdfast_node::framing::{InboundRequest, OutgoingResponse, encode_frames};
 use holdfast_node::limits;
 use holdfast_node::metrics::RequestEnd;
 use holdfast_node::request::{
-    AssignedId, CompoundOpenUse, HandlerResponse, HandlerResult, PendingRequest, RequestFailure,
+    AssignedId, CompoundOpenUse, HandlerResponse, HandlerResult, RequestFailure,
 };
 use holdfast_node::session::{LocalOpen, SessionOpen};
 use holdfast_proto::NtStatus;

@@ -9,10 +9,10 @@ use holdfast_node::Node;
 use holdfast_node::active_work::WorkItem;
 use holdfast_node::caching::{barrier, break_wait};
 use holdfast_node::duties;
-use holdfast_node::opens::descriptors::FileAccessError;
+use holdfast_node::gate::IoKind;
 use holdfast_node::opens::emptiness::{self, DirectoryContent};
-use holdfast_node::opens::gate::IoKind;
-use holdfast_node::opens::{descriptors, syncs, teardown};
+use holdfast_node::opens::file_access::FileAccessError;
+use holdfast_node::opens::{file_access, syncs, teardown};
 use holdfast_node::request::{HandlerResponse, HandlerResult, RequestContext, RequestFailure};
 use holdfast_node::session::{LocalOpen, SessionOpen};
 use holdfast_proto::NtStatus;
@@ -197,7 +197,7 @@ async fn final_attributes(
     ctx: &RequestContext,
     open: &LocalOpen,
 ) -> Result<Option<FileStat>, RequestFailure> {
-    match descriptors::stat(&ctx.node, open).await {
+    match file_access::stat(&ctx.node, open).await {
         Ok(stat) => Ok(Some(name_policy::stat_of_open(&ctx.tree, open, stat))),
         // A fenced node must not respond.
         Err(FileAccessError::Storage(VfsError::Fenced)) => Err(RequestFailure::Fenced),

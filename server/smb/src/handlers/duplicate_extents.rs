@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_cluster::command::OpenRef;
-use holdfast_node::opens::descriptors::{self, FileGuard};
-use holdfast_node::opens::gate::IoKind;
+use holdfast_node::gate::IoKind;
+use holdfast_node::opens::file_access::{self, FileGuard};
 use holdfast_node::opens::gated_io::{self, PendingBreaks};
 use holdfast_node::request::{HandlerResult, RequestContext, RequestFailure};
 use holdfast_node::session::LocalOpen;
@@ -42,8 +42,8 @@ pub(super) async fn handle(
     }
     let source = source(ctx, &requested).ok_or(NtStatus::INVALID_HANDLE)?;
     check_access(&source, open)?;
-    let from = descriptors::stat(&ctx.node, &source).await?;
-    let to = descriptors::stat(&ctx.node, open).await?;
+    let from = file_access::stat(&ctx.node, &source).await?;
+    let to = file_access::stat(&ctx.node, open).await?;
     let length = length(&requested, cluster_size, &from, &to)?;
     let (file, source_file, broken) = enter_both(ctx, &source, open).await?;
     let DuplicateExtents { source_offset, target_offset, .. } = requested;
@@ -100,9 +100,9 @@ async fn enter_both<'a>(
 ) -> Result<(FileGuard<'a>, FileGuard<'a>, PendingBreaks), RequestFailure> {
     for _ in 0..SOURCE_OPEN_ATTEMPTS {
         // A source that was never read has no descriptor yet, and a nested entry cannot open one.
-        descriptors::enter(&ctx.node, source, &IoKind::Other).await?.leave().await?;
+        file_access::enter(&ctx.node, source, &IoKind::Other).await?.leave().await?;
         let (file, broken) = gated_io::begin_io(ctx, target, &IoKind::Resize).await?;
-        if let Some(source_file) = descriptors::try_enter_nested(&ctx.node, source, &IoKind::Other)?
+        if let Some(source_file) = file_access::try_enter_nested(&ctx.node, source, &IoKind::Other)?
         {
             return Ok((file, source_file, broken));
         }

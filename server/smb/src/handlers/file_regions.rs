@@ -2,7 +2,7 @@
 //! the valid data length of a file is always its size.
 
 use bytes::Bytes;
-use holdfast_node::opens::descriptors;
+use holdfast_node::opens::file_access;
 use holdfast_node::request::{HandlerResult, RequestContext};
 use holdfast_node::session::LocalOpen;
 use holdfast_proto::NtStatus;
@@ -28,7 +28,7 @@ pub(super) async fn query(
     if open.directory || requested.length == 0 || usage == 0 {
         return Err(NtStatus::INVALID_PARAMETER.into());
     }
-    let size = descriptors::stat(&ctx.node, open).await?.len;
+    let size = file_access::stat(&ctx.node, open).await?.len;
     let length = end.min(size).saturating_sub(requested.offset);
     let region = FileRegion { length, usage: if length == 0 { 0 } else { usage }, ..requested };
     let output = FileRegions { total_count: 1, regions: vec![region] }.to_bytes();

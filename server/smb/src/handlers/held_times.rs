@@ -3,7 +3,7 @@
 
 use std::future::Future;
 
-use holdfast_node::opens::descriptors::FileGuard;
+use holdfast_node::opens::file_access::FileGuard;
 use holdfast_node::session::LocalOpen;
 use holdfast_vfs::{SetTimes, VfsError, VfsResult};
 

@@ -5,8 +5,8 @@
 //! are up to the storage: attributes report integrity only where it has them.
 
 use bytes::Bytes;
-use holdfast_node::opens::descriptors::{self, FileGuard};
-use holdfast_node::opens::gate::IoKind;
+use holdfast_node::gate::IoKind;
+use holdfast_node::opens::file_access::{self, FileGuard};
 use holdfast_node::request::{HandlerResult, RequestContext, RequestFailure};
 use holdfast_node::session::LocalOpen;
 use holdfast_proto::NtStatus;
@@ -29,7 +29,7 @@ pub(super) async fn get(
 ) -> HandlerResult {
     require_block_cloning(ctx)?;
     let cluster_size = cluster_size(ctx).await?;
-    let file = descriptors::enter(&ctx.node, open, &IoKind::Other).await?;
+    let file = file_access::enter(&ctx.node, open, &IoKind::Other).await?;
     let setting = file.integrity().await;
     file.leave().await?;
     let output =
@@ -52,7 +52,7 @@ pub(super) async fn set(
         return Err(NtStatus::ACCESS_DENIED.into());
     }
     let requested = parse(request).ok_or(NtStatus::INVALID_PARAMETER)?;
-    let file = descriptors::enter(&ctx.node, open, &IoKind::Other).await?;
+    let file = file_access::enter(&ctx.node, open, &IoKind::Other).await?;
     let result = apply(open, &file, requested).await;
     file.leave().await?;
     result?;

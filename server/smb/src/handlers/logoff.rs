@@ -1,8 +1,8 @@
 //! LOGOFF ([MS-SMB2] 3.3.5.6): the session ends; its durable opens stay for their client.
 
 use holdfast_cluster::command::SessionEndReason;
+use holdfast_node::opens::end::end_session;
 use holdfast_node::request::{HandlerResponse, HandlerResult, SessionContext};
-use holdfast_node::session::end_session;
 use holdfast_proto::msg::{LogoffRequest, LogoffResponse};
 
 use super::session_steps::SessionSteps;

@@ -6,7 +6,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use holdfast_node::opens::gate::IoKind;
+use holdfast_node::gate::IoKind;
 use holdfast_node::opens::{gated_io, syncs};
 use holdfast_node::request::{HandlerResult, RequestContext, RequestFailure};
 use holdfast_node::session::LocalOpen;

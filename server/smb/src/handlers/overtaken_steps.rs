@@ -9,7 +9,7 @@ use holdfast_cluster::outcome::{DutyKind, OpenGrant};
 use holdfast_cluster::state::{
     ClusterState, DutyRecord, FileState, Intent, NameHolder, ShareMode, SubtreeItem,
 };
-use holdfast_node::opens::gate::GateError;
+use holdfast_node::gate::GateError;
 use holdfast_node::request::RequestContext;
 use holdfast_proto::types::FileKey;
 

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use holdfast_node::gate::IoKind;
 use holdfast_node::limits;
-use holdfast_node::opens::gate::IoKind;
 use holdfast_node::opens::gated_io;
 use holdfast_node::request::{HandlerResponse, HandlerResult, RequestContext};
 use holdfast_node::session::LocalOpen;

@@ -5,8 +5,8 @@
 //! A reparse point may have extended attributes, as on recent versions of NTFS: WSL needs both.
 
 use bytes::Bytes;
-use holdfast_node::opens::descriptors;
-use holdfast_node::opens::gate::IoKind;
+use holdfast_node::gate::IoKind;
+use holdfast_node::opens::file_access;
 use holdfast_node::request::{HandlerResult, RequestContext, RequestFailure};
 use holdfast_node::session::LocalOpen;
 use holdfast_proto::NtStatus;
@@ -26,7 +26,7 @@ pub(super) async fn get(
     open: &LocalOpen,
     request: &IoctlRequest,
 ) -> HandlerResult {
-    let file = descriptors::enter(&ctx.node, open, &IoKind::Other).await?;
+    let file = file_access::enter(&ctx.node, open, &IoKind::Other).await?;
     let point = file.reparse_point().await;
     file.leave().await?;
     let point = point?.ok_or(NtStatus::NOT_A_REPARSE_POINT)?;
@@ -86,7 +86,7 @@ async fn change(
     open: &LocalOpen,
     change: ReparseChange,
 ) -> Result<(), RequestFailure> {
-    let file = descriptors::enter(&ctx.node, open, &IoKind::Other).await?;
+    let file = file_access::enter(&ctx.node, open, &IoKind::Other).await?;
     let result = change_file(open, &*file, change).await;
     file.leave().await?;
     result

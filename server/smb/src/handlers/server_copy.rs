@@ -4,9 +4,9 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use holdfast_node::gate::IoKind;
 use holdfast_node::limits;
-use holdfast_node::opens::gate::IoKind;
-use holdfast_node::opens::{descriptors, gated_io, syncs};
+use holdfast_node::opens::{file_access, gated_io, syncs};
 use holdfast_node::request::{HandlerResult, RequestContext, RequestFailure};
 use holdfast_node::session::LocalOpen;
 use holdfast_proto::NtStatus;
@@ -145,7 +145,7 @@ pub(super) async fn copy_chunk(
         let target = chunk.target_offset..end(chunk.target_offset)?;
         let (file, broken) = gated_io::begin_io(ctx, open, &IoKind::Write(target)).await?;
         let done =
-            match descriptors::try_enter_nested(&ctx.node, source, &IoKind::Read(range.clone())) {
+            match file_access::try_enter_nested(&ctx.node, source, &IoKind::Read(range.clone())) {
                 Ok(Some(from)) => {
                     let copy = file.copy_from(&*from, range.start, chunk.target_offset, length);
                     held_times::preserve_during(open, &file, copy).await

@@ -4,9 +4,9 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use holdfast_node::gate::IoKind;
 use holdfast_node::limits;
-use holdfast_node::opens::gate::IoKind;
-use holdfast_node::opens::{descriptors, gated_io};
+use holdfast_node::opens::{file_access, gated_io};
 use holdfast_node::request::{HandlerResult, RequestContext, RequestFailure};
 use holdfast_node::session::LocalOpen;
 use holdfast_proto::NtStatus;
@@ -33,7 +33,7 @@ pub(super) async fn set(
     let writes = AccessMask::WRITE_DATA | AccessMask::APPEND_DATA | AccessMask::WRITE_ATTRIBUTES;
     check_access(open, writes)?;
     let requested = SetSparse::decode(&request.input).map_err(|_| NtStatus::INVALID_PARAMETER)?;
-    let file = descriptors::enter(&ctx.node, open, &IoKind::Other).await?;
+    let file = file_access::enter(&ctx.node, open, &IoKind::Other).await?;
     open.descriptor.mark_listing_stale();
     let mut result = file.set_sparse(requested.sparse).await;
     open.descriptor.record_changes(CompletionFilter::ATTRIBUTES);
@@ -63,7 +63,7 @@ pub(super) async fn zero_range(
     open: &LocalOpen,
     mut remaining: Range<u64>,
 ) -> Result<(), RequestFailure> {
-    remaining.end = remaining.end.min(descriptors::stat(&ctx.node, open).await?.len);
+    remaining.end = remaining.end.min(file_access::stat(&ctx.node, open).await?.len);
     while !remaining.is_empty() {
         let piece =
             remaining.start..remaining.end.min(remaining.start.saturating_add(ZERO_CHUNK_MAX));
@@ -93,7 +93,7 @@ pub(super) async fn allocated_ranges(
         .and_then(|requested| requested.range.bytes())
         .ok_or(NtStatus::INVALID_PARAMETER)?;
     let capacity = request.max_output_response.min(limits::MAX_IO_SIZE) as usize / FILE_RANGE_SIZE;
-    let file = descriptors::enter(&ctx.node, open, &IoKind::Other).await?;
+    let file = file_access::enter(&ctx.node, open, &IoKind::Other).await?;
     // One range more than fits shows whether the list is complete.
     let found = file.allocated_ranges(range, capacity + 1).await;
     file.leave().await?;

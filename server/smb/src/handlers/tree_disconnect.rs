@@ -5,8 +5,9 @@ use std::sync::Arc;
 use holdfast_cluster::command::OpenRef;
 use holdfast_node::Node;
 use holdfast_node::active_work::WorkItem;
+use holdfast_node::opens::end::end_tree;
 use holdfast_node::request::{HandlerResponse, HandlerResult, PipeContext, RequestContext};
-use holdfast_node::session::{Session, end_tree};
+use holdfast_node::session::Session;
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::{TreeDisconnectRequest, TreeDisconnectResponse};
 

@@ -6,8 +6,8 @@
 use std::sync::Arc;
 
 use holdfast_node::caching::break_wait;
-use holdfast_node::opens::descriptors::{self, FileGuard};
-use holdfast_node::opens::gate::IoKind;
+use holdfast_node::gate::IoKind;
+use holdfast_node::opens::file_access::{self, FileGuard};
 use holdfast_node::opens::{gated_io, syncs};
 use holdfast_node::request::{CompoundOpenUse, RequestContext, RequestFailure, RequestInfo};
 use holdfast_node::session::{LocalOpen, TreeConnect};
@@ -43,7 +43,7 @@ pub(super) async fn copy(
     if source.file == target.file || is_stream(source) || is_stream(target) {
         return Err(NtStatus::INVALID_PARAMETER.into());
     }
-    let file = descriptors::enter(&ctx.node, source, &IoKind::Other).await?;
+    let file = file_access::enter(&ctx.node, source, &IoKind::Other).await?;
     let streams = file.streams().await;
     file.leave().await?;
     // The first entry is the file's own data.
@@ -57,7 +57,7 @@ pub(super) async fn copy(
         copy_extended_attributes(ctx, source, target).await?;
     }
     if target.access.contains(AccessMask::WRITE_ATTRIBUTES) {
-        let file = descriptors::enter(&ctx.node, target, &IoKind::Other).await?;
+        let file = file_access::enter(&ctx.node, target, &IoKind::Other).await?;
         let result = set_attributes_and_times(&file, &stat).await;
         target.descriptor.record_changes(CompletionFilter::ATTRIBUTES | CompletionFilter::CREATION);
         target.descriptor.record_data_change(false);
@@ -95,14 +95,14 @@ async fn copy_data(
     let stat = stat?;
     resize(ctx, target, 0).await?;
     if stat.attributes.contains(FileAttributes::SPARSE_FILE) {
-        let file = descriptors::enter(&ctx.node, target, &IoKind::Other).await?;
+        let file = file_access::enter(&ctx.node, target, &IoKind::Other).await?;
         let result = file.set_sparse(true).await;
         file.leave().await?;
         result?;
     }
     let mut position = 0;
     while position < stat.len {
-        let file = descriptors::enter(&ctx.node, source, &IoKind::Other).await?;
+        let file = file_access::enter(&ctx.node, source, &IoKind::Other).await?;
         let ranges = file.allocated_ranges(position..stat.len, RANGES_BATCH).await;
         file.leave().await?;
         let ranges = ranges?;
@@ -134,11 +134,11 @@ async fn copy_extended_attributes(
     source: &LocalOpen,
     target: &LocalOpen,
 ) -> Result<(), RequestFailure> {
-    let file = descriptors::enter(&ctx.node, source, &IoKind::Other).await?;
+    let file = file_access::enter(&ctx.node, source, &IoKind::Other).await?;
     let attributes = file.extended_attributes().await;
     file.leave().await?;
     for (name, value) in attributes? {
-        let file = descriptors::enter(&ctx.node, target, &IoKind::Other).await?;
+        let file = file_access::enter(&ctx.node, target, &IoKind::Other).await?;
         let result = file.set_extended_attribute(&name, value).await;
         target.descriptor.record_changes(CompletionFilter::EA);
         file.leave().await?;

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use holdfast_node::caching::barrier;
 use holdfast_node::change_notify;
+use holdfast_node::gate::IoKind;
 use holdfast_node::limits;
-use holdfast_node::opens::gate::IoKind;
-use holdfast_node::opens::{descriptors, gated_io, syncs};
+use holdfast_node::opens::{file_access, gated_io, syncs};
 use holdfast_node::request::{HandlerResponse, HandlerResult, RequestContext, RequestFailure};
 use holdfast_node::session::LocalOpen;
 use holdfast_proto::NtStatus;
@@ -119,7 +119,7 @@ pub(super) async fn write_or_append(
         return Ok(offset);
     }
     loop {
-        let len = descriptors::stat(&ctx.node, open).await?.len;
+        let len = file_access::stat(&ctx.node, open).await?.len;
         if len == offset {
             match append_at(ctx, open, offset..end, data.clone(), stable).await? {
                 Some(offset) => return Ok(offset),
@@ -185,7 +185,7 @@ async fn append(
 ) -> Result<u64, RequestFailure> {
     let mut locked_offset = None;
     loop {
-        let offset = descriptors::stat(&ctx.node, open).await?.len;
+        let offset = file_access::stat(&ctx.node, open).await?.len;
         if locked_offset.take() == Some(offset) {
             return Err(NtStatus::FILE_LOCK_CONFLICT.into());
         }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use holdfast_node::opens::gate::IoKind;
+use holdfast_node::gate::IoKind;
 use holdfast_node::ports::Cluster;
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::create::{AppInstanceId, AppInstanceVersion, CreateContexts};

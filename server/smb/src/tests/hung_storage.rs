@@ -8,7 +8,7 @@ use holdfast_cluster::command::{Command, FenceProof, NodeIncarnation};
 use holdfast_cluster::outcome::BrokenLease;
 use holdfast_node::Node;
 use holdfast_node::caching::break_wait;
-use holdfast_node::opens::gate::{IoKind, IoPermit};
+use holdfast_node::gate::{IoKind, IoPermit};
 use holdfast_node::ports::Cluster;
 use holdfast_node::testing;
 use holdfast_node::testing::{PASSWORD, SingleNodeCluster, USER};

@@ -9,7 +9,7 @@ use futures::future::BoxFuture;
 use holdfast_cluster::command::{Command, ShareSettings, VolumeTrouble, VolumeTroubleKind};
 use holdfast_cluster::outcome::Outcome;
 use holdfast_node::Node;
-use holdfast_node::opens::gate::{IoKind, IoPermit};
+use holdfast_node::gate::{IoKind, IoPermit};
 use holdfast_node::ports::{Cluster, PeerReply, PeerRequest, Vfs};
 use holdfast_node::tasks::storage_monitor::{self, HealthComparison};
 use holdfast_node::testing::{self, SingleNodeCluster};

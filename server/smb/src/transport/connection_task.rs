@@ -27,7 +27,7 @@ use holdfast_node::framing::{
     OutgoingResponse, ProtocolViolation, decode_frame, encode_frames,
 };
 use holdfast_node::limits;
-use holdfast_node::session::end_session;
+use holdfast_node::opens::end::end_session;
 use holdfast_proto::frame::direct_tcp::{PREFIX_SIZE, decode_prefix};
 use holdfast_proto::opcode::Opcode;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};

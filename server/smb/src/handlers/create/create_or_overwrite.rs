@@ -7,7 +7,7 @@ use holdfast_cluster::sometimes;
 use holdfast_cluster::version::UNTOUCHED_CREATES;
 use holdfast_node::active_work::WorkItem;
 use holdfast_node::caching::break_wait;
-use holdfast_node::opens::gate::IoKind;
+use holdfast_node::gate::IoKind;
 use holdfast_node::peers::open_owner::BoundOpen;
 use holdfast_node::request::submit::{FinalOutcome, submit_and_wait};
 use holdfast_node::request::{RequestContext, RequestFailure};

@@ -10,16 +10,15 @@ use holdfast_cluster::sometimes;
 use holdfast_cluster::state::{LeaseId, level_of_state};
 use holdfast_node::active_work::WorkItem;
 use holdfast_node::caching::barrier;
-use holdfast_node::change_notify::EarlierSteps;
 use holdfast_node::change_notify::directory_leases::{self, LeaseOrigin};
+use holdfast_node::descriptors::OpenDescriptor;
 use holdfast_node::duties;
-use holdfast_node::opens::descriptors;
-use holdfast_node::opens::descriptors::{FileAccessError, OpenDescriptor};
-use holdfast_node::opens::gate::{GateError, IoKind};
+use holdfast_node::gate::{GateError, IoKind};
+use holdfast_node::opens::file_access::{self, FileAccessError};
 use holdfast_node::peers::open_owner::BoundOpen;
 use holdfast_node::request::{RequestContext, RequestFailure};
 use holdfast_node::session::{
-    ChannelSequenceState, LocalOpen, LocalOpenState, SearchState, SessionOpen,
+    ChannelSequenceState, EarlierSteps, LocalOpen, LocalOpenState, SearchState, SessionOpen,
 };
 use holdfast_proto::NtStatus;
 use holdfast_proto::types::{CreateAction, CreateOptions, FileKey, LeaseState, OplockLevel};
@@ -148,7 +147,7 @@ async fn register(
     }
     let mut local = new_local_open(ctx, grant);
     match known {
-        Some(KnownFile::Opened(file)) => descriptors::adopt_file(&local, file),
+        Some(KnownFile::Opened(file)) => file_access::adopt_file(&local, file),
         Some(KnownFile::Entry(entry)) => local.entry = Some(entry),
         None => {}
     }
@@ -223,7 +222,7 @@ async fn open_and_read_metadata(
     response_options: ResponseOptions,
 ) -> Result<ResponseMetadata, FileAccessError> {
     if !grant.reattached && local.entry.is_none() {
-        match descriptors::enter(&ctx.node, local, &IoKind::Other).await {
+        match file_access::enter(&ctx.node, local, &IoKind::Other).await {
             Err(FileAccessError::Storage(VfsError::TooManyOpenFiles))
                 if grant.action != CreateAction::Opened => {}
             entered => drop(entered?),

@@ -2,12 +2,10 @@
 
 use holdfast_cluster::command::OpenDurability;
 use holdfast_cluster::outcome::{LeaseGrant, OpenGrant};
-use holdfast_node::opens::descriptors;
-use holdfast_node::opens::descriptors::FileAccessError;
-use holdfast_node::opens::gate::IoKind;
+use holdfast_node::gate::IoKind;
+use holdfast_node::opens::file_access::{self, FileAccessError};
 use holdfast_node::request::{AssignedId, HandlerResponse, RequestContext};
-use holdfast_node::session::LocalOpen;
-use holdfast_node::session::security_descriptor;
+use holdfast_node::session::{LocalOpen, security_descriptor};
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::create::{
     CreateResponse, CreateResponseContexts, DurableHandleFlags, DurableHandleResponse,
@@ -51,7 +49,7 @@ pub(super) async fn read_metadata(
     response_options: ResponseOptions,
 ) -> Result<ResponseMetadata, FileAccessError> {
     let mut stat =
-        name_policy::stat_of_open(&ctx.tree, local, descriptors::stat(&ctx.node, local).await?);
+        name_policy::stat_of_open(&ctx.tree, local, file_access::stat(&ctx.node, local).await?);
     if stat.kind == FileKind::Symlink
         && let Ok(_permit) = ctx.node.gate.enter_for_lookup().await
     {
@@ -141,7 +139,7 @@ async fn maximal_access(
         let maximal_access = AccessMask::NONE;
         return Ok(MaximalAccessResponse { query_status, maximal_access });
     }
-    let file = descriptors::enter(&ctx.node, local, &IoKind::Other).await?;
+    let file = file_access::enter(&ctx.node, local, &IoKind::Other).await?;
     let stored_descriptor = security_descriptor(&ctx.tree.settings, &*file).await;
     file.leave().await?;
     let rights =

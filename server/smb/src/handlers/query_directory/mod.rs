@@ -13,9 +13,9 @@ use bytes::Bytes;
 use holdfast_cluster::command::{Command, OpenDurability};
 use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_node::access;
+use holdfast_node::gate::IoKind;
 use holdfast_node::limits;
-use holdfast_node::opens::descriptors;
-use holdfast_node::opens::gate::IoKind;
+use holdfast_node::opens::file_access;
 use holdfast_node::request::{HandlerResponse, HandlerResult, RequestContext, RequestFailure};
 use holdfast_node::session::{LocalOpen, SearchState};
 use holdfast_node::wildcard;
@@ -161,7 +161,7 @@ async fn fill_listing(
 ) -> Result<Listing, RequestFailure> {
     let single = request.flags.contains(QueryDirectoryFlags::RETURN_SINGLE_ENTRY);
     let mut listing = Listing::new(class, request.output_buffer_length as usize);
-    let mut directory = descriptors::enter(&ctx.node, open, &IoKind::Other).await?;
+    let mut directory = file_access::enter(&ctx.node, open, &IoKind::Other).await?;
     let mut entered_at = Instant::now();
     let mut comparisons = 0;
     // Entries that were read ahead are not kept for the next request: there may be very many opens.
@@ -181,7 +181,7 @@ async fn fill_listing(
             }
             if entered_at.elapsed() > PERMIT_HOLD_MAX {
                 directory.leave().await?;
-                directory = descriptors::enter(&ctx.node, open, &IoKind::Other).await?;
+                directory = file_access::enter(&ctx.node, open, &IoKind::Other).await?;
                 entered_at = Instant::now();
             }
             let wanted = listing.estimated_room().map_or(batch, |room| room + READ_AHEAD_MARGIN);

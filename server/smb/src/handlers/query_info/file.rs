@@ -1,7 +1,7 @@
 //! Information about a file, by information class.
 
-use holdfast_node::opens::descriptors;
-use holdfast_node::opens::gate::IoKind;
+use holdfast_node::gate::IoKind;
+use holdfast_node::opens::file_access;
 use holdfast_node::request::{RequestContext, RequestFailure};
 use holdfast_node::session::LocalOpen;
 use holdfast_proto::NtStatus;
@@ -55,14 +55,14 @@ async fn read_metadata(
 ) -> Result<(FileMetadata, NameStatus), RequestFailure> {
     let name_status = || NameStatus::of(&ctx.node.cluster.state(), open);
     if let Some(entry) = &open.entry {
-        let stat = descriptors::stat(&ctx.node, open).await?;
+        let stat = file_access::stat(&ctx.node, open).await?;
         return Ok((FileMetadata { stat, ea_size: entry.ea_size }, name_status()));
     }
     let reports_deletion = matches!(class, Class::STANDARD | Class::ALL_INFORMATION);
     let mut earlier_links = None;
     loop {
         let earlier_names = name_status();
-        let file = descriptors::enter(&ctx.node, open, &IoKind::Other).await?;
+        let file = file_access::enter(&ctx.node, open, &IoKind::Other).await?;
         let metadata = read_from_descriptor(&*file, class).await;
         file.leave().await?;
         let metadata = metadata?;

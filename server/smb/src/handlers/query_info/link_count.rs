@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use holdfast_cluster::sometimes;
 use holdfast_cluster::state::ClusterState;
-use holdfast_node::opens::gate::GateError;
+use holdfast_node::gate::GateError;
 use holdfast_node::request::{RequestContext, RequestFailure};
 use holdfast_node::session::LocalOpen;
 use holdfast_proto::types::FileKey;

@@ -12,9 +12,9 @@ use bytes::Bytes;
 pub(super) use file::client_path;
 pub use file::needs_only_entry;
 pub(super) use filesystem::{LOGICAL_SECTOR, serial_number};
+use holdfast_node::gate::IoKind;
 use holdfast_node::limits;
-use holdfast_node::opens::descriptors;
-use holdfast_node::opens::gate::IoKind;
+use holdfast_node::opens::file_access;
 use holdfast_node::request::{HandlerResponse, HandlerResult, RequestContext, RequestFailure};
 use holdfast_node::session::LocalOpen;
 use holdfast_proto::NtStatus;
@@ -49,7 +49,7 @@ async fn query_storage(
     open: &LocalOpen,
     request: &QueryInfoRequest,
 ) -> Result<QueryOutput, RequestFailure> {
-    let file = descriptors::enter(&ctx.node, open, &IoKind::Other).await?;
+    let file = file_access::enter(&ctx.node, open, &IoKind::Other).await?;
     let result = match request.info_type {
         InfoType::FILE => file::query_descriptor(open, &*file, request).await,
         InfoType::FILESYSTEM => filesystem::query(ctx, open, request).await,

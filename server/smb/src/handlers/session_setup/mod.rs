@@ -18,11 +18,12 @@ use holdfast_node::connection::PendingAuth;
 use holdfast_node::framing::{ClientMisuse, SecurityTerms};
 use holdfast_node::limits;
 use holdfast_node::logon::{self, CompletedLogon};
+use holdfast_node::opens::end::end_session;
 use holdfast_node::request::{
     AssignedId, ConnectionContext, HandlerResponse, HandlerResult, RequestFailure,
 };
 use holdfast_node::server_identity::ServerIdentity;
-use holdfast_node::session::{Session, end_session};
+use holdfast_node::session::Session;
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::negotiate::SecurityMode;
 use holdfast_proto::msg::session_setup::{SessionFlags, SessionSetupFlags};

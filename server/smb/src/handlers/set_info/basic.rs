@@ -1,7 +1,7 @@
 //! FileBasicInformation ([MS-FSCC] 2.4.7): times and attributes.
 
-use holdfast_node::opens::descriptors;
-use holdfast_node::opens::gate::IoKind;
+use holdfast_node::gate::IoKind;
+use holdfast_node::opens::file_access;
 use holdfast_node::request::{RequestContext, RequestFailure};
 use holdfast_node::session::LocalOpen;
 use holdfast_proto::NtStatus;
@@ -19,7 +19,7 @@ pub(super) async fn set(
 ) -> Result<(), RequestFailure> {
     require_access(open, AccessMask::WRITE_ATTRIBUTES)?;
     check(open, &information)?;
-    let file = descriptors::enter(&ctx.node, open, &IoKind::Other).await?;
+    let file = file_access::enter(&ctx.node, open, &IoKind::Other).await?;
     let before = open.state.lock().frozen_times;
     let held = before.after(
         information.last_access_time,

@@ -4,8 +4,8 @@ use holdfast_cluster::command::{Command, DirectoryVersion};
 use holdfast_cluster::outcome::{CommandRefusal, Outcome};
 use holdfast_node::caching::barrier;
 use holdfast_node::duties;
-use holdfast_node::opens::descriptors;
 use holdfast_node::opens::emptiness::DirectoryContent;
+use holdfast_node::opens::file_access;
 use holdfast_node::request::submit::{FinalOutcome, submit_and_wait};
 use holdfast_node::request::{RequestContext, RequestFailure};
 use holdfast_node::session::LocalOpen;
@@ -107,7 +107,7 @@ async fn check_deletable(
     open: &LocalOpen,
     policy: ReadOnlyPolicy,
 ) -> Result<Option<DirectoryVersion>, RequestFailure> {
-    let stat = descriptors::stat(&ctx.node, open).await?;
+    let stat = file_access::stat(&ctx.node, open).await?;
     if stat.attributes.contains(FileAttributes::READONLY) && policy == ReadOnlyPolicy::Enforce {
         return Err(NtStatus::CANNOT_DELETE.into());
     }

@@ -1,8 +1,8 @@
 //! FileFullEaInformation ([MS-FSCC] 2.4.16).
 
 use bytes::Bytes;
-use holdfast_node::opens::descriptors;
-use holdfast_node::opens::gate::IoKind;
+use holdfast_node::gate::IoKind;
+use holdfast_node::opens::file_access;
 use holdfast_node::request::{RequestContext, RequestFailure};
 use holdfast_node::session::LocalOpen;
 use holdfast_proto::types::{AccessMask, CompletionFilter};
@@ -19,7 +19,7 @@ pub(super) async fn set(
 ) -> Result<(), RequestFailure> {
     require_access(open, AccessMask::WRITE_EA)?;
     let attributes = extended_attributes::parse(list)?;
-    let file = descriptors::enter(&ctx.node, open, &IoKind::Other).await?;
+    let file = file_access::enter(&ctx.node, open, &IoKind::Other).await?;
     let change = apply(&*file, attributes, open.stable_writes);
     let result = held_times::preserve_during(open, &file, change).await;
     open.descriptor.record_changes(CompletionFilter::EA | CompletionFilter::ATTRIBUTES);

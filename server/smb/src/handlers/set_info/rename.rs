@@ -12,8 +12,8 @@ use holdfast_cluster::command::{Command, FileLocation, NameVersion};
 use holdfast_cluster::outcome::{CommandRefusal, Duty, Outcome};
 use holdfast_cluster::version::{HARD_LINKS, RENAME_MOVES_OWN_OPENS};
 use holdfast_node::caching::break_wait;
-use holdfast_node::opens::descriptors::{self, FileAccessError};
-use holdfast_node::opens::gate::{GateError, IoKind};
+use holdfast_node::gate::{GateError, IoKind};
+use holdfast_node::opens::file_access::{self, FileAccessError};
 use holdfast_node::request::submit::{FinalOutcome, submit_and_wait};
 use holdfast_node::request::{RequestContext, RequestFailure};
 use holdfast_node::session::{LocalOpen, PendingRenameGuard};
@@ -279,7 +279,7 @@ async fn inherit_creation_time(
         return Ok(());
     }
     // The rename itself has succeeded, so only the loss of the open or of this node may fail the request.
-    let set = match descriptors::enter(&ctx.node, open, &IoKind::Other).await {
+    let set = match file_access::enter(&ctx.node, open, &IoKind::Other).await {
         Ok(file) => {
             let set = file.set_times(SetTimes { creation, ..SetTimes::default() }).await;
             file.leave().await?;

@@ -2,12 +2,11 @@
 
 use holdfast_cluster::version::SECURITY_BREAKS;
 use holdfast_node::access::{self, InvalidOwnerError};
-use holdfast_node::opens::descriptors::FileGuard;
-use holdfast_node::opens::gate::IoKind;
+use holdfast_node::gate::IoKind;
+use holdfast_node::opens::file_access::FileGuard;
 use holdfast_node::opens::gated_io;
 use holdfast_node::request::{RequestContext, RequestFailure};
-use holdfast_node::session::LocalOpen;
-use holdfast_node::session::security_descriptor;
+use holdfast_node::session::{LocalOpen, security_descriptor};
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::query_info::SecurityInformation;
 use holdfast_proto::msg::set_info::SetInfoRequest;

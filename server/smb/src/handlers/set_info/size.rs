@@ -1,8 +1,8 @@
 //! FileEndOfFileInformation, FileAllocationInformation and FileValidDataLengthInformation
 //! ([MS-FSCC] 2.4.14, 2.4.4, 2.4.50).
 
-use holdfast_node::opens::gate::IoKind;
-use holdfast_node::opens::{descriptors, gated_io};
+use holdfast_node::gate::IoKind;
+use holdfast_node::opens::{file_access, gated_io};
 use holdfast_node::request::{RequestContext, RequestFailure};
 use holdfast_node::session::LocalOpen;
 use holdfast_proto::NtStatus;
@@ -58,7 +58,7 @@ pub(super) async fn set_valid_data_length(
         return Err(NtStatus::PRIVILEGE_NOT_HELD.into());
     }
     let length = to_unsigned(information.valid_data_length)?;
-    let stat = descriptors::stat(&ctx.node, open).await?;
+    let stat = file_access::stat(&ctx.node, open).await?;
     if open.directory || stat.attributes.contains(FileAttributes::SPARSE_FILE) || length > stat.len
     {
         return Err(NtStatus::INVALID_PARAMETER.into());

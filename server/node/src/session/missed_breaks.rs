@@ -21,7 +21,7 @@ impl MissedBreaks {
 }
 
 /// True if the break of a lease is older than all sessions of its client on this node, and no open of the lease is reclaimed.
-pub(super) fn awaits_reclaim(node: &Node, id: LeaseId) -> bool {
+pub(crate) fn awaits_reclaim(node: &Node, id: LeaseId) -> bool {
     let state = node.cluster.state();
     let Some((file, lease)) = state.lease(id).filter(|(_, lease)| lease.breaking.is_some()) else {
         return false;

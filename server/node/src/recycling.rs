@@ -17,7 +17,7 @@ use holdfast_vfs::{DirRef, EntryRef, MAX_DEPTH, RenameMode, Vfs, VfsError, VfsRe
 
 use crate::access::SHARE_READ;
 use crate::managed_directories::{find_or_create, private_descriptor};
-use crate::{Node, home_directories, wildcard};
+use crate::{Node, home_directories, recycle_bin, wildcard};
 
 /// How often the move starts again because a client has removed an empty directory of the bin.
 const ATTEMPTS_MAX: usize = 8;
@@ -49,7 +49,8 @@ pub async fn recycle(
         let patterns = &share.settings.policy.recycle_exclude;
         directories.iter().chain([&file.name]).any(|name| wildcard::matches_any(patterns, name))
     });
-    let is_in_share = file.dir.path.is_within(&root) && !super::is_recycled(file.dir.path.as_str());
+    let is_in_share =
+        file.dir.path.is_within(&root) && !recycle_bin::is_recycled(file.dir.path.as_str());
     if is_excluded || !is_in_share {
         return Ok(RecycleResult::Bypassed);
     }
@@ -124,14 +125,15 @@ impl RecycleStep<'_> {
     /// Returns the directory that the file moves to.
     async fn create_directories(&self) -> VfsResult<DirRef> {
         let root = self.vfs.share_root(self.node.issuer(), &self.root).await?;
-        let public = super::bin_descriptor();
+        let public = recycle_bin::bin_descriptor();
         let access = SHARE_READ | AccessMask::DELETE | AccessMask::DELETE_CHILD;
         let private = private_descriptor(Sid::administrators(), self.user.clone(), access);
         let mut directory =
-            find_or_create(self.node, self.vfs, &root, super::DIRECTORY_NAME, &public).await?;
+            find_or_create(self.node, self.vfs, &root, recycle_bin::DIRECTORY_NAME, &public)
+                .await?;
         let mut parents = vec![root];
         let user = user_directory_name(&self.node.cluster.state(), self.user);
-        let day = super::day_name(self.node.clock.wall());
+        let day = recycle_bin::day_name(self.node.clock.wall());
         for name in [&[&*user, &*day], &self.directories[..]].concat() {
             let child = self.subdirectory(&directory, &to_client_name(name), &private).await?;
             parents.push(std::mem::replace(&mut directory, child));

@@ -13,11 +13,11 @@ use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_proto::types::{CompletionFilter, OpenId, SessionId};
 use tracing::info;
 
-use super::{LocalOpen, Session};
 use crate::active_work::WorkItem;
 use crate::limits;
 use crate::opens::teardown;
 use crate::request::submit::submit_until_decided;
+use crate::session::{LocalOpen, Session};
 use crate::{Node, takeover};
 
 /// Ends a session of this node. Returns once the end is in the log, or is left to the end of this

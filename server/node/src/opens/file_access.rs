@@ -8,9 +8,9 @@ use holdfast_cluster::command::FileLocation;
 use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_vfs::{FileStat, IoIssuer, OpenAccess, VfsError, VfsFile};
 
-use super::DescriptorGuard;
+use crate::descriptors::DescriptorGuard;
+use crate::gate::{BreakStatus, GateError, IoGate, IoKind, IoPermit};
 use crate::limits;
-use crate::opens::gate::{BreakStatus, GateError, IoGate, IoKind, IoPermit};
 use crate::request::RequestFailure;
 use crate::session::LocalOpen;
 use crate::{Node, locations};
@@ -120,7 +120,7 @@ pub fn try_enter_nested<'a>(
     let Some(permit) = gate.try_enter_nested(open.open_ref, open.file, io)? else {
         return Ok(None);
     };
-    let Some(file) = descriptor.opened.as_ref().map(|opened| Arc::clone(&opened.file)) else {
+    let Some(file) = descriptor.file() else {
         return Ok(None);
     };
     Ok(Some(FileGuard { gate, file, descriptor, permit }))
@@ -132,7 +132,7 @@ pub fn try_enter_nested<'a>(
 pub fn adopt_file(open: &LocalOpen, file: Arc<dyn VfsFile>) {
     if open.descriptor_access() == OpenAccess::READ_WRITE
         && let Some(mut descriptor) = open.descriptor.try_acquire()
-        && descriptor.opened.is_none()
+        && descriptor.file().is_none()
     {
         open.descriptor.fill(&mut descriptor, file);
     }
@@ -154,8 +154,8 @@ async fn enter_and_open<'a>(
     loop {
         let mut descriptor = open.descriptor.acquire(gate).await?;
         let permit = enter().await?;
-        if let Some(opened) = &descriptor.opened {
-            return Ok(FileGuard { gate, file: Arc::clone(&opened.file), descriptor, permit });
+        if let Some(file) = descriptor.file() {
+            return Ok(FileGuard { gate, file, descriptor, permit });
         }
         let file_ref = locator.current_file_ref()?;
         let volume = node.volume(open.file.volume).ok_or(VfsError::NotSupported)?;

@@ -8,7 +8,6 @@
 //! waits only for the storage and the node lease. So every use ends, and with it every wait.
 
 mod budget;
-mod file_access;
 mod unsynced;
 
 use std::collections::BTreeSet;
@@ -23,12 +22,8 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 use tracing::warn;
 
-use crate::opens::gate::{IoGate, IoKind};
+use crate::gate::{IoGate, IoKind};
 use budget::{Acquisition, DescriptorBudget, Eviction, ReleaseAction};
-pub use file_access::{
-    FileAccessError, FileGuard, adopt_file, enter, enter_after_break, is_empty, stat,
-    try_enter_nested,
-};
 use unsynced::UnsyncedWrites;
 
 /// The descriptors of one node's opens.
@@ -73,13 +68,20 @@ pub struct OpenDescriptor {
 }
 
 /// A use of a descriptor, or of the slot reserved for one.
-struct DescriptorGuard<'a> {
+pub(crate) struct DescriptorGuard<'a> {
     pool: &'a DescriptorPool,
     number: u64,
     opened: Option<OpenedFile>,
     /// Permit of [`OpenDescriptor::opening`], held until the file is open.
     _opening: Option<SemaphorePermit<'a>>,
     release_action: ReleaseAction,
+}
+
+impl DescriptorGuard<'_> {
+    /// The file, unless it is closed at the moment.
+    pub(crate) fn file(&self) -> Option<Arc<dyn VfsFile>> {
+        self.opened.as_ref().map(|opened| Arc::clone(&opened.file))
+    }
 }
 
 impl DescriptorPool {
@@ -117,7 +119,7 @@ impl DescriptorPool {
     }
 
     /// Begins a use of the descriptor, if that is possible at once.
-    fn try_acquire(&self, number: u64) -> Option<DescriptorGuard<'_>> {
+    pub(crate) fn try_acquire(&self, number: u64) -> Option<DescriptorGuard<'_>> {
         match self.budget.lock().acquire(number) {
             Acquisition::Open(opened) => Some(self.guard(number, Some(opened))),
             Acquisition::Reserved => Some(self.guard(number, None)),
@@ -126,7 +128,11 @@ impl DescriptorPool {
     }
 
     /// Begins a use of the descriptor, and waits for a free slot if necessary.
-    async fn acquire(&self, number: u64, gate: &IoGate) -> VfsResult<DescriptorGuard<'_>> {
+    pub(crate) async fn acquire(
+        &self,
+        number: u64,
+        gate: &IoGate,
+    ) -> VfsResult<DescriptorGuard<'_>> {
         if let Some(guard) = self.try_acquire(number) {
             return Ok(guard);
         }
@@ -159,7 +165,7 @@ impl DescriptorPool {
     }
 
     /// Logs, once, that there are too few descriptors.
-    fn log_exhaustion(&self) {
+    pub(crate) fn log_exhaustion(&self) {
         if !self.exhaustion_logged.swap(true, Ordering::Relaxed) {
             warn!(
                 "out of file descriptors: requests on files fail until some are closed. Raise the \
@@ -276,7 +282,7 @@ impl OpenDescriptor {
         self.pool.budget.lock().is_open(self.number)
     }
 
-    async fn acquire(&self, gate: &IoGate) -> VfsResult<DescriptorGuard<'_>> {
+    pub(crate) async fn acquire(&self, gate: &IoGate) -> VfsResult<DescriptorGuard<'_>> {
         if let Some(guard) = self.acquire_if_open() {
             return Ok(guard);
         }
@@ -290,17 +296,17 @@ impl OpenDescriptor {
     }
 
     /// Begins a use, if the file is open or a slot is free.
-    fn try_acquire(&self) -> Option<DescriptorGuard<'_>> {
+    pub(crate) fn try_acquire(&self) -> Option<DescriptorGuard<'_>> {
         self.pool.try_acquire(self.number)
     }
 
     /// Begins a use if the file is open already.
-    fn acquire_if_open(&self) -> Option<DescriptorGuard<'_>> {
+    pub(crate) fn acquire_if_open(&self) -> Option<DescriptorGuard<'_>> {
         self.try_acquire().filter(|guard| guard.opened.is_some())
     }
 
     /// Puts the opened file into the slot that was reserved.
-    fn fill(&self, guard: &mut DescriptorGuard<'_>, file: Arc<dyn VfsFile>) {
+    pub(crate) fn fill(&self, guard: &mut DescriptorGuard<'_>, file: Arc<dyn VfsFile>) {
         let opened = OpenedFile { open: self.open, file, unsynced: Arc::clone(&self.unsynced) };
         self.pool.budget.lock().fill(self.number, opened.clone());
         guard.opened = Some(opened);
