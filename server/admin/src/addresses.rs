@@ -181,9 +181,9 @@ mod tests {
     use std::sync::Arc;
 
     use holdfast_cluster::command::ClientPath;
+    use holdfast_doctor::testing;
     use holdfast_host::addresses::frames::HardwareAddress;
     use holdfast_host::addresses::{AddressProbe, FloatingAddressPort};
-    use holdfast_node::testing;
     use holdfast_smb::address_keeper::AddressKeeper;
 
     use super::*;

@@ -166,7 +166,7 @@ mod tests {
     use std::time::Duration;
 
     use holdfast_cluster::handle::Cluster;
-    use holdfast_node::testing;
+    use holdfast_doctor::testing;
     use holdfast_vfs::Vfs;
     use holdfast_vfs::memory::MemoryVolume;
 

@@ -106,8 +106,8 @@ async fn send_fault_request(
 mod tests {
     use std::sync::Arc;
 
+    use holdfast_doctor::testing;
     use holdfast_node::faults::{FencedNode, NodeFault, NodeFaultInjector};
-    use holdfast_node::testing;
     use parking_lot::Mutex;
     use tonic::Code;
 

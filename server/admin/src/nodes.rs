@@ -243,7 +243,7 @@ fn ensure_quorum_remains(
 
 #[cfg(test)]
 mod tests {
-    use holdfast_node::testing;
+    use holdfast_doctor::testing;
     use holdfast_node::testing::SingleNodeCluster;
     use tonic::Code;
 

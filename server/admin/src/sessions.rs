@@ -147,7 +147,7 @@ pub(super) async fn close(cluster: &dyn Cluster, id: u64) -> Result<(), Status> 
 mod tests {
     use std::collections::BTreeMap;
 
-    use holdfast_node::testing;
+    use holdfast_doctor::testing;
     use holdfast_smb::wire_client::WireClient;
 
     use super::*;

@@ -106,10 +106,9 @@ pub fn evaluate(measurement: &ClockRateMeasurement) -> Option<DoctorFinding> {
 mod tests {
     use std::collections::BTreeMap;
 
-    use holdfast_node::testing;
-
     use super::super::finding::Severity;
     use super::*;
+    use crate::testing;
 
     fn level(theirs: u64, uncertainty: u64) -> Severity {
         let [ours, theirs, uncertainty] = [1_200, theirs, uncertainty].map(Duration::from_millis);

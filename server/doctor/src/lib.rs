@@ -29,6 +29,8 @@ pub mod peer_requests;
 pub mod reachability;
 pub mod space;
 pub mod sync;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
 
 pub use coherence::ExaminationSides;
 pub use finding::{DoctorFinding, Severity, worst_severity};

@@ -343,11 +343,11 @@ mod tests {
 
     use holdfast_node::ports::Clock;
     use holdfast_node::service;
-    use holdfast_node::testing;
     use holdfast_node::testing::ManualClock;
 
     use super::super::network;
     use super::*;
+    use crate::testing;
 
     #[test]
     fn replies_of_another_kind_are_not_accepted() {

@@ -11,11 +11,12 @@ use holdfast_admin::{
 use holdfast_cluster::handle::Cluster as _;
 use holdfast_cluster::members::MemberInfo;
 use holdfast_doctor::network::PathLimits;
+use holdfast_doctor::testing::node;
 use holdfast_host::certificates::CertificateExpiry;
 use holdfast_host::fence::FenceHistory;
 use holdfast_node::Node;
 use holdfast_node::faults::{FencedNode, NodeFault, NodeFaultInjector};
-use holdfast_node::testing::{SingleNodeCluster, node};
+use holdfast_node::testing::SingleNodeCluster;
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::{CreateRequest, Response};
 use holdfast_proto::types::{AccessMask, CreateDisposition, SessionId, ShareAccess, VolumeId};

@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use defective_volume::{CoherenceDefect, DefectiveVolume};
-use holdfast_node::testing;
 use holdfast_proto::pb::doctor::step::Action;
 use holdfast_proto::types::{FileAttributes, Incarnation, NodeId, VolumeId};
 use holdfast_vfs::memory::MemoryVolume;
@@ -17,6 +16,7 @@ use holdfast_vfs::{CreateParams, FileKind, IoIssuer, OpenAccess, Vfs};
 use super::side_state::{SideState, test_directory_name};
 use super::*;
 use crate::finding::{Severity, worst_severity};
+use crate::testing;
 
 const ISSUER: IoIssuer = IoIssuer::node(NodeId(1), Incarnation(1));
 const VOLUME: VolumeId = VolumeId(1);
