@@ -8,11 +8,14 @@ use holdfast_node::active_work::WorkItem;
 use holdfast_node::opens::end::end_session;
 use holdfast_node::ports::Cluster;
 use holdfast_node::testing;
-use holdfast_proto::msg::{LogoffRequest, Request, TreeDisconnectRequest};
-use holdfast_proto::types::CreateDisposition;
+use holdfast_proto::NtStatus;
+use holdfast_proto::msg::{CreateRequest, LogoffRequest, Request, TreeDisconnectRequest};
+use holdfast_proto::types::{CreateDisposition, CreateOptions};
 
 use crate::tests::duties::{create_terms, node_with_deletion_duty};
-use crate::tests::helpers::{assert_waits_for, node, open_file};
+use crate::tests::helpers::{
+    assert_waits_for, expect_open, node, open_file, shared_request, status_of,
+};
 use crate::wire_client::WireClient;
 
 #[tokio::test]
@@ -72,4 +75,22 @@ async fn a_tree_disconnect_waits_for_a_close() {
     let session = node.sessions.get(client.session).expect("a session");
     assert!(session.remove_open(file_id.volatile).is_some());
     assert_waits_for(client, TreeDisconnectRequest.into(), || drop(claim)).await;
+}
+
+#[tokio::test]
+async fn the_end_of_a_session_does_not_mark_a_full_directory_for_deletion() {
+    let (node, _) = node();
+    let directory = |options| CreateRequest {
+        create_options: CreateOptions::DIRECTORY_FILE | options,
+        ..shared_request("d")
+    };
+    let mut other = WireClient::on_share(&node, "data").await;
+    expect_open(&mut other, directory(CreateOptions::NONE)).await;
+    open_file(&mut other, "d\\f").await;
+    let mut client = WireClient::on_share(&node, "data").await;
+    expect_open(&mut client, directory(CreateOptions::DELETE_ON_CLOSE)).await;
+    let session = node.sessions.get(client.session).unwrap();
+    client.disconnect().await;
+    session.wait_ended().await;
+    assert_eq!(status_of(&mut other, shared_request("d\\g")).await, NtStatus::SUCCESS);
 }
