@@ -7,6 +7,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures::future::BoxFuture;
 use holdfast_proto::types::{FileKey, NodeId, OpenId};
+use tokio::sync::Notify;
 
 use crate::change::ChangeFeed;
 use crate::command::{Command, DutyId, NodeIncarnation, SubmitId};
@@ -40,6 +41,8 @@ pub trait Cluster: Send + Sync {
     /// The local replica as of the last entry applied and published. A cheap clone; lags the
     /// leader.
     fn state(&self) -> Arc<ClusterState>;
+    /// Notifies its waiters after each change of [`Cluster::state`], also by a delegated decision.
+    fn state_changed(&self) -> &Notify;
     /// The log index of the last entry that [`Cluster::state`] shows.
     fn applied_index(&self) -> u64;
     /// Submits and waits for the local apply. Repeats under the same [`SubmitId`] until an
@@ -99,6 +102,20 @@ pub trait Cluster: Send + Sync {
     fn changes(&self) -> &ChangeFeed;
     /// This node's right to touch the storage.
     fn node_lease(&self) -> &Arc<NodeLease>;
+}
+
+impl dyn Cluster {
+    /// Returns once `condition` holds for the local replica. It is evaluated after every change, so it must be cheap.
+    pub async fn wait_for_state(&self, condition: impl Fn(&ClusterState) -> bool) {
+        loop {
+            // Created before the check, so that a change in between is not missed.
+            let changed = self.state_changed().notified();
+            if condition(&self.state()) {
+                return;
+            }
+            changed.await;
+        }
+    }
 }
 
 /// A node's right to touch the storage, granted by the leader and counted from the moment at

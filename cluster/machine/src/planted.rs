@@ -218,11 +218,13 @@ pub enum PlantedBug {
     AddressMovesAtOnce,
     /// A directory is deleted although a create has begun in it since it was found empty.
     OutdatedEmptinessAccepted,
+    /// A CLOSE does not wait for the requests that are under way on its open.
+    CloseOvertakesRequests,
 }
 
 impl PlantedBug {
     /// All bugs, in the order of declaration.
-    pub const ALL: [PlantedBug; 102] = [
+    pub const ALL: [PlantedBug; 103] = [
         PlantedBug::AckBeforeSync,
         PlantedBug::ReclaimBeforeFence,
         PlantedBug::LeaseCheckedAtEnqueue,
@@ -325,6 +327,7 @@ impl PlantedBug {
         PlantedBug::OutdatedLookupAccepted,
         PlantedBug::AddressMovesAtOnce,
         PlantedBug::OutdatedEmptinessAccepted,
+        PlantedBug::CloseOvertakesRequests,
     ];
 
     /// The name used on the simulator's command line.
@@ -432,6 +435,7 @@ impl PlantedBug {
             PlantedBug::OpenFileClaimed => "open-file-claimed",
             PlantedBug::OutdatedLookupAccepted => "outdated-lookup-accepted",
             PlantedBug::OutdatedEmptinessAccepted => "outdated-emptiness-accepted",
+            PlantedBug::CloseOvertakesRequests => "close-overtakes-requests",
             PlantedBug::AddressMovesAtOnce => "address-moves-at-once",
         }
     }

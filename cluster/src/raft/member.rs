@@ -9,6 +9,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use holdfast_proto::types::{FileKey, NodeId, OpenId};
 use openraft::async_runtime::watch::WatchReceiver;
+use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::leadership_transfer;
@@ -237,6 +238,10 @@ impl Cluster for ClusterMember {
 
     fn state(&self) -> Arc<ClusterState> {
         self.replica.state()
+    }
+
+    fn state_changed(&self) -> &Notify {
+        &self.replica.state_changed
     }
 
     fn applied_index(&self) -> u64 {

@@ -55,6 +55,8 @@ impl AppliedBatch {
 pub struct LocalReplica {
     node: NodeId,
     published: RwLock<Arc<ClusterState>>,
+    /// Notified after each change of `published`, for all tasks that wait.
+    pub state_changed: Notify,
     /// The delegated state machine, if delegation is enabled. Locked while `published` changes.
     delegated: Mutex<Option<DelegatedMachine>>,
     /// Notified after each delegated decision. One task waits for it.
@@ -106,6 +108,7 @@ impl LocalReplica {
         let replica = LocalReplica {
             node,
             published: RwLock::new(Arc::new(ClusterState::default())),
+            state_changed: Notify::new(),
             delegated: Mutex::new(None),
             delegated_decision: Notify::new(),
             waiters: Mutex::new(ReplicaWaiters::default()),
@@ -253,6 +256,7 @@ impl LocalReplica {
         if let Some(machine) = delegated.as_mut() {
             machine.finish_recording(files);
             *self.published.write() = machine.merged_state();
+            self.state_changed.notify_waiters();
         }
     }
 
@@ -287,6 +291,7 @@ impl LocalReplica {
     fn notify(&self, batch: AppliedBatch, applied: Option<u64>) {
         let AppliedBatch { outcomes, effects, changes, incarnations_changed } = batch;
         self.changes.notify(&changes);
+        self.state_changed.notify_waiters();
         let mut index_waiters = Vec::new();
         let mut resolved = Vec::new();
         let incarnation = {

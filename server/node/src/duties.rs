@@ -27,10 +27,6 @@ use crate::{Node, locations};
 
 /// Pause before a step is tried again because the storage was unavailable.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
-/// How long the response to a CLOSE waits for a deletion that another request or node carries out.
-const DELETION_TIMEOUT: Duration = Duration::from_secs(30);
-/// How often [`wait_for_deletion`] checks the replicated state.
-const DELETION_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Carries a duty out and records its end in the log. Returns the storage's result, for a client
 /// that may wait for it. Returns before `EndDuty` commits only if the step has succeeded and
@@ -147,23 +143,6 @@ pub fn record_end_later(node: &Arc<Node>, step: NameHolder, work_guard: WorkGuar
         }
         drop(work_guard);
     });
-}
-
-/// Waits until another request or node has carried out the deletions of a file that are in
-/// progress. Gives up after [`DELETION_TIMEOUT`].
-pub async fn wait_for_deletion(node: &Node, file: FileKey) {
-    let deleted_path =
-        || node.cluster.state().deletion_in_progress(file).map(|location| location.path.clone());
-    let Some(path) = deleted_path() else { return };
-    sometimes!("close_waits_for_another_step_of_its_file");
-    let deleted = async {
-        while deleted_path().is_some() {
-            tokio::time::sleep(DELETION_POLL_INTERVAL).await;
-        }
-    };
-    if tokio::time::timeout(DELETION_TIMEOUT, deleted).await.is_err() {
-        warn!(path, "a file was closed before it could be deleted");
-    }
 }
 
 /// Records the creation time of a file that loses its name, for the next file that gets the name. A

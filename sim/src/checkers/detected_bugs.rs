@@ -147,6 +147,7 @@ pub const DETECTED_BUGS: &[(&str, &[Bug])] = &[
             Bug::DeletionNotMoved,
             Bug::OutdatedLookupAccepted,
             Bug::OutdatedEmptinessAccepted,
+            Bug::CloseOvertakesRequests,
         ],
     ),
     ("backups", &[Bug::CommittedSnapshotUnused]),

@@ -21,6 +21,7 @@ use holdfast_cluster::peer::{NoPeerReply, PeerHandler, PeerReply, PeerRequest};
 use holdfast_cluster::state::{ClusterState, NameHolder};
 use holdfast_proto::types::{FileKey, NodeId, OpenId};
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 use tokio::time::sleep;
 
 use super::{SimWorld, race_schedule, reply_faults};
@@ -270,6 +271,10 @@ impl<C: Cluster> Cluster for DelayedCluster<C> {
 
     fn state(&self) -> Arc<ClusterState> {
         self.inner.state()
+    }
+
+    fn state_changed(&self) -> &Notify {
+        self.inner.state_changed()
     }
 
     fn applied_index(&self) -> u64 {

@@ -4,28 +4,29 @@
 //!
 //! Each node checks reads and writes against its own replica, which may lag behind the log. Without
 //! the barrier two healthy nodes would corrupt a client's cache, although nothing has failed.
+//!
+//! Invariant: no timeout lets a barrier pass, and none makes a request fail. Other clients may have been refused because of the
+//! grant, so its request must not be answered as if it had never happened. Only a lease is given up: see [`wait_for_lease`].
 
-use std::pin::pin;
 use std::time::Duration;
 
-use futures::TryStreamExt;
-use futures::stream::FuturesUnordered;
+use futures::future::join_all;
 use holdfast_cluster::command::NodeIncarnation;
 use holdfast_cluster::gap::{self, Gap};
 use holdfast_cluster::outcome::GrantBarrier;
 use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_cluster::sometimes;
 use holdfast_proto::types::FileKey;
-use tokio::time::{Instant, timeout};
 
+use crate::Node;
 use crate::open_files::is_suspected;
 use crate::peers::peer_silence::PeerSilenceTracker;
 use crate::ports::{PeerReply, PeerRequest};
-use crate::{Node, storage_health};
+use crate::request::{RequestContext, RequestFailure};
 
-/// A grant is withdrawn if a node has neither replied nor been fenced for this long. A node that
-/// waits for its storage replies "not now", and is waited for without a limit.
-pub const WITHDRAW_AFTER: Duration = Duration::from_secs(15);
+/// A lease is withdrawn if a node has neither replied nor been fenced for this long. A node that waits for its storage replies
+/// "not now", and is waited for without a limit.
+pub const WITHDRAW_LEASE_AFTER: Duration = Duration::from_secs(15);
 /// Timeout of one request to a node.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// Pause before the request is repeated after a timeout or [`PeerReply::NotNow`].
@@ -34,75 +35,104 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 /// Names the request in the warning about a node that does not reply.
 const REQUEST_DESCRIPTION: &str = "the confirmation of a grant";
 
-/// The barrier was not passed: the grant has to be withdrawn.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("another node did not confirm the grant in time")]
-pub struct BarrierTimeout;
+/// How the wait for the barrier of a lease has ended.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[must_use]
+pub enum BarrierOutcome {
+    Passed,
+    /// The lease has to be withdrawn.
+    NodeSilent,
+}
 
-/// Waits until every node of a grant's barrier has passed it. Fails if one is silent for [`WITHDRAW_AFTER`].
+/// Waits until every node of a grant's barrier has passed it. Fails only when the session has ended.
 ///
-/// A CANCEL does not end the wait, which [MS-SMB2] 3.3.5.16 allows. Other clients may have been refused because of the
-/// grant, so its request must not be answered as if it had never happened.
-pub async fn wait(node: &Node, barrier: &GrantBarrier) -> Result<(), BarrierTimeout> {
+/// A CANCEL does not end the wait, which [MS-SMB2] 3.3.5.16 allows. Nor does the loss of one of several connections.
+pub async fn wait(ctx: &RequestContext, barrier: &GrantBarrier) -> Result<(), RequestFailure> {
     gap::pass(Gap::GrantToBarrier).await;
-    wait_for_all_nodes(node, barrier).await
+    wait_without_limit(ctx, barrier).await
+}
+
+/// Like [`wait`], but gives up on a silent node. A server may always grant less caching, and a node that cannot be fenced would
+/// otherwise keep clients with leases out of every directory that it has open.
+pub async fn wait_for_lease(
+    ctx: &RequestContext,
+    barrier: &GrantBarrier,
+) -> Result<BarrierOutcome, RequestFailure> {
+    gap::pass(Gap::GrantToBarrier).await;
+    while_session_lasts(ctx, wait_for_all_nodes(&ctx.node, barrier, WITHDRAW_LEASE_AFTER)).await
 }
 
 /// Waits until the other nodes that serve a directory have applied what this node has. They refuse CHANGE_NOTIFY for a pending
 /// deletion by their replicas, because a watch would miss changes while it waits for a read index.
-/// A node that stays silent is not waited for any longer: the change cannot be undone.
-pub async fn wait_until_replicated(node: &Node, file: FileKey) {
-    let mut nodes = node.cluster.state().nodes_with_opens(file);
-    nodes.retain(|other| *other != node.cluster.incarnation());
-    let barrier = GrantBarrier { file, index: node.cluster.applied_index(), nodes };
-    if let Err(error) = wait_for_all_nodes(node, &barrier).await {
-        tracing::warn!(%file, %error, "another node may not report a pending deletion correctly yet");
-    }
+pub async fn wait_until_replicated(
+    ctx: &RequestContext,
+    file: FileKey,
+) -> Result<(), RequestFailure> {
+    let mut barrier = current_barrier(&ctx.node, file);
+    barrier.nodes.retain(|other| *other != ctx.node.cluster.incarnation());
+    wait_without_limit(ctx, &barrier).await
 }
 
 /// Waits for the I/O that earlier grants on `file` may still be waiting for. A response that depends on such a grant
-/// must not also depend on the size from before that I/O. A node that stays silent is not waited for any longer.
-pub async fn wait_for_earlier_grants(node: &Node, file: FileKey) {
+/// must not also depend on the size from before that I/O.
+pub async fn wait_for_earlier_grants(
+    ctx: &RequestContext,
+    file: FileKey,
+) -> Result<(), RequestFailure> {
+    wait_without_limit(ctx, &current_barrier(&ctx.node, file)).await
+}
+
+/// The barrier of a grant on `file` by the last entry that this node has applied.
+fn current_barrier(node: &Node, file: FileKey) -> GrantBarrier {
     let nodes = node.cluster.state().nodes_with_opens(file);
-    let barrier = GrantBarrier { file, index: node.cluster.applied_index(), nodes };
-    if let Err(error) = wait_for_all_nodes(node, &barrier).await {
-        tracing::warn!(%file, %error, "responding although earlier writes to the file may not have ended");
+    GrantBarrier { file, index: node.cluster.applied_index(), nodes }
+}
+
+async fn wait_without_limit(
+    ctx: &RequestContext,
+    barrier: &GrantBarrier,
+) -> Result<(), RequestFailure> {
+    while_session_lasts(ctx, wait_for_all_nodes(&ctx.node, barrier, Duration::MAX)).await.map(drop)
+}
+
+async fn while_session_lasts<T>(
+    ctx: &RequestContext,
+    wait: impl Future<Output = T>,
+) -> Result<T, RequestFailure> {
+    tokio::select! {
+        biased;
+        outcome = wait => Ok(outcome),
+        // A status would say that the request has had no effect.
+        () = ctx.session.wait_ended() => Err(RequestFailure::Disconnect("a session has ended during a grant")),
     }
 }
 
-async fn wait_for_all_nodes(node: &Node, barrier: &GrantBarrier) -> Result<(), BarrierTimeout> {
+/// Waits until each node has confirmed the barrier, is fenced on the volume of its file, or has been silent for `silence_max`.
+pub async fn wait_for_all_nodes(
+    node: &Node,
+    barrier: &GrantBarrier,
+    silence_max: Duration,
+) -> BarrierOutcome {
     if planted::is(PlantedBug::NoGrantBarrier) {
-        return Ok(());
+        return BarrierOutcome::Passed;
     }
-    let confirmations: FuturesUnordered<_> =
-        barrier.nodes.iter().map(|peer| wait_for_node(node, *peer, barrier)).collect();
-    confirmations.try_collect::<Vec<()>>().await.map(drop)
+    let waits = barrier.nodes.iter().map(|peer| wait_for_node(node, *peer, barrier, silence_max));
+    match join_all(waits).await.contains(&BarrierOutcome::NodeSilent) {
+        true => BarrierOutcome::NodeSilent,
+        false => BarrierOutcome::Passed,
+    }
 }
 
-/// Waits for this node's own operations. The grant comes from its own replica, which has therefore
-/// applied it.
-async fn wait_for_own_node(node: &Node, barrier: &GrantBarrier) -> Result<(), BarrierTimeout> {
-    let mut drained = pin!(node.gate.drain_file(barrier.file));
-    while timeout(REQUEST_TIMEOUT, &mut drained).await.is_err() {
-        // A stall ends by itself, or with the client's connection. Only a hung call is a reason to
-        // refuse.
-        if !storage_health::should_peers_keep_waiting(node)
-            && !node.storage_health.is_slow(node.clock.boot())
-        {
-            return Err(BarrierTimeout);
-        }
-    }
-    Ok(())
-}
-
-/// Waits until `peer` has confirmed the barrier, or is fenced on the volume of the file.
 async fn wait_for_node(
     node: &Node,
     peer: NodeIncarnation,
     barrier: &GrantBarrier,
-) -> Result<(), BarrierTimeout> {
+    silence_max: Duration,
+) -> BarrierOutcome {
     if peer == node.cluster.incarnation() {
-        return wait_for_own_node(node, barrier).await;
+        // The grant comes from this node's own replica, which has therefore applied it.
+        node.gate.drain_file(barrier.file).await;
+        return BarrierOutcome::Passed;
     }
     let request = PeerRequest::Barrier { file: barrier.file, index: barrier.index };
     let is_fenced = || {
@@ -113,18 +143,18 @@ async fn wait_for_node(
         state.is_fenced_on(peer, barrier.file.volume)
     };
     let mut silence = PeerSilenceTracker::new(node, peer);
-    let mut last_reply_at = Instant::now();
+    let mut last_reply_at = node.clock.boot();
     while !is_fenced() {
         match silence.request(node, request.clone(), REQUEST_TIMEOUT, REQUEST_DESCRIPTION).await {
-            Some(PeerReply::Done) => return Ok(()),
-            Some(_) => last_reply_at = Instant::now(),
-            None if last_reply_at.elapsed() >= WITHDRAW_AFTER => {
-                return Err(BarrierTimeout);
+            Some(PeerReply::Done) => return BarrierOutcome::Passed,
+            Some(_) => last_reply_at = node.clock.boot(),
+            None if node.clock.boot().saturating_sub(last_reply_at) >= silence_max => {
+                return BarrierOutcome::NodeSilent;
             }
             None => {}
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
     }
     sometimes!("barrier_ends_with_a_fence");
-    Ok(())
+    BarrierOutcome::Passed
 }

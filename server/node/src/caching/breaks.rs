@@ -5,8 +5,8 @@
 //! break can wait until the notification was sent.
 
 use std::collections::BTreeSet;
-use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -23,10 +23,10 @@ use holdfast_proto::msg::Response;
 use holdfast_proto::msg::oplock_break::{
     LeaseBreakFlags, LeaseBreakNotification, OplockBreak, OplockBreakResponse,
 };
-use holdfast_proto::types::{ClientGuid, CreateAction, FileId, LeaseKey, SessionId};
+use holdfast_proto::types::{ClientGuid, FileId, LeaseKey, SessionId};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
-use tracing::{debug, warn};
+use tracing::debug;
 
 use crate::Node;
 use crate::connection::{Connection, ConnectionId};
@@ -35,8 +35,6 @@ use crate::limits;
 use crate::request::submit::submit_until_decided;
 use crate::session::{LocalOpen, Session, awaits_reclaim};
 
-/// How long a notification waits for the response that grants its lease.
-const GRANT_RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often a waiting task checks the client's connections.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// If a connection is still open this long after a write, the data has arrived: TCP would have
@@ -51,6 +49,8 @@ const MONITORED_DELIVERIES_MAX: usize = 16_384;
 pub struct BreakSender {
     /// Signalled whenever the log has recorded that a notification was sent.
     delivered: Notify,
+    /// Signalled by [`BreakSender::allow_breaks`].
+    breaks_allowed: Notify,
     /// Limits the notifications that [`BreakSender::resend_if_connection_closes`] monitors.
     monitor_permits: Semaphore,
     /// Notifications between their sending and its record. The log still shows them as due, and the installation of a
@@ -62,6 +62,7 @@ impl Default for BreakSender {
     fn default() -> BreakSender {
         BreakSender {
             delivered: Notify::new(),
+            breaks_allowed: Notify::new(),
             monitor_permits: Semaphore::new(MONITORED_DELIVERIES_MAX),
             unrecorded: Mutex::default(),
         }
@@ -69,6 +70,13 @@ impl Default for BreakSender {
 }
 
 impl BreakSender {
+    /// Lets the breaks of an open's lease be sent. The response that gives the open out is queued, lost, or grants nothing that
+    /// a break has to follow.
+    pub fn allow_breaks(&self, open: &LocalOpen) {
+        open.allows_breaks.store(true, Ordering::SeqCst);
+        self.breaks_allowed.notify_waiters();
+    }
+
     /// Sends one notification and records that in the log, which starts the timer of its
     /// acknowledgement.
     pub async fn deliver(&self, node: &Arc<Node>, notification: BreakNotification) {
@@ -333,50 +341,32 @@ pub fn routes(node: &Node, notification: &BreakNotification) -> Vec<(Arc<Connect
     }
 }
 
-/// Waits until the responses that granted the lease were queued, for all of its opens on this node.
-/// An open that is being closed has left its session's table: for such an open this waits until the
-/// log has removed it.
+/// Waits until the responses that granted the lease were queued, for all of its opens on this node. There is no deadline: a
+/// client ignores the break of a lease that it does not have yet, and would then cache under the old state ([MS-SMB2]
+/// 3.2.5.19.2). For an open that its session does not serve, this waits until the log has removed or released it.
 pub async fn wait_for_grant_responses(node: &Arc<Node>, notification: &BreakNotification) {
     let incarnation = node.cluster.incarnation();
-    let is_open = |open| {
-        let state = node.cluster.state();
-        local_opens_of_lease(&state, notification, incarnation)
-            .iter()
-            .any(|(other, _)| *other == open)
-    };
-    let responses_queued = async {
-        for (open, session) in
-            local_opens_of_lease(&node.cluster.state(), notification, incarnation)
-        {
-            let Some(session) = node.sessions.get(session) else { continue };
-            while !session.is_create_response_queued(open)
-                && session.connection().is_some()
-                && is_open(open)
-            {
-                tokio::time::sleep(Duration::from_millis(2)).await;
+    let opens = local_opens_of_lease(&node.cluster.state(), notification, incarnation);
+    for (open, id) in opens {
+        let Some(session) = node.sessions.get(id) else { continue };
+        let is_settled = |state: &ClusterState| {
+            session.allows_breaks_of(open)
+                || session.connection().is_none()
+                || state.open_by_ref(open).is_none_or(|record| {
+                    record.bound_to() != Some((incarnation, id))
+                        || record.lease_id() != Some(lease_of(notification))
+                })
+        };
+        loop {
+            // Created before the check, so that a response in between is not missed.
+            let allowed = node.break_sender.breaks_allowed.notified();
+            tokio::select! {
+                biased;
+                () = node.cluster.wait_for_state(is_settled) => break,
+                () = allowed => {}
             }
         }
-    };
-    let mut responses_queued = pin!(responses_queued);
-    while tokio::time::timeout(GRANT_RESPONSE_TIMEOUT, &mut responses_queued).await.is_err() {
-        if !is_grant_awaiting_directory_breaks(node, notification) {
-            return warn!(key = ?notification.key, "sending a lease break before the response that grants the lease");
-        }
     }
-}
-
-/// True if a CREATE of the lease has changed a directory whose breaks are pending. Its response waits for those, which can
-/// take as long as an acknowledgement.
-fn is_grant_awaiting_directory_breaks(node: &Node, notification: &BreakNotification) -> bool {
-    let state = node.cluster.state();
-    let opens = local_opens_of_lease(&state, notification, node.cluster.incarnation());
-    let changing = opens
-        .iter()
-        .filter_map(|(open, _)| state.open_by_ref(*open))
-        .filter(|open| open.action != CreateAction::Opened);
-    changing
-        .flat_map(|open| state.pending_listing_breaks(open.location.listing_directory()))
-        .any(|lease| lease.notifier.is_some())
 }
 
 /// The opens of the lease that this node serves, with their sessions.

@@ -11,6 +11,7 @@ pub struct PendingRequest {
     waiting: OnceSignal,
     interim_denied: OnceSignal,
     cancelled: OnceSignal,
+    handled: OnceSignal,
     response_queued: OnceSignal,
 }
 
@@ -22,6 +23,7 @@ impl PendingRequest {
             waiting: OnceSignal::default(),
             interim_denied: OnceSignal::default(),
             cancelled: OnceSignal::default(),
+            handled: OnceSignal::default(),
             response_queued: OnceSignal::default(),
         }
     }
@@ -50,6 +52,16 @@ impl PendingRequest {
     /// connection wait. CHANGE_NOTIFY then fails; other requests continue.
     pub async fn interim_denied(&self) {
         self.interim_denied.wait().await;
+    }
+
+    /// Records that the handler has returned, for a CLOSE of the request's open.
+    pub(crate) fn mark_handled(&self) {
+        self.handled.raise();
+    }
+
+    /// Waits for [`PendingRequest::mark_handled`].
+    pub(crate) async fn handled(&self) {
+        self.handled.wait().await;
     }
 
     /// Records that the response is in the connection's outbox.

@@ -1,16 +1,12 @@
 //! The check that a directory is empty, on which its deletion rests ([MS-FSA] 2.1.5.15.3).
 
-use std::time::Duration;
-
 use holdfast_cluster::command::DirectoryVersion;
 use holdfast_cluster::sometimes;
+use holdfast_cluster::state::ClusterState;
 
 use super::file_access::{self, FileAccessError};
 use crate::Node;
 use crate::session::LocalOpen;
-
-/// Pause before a directory is read again in which a storage step was under way.
-const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
 /// What an open directory contains.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -40,6 +36,12 @@ pub async fn check_with<E, F: Future<Output = Result<bool, E>>>(
             return Ok(DirectoryContent::Empty(state.directory_version(open.file)));
         }
         sometimes!("deletion_of_a_directory_waits_for_a_step_in_it");
-        tokio::time::sleep(RETRY_INTERVAL).await;
+        let version = state.directory_version(open.file);
+        drop(state);
+        // A step that has ended may have left an entry, while others keep beginning.
+        let has_progressed = |state: &ClusterState| {
+            !state.has_storage_steps_in(open.file) || state.directory_version(open.file) != version
+        };
+        node.cluster.wait_for_state(has_progressed).await;
     }
 }

@@ -211,6 +211,26 @@ pub async fn stat(node: &Node, open: &LocalOpen) -> Result<FileStat, FileAccessE
     }
 }
 
+/// Like [`stat`], for an open that is sealed and drained.
+pub async fn stat_sealed(node: &Node, open: &LocalOpen) -> Result<FileStat, FileAccessError> {
+    let mut locator = FileLocator::new(node, open);
+    loop {
+        let permit = node.gate.enter_sealed(open.open_ref).await?;
+        if let Some(descriptor) = open.descriptor.acquire_if_open()
+            && let Some(file) = descriptor.file()
+        {
+            return Ok(file.stat().await?);
+        }
+        let volume = node.volume(open.file.volume).ok_or(VfsError::NotSupported)?;
+        let stat = volume.stat(issuer(node, open), &locator.current_file_ref()?).await;
+        drop(permit);
+        match stat {
+            Ok(stat) => return Ok(stat),
+            Err(error) => locator.wait_before_retry(error).await?,
+        }
+    }
+}
+
 /// Whether the open's directory is empty. This is a lookup of the node, so the open may be sealed.
 pub async fn is_empty(node: &Node, open: &LocalOpen) -> Result<bool, FileAccessError> {
     let mut locator = FileLocator::new(node, open);

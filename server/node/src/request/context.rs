@@ -4,10 +4,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use holdfast_cluster::state::ClusterState;
 use holdfast_proto::types::SessionId;
 
 use crate::Node;
 use crate::connection::{Connection, PendingRequest};
+use crate::request::RequestFailure;
 use crate::session::{DiskTree, Session};
 
 /// Fields of the request's header, and how it was protected.
@@ -97,6 +99,19 @@ impl RequestContext {
     /// sent at once, and not only after [`crate::limits::INTERIM_AFTER`].
     pub fn announce_wait(&self) {
         self.pending.announce_wait();
+    }
+
+    /// Waits until `condition` holds for the local replica. There is no deadline, because storage may be slow. Fails when no
+    /// client can get the response any more.
+    pub async fn wait_for_state(
+        &self,
+        condition: impl Fn(&ClusterState) -> bool,
+    ) -> Result<(), RequestFailure> {
+        tokio::select! {
+            biased;
+            () = self.node.cluster.wait_for_state(condition) => Ok(()),
+            () = self.connection.wait_closed() => Err(RequestFailure::Disconnect("the client has left")),
+        }
     }
 
     /// Waits until the client cancels the request or its connection closes. The handler decides

@@ -16,9 +16,9 @@ use holdfast_proto::types::{
 use holdfast_vfs::unix_rights::share_root_descriptor;
 use holdfast_vfs::{DirEntry, OpenAccess, VolumePath};
 use parking_lot::Mutex;
-use tokio::sync::Semaphore;
+use tokio::sync::{RwLock, Semaphore};
 
-use super::{ChannelSequenceState, EarlierSteps, FrozenTimes};
+use super::{ChannelSequenceState, EarlierSteps, FrozenTimes, OpenRequests};
 use crate::descriptors::OpenDescriptor;
 
 /// One open of this node. CREATE adds it. CLOSE, or whatever else ends it, removes it.
@@ -57,19 +57,22 @@ pub struct LocalOpen {
     pub stable_writes: bool,
     /// Open.ChannelSequence and the counts of outstanding requests.
     pub channel_sequence: Mutex<ChannelSequenceState>,
+    pub requests: OpenRequests,
     /// Fields that requests change. Never locked across an await.
     pub state: Mutex<LocalOpenState>,
     /// Lets one QUERY_DIRECTORY run at a time.
     pub listing_lock: Semaphore,
-    /// Lets one change run at a time while the open has times to keep.
-    pub frozen_times_lock: Semaphore,
+    /// Shared by changes of the file while the open has no times to keep. Whatever sets or restores times holds it alone, because
+    /// a change that is under way would overwrite them.
+    pub times_lock: RwLock<()>,
     /// Result of the sync after the open was sealed: true if all its writes are stable.
     pub final_sync: tokio::sync::OnceCell<bool>,
     /// A request has named the open: its client has received the response to the CREATE.
     pub used: AtomicBool,
-    /// Raised when the response that gave the open out was queued. Breaks of its lease are sent
-    /// after that.
+    /// Raised when the response that gave the open out was queued.
     pub response_queued: OnceSignal,
+    /// Set by [`crate::caching::breaks::BreakSender::allow_breaks`].
+    pub allows_breaks: AtomicBool,
 }
 
 impl LocalOpen {

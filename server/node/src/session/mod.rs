@@ -13,6 +13,7 @@ mod local_open;
 mod logon_state;
 mod memberships;
 mod missed_breaks;
+mod open_requests;
 mod pending_renames;
 mod pipe_open;
 mod table;
@@ -41,6 +42,7 @@ use logon_state::LogonState;
 use memberships::{GroupMemberships, MembershipHistory};
 pub use missed_breaks::MissedBreaks;
 pub(crate) use missed_breaks::awaits_reclaim;
+pub use open_requests::OpenRequests;
 pub use pending_renames::{PendingRenameGuard, PendingRenames};
 pub use pipe_open::PipeOpen;
 pub use table::SessionTable;
@@ -443,10 +445,10 @@ impl Session {
         }
     }
 
-    /// True once the response that gave `open` out was queued on a connection of this session.
-    pub fn is_create_response_queued(&self, open: OpenRef) -> bool {
-        let is_queued = self.file_open(open).map(|local| local.response_queued.is_raised());
-        is_queued.unwrap_or(planted::is(PlantedBug::LeaseBreaksBeforeGrant))
+    /// True once breaks of the lease of `open` may be sent.
+    pub fn allows_breaks_of(&self, open: OpenRef) -> bool {
+        let allows = self.file_open(open).map(|local| local.allows_breaks.load(Ordering::SeqCst));
+        allows.unwrap_or(planted::is(PlantedBug::LeaseBreaksBeforeGrant))
     }
 
     /// Stops additions to the tables. True for the first caller.

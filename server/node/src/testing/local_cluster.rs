@@ -280,6 +280,10 @@ impl Cluster for SingleNodeCluster {
         self.log.lock().state.clone()
     }
 
+    fn state_changed(&self) -> &Notify {
+        &self.applied
+    }
+
     fn applied_index(&self) -> u64 {
         self.log.lock().index
     }

@@ -14,9 +14,7 @@ use holdfast_node::request::{
     ConnectionContext, HandlerResponse, HandlerResult, PipeContext, RequestContext, RequestFailure,
     RequestInfo, SessionContext,
 };
-use holdfast_node::session::{
-    LocalOpen, OutstandingRequest, PipeOpen, Session, SessionOpen, TreeConnect,
-};
+use holdfast_node::session::{LocalOpen, PipeOpen, Session, SessionOpen, TreeConnect};
 use holdfast_proto::NtStatus;
 use holdfast_proto::fsctl::CtlCode;
 use holdfast_proto::header::Header;
@@ -25,6 +23,7 @@ use holdfast_proto::msg::{CloseRequest, FileId, IoctlRequest, Message};
 use holdfast_proto::types::OpenId;
 
 use super::RequestWithFileId;
+use super::request_on_open::RequestOnOpen;
 use crate::dfs;
 #[cfg(feature = "smbtorture")]
 use crate::handlers::force_unacked_timeout;
@@ -148,12 +147,10 @@ impl AdmittedRequest {
         let request: R = self.decode()?;
         self.check_credit_charge(request.payload_size())?;
         let file_id = self.effective_file_id(request.file_id())?;
-        let info = self.info;
         let future: HandlerFuture = match self.resolve_open(file_id)? {
             OpenTarget::File(context, open) => {
-                let outstanding = register_outstanding(&open, info, R::MODIFIES_FILE)?;
-                let future = Box::pin(handler(context, open.clone(), request));
-                Box::pin(run_outstanding(open, outstanding, future))
+                let on_open = RequestOnOpen::admit::<R>(&context, &open)?;
+                Box::pin(on_open.run(Box::pin(handler(context, open, request))))
             }
             OpenTarget::Pipe(context, open) => Box::pin(pipe_handler(context, open, request)),
         };
@@ -246,12 +243,10 @@ impl AdmittedRequest {
             });
         }
         let file_id = self.effective_file_id(request.file_id)?;
-        let info = self.info;
         let future: HandlerFuture = match self.resolve_open(file_id)? {
             OpenTarget::File(context, open) => {
-                let outstanding = register_outstanding(&open, info, IoctlRequest::MODIFIES_FILE)?;
-                let future = Box::pin(handler(context, Some(open.clone()), request));
-                Box::pin(run_outstanding(open, outstanding, future))
+                let on_open = RequestOnOpen::admit::<IoctlRequest>(&context, &open)?;
+                Box::pin(on_open.run(Box::pin(handler(context, Some(open), request))))
             }
             OpenTarget::Pipe(context, open) => Box::pin(pipe_handler(context, Some(open), request)),
         };
@@ -347,32 +342,6 @@ fn needs_no_open(control: CtlCode) -> bool {
 enum TreeContext {
     Disk(RequestContext),
     Ipc(PipeContext),
-}
-
-/// Checks the ChannelSequence of a request, and counts the request as outstanding on its open
-/// ([MS-SMB2] 3.3.5.2.10).
-fn register_outstanding(
-    open: &LocalOpen,
-    info: RequestInfo,
-    modifies_file: bool,
-) -> Result<Option<OutstandingRequest>, RequestFailure> {
-    open.mark_used();
-    let entered =
-        open.channel_sequence.lock().enter(info.channel_sequence, info.replay, modifies_file);
-    entered.map_err(|_| NtStatus::FILE_NOT_AVAILABLE.into())
-}
-
-/// Runs the handler, and then subtracts its request from the open's count of outstanding ones.
-async fn run_outstanding(
-    open: Arc<LocalOpen>,
-    outstanding: Option<OutstandingRequest>,
-    future: HandlerFuture,
-) -> HandlerResult {
-    let result = future.await;
-    if let Some(outstanding) = outstanding {
-        open.channel_sequence.lock().leave(outstanding);
-    }
-    result
 }
 
 /// Resolves a FileId to its open after the handler has consumed the [`AdmittedRequest`].

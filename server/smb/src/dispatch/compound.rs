@@ -491,7 +491,7 @@ impl CompoundRunner {
     fn granted_open(&self, assigned_id: AssignedId) -> Option<Arc<LocalOpen>> {
         let AssignedId::Open(file_id) = assigned_id else { return None };
         let ids = self.context.ids?;
-        match self.connection.session(ids.session)?.open(file_id.volatile)? {
+        match self.node.sessions.get(ids.session)?.open(file_id.volatile)? {
             SessionOpen::File(open) => Some(open),
             SessionOpen::Pipe(_) => None,
         }
@@ -556,19 +556,20 @@ impl CompoundRunner {
             });
         let frames = encode_frames(outgoing.collect());
         let mut written = self.undelivered.track(&self.node, &granted_opens);
-        for pieces in frames {
+        let is_queued = frames.into_iter().all(|pieces| {
             if let Some(header) = first {
                 self.connection.hash_response(&header, &pieces);
             }
             let frame =
                 OutboundFrame { pieces, opens: required_opens.clone(), written: written.take() };
-            if self.connection.enqueue(frame).is_err() {
-                return;
-            }
-        }
-        // Breaks of their leases may be sent from here on.
+            self.connection.enqueue(frame).is_ok()
+        });
         for open in granted_opens {
-            open.response_queued.raise();
+            if is_queued {
+                open.response_queued.raise();
+            }
+            // A session can outlive this connection, and its client may never replay the CREATE.
+            self.node.break_sender.allow_breaks(&open);
         }
     }
 }

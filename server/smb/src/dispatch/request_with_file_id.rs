@@ -13,6 +13,9 @@ pub trait RequestWithFileId: Message + Send + 'static {
     /// outdated ([MS-SMB2] 3.3.5.2.10).
     const MODIFIES_FILE: bool = false;
 
+    /// False for CLOSE, and for CHANGE_NOTIFY, which has no effect and which the close itself completes.
+    const DELAYS_CLOSE: bool = true;
+
     /// FileId of the open that the request names.
     fn file_id(&self) -> FileId;
 
@@ -24,10 +27,11 @@ pub trait RequestWithFileId: Message + Send + 'static {
 }
 
 macro_rules! impl_request_with_file_id {
-    ($($opcode:ident: $request:ident $(modifies_file $modifies_file:literal)? $(payload_size $payload:expr)?;)*) => {
+    ($($opcode:ident: $request:ident $(modifies_file $modifies_file:literal)? $(delays_close $delays_close:literal)? $(payload_size $payload:expr)?;)*) => {
         $(
             impl RequestWithFileId for $request {
                 $(const MODIFIES_FILE: bool = $modifies_file;)?
+                $(const DELAYS_CLOSE: bool = $delays_close;)?
 
                 fn file_id(&self) -> FileId {
                     self.file_id
@@ -55,7 +59,7 @@ macro_rules! impl_request_with_file_id {
 }
 
 impl_request_with_file_id! {
-    CLOSE: CloseRequest;
+    CLOSE: CloseRequest delays_close false;
     FLUSH: FlushRequest;
     LOCK: LockRequest;
     READ: ReadRequest payload_size |r| u64::from(r.length);
@@ -65,7 +69,7 @@ impl_request_with_file_id! {
         sent.max(u64::from(r.max_output_response).saturating_add(u64::from(r.max_input_response)))
     };
     QUERY_DIRECTORY: QueryDirectoryRequest payload_size |r| u64::from(r.output_buffer_length);
-    CHANGE_NOTIFY: ChangeNotifyRequest payload_size |r| u64::from(r.output_buffer_length);
+    CHANGE_NOTIFY: ChangeNotifyRequest delays_close false payload_size |r| u64::from(r.output_buffer_length);
     QUERY_INFO: QueryInfoRequest payload_size |r| u64::from(r.output_buffer_length).max(r.input.len() as u64);
     SET_INFO: SetInfoRequest modifies_file true payload_size |r| r.buffer.len() as u64;
 }

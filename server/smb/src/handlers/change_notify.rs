@@ -16,7 +16,7 @@ use holdfast_proto::msg::change_notify::{
     ChangeNotifyFlags, ChangeNotifyRequest, ChangeNotifyResponse,
 };
 use holdfast_proto::types::AccessMask;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use crate::handlers::name_policy;
 
@@ -24,8 +24,6 @@ use crate::handlers::name_policy;
 /// the directory.
 const WATCH_DELAY_MAX: Duration =
     limits::WATCH_INTERIM_AFTER.saturating_sub(Duration::from_millis(50));
-/// How often a watch that has yet to begin checks the replicated state.
-const STEP_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Serves a CHANGE_NOTIFY.
 pub async fn handle(
@@ -84,16 +82,18 @@ async fn record_tree_watch(ctx: &RequestContext, open: &LocalOpen) -> Result<(),
 
 /// Waits until the watch cannot report a change from before its open, or until the request may wait no longer.
 async fn wait_for_earlier_steps(ctx: &RequestContext, open: &LocalOpen, recursive: bool) {
-    while open.earlier_steps.would_be_reported(&ctx.node.cluster.state(), open.file, recursive)
-        && !ctx.info.has_next_in_compound
-        && is_still_open(ctx, open)
-    {
-        tokio::select! {
-            biased;
-            () = ctx.cancelled() => return,
-            () = ctx.pending.interim_denied() => return,
-            () = sleep(STEP_POLL_INTERVAL) => {}
-        }
+    if ctx.info.has_next_in_compound {
+        return;
+    }
+    let may_begin = ctx.node.cluster.wait_for_state(|state| {
+        !open.earlier_steps.would_be_reported(state, open.file, recursive)
+            || !is_still_open(ctx, open)
+    });
+    tokio::select! {
+        biased;
+        () = may_begin => {}
+        () = ctx.cancelled() => {}
+        () = ctx.pending.interim_denied() => {}
     }
 }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use holdfast_cluster::command::{Command, OpenRef};
 use holdfast_cluster::outcome::{CommandRefusal, Outcome};
 use holdfast_cluster::planted::{self, PlantedBug};
+use holdfast_cluster::sometimes;
 use holdfast_node::Node;
 use holdfast_node::active_work::WorkItem;
 use holdfast_node::caching::{barrier, break_wait};
@@ -57,13 +58,9 @@ async fn close(
     // CLOSE.
     let first_sync =
         if open.descriptor.is_unsynced() { sync_through_gate(ctx, open).await? } else { Ok(()) };
-    let stat = match request.flags.contains(CloseFlags::POSTQUERY_ATTRIB) {
-        // If the attributes cannot be read, the open is closed all the same, and they are zeros
-        // (3.3.5.10).
-        true => final_attributes(ctx, open).await?,
-        false => None,
-    };
     if open.open_ref.is_transient() {
+        let stat =
+            final_attributes(ctx, open, request.flags, file_access::stat(&ctx.node, open)).await?;
         // The cluster has no record of the open, and nothing waits for its end.
         ctx.session.remove_open(open.volatile).ok_or(NtStatus::FILE_CLOSED)?;
         return Ok(HandlerResponse::success(response(request.flags, stat.as_ref())));
@@ -71,14 +68,20 @@ async fn close(
     let delete_on_close = open.create_options.contains(CreateOptions::DELETE_ON_CLOSE);
     forbidden_content::remove_before_close(ctx, open).await?;
     let _claim = ctx.node.active_work.claim(WorkItem::Open(open.open_ref)).await;
+    let earlier_requests = open.requests.begin_close();
+    earlier_requests.wait_until_blocked().await;
     // The open stays in its session's table until it is synced, so that an end of the session waits for that.
     let sync_result = teardown::seal_for_close(&ctx.node, open, first_sync).await;
+    // Only now does the size include every write that succeeds.
+    let stat =
+        final_attributes(ctx, open, request.flags, file_access::stat_sealed(&ctx.node, open)).await;
     let undecided = ctx.node.active_work.claim(WorkItem::Close(open.open_ref)).await;
     if ctx.session.remove_open(open.volatile).is_none() {
         // Another CLOSE, or the end of the session, came first.
         return Err(NtStatus::FILE_CLOSED.into());
     }
     let sync_result = sync_result?;
+    let stat = stat?;
     let (parent, base_file) = parent_and_base_file(ctx, open);
     let unchanged = !open.descriptor.is_listing_stale();
     let watches = ctx.node.watches.detach(std::slice::from_ref(open));
@@ -100,11 +103,12 @@ async fn close(
         break_wait::wait_for_directory_breaks(&ctx.node, parent).await;
     }
     complete_deletions(ctx, open, outcome?, base_file).await?;
+    earlier_requests.end().await;
     if ctx.node.cluster.state().delete_pending(open.file) {
         if delete_on_close {
             Box::pin(overtaken_steps::wait_for_file(ctx, open.file)).await?;
             if open.directory {
-                Box::pin(barrier::wait_until_replicated(&ctx.node, open.file)).await;
+                Box::pin(barrier::wait_until_replicated(ctx, open.file)).await?;
             }
         }
         break_wait::wait_for_handle_breaks(&ctx.node, open.file).await;
@@ -164,12 +168,22 @@ async fn complete_deletions(
         }
         Outcome::Refused(CommandRefusal::StaleOpen) => return Err(NtStatus::FILE_CLOSED.into()),
         Outcome::Refused(refusal) => return Err(refusal.into()),
-        _ => duties::wait_for_deletion(&ctx.node, open.file).await,
+        _ => wait_for_deletion(ctx, open.file).await?,
     }
     if let Some(base_file) = base_file {
-        duties::wait_for_deletion(&ctx.node, base_file).await;
+        wait_for_deletion(ctx, base_file).await?;
     }
     Ok(())
+}
+
+/// Waits until another request or node has carried out the deletions of a file that are in progress.
+async fn wait_for_deletion(ctx: &RequestContext, file: FileKey) -> Result<(), RequestFailure> {
+    ctx.wait_for_state(|state| {
+        let is_deleting = state.deletion_in_progress(file).is_some();
+        sometimes!("close_waits_for_another_step_of_its_file", is_deleting);
+        !is_deleting
+    })
+    .await
 }
 
 /// The directory that lists the open's name, and the file of which it has opened a named stream.
@@ -193,22 +207,29 @@ async fn sync_through_gate(
     Ok(synced)
 }
 
+/// Runs `stat` if the client asks for the attributes. If they cannot be read, the open is closed all the same, and they are zeros
+/// (3.3.5.10).
 async fn final_attributes(
     ctx: &RequestContext,
     open: &LocalOpen,
+    flags: CloseFlags,
+    stat: impl Future<Output = Result<FileStat, FileAccessError>>,
 ) -> Result<Option<FileStat>, RequestFailure> {
-    match file_access::stat(&ctx.node, open).await {
+    if !flags.contains(CloseFlags::POSTQUERY_ATTRIB) {
+        return Ok(None);
+    }
+    match stat.await {
         Ok(stat) => Ok(Some(name_policy::stat_of_open(&ctx.tree, open, stat))),
         // A fenced node must not respond.
         Err(FileAccessError::Storage(VfsError::Fenced)) => Err(RequestFailure::Fenced),
-        Err(FileAccessError::Storage(error)) => {
+        Err(error @ (FileAccessError::Storage(_) | FileAccessError::Cluster(_))) => {
             warn!(
-                open = %open.open_ref.open, %error,
+                open = %open.open_ref.open, ?error,
                 "closing a file without returning its attributes: they cannot be read"
             );
             Ok(None)
         }
-        Err(access_error) => Err(access_error.into()),
+        Err(FileAccessError::Gate(error)) => Err(error.into()),
     }
 }
 

@@ -13,16 +13,24 @@ pub(super) async fn preserve_during<T>(
     file: &FileGuard<'_>,
     change: impl Future<Output = VfsResult<T>>,
 ) -> VfsResult<T> {
+    let shared = match open.times_lock.try_read() {
+        Ok(shared) => shared,
+        Err(_) => {
+            let shared = open.times_lock.read().await;
+            wait_for_node_lease(file).await?;
+            shared
+        }
+    };
     let held = open.state.lock().frozen_times;
     if !held.write && !held.change {
         return change.await;
     }
-    // One change at a time: of two at once, the second would restore the time that the first has
-    // set. The semaphore is never closed.
-    let _one_at_a_time = open.frozen_times_lock.acquire().await.ok();
+    drop(shared);
+    // One change at a time: of two at once, the second would restore the time that the first has set.
+    let _exclusive = open.times_lock.write().await;
+    let held = open.state.lock().frozen_times;
     let before = file.stat().await?.times;
-    // These waits came after the gate's check, and the node lease may have expired during them.
-    file.wait_for_node_lease().await.map_err(|_| VfsError::Fenced)?;
+    wait_for_node_lease(file).await?;
     let result = change.await?;
     let times = SetTimes {
         write: held.write.then_some(before.write),
@@ -42,13 +50,17 @@ pub(super) async fn preserve_during_write<T>(
     file: &FileGuard<'_>,
     write: impl Future<Output = VfsResult<T>>,
 ) -> VfsResult<T> {
-    let is_access_time_held = open.state.lock().frozen_times.access;
     let change = async {
         let result = write.await?;
-        if !is_access_time_held {
+        if !open.state.lock().frozen_times.access {
             file.touch_access_time().await?;
         }
         Ok(result)
     };
     preserve_during(open, file, change).await
+}
+
+/// The node lease may have expired during a wait that came after the gate's check.
+pub(super) async fn wait_for_node_lease(file: &FileGuard<'_>) -> VfsResult<()> {
+    file.wait_for_node_lease().await.map_err(|_| VfsError::Fenced)
 }

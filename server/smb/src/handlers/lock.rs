@@ -14,7 +14,6 @@ use holdfast_proto::NtStatus;
 use holdfast_proto::msg::lock::{LockElement, LockFlags, LockRequest, LockResponse};
 use holdfast_proto::msg::negotiate::GlobalCapabilities;
 use holdfast_proto::types::AccessMask;
-use tracing::warn;
 
 /// What a LOCK requests.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -52,12 +51,12 @@ pub async fn handle(
         }
         LockPlan::Lock { ranges, fail_immediately } => {
             let command = Command::Lock { open: open.open_ref, ranges, fail_immediately, sequence };
-            execute(&ctx, &open, command).await?;
+            execute(&ctx, command).await?;
         }
         LockPlan::Unlock { ranges, then_fails } => {
             // A request that fails is not recorded as done.
             let sequence = sequence.filter(|_| !then_fails);
-            execute(&ctx, &open, Command::Unlock { open: open.open_ref, ranges, sequence }).await?;
+            execute(&ctx, Command::Unlock { open: open.open_ref, ranges, sequence }).await?;
             if then_fails {
                 return Err(NtStatus::INVALID_PARAMETER.into());
             }
@@ -66,15 +65,8 @@ pub async fn handle(
     Ok(HandlerResponse::success(LockResponse))
 }
 
-async fn execute(
-    ctx: &RequestContext,
-    open: &LocalOpen,
-    command: Command,
-) -> Result<(), RequestFailure> {
-    let (ranges, sequence) = match &command {
-        Command::Lock { ranges, sequence, .. } => (ranges.clone(), *sequence),
-        _ => (Vec::new(), None),
-    };
+async fn execute(ctx: &RequestContext, command: Command) -> Result<(), RequestFailure> {
+    let has_shared_lock = matches!(&command, Command::Lock { ranges, .. } if ranges.iter().any(|range| !range.exclusive));
     let is_lock = matches!(command, Command::Lock { .. });
     match submit_and_wait(&ctx.node, &ctx.pending, command).await? {
         // The open was closed while the lock waited (status seen with Windows).
@@ -84,15 +76,10 @@ async fn execute(
         FinalOutcome::Refused(refusal) => Err(refusal.into()),
         FinalOutcome::Decided(Outcome::Locked { mut barrier, broken, .. }) => {
             // The log names no node for the only open of a file. But a shared lock also excludes the writes of its own open.
-            if barrier.nodes.is_empty() && ranges.iter().any(|range| !range.exclusive) {
+            if barrier.nodes.is_empty() && has_shared_lock {
                 barrier.nodes.push(ctx.node.cluster.incarnation());
             }
-            if let Err(why) = barrier::wait(&ctx.node, &barrier).await {
-                warn!(open = %open.open_ref.open, %why, "withdrawing a lock");
-                let withdraw = Command::WithdrawLock { open: open.open_ref, ranges, sequence };
-                ctx.node.cluster.submit(withdraw).await?;
-                return Err(NtStatus::LOCK_NOT_GRANTED.into());
-            }
+            barrier::wait(ctx, &barrier).await?;
             break_wait::wait_until_breaks_sent(&ctx.node, barrier.index, &broken).await;
             Ok(())
         }

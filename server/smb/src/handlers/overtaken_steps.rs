@@ -3,21 +3,18 @@
 //! A response that reveals the later decision waits for these steps. Otherwise its client could still find the storage as it
 //! was before them.
 
-use std::time::Duration;
-
 use holdfast_cluster::outcome::{DutyKind, OpenGrant};
 use holdfast_cluster::state::{
     ClusterState, DutyRecord, FileState, Intent, NameHolder, ShareMode, SubtreeItem,
 };
-use holdfast_node::gate::GateError;
-use holdfast_node::request::RequestContext;
+use holdfast_node::request::{RequestContext, RequestFailure};
 use holdfast_proto::types::FileKey;
 
-/// Pause between two checks of the state.
-const POLL_INTERVAL: Duration = Duration::from_millis(5);
-
 /// Waits for the rename, the link or the new streams that a pending deletion of `file` has overtaken.
-pub(super) async fn wait_for_file(ctx: &RequestContext, file: FileKey) -> Result<(), GateError> {
+pub(super) async fn wait_for_file(
+    ctx: &RequestContext,
+    file: FileKey,
+) -> Result<(), RequestFailure> {
     let steps = steps_before_deletion(&ctx.node.cluster.state(), file);
     wait_for_steps(ctx, &steps).await
 }
@@ -26,7 +23,7 @@ pub(super) async fn wait_for_file(ctx: &RequestContext, file: FileKey) -> Result
 pub(super) async fn wait_for_directory(
     ctx: &RequestContext,
     grant: &OpenGrant,
-) -> Result<(), GateError> {
+) -> Result<(), RequestFailure> {
     let mode = ShareMode { access: grant.access, share: grant.share_access };
     let steps: Vec<NameHolder> = (ctx.node.cluster.state().duties())
         .filter(|record| record.conflicts_with_open_of(grant.file, mode))
@@ -39,7 +36,7 @@ pub(super) async fn wait_for_directory(
 pub(super) async fn wait_before_refusal(
     ctx: &RequestContext,
     files: impl IntoIterator<Item = FileKey>,
-) -> Result<(), GateError> {
+) -> Result<(), RequestFailure> {
     let state = ctx.node.cluster.state();
     let mut steps = Vec::new();
     for file in files {
@@ -99,13 +96,6 @@ pub(super) fn is_any_in_progress(state: &ClusterState, steps: &[NameHolder]) -> 
     })
 }
 
-/// Has no deadline, because storage may be slow. Fails when no client can get the response any more.
-async fn wait_for_steps(ctx: &RequestContext, steps: &[NameHolder]) -> Result<(), GateError> {
-    while is_any_in_progress(&ctx.node.cluster.state(), steps) {
-        if ctx.connection.is_closed() {
-            return Err(GateError::Closed);
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
-    Ok(())
+async fn wait_for_steps(ctx: &RequestContext, steps: &[NameHolder]) -> Result<(), RequestFailure> {
+    ctx.wait_for_state(|state| !is_any_in_progress(state, steps)).await
 }

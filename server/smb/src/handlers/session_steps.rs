@@ -9,11 +9,10 @@ use holdfast_cluster::state::NameHolder;
 use holdfast_node::Node;
 use holdfast_node::request::RequestFailure;
 use holdfast_proto::types::{SessionId, ShareId, VolumeId};
+use tokio::time::timeout;
 
 use super::overtaken_steps;
 
-/// Pause between two checks of the state.
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a client waits for the end of a session. One that is refused too often gives up its handles.
 pub(super) const END_TIMEOUT: Duration = Duration::from_secs(40);
 
@@ -71,12 +70,10 @@ impl SessionSteps {
 
     /// Waits until all of these steps have ended. `started_at` is when the request began to wait, on the boot clock.
     pub async fn wait(self, node: &Node, started_at: Duration) -> Result<(), RequestFailure> {
-        while overtaken_steps::is_any_in_progress(&node.cluster.state(), &self.0) {
-            if node.clock.boot().saturating_sub(started_at) >= END_TIMEOUT {
-                return Err(RequestFailure::NotReady);
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
-        Ok(())
+        let ended = node
+            .cluster
+            .wait_for_state(|state| !overtaken_steps::is_any_in_progress(state, &self.0));
+        let remaining = (started_at + END_TIMEOUT).saturating_sub(node.clock.boot());
+        timeout(remaining, ended).await.map_err(|_| RequestFailure::NotReady)
     }
 }

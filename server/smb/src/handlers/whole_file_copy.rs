@@ -213,7 +213,7 @@ impl StreamOpen {
         let open =
             granted.and_then(|open| ctx.session.file_open(open)).ok_or(NtStatus::FILE_CLOSED)?;
         // No response gives this open out, so nothing must wait for one.
-        open.response_queued.raise();
+        ctx.node.break_sender.allow_breaks(&open);
         let belongs_to_base = open.state.lock().location.parent == base.file;
         let stream = StreamOpen { ctx, open };
         if !belongs_to_base {

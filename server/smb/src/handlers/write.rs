@@ -196,7 +196,7 @@ async fn append(
             // The conflict counts only if the end has not moved while the request waited. A change that the lock itself
             // still waits for can move it too.
             Err(RequestFailure::Status { status: NtStatus::FILE_LOCK_CONFLICT, .. }) => {
-                Box::pin(barrier::wait_for_earlier_grants(&ctx.node, open.file)).await;
+                Box::pin(barrier::wait_for_earlier_grants(ctx, open.file)).await?;
                 locked_offset = Some(offset);
             }
             Err(failure) => return Err(failure),

@@ -1,19 +1,20 @@
-//! Grants that cannot take effect, because an operation on the file does not end.
+//! Grants that cannot take effect yet, because an operation on the file has not ended.
 
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::select_all;
 use futures::poll;
-use holdfast_cluster::command::{Command, FenceProof};
+use holdfast_cluster::command::{Command, FenceProof, NodeIncarnation};
 use holdfast_cluster::outcome::{GrantBarrier, Outcome};
 use holdfast_node::Node;
-use holdfast_node::caching::barrier;
+use holdfast_node::caching::barrier::{self, BarrierOutcome};
 use holdfast_node::gate::{IoKind, IoPermit};
 use holdfast_node::opens::file_access;
 use holdfast_node::ports::Cluster;
 use holdfast_node::testing;
-use holdfast_node::testing::{PASSWORD, USER};
+use holdfast_node::testing::{PASSWORD, SingleNodeCluster, USER};
 use holdfast_proto::NtStatus;
 use holdfast_proto::header::{Header, HeaderFlags};
 use holdfast_proto::info::FileInformationClass;
@@ -30,8 +31,8 @@ use tokio::time::{sleep, timeout};
 
 use super::duties::create_terms;
 use crate::tests::helpers::{
-    SHARE_ALL, encoded, expect_open, final_response, lock_request, log_on_at_new_node, node,
-    open_file, open_request, read, set_info_request, shared_request,
+    SHARE_ALL, client_with_guid, encoded, expect_open, final_response, lock_request,
+    log_on_at_new_node, node, open_file, open_request, read, set_info_request, shared_request,
 };
 use crate::wire_client::WireClient;
 
@@ -49,6 +50,20 @@ async fn with_io_in_flight(node: &Arc<Node>, io: IoKind) -> (WireClient, IoPermi
     let open = session.file_opens().pop().expect("an open");
     let permit = node.gate.enter(open.open_ref, open.file, &io).await.expect("entered");
     (other, permit)
+}
+
+/// Opens the only open file once more, through a node that never replies.
+fn open_on_silent_node(cluster: &SingleNodeCluster) -> NodeIncarnation {
+    const OTHER: NodeId = NodeId(2);
+    let client_guid = Guid([0xC2; 16]);
+    let (incarnation, session) = log_on_at_new_node(cluster, OTHER, client_guid);
+    let state = cluster.state();
+    let (file, open) = state.opens().next().expect("an open");
+    let terms = create_terms(session, client_guid, open.share);
+    let directory = state.file(file).unwrap().is_directory();
+    let open_file = Command::OpenFile { terms, file, location: open.location.clone(), directory };
+    assert!(matches!(cluster.apply_as(OTHER, open_file), Outcome::Granted(_)));
+    incarnation
 }
 
 /// A CREATE of the same file, with a lease that lets its client cache data.
@@ -107,22 +122,13 @@ async fn a_deletion_that_others_have_seen_is_not_cancelled() {
 
 #[tokio::test]
 async fn a_close_that_deletes_a_directory_waits_for_its_other_nodes() {
-    const OTHER: NodeId = NodeId(2);
     let (node, cluster) = node();
     let mut client = WireClient::on_share(&node, "data").await;
     let create_options = CreateOptions::DELETE_ON_CLOSE | CreateOptions::DIRECTORY_FILE;
     let file_id =
         expect_open(&mut client, CreateRequest { create_options, ..shared_request("f") }).await;
 
-    let client_guid = Guid([0xC2; 16]);
-    let (incarnation, session) = log_on_at_new_node(&cluster, OTHER, client_guid);
-    let state = cluster.state();
-    let (file, open) = state.opens().next().expect("an open");
-    let terms = create_terms(session, client_guid, open.share);
-    let open_file =
-        Command::OpenFile { terms, file, location: open.location.clone(), directory: true };
-    assert!(matches!(cluster.apply_as(OTHER, open_file), Outcome::Granted(_)));
-
+    let incarnation = open_on_silent_node(&cluster);
     send_until_pending(&mut client, CloseRequest { file_id, ..Default::default() }).await;
     let proof = FenceProof::Command { exit_status: 0 };
     cluster.apply(Command::FenceNode { incarnation, proof, volumes: Vec::new() });
@@ -174,20 +180,29 @@ async fn a_create_cancelled_during_its_barrier_keeps_its_lease() {
 }
 
 #[tokio::test]
-async fn a_create_whose_barrier_times_out_is_neither_leased_nor_durable() {
-    let (node, _cluster) = node();
-    let (_other, permit) = with_read_in_flight(&node).await;
+async fn a_silent_node_costs_a_create_its_lease_and_makes_a_lock_wait_for_the_fence() {
+    let (node, cluster) = node();
+    let mut locker = WireClient::on_share(&node, "data").await;
+    let locked = open_file(&mut locker, "f").await;
+    let incarnation = open_on_silent_node(&cluster);
     let mut client = WireClient::on_share(&node, "data").await;
     let mut request = leased();
     request.contexts.durable_request = Some(Default::default());
     request.contexts.lease.as_mut().unwrap().lease_state = LeaseState::RH;
-    testing::advance_clocks(node.storage_health.timers().call);
-    let (header, response) = client.call(request).await;
+    send_until_pending(&mut client, request).await;
+    testing::advance_clocks(barrier::WITHDRAW_LEASE_AFTER);
+    let (header, response) = final_response(&mut client).await;
     let Response::Create(created) = response else { panic!("{:?}", header.status) };
     let granted = created.contexts.lease.map(|lease| lease.lease_state);
     assert!(granted.is_none_or(|state| state == LeaseState::NONE), "{granted:?}");
     assert_eq!(created.contexts.durable, None, "durability needs HANDLE caching");
-    drop(permit);
+
+    send_until_pending(&mut locker, lock_request(locked, LockFlags::EXCLUSIVE_LOCK)).await;
+    testing::advance_clocks(barrier::WITHDRAW_LEASE_AFTER);
+    assert!(timeout(Duration::from_millis(1_100), locker.receive()).await.is_err());
+    let proof = FenceProof::Command { exit_status: 0 };
+    cluster.apply(Command::FenceNode { incarnation, proof, volumes: Vec::new() });
+    assert_eq!(final_response(&mut locker).await.0.status, NtStatus::SUCCESS);
 }
 
 #[tokio::test]
@@ -245,21 +260,6 @@ async fn a_lock_waits_for_slow_storage_and_nobody_is_reported() {
     assert_eq!(locking.await.expect("no panic"), NtStatus::SUCCESS);
 }
 
-#[tokio::test]
-async fn a_lock_is_refused_when_a_call_hangs_on_storage_that_answers() {
-    let (node, cluster) = node();
-    let (_other, permit) = with_read_in_flight(&node).await;
-    let mut client = WireClient::on_share(&node, "data").await;
-    let file = open_file(&mut client, "f").await;
-    testing::advance_clocks(node.storage_health.timers().call);
-    let (header, _) = client.call(lock_request(file, LockFlags::EXCLUSIVE_LOCK)).await;
-    assert_eq!(header.status, NtStatus::LOCK_NOT_GRANTED);
-    assert!(cluster.state().files().all(|(_, file)| file.locks().is_empty()), "it is withdrawn");
-    drop(permit);
-    let (header, _) = client.call(lock_request(file, LockFlags::EXCLUSIVE_LOCK)).await;
-    assert_eq!(header.status, NtStatus::SUCCESS);
-}
-
 /// All grants under a delegation have the index that the node has applied last.
 #[tokio::test]
 async fn a_barrier_waits_for_io_that_began_after_another_barrier_of_its_index() {
@@ -267,17 +267,17 @@ async fn a_barrier_waits_for_io_that_began_after_another_barrier_of_its_index() 
     let (_reader, read) = with_read_in_flight(&node).await;
     let (file, _) = cluster.state().opens().next().expect("an open");
     let grant = GrantBarrier { file, index: 1, nodes: vec![cluster.incarnation()] };
-    let mut first = pin!(barrier::wait(&node, &grant));
+    let mut first = pin!(barrier::wait_for_all_nodes(&node, &grant, Duration::MAX));
     assert!(poll!(&mut first).is_pending());
     let (_writer, write) = with_io_in_flight(&node, IoKind::Write(0..1)).await;
-    let mut second = pin!(barrier::wait(&node, &grant));
+    let mut second = pin!(barrier::wait_for_all_nodes(&node, &grant, Duration::MAX));
     assert!(poll!(&mut second).is_pending());
 
     drop(read);
-    assert_eq!(first.await, Ok(()));
+    assert_eq!(first.await, BarrierOutcome::Passed);
     assert!(poll!(&mut second).is_pending());
     drop(write);
-    assert_eq!(second.await, Ok(()));
+    assert_eq!(second.await, BarrierOutcome::Passed);
 }
 
 #[tokio::test]
@@ -320,19 +320,63 @@ async fn an_append_ignores_a_lock_at_an_end_that_an_earlier_write_is_moving() {
 }
 
 #[tokio::test]
-async fn an_append_that_meets_a_lock_stops_waiting_when_a_call_hangs() {
+async fn no_grant_is_answered_while_a_call_hangs() {
     let (node, _) = node();
-    let mut locker = WireClient::on_share(&node, "data").await;
-    let locked = open_file(&mut locker, "f").await;
-    let (header, _) = locker.call(lock_request(locked, LockFlags::EXCLUSIVE_LOCK)).await;
-    assert_eq!(header.status, NtStatus::SUCCESS);
-    let mut appender = WireClient::on_share(&node, "data").await;
-    let file_id = open_file(&mut appender, "f").await;
     let (_writer, hung_write) = with_io_in_flight(&node, IoKind::Write(100..101)).await;
+    let mut locker = WireClient::on_share(&node, "data").await;
+    let mut appender = WireClient::on_share(&node, "data").await;
+    let mut opener = WireClient::on_share(&node, "data").await;
+    let locked = open_file(&mut locker, "f").await;
+    let file_id = open_file(&mut appender, "f").await;
+    testing::advance_clocks(node.storage_health.timers().call);
+
+    send_until_pending(&mut locker, lock_request(locked, LockFlags::EXCLUSIVE_LOCK)).await;
     let append = WriteRequest { file_id, offset: u64::MAX, data: "!".into(), ..Default::default() };
     send_until_pending(&mut appender, append).await;
-
-    testing::advance_clocks(node.storage_health.timers().call);
-    assert_eq!(final_response(&mut appender).await.0.status, NtStatus::FILE_LOCK_CONFLICT);
+    send_until_pending(&mut opener, leased()).await;
+    let responses =
+        select_all([&mut locker, &mut appender, &mut opener].map(|it| Box::pin(it.receive())));
+    assert!(timeout(Duration::from_millis(1_100), responses).await.is_err());
     drop(hung_write);
+    assert_eq!(final_response(&mut locker).await.0.status, NtStatus::SUCCESS);
+    assert_eq!(final_response(&mut appender).await.0.status, NtStatus::FILE_LOCK_CONFLICT);
+    assert_eq!(final_response(&mut opener).await.0.status, NtStatus::SUCCESS);
+}
+
+#[tokio::test]
+async fn a_grant_stops_waiting_when_its_session_ends() {
+    let (node, cluster) = node();
+    let (_other, _permit) = with_read_in_flight(&node).await;
+    let mut client = WireClient::on_share(&node, "data").await;
+    send_until_pending(&mut client, leased()).await;
+    let session = Arc::downgrade(&node.sessions.get(client.session).unwrap());
+    client.disconnect().await;
+    while session.strong_count() > 0 {
+        sleep(Duration::from_millis(1)).await;
+    }
+    assert_eq!(cluster.state().open_count(), 1);
+}
+
+#[tokio::test]
+async fn a_break_follows_the_response_that_grants_its_lease_however_late_that_is() {
+    let (node, _) = node();
+    let (_other, permit) = with_read_in_flight(&node).await;
+    let mut writer = WireClient::on_share(&node, "data").await;
+    let file_id = open_file(&mut writer, "f").await;
+    let mut holder = client_with_guid(&node, 0xC2).await;
+    let mut request = leased();
+    request.contexts.lease.as_mut().unwrap().lease_state = LeaseState::RH;
+    send_until_pending(&mut holder, request).await;
+    send_until_pending(
+        &mut writer,
+        WriteRequest { file_id, data: "!".into(), ..Default::default() },
+    )
+    .await;
+    assert!(timeout(Duration::from_secs(6), holder.receive()).await.is_err());
+    drop(permit);
+    for expected in [Opcode::CREATE, Opcode::OPLOCK_BREAK] {
+        let message = timeout(TIMEOUT, holder.receive()).await.ok().flatten();
+        assert_eq!(message.map(|(header, _)| header.command), Some(expected));
+    }
+    assert_eq!(final_response(&mut writer).await.0.status, NtStatus::SUCCESS);
 }

@@ -52,6 +52,7 @@ mod privileges;
 mod protection;
 mod recycle_bin;
 mod refusal_statuses;
+mod requests_on_one_open;
 mod resilient;
 mod rpc_services;
 mod scale_out;

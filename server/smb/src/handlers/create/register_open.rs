@@ -9,7 +9,7 @@ use holdfast_cluster::signal::OnceSignal;
 use holdfast_cluster::sometimes;
 use holdfast_cluster::state::{LeaseId, level_of_state};
 use holdfast_node::active_work::WorkItem;
-use holdfast_node::caching::barrier;
+use holdfast_node::caching::barrier::{self, BarrierOutcome};
 use holdfast_node::change_notify::directory_leases::{self, LeaseOrigin};
 use holdfast_node::descriptors::OpenDescriptor;
 use holdfast_node::duties;
@@ -18,13 +18,14 @@ use holdfast_node::opens::file_access::{self, FileAccessError};
 use holdfast_node::peers::open_owner::BoundOpen;
 use holdfast_node::request::{RequestContext, RequestFailure};
 use holdfast_node::session::{
-    ChannelSequenceState, EarlierSteps, LocalOpen, LocalOpenState, SearchState, SessionOpen,
+    ChannelSequenceState, EarlierSteps, LocalOpen, LocalOpenState, OpenRequests, SearchState,
+    SessionOpen,
 };
 use holdfast_proto::NtStatus;
 use holdfast_proto::types::{CreateAction, CreateOptions, FileKey, LeaseState, OplockLevel};
 use holdfast_vfs::{DirEntry, VfsError, VfsFile};
 use parking_lot::Mutex;
-use tokio::sync::Semaphore;
+use tokio::sync::{RwLock, Semaphore};
 use tracing::{debug, warn};
 
 use super::open_path::CreateAttempt;
@@ -145,6 +146,7 @@ async fn register(
     if ctx.session.is_closing() {
         return Err(GateError::Closed.into());
     }
+    let is_late_overwrite = is_overwrite_during_break(grant);
     let mut local = new_local_open(ctx, grant);
     match known {
         Some(KnownFile::Opened(file)) => file_access::adopt_file(&local, file),
@@ -153,7 +155,7 @@ async fn register(
     }
     let local = Arc::new(local);
     if is_caching_denied(grant, response_options) && may_have_waiting_grants(ctx, grant.file) {
-        Box::pin(barrier::wait_for_earlier_grants(&ctx.node, grant.file)).await;
+        Box::pin(barrier::wait_for_earlier_grants(ctx, grant.file)).await?;
     }
     pass_barrier(ctx, grant).await?;
     if grant.directory {
@@ -173,11 +175,22 @@ async fn register(
             false => NtStatus::INSUFFICIENT_RESOURCES.into(),
         });
     }
+    if is_late_overwrite {
+        ctx.node.break_sender.allow_breaks(&local);
+    }
     if grant.reattached {
         debug!(open = %grant.open.open, generation = grant.open.generation,
             client = %ctx.session.client_guid, "a client has reconnected to its open");
     }
     Ok((local, metadata))
+}
+
+/// True for an overwrite whose lease was being broken when the log granted it. That break must not wait for the response, because
+/// the response waits for the breaks of other leases: two overwrites would wait for each other.
+fn is_overwrite_during_break(grant: &OpenGrant) -> bool {
+    matches!(grant.action, CreateAction::Overwritten | CreateAction::Superseded)
+        && !grant.reattached
+        && grant.lease.is_some_and(|lease| lease.breaking || lease.state == LeaseState::NONE)
 }
 
 /// Reads the metadata, and sets the grant to what its client may cache at the same moment. A client would otherwise keep an old
@@ -250,24 +263,18 @@ fn may_have_waiting_grants(ctx: &RequestContext, file: FileKey) -> bool {
     state.file(file).is_some_and(|file| file.opens().any(|open| !open.barrier_passed))
 }
 
-/// Waits for the barrier of the grant. If that fails, the lease is withdrawn, and the open goes on
-/// without it.
+/// Waits for the barrier of the grant. If a node stays silent, the lease is withdrawn, and the open goes on without it.
 async fn pass_barrier(ctx: &RequestContext, grant: &mut OpenGrant) -> Result<(), RequestFailure> {
     if grant.barrier.nodes.is_empty() {
         return Ok(());
     }
+    if Box::pin(barrier::wait_for_lease(ctx, &grant.barrier)).await? == BarrierOutcome::NodeSilent {
+        warn!(open = %grant.open.open, "granting an open without its lease: another node does not confirm it");
+        return Box::pin(withdraw_lease(ctx, grant)).await;
+    }
     let this_incarnation = ctx.node.cluster.incarnation();
-    // The file is open, so it is too late for a CANCEL ([MS-SMB2] 3.3.5.16).
-    match Box::pin(barrier::wait(&ctx.node, &grant.barrier)).await {
-        Ok(()) => {
-            if grant.barrier.nodes.iter().any(|incarnation| *incarnation != this_incarnation) {
-                record_grant_effective(ctx, grant.open);
-            }
-        }
-        Err(why) => {
-            warn!(open = %grant.open.open, %why, "granting an open without its lease");
-            Box::pin(withdraw_lease(ctx, grant)).await?;
-        }
+    if grant.barrier.nodes.iter().any(|incarnation| *incarnation != this_incarnation) {
+        record_grant_effective(ctx, grant.open);
     }
     Ok(())
 }
@@ -374,6 +381,7 @@ fn new_local_open(ctx: &RequestContext, grant: &OpenGrant) -> LocalOpen {
         stable_writes: ctx.tree.settings.continuously_available
             || grant.create_options.contains(CreateOptions::WRITE_THROUGH),
         channel_sequence: Mutex::new(ChannelSequenceState::new(grant.channel_sequence)),
+        requests: OpenRequests::default(),
         earlier_steps: match grant.directory {
             true => EarlierSteps::beneath(&ctx.node.cluster.state(), grant.file),
             false => EarlierSteps::default(),
@@ -386,9 +394,10 @@ fn new_local_open(ctx: &RequestContext, grant: &OpenGrant) -> LocalOpen {
             ..LocalOpenState::default()
         }),
         listing_lock: Semaphore::new(1),
-        frozen_times_lock: Semaphore::new(1),
+        times_lock: RwLock::new(()),
         final_sync: Default::default(),
         used: AtomicBool::new(false),
         response_queued: OnceSignal::new(),
+        allows_breaks: AtomicBool::new(false),
     }
 }

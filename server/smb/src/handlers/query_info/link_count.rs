@@ -3,17 +3,11 @@
 //! While a name changes, storage and replicated state disagree. A file that is being replaced has a further link in the
 //! hidden directory, some storage renames by `link` and `unlink`, and a removed name counts as pending until its duty ends.
 
-use std::time::Duration;
-
 use holdfast_cluster::sometimes;
 use holdfast_cluster::state::ClusterState;
-use holdfast_node::gate::GateError;
 use holdfast_node::request::{RequestContext, RequestFailure};
 use holdfast_node::session::LocalOpen;
 use holdfast_proto::types::FileKey;
-
-/// How often a waiting query checks whether the change of a name has ended.
-const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// What the replicated state says about the names of an open's file.
 pub(super) struct NameStatus {
@@ -79,12 +73,10 @@ pub(super) async fn wait_for_name_change(
     ctx: &RequestContext,
     open: &LocalOpen,
 ) -> Result<(), RequestFailure> {
-    while NameStatus::of(&ctx.node.cluster.state(), open).is_changing {
-        sometimes!("query_waits_for_a_change_of_names");
-        if ctx.connection.is_closed() {
-            return Err(GateError::Closed.into());
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
-    Ok(())
+    ctx.wait_for_state(|state| {
+        let is_changing = NameStatus::of(state, open).is_changing;
+        sometimes!("query_waits_for_a_change_of_names", is_changing);
+        !is_changing
+    })
+    .await
 }

@@ -10,7 +10,7 @@ use holdfast_proto::types::{AccessMask, CompletionFilter, FileAttributes, FileTi
 use holdfast_vfs::{SetTimes, VfsFile, VfsResult};
 
 use super::require_access;
-use crate::handlers::name_policy;
+use crate::handlers::{held_times, name_policy};
 
 pub(super) async fn set(
     ctx: &RequestContext,
@@ -20,6 +20,7 @@ pub(super) async fn set(
     require_access(open, AccessMask::WRITE_ATTRIBUTES)?;
     check(open, &information)?;
     let file = file_access::enter(&ctx.node, open, &IoKind::Other).await?;
+    let exclusive = open.times_lock.write().await;
     let before = open.state.lock().frozen_times;
     let held = before.after(
         information.last_access_time,
@@ -27,6 +28,7 @@ pub(super) async fn set(
         information.change_time,
     );
     let result = async {
+        held_times::wait_for_node_lease(&file).await?;
         let information = without_derived_hidden(ctx, open, &*file, information).await?;
         apply(&*file, &information, held.change, open.stable_writes).await
     }
@@ -35,6 +37,7 @@ pub(super) async fn set(
     if result.is_ok() {
         open.state.lock().frozen_times = held;
     }
+    drop(exclusive);
     file.leave().await?;
     result?;
     Ok(())

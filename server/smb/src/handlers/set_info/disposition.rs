@@ -74,25 +74,13 @@ async fn set_pending(
         FinalOutcome::Decided(Outcome::DeletePendingSet { barrier, changed }) => {
             // Other requests may have got DELETE_PENDING already, so it is too late for a CANCEL
             // ([MS-SMB2] 3.3.5.16).
-            if barrier::wait(&ctx.node, &barrier).await.is_err() {
-                // A deletion that not every node has applied must not take effect, so the old value
-                // is restored.
-                if changed {
-                    let undo = Command::SetDeletePending {
-                        open: open.open_ref,
-                        pending: !pending,
-                        empty_at: None,
-                    };
-                    ctx.node.cluster.submit(undo).await?;
-                }
-                return Err(RequestFailure::NotReady);
-            }
+            barrier::wait(ctx, &barrier).await?;
             if pending {
                 overtaken_steps::wait_for_file(ctx, open.file).await?;
             }
             // The barrier of the log does not cover a cancelled deletion.
             if changed && !pending && open.directory {
-                barrier::wait_until_replicated(&ctx.node, open.file).await;
+                barrier::wait_until_replicated(ctx, open.file).await?;
             }
         }
         FinalOutcome::Decided(_) => {}
