@@ -82,6 +82,8 @@ pub enum ReportedChange {
 pub enum ModelResponse {
     Status(NtStatus),
     Opened(CreateGrant),
+    /// The size that a CLOSE has returned.
+    Closed(ModelValue<usize>),
     /// The value of each block.
     Data(Vec<u8>),
     Info(ModelFileInfo),
@@ -106,6 +108,7 @@ impl ModelResponse {
                     && model.caching.is_breaking.admits(&server.caching.is_breaking)
                     && model.durability.admits(&server.durability)
             }
+            (ModelResponse::Closed(model), ModelResponse::Closed(server)) => model.admits(server),
             (ModelResponse::Info(model), ModelResponse::Info(server)) => {
                 model.size.admits(&server.size)
                     && model.links.admits(&server.links)

@@ -46,8 +46,8 @@ struct UnflushedWriters(BTreeSet<HistoryHandleId>);
 impl UnflushedWriters {
     /// Records an answered request. True if it shows that no write was lost before it.
     fn are_kept_until(&mut self, operation: &ClientOperation, response: &ModelResponse) -> bool {
-        let is_served =
-            matches!(response, ModelResponse::Data(_)) || *response == ModelResponse::SUCCESS;
+        let is_served = matches!(response, ModelResponse::Data(_) | ModelResponse::Closed(_))
+            || *response == ModelResponse::SUCCESS;
         let has_used_mount = match operation {
             ClientOperation::OnHandle(handle, operation) if is_served => match operation {
                 HandleOperation::Write(..)
@@ -56,7 +56,9 @@ impl UnflushedWriters {
                     self.0.insert(*handle);
                     true
                 }
-                HandleOperation::Flush | HandleOperation::Close => self.0.remove(handle),
+                HandleOperation::Flush
+                | HandleOperation::Close
+                | HandleOperation::CloseWithSize => self.0.remove(handle),
                 HandleOperation::Read(_) | HandleOperation::Resize(_) => true,
                 _ => false,
             },

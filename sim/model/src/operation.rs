@@ -180,6 +180,8 @@ pub enum WatchFilter {
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum HandleOperation {
     Close,
+    /// A CLOSE with SMB2_CLOSE_FLAG_POSTQUERY_ATTRIB, whose response has the size.
+    CloseWithSize,
     Read(BlockRange),
     Write(BlockRange, u8),
     /// Writes one block at the end of the file, wherever that is.
@@ -213,6 +215,17 @@ pub enum HandleOperation {
         tree: bool,
         filter: WatchFilter,
     },
+}
+
+impl HandleOperation {
+    pub fn is_close(&self) -> bool {
+        matches!(self, HandleOperation::Close | HandleOperation::CloseWithSize)
+    }
+
+    pub fn may_change_size(&self) -> bool {
+        use HandleOperation::{Append, Resize, Write};
+        matches!(self, Write(..) | Append(_) | Resize(_))
+    }
 }
 
 /// The capabilities in a TREE_CONNECT response that change what a server must do.
@@ -275,6 +288,14 @@ impl ClientOperation {
                 | ClientOperation::LogOff
                 | ClientOperation::DisconnectTree
         )
+    }
+
+    /// The open that the operation closes.
+    pub fn closed_handle(&self) -> Option<HistoryHandleId> {
+        match self {
+            ClientOperation::OnHandle(handle, operation) if operation.is_close() => Some(*handle),
+            _ => None,
+        }
     }
 
     /// The open that the operation makes or uses.

@@ -2,6 +2,7 @@
 
 mod metadata;
 mod other_servers;
+mod pipelining;
 mod power_cuts;
 mod races;
 mod reclaims;

@@ -246,7 +246,10 @@ impl Plan {
             plan.slow_step_throughout("submits_OpenFile", Duration::from_millis(150));
             plan.slow_step_throughout("submits_BeginCreate", Duration::from_millis(150));
         }
-        if planted == Some(PlantedBug::DeletionNotMoved) {
+        if matches!(
+            planted,
+            Some(PlantedBug::DeletionNotMoved | PlantedBug::CloseOvertakesRequests)
+        ) {
             plan = plan.for_histories();
             plan.faults.clear();
             plan.slow_step_throughout("DecisionToStorage", Duration::from_millis(100));

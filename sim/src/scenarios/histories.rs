@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use holdfast_cluster::planted::PlantedBug;
 use holdfast_cluster::version::{APPLE_OPENS, EMPTINESS_VALIDATION, SECURITY_BREAKS};
 use holdfast_model::campaign::HistoryCampaign;
 use holdfast_model::deviation::{Deviation, ModelTolerances};
@@ -154,6 +155,10 @@ fn features(plan: &Plan) -> ServerFeatures {
     if plan.options.recycle_bin {
         // The judge must be able to read the files in the bin.
         features.remove(&ServerFeature::Permissions);
+    }
+    if plan.planted.is_some_and(|bug| bug != PlantedBug::CloseOvertakesRequests) {
+        // The recorded seeds of the other bugs have no pipelining.
+        features.remove(&ServerFeature::Pipelining);
     }
     features
 }

@@ -117,16 +117,21 @@ impl ClientTracker {
             }
             // Appends that overlap must still fit.
             ClientCommand::OnHandle(id, HandleOperation::Append(_))
+            | ClientCommand::Pipelined(id, HandleOperation::Append(_))
                 if server.size_in_blocks(*id) + self.requests.len() >= usize::from(BLOCKS_MAX) =>
             {
                 None
             }
-            ClientCommand::OnHandle(id, operation) => {
+            ClientCommand::OnHandle(id, operation) | ClientCommand::Pipelined(id, operation) => {
                 own(id).filter(|handle| {
                     handle.state == HandleState::Open && applies_to(operation, &handle.request)
                 })?;
                 let mut pending = self.requests_for(*id);
-                let is_free = pending.all(|(_, earlier)| may_overtake(operation, earlier));
+                let is_pipelined = matches!(command, ClientCommand::Pipelined(..));
+                let is_free = pending.all(|(_, earlier)| {
+                    may_overtake(operation, earlier)
+                        || is_pipelined && may_pipeline(operation, earlier)
+                });
                 is_free.then(|| ClientOperation::OnHandle(*id, operation.clone()))
             }
         }
@@ -224,7 +229,10 @@ impl ClientTracker {
                 ClientOperation::Open(id, _)
                 | ClientOperation::Replay(id, _)
                 | ClientOperation::Reconnect(id, _)
-                | ClientOperation::OnHandle(id, HandleOperation::Close),
+                | ClientOperation::OnHandle(
+                    id,
+                    HandleOperation::Close | HandleOperation::CloseWithSize,
+                ),
                 _,
             ) => {
                 self.handles.remove(&id);
@@ -261,6 +269,7 @@ fn applies_to(operation: &HandleOperation, open: &OpenParameters) -> bool {
         | HandleOperation::Zero(_)
         | HandleOperation::Resize(_)
         | HandleOperation::Flush
+        | HandleOperation::CloseWithSize
         | HandleOperation::MakeResilient => is_file,
         HandleOperation::Lock(_) | HandleOperation::Unlock(..) => {
             is_file && open.access.intersects(AccessMask::READ_DATA | AccessMask::WRITE_DATA)
@@ -280,16 +289,26 @@ fn applies_to(operation: &HandleOperation, open: &OpenParameters) -> bool {
     }
 }
 
-/// True if a client sends `later` while `earlier` is unanswered on the same open. It does so only beside requests that
-/// may wait for ever.
+/// True if even a client that does not pipeline sends `later` on the open of `earlier`, because that may wait for ever.
 fn may_overtake(later: &HandleOperation, earlier: &ClientOperation) -> bool {
     match earlier {
         ClientOperation::OnHandle(_, HandleOperation::Watch { .. }) => {
             !matches!(later, HandleOperation::Watch { .. })
         }
-        ClientOperation::OnHandle(_, HandleOperation::Lock(lock)) => {
-            lock.wait && *later == HandleOperation::Close
-        }
+        ClientOperation::OnHandle(_, HandleOperation::Lock(lock)) => lock.wait && later.is_close(),
         _ => false,
     }
+}
+
+/// True if a client that pipelines sends `later` while `earlier` is unanswered on the same open.
+fn may_pipeline(later: &HandleOperation, earlier: &ClientOperation) -> bool {
+    let ClientOperation::OnHandle(_, earlier) = earlier else { return false };
+    // An open has one position of its listing, one watch, and in histories one index of lock sequences.
+    let is_sequential = |operation: &HandleOperation| match operation {
+        HandleOperation::Lock(lock) => lock.sequence.is_some(),
+        HandleOperation::Unlock(_, sequence) => sequence.is_some(),
+        HandleOperation::List | HandleOperation::Watch { .. } => true,
+        _ => false,
+    };
+    !(earlier.is_close() || is_sequential(earlier) && is_sequential(later))
 }

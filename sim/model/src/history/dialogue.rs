@@ -107,6 +107,9 @@ impl Display for ClientCommand {
             }
             ClientCommand::Cancel(handle) => write!(f, "{handle} cancel"),
             ClientCommand::OnHandle(handle, operation) => write!(f, "{handle} {operation}"),
+            ClientCommand::Pipelined(handle, operation) => {
+                write!(f, "{handle} {operation} pipelined")
+            }
         }
     }
 }
@@ -167,6 +170,7 @@ impl Display for HandleOperation {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
             HandleOperation::Close => f.write_str("close"),
+            HandleOperation::CloseWithSize => f.write_str("close with-size"),
             HandleOperation::Read(range) => write!(f, "read {range}"),
             HandleOperation::Write(range, value) => write!(f, "write {range} {value}"),
             HandleOperation::Append(value) => write!(f, "append {value}"),
@@ -226,6 +230,7 @@ impl Display for ModelResponse {
         match self {
             ModelResponse::Status(status) => write!(f, "{status}"),
             ModelResponse::Opened(grant) => write!(f, "{grant}"),
+            ModelResponse::Closed(size) => write!(f, "closed{}", field("size", size)),
             ModelResponse::Data(blocks) => write!(f, "{blocks:?}"),
             ModelResponse::Info(info) => {
                 write!(f, "SUCCESS{}{}", field("size", &info.size), field("links", &info.links))?;

@@ -18,12 +18,13 @@ pub enum ServerFeature {
     Permissions,
     Appends,
     MetadataWatches,
+    Pipelining,
 }
 
 pub type ServerFeatures = BTreeSet<ServerFeature>;
 
 impl ServerFeature {
-    pub const ALL: [ServerFeature; 13] = [
+    pub const ALL: [ServerFeature; 14] = [
         ServerFeature::Oplocks,
         ServerFeature::Leases,
         ServerFeature::DirectoryLeases,
@@ -37,6 +38,7 @@ impl ServerFeature {
         ServerFeature::Permissions,
         ServerFeature::Appends,
         ServerFeature::MetadataWatches,
+        ServerFeature::Pipelining,
     ];
 
     /// The features about attributes, permissions and sizes. Only some histories use any of them.
@@ -73,6 +75,7 @@ impl ServerFeature {
             ServerFeature::MetadataWatches => {
                 ("metadata-watches", "watches of sizes, times and attributes")
             }
+            ServerFeature::Pipelining => ("pipelining", "several requests at once on one open"),
         }
     }
 }

@@ -66,7 +66,10 @@ pub enum ClientCommand {
     },
     /// Cancels the requests for this open.
     Cancel(HistoryHandleId),
+    /// Skipped while another request on the open is unanswered, unless that may wait for ever.
     OnHandle(HistoryHandleId, HandleOperation),
+    /// Sent although other requests on the open are unanswered.
+    Pipelined(HistoryHandleId, HandleOperation),
 }
 
 impl ClientCommand {

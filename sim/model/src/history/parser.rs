@@ -161,6 +161,9 @@ fn command(words: &mut LineWords<'_>) -> Option<ClientCommand> {
         "stat" => ClientCommand::Stat(handle, words.parse()?),
         "acknowledge" => ClientCommand::Acknowledge { handle, give_up: words.flag("none") },
         "cancel" => ClientCommand::Cancel(handle),
+        _ if words.flag("pipelined") => {
+            ClientCommand::Pipelined(handle, handle_operation(verb, words)?)
+        }
         _ => ClientCommand::OnHandle(handle, handle_operation(verb, words)?),
     })
 }
@@ -214,6 +217,7 @@ fn open_request(
 
 fn handle_operation(verb: &str, words: &mut LineWords<'_>) -> Option<HandleOperation> {
     Some(match verb {
+        "close" if words.flag("with-size") => HandleOperation::CloseWithSize,
         "close" => HandleOperation::Close,
         "read" => HandleOperation::Read(words.range()?),
         "write" => HandleOperation::Write(words.range()?, words.parse()?),

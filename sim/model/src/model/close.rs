@@ -9,8 +9,8 @@ use super::step::{ModelStep, StepInterruption, StepResult};
 use super::tree::{FileLink, LastClose, LinkId, StreamId};
 
 use crate::deviation::Deviation;
-use crate::event::{HistoryRequestId, ModelResponse, ServerMessage};
-use crate::operation::{ClientOperation, HandleOperation, HistoryClientId, HistoryHandleId};
+use crate::event::{HistoryRequestId, ModelResponse, ModelValue, ServerMessage};
+use crate::operation::{ClientOperation, HistoryClientId, HistoryHandleId};
 
 impl ServerModel {
     /// True for a named stream that is deleted and closed.
@@ -21,10 +21,17 @@ impl ServerModel {
 
     /// True if an unanswered request is about to close the open.
     pub(super) fn is_closing(&self, handle: HistoryHandleId) -> bool {
-        let close = ClientOperation::OnHandle(handle, HandleOperation::Close);
-        self.requests
-            .values()
-            .any(|request| *request.operation == close || request.earlier_instance == Some(handle))
+        self.requests.values().any(|request| {
+            request.operation.closed_handle() == Some(handle)
+                || request.earlier_instance == Some(handle)
+        })
+    }
+
+    /// True if a CLOSE has read the size that it returns. No change through its open may succeed after that.
+    pub(super) fn has_final_size(&self, handle: HistoryHandleId) -> bool {
+        self.requests.values().any(|request| {
+            request.operation.closed_handle() == Some(handle) && request.queried.is_some()
+        })
     }
 
     /// True for a break notification whose lease may end before it is sent: by an unanswered request, or by one of `later`.
@@ -36,7 +43,7 @@ impl ServerModel {
         let ServerMessage::BreakNotification(notification) = message else { return false };
         let unanswered = self.requests.values().map(|request| &*request.operation);
         unanswered.chain(later).any(|operation| match operation {
-            ClientOperation::OnHandle(handle, HandleOperation::Close) => {
+            ClientOperation::OnHandle(handle, operation) if operation.is_close() => {
                 self.opens.get(handle).is_some_and(|open| open.lease == Some(notification.lease))
             }
             ClientOperation::Open(_, open) | ClientOperation::Replay(_, open) => {
@@ -60,7 +67,29 @@ impl ModelStep<'_> {
             self.pause_after_emptiness_check(id, open.stream)?;
         }
         self.close(handle);
-        self.complete_close(handle).or(Err(StepInterruption::Performed(handle)))
+        self.complete_close(id, handle).or(Err(StepInterruption::Performed(handle)))
+    }
+
+    /// [MS-SMB2] 3.3.5.10 queries the size and closes the open in two steps. Other opens can change the size in between.
+    pub fn serve_close_with_size(
+        &mut self,
+        id: HistoryRequestId,
+        handle: HistoryHandleId,
+    ) -> StepResult<ModelResponse> {
+        if self.requests[&id].queried.is_none() {
+            let is_alone = self.requests.len() == 1;
+            let has_rivals = self.requests.values().any(|it| it.operation.handle() != Some(handle));
+            // A server may also query the size after the close, when requests that waited for it have changed the file.
+            let size = match has_rivals && self.other_server_may() {
+                true => ModelValue::Any,
+                false => self.size_of(self.opens[&handle].stream),
+            };
+            self.request_mut(id).queried = Some(ModelResponse::Closed(size));
+            if !is_alone && self.either_way() {
+                return Err(StepInterruption::Waits);
+            }
+        }
+        self.serve_close(id, handle)
     }
 
     /// Closes an open without a request of its client.
@@ -156,12 +185,19 @@ impl ModelStep<'_> {
     }
 
     /// The response to a CLOSE, once the name that it deletes is gone.
-    pub fn complete_close(&self, handle: HistoryHandleId) -> StepResult<ModelResponse> {
+    pub fn complete_close(
+        &self,
+        id: HistoryRequestId,
+        handle: HistoryHandleId,
+    ) -> StepResult<ModelResponse> {
         let is_unlinking = self
             .tree
             .links
             .values()
             .any(|link| link.last_close.is_some_and(|close| close.handle == handle));
-        if is_unlinking { Err(StepInterruption::Waits) } else { Ok(ModelResponse::SUCCESS) }
+        if is_unlinking {
+            return Err(StepInterruption::Waits);
+        }
+        Ok(self.requests[&id].queried.clone().unwrap_or(ModelResponse::SUCCESS))
     }
 }

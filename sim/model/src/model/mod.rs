@@ -62,7 +62,7 @@ struct PendingRequest {
     status: RequestStatus,
     /// The open that the request has made, reconnected or closed. The response follows in a further step.
     performed: Option<HistoryHandleId>,
-    /// What the QUERY_INFO of a compound has returned. Its CLOSE follows in a further step.
+    /// What the QUERY_INFO of a compound, or a CLOSE, has read. The close follows in a further step.
     queried: Option<ModelResponse>,
     /// The open of an earlier application instance that this CREATE has found, and closes in a further step.
     earlier_instance: Option<HistoryHandleId>,

@@ -186,7 +186,7 @@ impl ModelStep<'_> {
         // [MS-SMB2] 3.3.5.16, 3.3.7.1: the server tries to cancel the request.
         let attempt = match request.performed {
             Some(handle) if matches!(*request.operation, ClientOperation::OnHandle(..)) => {
-                self.complete_close(handle)
+                self.complete_close(id, handle)
             }
             Some(handle) if matches!(*request.operation, ClientOperation::Stat(..)) => {
                 self.complete_stat(id, handle)
@@ -272,7 +272,10 @@ impl ModelStep<'_> {
             });
         }
         // [MS-SMB2] 3.3.4.17 removes an open from the server's table, and ends its requests, before it closes the file.
-        if *operation != HandleOperation::Close && self.is_closing(handle) && self.either_way() {
+        if !operation.is_close() && self.is_closing(handle) && self.either_way() {
+            return refuse(NtStatus::FILE_CLOSED);
+        }
+        if operation.may_change_size() && self.has_final_size(handle) {
             return refuse(NtStatus::FILE_CLOSED);
         }
         match operation {
@@ -282,6 +285,7 @@ impl ModelStep<'_> {
             HandleOperation::List => return self.list(handle),
             HandleOperation::Watch { tree, filter } => return self.watch(handle, *tree, *filter),
             HandleOperation::Close => return self.serve_close(id, handle),
+            HandleOperation::CloseWithSize => return self.serve_close_with_size(id, handle),
             HandleOperation::Write(range, value) => self.write(id, handle, *range, *value)?,
             HandleOperation::Append(value) => self.append(id, handle, *value)?,
             HandleOperation::Zero(range) => self.zero(id, handle, *range)?,

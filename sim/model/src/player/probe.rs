@@ -82,12 +82,10 @@ impl DirectorySession<'_> {
             (ServerFeature::Attributes, self.probe_attributes(directory, &file).await?),
             (ServerFeature::Permissions, self.probe_permissions(directory, &file).await?),
             (ServerFeature::Appends, appends),
-            (ServerFeature::MetadataWatches, true),
         ];
-        Ok(offers
-            .into_iter()
-            .filter_map(|(feature, is_offered)| is_offered.then_some(feature))
-            .collect())
+        let offered =
+            offers.into_iter().filter_map(|(feature, is_offered)| is_offered.then_some(feature));
+        Ok(offered.chain([ServerFeature::MetadataWatches, ServerFeature::Pipelining]).collect())
     }
 
     /// True if a new file keeps the attribute HIDDEN.

@@ -11,6 +11,7 @@ use holdfast_proto::info::file::{
 };
 use holdfast_proto::info::{FileInformationClass, Information};
 use holdfast_proto::msg::change_notify::ChangeNotifyFlags;
+use holdfast_proto::msg::close::CloseFlags;
 use holdfast_proto::msg::create::{
     AppInstanceId, AppInstanceVersion, AppleCapabilities, AppleQuery, AppleTopics,
     DurableHandleFlags, DurableHandleReconnect, DurableHandleReconnectV2, DurableHandleRequestV2,
@@ -293,6 +294,9 @@ impl WireCodec {
     ) -> Request {
         match operation {
             HandleOperation::Close => CloseRequest { file_id, ..CloseRequest::default() }.into(),
+            HandleOperation::CloseWithSize => {
+                CloseRequest { file_id, flags: CloseFlags::POSTQUERY_ATTRIB }.into()
+            }
             HandleOperation::Flush => FlushRequest { file_id, ..FlushRequest::default() }.into(),
             HandleOperation::Read(range) => {
                 let (offset, length) = self.bytes(*range);

@@ -73,6 +73,10 @@ impl WireCodec {
                 let handle = operation.handle().expect("a CREATE has a handle");
                 ModelResponse::Opened(self.grant(client, handle, &create)?)
             }
+            (
+                Response::Close(close),
+                ClientOperation::OnHandle(_, HandleOperation::CloseWithSize),
+            ) => ModelResponse::Closed(self.size(close.end_of_file)),
             (Response::Read(read), _) => ModelResponse::Data(self.blocks(&read.data)?),
             (
                 Response::Write(write),

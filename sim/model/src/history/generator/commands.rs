@@ -256,10 +256,14 @@ impl HistoryGenerator<'_> {
     ) -> Option<(HistoryClientId, ClientCommand)> {
         let access = if self.percent(4) { AccessMask::NONE } else { kind.access() };
         let racing_path = self.racing_path();
+        let busy_handle = self.busy_handle();
         let mut handles: Vec<_> = self.clients.handles.iter().collect();
         handles.retain(|(_, handle)| {
             handle.state == HandleState::Open && handle.request.access.contains(access)
         });
+        if handles.iter().any(|(id, _)| Some(**id) == busy_handle) {
+            handles.retain(|(id, _)| Some(**id) == busy_handle);
+        }
         let is_racing =
             |id: &HistoryHandleId| racing_path.is_some() && self.model.path_of(*id) == racing_path;
         if handles.iter().any(|(id, _)| is_racing(id)) {

@@ -6,6 +6,7 @@ mod locks;
 mod metadata;
 mod name_races;
 mod overtaken_changes;
+mod pipelining;
 mod profile;
 mod prologues;
 mod race_rounds;
@@ -85,7 +86,8 @@ pub fn generate(seed: u64, mode: GenerationMode, topology: &ServerTopology) -> H
     let profile = GeneratorProfile::draw(&mut random, topology)
         .with_random_focus(&mut Rng::with_seed(!seed), topology)
         .with_random_metadata(&mut Rng::with_seed(seed.reverse_bits()), topology)
-        .with_random_races(&mut Rng::with_seed(seed.swap_bytes()));
+        .with_random_races(&mut Rng::with_seed(seed.swap_bytes()))
+        .with_random_pipelining(&mut Rng::with_seed(seed.rotate_left(23)), topology);
     let share_count = topology.shares.len() as u8;
     let ordinary_share = topology.shares.iter().position(|share| !share.continuously_available);
     let available_share = topology.shares.iter().position(|share| share.continuously_available);
@@ -170,6 +172,7 @@ impl HistoryGenerator<'_> {
                     self.maybe_race_for_empty_directory();
                     self.maybe_leave_during_request();
                     self.maybe_overtake_change();
+                    self.maybe_close_during_requests();
                 }
             }
             let Some((client, command)) = self.next_command() else { continue };
@@ -295,6 +298,7 @@ impl HistoryGenerator<'_> {
                 open.caching = CachingRequest::None;
             }
         }
+        let command = self.maybe_pipelined(command);
         match &command {
             ClientCommand::LogOn { share, .. } => {
                 let share = self.topology.shares[usize::from(*share)];

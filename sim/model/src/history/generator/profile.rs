@@ -185,6 +185,18 @@ impl GeneratorProfile {
         self
     }
 
+    /// Lets the clients of one history in three pipeline their requests.
+    pub fn with_random_pipelining(
+        mut self,
+        random: &mut Rng,
+        topology: &ServerTopology,
+    ) -> GeneratorProfile {
+        if random.u8(..3) == 0 && topology.features.contains(&ServerFeature::Pipelining) {
+            self.features.insert(ServerFeature::Pipelining);
+        }
+        self
+    }
+
     /// Prefers up to three random kinds, and those that change names or end opens. A race needs several of them in a row.
     pub fn favour_races(&mut self, random: &mut Rng) {
         let mut candidates = self.kinds.clone();
@@ -213,7 +225,8 @@ impl GeneratorProfile {
                 ServerFeature::Attributes
                 | ServerFeature::Permissions
                 | ServerFeature::Appends
-                | ServerFeature::MetadataWatches => false,
+                | ServerFeature::MetadataWatches
+                | ServerFeature::Pipelining => false,
             };
             if is_used {
                 features.insert(*feature);
