@@ -32,8 +32,12 @@ impl PlanSource {
             flags += &format!(" --planted {}", bug.name());
         }
         let mut file = source.file.as_deref().map(PlanFile::read).transpose()?;
-        let kinds =
-            [("histories", source.histories), ("races", source.races), ("rules", source.rules)];
+        let kinds = [
+            ("histories", source.histories),
+            ("races", source.races),
+            ("pairs", source.pairs),
+            ("rules", source.rules),
+        ];
         for (key, is_set) in kinds {
             if is_set {
                 flags += &format!(" --{key}");

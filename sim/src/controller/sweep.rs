@@ -83,7 +83,7 @@ impl SeedRun {
 pub fn run(arguments: &SweepArgs) -> anyhow::Result<u8> {
     let code = sweep(arguments)?;
     let source = &arguments.source;
-    if source.file.is_some() || source.histories || source.races || source.rules {
+    if source.file.is_some() || source.histories || source.races || source.pairs || source.rules {
         return Ok(code);
     }
     let mut with_histories = further_sweep(arguments, "histories", HISTORIES_ONE_IN);

@@ -26,6 +26,12 @@ impl fmt::Display for Plan {
         if self.races {
             writeln!(f, "Requests stall at a random step while others overtake them.")?;
         }
+        if self.pairs {
+            writeln!(
+                f,
+                "The histories are pairs of requests, of which the first stalls at each of its steps in turn."
+            )?;
+        }
         if self.rules {
             writeln!(f, "The client checks random cases of single rules.")?;
         }

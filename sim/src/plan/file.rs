@@ -95,6 +95,7 @@ impl PlanFile {
         let faults = given.remove("faults");
         let is_set = |key| given.get(key).and_then(|value| value.get_ref().as_bool()) == Some(true);
         let drawn = match Plan::from_seed(seed, planted) {
+            drawn if is_set("pairs") => drawn.for_pairs(),
             drawn if is_set("races") => drawn.for_races(),
             drawn if is_set("histories") => drawn.for_histories(),
             drawn if is_set("rules") => drawn.for_rules(),

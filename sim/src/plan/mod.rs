@@ -14,6 +14,7 @@ mod focused_runs;
 mod histories;
 mod maintenance;
 mod options;
+mod pairs;
 mod rules;
 mod serde_formats;
 mod shrinking;
@@ -144,6 +145,9 @@ pub struct Plan {
     /// The histories consist of races: requests stall at a random step while several others overtake them.
     #[serde(default)]
     pub races: bool,
+    /// The only client host plays a slice of the enumerated pairs of requests, which the seed selects.
+    #[serde(default)]
+    pub pairs: bool,
     /// The only client checks random cases of the rules that the reference model lacks, instead of the workload.
     #[serde(default)]
     pub rules: bool,
@@ -240,11 +244,7 @@ impl Plan {
             plan.options.jitter = false;
         }
         if planted == Some(PlantedBug::OutdatedLookupAccepted) {
-            plan = plan.for_histories();
-            plan.faults.clear();
-            plan.options.jitter = false;
-            plan.slow_step_throughout("submits_OpenFile", Duration::from_millis(150));
-            plan.slow_step_throughout("submits_BeginCreate", Duration::from_millis(150));
+            plan = plan.for_pairs();
         }
         if matches!(
             planted,
@@ -293,6 +293,7 @@ impl Plan {
             clients,
             histories: false,
             races: false,
+            pairs: false,
             rules: false,
             timers,
             elections: Elections::default(),

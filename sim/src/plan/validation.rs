@@ -99,6 +99,15 @@ impl Plan {
                 "rules are checked by one client, without histories and faults".to_owned(),
             ),
             ("races", self.races && !self.histories, "races need histories".to_owned()),
+            (
+                "pairs",
+                self.pairs
+                    && (!self.histories
+                        || self.races
+                        || self.clients > 1
+                        || !self.faults.is_empty()),
+                "pairs are histories of one client, without races and faults".to_owned(),
+            ),
             ("faults", client > self.clients, format!("there is no client {}", client.max(1) - 1)),
             (
                 "faults",

@@ -10,7 +10,7 @@ use holdfast_cluster::version::{APPLE_OPENS, EMPTINESS_VALIDATION, SECURITY_BREA
 use holdfast_model::campaign::HistoryCampaign;
 use holdfast_model::deviation::{Deviation, ModelTolerances};
 use holdfast_model::history::{
-    GenerationMode, ServerFeature, ServerFeatures, ServerTopology, generate,
+    GenerationMode, History, RequestPair, ServerFeature, ServerFeatures, ServerTopology, generate,
 };
 use holdfast_model::operation::ShareKind;
 use holdfast_model::player::{
@@ -24,10 +24,10 @@ use parking_lot::Mutex;
 use tokio::time::sleep;
 
 use crate::clients::{ClientContext, PASSWORD, SMB_PORT, USER, ordinary_share_of, share_of};
-use crate::event::{ClientEvent, SimClientId, SimEvent};
+use crate::event::{ClientEvent, SimClientId, SimEvent, SimTime};
 use crate::plan::Plan;
 use crate::world::address::node_ip;
-use crate::world::race_schedule;
+use crate::world::{race_schedule, step_stall};
 
 const STARTUP_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Histories that are played to shrink a violation.
@@ -58,7 +58,6 @@ async fn play_all(
     is_violated: &AtomicBool,
 ) -> Result<(), WorkspaceError> {
     let plan = &context.plan;
-    let recorder = &context.recorder;
     let mut tolerances = ModelTolerances {
         failures: !plan.faults.is_empty(),
         volatile_writes: plan.has_host_caches() && !plan.faults.is_empty(),
@@ -105,6 +104,9 @@ async fn play_all(
         create_nested_root(&campaign).await?;
     }
     campaign.create_directory().await?;
+    if plan.pairs {
+        return play_pairs(context, &campaign, is_violated).await;
+    }
     let mut has_verdict = false;
     for number in 0u64.. {
         // Each host plays until one history is decided, even if the faults have already ended.
@@ -113,37 +115,74 @@ async fn play_all(
         }
         let seed = plan.seed.wrapping_shl(24) | u64::from(host.0) << 16 | number;
         let history = generate(seed, generation_mode(plan, seed), &topology);
-        // The model does not judge the removal of the directory, and the storage ends with the run.
-        let outcome = campaign.play_without_cleanup(&history).await?;
-        recorder.count("connections_failed", outcome.failures as u64);
-        has_verdict |= !matches!(outcome.verdict, HistoryVerdict::Undecided(_));
-        match outcome.verdict {
-            HistoryVerdict::Passed => {
-                recorder.record(SimEvent::HistoryPassed { operations: outcome.operations as u64 })
+        has_verdict |= judge(context, &campaign, &history, is_violated).await?;
+    }
+    Ok(())
+}
+
+/// Plays each pair of the plan once for every step of its first request.
+async fn play_pairs(
+    context: &ClientContext,
+    campaign: &HistoryCampaign,
+    is_violated: &AtomicBool,
+) -> Result<(), WorkspaceError> {
+    let (pairs, share) = context.plan.pair_slice(RequestPair::all());
+    for pair in pairs {
+        let history = pair.history(share);
+        // The last history has no stall, because its first request has run out of steps.
+        for step in 0.. {
+            step_stall::choose(step);
+            judge(context, campaign, &history, is_violated).await?;
+            if is_violated.load(Ordering::Relaxed) {
+                return Ok(());
             }
-            HistoryVerdict::Undecided(UndecidedReason::NoSession(error)) => {
-                return Err(error.into());
+            if !step_stall::has_stalled() {
+                break;
             }
-            HistoryVerdict::Undecided(reason) => {
-                println!("# a history is not decided: {reason}");
-                recorder.count("histories_undecided", 1);
-            }
-            HistoryVerdict::Violated(mut violation) => {
-                if !is_violated.swap(true, Ordering::Relaxed) {
-                    // The cause of a planted bug is known, and shrinking takes most of the run.
-                    if plan.planted.is_none() {
-                        println!("# a history has a wrong answer; shrinking it");
-                        campaign.shrink(&mut violation, SHRINK_ATTEMPTS).await;
-                    }
-                    let dialogue = violation.dialogue;
-                    // The report has only one line.
-                    print!("{dialogue}");
-                    recorder.record(SimEvent::HistoryViolated { dialogue });
+        }
+        context.recorder.count("pairs_played", 1);
+    }
+    Ok(())
+}
+
+/// Plays a history, and records its verdict. False if it is not decided.
+async fn judge(
+    context: &ClientContext,
+    campaign: &HistoryCampaign,
+    history: &History,
+    is_violated: &AtomicBool,
+) -> Result<bool, WorkspaceError> {
+    let ClientContext { plan, recorder, .. } = context;
+    // The model does not judge the removal of the directory, and the storage ends with the run.
+    let outcome = campaign.play_without_cleanup(history).await?;
+    recorder.count("connections_failed", outcome.failures as u64);
+    let is_decided = !matches!(outcome.verdict, HistoryVerdict::Undecided(_));
+    match outcome.verdict {
+        HistoryVerdict::Passed => {
+            recorder.record(SimEvent::HistoryPassed { operations: outcome.operations as u64 })
+        }
+        HistoryVerdict::Undecided(UndecidedReason::NoSession(error)) => {
+            return Err(error.into());
+        }
+        HistoryVerdict::Undecided(reason) => {
+            println!("# a history is not decided: {reason}");
+            recorder.count("histories_undecided", 1);
+        }
+        HistoryVerdict::Violated(mut violation) => {
+            if !is_violated.swap(true, Ordering::Relaxed) {
+                // The cause of a planted bug is known, and shrinking takes most of the run.
+                if plan.planted.is_none() {
+                    println!("# a history has a wrong answer; shrinking it");
+                    campaign.shrink(&mut violation, SHRINK_ATTEMPTS).await;
                 }
+                let dialogue = violation.dialogue;
+                // The report has only one line.
+                print!("{dialogue}");
+                recorder.record(SimEvent::HistoryViolated { dialogue });
             }
         }
     }
-    Ok(())
+    Ok(is_decided)
 }
 
 fn generation_mode(plan: &Plan, seed: u64) -> GenerationMode {
@@ -194,9 +233,7 @@ fn target(plan: &Plan, volume: VolumeId) -> TargetServer {
         domain: String::new(),
         password: PASSWORD.to_owned(),
         fill_random: |bytes| madsim::rand::thread_rng().fill_bytes(bytes),
-        time_until_slow: plan.races.then_some(|| {
-            race_schedule::time_until_round(madsim::time::TimeHandle::current().elapsed())
-        }),
+        time_until_slow: time_until_slow(plan),
         timeouts: PlayerTimeouts {
             grace: Duration::from_millis(30),
             response: if plan.faults.is_empty() {
@@ -207,6 +244,20 @@ fn target(plan: &Plan, volume: VolumeId) -> TargetServer {
             history: Duration::from_secs(100),
         },
     }
+}
+
+/// What the player calls before the first request of a race.
+fn time_until_slow(plan: &Plan) -> Option<fn() -> Duration> {
+    fn now() -> SimTime {
+        madsim::time::TimeHandle::current().elapsed()
+    }
+    if plan.pairs {
+        return Some(|| {
+            step_stall::begin_race(now());
+            Duration::ZERO
+        });
+    }
+    plan.races.then_some(|| race_schedule::time_until_round(now()))
 }
 
 /// The user of a host in a run with home directories.

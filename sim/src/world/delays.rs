@@ -24,7 +24,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
-use super::{SimWorld, race_schedule, reply_faults};
+use super::{SimWorld, race_schedule, reply_faults, step_stall};
 use crate::event::SimTime;
 use crate::plan::Plan;
 use crate::plan::step_kinds::{AFTER_DECISION, BEFORE_SUBMIT};
@@ -96,6 +96,7 @@ pub struct DelayInjector {
     /// Applies to nodes without a slowdown of their own.
     jitter: Option<TaskSlowdown>,
     has_races: bool,
+    has_pairs: bool,
 }
 
 impl DelayInjector {
@@ -105,6 +106,7 @@ impl DelayInjector {
             random: Mutex::new(RandomStream::TaskDelays.generator(plan.seed)),
             jitter: plan.options.jitter.then_some(JITTER),
             has_races: plan.races,
+            has_pairs: plan.pairs,
         }
     }
 
@@ -155,11 +157,14 @@ impl DelayInjector {
         }
     }
 
-    /// How long a step stalls so that other requests overtake it. Zero in plans without races.
+    /// How long a step stalls so that other requests overtake it. Zero in plans without races or pairs.
     pub fn race_stall(&self, now: SimTime) -> Duration {
-        match self.has_races {
-            true => race_schedule::draw_stall(now, &mut self.random.lock()),
-            false => Duration::ZERO,
+        if self.has_pairs {
+            step_stall::count_step(now)
+        } else if self.has_races {
+            race_schedule::draw_stall(now, &mut self.random.lock())
+        } else {
+            Duration::ZERO
         }
     }
 

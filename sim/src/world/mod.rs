@@ -22,6 +22,7 @@ mod replacement;
 mod reply_faults;
 mod snapshots;
 mod state_diff;
+pub mod step_stall;
 mod storage;
 mod storage_paths;
 mod storage_stalls;

@@ -7,6 +7,7 @@ mod clients;
 mod dialogue;
 mod features;
 mod generator;
+mod pairs;
 mod parser;
 
 use std::time::Duration;
@@ -16,6 +17,7 @@ use crate::path::ModelPath;
 pub use clients::{ClientTracker, HandleState};
 pub use features::{ServerFeature, ServerFeatures};
 pub use generator::{GenerationMode, RACE_HEAD_START, ServerTopology, generate};
+pub use pairs::RequestPair;
 pub use parser::HistorySyntaxError;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
