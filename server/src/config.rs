@@ -74,9 +74,10 @@ pub(crate) const EXAMPLE_CONFIG: &str = r#"A configuration file:
   path = "/srv/holdfast"
   snapshots = ".snapshots/%Y-%m-%dT%H%M%SZ"
                                    # optional: snapshots of the volume on the
-                                   # same mount, with their time (UTC). Clients
-                                   # see them as previous versions. The first
-                                   # directory is hidden; keep nothing else in it
+                                   # same mount, with their time (UTC) and * for
+                                   # any label. Clients see them as previous
+                                   # versions. The first directory is hidden;
+                                   # keep nothing else in it
   snapshot_command = ["/usr/local/sbin/snapshot"]
                                    # optional: creates and deletes snapshots on
                                    # storage other than CephFS and btrfs
