@@ -697,7 +697,7 @@ pub enum Command {
         ranges: Vec<LockRange>,
         sequence: Option<LockSequence>,
     },
-    /// Withdraws a lock whose grant barrier could not be passed.
+    /// Withdraws a lock whose grant barrier has timed out. Only releases before 0.4.0 submit it; their logs must still apply.
     WithdrawLock {
         open: OpenRef,
         ranges: Vec<LockRange>,

@@ -1,4 +1,4 @@
-//! Withdraws a lock whose grant barrier could not be passed, and forgets the number of its request.
+//! Withdraws a lock whose grant barrier has timed out in a release before 0.4.0, and forgets the number of its request.
 
 use crate::apply::*;
 use crate::command::{LockRange, LockSequence, OpenRef};
