@@ -14,6 +14,7 @@ use crate::command::{Command, DutyId, NodeIncarnation, SubmitId};
 use crate::members::{MemberChange, MemberChangeStatus, MemberInfo};
 use crate::outcome::Outcome;
 use crate::peer::{NoPeerReply, PeerReply, PeerRequest};
+use crate::ports::Clock;
 use crate::state::{ClusterState, NameHolder};
 
 /// A node lease's length, counted on the boot clock from the moment at which its renewal was sent.
@@ -135,12 +136,15 @@ pub struct NodeLease {
     connected: AtomicBool,
     /// No volume uses timed fencing, so storage operations may outlast the node lease.
     takeover_needs_proof: AtomicBool,
+    /// Signalled by each renewal, and by the fence.
+    changed: Notify,
 }
 
 impl NodeLease {
     /// Extends the right to `deadline` on the boot clock; never shortens it.
     pub fn extend_to(&self, deadline: Duration) {
         self.deadline_nanos.fetch_max(deadline.as_nanos() as u64, Ordering::AcqRel);
+        self.changed.notify_waiters();
     }
 
     /// Extends the right by a renewal that was sent at `sent_at`.
@@ -178,6 +182,22 @@ impl NodeLease {
     /// Records that the incarnation was fenced.
     pub fn set_fenced(&self) {
         self.fenced.store(true, Ordering::Release);
+        self.changed.notify_waiters();
+    }
+
+    /// Waits until the right holds. False once the incarnation is fenced.
+    pub async fn wait_until_valid(&self, clock: &dyn Clock) -> bool {
+        while !self.is_valid_at(clock.boot()) {
+            // Created before the checks, so that a change in between is not missed.
+            let changed = self.changed.notified();
+            if self.is_fenced() {
+                return false;
+            }
+            if !self.is_valid_at(clock.boot()) {
+                changed.await;
+            }
+        }
+        true
     }
 
     /// True once the incarnation is known to be fenced.

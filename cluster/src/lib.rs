@@ -4,8 +4,8 @@
 //! openraft.
 
 pub use holdfast_machine::{
-    change, command, coverage, effect, encoding, log_time, outcome, planted, sometimes, state,
-    version,
+    change, command, coverage, effect, encoding, inconsistency, log_time, outcome, planted,
+    sometimes, state, version,
 };
 
 // The simulation of the log runs it without a network.

@@ -710,6 +710,12 @@ pub enum Command {
     },
 
     // Names.
+    /// Keeps the names on a path from changing while the submitter looks it up. The command waits until a later one takes its
+    /// place ([`NameVersion::reservation`]), or until it is cancelled.
+    ReservePath {
+        session: SessionId,
+        location: FileLocation,
+    },
     /// FileDispositionInformation.
     SetDeletePending {
         open: OpenRef,
@@ -742,6 +748,7 @@ pub enum Command {
     /// Ends a duty: its storage step was carried out, or could not be.
     EndDuty {
         duty: DutyId,
+        /// For [`crate::outcome::DutyKind::CheckEmpty`]: the directory is empty.
         done: bool,
     },
 

@@ -9,6 +9,7 @@ pub mod command;
 pub mod coverage;
 pub mod effect;
 pub mod encoding;
+pub mod inconsistency;
 mod legacy;
 pub mod log_time;
 pub mod outcome;

@@ -148,7 +148,7 @@ pub struct BrokenLease {
     pub notifier: Option<NodeIncarnation>,
 }
 
-/// A change of names that is decided and waits for its storage step.
+/// A storage step that the log has decided.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum DutyKind {
     /// Remove the name, if it still denotes `file`.
@@ -165,6 +165,8 @@ pub enum DutyKind {
         /// The file keeps its old name in addition.
         link: bool,
     },
+    /// Find out whether the directory `file` is empty. The close of an open with delete-on-close depends on that.
+    CheckEmpty { file: FileKey, location: FileLocation },
 }
 
 /// A duty and its number.
@@ -191,7 +193,9 @@ impl Duty {
     /// The locations whose names the duty reserves.
     pub fn locations(&self) -> Vec<&FileLocation> {
         match &self.kind {
-            DutyKind::Delete { location, .. } => vec![location],
+            DutyKind::Delete { location, .. } | DutyKind::CheckEmpty { location, .. } => {
+                vec![location]
+            }
             DutyKind::Rename { from, to, .. } => vec![from, to],
         }
     }
@@ -206,6 +210,7 @@ impl Duty {
     pub fn changed_directories(&self) -> BTreeSet<FileKey> {
         match &self.kind {
             DutyKind::Delete { location, .. } => BTreeSet::from([location.listing_directory()]),
+            DutyKind::CheckEmpty { .. } => BTreeSet::new(),
             DutyKind::Rename { to, link: true, .. } => BTreeSet::from([to.listing_directory()]),
             DutyKind::Rename { from, to, .. } => {
                 BTreeSet::from([from.listing_directory(), to.listing_directory()])
@@ -260,7 +265,7 @@ pub enum Outcome {
         index: u64,
         leases: Vec<BrokenLease>,
     },
-    /// The open is closed. `duty`: the deletion that begins with its close, if any.
+    /// The open is closed, or [closing](crate::state::OpenBinding::Closing). `duty`: the deletion that begins with its close.
     Closed {
         duty: Option<Duty>,
     },

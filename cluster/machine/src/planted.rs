@@ -168,10 +168,8 @@ planted_bugs! {
     MarkRemovedBeforeGrant = "mark-removed-before-grant",
     /// A deletion waits for the clients that cache the listing before it is carried out, and not after that.
     ListingToldBeforeDeletion = "listing-told-before-deletion",
-    /// A request that waits for a name again, because another one got it first, is not woken any more.
+    /// A request that waits for a guard is not woken when the one before it leaves the queue.
     WaitForNameForgotten = "wait-for-name-forgotten",
-    /// A file that is renamed while it is marked for deletion stays.
-    DeletionNotMoved = "deletion-not-moved",
     /// An open of a renamed file can be reclaimed by its old name only once.
     OldNameForgotten = "old-name-forgotten",
     /// A lease break does not wait for the response that grants the lease.
@@ -238,6 +236,26 @@ planted_bugs! {
     OutdatedEmptinessAccepted = "outdated-emptiness-accepted",
     /// A CLOSE does not wait for the requests that are under way on its open.
     CloseOvertakesRequests = "close-overtakes-requests",
+    /// Commands do not wait for the guard of a name.
+    NameGuardIgnored = "name-guard-ignored",
+    /// Commands do not wait for the guard of a file.
+    FileGuardIgnored = "file-guard-ignored",
+    /// The open of a directory does not wait for the names that are being added to it.
+    EntriesGuardIgnored = "entries-guard-ignored",
+    /// The rename or deletion of a directory and the commands beneath it do not wait for each other.
+    TreeGuardIgnored = "tree-guard-ignored",
+    /// A close marks its file for deletion while a storage step changes that file.
+    CloseIgnoresGuards = "close-ignores-guards",
+    /// A close by the server marks a directory for deletion without a check that it is empty.
+    FullDirectoryMarked = "full-directory-marked",
+    /// A create or rename is carried out although its name has been taken since its lookup.
+    TakenNameAccepted = "taken-name-accepted",
+    /// A request is refused because of a grant whose barrier has not been passed.
+    RefusalBeforeBarrier = "refusal-before-barrier",
+    /// A name is reported as missing while a rename gives it to another file.
+    ReplacedNameMissing = "replaced-name-missing",
+    /// A request whose lookup is out of date again and again does not reserve its path.
+    PathNeverReserved = "path-never-reserved",
 }
 
 impl PlantedBug {

@@ -88,6 +88,8 @@ pub const EMPTINESS_VALIDATION: u32 = RELEASE_0_3;
 pub const OTHER_STORAGE: u32 = RELEASE_0_4;
 /// The version since which an open records that its client is Apple's.
 pub const APPLE_OPENS: u32 = RELEASE_0_4;
+/// The version since which commands wait for the guards of storage steps, and paths can be reserved for a lookup.
+pub const GUARDS: u32 = RELEASE_0_4;
 /// The version since which a shadow copy set names the ClientGuid of its client.
 pub const SHADOW_COPY_CLIENT_GUIDS: u32 = RELEASE_0_4;
 
@@ -186,6 +188,7 @@ impl Command {
             Command::EndLostSessions { .. }
             | Command::BeginTakeover { .. }
             | Command::EndTakeover { .. } => TAKEOVER_BY_CLIENT,
+            Command::ReservePath { .. } => GUARDS,
             Command::BreakHandles { .. } => SECURITY_BREAKS,
             Command::AfterSteps { .. } => STAGED_CREATES,
             Command::DelegateShared { .. } => SHARED_DELEGATION,

@@ -45,10 +45,11 @@ fn the_earlier_of_a_deletion_and_a_create_wins() {
     let open = open_directory(&mut cluster, CreateOptions::NONE);
     let outdated = delete(&cluster, open);
     let Outcome::Intent { intent, .. } = begin_create(&mut cluster, "a") else { panic!() };
-    assert_eq!(cluster.submit(1, outdated), OUTDATED);
+    let wait = cluster.expect_wait(1, outdated);
+    cluster.submit(2, Command::FailCreate { intent, untouched: true });
+    assert_eq!(cluster.state.outcome_of(wait), Some(&OUTDATED));
     assert!(!cluster.state.delete_pending(key(DIR)));
 
-    cluster.submit(2, Command::FailCreate { intent, untouched: true });
     cluster.submit(1, delete(&cluster, open));
     assert_eq!(begin_create(&mut cluster, "a"), Outcome::Refused(CommandRefusal::DeletePending));
 }
@@ -78,7 +79,8 @@ fn a_create_ends_the_wait_of_a_deletion_for_a_lease_break() {
     cluster.expect_grant(2, leased);
     let open = open_directory(&mut cluster, CreateOptions::NONE);
     cluster.expect_wait(1, delete(&cluster, open));
-    begin_create(&mut cluster, "a");
+    let Outcome::Intent { intent, .. } = begin_create(&mut cluster, "a") else { panic!() };
+    cluster.submit(2, Command::FailCreate { intent, untouched: true });
     assert_eq!(cluster.state.waits().count(), 0);
     assert!(!cluster.state.delete_pending(key(DIR)));
 }

@@ -644,7 +644,8 @@ fn drain(cluster: &mut RandomWorkload) {
     for _ in 0..20 {
         apply(cluster, unjoined, LogTime::STEP_MAX_NANOS, Command::Tick);
     }
-    assert_eq!(cluster.state.open_count(), 0);
+    // No node is left to end the storage steps for which closes wait.
+    assert_eq!(cluster.state.open_count(), cluster.state.closing_opens().len());
     assert_eq!(cluster.state.waits().count(), 0);
     let remaining: Vec<DeadlineAction> = cluster.state.deadlines().map(|(_, row)| row).collect();
     assert!(remaining.is_empty(), "{remaining:?}");

@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_cluster::command::Command;
-use holdfast_cluster::state::{ClusterState, NameKey, WaitTarget, WaitingRequest};
+use holdfast_cluster::command::{Command, FileLocation};
+use holdfast_cluster::state::{
+    ClusterState, Guard, NameDigest, NameKey, WaitTarget, WaitingRequest,
+};
 use holdfast_node::open_files::is_suspected;
 use holdfast_proto::types::{FileKey, FoldedName, NodeId, Sid};
 
@@ -34,7 +36,7 @@ pub(super) fn explain(
         let Some((first, open_file)) = open_files.first() else { continue };
         files.push(pb::FileUse {
             path: open_file.path.clone(),
-            waiters: list_waiters(state, lookup, key, &NameKey::of(&first.location)),
+            waiters: list_waiters(state, lookup, key, &first.location),
             changing: file.duty().is_some() || file.is_being_overwritten(),
             holders: open_files.into_iter().map(|(_, open_files)| to_holder(open_files)).collect(),
             blocked_by,
@@ -75,12 +77,15 @@ fn list_waiters(
     state: &ClusterState,
     lookup: ClientLookup<'_>,
     key: FileKey,
-    name: &NameKey,
+    location: &FileLocation,
 ) -> Vec<pb::FileWaiter> {
     let waits = state.waits().map(|(_, wait)| wait).filter(|wait| match &wait.target {
         WaitTarget::File(file) => *file == key,
-        WaitTarget::Name(reserved) => reserved == name,
-        WaitTarget::Intent(_) => false,
+        WaitTarget::Name(reserved) => *reserved == NameKey::of(location),
+        WaitTarget::Guards(guards) => guards.iter().any(|access| {
+            [Guard::File(key), Guard::Name(NameDigest::of(location))].contains(&access.guard)
+        }),
+        WaitTarget::Intent(_) | WaitTarget::Lookup(_) => false,
     });
     let waiter = |wait: &WaitingRequest| pb::FileWaiter {
         node: wait.submit.node.0,

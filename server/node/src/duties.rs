@@ -14,10 +14,11 @@ use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_cluster::sometimes;
 use holdfast_cluster::state::NameHolder;
 use holdfast_proto::types::{CompletionFilter, CreateAction, FileKey, VolumeId};
-use holdfast_vfs::{DirRef, EntryRef, IntentMarker, RenameMode, VfsError};
+use holdfast_vfs::{DirRef, EntryRef, IntentMarker, OpenAccess, RenameMode, VfsError};
 use tracing::{debug, info, warn};
 
 use crate::active_work::{WorkGuard, WorkItem};
+use crate::caching::barrier;
 use crate::gate::GateError;
 use crate::ports::{SubmitError, Vfs};
 use crate::recycling::{self, RecycleResult};
@@ -60,6 +61,7 @@ async fn run_and_record(
         return Ok(());
     }
     gap::pass(Gap::DecisionToStorage).await;
+    announce_missing_name(node, &duty.kind).await;
     avoid_silly_rename(node, &duty.kind).await;
     // The log must follow the names on the storage, also if their sync fails. Opens would otherwise keep a path that is gone.
     let mut has_changed_names = false;
@@ -122,6 +124,14 @@ async fn run_and_record(
     result
 }
 
+/// A directory replaces a file in two calls to the storage, between which the name is missing. Every node must have the duty before
+/// that, so that its lookups wait for the end.
+async fn announce_missing_name(node: &Node, kind: &DutyKind) {
+    if let DutyKind::Rename { file, directory: true, replace: Some(_), .. } = kind {
+        barrier::wait_until_applied_everywhere(node, *file).await;
+    }
+}
+
 /// Records in the background that a staged create or a duty has succeeded.
 pub fn record_end_later(node: &Arc<Node>, step: NameHolder, work_guard: WorkGuard) {
     let deferral = node.cluster.defer_end(step);
@@ -151,7 +161,7 @@ async fn record_creation_time(node: &Node, kind: &DutyKind) {
     let (file, location) = match kind {
         DutyKind::Delete { file, location, directory: false } => (file, location),
         DutyKind::Rename { file, from, directory: false, link: false, .. } => (file, from),
-        DutyKind::Delete { .. } | DutyKind::Rename { .. } => return,
+        DutyKind::Delete { .. } | DutyKind::Rename { .. } | DutyKind::CheckEmpty { .. } => return,
     };
     let (Some(vfs), Ok(file_ref)) =
         (node.volume(file.volume), locations::file_ref(location, *file))
@@ -172,8 +182,7 @@ async fn record_creation_time(node: &Node, kind: &DutyKind) {
 /// True for refusals that are no fault of the storage and that clients handle. A client copies a
 /// file, for example, that cannot be moved to another file system.
 fn is_expected_error(kind: &DutyKind, error: &VfsError) -> bool {
-    let is_rename = matches!(kind, DutyKind::Rename { .. });
-    is_rename
+    !matches!(kind, DutyKind::Delete { .. })
         && matches!(
             error,
             VfsError::LeavesVolume | VfsError::DirectoryNotEmpty | VfsError::AlreadyExists
@@ -195,6 +204,7 @@ fn log_failure(duty: &Duty, error: &VfsError, has_changed_names: bool) {
 fn describe(kind: &DutyKind) -> (&'static str, &str) {
     match kind {
         DutyKind::Delete { location, .. } => ("delete a file or directory", &location.path),
+        DutyKind::CheckEmpty { location, .. } => ("delete a directory", &location.path),
         DutyKind::Rename { from, link: true, .. } => ("link a file", &from.path),
         DutyKind::Rename { from, .. } => ("rename a file or directory", &from.path),
     }
@@ -277,6 +287,17 @@ pub async fn change_names(
                 return Ok(Vec::new());
             }
             Ok(bin_directory.into_iter().chain([dir]).collect())
+        }
+        DutyKind::CheckEmpty { file, location } => {
+            let vfs = node.volume(file.volume).ok_or(VfsError::NotSupported)?;
+            let directory = vfs
+                .open(node.issuer(), &locations::file_ref(location, *file)?, OpenAccess::METADATA)
+                .await?;
+            if directory.is_empty().await? {
+                Ok(Vec::new())
+            } else {
+                Err(VfsError::DirectoryNotEmpty)
+            }
         }
         DutyKind::Rename { file, from, to, replace, directory, hidden_location, link } => {
             let vfs = node.volume(file.volume).ok_or(VfsError::NotSupported)?;
@@ -418,14 +439,14 @@ async fn open_file_losing_name(node: &Node, vfs: &dyn Vfs, kind: &DutyKind) -> O
             let target = vfs.lookup(node.issuer(), &dir, to.name()).await.ok()??;
             (target.stat.key == *file).then_some(*file)
         }
-        DutyKind::Rename { .. } => None,
+        DutyKind::Rename { .. } | DutyKind::CheckEmpty { .. } => None,
     }
 }
 
 /// Closes this node's idle descriptors of a file that loses a name, on storage that would otherwise
 /// keep that as a hidden name (the "silly rename" of NFS). The descriptors are reopened on demand.
 async fn avoid_silly_rename(node: &Node, kind: &DutyKind) {
-    let (DutyKind::Delete { file, .. } | DutyKind::Rename { file, .. }) = kind;
+    let (DutyKind::Delete { file, .. } | DutyKind::Rename { file, .. }) = kind else { return };
     let Some(vfs) = node.volume(file.volume).filter(|vfs| vfs.has_silly_rename()) else { return };
     let Some(file) = open_file_losing_name(node, &**vfs, kind).await else { return };
     let state = node.cluster.state();
@@ -523,8 +544,7 @@ async fn close_unclaimed_grant(node: &Arc<Node>, outcome: Outcome) {
 /// Releases an open that the log binds to a session of this node although the session does not have
 /// it. The open then waits for its client, as after a lost connection.
 pub async fn release_unserved_open(node: &Node, open: OpenRef) -> Result<(), SubmitError> {
-    node.gate.seal(open);
-    node.gate.drain_open(open).await;
+    node.gate.seal_and_drain(open).await;
     gap::pass(Gap::DrainToRelease).await;
     if node.cluster.submit(Command::ReleaseOpen { open }).await? == Outcome::Done {
         info!(open = %open.open, "released an open that no session of this node has");
@@ -541,8 +561,7 @@ pub async fn close_undelivered_open(node: &Arc<Node>, open: OpenRef) {
     let abandoned = record.generation > 1 || record.action != CreateAction::Created;
     let session = record.bound_to().map(|(_, session)| session);
     drop(state);
-    node.gate.seal(open);
-    node.gate.drain_open(open).await;
+    node.gate.seal_and_drain(open).await;
     let changed = CompletionFilter::NONE;
     let command = Command::CloseOpen { open, abandoned, empty_at: None, unchanged: false, changed };
     match node.cluster.submit(command).await {

@@ -386,6 +386,7 @@ impl Node {
         let mut connections = self.connections.lock();
         connections.remove(&id);
         self.descriptors.set_connection_count(connections.len());
+        self.break_sender.notify_client_change();
     }
 
     /// Every open connection, oldest first.

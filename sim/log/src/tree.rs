@@ -97,6 +97,9 @@ impl NameTree {
     /// False if the storage refuses the step.
     pub fn perform(&mut self, duty: &DutyKind) -> bool {
         match duty {
+            DutyKind::CheckEmpty { file, .. } => {
+                return self.names.keys().all(|(parent, _)| parent != file);
+            }
             DutyKind::Delete { file, location, directory } => {
                 let is_full = *directory && self.names.keys().any(|(parent, _)| parent == file);
                 if is_full || self.file_at(location) != Some(*file) {

@@ -120,7 +120,6 @@ impl Deviation {
         Deviation::DeletePendingStatus,
         Deviation::BreakAtDeleteOnClose,
         Deviation::NameCollision,
-        Deviation::DoomedFullDirectory,
         Deviation::ReplacedNameKeepsCase,
         Deviation::LeaseLostToLocks,
         Deviation::EarlyChanges,

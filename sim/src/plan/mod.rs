@@ -246,10 +246,7 @@ impl Plan {
         if planted == Some(PlantedBug::OutdatedLookupAccepted) {
             plan = plan.for_pairs();
         }
-        if matches!(
-            planted,
-            Some(PlantedBug::DeletionNotMoved | PlantedBug::CloseOvertakesRequests)
-        ) {
+        if planted == Some(PlantedBug::CloseOvertakesRequests) {
             plan = plan.for_histories();
             plan.faults.clear();
             plan.slow_step_throughout("DecisionToStorage", Duration::from_millis(100));

@@ -29,6 +29,7 @@ pub enum RuleTopic {
     Reclaims,
     StorageCalls,
     Crowds,
+    Starvation,
     Logons,
     PowerCuts,
     ShadowCopies,

@@ -22,6 +22,7 @@ mod requests;
 mod rights;
 mod settings;
 mod shadow_copies;
+mod starvation;
 mod storage_calls;
 mod volumes;
 
@@ -76,6 +77,7 @@ const TOPICS: &[(RuleTopic, ReplicaLag, TopicFn)] = &[
     (RuleTopic::Reclaims, Tolerated, |run| Box::pin(reclaims::check(run))),
     (RuleTopic::StorageCalls, Excluded, |run| Box::pin(storage_calls::check(run))),
     (RuleTopic::Crowds, Excluded, |run| Box::pin(crowds::check(run))),
+    (RuleTopic::Starvation, Excluded, |run| Box::pin(starvation::check(run))),
     (RuleTopic::Logons, Tolerated, |run| Box::pin(logons::check(run))),
     (RuleTopic::PowerCuts, Excluded, |run| Box::pin(power_cuts::check(run))),
     (RuleTopic::ShadowCopies, Excluded, |run| Box::pin(shadow_copies::check(run))),

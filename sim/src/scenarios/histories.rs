@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use holdfast_cluster::planted::PlantedBug;
-use holdfast_cluster::version::{APPLE_OPENS, EMPTINESS_VALIDATION, SECURITY_BREAKS};
+use holdfast_cluster::version::{APPLE_OPENS, EMPTINESS_VALIDATION, GUARDS, SECURITY_BREAKS};
 use holdfast_model::campaign::HistoryCampaign;
 use holdfast_model::deviation::{Deviation, ModelTolerances};
 use holdfast_model::history::{
@@ -72,6 +72,9 @@ async fn play_all(
     }
     if plan.options.newest_version() < SECURITY_BREAKS {
         tolerances.deviations.insert(Deviation::SecurityWithoutBreak);
+    }
+    if plan.options.newest_version() < GUARDS {
+        tolerances.deviations.insert(Deviation::DoomedFullDirectory);
     }
     if plan.options.newest_version() < EMPTINESS_VALIDATION {
         tolerances.deviations.insert(Deviation::DeletionRace);

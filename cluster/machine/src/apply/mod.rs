@@ -1,12 +1,13 @@
 //! How each command changes the state. Each command has a file of its own, and so has each helper that several commands
 //! share.
 //!
-//! A command first checks its refusals in their order of precedence. Then it waits or changes the state. A change that
-//! affects what a file or a name allows marks it as dirty. At the end of the entry, the requests that wait there are
-//! decided again ([`wait_resolution`]).
+//! A command first waits for its guards ([`guard_waits`]), so no rule meets a storage step that concerns it. Its rule then checks the
+//! refusals in their order of precedence, and waits for clients or changes the state. A change that affects what a file allows marks
+//! it as dirty. At the end of the entry, the requests that wait there are decided again ([`wait_resolution`]).
 
 mod addresses;
 mod admission;
+mod guard_waits;
 mod tables;
 mod wait_resolution;
 mod waiting;
@@ -34,7 +35,7 @@ use crate::effect::Effect;
 use crate::outcome::{CommandRefusal, Outcome};
 use crate::sometimes;
 use crate::state::{
-    ApplyResult, ClusterState, NameKey, SortedLocks, WaitNumber, WaitTarget, WriteSet,
+    ApplyResult, ClusterState, GuardUser, NameKey, SortedLocks, WaitNumber, WaitTarget, WriteSet,
 };
 use admission::EntryAdmission;
 
@@ -50,6 +51,8 @@ pub(crate) struct StateTransition<'a> {
     dirty_files: BTreeSet<FileKey>,
     /// Names that are free again, with the requests that waited for them.
     freed_names: BTreeMap<NameKey, OrdSet<WaitNumber>>,
+    /// Closing opens and requests whose guards may be free now.
+    woken: BTreeSet<GuardUser>,
     /// Present during a delegated step, whose entry is in no log.
     write_set: Option<WriteSet>,
     /// The sorted locks of the file for which many ranges were tested last.
@@ -86,6 +89,7 @@ impl<'a> StateTransition<'a> {
             changes: Vec::new(),
             dirty_files: BTreeSet::new(),
             freed_names: BTreeMap::new(),
+            woken: BTreeSet::new(),
             write_set: None,
             sorted_locks: None,
         }
@@ -121,20 +125,30 @@ impl<'a> StateTransition<'a> {
             sometimes!("command_meets_a_delegation");
             return Outcome::Refused(CommandRefusal::Delegated);
         }
-        match self.decide_waitable(self.submit, command) {
+        let (command, number) = self.take_place_of_reservation(command);
+        match self.decide_waitable(self.submit, number, &command) {
             Some(CommandDecision::Now(outcome)) => outcome,
-            Some(CommandDecision::Wait(wait_target)) => self.begin_wait(command, wait_target),
-            None => self.execute_immediate(command).unwrap_or_else(Outcome::Refused),
+            Some(CommandDecision::Wait(wait_target)) => {
+                self.begin_wait(&command, number, wait_target)
+            }
+            None => self.execute_immediate(&command).unwrap_or_else(Outcome::Refused),
         }
     }
 
     /// Decides commands that may wait: when they are submitted, and again whenever what they wait for has changed.
-    /// `None` for all others.
+    /// `None` for all others. `number` is the command's place among the waiting requests, if it has one.
     fn decide_waitable(
         &mut self,
         submit_id: SubmitId,
+        number: Option<WaitNumber>,
         command: &Command,
     ) -> Option<CommandDecision> {
+        if let Some(wait_target) = self.check_guards(command, number) {
+            let check = self.check_may_wait(submit_id, command);
+            return Some(
+                check.map_or_else(CommandDecision::from, |()| CommandDecision::Wait(wait_target)),
+            );
+        }
         let decision = match command {
             Command::OpenFile { terms, file, location, directory } => {
                 self.open_file(submit_id, terms, *file, location, *directory)
@@ -160,6 +174,7 @@ impl<'a> StateTransition<'a> {
                 self.set_delete_pending(submit_id, *open, *pending, *empty_at)
             }
             Command::BeginRename { .. } => self.begin_rename(submit_id, command),
+            Command::ReservePath { .. } => self.reserve_path(submit_id, command),
             _ => return None,
         };
         Some(decision)
@@ -311,6 +326,7 @@ impl<'a> StateTransition<'a> {
             | Command::BreakHandles { .. }
             | Command::Lock { .. }
             | Command::SetDeletePending { .. }
+            | Command::ReservePath { .. }
             | Command::BeginRename { .. } => unreachable!("decided before"),
         }
     }

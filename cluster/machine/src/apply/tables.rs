@@ -7,7 +7,7 @@ use holdfast_proto::types::OpenId;
 
 use super::*;
 use crate::command::OpenRef;
-use crate::state::{FileState, Lease, LeaseId, Open, OpenBinding};
+use crate::state::{FileState, Lease, LeaseId, Open, OpenBinding, guards_of_close};
 
 impl StateTransition<'_> {
     /// The state of a file, created if there is none.
@@ -79,6 +79,9 @@ impl StateTransition<'_> {
         let file = self.state.file_of_open(id)?;
         let open = self.file_mut(file).opens.remove(id)?;
         self.state.indexes.unlink_open(file, &open);
+        if open.is_closing() {
+            self.wake_waiters_of(&guards_of_close(file, &open));
+        }
         if let Some((_, session)) = open.bound_to() {
             self.state.remove_provisional(session, id);
         }
@@ -105,18 +108,29 @@ impl StateTransition<'_> {
         self.state.file(file)?.lease(id).cloned()
     }
 
+    /// The open with its file, if it has that generation and `incarnation` serves it.
+    pub(super) fn owned_open_with_file(
+        &self,
+        open: OpenRef,
+        incarnation: NodeIncarnation,
+    ) -> Result<(FileKey, &FileState, &Open), CommandRefusal> {
+        let is_owned = |record: &Open| {
+            record.generation == open.generation
+                && record.bound_to().is_some_and(|(bound, _)| bound == incarnation)
+        };
+        self.state
+            .open_with_file(open.open)
+            .filter(|(_, _, record)| is_owned(record))
+            .ok_or(CommandRefusal::StaleOpen)
+    }
+
     /// The open, if it has that generation and `incarnation` serves it.
     pub(super) fn owned_open(
         &self,
         open: OpenRef,
         incarnation: NodeIncarnation,
     ) -> Result<&Open, CommandRefusal> {
-        self.state
-            .open_by_ref(open)
-            .filter(|open_record| {
-                open_record.bound_to().is_some_and(|(bound, _)| bound == incarnation)
-            })
-            .ok_or(CommandRefusal::StaleOpen)
+        self.owned_open_with_file(open, incarnation).map(|(_, _, record)| record)
     }
 
     /// The file of an open, if the open has that generation and `incarnation` serves it.
@@ -125,7 +139,6 @@ impl StateTransition<'_> {
         open: OpenRef,
         incarnation: NodeIncarnation,
     ) -> Result<FileKey, CommandRefusal> {
-        self.owned_open(open, incarnation)?;
-        self.state.file_of_open(open.open).ok_or(CommandRefusal::StaleOpen)
+        self.owned_open_with_file(open, incarnation).map(|(file, _, _)| file)
     }
 }

@@ -1,19 +1,19 @@
 //! Resolves waiting requests. Each ends with exactly one outcome, which its node receives as an effect.
 //!
-//! Events that may resolve a wait mark the file as dirty or free a name: an acknowledgement, a close, a timeout, a
-//! fence, the end of a reservation. At the end of the entry, the requests that wait there are decided again, in the
+//! Events that may resolve a wait mark the file as dirty or release guards: an acknowledgement, a close, a timeout, a
+//! fence, the end of a storage step. At the end of the entry, the requests that wait there are decided again, in the
 //! order in which they began to wait.
 
 use imbl::OrdSet;
 
 use super::*;
-use crate::coverage;
 use crate::planted::{self, PlantedBug};
 use crate::state::{WaitNumber, WaitTarget};
+use crate::{coverage, inconsistency};
 
 impl StateTransition<'_> {
-    /// Decides the requests again that wait for dirty files and freed names, until there are none of these. The loop
-    /// ends, because each round resolves a request, changes its target, or leaves the file or name clean.
+    /// Decides the requests again that wait for dirty files, freed names and released guards, until there are none of these.
+    /// The loop ends, because each round resolves a request, changes its target, or leaves the file, name or guard clean.
     pub(super) fn resolve_waits(&mut self) {
         loop {
             if let Some(file) = self.dirty_files.pop_first() {
@@ -27,29 +27,38 @@ impl StateTransition<'_> {
             } else if let Some((_, waiters)) = self.freed_names.pop_first() {
                 self.retry_waiters(waiters);
             } else {
-                return;
+                match self.woken.pop_first() {
+                    Some(GuardUser::Closing(open)) => self.resume_close(open),
+                    Some(GuardUser::Request(number)) => self.retry_waiter(number),
+                    Some(GuardUser::Step(_) | GuardUser::Lookup(_)) => {
+                        inconsistency::report("the holder of a guard waits")
+                    }
+                    None => return,
+                }
             }
         }
     }
 
     pub(super) fn retry_waiters(&mut self, waiters: OrdSet<WaitNumber>) {
         for number in in_deterministic_order(waiters.into_iter().collect()) {
-            let Some(wait) = self.state.waits.get(&number).cloned() else { continue };
-            match self.decide_waitable(wait.submit, &wait.command) {
-                Some(CommandDecision::Now(outcome)) => self.resolve_wait(number, outcome),
-                Some(CommandDecision::Wait(wait_target)) => {
-                    let has_new_target = wait_target != wait.target;
-                    // The name was freed and reserved again, and the new reservation does not list this request yet.
-                    let waits_for_name = matches!(wait_target, WaitTarget::Name(_));
-                    if has_new_target
-                        || waits_for_name && !planted::is(PlantedBug::WaitForNameForgotten)
-                    {
-                        sometimes!("waits_for_something_else_by_now", has_new_target);
-                        self.retarget_wait(number, wait_target);
-                    }
+            self.retry_waiter(number);
+        }
+    }
+
+    fn retry_waiter(&mut self, number: WaitNumber) {
+        // The request may have been decided since it was woken.
+        let Some(wait) = self.state.waits.get(&number).cloned() else { return };
+        match self.decide_waitable(wait.submit, Some(number), &wait.command) {
+            Some(CommandDecision::Now(outcome)) => self.resolve_wait(number, outcome),
+            Some(CommandDecision::Wait(wait_target)) => {
+                let has_new_target = wait_target != wait.target;
+                // The name was freed and reserved again, and the new reservation does not list this request yet.
+                if has_new_target || matches!(wait_target, WaitTarget::Name(_)) {
+                    sometimes!("waits_for_something_else_by_now", has_new_target);
+                    self.retarget_wait(number, wait_target);
                 }
-                None => {}
             }
+            None => inconsistency::report("a command waits that never has to"),
         }
     }
 
@@ -95,7 +104,7 @@ impl ClusterState {
             let mut copy = self.clone();
             let mut transition = StateTransition::new(&mut copy, 0, wait.submit);
             match coverage::without_recording(|| {
-                transition.decide_waitable(wait.submit, &wait.command)
+                transition.decide_waitable(wait.submit, Some(number), &wait.command)
             }) {
                 Some(CommandDecision::Now(Outcome::Refused(_) | Outcome::OwnedBy { .. })) => None,
                 Some(CommandDecision::Now(Outcome::Granted(grant))) if grant.reattached => None,

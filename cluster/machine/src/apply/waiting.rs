@@ -3,30 +3,44 @@
 use std::sync::Arc;
 
 use super::*;
+use crate::legacy::LegacyRule;
 use crate::log_time::LogTime;
+use crate::planted::{self, PlantedBug};
 use crate::state::{FileState, WaitNumber, WaitingRequest, limits};
 
 impl StateTransition<'_> {
-    /// Makes the request wait. Refuses it if too many requests wait.
-    pub(super) fn begin_wait(&mut self, command: &Command, wait_target: WaitTarget) -> Outcome {
+    /// Makes the request wait. Refuses it if too many requests wait. `number` is the place that it has taken over, if any.
+    pub(super) fn begin_wait(
+        &mut self,
+        command: &Command,
+        number: Option<WaitNumber>,
+        wait_target: WaitTarget,
+    ) -> Outcome {
         let has_max_waiters = match &wait_target {
             WaitTarget::File(file) => {
                 self.state.file(*file).is_some_and(FileState::has_max_waiters)
             }
-            WaitTarget::Name(_) | WaitTarget::Intent(_) => false,
+            WaitTarget::Name(_)
+            | WaitTarget::Intent(_)
+            | WaitTarget::Guards(_)
+            | WaitTarget::Lookup(_) => false,
         };
         if has_max_waiters || self.state.waits.len() >= limits::WAITS {
             return Outcome::Refused(CommandRefusal::InsufficientResources);
         }
-        self.state.counters.wait += 1;
-        let number = WaitNumber(self.state.counters.wait);
-        let deadline = self.contender_deadline(command);
-        let wait = WaitingRequest {
-            submit: self.submit,
-            target: wait_target,
-            deadline,
-            command: command.clone(),
-        };
+        let number = number.unwrap_or_else(|| {
+            self.state.counters.wait += 1;
+            WaitNumber(self.state.counters.wait)
+        });
+        let mut command = command.clone();
+        // A node that has not applied the activation of this version yet may name none. The wait is validated all the same.
+        if !self.state.has_legacy_rule(LegacyRule::PartialValidation)
+            && let Some(looked_up_at @ None) = command.looked_up_at_mut()
+        {
+            *looked_up_at = self.state.name_version();
+        }
+        let deadline = self.contender_deadline(&command);
+        let wait = WaitingRequest { submit: self.submit, target: wait_target, deadline, command };
         self.link_wait(number, wait);
         Outcome::Waiting(self.submit)
     }
@@ -53,7 +67,7 @@ impl StateTransition<'_> {
                     Arc::make_mut(intent).waiters.insert(number);
                 }
             }
-            WaitTarget::Name(_) => {}
+            WaitTarget::Name(_) | WaitTarget::Guards(_) | WaitTarget::Lookup(_) => {}
         }
         self.state.indexes.link_wait(number, &wait);
         self.state.waits.insert(number, Arc::new(wait));
@@ -72,6 +86,12 @@ impl StateTransition<'_> {
                 if let Some(intent) = self.state.intents.get_mut(id) {
                     Arc::make_mut(intent).waiters.remove(&number);
                 }
+            }
+            WaitTarget::Guards(_) if planted::is(PlantedBug::WaitForNameForgotten) => {}
+            WaitTarget::Guards(guards) => self.wake_waiters_of(guards),
+            WaitTarget::Lookup(guards) => {
+                self.wake_waiters_of(guards);
+                self.retry_queued_deletions();
             }
             WaitTarget::Name(_) => {}
         }

@@ -27,6 +27,7 @@ impl Command {
             | Command::Lock { .. }
             | Command::SetDeletePending { .. }
             | Command::BeginRename { .. }
+            | Command::ReservePath { .. }
             | Command::Delegate { .. }
             | Command::DelegateShared { .. }
             | Command::AfterSteps { .. }

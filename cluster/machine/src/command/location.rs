@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use holdfast_proto::types::{FileKey, FoldedName};
 
-use crate::state::limits;
+use crate::state::{WaitNumber, limits};
 
 /// How many changes of names a node knew of before it looked a path up.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -13,6 +13,8 @@ pub struct NameVersion {
     pub replicated: u64,
     /// Changes that the node itself has decided under delegations.
     pub delegated: u64,
+    /// The [`super::Command::ReservePath`] under which the path was looked up. Set only since version 23.
+    pub reservation: Option<WaitNumber>,
 }
 
 /// Changes with each create that begins in a directory while an open could delete the directory.
@@ -54,6 +56,11 @@ impl FileLocation {
         FileLocation { parent, ancestors, path }
     }
 
+    /// The directories above the name, beginning with the root of the volume. For a stream, the last one is its file.
+    pub fn enclosing_directories(&self) -> impl Iterator<Item = FileKey> {
+        self.ancestors.iter().copied().chain([self.parent])
+    }
+
     /// The directory whose listing shows changes at this location. For a stream that is the directory of its file,
     /// whose times change too.
     pub fn listing_directory(&self) -> FileKey {
@@ -65,7 +72,7 @@ impl FileLocation {
 
     /// This location after the directory `dir` has moved to `to`. None if it is not beneath `dir`.
     pub(crate) fn after_move_of(&self, dir: FileKey, to: &FileLocation) -> Option<FileLocation> {
-        let directories = self.ancestors.iter().copied().chain([self.parent]);
+        let directories = self.enclosing_directories();
         let from_dir: Vec<FileKey> = directories.skip_while(|ancestor| *ancestor != dir).collect();
         let (parent, between) = from_dir.split_last()?;
         // Each of these directories contributes the name of one entry to the path.

@@ -113,6 +113,7 @@ choice!(Command => pb::Command, pb::command::Kind {
     AfterSteps(pb::AfterSteps) { intents: many, duties: many, command: one },
     DelegateShared(pb::DelegateShared) { dir: msg, location: msg },
     WatchTree(pb::WatchTree) { open: msg },
+    ReservePath(pb::ReservePath) { session: bare, location: msg },
     RecordSearchPosition(pb::RecordSearchPosition) { open: msg, pattern: bare, last_name: bare },
 });
 

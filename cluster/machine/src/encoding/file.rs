@@ -13,14 +13,34 @@ use super::value::ProtobufCodec;
 use crate::command::{FileLocation, RecordedFile};
 use crate::effect::BreakNotification;
 use crate::state::{
-    BreakTimer, ByteLock, DeletePendingName, FileState, Lease, LeaseId, Open, OpenBinding,
-    PendingBreak,
+    BreakTimer, ByteLock, CloseCause, DeletePendingName, FileState, Lease, LeaseId, Open,
+    OpenBinding, PendingBreak,
 };
 
 choice!(OpenBinding => pb::Binding, pb::binding::Kind {
     Bound(pb::binding::Bound) { incarnation: msg, session: bare },
     Disconnected(pb::binding::Disconnected) { deadline: bare },
+    Closing(pb::binding::Closing) { session: opt, cause: bare },
 });
+
+impl ProtobufCodec for CloseCause {
+    type Pb = u32;
+    fn to_pb(&self) -> u32 {
+        match self {
+            CloseCause::Server => 0,
+            CloseCause::Client { unchanged: false } => 1,
+            CloseCause::Client { unchanged: true } => 2,
+        }
+    }
+    fn from_pb(pb: u32) -> Result<CloseCause, EncodingError> {
+        match pb {
+            0 => Ok(CloseCause::Server),
+            1 | 2 => Ok(CloseCause::Client { unchanged: pb == 2 }),
+            _ => Err(EncodingError::OutOfRange("the cause of a close")),
+        }
+    }
+}
+
 record!(Open => pb::Open {
     id: bare, generation: bare, binding: msg, client_guid: bare, owner: msg, share: bare,
     location: msg, desired_access_raw: bare, access: bare, share_access: bare, disposition: bare,

@@ -13,6 +13,7 @@ mod snapshot;
 mod terms;
 mod value;
 mod volume_snapshots;
+mod wait_target;
 
 pub use entry::{command_size, decode_entry, encode_entry};
 pub use snapshot::{decode_snapshot, encode_snapshot};

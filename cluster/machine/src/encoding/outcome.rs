@@ -29,6 +29,7 @@ choice!(DutyKind => pb::DutyKind, pb::duty_kind::Kind {
         file: msg, from: msg, to: msg, replace: opt, directory: bare, hidden_location: opt,
         link: bare
     },
+    CheckEmpty(pb::duty_kind::CheckEmpty) { file: msg, location: msg },
 });
 
 impl ProtobufCodec for (String, String) {

@@ -23,7 +23,7 @@ use crate::state::{
     SessionRecord, ShareRecord, StateIndexes, SubmitHistory, SubmitHistoryParts, UnfitVolume,
     UserRecord, VolumeGuidRecord, WaitNumber, WaitTarget, WaitingRequest,
 };
-use crate::state::{NameChangeHistory, PrivilegeGrant, StagedSettings};
+use crate::state::{NameChangeHistory, NameDigest, PrivilegeGrant, StagedSettings};
 
 record!(ClusterInfo => pb::ClusterInfo {
     cluster_id: bare, server_guid: bare, name: bare, timers: msg, encrypt_data: bare,
@@ -48,10 +48,13 @@ record!(UserRecord => pb::User { rid: bare, settings: msg, member_of: many });
 record!(GroupRecord => pb::Group { rid: bare, name: bare, sid: opt });
 record!(LostIncarnation => pb::LostIncarnation { incarnation: msg, was_fenced: bare, lost_page_cache: bare });
 record!(NameKey => pb::NameKey { parent: msg, name: bare });
-record!(NameChangeHistory => pb::NameChangeHistory { count: bare, latest: map });
+record!(NameChangeHistory => pb::NameChangeHistory { count: bare, latest: map, added: map });
 record!(DutyRecord => pb::DutyRecord { owner: msg, duty: msg, session: opt });
 
-fn required<T: ProtobufCodec>(item: Option<T::Pb>, what: &'static str) -> Result<T, EncodingError> {
+pub(super) fn required<T: ProtobufCodec>(
+    item: Option<T::Pb>,
+    what: &'static str,
+) -> Result<T, EncodingError> {
     T::from_pb(item.ok_or(EncodingError::Missing(what))?)
 }
 
@@ -82,27 +85,6 @@ impl ProtobufCodec for NodeStatus {
                 NodeStatus::Ended(IncarnationEnd::Fenced(required(inner.proof, "proof")?))
             }
             Kind::Left(_) => NodeStatus::Ended(IncarnationEnd::Left),
-        })
-    }
-}
-
-impl ProtobufCodec for WaitTarget {
-    type Pb = pb::WaitOn;
-    fn to_pb(&self) -> pb::WaitOn {
-        use pb::wait_on::{self as message, Kind};
-        let kind = match self {
-            WaitTarget::File(file) => Kind::File(message::File { file: Some(file.to_pb()) }),
-            WaitTarget::Name(name) => Kind::Name(message::Name { name: Some(name.to_pb()) }),
-            WaitTarget::Intent(intent) => Kind::Intent(message::Intent { intent: intent.to_pb() }),
-        };
-        pb::WaitOn { kind: Some(kind) }
-    }
-    fn from_pb(pb: pb::WaitOn) -> Result<WaitTarget, EncodingError> {
-        use pb::wait_on::Kind;
-        Ok(match pb.kind.ok_or(EncodingError::Missing("what is waited for"))? {
-            Kind::File(inner) => WaitTarget::File(required(inner.file, "file")?),
-            Kind::Name(inner) => WaitTarget::Name(required(inner.name, "name")?),
-            Kind::Intent(inner) => WaitTarget::Intent(ProtobufCodec::from_pb(inner.intent)?),
         })
     }
 }
@@ -238,6 +220,17 @@ impl ProtobufCodec for (FileKey, u64) {
     }
     fn from_pb(pb: pb::NameChange) -> Result<(FileKey, u64), EncodingError> {
         Ok((required(pb.file, "file")?, pb.number))
+    }
+}
+
+/// A name, and the number of the change in a [`NameChangeHistory`] that has last given it to a file.
+impl ProtobufCodec for (NameDigest, u64) {
+    type Pb = pb::AddedName;
+    fn to_pb(&self) -> pb::AddedName {
+        pb::AddedName { digest: self.0.0, number: self.1 }
+    }
+    fn from_pb(pb: pb::AddedName) -> Result<(NameDigest, u64), EncodingError> {
+        Ok((NameDigest(pb.digest), pb.number))
     }
 }
 
@@ -505,6 +498,6 @@ fn link_waiter(state: &mut ClusterState, number: WaitNumber, wait: &WaitingReque
                 Arc::make_mut(intent).waiters.insert(number);
             }
         }
-        WaitTarget::Name(_) => {}
+        WaitTarget::Name(_) | WaitTarget::Guards(_) | WaitTarget::Lookup(_) => {}
     }
 }

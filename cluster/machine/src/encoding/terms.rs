@@ -79,7 +79,7 @@ record!(OpenTerms => pb::OpenTerms {
     lease: opt, oplock: bare, channel_sequence: bare, continuously_available: bare,
     app_instance: opt, may_read: bare, has_hard_links: bare, looked_up_at: opt, is_apple_client: bare
 });
-record!(NameVersion => pb::NameVersion { replicated: bare, delegated: bare });
+record!(NameVersion => pb::NameVersion { replicated: bare, delegated: bare, reservation: opt });
 record!(AppInstance => pb::AppInstance { id: bare, version: opt });
 record!(AppInstanceVersion => pb::AppInstanceVersion { high: bare, low: bare });
 choice!(OpenDurability => pb::Durability, pb::durability::Kind {

@@ -14,6 +14,7 @@ use crate::command::{
     LeaseName, MachinePassword, NtlmRule, SessionEndReason, VolumeTroubleKind,
 };
 use crate::log_time::LogTime;
+use crate::state::WaitNumber;
 
 /// A type with a protobuf encoding.
 pub(super) trait ProtobufCodec: Sized {
@@ -72,7 +73,7 @@ macro_rules! wraps {
 }
 wraps!(
     NodeId: u64, Incarnation: u64, OpenId: u64, ShareId: u64, VolumeId: u64, SessionId: u64,
-    IntentId: u64, DutyId: u64, LogTime: u64, FileTime: u64, Privileges: u32,
+    IntentId: u64, DutyId: u64, LogTime: u64, FileTime: u64, Privileges: u32, WaitNumber: u64,
     AccessMask: u32, ShareAccess: u32, CreateDisposition: u32, CreateOptions: u32,
     FileAttributes: u32, LeaseState: u32, CompletionFilter: u32,
     LeaseInstance: u32, DirectoryVersion: u32

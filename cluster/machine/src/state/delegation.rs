@@ -45,14 +45,9 @@ impl Delegation {
     }
 }
 
-/// The directories above a location, its own directory included.
-fn enclosing_directories(location: &FileLocation) -> impl Iterator<Item = FileKey> {
-    location.ancestors.iter().copied().chain([location.parent])
-}
-
 /// True if `location` lies beneath `dir`.
 pub fn is_beneath(location: &FileLocation, dir: FileKey) -> bool {
-    enclosing_directories(location).any(|ancestor| ancestor == dir)
+    location.enclosing_directories().any(|ancestor| ancestor == dir)
 }
 
 impl ClusterState {
@@ -80,7 +75,7 @@ impl ClusterState {
     ) -> impl Iterator<Item = FileKey> {
         let (tree, directory) = match self.delegates_by_directory() {
             true => (None, Some(location.listing_directory())),
-            false => (Some(enclosing_directories(location)), None),
+            false => (Some(location.enclosing_directories()), None),
         };
         let covering = tree.into_iter().flatten().chain(directory).chain(file);
         covering
@@ -123,6 +118,7 @@ impl ClusterState {
         match command {
             Command::OpenFile { location, file, .. } => conflict_at(location, Some(*file)),
             Command::BeginCreate { location, target, .. } => conflict_at(location, *target),
+            Command::ReservePath { location, .. } => conflict_at(location, None),
             Command::ReconnectOpen { open, .. } => {
                 conflict_at(&self.open(*open)?.location, self.file_of_open(*open))
             }
@@ -219,7 +215,8 @@ impl ClusterState {
         let has_room = self.delegations.len() < limits::DELEGATIONS;
         let is_available = overlapping.is_none() && has_room || is_renewal;
         let is_watched = || {
-            enclosing_directories(location)
+            location
+                .enclosing_directories()
                 .any(|ancestor| self.is_tree_watched_by_others(ancestor, candidate))
         };
         let is_covered = |item| self.is_covered_by_delegation(item, dir);
@@ -258,7 +255,7 @@ impl ClusterState {
     fn may_have_pending_rename(&self, dir: FileKey, location: &FileLocation) -> bool {
         let may_move = |dir| self.file(dir).is_some_and(FileState::may_be_renamed);
         self.delegates_by_directory()
-            && enclosing_directories(location).chain([dir]).any(may_move)
+            && location.enclosing_directories().chain([dir]).any(may_move)
             && !planted::is(PlantedBug::OpenedAloneBeneathRename)
     }
 
@@ -335,9 +332,9 @@ impl ClusterState {
         let mut waits = self.waits();
         let concerns = |command: &Command| match command {
             Command::OpenFile { location, file, .. } => is_beneath(location, dir) || *file == dir,
-            Command::BeginCreate { location, .. } | Command::BeginRename { to: location, .. } => {
-                is_beneath(location, dir)
-            }
+            Command::BeginCreate { location, .. }
+            | Command::BeginRename { to: location, .. }
+            | Command::ReservePath { location, .. } => is_beneath(location, dir),
             Command::ReconnectOpen { open, .. } => {
                 self.open(*open).is_some_and(|open| is_beneath(&open.location, dir))
             }

@@ -13,6 +13,7 @@ use super::ClusterState;
 use super::address::FloatingAddress;
 use super::deadline::DeadlineAction;
 use super::file_state::{FileState, Lease, LeaseId, Open, OpenBinding};
+use super::guards::{GuardTable, GuardUser, guards_of_close, guards_of_duty, guards_of_intent};
 use super::intent::{DutyRecord, Intent, NameHolder};
 use super::path_quota::PathQuota;
 use super::session::SessionRecord;
@@ -57,6 +58,7 @@ pub(crate) struct StateIndexes {
     pub client_sessions: OrdSet<(ClientGuid, SessionId)>,
     pub node_sessions: OrdSet<(NodeIncarnation, SessionId)>,
     pub reservations: OrdMap<NameKey, NameReservation>,
+    pub guards: GuardTable,
     pub waits: OrdMap<SubmitId, WaitNumber>,
     pub deadlines: OrdSet<(LogTime, DeadlineAction)>,
     pub shares: OrdMap<ShareId, FoldedName>,
@@ -73,13 +75,12 @@ fn enclosing_directories(
     location: &FileLocation,
     file: Option<FileKey>,
 ) -> impl Iterator<Item = FileKey> {
-    let directories = location.ancestors.iter().copied().chain([location.parent]);
-    directories.filter(move |dir| Some(*dir) != file)
+    location.enclosing_directories().filter(move |dir| Some(*dir) != file)
 }
 
 fn deadline_of(open: &Open) -> Option<(LogTime, DeadlineAction)> {
     match open.binding {
-        OpenBinding::Bound { .. } => None,
+        OpenBinding::Bound { .. } | OpenBinding::Closing { .. } => None,
         OpenBinding::Disconnected { deadline } => {
             Some((deadline, DeadlineAction::Open { open: open.id, generation: open.generation }))
         }
@@ -126,7 +127,8 @@ impl StateIndexes {
         let binding_key = |open: &Open| {
             (open.binding, open.client_guid, open.generation, open.excess_path_bytes())
         };
-        if binding_key(before) != binding_key(open) {
+        // The guards of a closing open follow its name.
+        if binding_key(before) != binding_key(open) || moved && open.is_closing() {
             self.unlink_binding(file, before);
             self.link_binding(file, open);
         }
@@ -175,6 +177,9 @@ impl StateIndexes {
             self.deadlines.insert(row);
             self.disconnected_opens.insert(open.client_guid, open.id);
         }
+        if open.is_closing() {
+            self.guards.insert(GuardUser::Closing(open.id), &guards_of_close(file, open));
+        }
     }
 
     pub fn unlink_binding(&mut self, file: FileKey, open: &Open) {
@@ -187,6 +192,9 @@ impl StateIndexes {
         if let Some(row) = deadline_of(open) {
             self.deadlines.remove(&row);
             self.disconnected_opens.remove(open.client_guid, open.id);
+        }
+        if open.is_closing() {
+            self.guards.remove(GuardUser::Closing(open.id), &guards_of_close(file, open));
         }
     }
 
@@ -223,6 +231,7 @@ impl StateIndexes {
     /// Adds an intent and reserves its name, which the caller has found free.
     pub fn link_intent(&mut self, id: IntentId, intent: &Intent) {
         self.reserve(&intent.location, NameHolder::Intent(id));
+        self.guards.insert(GuardUser::Step(NameHolder::Intent(id)), &guards_of_intent(intent));
         self.path_quota.add(Some(intent.terms.session), intent.excess_path_bytes());
         if let Some(guid) = intent.terms.create_guid {
             self.create_guids.insert((guid, intent.terms.client_guid, GuidUse::Intent(id)));
@@ -232,8 +241,8 @@ impl StateIndexes {
         }
     }
 
-    /// Removes an intent, but not the reservation of its name: the caller must first resolve the requests that wait for
-    /// the name.
+    /// Removes an intent, but not its guards and the reservation of its name: the caller must wake the requests that wait
+    /// for these.
     pub fn unlink_intent(&mut self, id: IntentId, intent: &Intent) {
         self.path_quota.remove(Some(intent.terms.session), intent.excess_path_bytes());
         if let Some(guid) = intent.terms.create_guid {
@@ -245,6 +254,8 @@ impl StateIndexes {
     }
 
     pub fn link_duty(&mut self, record: &DutyRecord) {
+        let step = GuardUser::Step(NameHolder::Duty(record.duty.id));
+        self.guards.insert(step, &guards_of_duty(&record.duty.kind));
         for location in record.locations() {
             self.reserve(location, NameHolder::Duty(record.duty.id));
             for dir in enclosing_directories(location, Some(record.file())) {
@@ -253,7 +264,7 @@ impl StateIndexes {
         }
     }
 
-    /// Removes a duty, but not the reservations of its names, as [`Self::unlink_intent`].
+    /// Removes a duty, but not its guards and the reservations of its names, as [`Self::unlink_intent`].
     pub fn unlink_duty(&mut self, record: &DutyRecord) {
         for location in record.locations() {
             for dir in enclosing_directories(location, Some(record.file())) {
@@ -269,6 +280,9 @@ impl StateIndexes {
 
     pub fn link_wait(&mut self, number: WaitNumber, wait: &WaitingRequest) {
         self.waits.insert(wait.submit, number);
+        if let Some((user, guards)) = wait.target.guard_rows(number) {
+            self.guards.insert(user, guards);
+        }
         if let Some((guid, client)) = wait.create_guid() {
             self.create_guids.insert((guid, client, GuidUse::Wait(number)));
         }
@@ -284,6 +298,9 @@ impl StateIndexes {
 
     pub fn unlink_wait(&mut self, number: WaitNumber, wait: &WaitingRequest) {
         self.waits.remove(&wait.submit);
+        if let Some((user, guards)) = wait.target.guard_rows(number) {
+            self.guards.remove(user, guards);
+        }
         if let Some((guid, client)) = wait.create_guid() {
             self.create_guids.remove(&(guid, client, GuidUse::Wait(number)));
         }

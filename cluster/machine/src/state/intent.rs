@@ -6,7 +6,6 @@
 use holdfast_proto::types::{FileKey, SessionId, VolumeId};
 use imbl::OrdSet;
 
-use super::ShareMode;
 use super::path_quota::excess_path_bytes;
 use super::wait::WaitNumber;
 use crate::command::{FileLocation, IntentId, NodeIncarnation, OpenTerms, StagedFile};
@@ -54,7 +53,9 @@ impl DutyRecord {
     /// The file that the duty is about.
     pub fn file(&self) -> FileKey {
         match &self.duty.kind {
-            DutyKind::Delete { file, .. } | DutyKind::Rename { file, .. } => *file,
+            DutyKind::Delete { file, .. }
+            | DutyKind::Rename { file, .. }
+            | DutyKind::CheckEmpty { file, .. } => *file,
         }
     }
 
@@ -62,18 +63,7 @@ impl DutyRecord {
     pub fn replaced_open_file(&self) -> Option<FileKey> {
         match &self.duty.kind {
             DutyKind::Rename { replace, hidden_location: Some(_), .. } => *replace,
-            DutyKind::Rename { .. } | DutyKind::Delete { .. } => None,
-        }
-    }
-
-    /// True for a rename or link into `dir` that an open of `dir` with this share mode would have prevented.
-    pub fn conflicts_with_open_of(&self, dir: FileKey, mode: ShareMode) -> bool {
-        match &self.duty.kind {
-            DutyKind::Rename { to, directory, .. } => {
-                to.parent == dir
-                    && ShareMode::of_rename_destination(*directory).conflicts_with(mode)
-            }
-            DutyKind::Delete { .. } => false,
+            DutyKind::Rename { .. } | DutyKind::Delete { .. } | DutyKind::CheckEmpty { .. } => None,
         }
     }
 

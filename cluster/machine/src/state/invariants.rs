@@ -94,6 +94,7 @@ impl ClusterState {
             client_sessions,
             node_sessions,
             reservations,
+            guards,
             waits,
             deadlines,
             shares,
@@ -160,6 +161,13 @@ impl ClusterState {
                 return Err(violation!(
                     "it is bound to {session} on {incarnation:?}, which does not serve it"
                 ));
+            }
+        } else if open.is_closing() {
+            if self
+                .blocking_guard(&guards_of_close(key, open), GuardUser::Closing(open.id))
+                .is_none()
+            {
+                return Err(violation!("its close waits for nothing"));
             }
         } else if open.timeout_millis().is_none() {
             return Err(violation!("it waits for a client to which nothing was promised"));
@@ -235,6 +243,10 @@ impl ClusterState {
                 WaitTarget::Intent(intent) => {
                     self.intent(*intent).is_some_and(|intent| intent.waiters.contains(&number))
                 }
+                WaitTarget::Guards(guards) => {
+                    self.blocking_guard(guards, GuardUser::Request(number)).is_some()
+                }
+                WaitTarget::Lookup(_) => true,
             };
             if !linked {
                 return Err(violation!(

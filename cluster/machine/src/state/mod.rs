@@ -13,6 +13,7 @@ mod delegated_state;
 mod delegated_step;
 mod delegation;
 mod file_state;
+mod guards;
 mod indexes;
 mod intent;
 mod invariants;
@@ -54,11 +55,15 @@ pub use delegated_step::DelegatedStep;
 pub(crate) use delegated_step::WriteSet;
 pub use delegation::{Delegation, is_beneath};
 pub use file_state::{
-    BreakTimer, ByteLock, ConflictResolution, Contender, FileState, Lease, LeaseId, Open,
-    OpenBinding, PendingBreak, ShareMode, is_addressable, is_stat_only, level_of_state,
+    BreakTimer, ByteLock, CloseCause, ConflictResolution, Contender, FileState, Lease, LeaseId,
+    Open, OpenBinding, PendingBreak, ShareMode, is_addressable, is_stat_only, level_of_state,
     state_of_level,
 };
 pub(crate) use file_state::{DeletePendingName, SortedLocks};
+pub use guards::{Guard, GuardAccess, GuardMode, NameDigest};
+pub(crate) use guards::{
+    GuardUser, guards_of_close, guards_of_duty, guards_of_intent, guards_of_open, guards_of_path,
+};
 pub use indexes::{GuidUse, SubtreeItem};
 pub use intent::{DutyRecord, Intent, NameHolder};
 pub use invariants::InvariantViolation;

@@ -14,10 +14,8 @@ use crate::command::{
     ClusterTimers, Command, DomainInfo, DomainSettings, FileLocation, LeaseInstance, LeaseName,
     MachineAccount, OpenRef, ShareSettings,
 };
-use crate::legacy::LegacyRule;
 use crate::outcome::{DutyKind, Outcome};
 use crate::planted::{self, PlantedBug};
-use crate::sometimes;
 use crate::version;
 
 impl ClusterState {
@@ -254,7 +252,7 @@ impl ClusterState {
     // Files and opens. Each file is either in the replicated state or in this node's delegated state.
 
     /// This state, and its overlay if it has one.
-    fn layers(&self) -> impl Iterator<Item = &ClusterState> {
+    pub(super) fn layers(&self) -> impl Iterator<Item = &ClusterState> {
         std::iter::once(self).chain(self.overlay.as_deref())
     }
 
@@ -410,39 +408,6 @@ impl ClusterState {
         self.file(file).is_some_and(|file| file.is_delete_pending_at(location))
     }
 
-    /// What a request must wait for before it uses the name at `location`: its reservation, the creation of its directory,
-    /// or a rename of a directory above it.
-    pub(crate) fn name_blocker(&self, location: &FileLocation) -> Option<WaitTarget> {
-        let name = NameKey::of(location);
-        if self.reservation(&name).is_some() {
-            return Some(WaitTarget::Name(name));
-        }
-        let moving = |dir: &FileKey| {
-            self.file(*dir)
-                .and_then(|file| file.duty())
-                .and_then(|duty| self.duty(duty))
-                .is_some_and(|record| matches!(record.duty.kind, DutyKind::Rename { .. }))
-        };
-        let above = location.ancestors.iter().chain([&location.parent]);
-        let above = above.copied().find(moving);
-        sometimes!("name_beneath_a_directory_that_moves", above.is_some());
-        above
-            .map(WaitTarget::File)
-            .or_else(|| self.intent_for_parent(location).map(WaitTarget::Intent))
-    }
-
-    /// The intent that creates the directory of `location`. Its client must find the directory empty, or get a lease break.
-    fn intent_for_parent(&self, location: &FileLocation) -> Option<IntentId> {
-        if self.has_legacy_rule(LegacyRule::NamesIgnoreNewDirectory) {
-            return None;
-        }
-        let creates_parent = |intent: &Intent| {
-            intent.directory
-                && NameKey::of(&intent.location) == NameKey::of(&location.parent_location())
-        };
-        self.intents().find(|(_, intent)| creates_parent(intent)).map(|(id, _)| id)
-    }
-
     /// The directory above `location` that a node is renaming on the storage. Until that ends, the path of `location`
     /// may be out of date. Always none before version 22, in which nothing beneath such a directory was open.
     pub fn moving_directory_above(&self, location: &FileLocation) -> Option<FileKey> {
@@ -455,7 +420,14 @@ impl ClusterState {
                 matches!(record.duty.kind, DutyKind::Rename { directory: true, .. })
             })
         };
-        location.ancestors.iter().copied().chain([location.parent]).find(is_moving)
+        location.enclosing_directories().find(is_moving)
+    }
+
+    /// The rename that is giving the name at `location` to another file. The storage may lack the name meanwhile.
+    pub fn duty_replacing(&self, location: &FileLocation) -> Option<DutyId> {
+        let name = NameKey::of(location);
+        let NameHolder::Duty(id) = self.reservation(&name)?.holder else { return None };
+        matches!(&self.duty(id)?.duty.kind, DutyKind::Rename { to, replace: Some(_), .. } if NameKey::of(to) == name).then_some(id)
     }
 
     /// A name of the file that a node is removing from the storage, or whose removal waits for another storage step.
@@ -469,6 +441,7 @@ impl ClusterState {
             duty.is_some()
                 || state.overwriting.is_some()
                 || self.reservation(&NameKey::of(location)).is_some()
+                || self.is_reserved_for_lookup(location)
                 || self.moving_directory_above(location).is_some()
                 || self.streams_in_use(file).any(|item| matches!(item, SubtreeItem::Duty(_)))
         })
@@ -614,9 +587,15 @@ impl ClusterState {
     pub fn waits_for_client(&self, submit: SubmitId) -> bool {
         let has_break = |file: &FileState| file.leases().any(|(_, lease)| lease.breaking.is_some());
         self.wait(submit).is_some_and(|wait| match (&wait.command, &wait.target) {
-            (Command::Lock { .. }, _) => true,
+            (Command::Lock { .. }, WaitTarget::File(_)) => true,
             (_, WaitTarget::File(file)) => self.file(*file).is_some_and(has_break),
-            (_, WaitTarget::Name(_) | WaitTarget::Intent(_)) => false,
+            (
+                _,
+                WaitTarget::Name(_)
+                | WaitTarget::Intent(_)
+                | WaitTarget::Guards(_)
+                | WaitTarget::Lookup(_),
+            ) => false,
         })
     }
 

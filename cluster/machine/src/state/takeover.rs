@@ -9,6 +9,7 @@ use holdfast_proto::types::{FileKey, OpenId, SessionId};
 use super::invariants::{InvariantViolation, violation};
 use super::{ClusterState, Open};
 use crate::command::{Command, OpenRef};
+use crate::legacy::LegacyRule;
 use crate::log_time::LogTime;
 use crate::version::TAKEOVER_BY_CLIENT;
 
@@ -49,7 +50,9 @@ impl ClusterState {
             && file.duty.is_none()
             && file.overwriting.is_none()
             && self.staged_intent(key).is_none()
-            && self.moving_directory_above(&open.location).is_none();
+            && self.moving_directory_above(&open.location).is_none()
+            && (self.has_legacy_rule(LegacyRule::WaitsWithoutGuards)
+                || !self.is_guarded(&open.location, key));
         let keeps_lease = file.leases().all(|(id, lease)| {
             lease.pending_notification().is_none() && !file.is_lost_to_locks(id)
         });

@@ -106,14 +106,13 @@ impl ClusterState {
         let is_ending = |incarnation| !self.is_active(incarnation);
         let has_no_conflict = |state: &FileState| {
             !state.is_delete_pending_at(location)
-                && !state.is_being_overwritten()
                 && state.resolve_open_conflicts(&contender, &reachable, &is_ending)
                     == ConflictResolution::default()
         };
         (is_state_visible || planted::is(PlantedBug::TransientOpenIgnoresHolder))
             && !may_break_oplock
             && self.share(terms.share).is_some()
-            && self.name_blocker(location).is_none()
+            && !self.is_guarded(location, file)
             && self.takeover_of(file).is_none()
             && self.file(file).is_none_or(has_no_conflict)
     }

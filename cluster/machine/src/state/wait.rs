@@ -4,6 +4,7 @@
 use holdfast_proto::types::{ClientGuid, CreateGuid, FileKey, FoldedName};
 use imbl::OrdSet;
 
+use super::guards::{GuardAccess, GuardUser};
 use super::intent::NameHolder;
 use crate::command::{Command, FileLocation, IntentId, OpenTerms, SubmitId};
 use crate::log_time::LogTime;
@@ -31,10 +32,25 @@ impl NameKey {
 pub enum WaitTarget {
     /// The file's handle state: a lease break, a lock, a step on the storage.
     File(FileKey),
-    /// The name's reservation.
+    /// The name's reservation. Only before version 23.
     Name(NameKey),
     /// The end of a create, such as an earlier attempt of the same CREATE.
     Intent(IntentId),
+    /// Its turn at these guards.
+    Guards(Vec<GuardAccess>),
+    /// The lookup of a reserved path. The request holds these guards meanwhile.
+    Lookup(Vec<GuardAccess>),
+}
+
+impl WaitTarget {
+    /// The rows of the waiting request `number` in the table of guards.
+    pub(crate) fn guard_rows(&self, number: WaitNumber) -> Option<(GuardUser, &[GuardAccess])> {
+        match self {
+            WaitTarget::Guards(guards) => Some((GuardUser::Request(number), guards)),
+            WaitTarget::Lookup(guards) => Some((GuardUser::Lookup(number), guards)),
+            WaitTarget::File(_) | WaitTarget::Name(_) | WaitTarget::Intent(_) => None,
+        }
+    }
 }
 
 /// A waiting request.

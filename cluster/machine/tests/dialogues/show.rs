@@ -65,6 +65,9 @@ fn duty(duty: &Duty) -> String {
         DutyKind::Delete { file: key, location, .. } => {
             format!("delete {} {}", file(*key), location.path)
         }
+        DutyKind::CheckEmpty { file: key, location } => {
+            format!("check {} {}", file(*key), location.path)
+        }
         DutyKind::Rename { file: key, from, to, replace, hidden_location, link, .. } => {
             let what = if *link { "link" } else { "rename" };
             let over = replace.map_or(String::new(), |key| format!(" over {}", file(key)));
@@ -238,6 +241,7 @@ pub fn file_state(cluster: &ClusterState, state: &FileState) -> String {
             OpenBinding::Bound { incarnation: served, session } => {
                 format!("{} {session}", incarnation(served))
             }
+            OpenBinding::Closing { .. } => "closing".to_owned(),
             OpenBinding::Disconnected { .. } => {
                 format!("away until {:?}", cluster.expiry_of(open).unwrap())
             }

@@ -76,6 +76,7 @@ impl FootprintBuilder<'_> {
                 self.footprint.guarded_directory = directory.then_some(*file);
             }
             Command::BeginCreate { terms, location, target, .. } => self.add_create(terms, location, *target),
+            Command::ReservePath { location, .. } => self.add_location(location, None),
             Command::AfterSteps { command, .. } => self.add_command(command),
             Command::GrantCreate { file, .. } | Command::EndCreate { file, .. } => self.add_file(*file),
             Command::BeginRename { open, to, replace, .. } => {

@@ -116,8 +116,9 @@ impl DelegatedMachine {
     /// replay is exempt if its CreateGuid is in use: it gets its open, wherever the file is now.
     fn has_outdated_lookup(&self, command: &Command, footprint: &CommandFootprint) -> bool {
         let is_outdated = PathLookup::from_command(command).is_some_and(|lookup| {
-            lookup.is_outdated_by_delegation(&self.delegated)
-                || lookup.is_outdated_by_log(&self.replicated)
+            !lookup.is_reserved(&self.replicated)
+                && (lookup.is_outdated_by_delegation(&self.delegated)
+                    || lookup.is_outdated_by_log(&self.replicated))
         });
         let is_used_guid = |resource: &FootprintResource| match resource {
             FootprintResource::CreateGuid(guid) => [&self.delegated, &self.replicated]
@@ -217,7 +218,9 @@ impl DelegatedMachine {
                 !link && self.is_delegated_here(to) && !is_on_available_share(open.open)
             }
             Command::SetDeletePending { open, .. } => !is_on_available_share(open.open),
-            Command::EndSession { .. } | Command::ReconnectOpen { .. } => false,
+            Command::EndSession { .. }
+            | Command::ReconnectOpen { .. }
+            | Command::ReservePath { .. } => false,
             _ => footprint.files().any(|file| self.delegated.file(file).is_some()),
         }
     }

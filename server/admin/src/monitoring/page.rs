@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use holdfast_cluster::clock::HostClock;
 use holdfast_cluster::durations::{BOUNDS_MICROS, DurationCounts, DurationHistogram};
+use holdfast_cluster::inconsistency;
 use holdfast_cluster::ports::Clock;
 use holdfast_node::metrics::MetricsSnapshot;
 use prometheus_client::collector::Collector;
@@ -83,6 +84,11 @@ impl Collector for MetricsPage {
         writer.nodes(&self.status)?;
         writer.volume_troubles(&self.status)?;
         writer.requests(&self.counts)?;
+        writer.counter(
+            "internal_errors",
+            "States that the program rules out; each is a bug",
+            inconsistency::count(),
+        )?;
         writer.counter("read_bytes", "File data that clients have read", self.counts.read_bytes)?;
         writer.counter(
             "written_bytes",

@@ -16,6 +16,7 @@ use holdfast_cluster::gap::{self, Gap};
 use holdfast_cluster::outcome::GrantBarrier;
 use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_cluster::sometimes;
+use holdfast_proto::NtStatus;
 use holdfast_proto::types::FileKey;
 
 use crate::Node;
@@ -80,6 +81,42 @@ pub async fn wait_for_earlier_grants(
     file: FileKey,
 ) -> Result<(), RequestFailure> {
     wait_without_limit(ctx, &current_barrier(&ctx.node, file)).await
+}
+
+/// True unless the log has recorded that every grant on the file has passed its barrier.
+pub fn may_have_waiting_grants(node: &Node, file: FileKey) -> bool {
+    let state = node.cluster.state();
+    state.file(file).is_some_and(|file| file.opens().any(|open| !open.barrier_passed))
+}
+
+/// Precedes a refusal that a lock or an open of `file` has caused. That grant takes effect only after the I/O for which its barrier
+/// waits, so the refused client must not find the file as it was before. A CANCEL ends the wait: the request has had no effect.
+pub async fn wait_before_refusal(
+    ctx: &RequestContext,
+    file: FileKey,
+) -> Result<(), RequestFailure> {
+    if !planted::suppress(
+        PlantedBug::RefusalBeforeBarrier,
+        may_have_waiting_grants(&ctx.node, file),
+    ) {
+        return Ok(());
+    }
+    tokio::select! {
+        biased;
+        passed = wait_for_earlier_grants(ctx, file) => passed,
+        () = ctx.cancelled() => Err(NtStatus::CANCELLED.into()),
+    }
+}
+
+/// Waits until every node that is not fenced on the volume of `file` has applied what this node has.
+pub(crate) async fn wait_until_applied_everywhere(node: &Node, file: FileKey) {
+    let state = node.cluster.state();
+    let others = state.nodes().map(|(id, record)| record.node_incarnation(id));
+    let nodes = others.filter(|other| *other != node.cluster.incarnation()).collect();
+    drop(state);
+    let barrier = GrantBarrier { file, index: node.cluster.applied_index(), nodes };
+    // Without a limit, no node counts as silent.
+    let _ = wait_for_all_nodes(node, &barrier, Duration::MAX).await;
 }
 
 /// The barrier of a grant on `file` by the last entry that this node has applied.

@@ -1,10 +1,10 @@
 //! Break notifications of leases and oplocks on their way to clients ([MS-SMB2] 3.3.4.6, 3.3.4.7).
 //!
-//! The replicated state keeps each notification until it is acknowledged; this module only sends
-//! it. A notification waits for the response that granted its lease. An operation that needs the
-//! break can wait until the notification was sent.
+//! The replicated state keeps each notification until it is acknowledged; this module only sends it. The notifications of a lease
+//! take turns in the order of the log, and each waits for the responses that grant the lease. An operation that needs the break can
+//! wait until the notification was sent.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -29,14 +29,12 @@ use tokio::sync::{Notify, Semaphore};
 use tracing::debug;
 
 use crate::Node;
-use crate::connection::{Connection, ConnectionId};
+use crate::connection::Connection;
 use crate::framing::{OutgoingProtection, OutgoingResponse, encode_frames};
 use crate::limits;
 use crate::request::submit::submit_until_decided;
 use crate::session::{LocalOpen, Session, awaits_reclaim};
 
-/// How often a waiting task checks the client's connections.
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// If a connection is still open this long after a write, the data has arrived: TCP would have
 /// closed the connection otherwise.
 const DELIVERY_TIMEOUT: Duration = limits::TCP_USER_TIMEOUT.saturating_add(Duration::from_secs(10));
@@ -47,22 +45,29 @@ const MONITORED_DELIVERIES_MAX: usize = 16_384;
 /// replicated state alone. A lasting record here could belong to an earlier lease of that name, or to a
 /// closed connection.
 pub struct BreakSender {
-    /// Signalled whenever the log has recorded that a notification was sent.
-    delivered: Notify,
-    /// Signalled by [`BreakSender::allow_breaks`].
-    breaks_allowed: Notify,
+    /// Signalled when a notification may have become deliverable or needless, for a reason that the replicated state does not show.
+    clients_changed: Notify,
+    /// The queue of each lease that has notifications under way. The semaphore is fair, and has one permit.
+    queues: Mutex<BTreeMap<LeaseId, Arc<Semaphore>>>,
     /// Limits the notifications that [`BreakSender::resend_if_connection_closes`] monitors.
     monitor_permits: Semaphore,
-    /// Notifications between their sending and its record. The log still shows them as due, and the installation of a
-    /// snapshot starts their delivery again.
-    unrecorded: Mutex<BTreeSet<(ConnectionId, LeaseName, u16)>>,
+    /// Leases whose notification is between its sending and its record.
+    unrecorded: Mutex<BTreeSet<LeaseId>>,
+}
+
+/// A notification that was written to a connection.
+struct Delivery {
+    connection: Arc<Connection>,
+    instance: LeaseInstance,
+    /// The open of an oplock, in the generation that was notified.
+    oplock_open: Option<OpenRef>,
 }
 
 impl Default for BreakSender {
     fn default() -> BreakSender {
         BreakSender {
-            delivered: Notify::new(),
-            breaks_allowed: Notify::new(),
+            clients_changed: Notify::new(),
+            queues: Mutex::default(),
             monitor_permits: Semaphore::new(MONITORED_DELIVERIES_MAX),
             unrecorded: Mutex::default(),
         }
@@ -74,60 +79,98 @@ impl BreakSender {
     /// a break has to follow.
     pub fn allow_breaks(&self, open: &LocalOpen) {
         open.allows_breaks.store(true, Ordering::SeqCst);
-        self.breaks_allowed.notify_waiters();
+        self.notify_client_change();
     }
 
-    /// Sends one notification and records that in the log, which starts the timer of its
-    /// acknowledgement.
-    pub async fn deliver(&self, node: &Arc<Node>, notification: BreakNotification) {
-        wait_for_grant_responses(node, &notification).await;
-        gap::pass(Gap::BreakToSocket).await;
-        // The state decides what is due: meanwhile the lease may have changed, or another node may
-        // have sent the notification.
-        if planted::is(PlantedBug::BreakRecordedBeforeSent)
-            && let Some(instance) = instance_to_notify(node, &notification)
-        {
-            record_sent(node, &notification, instance).await;
-            self.delivered.notify_waiters();
-            send(node, &notification).await;
-            return;
-        }
-        while let Some(instance) = instance_to_notify(node, &notification) {
-            let oplock_open = open_of_oplock(node, &notification);
-            if !has_only_lost_opens(node, &notification)
-                && !awaits_reclaim(node, lease_of(&notification))
-                && let Some(connection) = self.send_and_record(node, &notification, instance).await
-            {
-                return self
-                    .resend_if_connection_closes(
-                        node,
-                        connection,
-                        &notification,
-                        instance,
-                        oplock_open,
-                    )
-                    .await;
+    /// Called when a connection has got a session or has ended, and so changed the routes to its client.
+    pub fn notify_client_change(&self) {
+        self.clients_changed.notify_waiters();
+    }
+
+    /// Resolves at the next change of the replicated state or of a client. Must be created before the check that it follows.
+    fn next_change<'a>(&'a self, node: &'a Node) -> impl Future<Output = ()> + 'a {
+        let state_changed = node.cluster.state_changed().notified();
+        let clients_changed = self.clients_changed.notified();
+        async {
+            tokio::select! {
+                biased;
+                () = state_changed => {}
+                () = clients_changed => {}
             }
-            // The log has a session of the client that is not, or no longer, served on a connection
-            // here. Or another task is delivering the notification, the lease may end with lost sessions,
-            // or it awaits its reclaim.
-            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// `None` if no connection has taken the notification, or another task is sending it over the same one.
+    /// Waits until `condition` holds, which may depend on the replicated state and on the connections of clients.
+    async fn wait_until(&self, node: &Node, condition: impl Fn() -> bool) {
+        loop {
+            let changed = self.next_change(node);
+            if condition() {
+                return;
+            }
+            changed.await;
+        }
+    }
+
+    /// Sends one notification in its turn and records that in the log, which starts the timer of its acknowledgement.
+    pub async fn deliver(&self, node: &Arc<Node>, notification: BreakNotification) {
+        let id = lease_of(&notification);
+        let queue =
+            Arc::clone(self.queues.lock().entry(id).or_insert_with(|| Arc::new(Semaphore::new(1))));
+        let turn = queue.acquire().await;
+        let delivery = self.send_when_possible(node, &notification).await;
+        drop(turn);
+        drop(queue);
+        self.remove_queue_if_unused(id);
+        if let Some(delivery) = delivery {
+            self.resend_if_connection_closes(node, &notification, delivery).await;
+        }
+    }
+
+    fn remove_queue_if_unused(&self, id: LeaseId) {
+        let mut queues = self.queues.lock();
+        if queues.get(&id).is_some_and(|queue| Arc::strong_count(queue) == 1) {
+            queues.remove(&id);
+        }
+    }
+
+    /// None if the notification is not due any more: the lease has changed, or another task or node has sent it.
+    async fn send_when_possible(
+        &self,
+        node: &Arc<Node>,
+        notification: &BreakNotification,
+    ) -> Option<Delivery> {
+        wait_for_grant_responses(node, notification).await;
+        gap::pass(Gap::BreakToSocket).await;
+        loop {
+            let changed = self.next_change(node);
+            let instance = instance_to_notify(node, notification)?;
+            if planted::is(PlantedBug::BreakRecordedBeforeSent) {
+                record_sent(node, notification, instance).await;
+                send(node, notification).await;
+                return None;
+            }
+            let oplock_open = open_of_oplock(node, notification);
+            if !has_only_lost_opens(node, notification)
+                && !awaits_reclaim(node, lease_of(notification))
+                && let Some(connection) = self.send_and_record(node, notification, instance).await
+            {
+                return Some(Delivery { connection, instance, oplock_open });
+            }
+            // The log has a session of the client that is not, or no longer, served on a connection here. Or the lease may end
+            // with lost sessions, or awaits its reclaim.
+            changed.await;
+        }
+    }
+
+    /// `None` if no connection has taken the notification.
     async fn send_and_record(
         &self,
         node: &Arc<Node>,
         notification: &BreakNotification,
         instance: LeaseInstance,
     ) -> Option<Arc<Connection>> {
-        let routes = routes(node, notification);
-        let delivery = (routes.first()?.0.id, notification.key, notification.epoch);
-        let is_first = self.unrecorded.lock().insert(delivery);
-        if !is_first && !must_repeat(node, notification) {
-            return None;
-        }
+        let routes = Some(routes(node, notification)).filter(|routes| !routes.is_empty())?;
+        self.unrecorded.lock().insert(lease_of(notification));
         for open in reclaimed_opens(node, notification) {
             open.state.lock().is_notified_since_reclaim = true;
         }
@@ -137,9 +180,8 @@ impl BreakSender {
                 node.metrics.break_sent(notification.client_guid, notification.key);
             }
             record_sent(node, notification, instance).await;
-            self.delivered.notify_waiters();
         }
-        self.unrecorded.lock().remove(&delivery);
+        self.unrecorded.lock().remove(&lease_of(notification));
         connection
     }
 
@@ -148,10 +190,8 @@ impl BreakSender {
     async fn resend_if_connection_closes(
         &self,
         node: &Node,
-        mut connection: Arc<Connection>,
         notification: &BreakNotification,
-        instance: LeaseInstance,
-        oplock_open: Option<OpenRef>,
+        Delivery { mut connection, instance, oplock_open }: Delivery,
     ) {
         let Ok(_permit) = self.monitor_permits.try_acquire() else { return };
         while closes_early(&connection, || is_unacknowledged(node, notification, instance)).await {
@@ -168,8 +208,7 @@ impl BreakSender {
     /// Waits for the record of a notification that needs no acknowledgement, if its client may have it already. Until
     /// then the log upgrades no lease, although the client has dropped its cache.
     pub async fn wait_until_upgradable(&self, node: &Arc<Node>, id: LeaseId) {
-        let is_of_lease = |(_, key, _): &(ConnectionId, LeaseName, u16)| *key == id.key;
-        if !self.unrecorded.lock().iter().any(is_of_lease) {
+        if !self.unrecorded.lock().contains(&id) {
             return;
         }
         let unsent =
@@ -189,15 +228,11 @@ impl BreakSender {
         key: LeaseName,
         epoch: u16,
     ) {
-        loop {
-            let delivered = self.delivered.notified();
-            if is_recorded_as_sent(node, client_guid, key, epoch)
+        self.wait_until(node, || {
+            is_recorded_as_sent(node, client_guid, key, epoch)
                 || node.connections_of(client_guid).is_empty()
-            {
-                return;
-            }
-            let _ = tokio::time::timeout(POLL_INTERVAL, delivered).await;
-        }
+        })
+        .await;
     }
 }
 
@@ -357,15 +392,7 @@ pub async fn wait_for_grant_responses(node: &Arc<Node>, notification: &BreakNoti
                         || record.lease_id() != Some(lease_of(notification))
                 })
         };
-        loop {
-            // Created before the check, so that a response in between is not missed.
-            let allowed = node.break_sender.breaks_allowed.notified();
-            tokio::select! {
-                biased;
-                () = node.cluster.wait_for_state(is_settled) => break,
-                () = allowed => {}
-            }
-        }
+        node.break_sender.wait_until(node, || is_settled(&node.cluster.state())).await;
     }
 }
 

@@ -29,7 +29,7 @@ use holdfast_cluster::handle::{Cluster, NodeLease};
 use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_cluster::ports::Clock;
 use holdfast_cluster::sometimes;
-use holdfast_cluster::state::ClusterState;
+use holdfast_cluster::state::{ClusterState, Open};
 use holdfast_proto::types::FileKey;
 
 use inflight::{InflightOperations, InflightTicket};
@@ -79,9 +79,6 @@ pub enum GateError {
     #[error("other clients may hold the content in their caches")]
     MustBreak,
 }
-
-/// How often a waiting operation checks whether the node lease was renewed.
-const RENEWAL_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// One node's gate.
 pub struct IoGate {
@@ -286,7 +283,7 @@ impl IoGate {
     /// void. The connection's writer makes this check last.
     pub async fn wait_until_may_respond(&self, open: OpenRef) -> Result<(), GateError> {
         while !self.may_respond(open)? {
-            tokio::time::sleep(RENEWAL_POLL_INTERVAL).await;
+            self.wait_for_node_lease().await?;
         }
         Ok(())
     }
@@ -324,6 +321,12 @@ impl IoGate {
     /// or its release is being written to the log, or may be.
     pub fn seal(&self, open: OpenRef) {
         self.inflight.seal(open);
+    }
+
+    /// Seals an open, and waits until no operation is in flight for it.
+    pub async fn seal_and_drain(&self, open: OpenRef) {
+        self.seal(open);
+        self.drain_open(open).await;
     }
 
     /// True once the open is sealed.
@@ -382,7 +385,7 @@ impl IoGate {
         // No other node can take over a transient open.
         if open.is_transient() || rights::owns(&state, open, self.cluster.incarnation()) {
             Ok(())
-        } else if state.open(open.open).is_none() {
+        } else if state.open(open.open).is_none_or(Open::is_closing) {
             Err(GateError::Closed)
         } else {
             sometimes!("operation_of_an_open_that_was_taken_over");
@@ -392,14 +395,7 @@ impl IoGate {
 
     /// Waits until the node lease is valid. Fails once this incarnation is fenced.
     pub(super) async fn wait_for_node_lease(&self) -> Result<(), GateError> {
-        loop {
-            if self.node_lease.is_fenced() {
-                return Err(GateError::Ended);
-            }
-            if self.node_lease.is_valid_at(self.clock.boot()) {
-                return Ok(());
-            }
-            tokio::time::sleep(RENEWAL_POLL_INTERVAL).await;
-        }
+        let is_valid = self.node_lease.wait_until_valid(&*self.clock).await;
+        if is_valid { Ok(()) } else { Err(GateError::Ended) }
     }
 }

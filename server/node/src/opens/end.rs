@@ -7,15 +7,15 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use holdfast_cluster::command::{Command, OpenDurability, OpenRef, SessionEndReason};
+use holdfast_cluster::command::{Command, OpenRef, SessionEndReason};
 use holdfast_cluster::outcome::Outcome;
 use holdfast_cluster::planted::{self, PlantedBug};
-use holdfast_proto::types::{CompletionFilter, CreateOptions, OpenId, SessionId};
-use tracing::{debug, info};
+use holdfast_proto::types::{CompletionFilter, OpenId, SessionId};
+use tracing::info;
 
 use crate::active_work::WorkItem;
 use crate::limits;
-use crate::opens::{file_access, teardown};
+use crate::opens::teardown;
 use crate::request::submit::submit_until_decided;
 use crate::session::{LocalOpen, Session};
 use crate::{Node, takeover};
@@ -47,12 +47,6 @@ async fn run_session_end(node: Arc<Node>, session: Arc<Session>, reason: Session
     drain_unregistered_opens(node, session).await;
     session.drained.store(true, Ordering::Relaxed);
     wait_for_closes(node, session.id).await;
-    // A durable open may outlast its session, and its directory may be empty by the time that it is closed.
-    close_full_directories(
-        node,
-        opens.iter().filter(|open| open.durability == OpenDurability::None),
-    )
-    .await;
     // The end of the session must not close or prolong opens that it has never reclaimed.
     takeover::end(node, session).await;
     for chunk in unsynced.chunks(limits::CLOSES_PER_ENTRY_MAX) {
@@ -77,38 +71,6 @@ async fn run_session_end(node: Arc<Node>, session: Arc<Session>, reason: Session
 async fn wait_for_closes(node: &Node, session: SessionId) {
     for open in granted_opens(node, session) {
         drop(node.active_work.claim(WorkItem::Close(open)).await);
-    }
-}
-
-/// Closes those sealed opens whose delete-on-close concerns a directory that has entries. The log does not know the entries, and
-/// would mark the directory for deletion, which [MS-FSA] 2.1.5.5 does only if it is empty.
-async fn close_full_directories(node: &Arc<Node>, opens: impl Iterator<Item = &Arc<LocalOpen>>) {
-    let deleting: Vec<_> = opens
-        .filter(|open| {
-            open.directory && open.create_options.contains(CreateOptions::DELETE_ON_CLOSE)
-        })
-        .collect();
-    for open in deleting {
-        match file_access::is_empty(node, open).await {
-            Ok(true) => {}
-            Ok(false) => {
-                let command = Command::CloseOpen {
-                    open: open.open_ref,
-                    abandoned: true,
-                    empty_at: None,
-                    unchanged: false,
-                    changed: open.descriptor.changes(),
-                };
-                // An earlier request may have marked the directory for deletion.
-                if let Some(Outcome::Closed { duty }) = submit_end(node, command).await {
-                    teardown::release(node, Vec::new(), &[], Vec::from_iter(duty)).await;
-                }
-            }
-            // The removal itself will find out whether the directory is empty.
-            Err(error) => {
-                debug!(open = %open.open_ref.open, ?error, "cannot read a directory that is to be deleted")
-            }
-        }
     }
 }
 
@@ -155,7 +117,6 @@ pub async fn end_tree(node: &Arc<Node>, session: &Arc<Session>, tree: u32) -> bo
         return true;
     }
     teardown::seal_and_sync(node, &opens).await;
-    close_full_directories(node, opens.iter()).await;
     for chunk in opens.chunks(limits::CLOSES_PER_ENTRY_MAX) {
         let ids = chunk.iter().map(|open| open.open_ref.open).collect();
         let outcome =
@@ -174,8 +135,7 @@ pub async fn end_open(node: &Arc<Node>, session: Option<&Session>, open: OpenRef
         // Data that may be lost is only logged: no request waits for the result.
         Some(local) => drop(teardown::seal_and_sync(node, std::slice::from_ref(local)).await),
         None => {
-            node.gate.seal(open);
-            node.gate.drain_open(open).await;
+            node.gate.seal_and_drain(open).await;
         }
     }
     let watches = node.watches.detach(local.as_slice());

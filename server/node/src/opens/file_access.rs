@@ -2,11 +2,12 @@
 
 use std::ops::Deref;
 use std::sync::Arc;
-use std::time::Duration;
 
 use holdfast_cluster::command::FileLocation;
 use holdfast_cluster::planted::{self, PlantedBug};
+use holdfast_cluster::state::ClusterState;
 use holdfast_vfs::{FileStat, IoIssuer, OpenAccess, VfsError, VfsFile};
+use tokio::time::timeout;
 
 use crate::descriptors::DescriptorGuard;
 use crate::gate::{BreakStatus, GateError, IoGate, IoKind, IoPermit};
@@ -262,7 +263,6 @@ fn issuer(node: &Node, open: &LocalOpen) -> IoIssuer {
 struct FileLocator<'a> {
     node: &'a Node,
     open: &'a LocalOpen,
-    started_at: Duration,
     /// The location that was tried last. `attempts` counts the lookups there.
     last_location: Option<FileLocation>,
     attempts: u32,
@@ -270,7 +270,7 @@ struct FileLocator<'a> {
 
 impl<'a> FileLocator<'a> {
     fn new(node: &'a Node, open: &'a LocalOpen) -> FileLocator<'a> {
-        FileLocator { node, open, started_at: node.clock.boot(), last_location: None, attempts: 0 }
+        FileLocator { node, open, last_location: None, attempts: 0 }
     }
 
     /// The file's location according to this node's replica. The file of a transient open is only
@@ -298,8 +298,7 @@ impl<'a> FileLocator<'a> {
         self.node.cluster.read_index().await.map_err(|why| FileAccessError::Cluster(why.into()))?;
         let state = self.node.cluster.state();
         let location = state.open_by_ref(self.open.open_ref).map(|open| &open.location);
-        let is_moving = state.file(self.open.file).is_some_and(|file| file.duty().is_some())
-            || location.is_some_and(|location| state.moving_directory_above(location).is_some());
+        let is_moving = is_being_moved(&state, self.open);
         let has_moved =
             location.is_some_and(|location| Some(location) != self.last_location.as_ref());
         drop(state);
@@ -309,11 +308,21 @@ impl<'a> FileLocator<'a> {
         if !is_moving {
             return if self.attempts < LOOKUPS_BEFORE_GONE { Ok(()) } else { Err(error) };
         }
-        if self.node.clock.boot().saturating_sub(self.started_at) >= limits::NO_LEADER_TIMEOUT {
-            return Err(FileAccessError::Cluster(RequestFailure::NotReady));
-        }
         self.attempts = 0;
-        tokio::time::sleep(limits::PEER_RETRY_INTERVAL).await;
-        Ok(())
+        let has_settled = self.node.cluster.wait_for_state(|state| {
+            let location = state.open_by_ref(self.open.open_ref).map(|open| &open.location);
+            !is_being_moved(state, self.open) || location != self.last_location.as_ref()
+        });
+        // The client then loses its connection, and so learns nothing about the file.
+        timeout(limits::NO_LEADER_TIMEOUT, has_settled)
+            .await
+            .map_err(|_| FileAccessError::Cluster(RequestFailure::NotReady))
     }
+}
+
+/// True while a storage step may be changing the path of the open.
+fn is_being_moved(state: &ClusterState, open: &LocalOpen) -> bool {
+    let record = state.open_by_ref(open.open_ref);
+    state.file(open.file).is_some_and(|file| file.duty().is_some())
+        || record.is_some_and(|record| state.moving_directory_above(&record.location).is_some())
 }

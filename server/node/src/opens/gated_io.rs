@@ -4,7 +4,7 @@ use holdfast_cluster::command::Command;
 use holdfast_cluster::outcome::{BrokenLease, Outcome};
 use holdfast_cluster::planted::{self, PlantedBug};
 
-use crate::caching::break_wait;
+use crate::caching::{barrier, break_wait};
 use crate::gate::{GateError, IoKind};
 use crate::opens::file_access::{self, FileAccessError, FileGuard};
 use crate::request::submit::{FinalOutcome, submit_and_wait};
@@ -76,6 +76,10 @@ pub async fn begin_io<'a>(
                 // response was sent.
                 ctx.node.cluster.read_index().await?;
                 has_read_index = true;
+            }
+            Err(FileAccessError::Gate(GateError::Locked)) => {
+                Box::pin(barrier::wait_before_refusal(ctx, open.file)).await?;
+                return Err(GateError::Locked.into());
             }
             Err(error) => return Err(error.into()),
         }

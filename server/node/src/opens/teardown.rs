@@ -60,8 +60,7 @@ pub async fn seal_for_close(
     open: &LocalOpen,
     first_sync: VfsResult<()>,
 ) -> Result<VfsResult<()>, GateError> {
-    node.gate.seal(open.open_ref);
-    node.gate.drain_open(open.open_ref).await;
+    node.gate.seal_and_drain(open.open_ref).await;
     if !open.descriptor.is_unsynced() {
         return Ok(first_sync);
     }

@@ -16,8 +16,6 @@ use crate::{Node, limits};
 
 /// Pause before a command is submitted again.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
-/// How often a CREATE whose connection is closed checks whether its session has another one.
-const SESSION_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Final outcome of a command.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -47,8 +45,8 @@ pub async fn submit_create_and_wait(
 ) -> Result<FinalOutcome, RequestFailure> {
     let abandoned = async {
         ctx.pending.cancelled().await;
-        while is_replayable && ctx.connection.is_closed() && ctx.session.connection().is_some() {
-            tokio::time::sleep(SESSION_CHECK_INTERVAL).await;
+        if is_replayable && ctx.connection.is_closed() && ctx.session.connection().is_some() {
+            ctx.session.wait_ended().await;
         }
     };
     submit_and_wait_unless(&ctx.node, &ctx.pending, command, abandoned).await

@@ -22,7 +22,7 @@ use holdfast_proto::types::{CompletionFilter, CreateOptions, FileKey};
 use holdfast_vfs::{FileStat, VfsError, VfsResult};
 use tracing::warn;
 
-use crate::handlers::{audit, forbidden_content, name_policy, overtaken_steps};
+use crate::handlers::{audit, forbidden_content, name_policy};
 
 /// Serves a CLOSE of a file or directory.
 pub async fn handle(
@@ -105,11 +105,8 @@ async fn close(
     complete_deletions(ctx, open, outcome?, base_file).await?;
     earlier_requests.end().await;
     if ctx.node.cluster.state().delete_pending(open.file) {
-        if delete_on_close {
-            Box::pin(overtaken_steps::wait_for_file(ctx, open.file)).await?;
-            if open.directory {
-                Box::pin(barrier::wait_until_replicated(ctx, open.file)).await?;
-            }
+        if delete_on_close && open.directory {
+            Box::pin(barrier::wait_until_replicated(ctx, open.file)).await?;
         }
         break_wait::wait_for_handle_breaks(&ctx.node, open.file).await;
     }
@@ -139,7 +136,7 @@ async fn submit_close(
                 Err(FileAccessError::Storage(VfsError::Fenced)) => {
                     return Err(RequestFailure::Fenced);
                 }
-                // The removal itself will find that out.
+                // The log has the directory checked again.
                 Err(FileAccessError::Storage(_)) => {}
                 Err(access_error) => return Err(access_error.into()),
             }
@@ -168,7 +165,11 @@ async fn complete_deletions(
         }
         Outcome::Refused(CommandRefusal::StaleOpen) => return Err(NtStatus::FILE_CLOSED.into()),
         Outcome::Refused(refusal) => return Err(refusal.into()),
-        _ => wait_for_deletion(ctx, open.file).await?,
+        _ => {
+            // The open is closing while a storage step holds its guards.
+            ctx.wait_for_state(|state| state.open(open.open_ref.open).is_none()).await?;
+            wait_for_deletion(ctx, open.file).await?;
+        }
     }
     if let Some(base_file) = base_file {
         wait_for_deletion(ctx, base_file).await?;

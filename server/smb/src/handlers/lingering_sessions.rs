@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use holdfast_cluster::command::NodeIncarnation;
 use holdfast_cluster::sometimes;
 use holdfast_cluster::state::ClusterState;
 use holdfast_node::request::{RequestContext, RequestFailure, SessionContext};
@@ -12,17 +13,17 @@ use holdfast_node::session::Session;
 use holdfast_node::takeover;
 use holdfast_proto::NtStatus;
 use holdfast_proto::types::{FileKey, VolumeId};
+use tokio::time::sleep;
 use tracing::warn;
 
-use super::session_steps::SessionSteps;
+use super::session_steps;
 
-/// Pause between two checks of the state.
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// How long after the logon a TREE_CONNECT waits for a fence. One that hangs must block only the files of its node.
+/// How long after the logon a TREE_CONNECT waits for a fence. A client that waits longer gives up its connection, and with it the
+/// shares on other volumes.
 const FENCE_WAIT_MAX: Duration = Duration::from_secs(15);
 
-/// Waits until the lingering sessions have neither opens nor storage steps on the volume, unless the client cannot wait for
-/// the volume's fence.
+/// Waits until the lingering sessions have neither opens nor storage steps on the volume. Refuses the share for now if its fence
+/// takes too long.
 pub(super) async fn wait_on_volume(
     context: &SessionContext,
     volume: VolumeId,
@@ -30,29 +31,44 @@ pub(super) async fn wait_on_volume(
     let SessionContext { node, session, .. } = context;
     let Some(lingering) = session.lingering_sessions.get() else { return Ok(()) };
     let started_at = node.clock.boot();
-    let deadline = match can_reclaim_on_other_volume(&node.cluster.state(), session, volume) {
-        true => started_at,
-        false => lingering.replaced_at + FENCE_WAIT_MAX,
-    };
     for (&previous, &owner) in &lingering.owners {
-        while !node.cluster.state().is_fenced_on(owner, volume) {
-            if context.connection.is_closed() {
-                return Err(RequestFailure::Disconnect("the client has given up its tree connect"));
-            }
-            if node.clock.boot() >= deadline {
+        if !node.cluster.state().is_fenced_on(owner, volume) {
+            if can_reclaim_on_other_volume(&node.cluster.state(), session, volume) {
                 warn!(session = %session.id, %previous, owner = %owner.node, %volume,
                     "a client's previous session keeps its files until its node is fenced: see `holdfast status`");
                 return Ok(());
             }
             sometimes!("tree_connect_waits_for_the_fence_of_its_volume");
-            tokio::time::sleep(POLL_INTERVAL).await;
+            wait_for_fence(context, owner, volume, lingering.replaced_at + FENCE_WAIT_MAX).await?;
         }
         if node.cluster.state().has_ended(owner) {
             takeover::end_lost_session(node, previous).await?;
         }
-        SessionSteps::on_volume(node, previous, volume).wait(node, started_at).await?;
+        session_steps::wait(node, started_at, |step| {
+            step.session == previous && step.volume == volume
+        })
+        .await?;
     }
     Ok(())
+}
+
+async fn wait_for_fence(
+    context: &SessionContext,
+    owner: NodeIncarnation,
+    volume: VolumeId,
+    deadline: Duration,
+) -> Result<(), RequestFailure> {
+    let node = &context.node;
+    tokio::select! {
+        biased;
+        () = node.cluster.wait_for_state(|state| state.is_fenced_on(owner, volume)) => Ok(()),
+        () = context.connection.wait_closed() => Err(RequestFailure::Disconnect("the client has given up its tree connect")),
+        () = sleep(deadline.saturating_sub(node.clock.boot())) => {
+            warn!(session = %context.session.id, owner = %owner.node, %volume,
+                "a client cannot use this volume until its previous node is fenced: see `holdfast status`");
+            Err(NtStatus::SHARE_UNAVAILABLE.into())
+        }
+    }
 }
 
 /// A client that connects to its shares one after the other would reclaim such opens late, or after their timeout.
@@ -84,15 +100,11 @@ pub(super) async fn wait_on_file(
     ctx: &RequestContext,
     file: FileKey,
 ) -> Result<(), RequestFailure> {
-    while have_open(ctx, file) {
-        if ctx.session.is_closing() {
-            return Err(NtStatus::USER_SESSION_DELETED.into());
-        }
-        if ctx.pending.is_cancelled() || ctx.connection.is_closed() {
-            return Err(NtStatus::CANCELLED.into());
-        }
-        ctx.announce_wait();
-        tokio::time::sleep(POLL_INTERVAL).await;
+    ctx.announce_wait();
+    tokio::select! {
+        biased;
+        () = ctx.node.cluster.wait_for_state(|_| !have_open(ctx, file)) => Ok(()),
+        () = ctx.session.wait_ended() => Err(NtStatus::USER_SESSION_DELETED.into()),
+        () = ctx.cancelled() => Err(NtStatus::CANCELLED.into()),
     }
-    Ok(())
 }

@@ -51,12 +51,12 @@ pub async fn handle(
         }
         LockPlan::Lock { ranges, fail_immediately } => {
             let command = Command::Lock { open: open.open_ref, ranges, fail_immediately, sequence };
-            execute(&ctx, command).await?;
+            execute(&ctx, &open, command).await?;
         }
         LockPlan::Unlock { ranges, then_fails } => {
             // A request that fails is not recorded as done.
             let sequence = sequence.filter(|_| !then_fails);
-            execute(&ctx, Command::Unlock { open: open.open_ref, ranges, sequence }).await?;
+            execute(&ctx, &open, Command::Unlock { open: open.open_ref, ranges, sequence }).await?;
             if then_fails {
                 return Err(NtStatus::INVALID_PARAMETER.into());
             }
@@ -65,13 +65,21 @@ pub async fn handle(
     Ok(HandlerResponse::success(LockResponse))
 }
 
-async fn execute(ctx: &RequestContext, command: Command) -> Result<(), RequestFailure> {
+async fn execute(
+    ctx: &RequestContext,
+    open: &LocalOpen,
+    command: Command,
+) -> Result<(), RequestFailure> {
     let has_shared_lock = matches!(&command, Command::Lock { ranges, .. } if ranges.iter().any(|range| !range.exclusive));
     let is_lock = matches!(command, Command::Lock { .. });
     match submit_and_wait(&ctx.node, &ctx.pending, command).await? {
         // The open was closed while the lock waited (status seen with Windows).
         FinalOutcome::Refused(CommandRefusal::StaleOpen) if is_lock => {
             Err(NtStatus::RANGE_NOT_LOCKED.into())
+        }
+        FinalOutcome::Refused(refusal @ CommandRefusal::LockNotGranted) => {
+            barrier::wait_before_refusal(ctx, open.file).await?;
+            Err(refusal.into())
         }
         FinalOutcome::Refused(refusal) => Err(refusal.into()),
         FinalOutcome::Decided(Outcome::Locked { mut barrier, broken, .. }) => {

@@ -5,12 +5,12 @@ use holdfast_node::opens::end::end_session;
 use holdfast_node::request::{HandlerResponse, HandlerResult, SessionContext};
 use holdfast_proto::msg::{LogoffRequest, LogoffResponse};
 
-use super::session_steps::SessionSteps;
+use super::session_steps;
 
 /// Ends the session, and waits for the storage steps that its requests have begun.
 pub async fn handle(context: SessionContext, _request: LogoffRequest) -> HandlerResult {
     let node = &context.node;
     end_session(node, &context.session, SessionEndReason::LogOff).await;
-    SessionSteps::of_session(node, context.session.id).wait(node, node.clock.boot()).await?;
+    session_steps::wait(node, node.clock.boot(), |step| step.session == context.session.id).await?;
     Ok(HandlerResponse::success(LogoffResponse))
 }

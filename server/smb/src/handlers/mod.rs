@@ -34,7 +34,6 @@ pub mod network_interfaces;
 mod object_id;
 mod offload;
 pub mod oplock_break;
-mod overtaken_steps;
 pub mod query_directory;
 pub mod query_info;
 pub mod read;

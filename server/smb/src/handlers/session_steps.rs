@@ -5,75 +5,77 @@
 
 use std::time::Duration;
 
-use holdfast_cluster::state::NameHolder;
+use holdfast_cluster::sometimes;
+use holdfast_cluster::state::{ClusterState, NameHolder, OpenBinding};
 use holdfast_node::Node;
 use holdfast_node::request::RequestFailure;
 use holdfast_proto::types::{SessionId, ShareId, VolumeId};
 use tokio::time::timeout;
 
-use super::overtaken_steps;
-
 /// How long a client waits for the end of a session. One that is refused too often gives up its handles.
 pub(super) const END_TIMEOUT: Duration = Duration::from_secs(40);
 
-/// The intents and duties that a session had at one moment, and the steps that the end of its opens may have overtaken.
-pub(super) struct SessionSteps(Vec<NameHolder>);
+/// Whose request has begun a storage step or a close, and where.
+pub(super) struct StepOrigin {
+    pub session: SessionId,
+    pub share: ShareId,
+    pub volume: VolumeId,
+}
 
-impl SessionSteps {
-    /// The steps of a session on all shares.
-    pub fn of_session(node: &Node, session: SessionId) -> SessionSteps {
-        SessionSteps::select(node, session, |_| true)
-    }
-
-    /// The steps of a session on one share.
-    pub fn on_share(node: &Node, session: SessionId, share: ShareId) -> SessionSteps {
-        SessionSteps::select(node, session, |step_share| step_share == share)
-    }
-
-    /// The steps of a session on one volume.
-    pub fn on_volume(node: &Node, session: SessionId, volume: VolumeId) -> SessionSteps {
-        let SessionSteps(mut steps) = SessionSteps::of_session(node, session);
+/// Waits for the closing opens and the storage steps for which `includes` is true. `started_at` is when the request began to
+/// wait, on the boot clock. After [`END_TIMEOUT`], its client loses the connection.
+pub(super) async fn wait(
+    node: &Node,
+    started_at: Duration,
+    includes: impl Fn(StepOrigin) -> bool,
+) -> Result<(), RequestFailure> {
+    let ended = async {
+        // Each of these closes may begin a deletion, so they come first.
         let state = node.cluster.state();
-        steps.retain(|step| match *step {
-            NameHolder::Intent(id) => state.intent(id).is_some_and(|it| it.volume() == volume),
-            NameHolder::Duty(id) => state.duty(id).is_some_and(|it| it.file().volume == volume),
+        let mut closing = state.closing_opens();
+        closing.retain(|id| {
+            state.open_with_file(*id).is_some_and(|(file, _, open)| {
+                matches!(open.binding, OpenBinding::Closing { session: Some(session), .. } if includes(StepOrigin { session, share: open.share, volume: file.volume }))
+            })
         });
-        SessionSteps(steps)
-    }
+        drop(state);
+        sometimes!("end_of_a_session_waits_for_a_close", !closing.is_empty());
+        node.cluster
+            .wait_for_state(|state| closing.iter().all(|id| state.open(*id).is_none()))
+            .await;
 
-    fn select(node: &Node, session: SessionId, includes: impl Fn(ShareId) -> bool) -> SessionSteps {
-        let state = node.cluster.state();
-        let intents = state
-            .intents()
-            .filter(|(_, intent)| {
-                intent.terms.session == session && includes(intent.terms.share)
-                    || overtaken_steps::creates_stream_of_deleted_file(&state, intent)
-            })
-            .map(|(id, _)| NameHolder::Intent(id));
-        let duties = state
-            .duties()
-            .filter(|record| {
-                record.session == Some(session) && includes(record.duty.share)
-                    || overtaken_steps::precedes_deletion(&state, record)
-            })
-            .map(|record| NameHolder::Duty(record.duty.id));
-        SessionSteps(intents.chain(duties).collect())
-    }
+        let steps = select_steps(&node.cluster.state(), &includes);
+        sometimes!("end_of_a_session_waits_for_a_storage_step", !steps.is_empty());
+        node.cluster
+            .wait_for_state(|state| !steps.iter().any(|step| is_in_progress(state, *step)))
+            .await;
+    };
+    let remaining = (started_at + END_TIMEOUT).saturating_sub(node.clock.boot());
+    timeout(remaining, ended).await.map_err(|_| RequestFailure::NotReady)
+}
 
-    pub fn has_intent(&self) -> bool {
-        self.0.iter().any(|step| matches!(step, NameHolder::Intent(_)))
-    }
+fn select_steps(state: &ClusterState, includes: impl Fn(StepOrigin) -> bool) -> Vec<NameHolder> {
+    let intents = state.intents().filter(|(_, intent)| {
+        includes(StepOrigin {
+            session: intent.terms.session,
+            share: intent.terms.share,
+            volume: intent.volume(),
+        })
+    });
+    let duties = state.duties().filter(|record| {
+        record.session.is_some_and(|session| {
+            includes(StepOrigin { session, share: record.duty.share, volume: record.file().volume })
+        })
+    });
+    intents
+        .map(|(id, _)| NameHolder::Intent(id))
+        .chain(duties.map(|record| NameHolder::Duty(record.duty.id)))
+        .collect()
+}
 
-    pub fn has_duty(&self) -> bool {
-        self.0.iter().any(|step| matches!(step, NameHolder::Duty(_)))
-    }
-
-    /// Waits until all of these steps have ended. `started_at` is when the request began to wait, on the boot clock.
-    pub async fn wait(self, node: &Node, started_at: Duration) -> Result<(), RequestFailure> {
-        let ended = node
-            .cluster
-            .wait_for_state(|state| !overtaken_steps::is_any_in_progress(state, &self.0));
-        let remaining = (started_at + END_TIMEOUT).saturating_sub(node.clock.boot());
-        timeout(remaining, ended).await.map_err(|_| RequestFailure::NotReady)
+fn is_in_progress(state: &ClusterState, step: NameHolder) -> bool {
+    match step {
+        NameHolder::Intent(intent) => state.intent(intent).is_some(),
+        NameHolder::Duty(duty) => state.duty(duty).is_some(),
     }
 }

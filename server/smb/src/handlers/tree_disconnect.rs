@@ -11,15 +11,17 @@ use holdfast_node::session::Session;
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::{TreeDisconnectRequest, TreeDisconnectResponse};
 
-use super::session_steps::SessionSteps;
+use super::session_steps;
 
 /// Ends a tree connect to a share of files, and waits for the closes and storage steps that its requests have begun.
 pub async fn handle(context: RequestContext, _request: TreeDisconnectRequest) -> HandlerResult {
     let node = &context.node;
     let response = end(node, &context.session, context.tree.id).await?;
     wait_for_closes(&context).await;
-    let steps = SessionSteps::on_share(node, context.session.id, context.tree.share);
-    steps.wait(node, node.clock.boot()).await?;
+    session_steps::wait(node, node.clock.boot(), |step| {
+        step.session == context.session.id && step.share == context.tree.share
+    })
+    .await?;
     Ok(response)
 }
 

@@ -31,8 +31,9 @@ use tokio::time::{sleep, timeout};
 
 use super::duties::create_terms;
 use crate::tests::helpers::{
-    SHARE_ALL, client_with_guid, encoded, expect_open, final_response, lock_request,
-    log_on_at_new_node, node, open_file, open_request, read, set_info_request, shared_request,
+    SHARE_ALL, assert_status_after, client_with_guid, encoded, expect_open, final_response,
+    lock_request, log_on_at_new_node, node, open_file, open_request, read, set_info_request,
+    shared_request,
 };
 use crate::wire_client::WireClient;
 
@@ -146,9 +147,9 @@ async fn a_lock_that_others_have_seen_is_not_cancelled() {
     let (echo, _) = client.call(holdfast_proto::msg::EchoRequest).await;
     assert_eq!(echo.command, Opcode::ECHO);
     let flags = LockFlags::EXCLUSIVE_LOCK | LockFlags::FAIL_IMMEDIATELY;
-    let (header, _) = other.call(lock_request(other_file, flags)).await;
-    assert_eq!(header.status, NtStatus::LOCK_NOT_GRANTED);
-    drop(permit);
+    // The refusal waits for the same read as the lock that causes it.
+    let request = lock_request(other_file, flags).into();
+    assert_status_after(other, request, NtStatus::LOCK_NOT_GRANTED, || drop(permit)).await;
     let (header, _) = client.receive().await.expect("a response");
     assert_eq!(header.status, NtStatus::SUCCESS);
 }

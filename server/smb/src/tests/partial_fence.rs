@@ -22,7 +22,8 @@ use tokio::time::timeout;
 use super::barrier::{send_and_cancel, send_until_pending};
 use super::duties::create_terms;
 use super::helpers::{
-    assert_waits_for, close, final_response, log_on_at_new_node, node, open_file, shared_request,
+    assert_status_after, assert_waits_for, close, final_response, log_on_at_new_node, node,
+    open_file, shared_request,
 };
 use crate::wire_client::WireClient;
 
@@ -135,11 +136,12 @@ async fn a_tree_connect_does_not_wait_for_the_fence_of_another_volume() {
 }
 
 #[tokio::test]
-async fn a_tree_connect_stops_waiting_for_a_fence_that_hangs() {
+async fn a_share_is_unavailable_while_its_fence_hangs() {
     let mut test = PartialFenceTest::with_unfenced_open().await;
     let client = test.log_on_again().await;
     let let_time_pass = || advance_clocks(Duration::from_secs(15));
-    assert_waits_for(client, tree_connect_request(), let_time_pass).await;
+    assert_status_after(client, tree_connect_request(), NtStatus::SHARE_UNAVAILABLE, let_time_pass)
+        .await;
 }
 
 #[tokio::test]

@@ -39,9 +39,19 @@ impl CommandSource<'_> {
         }
     }
 
+    /// May name a reservation of this node, for whichever path.
     pub(super) fn name_version(&mut self) -> Option<NameVersion> {
-        let unsupported = self.has_defect().then_some(NameVersion { replicated: 0, delegated: 0 });
-        self.view.name_version().or(unsupported)
+        let unsupported = self.has_defect().then_some(NameVersion {
+            replicated: 0,
+            delegated: 0,
+            reservation: None,
+        });
+        let view = self.view;
+        let own_node = self.node.node;
+        let own = view.waits().filter(|(_, wait)| wait.submit.node == own_node);
+        let reserved =
+            self.any_of(own.filter_map(|(_, wait)| view.reserved_name_version(wait.submit)));
+        reserved.or(view.name_version()).or(unsupported)
     }
 
     pub(super) fn session(&mut self) -> Option<(SessionId, ClientGuid)> {
@@ -166,6 +176,14 @@ pub fn open(source: &mut CommandSource<'_>) -> Option<Command> {
     let staged = is_staged
         .then(|| StagedFile { file: source.tree.new_file(volume, false), name: samples::guid(1) });
     Some(Command::BeginCreate { terms, location, target, directory, staged })
+}
+
+pub fn reserve_path(source: &mut CommandSource<'_>) -> Option<Command> {
+    let (session, _) = source.session()?;
+    let volume = source.volume();
+    let is_directory = source.percent(source.profile.directory_percent);
+    let location = source.location(volume, is_directory);
+    source.may_use(since::GUARDS).then_some(Command::ReservePath { session, location })
 }
 
 /// Sends a CREATE again that has made an open, has begun a storage step, or waits.

@@ -45,6 +45,7 @@ const OPTIONAL_KINDS: &[(usize, DrawFn)] = &[
     (2, opens::withdraw_lease),
     (1, opens::cancel),
     (3, creates::replay),
+    (2, creates::reserve_path),
     (4, creates::reconnect),
     (3, creates::take_over),
     (2, nodes::end_session),

@@ -15,7 +15,8 @@ use holdfast_proto::types::{AccessMask, CreateDisposition, FileKey, LeaseState, 
 use super::breaks::{can_be_broken, is_exclusive};
 use super::obstacles::Obstacle::{OtherSession, Wait};
 use super::{
-    LogTransition, Obstacles, caches, has_locks, leases_of, names, opens_of, reclaims, server_of,
+    LogTransition, Obstacles, caches, guards, has_locks, leases_of, names, opens_of, reclaims,
+    server_of,
 };
 use crate::samples::SHARE_ALL;
 use crate::since;
@@ -148,7 +149,7 @@ fn is_awaited(step: &LogTransition<'_>, intent: &Intent, terms: &OpenTerms, file
     let is_excluded = terms.access.contains(AccessMask::DELETE)
         && denies_deletion(step, &intent.terms, intent.target);
     intent.target == Some(file)
-        || is_child && intent.staged.is_some()
+        || is_child && intent.staged.is_some() && !step.has_version(since::GUARDS)
         || is_own_stream && (is_excluded || terms.disposition.overwrites())
 }
 
@@ -314,6 +315,10 @@ pub fn check_transient_open(step: &LogTransition<'_>) -> Result<()> {
         Outcome::Waiting(_) if !directory => false,
         _ => return Ok(()),
     };
+    // A transient open overtakes waiting requests, and respects guards in every version.
+    if guards::has_guard_users(before) && !names::is_changing(before, location) {
+        return Ok(());
+    }
     ensure!(before.allows_transient(step.submitter(), open) == expected);
     for (node, record) in
         before.nodes().filter(|_| expected && !terms.access.contains(AccessMask::READ_CONTROL))

@@ -100,6 +100,7 @@ pub fn needs_recall(step: &LogTransition<'_>) -> bool {
                 is_hidden(to, *replace) || within(file).next().is_some() || brings_opens
             })
         }
+        Command::ReservePath { location, .. } => is_hidden(location, None),
         Command::WatchTree { open } => state.file_of_open(open.open).is_some_and(|dir| {
             // Old logs have considered only the first delegation.
             let considered =
@@ -154,6 +155,7 @@ fn concerns_others(step: &LogTransition<'_>, dir: FileKey, location: &FileLocati
         Command::ReconnectOpen { open, .. } => {
             state.open(*open).is_some_and(|open| lies_beneath(&open.location, dir))
         }
+        Command::ReservePath { location, .. } => lies_beneath(location, dir),
         _ => lookup_of(command)
             .is_some_and(|(location, file, _)| lies_beneath(location, dir) || file == Some(dir)),
     };

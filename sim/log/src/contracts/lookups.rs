@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use anyhow::{Result, ensure};
 use holdfast_cluster::command::{Command, FileLocation, NameVersion};
 use holdfast_cluster::outcome::{DutyKind, Outcome};
+use holdfast_cluster::state::{NameKey, WaitTarget};
 use holdfast_proto::types::FileKey;
 
 use super::LogTransition;
@@ -41,16 +42,25 @@ pub fn check_lookup(command: &Command, outcome: &Outcome, tree: &NameTree) -> Re
     Ok(())
 }
 
-/// For each file that has lost a name, and each directory whose delegation has ended: the version right afterwards.
+/// The version right after the last change of each file and name.
 #[derive(Default)]
-pub struct NameChanges(BTreeMap<FileKey, u64>);
+pub struct NameChanges {
+    /// Files that have lost a name, and directories whose delegation has ended.
+    files: BTreeMap<FileKey, u64>,
+    added_names: BTreeMap<NameKey, u64>,
+}
 
 impl NameChanges {
-    pub fn is_outdated(&self, command: &Command) -> bool {
-        let Some((location, file, Some(version))) = lookup_of(command) else { return false };
-        let mut changes =
-            directories_above(location).chain(file).filter_map(|file| self.0.get(&file));
-        changes.any(|changed_at| *changed_at > version.replicated)
+    pub fn is_outdated(&self, step: &LogTransition<'_>) -> bool {
+        let Some((location, file, Some(version))) = lookup_of(step.command()) else { return false };
+        let is_reserved = step.before.waits().any(|(number, wait)| {
+            Some(number) == version.reservation
+                && matches!((&wait.target, &wait.command), (WaitTarget::Lookup(_), Command::ReservePath { location: reserved, .. }) if reserved == location)
+        });
+        let added = self.added_names.get(&NameKey::of(location)).filter(|_| file.is_none());
+        let changes =
+            directories_above(location).chain(file).filter_map(|file| self.files.get(&file));
+        !is_reserved && changes.chain(added).any(|changed_at| *changed_at > version.replicated)
     }
 
     pub fn check(&mut self, step: &LogTransition<'_>) -> Result<()> {
@@ -65,12 +75,35 @@ impl NameChanges {
                 Some(DutyKind::Rename { file, replace, link, .. }) => {
                     changed.extend(replace.iter().chain((!link).then_some(file)))
                 }
-                None => {}
+                Some(DutyKind::CheckEmpty { .. }) | None => {}
             }
         }
         let earlier = before.name_version().map_or(0, |version| version.replicated);
-        ensure!(version.replicated == earlier + changed.len() as u64);
-        self.0.extend(changed.into_iter().map(|file| (file, version.replicated)));
+        let added = added_name(step).filter(|_| step.has_version(since::GUARDS));
+        ensure!(version.replicated == earlier + changed.len() as u64 + u64::from(added.is_some()));
+        self.files.extend(changed.into_iter().map(|file| (file, version.replicated)));
+        self.added_names.extend(added.map(|name| (NameKey::of(name), version.replicated)));
         Ok(())
+    }
+}
+
+/// The name that the storage step which the entry ends may have given to a file.
+fn added_name<'a>(step: &LogTransition<'a>) -> Option<&'a FileLocation> {
+    let intent = |id| step.before.intent(id).filter(|_| step.after.intent(id).is_none());
+    match *step.command() {
+        Command::GrantCreate { intent: id, .. } => {
+            intent(id).filter(|intent| intent.target.is_none()).map(|intent| &intent.location)
+        }
+        Command::EndCreate { intent: id, .. }
+        | Command::FailCreate { intent: id, untouched: false } => {
+            intent(id).map(|intent| &intent.location)
+        }
+        Command::EndDuty { duty, .. } => {
+            match &step.before.duty(duty).filter(|_| step.after.duty(duty).is_none())?.duty.kind {
+                DutyKind::Rename { to, .. } => Some(to),
+                DutyKind::Delete { .. } | DutyKind::CheckEmpty { .. } => None,
+            }
+        }
+        _ => None,
     }
 }

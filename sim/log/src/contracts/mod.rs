@@ -8,6 +8,7 @@ mod breaks;
 mod creates;
 mod delegations;
 mod grants;
+mod guards;
 mod lookups;
 mod names;
 mod nodes;
@@ -72,9 +73,11 @@ impl LogTransition<'_> {
         obstacles::is_success(self.outcome()).then_some(self.command())
     }
 
-    /// True if no request was waiting. All that the entry has changed is then the work of its own command.
+    /// True if no request was waiting, and no close waits. All that the entry has changed is then the work of its own command.
     fn is_isolated(&self) -> bool {
         self.before.waits().next().is_none()
+            && self.before.closing_opens().is_empty()
+            && self.after.closing_opens().is_empty()
     }
 
     /// The entry's own command and those whose wait it has ended, with their outcomes.
@@ -121,6 +124,7 @@ impl ContractChecker {
         creates::check_transient_open(step)?;
         delegations::check(step)?;
         grants::check(step)?;
+        guards::check(step)?;
         names::check(step)?;
         nodes::check(step)?;
         open_requests::check(step)?;
@@ -132,10 +136,11 @@ impl ContractChecker {
 
     fn obstacles_of(&self, step: &LogTransition<'_>) -> Obstacles {
         let mut obstacles = Obstacles::default();
-        let is_outdated = self.name_changes.is_outdated(step.command());
+        let is_outdated = self.name_changes.is_outdated(step);
         addresses::add_obstacles(step, &mut obstacles);
         creates::add_obstacles(step, is_outdated, &mut obstacles);
         delegations::add_obstacles(step, &mut obstacles);
+        guards::add_obstacles(step, &mut obstacles);
         names::add_obstacles(step, is_outdated, &mut obstacles);
         nodes::add_obstacles(step, &mut obstacles);
         open_requests::add_obstacles(step, &mut obstacles);

@@ -47,7 +47,10 @@ pub fn is_changing(state: &ClusterState, location: &FileLocation) -> bool {
 
 /// An open that gives way to a request may begin a deletion, which then is in the way itself.
 pub fn allow_for_closed_opens(step: &LogTransition<'_>, obstacles: &mut Obstacles) {
-    let mut closed = step.before.opens().filter(|(_, open)| step.after.open(open.id).is_none());
+    let mut closed = step
+        .before
+        .opens()
+        .filter(|(_, open)| step.after.open(open.id).is_none_or(Open::is_closing));
     let may_delete =
         closed.any(|(file, open)| open.deletes_on_close() || step.before.delete_pending(file));
     obstacles.allow_if(may_delete, Wait);

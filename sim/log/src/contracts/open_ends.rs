@@ -29,8 +29,9 @@ pub struct LostPageCaches(BTreeSet<NodeIncarnation>);
 impl LostPageCaches {
     pub fn check_open_ends(&mut self, step: &LogTransition<'_>) -> Result<()> {
         self.record_fence(step);
-        for (file, open) in step.before.opens() {
-            let now = step.after.open(open.id);
+        // A closing open has ended for its client.
+        for (file, open) in step.before.opens().filter(|(_, open)| !open.is_closing()) {
+            let now = step.after.open(open.id).filter(|now| !now.is_closing());
             if now.is_some_and(|now| now.generation > open.generation)
                 || now.is_none() && may_give_way(step, file, open)
             {

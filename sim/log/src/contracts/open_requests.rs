@@ -8,7 +8,7 @@ use holdfast_cluster::outcome::CommandRefusal::{
     SharingViolation, StaleOpen,
 };
 use holdfast_cluster::outcome::Outcome;
-use holdfast_cluster::state::{ByteLock, ClusterState, Open, ShareMode, limits};
+use holdfast_cluster::state::{ByteLock, ClusterState, Open, ShareMode, WaitTarget, limits};
 use holdfast_proto::types::FileKey;
 
 use super::grants::expected_barrier;
@@ -222,11 +222,13 @@ fn check_waits(step: &LogTransition<'_>) -> Result<()> {
                 let is_excluded = opens_of(before, *file).any(|open| creates::excludes(open, mode));
                 ensure!(
                     outcome
-                        == Some(&Outcome::Refused(if is_excluded {
-                            SharingViolation
-                        } else {
-                            FileNotAvailable
-                        }))
+                        == Some(&Outcome::Refused(
+                            if is_excluded && !matches!(wait.target, WaitTarget::Guards(_)) {
+                                SharingViolation
+                            } else {
+                                FileNotAvailable
+                            }
+                        ))
                 );
             }
             (Some(Command::Tick), _) => {

@@ -160,6 +160,7 @@ fn can_be_taken_over(state: &ClusterState, file: FileKey, open: &Open, session: 
         && is_for_session
         && !open.location.is_stream()
         && !is_unsettled(state, file, open)
+        && (state.version() < since::GUARDS || !state.is_guarded(&open.location, file))
         && !names::is_waited_for(state, file)
         && !loses_lease(state, file, open)
         && lease_of(state, open).is_none_or(|lease| lease.pending_notification().is_none())

@@ -20,6 +20,7 @@ fn session_of(command: &Command) -> Option<SessionId> {
         Command::EndSession { session, .. }
         | Command::CloseOpens { session, .. }
         | Command::ReconnectOpen { session, .. }
+        | Command::ReservePath { session, .. }
         | Command::BeginTakeover { session, .. } => Some(*session),
         _ => None,
     }

@@ -6,7 +6,7 @@ use holdfast_cluster::command::{Command, FileLocation, NodeIncarnation, VolumeTr
 use holdfast_cluster::effect::Effect;
 use holdfast_cluster::outcome::CommandRefusal::StaleOpen;
 use holdfast_cluster::outcome::{DutyKind, Outcome};
-use holdfast_cluster::state::{ClusterState, DutyRecord, LeaseId, NodeStatus};
+use holdfast_cluster::state::{ClusterState, DutyRecord, LeaseId, NodeStatus, WaitTarget};
 use holdfast_proto::types::{AccessMask, CreateAction, FileKey};
 
 use super::breaks::final_state;
@@ -139,7 +139,9 @@ fn check_deletions(step: &LogTransition<'_>) -> Result<()> {
             !(file.delete_pending() && is_unused) || is_waiting,
             "the deletion of {key} is forgotten"
         );
-        let has_steps = after.intents().next().is_some() || after.duties().next().is_some();
+        let has_steps = after.intents().next().is_some()
+            || after.duties().next().is_some()
+            || after.waits().any(|(_, wait)| matches!(wait.target, WaitTarget::Lookup(_)));
         ensure!(!is_waiting || has_steps, "the deletion of {key} waits for nothing");
     }
     Ok(())
@@ -148,6 +150,14 @@ fn check_deletions(step: &LogTransition<'_>) -> Result<()> {
 fn check_duty_end(step: &LogTransition<'_>, record: &DutyRecord, done: bool) -> Result<()> {
     let LogTransition { before, after, .. } = step;
     let (change, listings) = match record.duty.kind.clone() {
+        DutyKind::CheckEmpty { file, location } => {
+            let was_pending = before.is_delete_pending_at(file, &location);
+            ensure!(
+                after.is_delete_pending_at(file, &location) == (done || was_pending)
+                    || before.waits().next().is_some()
+            );
+            return Ok(());
+        }
         DutyKind::Delete { location, directory, .. } => {
             (DirectoryChange::Removed { location: location.clone(), directory }, vec![location])
         }

@@ -51,6 +51,7 @@ pub fn required_by(command: &Command) -> u32 {
         }
         FailCreate { untouched: true, .. } => since::STEP_CONFLICTS,
         CloseDisconnected { .. } => since::ADMINISTRATIVE_CLOSES,
+        ReservePath { .. } => since::GUARDS,
         Delegate { .. } | RecordFiles { .. } | WatchTree { .. } => since::DELEGATION,
         DelegateShared { .. } => since::SHARED_DELEGATION,
         BreakDirectoryLeases { .. } => since::HOST_ACCESS,

@@ -300,7 +300,7 @@ fn authenticators(case: &mut LimitCase) -> Result<()> {
     case.perform(record(oldest_kept, 1, 0)).map(drop)
 }
 
-/// An outdated lookup is refused for as long as its change is remembered.
+/// An outdated lookup is refused, also once its change is forgotten.
 fn name_changes(case: &mut LimitCase) -> Result<()> {
     let terms = OpenTerms { looked_up_at: case.log.state.name_version(), ..terms() };
     let outdated = |(file, location)| Command::OpenFile {
@@ -319,7 +319,7 @@ fn name_changes(case: &mut LimitCase) -> Result<()> {
         };
         case.perform(Command::EndDuty { duty: duty.id, done: true })?;
     }
-    let oldest = count - NAME_CHANGES_KEPT;
-    case.expect_refusal(outdated(numbered_file(oldest)), CommandRefusal::PlaceChanged)?;
-    case.open(outdated(numbered_file(oldest - 1))).map(drop)
+    [0, count - 1].into_iter().try_for_each(|number| {
+        case.expect_refusal(outdated(numbered_file(number)), CommandRefusal::PlaceChanged)
+    })
 }

@@ -4,7 +4,7 @@ use holdfast_proto::types::OpenId;
 
 use crate::apply::*;
 use crate::planted::{self, PlantedBug};
-use crate::state::{DeadlineAction, OpenBinding, ShareMode, WaitNumber};
+use crate::state::{DeadlineAction, OpenBinding, ShareMode, WaitNumber, WaitTarget};
 
 /// Most deadlines that one tick carries out. The opens of a failed node are due all at once. The next tick carries out
 /// the rest, because a deadline is a lower bound.
@@ -88,7 +88,9 @@ impl StateTransition<'_> {
             Command::BeginCreate { terms, target, .. } => (Some(terms), *target, true),
             _ => (None, None, false),
         };
+        // A request that has not passed its guards knows nothing about the file. FILE_NOT_AVAILABLE claims nothing.
         let conflict = terms
+            .filter(|_| !matches!(wait.target, WaitTarget::Guards(_)))
             .zip(file)
             .and_then(|(terms, file)| {
                 let mode = ShareMode::of_contender(terms.access, terms.share_access, overwrites);

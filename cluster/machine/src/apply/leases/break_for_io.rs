@@ -9,17 +9,13 @@ impl StateTransition<'_> {
         submit_id: SubmitId,
         open: OpenRef,
     ) -> CommandDecision {
-        let own = match self.owned_open(open, submitter_of(submit_id)) {
-            Ok(open_record) => open_record.lease_id(),
+        let (file, state, own) = match self.owned_open_with_file(open, submitter_of(submit_id)) {
+            Ok((file, state, record)) => (file, state, record.lease_id()),
             Err(refusal) => return refusal.into(),
         };
-        let Some(file) = self.state.file_of_open(open.open) else {
-            return CommandRefusal::StaleOpen.into();
-        };
         let reachable = |lease| self.state.is_lease_reachable(lease);
-        let resolution =
-            self.state.file(file).map(|state| state.resolve_io_conflicts(own, &reachable));
-        if self.apply_resolution(file, resolution.unwrap_or_default()).must_wait {
+        let resolution = state.resolve_io_conflicts(own, &reachable);
+        if self.apply_resolution(file, resolution).must_wait {
             return CommandDecision::Wait(WaitTarget::File(file));
         }
         let leases = self.state.pending_read_breaks(file, own);

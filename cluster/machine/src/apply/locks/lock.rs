@@ -4,6 +4,7 @@ use holdfast_proto::types::OpenId;
 
 use crate::apply::*;
 use crate::command::{LockRange, LockSequence, OpenRef};
+use crate::inconsistency;
 use crate::planted::{self, PlantedBug};
 use crate::state::{ByteLock, is_addressable, limits};
 
@@ -29,8 +30,7 @@ impl StateTransition<'_> {
         }
         // The request has a new number. The recorded one belongs to an earlier request, whatever becomes of this one.
         self.clear_lock_sequence(file, open, sequence);
-        let Some(state) = self.state.file(file) else { return CommandRefusal::StaleOpen.into() };
-        if state.locks().len() + ranges.len() > limits::FILE_LOCKS {
+        if self.file_mut(file).locks().len() + ranges.len() > limits::FILE_LOCKS {
             return CommandRefusal::InsufficientResources.into();
         }
         if !self.can_lock(submit_id, file, open.open, ranges) {
@@ -43,7 +43,10 @@ impl StateTransition<'_> {
             };
         }
         // Clients may no longer use what they have cached of the file under their own leases.
-        let Some(state) = self.state.file(file) else { return CommandRefusal::StaleOpen.into() };
+        let Some(state) = self.state.file(file) else {
+            inconsistency::report("the file of a lock has lost its state");
+            return CommandRefusal::StaleOpen.into();
+        };
         let own = state.open(open.open).and_then(|open_record| open_record.lease_id());
         let reachable = |lease| self.state.is_lease_reachable(lease);
         let resolution = state.resolve_io_conflicts(own, &reachable);

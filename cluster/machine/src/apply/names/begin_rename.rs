@@ -4,8 +4,8 @@ use holdfast_proto::types::{AccessMask, LeaseState, OpenId};
 
 use super::directory_move::MovedOpens;
 use crate::apply::*;
-use crate::command::IntentId;
-use crate::command::{DutyId, FileLocation};
+use crate::command::FileLocation;
+use crate::inconsistency;
 use crate::legacy::LegacyRule;
 use crate::outcome::{Duty, DutyKind};
 use crate::state::{
@@ -19,20 +19,20 @@ impl StateTransition<'_> {
         command: &Command,
     ) -> CommandDecision {
         let Command::BeginRename { open, to, replace, hidden_location, link, .. } = command else {
+            inconsistency::report("another command is taken for a rename");
             return CommandRefusal::InvalidParameter.into();
         };
         let replace = *replace;
         let hidden_location = hidden_location.as_ref();
         let link = *link;
-        let open_record = match self.owned_open(*open, submitter_of(submit_id)) {
-            Ok(open_record) => open_record.clone(),
+        let (file, open_record) = match self.owned_open_with_file(*open, submitter_of(submit_id)) {
+            Ok((file, _, record)) => (file, record.clone()),
             Err(refusal) => return refusal.into(),
         };
-        let Some(file) = self.state.file_of_open(open.open) else {
-            return CommandRefusal::StaleOpen.into();
-        };
         if open_record.location == *to {
-            return self.decide_for_own_name(to);
+            sometimes!("rename_sent_again_after_it_was_done");
+            let blocker = self.state.legacy_wait(|steps| steps.for_own_name(to));
+            return blocker.map_or(CommandDecision::Now(Outcome::Done), CommandDecision::Wait);
         }
         if let Err(refusal) = self.check_rename(&open_record, file, command) {
             return refusal.into();
@@ -45,7 +45,6 @@ impl StateTransition<'_> {
         if let Some(wait_target) =
             self.rename_blocker(&open_record.location, to, file, replaced_open_file)
         {
-            sometimes!("rename_waits_for_a_name");
             return CommandDecision::Wait(wait_target);
         }
         if !to.is_stream()
@@ -59,6 +58,7 @@ impl StateTransition<'_> {
             return refusal.into();
         }
         if let Some(decision) = self.break_handles_for_rename(
+            command,
             &open_record,
             moved,
             &moved_opens,
@@ -73,7 +73,7 @@ impl StateTransition<'_> {
             return decision;
         }
         if let Some(decision) =
-            self.recheck_deletions((file, &open_record), to, target, replaced_open_file)
+            self.recheck_deletions(command, (file, &open_record), to, target, replaced_open_file)
         {
             return decision;
         }
@@ -93,12 +93,16 @@ impl StateTransition<'_> {
     /// for deletion while other opens remain. `None`: neither concerns the rename.
     fn recheck_deletions(
         &self,
+        command: &Command,
         (file, open): (FileKey, &Open),
         to: &FileLocation,
         target: Option<FileKey>,
         replaced_open_file: Option<FileKey>,
     ) -> Option<CommandDecision> {
-        if let Some(blocker) = self.rename_blocker(&open.location, to, file, replaced_open_file) {
+        let blocker = self.recheck_guards(|| self.state.guards_of_command(command));
+        if let Some(blocker) =
+            blocker.or_else(|| self.rename_blocker(&open.location, to, file, replaced_open_file))
+        {
             return Some(CommandDecision::Wait(blocker));
         }
         let is_delete_pending = self.state.is_delete_pending_at(file, &open.location)
@@ -106,18 +110,6 @@ impl StateTransition<'_> {
             || target.is_some_and(|target| self.state.is_delete_pending_at(target, to));
         (is_delete_pending && !self.state.has_legacy_rule(LegacyRule::RenameIgnoresLateDeletion))
             .then(|| CommandRefusal::DeletePending.into())
-    }
-
-    /// The open has the new name already, for example from an earlier attempt of the request. That counts only while no
-    /// storage step can have moved the name.
-    fn decide_for_own_name(&self, to: &FileLocation) -> CommandDecision {
-        if !self.state.has_legacy_rule(LegacyRule::OwnNameWithoutWait)
-            && let Some(wait_target) = self.state.name_blocker(to)
-        {
-            return CommandDecision::Wait(wait_target);
-        }
-        sometimes!("rename_sent_again_after_it_was_done");
-        CommandDecision::Now(Outcome::Done)
     }
 
     /// True if the rename would move opens of other nodes into a delegation, because either has come while it waited. Only
@@ -170,8 +162,7 @@ impl StateTransition<'_> {
         })
     }
 
-    /// What the rename has to wait for: a reservation of one of its names, another duty about one of its files,
-    /// or the takeover of an open that it concerns.
+    /// The takeover of an open that the rename concerns. Its node may not have the file open yet.
     fn rename_blocker(
         &self,
         from: &FileLocation,
@@ -179,18 +170,14 @@ impl StateTransition<'_> {
         file: FileKey,
         replaced_open_file: Option<FileKey>,
     ) -> Option<WaitTarget> {
-        let is_moving =
-            |file: &FileKey| self.state.file(*file).is_some_and(|state| state.duty().is_some());
-        let moving = || [Some(file), replaced_open_file].into_iter().flatten().find(is_moving);
         let taken_over = || {
             replaced_open_file
                 .filter(|file| self.state.takeover_of(*file).is_some())
                 .or_else(|| self.state.takeover_beneath(file))
         };
         self.state
-            .name_blocker(from)
-            .or_else(|| self.state.name_blocker(to))
-            .or_else(|| moving().or_else(taken_over).map(WaitTarget::File))
+            .legacy_wait(|steps| steps.for_rename(from, to, [Some(file), replaced_open_file]))
+            .or_else(|| taken_over().map(WaitTarget::File))
     }
 
     /// Checks the opens of the file that loses its name. They stay without a name, or prevent the rename. `None`: none
@@ -274,6 +261,7 @@ impl StateTransition<'_> {
     /// nothing prevents the rename any more.
     fn break_handles_for_rename(
         &mut self,
+        command: &Command,
         open: &Open,
         moved: Option<FileKey>,
         moved_opens: &MovedOpens,
@@ -302,7 +290,7 @@ impl StateTransition<'_> {
         };
         let stays_behind = |other: &Open| !moved_opens.contains(&other.id);
         let items = items_beneath(self.state);
-        if let Some(decision) = self.decide_for_steps_beneath(&items, &stays_behind) {
+        if let Some(decision) = self.decide_for_steps_without_guards(&items, &stays_behind) {
             return Some(decision);
         }
         blocking_files.extend(opens_among(&items).filter_map(|open| self.state.file_of_open(open)));
@@ -320,61 +308,37 @@ impl StateTransition<'_> {
             }
         }
         if wait.is_none() && !items_beneath(self.state).is_empty() {
-            return Some(CommandRefusal::AccessDenied.into());
+            // What is left may be the deletion that a closed open has begun.
+            let blocker = self.recheck_guards(|| self.state.guards_of_command(command));
+            return Some(
+                blocker.map_or(CommandRefusal::AccessDenied.into(), CommandDecision::Wait),
+            );
         }
         wait
     }
 
-    /// A storage step beneath the rename may or may not have happened, so the rename waits for its end. `None`: there is none.
-    fn decide_for_steps_beneath(
+    /// Before version 23, the first storage step beneath the rename delays or refuses it. An open that no step concerns
+    /// decides at once. `None`: there is no step.
+    fn decide_for_steps_without_guards(
         &self,
         items: &[SubtreeItem],
         stays_behind: &dyn Fn(&Open) -> bool,
     ) -> Option<CommandDecision> {
-        let decision = items.iter().find_map(|item| match *item {
-            SubtreeItem::Open(_) => None,
-            SubtreeItem::Duty(duty) => Some(self.decide_for_duty_beneath(duty)),
-            SubtreeItem::Intent(intent) => Some(self.decide_for_intent_beneath(intent)),
-        })?;
-        if self.state.has_legacy_rule(LegacyRule::StepBeneathRefusesRename) {
-            return Some(decision);
+        if !self.state.has_legacy_rule(LegacyRule::WaitsWithoutGuards) {
+            return None;
         }
-        // In a busy directory, steps may never cease. An open that no step concerns decides the rename at once.
-        let is_decisive =
-            |open: &Open| stays_behind(open) && self.state.name_blocker(&open.location).is_none();
+        let step = *items.iter().find(|item| !matches!(item, SubtreeItem::Open(_)))?;
+        let is_decisive = |open: &Open| {
+            stays_behind(open)
+                && self.state.legacy_wait(|steps| steps.for_name(&open.location)).is_none()
+        };
         let files: BTreeSet<FileKey> =
             opens_among(items).filter_map(|open| self.state.file_of_open(open)).collect();
-        match files.iter().any(|file| self.has_unbreakable_open(*file, &is_decisive)) {
-            true => Some(CommandRefusal::AccessDenied.into()),
-            false => Some(decision),
-        }
-    }
-
-    /// A create beneath the directory may never have happened, and the open of a staged one may be closed already.
-    fn decide_for_intent_beneath(&self, intent: IntentId) -> CommandDecision {
-        let is_refused = self.state.has_legacy_rule(LegacyRule::StepBeneathRefusesRename);
-        match self.state.intent(intent).filter(|_| !is_refused) {
-            Some(intent) => CommandDecision::Wait(WaitTarget::Name(NameKey::of(&intent.location))),
-            None => CommandRefusal::AccessDenied.into(),
-        }
-    }
-
-    /// The rename of a directory waits for a deletion or rename beneath it, whose client may have got its response already.
-    fn decide_for_duty_beneath(&self, duty: DutyId) -> CommandDecision {
-        match self.state.duty(duty).map(|record| &record.duty.kind) {
-            Some(DutyKind::Delete { file, .. })
-                if !self.state.has_legacy_rule(LegacyRule::DeletionBeneathRefusesRename) =>
-            {
-                sometimes!("rename_waits_for_a_deletion_beneath");
-                CommandDecision::Wait(WaitTarget::File(*file))
-            }
-            Some(DutyKind::Rename { file, .. })
-                if !self.state.has_legacy_rule(LegacyRule::StepBeneathRefusesRename) =>
-            {
-                CommandDecision::Wait(WaitTarget::File(*file))
-            }
-            _ => CommandRefusal::AccessDenied.into(),
-        }
+        let is_refused = !self.state.has_legacy_rule(LegacyRule::StepBeneathRefusesRename)
+            && files.iter().any(|file| self.has_unbreakable_open(*file, &is_decisive));
+        let blocker =
+            self.state.legacy_wait(|steps| steps.for_step_beneath(step)).filter(|_| !is_refused);
+        Some(blocker.map_or(CommandRefusal::AccessDenied.into(), CommandDecision::Wait))
     }
 
     /// True if an open of the file stays whatever is broken: one without a handle lease, or a persistent one whose

@@ -38,7 +38,10 @@ impl StateTransition<'_> {
             return None;
         }
         let is_busy = file.overwriting.is_some() || file.duty.is_some() || has_streams;
-        if is_busy || self.state.reservation(&name).is_some() {
+        if is_busy
+            || self.state.reservation(&name).is_some()
+            || self.state.is_reserved_for_lookup(&location)
+        {
             sometimes!("deletion_waits_for_the_name");
             return None;
         }

@@ -2,10 +2,10 @@
 
 use holdfast_proto::types::{OpenId, ShareId};
 
+use crate::apply::opens::closing::DirectoryContent;
 use crate::apply::*;
 use crate::command::{DutyId, FileLocation, OpenTerms};
 use crate::outcome::DutyKind;
-use crate::planted::{self, PlantedBug};
 use crate::state::{DeletePendingName, GuidUse, LeaseId};
 
 impl StateTransition<'_> {
@@ -17,8 +17,19 @@ impl StateTransition<'_> {
             .ok_or(CommandRefusal::StaleOpen)?
             .clone();
         let file = record.file();
-        sometimes!("storage_step_failed", !done);
         self.remove_duty(id, done);
+        if let DutyKind::CheckEmpty { .. } = record.duty.kind {
+            self.end_emptiness_check(
+                file,
+                if done { DirectoryContent::Empty } else { DirectoryContent::Entries },
+            );
+            return Ok(Outcome::Done);
+        }
+        sometimes!("storage_step_failed", !done);
+        if let DutyKind::Rename { to, .. } = &record.duty.kind {
+            // A rename that has failed may have left its name missing for a moment.
+            self.state.record_added_name(to);
+        }
         // If the step failed, or was carried out only in part, the client that requested it does not know the listing
         // either.
         let exempt_lease = self.file_mut(file).exempt_lease.take().filter(|_| done);
@@ -52,7 +63,7 @@ impl StateTransition<'_> {
                     self.on_name_lost(replaced, None);
                 }
             }
-            DutyKind::Rename { .. } => {}
+            DutyKind::Rename { .. } | DutyKind::CheckEmpty { .. } => {}
         }
         Ok(Outcome::Done)
     }
@@ -102,7 +113,7 @@ impl StateTransition<'_> {
         for open in moved {
             self.move_open(open, to);
         }
-        // A deletion that waited for the rename follows the name.
+        // A pending deletion follows the name. Only before version 23 can one begin during the rename.
         let state = self.file_mut(file);
         if state.delete_pending {
             if let Some((share, _)) = state.queued_deletions.first().cloned() {
@@ -110,7 +121,7 @@ impl StateTransition<'_> {
             }
             return;
         }
-        if state.is_delete_pending_at(from) && !planted::is(PlantedBug::DeletionNotMoved) {
+        if state.is_delete_pending_at(from) {
             let recycle = state.recycle_request_at(from).cloned();
             state.clear_name_delete_pending(&name);
             state.set_name_delete_pending(NameKey::of(to), recycle);

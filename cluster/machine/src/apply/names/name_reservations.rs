@@ -1,11 +1,11 @@
-//! Reservations of names: a command takes all that it needs, or waits for one of them.
+//! The end of a storage step, which frees its names and guards, and the checks of the path in a command.
 
 use std::sync::Arc;
 
 use crate::apply::*;
 use crate::command::{Command, DutyId, FileLocation, IntentId};
 use crate::outcome::DutyKind;
-use crate::state::{PathLookup, limits};
+use crate::state::{NameHolder, PathLookup, guards_of_duty, guards_of_intent, limits};
 
 /// The file that a name refers to: when its reservation ends, or as a waiting command expects it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -46,12 +46,13 @@ impl StateTransition<'_> {
         let Some(intent) = self.state.intents.remove(&id) else { return };
         let intent = Arc::unwrap_or_clone(intent);
         self.state.indexes.unlink_intent(id, &intent);
+        self.release_guards(GuardUser::Step(NameHolder::Intent(id)), &guards_of_intent(&intent));
         if let Some(target) = intent.target {
             self.file_mut(target).overwriting = None.into();
             self.mark_dirty(target);
         }
         if intent.staged.is_some() {
-            // Opens of the directory may have waited for this.
+            // Before version 23, opens of the directory wait at its file for this.
             self.mark_dirty(intent.location.parent);
         }
         self.free_name(&intent.location, name_target);
@@ -63,6 +64,10 @@ impl StateTransition<'_> {
     pub(in crate::apply) fn remove_duty(&mut self, id: DutyId, done: bool) {
         let Some(record) = self.state.duties.remove(&id) else { return };
         self.state.indexes.unlink_duty(&record);
+        self.release_guards(
+            GuardUser::Step(NameHolder::Duty(id)),
+            &guards_of_duty(&record.duty.kind),
+        );
         let file = record.file();
         for file in [Some(file), record.replaced_open_file()].into_iter().flatten() {
             self.file_mut(file).duty = None;
@@ -72,6 +77,9 @@ impl StateTransition<'_> {
             DutyKind::Delete { location, .. } => {
                 let name_target = if done { NameTarget::Absent } else { NameTarget::Unspecified };
                 self.free_name(location, name_target);
+            }
+            DutyKind::CheckEmpty { location, .. } => {
+                self.free_name(location, NameTarget::Unspecified)
             }
             DutyKind::Rename { from, to, link: true, .. } if done => {
                 self.free_name(from, NameTarget::Unspecified);
@@ -90,8 +98,8 @@ impl StateTransition<'_> {
         }
     }
 
-    /// Frees a name. Waiting requests that expected the name to denote something else must look it up again. The others
-    /// are decided again.
+    /// Frees a name, and lets its queued deletions begin. Before version 23, requests wait at the name: those that expected
+    /// another file must look it up again, and the others are decided again.
     fn free_name(&mut self, location: &FileLocation, name_target: NameTarget) {
         let name = NameKey::of(location);
         let Some(reserved) = self.state.indexes.reservations.remove(&name) else { return };

@@ -4,9 +4,8 @@ use holdfast_proto::types::AccessMask;
 
 use crate::apply::*;
 use crate::command::{DirectoryVersion, OpenRef};
-use crate::legacy::LegacyRule;
 use crate::outcome::GrantBarrier;
-use crate::state::{FileState, Open};
+use crate::state::Open;
 
 impl StateTransition<'_> {
     pub(in crate::apply) fn set_delete_pending(
@@ -16,24 +15,18 @@ impl StateTransition<'_> {
         pending: bool,
         empty_at: Option<DirectoryVersion>,
     ) -> CommandDecision {
-        let (own, location) = match self.owned_open(open, submitter_of(submit_id)) {
-            Ok(open_record) if !open_record.access.contains(AccessMask::DELETE) => {
+        let (file, own, location) = match self.owned_open_with_file(open, submitter_of(submit_id)) {
+            Ok((_, _, record)) if !record.access.contains(AccessMask::DELETE) => {
                 return CommandRefusal::AccessDenied.into();
             }
-            Ok(open_record) if open_record.location.path.is_empty() => {
+            Ok((_, _, record)) if record.location.path.is_empty() => {
                 return CommandRefusal::CannotDelete.into();
             }
-            Ok(open_record) => (open_record.lease_id(), open_record.location.clone()),
+            Ok((file, _, record)) => (file, record.lease_id(), record.location.clone()),
             Err(refusal) => return refusal.into(),
         };
-        let Some(file) = self.state.file_of_open(open.open) else {
-            return CommandRefusal::StaleOpen.into();
-        };
-        // This request and a rename of the file decide each other's result, so lookups must see the rename first.
-        if !self.state.has_legacy_rule(LegacyRule::DeletionMarkDuringRename)
-            && self.state.file(file).and_then(FileState::duty).is_some()
-        {
-            return CommandDecision::Wait(WaitTarget::File(file));
+        if let Some(wait_target) = self.state.legacy_wait(|steps| steps.for_deletion_mark(file)) {
+            return CommandDecision::Wait(wait_target);
         }
         if let Err(refusal) = self.check_still_empty(open, empty_at) {
             return refusal.into();

@@ -66,7 +66,7 @@ impl StateTransition<'_> {
             self.dispatch_duty(duty);
         }
         // The file may be deleted with its last open.
-        self.state.name_blocker(location).map(CommandDecision::Wait)
+        self.blocker_after_closes(location, file).map(CommandDecision::Wait)
     }
 
     /// Called when a client gets an open. CREATEs of the same application that wait at the file are decided again,

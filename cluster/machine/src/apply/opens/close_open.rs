@@ -2,9 +2,10 @@
 
 use holdfast_proto::types::{CompletionFilter, CreateOptions};
 
-use super::open_end::CloseCause;
+use super::closing::DirectoryContent;
 use crate::apply::*;
 use crate::command::{DirectoryVersion, OpenRef};
+use crate::state::CloseCause;
 
 impl StateTransition<'_> {
     pub(in crate::apply) fn close_open(
@@ -26,7 +27,9 @@ impl StateTransition<'_> {
             });
         }
         let cause = if abandoned { CloseCause::Server } else { CloseCause::Client { unchanged } };
-        let duty = self.close_with_cause([open.open], cause).pop();
+        let content = empty_at.map_or(DirectoryContent::Unknown, |_| DirectoryContent::Empty);
+        let is_deferred = self.defer_close(open.open, cause, content);
+        let duty = if is_deferred { None } else { self.close_with_cause([open.open], cause).pop() };
         if let Some(duty) = &duty {
             self.record_duty_session(duty.id, session);
         }

@@ -11,6 +11,7 @@ impl StateTransition<'_> {
     pub(in crate::apply) fn end_create(&mut self, id: IntentId, file: FileKey) -> CommandResult {
         let intent = self.owned_intent(id)?.clone();
         self.report_create(&intent.location, intent.directory, CreateAction::Created);
+        self.state.record_added_name(&intent.location);
         self.end_intent(id, NameTarget::File(file));
         // Without its session, the client may not have got the response.
         let is_known_to_client = intent.staged.is_some()

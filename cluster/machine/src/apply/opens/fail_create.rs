@@ -15,6 +15,7 @@ impl StateTransition<'_> {
         // notifying any client.
         if !untouched {
             self.report_unknown_change_at(&location);
+            self.state.record_added_name(&location);
         }
         self.end_intent(id, NameTarget::Unspecified);
         self.break_listing_leases(location.listing_directory(), None);

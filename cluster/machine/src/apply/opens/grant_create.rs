@@ -31,6 +31,9 @@ impl StateTransition<'_> {
         let has_share_conflict = Some(file) != intent.target
             && self.state.file(file).is_some_and(|state| state.share_modes_conflict(mode));
         let has_session = self.state.active_session_server(intent.terms.session).is_some();
+        if intent.target.is_none() {
+            self.state.record_added_name(location);
+        }
         self.end_intent(id, NameTarget::File(file));
         let exempt_lease =
             parent_lease(&intent.terms).filter(|_| has_session && !has_share_conflict);

@@ -5,6 +5,7 @@ pub mod begin_create;
 pub mod close_disconnected;
 pub mod close_open;
 pub mod close_opens;
+pub(super) mod closing;
 pub mod end_create;
 pub mod fail_create;
 pub mod grant_create;

@@ -15,7 +15,7 @@ use crate::log_time::LogTime;
 use crate::outcome::{GrantBarrier, LeaseGrant, OpenGrant};
 use crate::state::{
     ConflictResolution, Contender, LeaseId, Open, OpenBinding, PathLookup, ShareMode, ShareRecord,
-    excess_path_bytes, level_of_state, limits, state_of_level,
+    excess_path_bytes, guards_of_open, level_of_state, limits, state_of_level,
 };
 use crate::version::LEASE_INSTANCES;
 
@@ -93,26 +93,32 @@ impl StateTransition<'_> {
             return Some(CommandRefusal::PlaceChanged.into());
         }
         if let Some(other_file) = self.other_file_with_lease_key(terms, target) {
-            let blocker = self.state.staged_create_blocker(other_file);
+            // The open that has the key may still be withdrawn.
+            let blocker = self.state.staged_intent(other_file).map(WaitTarget::Intent);
             return Some(
                 blocker.map_or(CommandRefusal::InvalidParameter.into(), CommandDecision::Wait),
             );
         }
-        if let Some(wait_target) = self.state.name_blocker(location) {
+        if let Some(wait_target) = self.state.legacy_wait(|steps| steps.for_name(location)) {
             return Some(CommandDecision::Wait(wait_target));
         }
         if let Some(file) = target.filter(|file| self.state.takeover_of(*file).is_some()) {
             sometimes!("open_waits_for_a_takeover");
             return Some(CommandDecision::Wait(WaitTarget::File(file)));
         }
-        // Overwriting a file removes its streams.
-        let file = location.is_stream().then_some(location.parent);
-        let overwriting = [target, file]
-            .into_iter()
-            .find_map(|file| *self.state.file(file?)?.overwriting)
-            .and_then(|intent| self.state.intent(intent))
-            .map(|intent| NameKey::of(&intent.location));
-        overwriting.map(|name| CommandDecision::Wait(WaitTarget::Name(name)))
+        self.state
+            .legacy_wait(|steps| steps.for_overwrite(location, target))
+            .map(CommandDecision::Wait)
+    }
+
+    /// What a CREATE of `file` has to wait for after it has closed opens that were in its way.
+    pub(in crate::apply) fn blocker_after_closes(
+        &self,
+        location: &FileLocation,
+        file: FileKey,
+    ) -> Option<WaitTarget> {
+        self.recheck_guards(|| guards_of_open(location, file))
+            .or_else(|| self.state.legacy_wait(|steps| steps.for_name(location)))
     }
 
     fn check_terms(
@@ -185,13 +191,14 @@ impl StateTransition<'_> {
             if let Some(refusal) = resolution.refusal {
                 return Some(refusal.into());
             }
-            let changes =
-                !resolution.opens_to_close.is_empty() || !resolution.leases_to_revoke.is_empty();
+            let is_closing = |open: &OpenId| self.state.open(*open).is_some_and(Open::is_closing);
+            let changes = !resolution.opens_to_close.iter().all(is_closing)
+                || !resolution.leases_to_revoke.is_empty();
             let waits = self.apply_resolution(file, resolution).must_wait;
             if !changes {
                 return waits.then_some(CommandDecision::Wait(WaitTarget::File(file)));
             }
-            if let Some(wait_target) = self.state.name_blocker(location) {
+            if let Some(wait_target) = self.blocker_after_closes(location, file) {
                 sometimes!("what_gave_way_was_the_last_open");
                 return Some(CommandDecision::Wait(wait_target));
             }
@@ -205,9 +212,12 @@ impl StateTransition<'_> {
         resolution: ConflictResolution,
     ) -> ResolutionStatus {
         sometimes!("absent_opens_give_way", !resolution.opens_to_close.is_empty());
-        for duty in self.force_close(resolution.opens_to_close) {
+        for duty in self.force_close(resolution.opens_to_close.iter().copied()) {
             self.dispatch_duty(duty);
         }
+        // A closing open is still in the way. Its end marks the file as dirty.
+        let awaits_close =
+            resolution.opens_to_close.iter().any(|open| self.state.open(*open).is_some());
         let must_recheck = !resolution.leases_to_revoke.is_empty()
             && !self.state.has_legacy_rule(LegacyRule::RevocationIgnoresShareModes);
         self.revoke_leases(file, resolution.leases_to_revoke);
@@ -222,7 +232,7 @@ impl StateTransition<'_> {
                 self.begin_break(file, lease, to);
             }
         }
-        ResolutionStatus { must_wait: resolution.must_wait, must_recheck }
+        ResolutionStatus { must_wait: resolution.must_wait || awaits_close, must_recheck }
     }
 
     /// Resolves conflicts of share modes on `file`, which `find_conflicts` lists. `None`: none is left.

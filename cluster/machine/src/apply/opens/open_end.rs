@@ -3,13 +3,14 @@
 use holdfast_proto::types::CreateAction;
 use holdfast_proto::types::{LeaseState, OpenId, ShareId, Sid};
 
+use super::closing::DirectoryContent;
 use crate::apply::*;
 use crate::command::{FileLocation, OpenDurability};
 use crate::legacy::LegacyRule;
 use crate::outcome::Duty;
 use crate::outcome::RecycleRequest;
 use crate::planted::{self, PlantedBug};
-use crate::state::{FileState, LeaseId, NameKey, Open, OpenBinding};
+use crate::state::{CloseCause, FileState, LeaseId, NameKey, Open, OpenBinding};
 
 /// Which opens survive the end of the session or node that served them.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -24,15 +25,6 @@ pub(in crate::apply) enum SurvivalRule {
     AllDurable,
     /// No open.
     CloseAll,
-}
-
-/// What closes an open. Decides which leases on its directory break.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(in crate::apply) enum CloseCause {
-    /// The client. `unchanged`: the directory's listing shows no change that was not reported.
-    Client { unchanged: bool },
-    /// The server: at the end of the open's session, node or timeout, or because it conflicts with a request.
-    Server,
 }
 
 impl StateTransition<'_> {
@@ -78,11 +70,14 @@ impl StateTransition<'_> {
         (detached, self.force_close(closed))
     }
 
-    /// Closes opens without a request of their clients. The caller dispatches the duties.
+    /// Closes opens without a request of their clients, or marks them as closing. The caller dispatches the duties.
     pub(in crate::apply) fn force_close(
         &mut self,
         opens: impl IntoIterator<Item = OpenId>,
     ) -> Vec<Duty> {
+        let mut opens = Vec::from_iter(opens);
+        opens
+            .retain(|open| !self.defer_close(*open, CloseCause::Server, DirectoryContent::Unknown));
         self.close_with_cause(opens, CloseCause::Server)
     }
 

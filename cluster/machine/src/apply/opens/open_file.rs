@@ -5,8 +5,6 @@ use holdfast_proto::types::CreateAction;
 use super::new_open::{ContentChange, GrantKind, NewOpen};
 use crate::apply::*;
 use crate::command::{FileLocation, OpenTerms};
-use crate::sometimes;
-use crate::state::WaitTarget;
 
 impl StateTransition<'_> {
     pub(in crate::apply) fn open_file(
@@ -22,9 +20,11 @@ impl StateTransition<'_> {
         {
             return decision;
         }
-        if directory && self.state.has_staged_create_in(file) {
-            sometimes!("directory_open_waits_for_a_staged_create");
-            return CommandDecision::Wait(WaitTarget::File(file));
+        if directory
+            && let Some(wait_target) =
+                self.state.legacy_wait(|steps| steps.for_staged_create_in(file))
+        {
+            return CommandDecision::Wait(wait_target);
         }
         if let Some(decision) = self.resolve_stream_conflicts(terms, location, Some(file)) {
             return decision;

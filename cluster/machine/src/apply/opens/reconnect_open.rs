@@ -6,7 +6,7 @@ use super::new_open::GrantKind;
 use crate::apply::*;
 use crate::command::{LeaseRequest, OpenDurability};
 use crate::legacy::LegacyRule;
-use crate::outcome::{DutyKind, GrantBarrier, OpenGrant};
+use crate::outcome::{GrantBarrier, OpenGrant};
 use crate::planted::{self, PlantedBug};
 use crate::state::{ClusterState, GuidUse, NodeStatus, Open};
 
@@ -37,7 +37,6 @@ impl StateTransition<'_> {
             self.state.find_for_reconnect(command).ok_or(CommandRefusal::ObjectNameNotFound)?;
         let open = self.state.open(id).ok_or(CommandRefusal::ObjectNameNotFound)?;
         if let Some(wait_target) = self.state.reattachment_blocker(id) {
-            sometimes!("reclaim_waits_for_a_rename");
             return Ok(CommandDecision::Wait(wait_target));
         }
         self.state.check_reconnect(open, command)?;
@@ -81,24 +80,12 @@ impl ClusterState {
     /// What must end before the open can be reattached.
     pub(super) fn reattachment_blocker(&self, open: OpenId) -> Option<WaitTarget> {
         let file = self.file_of_open(open)?;
-        self.rename_in_progress(open)
-            .or_else(|| self.staged_create_blocker(file))
+        self.legacy_wait(|steps| steps.for_reattachment(open))
             .or_else(|| self.takeover_of(file).map(|_| WaitTarget::File(file)))
     }
 
-    /// The rename of the open's file, or of a directory above it, that is under way. Until it ends, the open cannot be
-    /// reattached: its new node would look for the file at the old path.
-    fn rename_in_progress(&self, open: OpenId) -> Option<WaitTarget> {
-        if let Some(dir) = self.moving_directory_above(&self.open(open)?.location) {
-            return Some(WaitTarget::File(dir));
-        }
-        let file = self.file_of_open(open)?;
-        let duty = self.duty(self.file(file)?.duty()?)?;
-        matches!(duty.duty.kind, DutyKind::Rename { .. }).then_some(WaitTarget::File(file))
-    }
-
     /// Finds the open by FileId.Persistent, and a persistent open by its CreateGuid, too.
-    fn find_for_reconnect(&self, command: &Command) -> Option<OpenId> {
+    pub(crate) fn find_for_reconnect(&self, command: &Command) -> Option<OpenId> {
         let Command::ReconnectOpen { open, create_guid, persistent, share, .. } = command else {
             return None;
         };

@@ -6,6 +6,7 @@ use holdfast_proto::types::{AccessMask, OpenId, OplockLevel};
 use super::new_open::GrantKind;
 use crate::apply::*;
 use crate::command::{OpenDurability, OpenTerms};
+use crate::inconsistency;
 use crate::legacy::LegacyRule;
 use crate::planted::{self, PlantedBug};
 use crate::state::{GuidUse, Open, WaitNumber, limits};
@@ -92,6 +93,7 @@ impl StateTransition<'_> {
     /// Grants a replayed CREATE the open that it made, and reattaches that open if necessary.
     fn replay(&mut self, terms: &OpenTerms, id: OpenId, eligible: bool) -> CommandDecision {
         let Some(open) = self.state.open(id) else {
+            inconsistency::report("a CreateGuid leads to no open");
             return CommandRefusal::ObjectNameNotFound.into();
         };
         let foreign_lease = open.lease_key.is_some() && open.client_guid != terms.client_guid;

@@ -12,7 +12,7 @@ use crate::apply::leases::directory_leases::parent_lease;
 use crate::apply::{CommandDecision, StateTransition, submitter_of};
 use crate::command::{FileLocation, IntentId, NodeIncarnation, OpenTerms, StagedFile, SubmitId};
 use crate::outcome::{CommandRefusal, Outcome};
-use crate::state::{ClusterState, FileState, NameKey, WaitTarget};
+use crate::state::{ClusterState, FileState, NameKey};
 
 /// A directory with more opens counts as watched, so that a create need not look at all of them.
 const SCANNED_OPENS_MAX: usize = 256;
@@ -49,15 +49,6 @@ impl ClusterState {
         intents
             .find(|(_, intent)| intent.staged.is_some_and(|staged| staged.file == file))
             .map(|(id, _)| id)
-    }
-
-    /// What a request waits for that depends on an open of `file`, while that open may still be withdrawn.
-    pub(super) fn staged_create_blocker(&self, file: FileKey) -> Option<WaitTarget> {
-        self.staged_intent(file).map(WaitTarget::Intent)
-    }
-
-    pub(super) fn has_staged_create_in(&self, dir: FileKey) -> bool {
-        self.intents().any(|(_, intent)| intent.staged.is_some() && intent.location.parent == dir)
     }
 }
 

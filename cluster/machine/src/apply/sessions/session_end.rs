@@ -47,7 +47,8 @@ impl StateTransition<'_> {
                 Command::OpenFile { terms, .. } | Command::BeginCreate { terms, .. } => {
                     sessions.contains(&terms.session)
                 }
-                Command::ReconnectOpen { session: requester, .. } => sessions.contains(requester),
+                Command::ReconnectOpen { session: requester, .. }
+                | Command::ReservePath { session: requester, .. } => sessions.contains(requester),
                 _ => false,
             })
             .map(|(number, _)| number)

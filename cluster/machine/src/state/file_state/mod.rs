@@ -28,7 +28,7 @@ pub use byte_locks::{ByteLock, is_addressable};
 pub use contention::{ConflictResolution, Contender};
 pub use lease::{BreakTimer, Lease, LeaseId, PendingBreak};
 pub(crate) use names::DeletePendingName;
-pub use open::{Open, OpenBinding};
+pub use open::{CloseCause, Open, OpenBinding};
 use opens::OpenTable;
 pub use oplock::{level_of_state, state_of_level};
 pub use share_modes::{ShareMode, is_stat_only};
@@ -112,6 +112,10 @@ impl FileState {
     /// True if no more requests may wait for the file.
     pub fn has_max_waiters(&self) -> bool {
         self.waiters.len() >= limits::FILE_WAITS
+    }
+
+    pub fn waiter_count(&self) -> usize {
+        self.waiters.len()
     }
 
     pub fn open_count(&self) -> usize {

@@ -27,6 +27,18 @@ pub enum OpenBinding {
     Bound { incarnation: NodeIncarnation, session: SessionId },
     /// The open waits for its client at least until the deadline: see [`crate::state::ClusterState::expiry_of`].
     Disconnected { deadline: LogTime },
+    /// The close of the open may delete its name, and waits for a storage step. No client can use or reclaim it, but its share
+    /// mode and locks still count. `session` has served it last.
+    Closing { session: Option<SessionId>, cause: CloseCause },
+}
+
+/// What closes an open. Decides which leases on its directory break.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub enum CloseCause {
+    /// The client. `unchanged`: the directory's listing shows no change that was not reported.
+    Client { unchanged: bool },
+    /// The server: at the end of the open's session, node or timeout, or because it conflicts with a request.
+    Server,
 }
 
 /// An open.
@@ -90,11 +102,16 @@ impl Open {
     pub fn bound_to(&self) -> Option<(NodeIncarnation, SessionId)> {
         match self.binding {
             OpenBinding::Bound { incarnation, session } => Some((incarnation, session)),
-            OpenBinding::Disconnected { .. } => None,
+            OpenBinding::Disconnected { .. } | OpenBinding::Closing { .. } => None,
         }
     }
 
-    /// True while the open waits for its client.
+    /// True while the close of the open waits for a storage step.
+    pub fn is_closing(&self) -> bool {
+        matches!(self.binding, OpenBinding::Closing { .. })
+    }
+
+    /// True while no session serves the open.
     pub fn is_disconnected(&self) -> bool {
         self.bound_to().is_none()
     }

@@ -55,7 +55,7 @@ pub(super) async fn run(
     };
     match submit::submit_create(ctx, plan, command).await? {
         FinalOutcome::Refused(refusal) => {
-            Box::pin(refuse_unless_stale(ctx, refusal, &location, target)).await
+            Box::pin(refuse_unless_stale(ctx, plan, refusal, &location, target)).await
         }
         FinalOutcome::Decided(Outcome::Intent { intent, index, broken }) => {
             let claim = ctx.node.active_work.claim(WorkItem::Intent(intent)).await;

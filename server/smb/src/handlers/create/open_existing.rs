@@ -109,8 +109,14 @@ pub(super) async fn run(
 
     match submit::submit_create(ctx, plan, command).await? {
         FinalOutcome::Refused(refusal) => {
-            Box::pin(refuse_unless_stale(ctx, refusal, &existing.location, Some(existing.stat.key)))
-                .await
+            Box::pin(refuse_unless_stale(
+                ctx,
+                plan,
+                refusal,
+                &existing.location,
+                Some(existing.stat.key),
+            ))
+            .await
         }
         FinalOutcome::Decided(Outcome::Granted(grant)) => {
             Box::pin(replay::respond_with_grant(ctx, *grant, plan.response_options)).await

@@ -6,7 +6,9 @@ use std::sync::Arc;
 
 use holdfast_cluster::command::{FileLocation, OpenTerms};
 use holdfast_cluster::outcome::CommandRefusal;
+use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_cluster::state::{ClusterState, Open};
+use holdfast_node::caching::barrier;
 use holdfast_node::request::{CompoundOpenUse, HandlerResult, RequestContext, RequestFailure};
 use holdfast_node::session::DiskTree;
 use holdfast_node::session::security_descriptor;
@@ -24,22 +26,29 @@ use super::open_existing::{self, ExistingFile, ObservedEntry};
 use super::plan::OpenPlan;
 use super::rights::{self, EffectiveRights};
 use super::{create_or_overwrite, replay, staged_create, stream, symlink};
-use crate::handlers::{lingering_sessions, lookup_attempts, name_policy, overtaken_steps};
+use crate::handlers::lookup_attempts::{LookupAttempts, RetryCause};
+use crate::handlers::{lingering_sessions, name_policy};
 
 /// Result of one attempt.
 pub(super) enum CreateAttempt {
     Finished(HandlerResult),
     /// The name denotes another file by now.
     RetryLookup,
+    /// The cluster knows of a change on the path since its lookup.
+    OutdatedLookup,
     /// The file of a named stream was missing, and has been created. The stream is looked up again.
     BaseFileCreated(FileKey),
 }
 
 /// Serves a CREATE that makes a new open.
 pub async fn run(ctx: &RequestContext, plan: &mut OpenPlan) -> HandlerResult {
-    for looked_up_at in lookup_attempts::name_versions(&ctx.node) {
-        plan.terms.looked_up_at = looked_up_at;
-        let result = match attempt(ctx, plan).await {
+    let mut attempts = LookupAttempts::new(ctx);
+    loop {
+        let path = plan.stream().map_or(&plan.components[..], |(_, path)| path);
+        plan.terms.looked_up_at = attempts.begin(path).await?;
+        let result = attempt(ctx, plan).await;
+        attempts.release();
+        let result = match result {
             Err(failure) if plan.terms.replay => {
                 Box::pin(replay::attach_to_moved_open(ctx, plan, failure)).await
             }
@@ -47,11 +56,14 @@ pub async fn run(ctx: &RequestContext, plan: &mut OpenPlan) -> HandlerResult {
         };
         match result? {
             CreateAttempt::Finished(result) => return result,
-            CreateAttempt::RetryLookup => {}
-            CreateAttempt::BaseFileCreated(file) => plan.created_base_file = Some(file),
+            CreateAttempt::RetryLookup => attempts.record_failure(RetryCause::Other)?,
+            CreateAttempt::OutdatedLookup => attempts.record_failure(RetryCause::OutdatedLookup)?,
+            CreateAttempt::BaseFileCreated(file) => {
+                plan.created_base_file = Some(file);
+                attempts.record_failure(RetryCause::Other)?;
+            }
         }
     }
-    Err(NtStatus::FILE_NOT_AVAILABLE.into())
 }
 
 /// Makes one attempt. If a link has stopped it and the server follows links on this share, the path
@@ -95,29 +107,34 @@ async fn attempt_without_following_links(
     Box::pin(create_missing(ctx, plan, &resolved)).await
 }
 
-/// Handles the cluster's refusal of a CREATE for which `location` denoted `target`. A refusal that
-/// depends on the file counts only if the name still denotes it: other clients may have created,
-/// moved or deleted it since the lookup.
+/// Handles the cluster's refusal of a CREATE for which `location` denoted `target`. A refusal that depends on the file counts
+/// only if the name still denotes it: a program on the host may have changed it, and the lookup of a create may have missed it.
 pub(super) async fn refuse_unless_stale(
     ctx: &RequestContext,
+    plan: &OpenPlan,
     refusal: CommandRefusal,
     location: &FileLocation,
     target: Option<FileKey>,
 ) -> Result<CreateAttempt, RequestFailure> {
-    let is_stale = match refusal {
-        CommandRefusal::PlaceChanged => true,
-        CommandRefusal::SharingViolation
-        | CommandRefusal::FileNotAvailable
-        | CommandRefusal::DeletePending
-        | CommandRefusal::InvalidParameter => {
-            let base_file = location.is_stream().then_some(location.parent);
-            overtaken_steps::wait_before_refusal(ctx, target.into_iter().chain(base_file)).await?;
-            target != Some(ctx.tree.root.key)
-                && !name_still_refers_to(ctx, location, target).await?
-        }
-        _ => false,
+    use CommandRefusal::{
+        DeletePending, FileNotAvailable, InvalidParameter, PlaceChanged, SharingViolation,
     };
-    if is_stale { Ok(CreateAttempt::RetryLookup) } else { Err(refusal.into()) }
+    if refusal == PlaceChanged {
+        return Ok(CreateAttempt::OutdatedLookup);
+    }
+    // After a reservation the refusal stands, because the name may change again at once.
+    let was_reserved = plan.terms.looked_up_at.is_some_and(|version| version.reservation.is_some());
+    if matches!(refusal, SharingViolation | FileNotAvailable | DeletePending | InvalidParameter)
+        && !was_reserved
+        && target != Some(ctx.tree.root.key)
+        && !name_still_refers_to(ctx, location, target).await?
+    {
+        return Ok(CreateAttempt::RetryLookup);
+    }
+    if let Some(file) = target.filter(|_| refusal == SharingViolation) {
+        barrier::wait_before_refusal(ctx, file).await?;
+    }
+    Err(refusal.into())
 }
 
 /// True if a new lookup of `location` finds `target`. None stands for a name that does not exist.
@@ -393,13 +410,37 @@ pub(super) async fn refuse_unless_name_exists(
     resolved: &ResolvedPath,
     refusal: RequestFailure,
 ) -> Result<CreateAttempt, RequestFailure> {
-    if plan.terms.disposition.creates() {
-        let location = locations::child(&resolved.parent, &resolved.name);
-        if !Box::pin(name_still_refers_to(ctx, &location, None)).await? {
-            return Ok(CreateAttempt::RetryLookup);
-        }
+    let location = locations::child(&resolved.parent, &resolved.name);
+    if Box::pin(may_have_been_replaced(ctx, plan, &location)).await? {
+        return Ok(CreateAttempt::OutdatedLookup);
+    }
+    if plan.terms.disposition.creates()
+        && !Box::pin(name_still_refers_to(ctx, &location, None)).await?
+    {
+        return Ok(CreateAttempt::RetryLookup);
     }
     Err(refusal)
+}
+
+/// True if a lookup may have missed a name only because a rename was giving it to another file. Waits for the end of that rename.
+async fn may_have_been_replaced(
+    ctx: &RequestContext,
+    plan: &OpenPlan,
+    location: &FileLocation,
+) -> Result<bool, RequestFailure> {
+    if planted::is(PlantedBug::ReplacedNameMissing) {
+        return Ok(false);
+    }
+    let state = ctx.node.cluster.state();
+    let Some(duty) = state.duty_replacing(location) else {
+        return Ok(plan
+            .terms
+            .looked_up_at
+            .is_some_and(|version| state.is_name_added_since(version, location)));
+    };
+    drop(state);
+    ctx.wait_for_state(|state| state.duty(duty).is_none()).await?;
+    Ok(true)
 }
 
 /// Refuses to add files, streams or names on a share that lets the user only read.

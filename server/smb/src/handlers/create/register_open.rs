@@ -22,7 +22,7 @@ use holdfast_node::session::{
     SessionOpen,
 };
 use holdfast_proto::NtStatus;
-use holdfast_proto::types::{CreateAction, CreateOptions, FileKey, LeaseState, OplockLevel};
+use holdfast_proto::types::{CreateAction, CreateOptions, LeaseState, OplockLevel};
 use holdfast_vfs::{DirEntry, VfsError, VfsFile};
 use parking_lot::Mutex;
 use tokio::sync::{RwLock, Semaphore};
@@ -32,7 +32,6 @@ use super::open_path::CreateAttempt;
 use super::owner_requests;
 use super::plan::ResponseOptions;
 use super::respond::{self, ResponseMetadata};
-use crate::handlers::overtaken_steps;
 
 /// Opens the file of a grant for this session, passes the grant's barrier, and responds. If that
 /// fails, the open is closed, unless its client may reclaim it.
@@ -154,12 +153,13 @@ async fn register(
         None => {}
     }
     let local = Arc::new(local);
-    if is_caching_denied(grant, response_options) && may_have_waiting_grants(ctx, grant.file) {
+    if is_caching_denied(grant, response_options)
+        && barrier::may_have_waiting_grants(&ctx.node, grant.file)
+    {
         Box::pin(barrier::wait_for_earlier_grants(ctx, grant.file)).await?;
     }
     pass_barrier(ctx, grant).await?;
     if grant.directory {
-        Box::pin(overtaken_steps::wait_for_directory(ctx, grant)).await?;
         Box::pin(watch_leased_directory(ctx, grant, &local)).await?;
     }
     let metadata = match read_metadata_and_caching_state(ctx, grant, &local, response_options).await
@@ -256,11 +256,6 @@ fn is_caching_denied(grant: &OpenGrant, response_options: ResponseOptions) -> bo
         None => response_options.oplock != OplockLevel::NONE && grant.oplock == 0,
     };
     is_denied && !grant.directory && !grant.reattached
-}
-
-fn may_have_waiting_grants(ctx: &RequestContext, file: FileKey) -> bool {
-    let state = ctx.node.cluster.state();
-    state.file(file).is_some_and(|file| file.opens().any(|open| !open.barrier_passed))
 }
 
 /// Waits for the barrier of the grant. If a node stays silent, the lease is withdrawn, and the open goes on without it.

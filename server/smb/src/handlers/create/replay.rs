@@ -71,6 +71,7 @@ pub(super) async fn attach_to_moved_open(
         FinalOutcome::Decided(other) => Err(submit::unexpected_outcome("a replay", &other)),
         // The open has ended, or is not eligible for a replay.
         FinalOutcome::Refused(CommandRefusal::ObjectNameCollision) => Err(failure),
+        FinalOutcome::Refused(CommandRefusal::PlaceChanged) => Ok(CreateAttempt::OutdatedLookup),
         FinalOutcome::Refused(refusal) => Err(refusal.into()),
     }
 }

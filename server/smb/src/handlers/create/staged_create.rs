@@ -93,7 +93,7 @@ impl StagedCreate<'_> {
             Err(failure) => Err(failure),
         };
         self.discard().await?;
-        Box::pin(refuse_unless_stale(self.ctx, refusal?, &location, None)).await
+        Box::pin(refuse_unless_stale(self.ctx, self.plan, refusal?, &location, None)).await
     }
 
     async fn sync(&self) -> Result<(), RequestFailure> {

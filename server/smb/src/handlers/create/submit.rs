@@ -3,8 +3,9 @@
 use super::owner_requests;
 use super::plan::OpenPlan;
 use holdfast_cluster::command::Command;
+use holdfast_cluster::inconsistency;
 use holdfast_cluster::outcome::{CommandRefusal, Outcome};
-use holdfast_cluster::state::FileState;
+use holdfast_cluster::state::{ClusterState, FileState, limits};
 use holdfast_node::peers::open_owner::BoundOpen;
 use holdfast_node::ports::PeerRequest;
 use holdfast_node::request::submit::{FinalOutcome, submit_and_wait, submit_create_and_wait};
@@ -12,13 +13,11 @@ use holdfast_node::request::{RequestContext, RequestFailure};
 use holdfast_proto::NtStatus;
 use holdfast_proto::types::FileKey;
 use std::time::Duration;
+use tokio::time::sleep;
 
 /// Maximum number of submissions for one CREATE. Each may close one open that the application
 /// instance has left at another client; the client closes more by repeating the CREATE.
 const SUBMIT_ATTEMPTS_MAX: usize = 256;
-
-/// How often a CREATE checks whether its file accepts another contender.
-const CONTENDER_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Submits the `OpenFile` or `BeginCreate` command of a CREATE, and submits it again in two cases.
 ///
@@ -94,28 +93,30 @@ async fn wait_for_contender_slot(
     command: &Command,
     started_at: Duration,
 ) -> bool {
-    let files = contended_files(command);
-    let mut waited = false;
-    loop {
-        let state = ctx.node.cluster.state();
-        let is_full = |file: &FileKey| state.file(*file).is_some_and(FileState::has_max_waiters);
-        if !files.iter().any(is_full) {
-            return waited;
-        }
-        let timeout = Duration::from_millis(state.timers().contender_wait_millis);
-        drop(state);
-        let has_timed_out = ctx.node.clock.boot().saturating_sub(started_at) >= timeout;
-        if has_timed_out || ctx.pending.is_cancelled() {
-            return false;
-        }
-        waited = true;
-        ctx.announce_wait();
-        tokio::time::sleep(CONTENDER_POLL_INTERVAL).await;
+    let state = ctx.node.cluster.state();
+    let mut files = contended_files(command).into_iter();
+    let Some(full) = files.find(|file| state.file(*file).is_some_and(FileState::has_max_waiters))
+    else {
+        return false;
+    };
+    let deadline = started_at + Duration::from_millis(state.timers().contender_wait_millis);
+    drop(state);
+    ctx.announce_wait();
+    // All CREATEs that wait here are submitted again, so a single free slot would cost an entry for each of them.
+    let has_room = |state: &ClusterState| {
+        state.file(full).is_none_or(|file| file.waiter_count() <= limits::FILE_WAITS / 2)
+    };
+    tokio::select! {
+        biased;
+        () = ctx.cancelled() => false,
+        () = ctx.node.cluster.wait_for_state(has_room) => true,
+        () = sleep(deadline.saturating_sub(ctx.node.clock.boot())) => false,
     }
 }
 
 /// Reports an outcome that the command cannot have, which is a bug of the server.
+#[track_caller]
 pub(super) fn unexpected_outcome(what: &str, outcome: &Outcome) -> RequestFailure {
-    tracing::error!(what, ?outcome, "the cluster returned an impossible outcome: this is a bug");
+    inconsistency::report(&format!("{what} has the outcome {outcome:?}"));
     NtStatus::INTERNAL_ERROR.into()
 }

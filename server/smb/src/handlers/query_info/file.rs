@@ -16,8 +16,8 @@ use holdfast_vfs::{FileStat, StreamInfo, VfsFile, ea_size, is_stream};
 use super::link_count::{self, NameStatus};
 use super::{QueryOutput, encode_within_buffer, extended_attributes, serial_number};
 use crate::handlers::create::links;
+use crate::handlers::name_policy;
 use crate::handlers::set_info::open_mode;
-use crate::handlers::{name_policy, overtaken_steps};
 
 /// True if the file's [`DirEntry`](holdfast_vfs::DirEntry) has all the requested information.
 pub fn needs_only_entry(request: &QueryInfoRequest) -> bool {
@@ -76,9 +76,6 @@ async fn read_metadata(
             continue;
         }
         if !reports_deletion || open.directory || names.confirms(links, earlier_links) {
-            if reports_deletion && names.delete_pending_count > 0 {
-                Box::pin(overtaken_steps::wait_for_file(ctx, names.file)).await?;
-            }
             return Ok((metadata, names));
         }
         earlier_links = Some(links);

@@ -7,15 +7,12 @@ use holdfast_cluster::sometimes;
 use holdfast_cluster::state::ClusterState;
 use holdfast_node::request::{RequestContext, RequestFailure};
 use holdfast_node::session::LocalOpen;
-use holdfast_proto::types::FileKey;
 
 /// What the replicated state says about the names of an open's file.
 pub(super) struct NameStatus {
     /// The open's stream, or the name by which it was opened, is to be deleted.
     pub is_delete_pending: bool,
     pub delete_pending_count: u32,
-    /// The file that has the names. For an open of a named stream, that is its base file.
-    pub file: FileKey,
     /// A node is renaming, linking, replacing or removing a name.
     is_changing: bool,
 }
@@ -32,7 +29,6 @@ impl NameStatus {
             is_delete_pending: record
                 .is_some_and(|record| state.is_delete_pending_at(open.file, &record.location)),
             delete_pending_count: file.map_or(0, |file| file.delete_pending_name_count()),
-            file: key,
             is_changing: file.is_some_and(|file| file.duty().is_some()),
         }
     }

@@ -85,6 +85,7 @@ pub(super) async fn complete(
     let security = Arc::new(session.security.for_channel(negotiated.signing, &key));
     session.add_channel(connection).map_err(|_| NtStatus::INSUFFICIENT_RESOURCES)?;
     let is_added = connection.add_session(SessionChannel { session: session.clone(), security });
+    node.break_sender.notify_client_change();
     // If the session has begun to end meanwhile, it may have missed this connection.
     if !is_added || session.is_closing() {
         connection.remove_session(session.id);

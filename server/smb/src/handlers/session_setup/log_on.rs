@@ -87,6 +87,7 @@ pub(super) async fn log_on(
     let session = Arc::new(session);
     let channel = SessionChannel { session: session.clone(), security };
     let is_added = node.sessions.insert(session.clone()) && connection.add_session(channel);
+    node.break_sender.notify_client_change();
     if !is_added {
         end_session(node, &session, SessionEndReason::ConnectionLost).await;
         return Err(NtStatus::INSUFFICIENT_RESOURCES.into());

@@ -18,11 +18,11 @@ use holdfast_node::{Node, limits, takeover};
 use holdfast_proto::types::{FoldedName, SessionId};
 use tracing::info;
 
-use crate::handlers::session_steps::{END_TIMEOUT, SessionSteps};
+use crate::handlers::session_steps::{self, END_TIMEOUT};
 
 /// Timeout of one request to the session's node.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
-/// Pause between two checks of the state.
+/// Pause before that request is repeated.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 const _: () = assert!(END_TIMEOUT.as_secs() < limits::LOGON_TIME_MAX.as_secs());
@@ -158,9 +158,15 @@ async fn wait_for_storage_steps(
     session: SessionId,
     started_at: Duration,
 ) -> Result<PreviousSession, RequestFailure> {
-    let steps = SessionSteps::of_session(node, session);
-    sometimes!("logon_waits_for_a_create_of_its_previous_session", steps.has_intent());
-    sometimes!("logon_waits_for_a_rename_or_deletion_of_its_previous_session", steps.has_duty());
-    steps.wait(node, started_at).await?;
+    // A client that logs on twice in a row names only its latest session. The one before may have ended with another node.
+    let state = node.cluster.state();
+    let is_served = |id: SessionId| {
+        state.nodes().any(|(_, record)| !record.has_ended() && record.session_prefix == id.prefix())
+    };
+    let may_be_earlier = |id: SessionId| id.prefix() != session.prefix() && !is_served(id);
+    session_steps::wait(node, started_at, |step| {
+        step.session == session || may_be_earlier(step.session)
+    })
+    .await?;
     Ok(PreviousSession::Gone)
 }

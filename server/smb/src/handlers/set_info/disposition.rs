@@ -16,7 +16,7 @@ use holdfast_proto::info::file::{
 use holdfast_proto::types::{AccessMask, FileAttributes};
 
 use super::require_access;
-use crate::handlers::{forbidden_content, overtaken_steps};
+use crate::handlers::forbidden_content;
 
 /// Whether the READONLY attribute prevents a deletion.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -75,9 +75,6 @@ async fn set_pending(
             // Other requests may have got DELETE_PENDING already, so it is too late for a CANCEL
             // ([MS-SMB2] 3.3.5.16).
             barrier::wait(ctx, &barrier).await?;
-            if pending {
-                overtaken_steps::wait_for_file(ctx, open.file).await?;
-            }
             // The barrier of the log does not cover a cancelled deletion.
             if changed && !pending && open.directory {
                 barrier::wait_until_replicated(ctx, open.file).await?;

@@ -11,7 +11,7 @@ use futures::future::{Either, select};
 use holdfast_cluster::command::{Command, FileLocation, NameVersion};
 use holdfast_cluster::outcome::{CommandRefusal, Duty, Outcome};
 use holdfast_cluster::version::{HARD_LINKS, RENAME_MOVES_OWN_OPENS};
-use holdfast_node::caching::break_wait;
+use holdfast_node::caching::{barrier, break_wait};
 use holdfast_node::gate::{GateError, IoKind};
 use holdfast_node::opens::file_access::{self, FileAccessError};
 use holdfast_node::request::submit::{FinalOutcome, submit_and_wait};
@@ -29,7 +29,8 @@ use super::require_access;
 use crate::handlers::create::open_path::check_share_writable;
 use crate::handlers::create::rights::EffectiveRights;
 use crate::handlers::create::{links, name, privileges};
-use crate::handlers::{lookup_attempts, name_policy, overtaken_steps};
+use crate::handlers::lookup_attempts::{LookupAttempts, RetryCause};
+use crate::handlers::name_policy;
 
 /// Whether the new name replaces the old one, or is added to it.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -43,7 +44,7 @@ enum NameOperation {
 enum RenameAttempt {
     Finished,
     /// The target has changed since its lookup.
-    RetryLookup,
+    RetryLookup(RetryCause),
 }
 
 /// Renames the file.
@@ -99,7 +100,9 @@ async fn rename_or_link(
         TargetName::Stream(_) => None,
     };
     let replace_if_exists = information.replace_if_exists;
-    for looked_up_at in lookup_attempts::name_versions(&ctx.node) {
+    let mut attempts = LookupAttempts::new(ctx);
+    loop {
+        let looked_up_at = attempts.begin(target.path()).await?;
         let lookup = match &target {
             TargetName::Path(path) => {
                 look_up_path(ctx, open, path, replace_if_exists).await.map(Some)
@@ -122,17 +125,27 @@ async fn rename_or_link(
             };
         }
         let change = NameChange { lookup, looked_up_at, operation, replace_if_exists };
-        if attempt(ctx, open, change, &mut announcement).await? == RenameAttempt::Finished {
-            return Ok(());
+        match attempt(ctx, open, change, &mut announcement).await? {
+            RenameAttempt::Finished => return Ok(()),
+            RenameAttempt::RetryLookup(cause) => attempts.record_failure(cause)?,
         }
     }
-    Err(NtStatus::FILE_NOT_AVAILABLE.into())
 }
 
 /// The new name of a file or a stream.
 enum TargetName {
     Path(Vec<String>),
     Stream(String),
+}
+
+impl TargetName {
+    /// Empty for a stream.
+    fn path(&self) -> &[String] {
+        match self {
+            TargetName::Path(path) => path,
+            TargetName::Stream(_) => &[],
+        }
+    }
 }
 
 /// Parses the new name. A stream can only be renamed within its file, to a name that begins with a
@@ -365,17 +378,17 @@ async fn attempt(
     };
     match decision? {
         FinalOutcome::Refused(CommandRefusal::PlaceChanged) => {
-            return Ok(RenameAttempt::RetryLookup);
+            return Ok(RenameAttempt::RetryLookup(RetryCause::OutdatedLookup));
         }
-        // One of the two files, or something below it, is in use.
-        FinalOutcome::Refused(CommandRefusal::AccessDenied) if lookup.replace.is_some() => {
+        FinalOutcome::Refused(
+            refusal @ (CommandRefusal::AccessDenied | CommandRefusal::SharingViolation),
+        ) => {
+            // One of the two files, or something below it, is in use.
+            let Some(replaced) = lookup.replace else { return Err(refusal.into()) };
+            barrier::wait_before_refusal(ctx, replaced).await?;
             return Err(NtStatus::SHARING_VIOLATION.into());
         }
-        FinalOutcome::Refused(refusal) => {
-            let files = [open.file, lookup.to.parent].into_iter().chain(lookup.replace);
-            overtaken_steps::wait_before_refusal(ctx, files).await?;
-            return Err(refusal.into());
-        }
+        FinalOutcome::Refused(refusal) => return Err(refusal.into()),
         FinalOutcome::Decided(Outcome::DutyStarted { duty }) => {
             let must_be_free = !replace_if_exists && !lookup.is_same_file;
             if let Err(error) = run_duty(ctx, &duty, must_be_free).await {
@@ -386,7 +399,7 @@ async fn attempt(
         FinalOutcome::Decided(_)
             if lookup.has_existing_spelling || operation == NameOperation::Link =>
         {
-            return Ok(RenameAttempt::RetryLookup);
+            return Ok(RenameAttempt::RetryLookup(RetryCause::Other));
         }
         // The file has that name already.
         FinalOutcome::Decided(_) => {}
@@ -420,13 +433,13 @@ async fn run_duty(ctx: &RequestContext, duty: &Duty, must_be_free: bool) -> Resu
 /// Decides how a rename goes on whose storage step has failed.
 fn retry_or_fail(error: VfsError, lookup: &TargetLookup) -> Result<RenameAttempt, RequestFailure> {
     match error {
-        VfsError::AlreadyExists => Ok(RenameAttempt::RetryLookup),
+        VfsError::AlreadyExists => Ok(RenameAttempt::RetryLookup(RetryCause::Other)),
         // The directory of the new name, or the file that had that name, was moved since the
         // lookup.
         VfsError::Replaced { expected, .. }
             if expected == lookup.to.parent || Some(expected) == lookup.replace =>
         {
-            Ok(RenameAttempt::RetryLookup)
+            Ok(RenameAttempt::RetryLookup(RetryCause::Other))
         }
         // Clients then copy the file.
         VfsError::LeavesVolume => Err(NtStatus::NOT_SAME_DEVICE.into()),

@@ -3,6 +3,8 @@
 //! Invariant: an entry does to the state what it did when it was written, and the same on every node of a rolling update.
 //! An old rule therefore applies for as long as a version before its replacement is active.
 
+mod step_waits;
+
 use crate::state::ClusterState;
 use crate::version::{RELEASE_0_2, RELEASE_0_3, RELEASE_0_4};
 
@@ -55,6 +57,10 @@ pub(crate) enum LegacyRule {
     ImmediateAddressRemoval,
     /// The epoch of a new lease advances even if no caching is granted.
     EpochWithoutCaching,
+    /// There are no guards: each rule waits for some storage steps by itself, and no close waits.
+    WaitsWithoutGuards,
+    /// A lookup is accepted although a missing name was created since, or although it is older than the recorded changes.
+    PartialValidation,
 }
 
 impl LegacyRule {
@@ -84,7 +90,7 @@ impl LegacyRule {
             | AppInstanceByFile
             | EagerTimeoutRestart
             | ImmediateAddressRemoval => RELEASE_0_3,
-            EpochWithoutCaching => RELEASE_0_4,
+            EpochWithoutCaching | WaitsWithoutGuards | PartialValidation => RELEASE_0_4,
         }
     }
 }

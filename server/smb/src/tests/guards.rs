@@ -1,4 +1,4 @@
-//! A request that would have made a storage step fail is answered only when the storage shows that step.
+//! A request that would have made a storage step fail waits for the guards of that step.
 
 use std::sync::Arc;
 
@@ -11,14 +11,13 @@ use holdfast_proto::info::FileInformationClass;
 use holdfast_proto::msg::{
     CloseRequest, CreateRequest, FileId, LogoffRequest, Request, TreeDisconnectRequest,
 };
-use holdfast_proto::types::{AccessMask, CreateOptions, ShareAccess};
+use holdfast_proto::types::{AccessMask, CreateOptions};
 
 use crate::tests::duties::begin_rename;
 use crate::tests::helpers::{
     assert_status_after, assert_waits_for, client_with_guid, expect_open, node, open_file,
-    rename_request, set_info_request, shared_request, status_of, wait_until,
+    set_info_request, shared_request, status_of, wait_until,
 };
-use crate::tests::slow_storage::query_request;
 use crate::wire_client::WireClient;
 
 /// Requests that end an open.
@@ -70,34 +69,16 @@ async fn the_end_of_an_open_with_delete_on_close_waits_for_a_rename_of_its_file(
 }
 
 #[tokio::test]
-async fn an_open_of_a_directory_waits_for_a_rename_into_it_only_if_it_excludes_that() {
+async fn an_open_of_a_directory_waits_for_a_rename_into_it_unless_it_only_reads_attributes() {
     let (node, cluster) = node();
     let mut renamer = client_with_guid(&node, 1).await;
     open_file(&mut renamer, "old").await;
     let end_rename = rename_slowly(&cluster);
 
     let mut client = client_with_guid(&node, 2).await;
-    let reader = CreateRequest { desired_access: AccessMask::READ_DATA, ..shared_request("") };
-    expect_open(&mut client, reader).await;
+    let stat = CreateRequest { desired_access: AccessMask::READ_ATTRIBUTES, ..shared_request("") };
+    expect_open(&mut client, stat).await;
     assert_waits_for(client, shared_request("").into(), end_rename).await;
-}
-
-#[tokio::test]
-async fn a_refusal_by_an_open_of_a_directory_waits_for_the_rename_that_this_open_excludes() {
-    let requests: [fn(FileId) -> Request; 2] =
-        [|_| shared_request("").into(), |file_id| rename_request(file_id, "moved").into()];
-    for request in requests {
-        let (node, cluster) = node();
-        let mut third = client_with_guid(&node, 1).await;
-        open_file(&mut third, "old").await;
-        let end_rename = rename_slowly(&cluster);
-        let file_id = open_file(&mut third, "other").await;
-        let mut holder = client_with_guid(&node, 2).await;
-        let exclusive = CreateRequest { share_access: ShareAccess::NONE, ..shared_request("") };
-        tokio::spawn(async move { expect_open(&mut holder, exclusive).await });
-        wait_until(|| cluster.state().open_count() == 3).await;
-        assert_status_after(third, request(file_id), NtStatus::SHARING_VIOLATION, end_rename).await;
-    }
 }
 
 fn delete_request(file_id: FileId) -> Request {
@@ -117,9 +98,8 @@ async fn the_deletion_of_a_file_waits_for_the_creation_of_its_stream() {
 }
 
 #[tokio::test]
-async fn a_third_client_learns_of_a_deletion_only_after_the_creation_that_it_has_overtaken() {
-    let requests: [fn(FileId) -> (Request, NtStatus); 3] = [
-        |file_id| (query_request(file_id), NtStatus::SUCCESS),
+async fn a_third_client_does_not_overtake_a_deletion_that_waits_for_a_creation() {
+    let requests: [fn(FileId) -> (Request, NtStatus); 2] = [
         |_| (shared_request("old").into(), NtStatus::DELETE_PENDING),
         |_| (shared_request("old:t").into(), NtStatus::DELETE_PENDING),
     ];
@@ -130,8 +110,7 @@ async fn a_third_client_learns_of_a_deletion_only_after_the_creation_that_it_has
         let (request, status) = request(open_file(&mut third, "old").await);
         let end_creation = create_stream_slowly(&node, &cluster).await;
         tokio::spawn(async move { status_of(&mut deleter, delete_request(deleter_id)).await });
-        let file = cluster.state().opens().next().expect("an open").0;
-        wait_until(|| cluster.state().delete_pending(file)).await;
+        wait_until(|| cluster.state().waits().count() == 1).await;
         assert_status_after(third, request, status, end_creation).await;
     }
 }
