@@ -71,6 +71,7 @@ const NODE_LAYERS: &[&str] = &[
     "metrics",
     "framing",
     "gate",
+    "volume",
     "descriptors",
     "locations",
     "active_work",

@@ -140,9 +140,10 @@ async fn read_file_security(
         ),
         error => Status::failed_precondition(format!("\"{relative_path}\": {error}")),
     };
-    let permit = node.gate.enter_for_lookup().await;
-    let _permit =
-        permit.map_err(|_| Status::unavailable("this node may not use the storage now"))?;
+    let volume = volume
+        .enter(&node.gate)
+        .await
+        .map_err(|_| Status::unavailable("this node may not use the storage now"))?;
     let issuer = node.issuer();
     let root =
         volume.share_root(issuer, &VolumePath::parse(&settings.path).map_err(to_status)?).await;

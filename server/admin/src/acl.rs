@@ -8,7 +8,9 @@ use holdfast_cluster::outcome::CommandRefusal;
 use holdfast_node::access::{
     AccessToken, descriptor_for_new_file, stored_or_default_descriptor, trustee,
 };
+use holdfast_node::gate::NodePermit;
 use holdfast_node::session::{security_descriptor, volume_for_share};
+use holdfast_node::volume::Volume;
 use holdfast_node::{Node, recycle_bin};
 use holdfast_proto::types::security_descriptor::{
     Ace, AceBody, AceFlags, AceType, Acl, AclField, SecurityControl, SecurityDescriptor,
@@ -30,14 +32,14 @@ const PROPAGATION_BATCH: usize = 32;
 /// An open file or directory of a share. Its user holds a permit of the gate.
 struct AclTarget {
     share: ShareSettings,
-    volume: Arc<dyn Vfs>,
+    volume: Volume,
     path: VolumePath,
     file: Arc<dyn VfsFile>,
     descriptor: SecurityDescriptor,
 }
 
 impl AclTarget {
-    async fn open(node: &Node, path: &str) -> Result<AclTarget, Status> {
+    async fn open(node: &Node, permit: &NodePermit, path: &str) -> Result<AclTarget, Status> {
         let mut components = path.split('/').filter(|name| !name.is_empty());
         let name = components.next().unwrap_or_default();
         let components: Vec<&str> = components.collect();
@@ -50,16 +52,17 @@ impl AclTarget {
         })?;
         let volume = volume_for_share(volume, &share);
         let opened = async {
-            let root = volume.share_root(node.issuer(), &VolumePath::parse(&share.path)?).await?;
+            let vfs = volume.with(permit);
+            let root = vfs.share_root(node.issuer(), &VolumePath::parse(&share.path)?).await?;
             let location = match components.is_empty() {
                 true => root.file_ref(),
-                false => volume
+                false => vfs
                     .resolve(node.issuer(), &root, &components)
                     .await?
                     .file_ref()
                     .ok_or(VfsError::NotFound)?,
             };
-            let file = volume.open(node.issuer(), &location, OpenAccess::METADATA).await?;
+            let file = vfs.open(node.issuer(), &location, OpenAccess::METADATA).await?;
             let stored = security_descriptor(&share, &*file).await?;
             let descriptor =
                 parse(if components.is_empty() { share_root_descriptor(stored) } else { stored });
@@ -72,8 +75,9 @@ impl AclTarget {
         self.file.kind() == FileKind::Directory
     }
 
-    async fn pass_on_to(&self, node: &Node, child: &FileRef) -> VfsResult<()> {
-        let file = self.volume.open(node.issuer(), child, OpenAccess::METADATA).await?;
+    async fn pass_on_to(&self, node: &Node, permit: &NodePermit, child: &FileRef) -> VfsResult<()> {
+        let file =
+            self.volume.with(permit).open(node.issuer(), child, OpenAccess::METADATA).await?;
         let own = parse(security_descriptor(&self.share, &*file).await?);
         store(&*file, &inherited(&self.descriptor, own, file.kind() == FileKind::Directory)).await
     }
@@ -81,7 +85,7 @@ impl AclTarget {
 
 pub(super) async fn show(node: &Node, path: &str) -> Result<pb::FileAcl, Status> {
     let permit = enter_gate(node).await?;
-    let target = AclTarget::open(node, path).await?;
+    let target = AclTarget::open(node, &permit, path).await?;
     let rights = target.file.unix_rights().await.map_err(|error| storage_status(path, &error))?;
     drop(permit);
     let aces = entries_of(&target.descriptor);
@@ -123,8 +127,8 @@ pub(super) async fn change(node: &Node, path: &str, change: &pb::AclChange) -> R
         .collect();
     resolver.look_up(node, names.into_iter(), [].iter()).await;
 
-    let _permit = enter_gate(node).await?;
-    let target = AclTarget::open(node, path).await?;
+    let permit = enter_gate(node).await?;
+    let target = AclTarget::open(node, &permit, path).await?;
     let mut descriptor = target.descriptor.clone();
     if let Some(owner) = &change.owner {
         descriptor.owner = resolver.sids_in_acls(owner)?.into_iter().next();
@@ -140,7 +144,7 @@ pub(super) async fn change(node: &Node, path: &str, change: &pb::AclChange) -> R
                 Status::invalid_argument("the directory of a share inherits nothing")
             })?;
             descriptor = inherited(
-                &AclTarget::open(node, parent).await?.descriptor,
+                &AclTarget::open(node, &permit, parent).await?.descriptor,
                 descriptor,
                 target.is_directory(),
             );
@@ -206,8 +210,8 @@ pub(super) async fn propagate(
     node: &Node,
     request: &pb::PropagateAclRequest,
 ) -> Result<pb::PropagateAclReply, Status> {
-    let _permit = enter_gate(node).await?;
-    let directory = &AclTarget::open(node, &request.path).await?;
+    let permit = enter_gate(node).await?;
+    let directory = &AclTarget::open(node, &permit, &request.path).await?;
     let listing = directory.file.list(request.after.as_deref(), PROPAGATION_BATCH).await;
     let mut listing = listing.map_err(|error| storage_status(&request.path, &error))?;
     let after =
@@ -221,9 +225,10 @@ pub(super) async fn propagate(
         .iter()
         .map(|entry| FileRef { path: directory.path.join(&entry.name), key: entry.stat.key })
         .collect();
-    let results =
-        futures::future::join_all(children.iter().map(|child| directory.pass_on_to(node, child)))
-            .await;
+    let results = futures::future::join_all(
+        children.iter().map(|child| directory.pass_on_to(node, &permit, child)),
+    )
+    .await;
     let mut reply = pb::PropagateAclReply { after, ..Default::default() };
     for (entry, result) in listing.entries.iter().zip(results) {
         let path = format!("{}/{}", request.path, to_client_name(&entry.name));
@@ -287,7 +292,7 @@ async fn store(file: &dyn VfsFile, descriptor: &SecurityDescriptor) -> VfsResult
     file.sync().await
 }
 
-async fn enter_gate(node: &Node) -> Result<impl Send, Status> {
+async fn enter_gate(node: &Node) -> Result<NodePermit, Status> {
     node.gate
         .enter_for_lookup()
         .await

@@ -24,18 +24,21 @@ impl QuotaDirectory {
     }
 
     async fn limit(&self, node: &Node) -> Result<Option<u64>, QuotaError> {
-        let _permit = node.gate.enter_for_lookup().await.map_err(|_| VfsError::Unavailable)?;
+        let permit = node.gate.enter_for_lookup().await.map_err(|_| VfsError::Unavailable)?;
         let volume = node.volume(self.volume).ok_or(VfsError::Unavailable)?;
-        Ok(volume.quota(node.issuer(), &VolumePath::parse(&self.path)?).await?.limit)
+        Ok(volume.with(&permit).quota(node.issuer(), &VolumePath::parse(&self.path)?).await?.limit)
     }
 
     /// Returns the previous limit. A limit that an administrator has set already needs no privileges.
     async fn set_limit(&self, node: &Node, limit: Option<u64>) -> Result<Option<u64>, QuotaError> {
         let previous = self.limit(node).await?;
         if previous != limit {
-            let _permit = node.gate.enter_for_lookup().await.map_err(|_| VfsError::Unavailable)?;
+            let permit = node.gate.enter_for_lookup().await.map_err(|_| VfsError::Unavailable)?;
             let volume = node.volume(self.volume).ok_or(VfsError::Unavailable)?;
-            volume.set_quota(node.issuer(), &VolumePath::parse(&self.path)?, limit).await?;
+            volume
+                .with(&permit)
+                .set_quota(node.issuer(), &VolumePath::parse(&self.path)?, limit)
+                .await?;
         }
         Ok(previous)
     }

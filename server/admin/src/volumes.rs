@@ -19,12 +19,12 @@ pub(super) async fn ensure_share_directory_exists(
     };
     let directory =
         VolumePath::parse(path).map_err(|error| Status::invalid_argument(error.to_string()))?;
-    let _permit = node.gate.enter_for_lookup().await.map_err(|_| {
+    let namespace = volume.enter(&node.gate).await.map_err(|_| {
         Status::unavailable(
             "this node may not touch the storage now; ask another one, or try again",
         )
     })?;
-    match volume.share_root(node.issuer(), &directory).await {
+    match namespace.share_root(node.issuer(), &directory).await {
         Ok(_) => Ok(()),
         Err(VfsError::PathNotFound | VfsError::NotFound | VfsError::NotADirectory) => {
             Err(Status::failed_precondition(format!(

@@ -24,7 +24,7 @@ use holdfast_proto::types::{NodeId, SessionId, VolumeId};
 use holdfast_rpc::{cluster_sessions, password_attempts};
 use prost::Message;
 
-use super::coherence::{ExaminationError, ExaminationSides};
+use super::coherence::ExaminationSides;
 
 /// Identifies one side of an examination, for the node that carries out its steps.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -209,7 +209,7 @@ pub async fn handle_request(
             wall_nanos: nanos(node.clock.wall()),
             boot_nanos: nanos(node.clock.boot()),
         }),
-        Some(request::Kind::Step(step)) => match run_step(node, sides, step).await {
+        Some(request::Kind::Step(step)) => match sides.run_step(node, step).await {
             Ok(seen) => reply::Kind::Seen(seen),
             Err(error) => reply::Kind::Failed(error.to_string()),
         },
@@ -317,16 +317,6 @@ async fn check_address(node: &Node, address: &str) -> reply::Kind {
         }
         Err(error) => reply::Kind::Failed(error.to_string()),
     }
-}
-
-/// Carries out a step. Like every access to the storage, it has to pass the gate.
-async fn run_step(
-    node: &Node,
-    sides: &ExaminationSides,
-    step: pb::Step,
-) -> Result<pb::Seen, ExaminationError> {
-    let _permit = node.gate.enter_for_node(|_| true).await?;
-    sides.run_step(node, step).await
 }
 
 fn micros(time: Duration) -> u64 {

@@ -7,15 +7,16 @@ use std::sync::Arc;
 use holdfast_cluster::change::{ChangeListener, DirectoryChange};
 use holdfast_cluster::command::FileLocation;
 use holdfast_proto::types::{CompletionFilter, FileKey, VolumeId};
-use holdfast_vfs::{NameChange, Vfs};
+use holdfast_vfs::NameChange;
 
 use crate::change_notify::DirectoryWatches;
 use crate::tunnel_cache::TunnelCache;
+use crate::volume::Volume;
 
 /// All receivers of directory changes on one node.
 pub struct ChangeListeners {
     pub watches: Arc<DirectoryWatches>,
-    pub volumes: BTreeMap<VolumeId, Arc<dyn Vfs>>,
+    pub volumes: BTreeMap<VolumeId, Volume>,
     pub tunnel_cache: Arc<TunnelCache>,
 }
 

@@ -19,11 +19,12 @@ use tracing::{debug, info, warn};
 
 use crate::active_work::{WorkGuard, WorkItem};
 use crate::caching::barrier;
-use crate::gate::GateError;
+use crate::gate::{GateError, NodePermit};
 use crate::ports::{SubmitError, Vfs};
 use crate::recycling::{self, RecycleResult};
 use crate::request::RequestFailure;
 use crate::request::submit::submit_until_decided;
+use crate::volume::Volume;
 use crate::{Node, locations};
 
 /// Pause before a step is tried again because the storage was unavailable.
@@ -79,11 +80,11 @@ async fn run_and_record(
             // This incarnation has ended, and another node gets the duty.
             Err(_) => return Err(VfsError::Fenced),
         };
-        record_creation_time(node, &duty.kind).await;
-        let result = match change_names(node, duty, free_name_mode).await {
+        record_creation_time(node, &permit, &duty.kind).await;
+        let result = match change_names(node, &permit, duty, free_name_mode).await {
             Ok(directories) => {
                 has_changed_names = true;
-                sync_directories(node, &directories).await
+                sync_directories(node, &permit, &directories).await
             }
             Err(error) => Err(error),
         };
@@ -157,14 +158,14 @@ pub fn record_end_later(node: &Arc<Node>, step: NameHolder, work_guard: WorkGuar
 
 /// Records the creation time of a file that loses its name, for the next file that gets the name. A
 /// time that cannot be read does not stop the step.
-async fn record_creation_time(node: &Node, kind: &DutyKind) {
+async fn record_creation_time(node: &Node, permit: &NodePermit, kind: &DutyKind) {
     let (file, location) = match kind {
         DutyKind::Delete { file, location, directory: false } => (file, location),
         DutyKind::Rename { file, from, directory: false, link: false, .. } => (file, from),
         DutyKind::Delete { .. } | DutyKind::Rename { .. } | DutyKind::CheckEmpty { .. } => return,
     };
-    let (Some(vfs), Ok(file_ref)) =
-        (node.volume(file.volume), locations::file_ref(location, *file))
+    let (Ok(vfs), Ok(file_ref)) =
+        (node.volume_with(file.volume, permit), locations::file_ref(location, *file))
     else {
         return;
     };
@@ -219,7 +220,7 @@ pub async fn check_removable(
     file: FileKey,
 ) -> Result<(), RequestFailure> {
     let permit = node.gate.enter_for_lookup().await?;
-    let vfs = node.volume(file.volume).ok_or(VfsError::NotSupported)?;
+    let vfs = node.volume_with(file.volume, &permit)?;
     let dir = locations::parent_dir(location)?;
     let target = EntryRef { dir: &dir, name: location.name(), key: file };
     let removable = vfs.check_removable(node.issuer(), target).await;
@@ -239,7 +240,9 @@ pub async fn check_removable(
 
 /// Planted bug: removes whatever file has the name now.
 async fn remove_by_path(node: Arc<Node>, volume: VolumeId, location: FileLocation) {
-    let (Some(vfs), Ok(dir)) = (node.volume(volume), locations::parent_dir(&location)) else {
+    let Ok(permit) = node.gate.enter_for_lookup().await else { return };
+    let (Ok(vfs), Ok(dir)) = (node.volume_with(volume, &permit), locations::parent_dir(&location))
+    else {
         return;
     };
     if let Ok(Some(found)) = vfs.lookup(node.issuer(), &dir, location.name()).await {
@@ -265,18 +268,19 @@ fn must_sync_deletion(node: &Node, duty: &Duty) -> bool {
 }
 
 /// The storage operations of a duty. Returns the directories that must be synced afterwards, in
-/// order. The caller must have passed the gate. `free_name_mode` applies to a rename or link that replaces nothing.
+/// order. `free_name_mode` applies to a rename or link that replaces nothing.
 pub async fn change_names(
     node: &Node,
+    permit: &NodePermit,
     duty: &Duty,
     free_name_mode: RenameMode,
 ) -> Result<Vec<DirRef>, VfsError> {
     match &duty.kind {
         DutyKind::Delete { file, location, .. } => {
-            let vfs = node.volume(file.volume).ok_or(VfsError::NotSupported)?;
+            let vfs = node.volume_with(file.volume, permit)?;
             let dir = locations::parent_dir(location)?;
             let target = EntryRef { dir: &dir, name: location.name(), key: *file };
-            let bin_directory = match recycle_or_remove(node, &**vfs, target, duty).await {
+            let bin_directory = match recycle_or_remove(node, vfs, target, duty).await {
                 // The parent directory was removed after an earlier attempt had deleted the file.
                 Err(VfsError::Replaced { expected, .. }) if expected == dir.key => {
                     return Ok(Vec::new());
@@ -289,7 +293,7 @@ pub async fn change_names(
             Ok(bin_directory.into_iter().chain([dir]).collect())
         }
         DutyKind::CheckEmpty { file, location } => {
-            let vfs = node.volume(file.volume).ok_or(VfsError::NotSupported)?;
+            let vfs = node.volume_with(file.volume, permit)?;
             let directory = vfs
                 .open(node.issuer(), &locations::file_ref(location, *file)?, OpenAccess::METADATA)
                 .await?;
@@ -300,19 +304,19 @@ pub async fn change_names(
             }
         }
         DutyKind::Rename { file, from, to, replace, directory, hidden_location, link } => {
-            let vfs = node.volume(file.volume).ok_or(VfsError::NotSupported)?;
+            let vfs = node.volume_with(file.volume, permit)?;
             let from_dir = locations::parent_dir(from)?;
             let to_dir = locations::parent_dir(to)?;
             let target = EntryRef { dir: &from_dir, name: from.name(), key: *file };
             let replaced = replace.zip(hidden_location.as_ref());
             match (*replace, hidden_location) {
                 (Some(replaced), Some(hidden_location)) => {
-                    link_into_hidden_directory(node, &**vfs, replaced, to, hidden_location).await?
+                    link_into_hidden_directory(node, vfs, replaced, to, hidden_location).await?
                 }
                 // A directory replaces a file in two steps. The name is free if a node has failed
                 // between them.
                 (Some(replaced), None) if !to.is_stream() && !directory => {
-                    check_name_taken(node, &**vfs, replaced, to).await?
+                    check_name_taken(node, vfs, replaced, to).await?
                 }
                 _ => {}
             }
@@ -326,7 +330,7 @@ pub async fn change_names(
             if let Some((replaced, hidden_location)) = replaced
                 && has_failed_for_good(&moved)
             {
-                restore_from_hidden_directory(node, &**vfs, replaced, to, hidden_location).await;
+                restore_from_hidden_directory(node, vfs, replaced, to, hidden_location).await;
             }
             moved?;
             let changes_both = from_dir.key != to_dir.key && !link;
@@ -352,10 +356,14 @@ async fn recycle_or_remove(
     vfs.remove(node.issuer(), target).await.map(|_| None)
 }
 
-async fn sync_directories(node: &Node, directories: &[DirRef]) -> Result<(), VfsError> {
+async fn sync_directories(
+    node: &Node,
+    permit: &NodePermit,
+    directories: &[DirRef],
+) -> Result<(), VfsError> {
     for dir in directories {
-        let vfs = node.volume(dir.key.volume).ok_or(VfsError::NotSupported)?;
-        sync_unless_gone(node, &**vfs, dir).await?;
+        let vfs = node.volume_with(dir.key.volume, permit)?;
+        sync_unless_gone(node, vfs, dir).await?;
     }
     Ok(())
 }
@@ -426,7 +434,7 @@ fn has_failed_for_good(result: &Result<(), VfsError>) -> bool {
 }
 
 /// The file that may stay open although a duty removes one of its names.
-async fn open_file_losing_name(node: &Node, vfs: &dyn Vfs, kind: &DutyKind) -> Option<FileKey> {
+async fn open_file_losing_name(node: &Node, volume: &Volume, kind: &DutyKind) -> Option<FileKey> {
     match kind {
         DutyKind::Delete { file, .. } => Some(*file),
         DutyKind::Rename { replace: Some(file), hidden_location, .. } => {
@@ -434,7 +442,7 @@ async fn open_file_losing_name(node: &Node, vfs: &dyn Vfs, kind: &DutyKind) -> O
         }
         // A rename to another name of the same file only removes the old one. If the lookup fails, so does the step.
         DutyKind::Rename { file, to, directory: false, link: false, .. } => {
-            let _permit = node.gate.enter_for_lookup().await.ok()?;
+            let vfs = volume.enter(&node.gate).await.ok()?;
             let dir = locations::parent_dir(to).ok()?;
             let target = vfs.lookup(node.issuer(), &dir, to.name()).await.ok()??;
             (target.stat.key == *file).then_some(*file)
@@ -447,8 +455,10 @@ async fn open_file_losing_name(node: &Node, vfs: &dyn Vfs, kind: &DutyKind) -> O
 /// keep that as a hidden name (the "silly rename" of NFS). The descriptors are reopened on demand.
 async fn avoid_silly_rename(node: &Node, kind: &DutyKind) {
     let (DutyKind::Delete { file, .. } | DutyKind::Rename { file, .. }) = kind else { return };
-    let Some(vfs) = node.volume(file.volume).filter(|vfs| vfs.has_silly_rename()) else { return };
-    let Some(file) = open_file_losing_name(node, &**vfs, kind).await else { return };
+    let Some(volume) = node.volume(file.volume).filter(|volume| volume.has_silly_rename()) else {
+        return;
+    };
+    let Some(file) = open_file_losing_name(node, volume, kind).await else { return };
     let state = node.cluster.state();
     let opens = state.file(file).into_iter().flat_map(|file| file.opens());
     let local_opens: Vec<_> = opens
@@ -496,7 +506,7 @@ pub async fn resolve_intent(node: &Arc<Node>, intent: IntentId) {
         });
         // The intent was resolved meanwhile, or belongs to another node now.
         let Ok(permit) = entered.await else { return };
-        let resolution = resolution_of_intent(node, intent).await;
+        let resolution = resolution_of_intent(node, &permit, intent).await;
         drop(permit);
         gap::pass(Gap::StorageToDecision).await;
         let command = match resolution {
@@ -583,9 +593,10 @@ pub async fn close_undelivered_open(node: &Arc<Node>, open: OpenRef) {
 }
 
 /// The command that ends an intent: `GrantCreate` or `EndCreate` if its file exists, otherwise
-/// `FailCreate`. `None` if the intent has ended already. The caller must have passed the gate.
+/// `FailCreate`. `None` if the intent has ended already.
 pub async fn resolution_of_intent(
     node: &Node,
+    permit: &NodePermit,
     intent: IntentId,
 ) -> Result<Option<Command>, VfsError> {
     let state = node.cluster.state();
@@ -594,10 +605,10 @@ pub async fn resolution_of_intent(
         // An overwrite that was not granted got no response either: it counts as never requested.
         return Ok(Some(Command::FailCreate { intent, untouched: false }));
     }
-    let vfs = node.volume(record.location.parent.volume).ok_or(VfsError::NotSupported)?;
+    let vfs = node.volume_with(record.location.parent.volume, permit)?;
     let dir = locations::parent_dir(&record.location)?;
     if let Some(staged) = record.staged {
-        return Ok(Some(match has_got_its_name(node, &**vfs, staged, &record.location).await? {
+        return Ok(Some(match has_got_its_name(node, vfs, staged, &record.location).await? {
             true => Command::EndCreate { intent, file: staged.file },
             false => Command::FailCreate { intent, untouched: false },
         }));
@@ -627,7 +638,7 @@ pub async fn resolution_of_intent(
             sometimes!("file_of_a_lost_create_was_never_made");
             // A CREATE that cannot be sent again leaves no intent marker. Its file may exist, and
             // the next client that opens it relies on its name.
-            sync_unless_gone(node, &**vfs, &dir).await?;
+            sync_unless_gone(node, vfs, &dir).await?;
             Ok(Some(Command::FailCreate { intent, untouched: false }))
         }
     }

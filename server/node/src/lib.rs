@@ -39,6 +39,7 @@ pub mod tasks;
 pub mod testing;
 pub mod time_machine;
 pub mod tunnel_cache;
+pub mod volume;
 pub mod wildcard;
 pub mod witness;
 
@@ -57,6 +58,7 @@ use holdfast_host::addresses::{InterfaceAddress, NodeAddresses};
 use holdfast_host::audit::{AuditEvent, AuditKind, AuditLog};
 use holdfast_proto::types::{ClientGuid, SessionId, ShareId, VolumeId};
 use holdfast_vfs::IoIssuer;
+use holdfast_vfs::{VfsError, VfsResult};
 use parking_lot::Mutex;
 
 use crate::active_work::ActiveWork;
@@ -68,6 +70,7 @@ use crate::connection::{Connection, ConnectionId, NodeLoad};
 use crate::descriptors::DescriptorPool;
 use crate::faults::NodeFaultInjector;
 use crate::gate::IoGate;
+use crate::gate::StoragePermit;
 use crate::lock_holders::ClusterLockHolders;
 use crate::logon::LocalReplayCache;
 use crate::metrics::NodeMetrics;
@@ -80,13 +83,14 @@ use crate::session::SessionTable;
 use crate::storage_health::StorageHealth;
 use crate::time_machine::BackupUsageCache;
 use crate::tunnel_cache::TunnelCache;
+use crate::volume::Volume;
 use crate::witness::WitnessRegistry;
 
 /// The shared services of a node. There is one value for each incarnation.
 pub struct Node {
     pub cluster: Arc<dyn Cluster>,
     /// The volumes, the same on every node of the cluster.
-    pub volumes: BTreeMap<VolumeId, Arc<dyn Vfs>>,
+    pub volumes: BTreeMap<VolumeId, Volume>,
     pub clock: Arc<dyn Clock>,
     pub random: Arc<dyn RandomSource>,
     /// The sessions of this node.
@@ -161,6 +165,13 @@ impl Node {
         random: Arc<dyn RandomSource>,
         descriptors_max: usize,
     ) -> Node {
+        let lock_holders =
+            Arc::new(ClusterLockHolders { cluster: cluster.clone(), clock: clock.clone() });
+        for volume in volumes.values() {
+            volume.set_lock_holder_source(lock_holders.clone());
+        }
+        let volumes: BTreeMap<_, _> =
+            volumes.into_iter().map(|(id, vfs)| (id, Volume::new(vfs))).collect();
         let watches = Arc::<DirectoryWatches>::default();
         let tunnel_cache = Arc::new(TunnelCache::new(Arc::clone(&clock)));
         let listeners = ChangeListeners {
@@ -169,11 +180,6 @@ impl Node {
             tunnel_cache: Arc::clone(&tunnel_cache),
         };
         cluster.changes().set_listener(Arc::new(listeners));
-        let lock_holders =
-            Arc::new(ClusterLockHolders { cluster: cluster.clone(), clock: clock.clone() });
-        for volume in volumes.values() {
-            volume.set_lock_holder_source(lock_holders.clone());
-        }
         Node {
             gate: IoGate::new(Arc::clone(&cluster), Arc::clone(&clock)),
             descriptors: Arc::new(DescriptorPool::new(descriptors_max)),
@@ -345,8 +351,17 @@ impl Node {
         }
     }
 
+    /// The volume of that id, for the holder of a permit.
+    pub fn volume_with<'p>(
+        &'p self,
+        id: VolumeId,
+        permit: &'p impl StoragePermit,
+    ) -> VfsResult<&'p dyn Vfs> {
+        Ok(self.volume(id).ok_or(VfsError::NotSupported)?.with(permit))
+    }
+
     /// The volume of that id.
-    pub fn volume(&self, id: VolumeId) -> Option<&Arc<dyn Vfs>> {
+    pub fn volume(&self, id: VolumeId) -> Option<&Volume> {
         self.volumes.get(&id)
     }
 

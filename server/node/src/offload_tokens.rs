@@ -12,10 +12,12 @@ use std::time::Duration;
 
 use holdfast_proto::fsctl::{FsctlPayload, OffloadToken, RangeToken};
 use holdfast_proto::types::{Sid, VolumeId};
-use holdfast_vfs::{RangeCloneId, Vfs, VfsError, VfsFile, VfsResult};
+use holdfast_vfs::{RangeCloneId, VfsError, VfsFile, VfsResult};
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 
+use crate::gate::StoragePermit;
+use crate::volume::Volume;
 use crate::{Node, limits};
 
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(5);
@@ -52,10 +54,11 @@ pub async fn issue(
     node: &Node,
     user: &Sid,
     source: &dyn VfsFile,
+    permit: &impl StoragePermit,
     range: Range<u64>,
     requested_lifetime: Duration,
 ) -> VfsResult<RangeToken> {
-    let volume = node.volume(source.key().volume).ok_or(VfsError::NotSupported)?;
+    let volume = node.volume_with(source.key().volume, permit)?;
     let lifetime = match requested_lifetime.is_zero() {
         true => limits::OFFLOAD_LIFETIME_DEFAULT,
         false => requested_lifetime.min(limits::OFFLOAD_LIFETIME_MAX),
@@ -76,18 +79,19 @@ pub async fn issue(
 }
 
 /// Opens the file that has the token's data at the token's offset. `None` unless the token was
-/// issued to this user and has not expired. The caller has passed the gate.
+/// issued to this user and has not expired.
 pub async fn redeem(
     node: &Node,
     user: &Sid,
     token: &RangeToken,
+    permit: &impl StoragePermit,
 ) -> VfsResult<Option<Arc<dyn VfsFile>>> {
     let id = VolumeId(token.volume);
     let Some(volume) = node.volume(id) else { return Ok(None) };
     if token.expires_millis <= now_millis(node) || !node.storage_health.serves(id) {
         return Ok(None);
     }
-    match volume.open_range_clone(node.issuer(), clone_id(token, user)).await {
+    match volume.with(permit).open_range_clone(node.issuer(), clone_id(token, user)).await {
         Err(VfsError::NotFound) => Ok(None),
         opened => opened.map(Some),
     }
@@ -116,18 +120,18 @@ pub async fn run_expiry(node: &Node) {
         tokio::time::sleep(EXPIRY_INTERVAL).await;
         node.offload_budget.release_expired(node.clock.boot());
         for volume in &volumes {
-            if let Err(error) = remove_expired(node, volume.as_ref()).await {
-                tracing::warn!(volume = volume.volume().0, %error, "cannot remove expired offload tokens from .holdfast/offload");
+            if let Err(error) = remove_expired(node, volume).await {
+                tracing::warn!(volume = volume.id().0, %error, "cannot remove expired offload tokens from .holdfast/offload");
             }
         }
     }
 }
 
-async fn remove_expired(node: &Node, volume: &dyn Vfs) -> VfsResult<()> {
-    while node.storage_health.serves(volume.volume()) && !node.rejects_clients() {
+async fn remove_expired(node: &Node, volume: &Volume) -> VfsResult<()> {
+    while node.storage_health.serves(volume.id()) && !node.rejects_clients() {
         // The gate is closed once this incarnation ends. Other nodes then do the work.
-        let Ok(_permit) = node.gate.enter_for_lookup().await else { break };
-        let removed = volume
+        let Ok(namespace) = volume.enter(&node.gate).await else { break };
+        let removed = namespace
             .remove_expired_range_clones(node.issuer(), now_millis(node), EXPIRY_BATCH)
             .await?;
         if removed < EXPIRY_BATCH {

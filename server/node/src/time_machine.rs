@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use holdfast_proto::types::FileKey;
 use holdfast_vfs::VfsResult;
+use holdfast_vfs::{DirRef, Vfs};
 use parking_lot::Mutex;
 
 use crate::Node;
-use crate::session::DiskTree;
 
 /// A measurement is reused for this many times as long as it took, which bounds the storage's load.
 const REUSE_FACTOR: u32 = 100;
@@ -28,14 +28,14 @@ pub(crate) struct BackupUsageCache(
     Mutex<BTreeMap<FileKey, Arc<tokio::sync::Mutex<UsageMeasurement>>>>,
 );
 
-/// Bytes that the backups in the root of a tree connect use. The caller has passed the gate.
-pub async fn backup_usage(node: &Node, tree: &DiskTree) -> VfsResult<u64> {
-    let entry = Arc::clone(node.backup_usage.0.lock().entry(tree.root.key).or_default());
+/// Bytes that the backups in the root of a tree connect use.
+pub async fn backup_usage(node: &Node, vfs: &dyn Vfs, root: &DirRef) -> VfsResult<u64> {
+    let entry = Arc::clone(node.backup_usage.0.lock().entry(root.key).or_default());
     // Concurrent requests share one measurement.
     let mut measurement = entry.lock().await;
     let started_at = node.clock.boot();
     if started_at >= measurement.valid_until {
-        measurement.bytes = tree.volume.sparse_bundle_usage(node.issuer(), &tree.root.path).await?;
+        measurement.bytes = vfs.sparse_bundle_usage(node.issuer(), &root.path).await?;
         let now = node.clock.boot();
         measurement.valid_until =
             now + (now.saturating_sub(started_at) * REUSE_FACTOR).min(REUSE_MAX);

@@ -317,9 +317,12 @@ impl ExaminationSides {
         let key = (volume, step.run, step.side);
         let action = step.action.ok_or(ExaminationError::UnknownStep)?;
         let storage = node.volume(volume).ok_or(ExaminationError::UnknownVolume)?;
+        let permit = node.gate.enter_for_node(|_| true).await?;
         match &action {
             Action::Enter(_) => {
-                let found = SideState::find(Arc::clone(storage), node.issuer(), step.run).await;
+                let found =
+                    SideState::find(storage.for_examination(&permit), node.issuer(), step.run)
+                        .await;
                 let Some(state) = found? else {
                     return Ok(pb::Seen { kind: Some(Kind::Nothing(pb::Nothing {})) });
                 };
@@ -327,7 +330,7 @@ impl ExaminationSides {
                 return Ok(pb::Seen { kind: Some(Kind::Done(pb::Done {})) });
             }
             Action::InspectMount(_) => {
-                let kind = inspect_mount(&**storage, node.issuer()).await;
+                let kind = inspect_mount(storage.with(&permit), node.issuer()).await;
                 return Ok(pb::Seen { kind: Some(kind?) });
             }
             Action::Leave(_) => {

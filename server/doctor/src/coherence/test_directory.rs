@@ -38,8 +38,8 @@ impl TestDirectory {
         run: u64,
     ) -> Result<TestDirectory, ExaminationError> {
         let storage = node.volume(volume).ok_or(ExaminationError::UnknownVolume)?;
-        let _permit = node.gate.enter_for_node(|_| true).await?;
-        let created = create_directory(Arc::clone(storage), node.issuer(), run).await;
+        let permit = node.gate.enter_for_node(|_| true).await?;
+        let created = create_directory(storage.for_examination(&permit), node.issuer(), run).await;
         created.map_err(ExaminationError::CreateDirectory)
     }
 

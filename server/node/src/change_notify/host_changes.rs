@@ -27,6 +27,7 @@ use tokio::time::{Instant, sleep};
 
 use self::echo_filter::{EchoFilter, LoggedAction};
 use crate::session::LocalOpen;
+use crate::volume::Volume;
 use crate::{Node, locations};
 
 /// How often the storage is polled for changes.
@@ -204,12 +205,7 @@ impl HostChangeMonitor {
 
 /// Lets the watches on a directory also report changes made directly on the host, if the volume
 /// supports that.
-pub fn watch_host_changes(
-    node: &Arc<Node>,
-    volume: &Arc<dyn Vfs>,
-    open: &LocalOpen,
-    recursive: bool,
-) {
+pub fn watch_host_changes(node: &Arc<Node>, volume: &Volume, open: &LocalOpen, recursive: bool) {
     if !volume.supports_host_notifications() {
         return;
     }
@@ -220,8 +216,13 @@ pub fn watch_host_changes(
     }
     start_polling(node, volume);
     let node = Arc::clone(node);
-    let volume = Arc::clone(volume);
-    task::spawn(async move { start_watches(&node, &*volume, dir, depth).await });
+    let volume = volume.clone();
+    task::spawn(async move {
+        // The gate is closed once this incarnation ends, and its watches end with it.
+        if let Ok(namespace) = volume.enter(&node.gate).await {
+            start_watches(&node, &*namespace, dir, depth).await;
+        }
+    });
 }
 
 fn directory_of(open: &LocalOpen) -> Option<DirRef> {
@@ -235,12 +236,12 @@ fn directory_of(open: &LocalOpen) -> Option<DirRef> {
 }
 
 /// Starts the task that polls a volume, unless it runs. Called after a directory was registered.
-fn start_polling(node: &Arc<Node>, volume: &Arc<dyn Vfs>) {
+fn start_polling(node: &Arc<Node>, volume: &Volume) {
     if let Entry::Vacant(entry) =
-        node.watches.host_changes.state.lock().echo_filters.entry(volume.volume())
+        node.watches.host_changes.state.lock().echo_filters.entry(volume.id())
     {
         entry.insert(EchoFilter::new(Instant::now()));
-        task::spawn(poll_volume(Arc::downgrade(node), Arc::clone(volume)));
+        task::spawn(poll_volume(Arc::downgrade(node), volume.clone()));
     }
 }
 
@@ -317,34 +318,34 @@ async fn subdirectories(
 }
 
 /// Passes on changes of a volume, as long as one of its directories is watched.
-async fn poll_volume(node: Weak<Node>, volume: Arc<dyn Vfs>) {
-    let id = volume.volume();
+async fn poll_volume(node: Weak<Node>, volume: Volume) {
+    let id = volume.id();
     let mut cursor = None;
     loop {
         sleep(POLL_INTERVAL).await;
         let Some(node) = node.upgrade() else { return };
         let monitor = &node.watches.host_changes;
         // Without its lease the node must not use the storage, nor send anything to clients.
-        let Ok(permit) = node.gate.enter_for_lookup().await else { continue };
+        let Ok(namespace) = volume.enter(&node.gate).await else { continue };
         let read_at = Instant::now();
-        let changes = volume.host_changes().await.unwrap_or_else(|error| {
+        let changes = namespace.host_changes().await.unwrap_or_else(|error| {
             tracing::warn!(%error, "cannot read the changes made on the host");
             let missed =
                 |it: &WatchedDir| HostChange { dir: it.dir.key, kind: HostChangeKind::Overflow };
             monitor.state.lock().dirs_of(id).map(missed).collect()
         });
         for added in changes.iter().filter_map(|change| added_subdirectory(monitor, change)) {
-            watch_added_subdirectory(&node, &*volume, added).await;
+            watch_added_subdirectory(&node, &*namespace, added).await;
         }
         for change in monitor.filter_echoes(id, changes, read_at) {
-            report_change(&node, &*volume, change).await;
+            report_change(&node, &*namespace, change).await;
         }
-        let has_dirs = remove_unneeded_watches(&node, &*volume).await;
+        let has_dirs = remove_unneeded_watches(&node, &*namespace).await;
         if !has_dirs {
             return;
         }
-        cursor = directory_leases::check_paths(&node, &*volume, cursor).await;
-        drop(permit);
+        cursor = directory_leases::check_paths(&node, &*namespace, cursor).await;
+        drop(namespace);
         directory_leases::break_stale(&node, id).await;
     }
 }

@@ -92,6 +92,12 @@ pub struct IoGate {
     operation_count: Arc<AtomicUsize>,
 }
 
+/// Proof that its holder counts as in flight, and so may call the storage.
+pub trait StoragePermit: Sync {}
+
+impl StoragePermit for IoPermit {}
+impl StoragePermit for NodePermit {}
+
 /// Permission for an operation that has passed the gate. The operation counts as in flight until
 /// this is dropped.
 #[must_use]

@@ -10,7 +10,7 @@ use holdfast_vfs::{FileStat, IoIssuer, OpenAccess, VfsError, VfsFile};
 use tokio::time::timeout;
 
 use crate::descriptors::DescriptorGuard;
-use crate::gate::{BreakStatus, GateError, IoGate, IoKind, IoPermit};
+use crate::gate::{BreakStatus, GateError, IoGate, IoKind, IoPermit, StoragePermit};
 use crate::limits;
 use crate::request::RequestFailure;
 use crate::session::LocalOpen;
@@ -74,6 +74,8 @@ impl Deref for FileGuard<'_> {
         &*self.file
     }
 }
+
+impl StoragePermit for FileGuard<'_> {}
 
 impl FileGuard<'_> {
     /// Waits until the node lease is valid. An operation that has waited since it passed the gate
@@ -159,7 +161,7 @@ async fn enter_and_open<'a>(
             return Ok(FileGuard { gate, file, descriptor, permit });
         }
         let file_ref = locator.current_file_ref()?;
-        let volume = node.volume(open.file.volume).ok_or(VfsError::NotSupported)?;
+        let volume = node.volume_with(open.file.volume, &permit)?;
         let issuer = issuer(node, open);
         match volume.open(issuer, &file_ref, open.descriptor_access()).await {
             Ok(file) => {
@@ -201,7 +203,7 @@ pub async fn stat(node: &Node, open: &LocalOpen) -> Result<FileStat, FileAccessE
     loop {
         let permit = node.gate.enter(open.open_ref, open.file, &IoKind::Other).await?;
         let file_ref = locator.current_file_ref()?;
-        let volume = node.volume(open.file.volume).ok_or(VfsError::NotSupported)?;
+        let volume = node.volume_with(open.file.volume, &permit)?;
         let issuer = issuer(node, open);
         let stat = volume.stat(issuer, &file_ref).await;
         node.gate.leave(permit).await?;
@@ -222,7 +224,7 @@ pub async fn stat_sealed(node: &Node, open: &LocalOpen) -> Result<FileStat, File
         {
             return Ok(file.stat().await?);
         }
-        let volume = node.volume(open.file.volume).ok_or(VfsError::NotSupported)?;
+        let volume = node.volume_with(open.file.volume, &permit)?;
         let stat = volume.stat(issuer(node, open), &locator.current_file_ref()?).await;
         drop(permit);
         match stat {
@@ -238,7 +240,7 @@ pub async fn is_empty(node: &Node, open: &LocalOpen) -> Result<bool, FileAccessE
     loop {
         let permit = node.gate.enter_for_lookup().await?;
         let file_ref = locator.current_file_ref()?;
-        let volume = node.volume(open.file.volume).ok_or(VfsError::NotSupported)?;
+        let volume = node.volume_with(open.file.volume, &permit)?;
         let is_empty = match volume.open(node.issuer(), &file_ref, open.descriptor_access()).await {
             Ok(directory) => directory.is_empty().await,
             Err(error) => Err(error),

@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use holdfast_cluster::command::ShareSettings;
 use holdfast_vfs::{
-    DirEntry, DirRef, EntryRef, FileKind, OpenAccess, Vfs, VfsError, VfsResult, VolumePath,
+    DirEntry, DirRef, EntryRef, FileKind, OpenAccess, VfsError, VfsResult, VolumePath,
 };
 
+use crate::volume::{Namespace, Volume};
 use crate::{Node, managed_directories};
 
 /// A node that has just started first serves the clients that reconnect.
@@ -41,13 +42,14 @@ pub async fn remove_expired(node: &Node, now: Duration) {
         .iter()
         .filter(|share| node.storage_health.serves(share.volume) && !node.rejects_clients())
     {
-        let (Some(vfs), Some(days)) = (node.volume(share.volume), retention_days(share, &shares))
+        let (Some(volume), Some(days)) =
+            (node.volume(share.volume), retention_days(share, &shares))
         else {
             continue;
         };
         let pass = ExpiryPass {
             node,
-            vfs: &**vfs,
+            volume,
             first_kept_day: super::day_name(now.saturating_sub(DAY * days)),
         };
         log_failure(&share.path, pass.clean_share(share).await);
@@ -80,14 +82,16 @@ fn log_failure(path: &str, result: VfsResult<()>) {
 
 struct ExpiryPass<'a> {
     node: &'a Node,
-    vfs: &'a dyn Vfs,
+    volume: &'a Volume,
     first_kept_day: String,
 }
 
 impl ExpiryPass<'_> {
     async fn clean_share(&self, share: &ShareSettings) -> VfsResult<()> {
         let root = self
-            .gated(self.vfs.share_root(self.node.issuer(), &VolumePath::parse(&share.path)?))
+            .namespace()
+            .await?
+            .share_root(self.node.issuer(), &VolumePath::parse(&share.path)?)
             .await?;
         let roots = if share.policy.home_directories {
             self.subdirectories(&root).await?
@@ -101,8 +105,14 @@ impl ExpiryPass<'_> {
     }
 
     async fn clean_bin(&self, root: &DirRef) -> VfsResult<()> {
-        let bin = managed_directories::find(self.node, self.vfs, root, super::DIRECTORY_NAME);
-        let Some(bin) = self.gated(bin).await? else { return Ok(()) };
+        let bin = managed_directories::find(
+            self.node,
+            &*self.namespace().await?,
+            root,
+            super::DIRECTORY_NAME,
+        )
+        .await?;
+        let Some(bin) = bin else { return Ok(()) };
         // The directory may have been a user's own before it became a bin. What that user has stored never expires.
         let subdirectories = self.subdirectories(&bin).await?.into_iter();
         for user in subdirectories.filter(|user| super::is_recycled(user.path.as_str())) {
@@ -136,7 +146,7 @@ impl ExpiryPass<'_> {
             return Ok(());
         }
         let target = EntryRef { dir: parent, name: &entry.name, key };
-        self.gated(self.vfs.remove(self.node.issuer(), target)).await.map(drop)
+        self.namespace().await?.remove(self.node.issuer(), target).await.map(drop)
     }
 
     async fn subdirectories(&self, parent: &DirRef) -> VfsResult<Vec<DirRef>> {
@@ -147,12 +157,15 @@ impl ExpiryPass<'_> {
 
     async fn entries(&self, directory: &DirRef) -> VfsResult<Vec<DirEntry>> {
         let opened = self
-            .gated(self.vfs.open(self.node.issuer(), &directory.file_ref(), OpenAccess::METADATA))
+            .namespace()
+            .await?
+            .open(self.node.issuer(), &directory.file_ref(), OpenAccess::METADATA)
             .await?;
         let mut entries: Vec<DirEntry> = Vec::new();
         loop {
             let after = entries.last().map(|entry| entry.name.as_str());
-            let listing = self.gated(opened.list(after, LISTING_BATCH)).await?;
+            let _permit = self.namespace().await?;
+            let listing = opened.list(after, LISTING_BATCH).await?;
             entries.extend(listing.entries);
             if listing.is_at_end {
                 return Ok(entries);
@@ -160,9 +173,8 @@ impl ExpiryPass<'_> {
         }
     }
 
-    /// Takes a permit for each call, so that a long pass does not keep the node from draining.
-    async fn gated<T>(&self, call: impl Future<Output = VfsResult<T>>) -> VfsResult<T> {
-        let _permit = self.node.gate.enter_for_lookup().await.map_err(|_| VfsError::Unavailable)?;
-        call.await
+    /// Each call takes a permit of its own, so that a long pass does not keep the node from draining.
+    async fn namespace(&self) -> VfsResult<Namespace<'_>> {
+        self.volume.enter(&self.node.gate).await.map_err(|_| VfsError::Unavailable)
     }
 }

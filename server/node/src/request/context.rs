@@ -9,8 +9,10 @@ use holdfast_proto::types::SessionId;
 
 use crate::Node;
 use crate::connection::{Connection, PendingRequest};
+use crate::gate::GateError;
 use crate::request::RequestFailure;
 use crate::session::{DiskTree, Session};
+use crate::volume::Namespace;
 
 /// Fields of the request's header, and how it was protected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -99,6 +101,11 @@ impl RequestContext {
     /// sent at once, and not only after [`crate::limits::INTERIM_AFTER`].
     pub fn announce_wait(&self) {
         self.pending.announce_wait();
+    }
+
+    /// The share's volume, for calls that concern no open.
+    pub async fn namespace(&self) -> Result<Namespace<'_>, GateError> {
+        self.tree.volume.enter(&self.node.gate).await
     }
 
     /// Waits until `condition` holds for the local replica. There is no deadline, because storage may be slow. Fails when no

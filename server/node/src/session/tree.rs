@@ -8,10 +8,11 @@ use holdfast_cluster::command::{ShareEntry, ShareSettings};
 use holdfast_cluster::state::{ClusterState, ShareRecord};
 use holdfast_proto::types::{AccessMask, ShareId, Sid};
 use holdfast_vfs::unix_rights::StrictPermissions;
-use holdfast_vfs::{DirRef, UnixOwner, Vfs};
+use holdfast_vfs::{DirRef, UnixOwner};
 use holdfast_vfs::{VfsFile, VfsResult};
 
 use crate::access::{self, AccessToken};
+use crate::volume::Volume;
 
 /// A tree connect to a share of files. The share's settings are those of the moment at which
 /// the client connected.
@@ -30,7 +31,7 @@ pub struct DiskTree {
     /// Kinds of events on the share that are written to the audit log, as a bit mask.
     pub audit: u32,
     /// The volume that the share is on.
-    pub volume: Arc<dyn Vfs>,
+    pub volume: Volume,
     /// The share's own directory on the volume, or the user's home directory.
     pub root: DirRef,
 }
@@ -66,10 +67,10 @@ pub fn owner_of_new_files(settings: &ShareSettings, token: AccessToken<'_>) -> O
 }
 
 /// The view of a volume whose paths resolve to the security descriptors that apply on a share.
-pub fn volume_for_share(volume: &Arc<dyn Vfs>, settings: &ShareSettings) -> Arc<dyn Vfs> {
+pub fn volume_for_share(volume: &Volume, settings: &ShareSettings) -> Volume {
     let strict =
         strict_permissions(settings).and_then(|strict| volume.with_strict_permissions(strict));
-    strict.unwrap_or_else(|| Arc::clone(volume))
+    strict.unwrap_or_else(|| volume.clone())
 }
 
 fn strict_permissions(settings: &ShareSettings) -> Option<StrictPermissions> {

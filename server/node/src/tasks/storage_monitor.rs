@@ -15,10 +15,11 @@ use holdfast_cluster::shared_ticks;
 use holdfast_cluster::state::{ClusterState, NodeRecord, NodeStatus};
 use holdfast_cluster::{sometimes, version};
 use holdfast_proto::types::{NodeId, VolumeId};
-use holdfast_vfs::{ProbeDepth, Vfs, VfsError};
+use holdfast_vfs::{ProbeDepth, VfsError};
 use tokio::time::timeout;
 use tracing::{debug, error, info, warn};
 
+use crate::volume::Volume;
 use crate::{Node, storage_health};
 
 /// Pause between two probes of a volume.
@@ -31,7 +32,7 @@ const REVIEW_INTERVAL: Duration = Duration::from_millis(250);
 /// Runs as long as the process.
 pub async fn run(node: Arc<Node>) {
     let probes =
-        join_all(node.volumes.iter().map(|(id, volume)| probe_periodically(&node, *id, &**volume)));
+        join_all(node.volumes.iter().map(|(id, volume)| probe_periodically(&node, *id, volume)));
     let reviews = async {
         let mut comparison = HealthComparison::default();
         loop {
@@ -49,7 +50,7 @@ pub async fn run(node: Arc<Node>) {
 }
 
 /// Probes a volume until its mount is dead, or this incarnation has ended.
-async fn probe_periodically(node: &Node, id: VolumeId, volume: &dyn Vfs) {
+async fn probe_periodically(node: &Node, id: VolumeId, volume: &Volume) {
     let mut depth = ProbeDepth::Write;
     while node.gate.wait_until_may_send().await.is_ok() && !node.storage_health.is_missing(id) {
         let succeeded = probe(node, volume, depth).await;
@@ -65,8 +66,8 @@ async fn probe_periodically(node: &Node, id: VolumeId, volume: &dyn Vfs) {
 }
 
 /// Probes a volume once, and records the result. True if the probe has succeeded.
-pub async fn probe(node: &Node, volume: &dyn Vfs, depth: ProbeDepth) -> bool {
-    let id = volume.volume();
+pub async fn probe(node: &Node, volume: &Volume, depth: ProbeDepth) -> bool {
+    let id = volume.id();
     node.storage_health.record_probe_started(id, node.clock.boot());
     let result = volume.probe(node.issuer(), depth).await;
     match &result {

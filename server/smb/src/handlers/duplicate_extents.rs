@@ -74,8 +74,7 @@ pub(super) fn require_block_cloning(ctx: &RequestContext) -> Result<(), NtStatus
 
 /// The unit in which the volume shares blocks, in bytes.
 pub(super) async fn cluster_size(ctx: &RequestContext) -> Result<u32, RequestFailure> {
-    let _permit = ctx.node.gate.enter_for_lookup().await?;
-    Ok(ctx.tree.volume.statistics(ctx.node.issuer()).await?.block_size)
+    Ok(ctx.namespace().await?.statistics(ctx.node.issuer()).await?.block_size)
 }
 
 fn parse(request: &IoctlRequest) -> Result<DuplicateExtentsEx, NtStatus> {

@@ -28,7 +28,8 @@ pub(super) async fn enumerate(
     let share = ctx.tree.root.path.clone();
     let names = path_in_share(&open.root, &location)?;
     let mut versions = Vec::new();
-    for snapshot_time in ctx.tree.volume.snapshots(ctx.node.issuer()).await? {
+    let snapshot_times = ctx.namespace().await?.snapshots(ctx.node.issuer()).await?;
+    for snapshot_time in snapshot_times {
         if exists_in_snapshot(ctx, &share, &names, snapshot_time).await? {
             versions.push(snapshot_time);
         }
@@ -50,7 +51,7 @@ async fn exists_in_snapshot(
     names: &[String],
     snapshot_time: FileTime,
 ) -> Result<bool, RequestFailure> {
-    let volume = &ctx.tree.volume;
+    let volume = ctx.namespace().await?;
     let issuer = ctx.node.issuer();
     let found = match volume.snapshot_share_root(issuer, share, snapshot_time).await {
         Ok(_) if names.is_empty() => return Ok(true),

@@ -6,6 +6,7 @@
 use holdfast_node::opens::emptiness::{self, DirectoryContent};
 use holdfast_node::request::{RequestContext, RequestFailure};
 use holdfast_node::session::LocalOpen;
+use holdfast_node::volume::Namespace;
 use holdfast_node::{locations, recycle_bin};
 use holdfast_proto::types::{AccessMask, CreateOptions, FileKey};
 use holdfast_vfs::name_translation::to_client_name;
@@ -70,7 +71,7 @@ pub async fn remove_before_close(
 async fn remove_content(ctx: &RequestContext, open: &LocalOpen) -> VfsResult<()> {
     for entry in removable_content(ctx, open).await?.iter().flatten().rev() {
         let target = EntryRef { dir: &entry.directory, name: &entry.name, key: entry.key };
-        gated(ctx, ctx.tree.volume.remove(ctx.node.issuer(), target)).await?;
+        namespace(ctx).await?.remove(ctx.node.issuer(), target).await?;
     }
     Ok(())
 }
@@ -86,11 +87,13 @@ async fn removable_content(
     let mut unread = vec![top];
     while let Some(directory) = unread.pop() {
         let file_ref = directory.file_ref();
-        let opening = ctx.tree.volume.open(ctx.node.issuer(), &file_ref, OpenAccess::METADATA);
-        let opened = gated(ctx, opening).await?;
+        let opened =
+            namespace(ctx).await?.open(ctx.node.issuer(), &file_ref, OpenAccess::METADATA).await?;
         let mut last_name: Option<String> = None;
         loop {
-            let listing = gated(ctx, opened.list(last_name.as_deref(), LISTING_BATCH)).await?;
+            let permit = namespace(ctx).await?;
+            let listing = opened.list(last_name.as_deref(), LISTING_BATCH).await?;
+            drop(permit);
             for entry in listing.entries {
                 let is_visible = directory.key == open.file
                     && !name_policy::is_forbidden(&ctx.tree, &entry.name);
@@ -131,14 +134,13 @@ async fn may_remove(ctx: &RequestContext, directory: &DirRef, entry: &DirEntry) 
     let parents = name_policy::components_below(&root.path, directory.path.as_str());
     let parents: Vec<_> = parents.map(to_client_name).collect();
     let path: Vec<&str> = parents.iter().chain([&name]).map(AsRef::as_ref).collect();
-    let resolved = gated(ctx, ctx.tree.volume.resolve(ctx.node.issuer(), root, &path)).await?;
+    let resolved = namespace(ctx).await?.resolve(ctx.node.issuer(), root, &path).await?;
     let is_same_file = resolved.leaf.is_some_and(|leaf| leaf.stat.key == entry.stat.key);
     let rights = EffectiveRights::below_root(&resolved.security, ctx.session.token());
     Ok(is_same_file && rights.is_ok_and(|rights| rights.grantable().contains(AccessMask::DELETE)))
 }
 
-/// Takes a permit for each call, so that a large tree does not keep the node from draining.
-async fn gated<T>(ctx: &RequestContext, call: impl Future<Output = VfsResult<T>>) -> VfsResult<T> {
-    let _permit = ctx.node.gate.enter_for_lookup().await.map_err(|_| VfsError::Unavailable)?;
-    call.await
+/// Each call takes a permit of its own, so that a large tree does not keep the node from draining.
+async fn namespace(ctx: &RequestContext) -> VfsResult<Namespace<'_>> {
+    ctx.namespace().await.map_err(|_| VfsError::Unavailable)
 }

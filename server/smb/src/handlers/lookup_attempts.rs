@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use holdfast_cluster::command::{Command, NameVersion, SubmitId};
 use holdfast_cluster::outcome::Outcome;
+use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_cluster::sometimes;
 use holdfast_cluster::state::ClusterState;
 use holdfast_cluster::version::GUARDS;
@@ -48,7 +49,10 @@ impl<'a> LookupAttempts<'a> {
     /// Precedes each lookup of `path`, and returns what the command says about that lookup. An empty path is not reserved.
     pub async fn begin(&mut self, path: &[String]) -> Result<Option<NameVersion>, RequestFailure> {
         let cluster = &self.ctx.node.cluster;
-        if self.failures >= FAILURES_BEFORE_RESERVATION {
+        if planted::suppress(
+            PlantedBug::PathNeverReserved,
+            self.failures >= FAILURES_BEFORE_RESERVATION,
+        ) {
             if cluster.state().version() < GUARDS {
                 return Ok(cluster
                     .state()
@@ -87,9 +91,7 @@ impl<'a> LookupAttempts<'a> {
         if path.is_empty() {
             return Ok(None);
         }
-        let permit = ctx.node.gate.enter_for_lookup().await?;
-        let resolved = links::resolve_new_name(&ctx.tree, ctx.node.issuer(), path).await;
-        drop(permit);
+        let resolved = links::resolve_new_name(ctx, &*ctx.namespace().await?, path).await;
         let Ok(resolved) = resolved else { return Ok(None) };
         let name = resolved.leaf.as_ref().map_or(&resolved.name, |leaf| &leaf.name);
         let command = Command::ReservePath {

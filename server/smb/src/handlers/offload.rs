@@ -7,6 +7,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use holdfast_node::gate::IoKind;
+use holdfast_node::opens::file_access::FileGuard;
 use holdfast_node::opens::{gated_io, syncs};
 use holdfast_node::request::{HandlerResult, RequestContext, RequestFailure};
 use holdfast_node::session::LocalOpen;
@@ -53,21 +54,23 @@ pub(super) async fn read(
     }
     let lifetime = Duration::from_millis(requested.lifetime_millis.into());
     let (file, _) = gated_io::begin_io(ctx, open, &IoKind::Read(range.clone())).await?;
-    let output = issue_token(ctx, &*file, range, lifetime).await;
+    let output = issue_token(ctx, &file, range, lifetime).await;
     file.leave().await?;
     Ok(reply(open, request, output?.to_bytes()))
 }
 
 async fn issue_token(
     ctx: &RequestContext,
-    file: &dyn VfsFile,
+    file: &FileGuard<'_>,
     range: Range<u64>,
     lifetime: Duration,
 ) -> Result<OffloadReadOutput, RequestFailure> {
     let unsupported = NtStatus::OFFLOAD_READ_FILE_NOT_SUPPORTED;
     let stat = file.stat().await?;
     let existing = existing_part(&range, &stat, unsupported)?;
-    match offload_tokens::issue(&ctx.node, &ctx.session.sid, file, existing, lifetime).await {
+    match offload_tokens::issue(&ctx.node, &ctx.session.sid, &**file, file, existing, lifetime)
+        .await
+    {
         Ok(token) => Ok(OffloadReadOutput {
             all_zero_beyond: range.end > stat.len,
             transfer_length: token.length.next_multiple_of(SECTOR),
@@ -143,7 +146,7 @@ async fn write_token(
     transfer_offset: u64,
 ) -> Result<u64, RequestFailure> {
     let permit = ctx.node.gate.enter_for_lookup().await?;
-    let clone = offload_tokens::redeem(&ctx.node, &ctx.session.sid, token).await?;
+    let clone = offload_tokens::redeem(&ctx.node, &ctx.session.sid, token, &permit).await?;
     drop(permit);
     let clone = clone.ok_or(NtStatus::INVALID_TOKEN)?;
     if transfer_offset >= token.length {

@@ -11,13 +11,14 @@ use holdfast_node::request::{
 };
 use holdfast_node::session::volume_for_share;
 use holdfast_node::session::{DiskTree, TreeConnect, audit_mask, maximal_access};
+use holdfast_node::volume::Volume;
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::tree_connect::{ShareCapabilities, ShareFlags, ShareType};
 use holdfast_proto::msg::{TreeConnectRequest, TreeConnectResponse};
 use holdfast_proto::opcode::Opcode;
 use holdfast_proto::types::{AccessMask, Dialect, ShareId};
 use holdfast_rpc::IPC_SHARE;
-use holdfast_vfs::{DirRef, Vfs, VfsError, VolumePath};
+use holdfast_vfs::{DirRef, VfsError, VolumePath};
 use tracing::{error, info};
 
 use crate::handlers::{audit, lingering_sessions};
@@ -149,7 +150,7 @@ async fn find_share(context: &SessionContext, name: &str) -> Result<ShareLookup,
 async fn open_root(
     context: &SessionContext,
     settings: &ShareSettings,
-) -> Result<(Arc<dyn Vfs>, DirRef), RequestFailure> {
+) -> Result<(Volume, DirRef), RequestFailure> {
     let node = &context.node;
     let Some(volume) = node.volume(settings.volume) else {
         error!(
@@ -166,10 +167,10 @@ async fn open_root(
         return Err(NtStatus::SHARE_UNAVAILABLE.into());
     }
     let path = VolumePath::parse(&settings.path)?;
-    let _permit = node.gate.enter_for_lookup().await?;
-    let root = match volume.share_root(node.issuer(), &path).await {
+    let namespace = volume.enter(&node.gate).await?;
+    let root = match namespace.share_root(node.issuer(), &path).await {
         Ok(root) if settings.policy.home_directories => {
-            Box::pin(home_directories::open(node, &**volume, settings, &root, &context.session))
+            Box::pin(home_directories::open(node, &*namespace, settings, &root, &context.session))
                 .await
         }
         root => root,

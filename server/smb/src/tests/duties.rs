@@ -111,7 +111,8 @@ async fn a_deletion_is_done_if_its_directory_is_gone() {
     let (node, _, mut duty, _client) = node_with_deletion_duty().await;
     let DutyKind::Delete { location, .. } = &mut duty.kind else { panic!("{duty:?}") };
     location.path = "gone/f".to_owned();
-    assert_eq!(change_names(&node, &duty, RenameMode::NeverReplace).await, Ok(Vec::new()));
+    let permit = node.gate.enter_for_lookup().await.unwrap();
+    assert_eq!(change_names(&node, &permit, &duty, RenameMode::NeverReplace).await, Ok(Vec::new()));
 }
 
 #[tokio::test]
@@ -131,7 +132,7 @@ async fn an_interrupted_create_fails_if_its_directory_is_gone() {
     });
     let Outcome::Intent { intent, .. } = outcome else { panic!("{outcome:?}") };
     assert_eq!(
-        resolution_of_intent(&node, intent).await,
+        resolution_of_intent(&node, &node.gate.enter_for_lookup().await.unwrap(), intent).await,
         Ok(Some(Command::FailCreate { intent, untouched: false }))
     );
 }

@@ -72,8 +72,8 @@ pub async fn watch(
         !state.register(&dir, WatchPurpose::Lease).leases.insert(lease)
     };
     start_polling(node, volume);
-    let scope = match node.gate.enter_for_lookup().await {
-        Ok(_permit) => start_watch(node, &**volume, &dir).await,
+    let scope = match volume.enter(&node.gate).await {
+        Ok(namespace) => start_watch(node, &*namespace, &dir).await,
         Err(_) => None,
     };
     let is_complete = scope == Some(WatchScope::AllHosts);

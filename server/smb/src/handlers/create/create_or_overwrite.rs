@@ -254,8 +254,11 @@ fn clear_intent_marker(
     tokio::spawn(async move {
         let Ok(file_ref) = locations::file_ref(&location, file) else { return };
         // A marker that stays does no harm: no other intent ever has its number.
-        let Ok(_permit) = node.gate.enter(open, file, &IoKind::Other).await else { return };
-        let cleared = volume.clear_marker(node.issuer(), &file_ref, intent_marker(intent)).await;
+        let Ok(permit) = node.gate.enter(open, file, &IoKind::Other).await else { return };
+        let cleared = volume
+            .with(&permit)
+            .clear_marker(node.issuer(), &file_ref, intent_marker(intent))
+            .await;
         if let Err(error) = cleared {
             tracing::debug!(
                 ?intent, %error,

@@ -6,12 +6,15 @@
 //! the path that it stands for. So no path leads out of the share, whatever is moved or replaced
 //! meanwhile. At worst, another location in the share is found than was meant.
 
+use holdfast_node::gate::GateError;
 use holdfast_node::recycle_bin;
+use holdfast_node::request::RequestContext;
 use holdfast_node::session::{DiskTree, LocalOpen};
 use holdfast_proto::fsctl::ReparseTag;
 use holdfast_proto::types::FileAttributes;
+use holdfast_vfs::Vfs;
 use holdfast_vfs::{
-    DirEntry, FileKind, FileRef, FileStat, IoIssuer, LinkTarget, ResolvedPath, VfsError, VfsResult,
+    DirEntry, FileKind, FileRef, FileStat, LinkTarget, ResolvedPath, VfsError, VfsResult,
     VolumePath, name_translation,
 };
 
@@ -38,8 +41,8 @@ pub struct LinkFreePath {
 /// Follows the links on a path below the share. A path whose links lead out of the share, or in a
 /// circle, is not found.
 pub async fn follow(
-    tree: &DiskTree,
-    issuer: IoIssuer,
+    ctx: &RequestContext,
+    vfs: &dyn Vfs,
     path: &[String],
     final_link: FinalLink,
 ) -> VfsResult<LinkFreePath> {
@@ -51,12 +54,12 @@ pub async fn follow(
         // Links before a `..` decide which directory is above, so they are followed first.
         let parent_index = path.iter().position(|part| part == "..");
         let walked = &path[..parent_index.unwrap_or(path.len())];
-        let found = first_link(tree, issuer, walked).await?;
+        let found = first_link(ctx, vfs, walked).await?;
         match (found, parent_index) {
             (None, None) => return Ok(LinkFreePath { path, ends_in_link: false }),
             // The path leads out of the share.
             (None, Some(0)) => return Err(VfsError::PathNotFound),
-            (None, Some(_)) if !is_directory(tree, issuer, walked).await? => {
+            (None, Some(_)) if !is_directory(ctx, vfs, walked).await? => {
                 return Err(VfsError::PathNotFound);
             }
             (None, Some(parent_index)) => {
@@ -81,7 +84,7 @@ pub async fn follow(
                     true => VfsError::NotFound,
                     false => VfsError::PathNotFound,
                 };
-                let target = read_target(tree, issuer, &link).await?;
+                let target = read_target(ctx, vfs, &link).await?;
                 match target.filter(|_| links_followed <= LINKS_MAX) {
                     Some(TargetPath::Relative(target)) => path.splice(index..=index, target),
                     Some(TargetPath::FromShareRoot(target)) => path.splice(..=index, target),
@@ -95,15 +98,15 @@ pub async fn follow(
 /// Resolves a path at whose end a name is about to be created. Follows links if the share is set to
 /// do so. A missing name is not certain: the storage checks it again once it is reserved.
 pub async fn resolve_new_name(
-    tree: &DiskTree,
-    issuer: IoIssuer,
+    ctx: &RequestContext,
+    vfs: &dyn Vfs,
     path: &[String],
 ) -> VfsResult<ResolvedPath> {
     let parts: Vec<&str> = path.iter().map(String::as_str).collect();
-    match tree.volume.resolve_rename_target(issuer, &tree.root, &parts).await {
-        Err(VfsError::ReparsePointInPath { .. }) if tree.settings.follow_links => {
-            let followed = follow(tree, issuer, path, FinalLink::NoFollow).await?;
-            resolve(tree, issuer, &followed.path).await
+    match vfs.resolve_rename_target(ctx.node.issuer(), &ctx.tree.root, &parts).await {
+        Err(VfsError::ReparsePointInPath { .. }) if ctx.tree.settings.follow_links => {
+            let followed = follow(ctx, vfs, path, FinalLink::NoFollow).await?;
+            resolve(ctx, vfs, &followed.path).await
         }
         resolved => resolved,
     }
@@ -113,22 +116,22 @@ pub async fn resolve_new_name(
 /// if it leads to nothing within the share. `dir` is the directory's path from the root of the
 /// volume.
 pub async fn target_entry(
-    tree: &DiskTree,
-    issuer: IoIssuer,
+    ctx: &RequestContext,
+    vfs: &dyn Vfs,
     dir: &str,
     link: &DirEntry,
 ) -> Option<(DirEntry, FileRef)> {
     let dir = VolumePath::parse(dir).ok()?;
-    let mut path = relative_to_share(tree, dir.as_str())?;
+    let mut path = relative_to_share(&ctx.tree, dir.as_str())?;
     path.push(name_translation::to_client_name(&link.name).into_owned());
-    let path = follow(tree, issuer, &path, FinalLink::Follow).await.ok()?.path;
+    let path = follow(ctx, vfs, &path, FinalLink::Follow).await.ok()?.path;
     let (found, location) = match path.is_empty() {
         true => {
-            let stat = tree.volume.stat(issuer, &tree.root.file_ref()).await.ok()?;
-            (DirEntry { name: String::new(), stat, ea_size: 0 }, tree.root.file_ref())
+            let stat = vfs.stat(ctx.node.issuer(), &ctx.tree.root.file_ref()).await.ok()?;
+            (DirEntry { name: String::new(), stat, ea_size: 0 }, ctx.tree.root.file_ref())
         }
         false => {
-            let resolved = resolve(tree, issuer, &path).await.ok()?;
+            let resolved = resolve(ctx, vfs, &path).await.ok()?;
             let location = resolved.file_ref()?;
             (resolved.leaf?, location)
         }
@@ -137,53 +140,53 @@ pub async fn target_entry(
 }
 
 /// True if a path leads to a directory, through any number of links.
-pub async fn leads_to_directory(tree: &DiskTree, issuer: IoIssuer, path: &[String]) -> bool {
-    let Ok(followed) = follow(tree, issuer, path, FinalLink::Follow).await else { return false };
-    followed.path.is_empty() || is_directory(tree, issuer, &followed.path).await.unwrap_or(false)
+pub async fn leads_to_directory(ctx: &RequestContext, vfs: &dyn Vfs, path: &[String]) -> bool {
+    let Ok(followed) = follow(ctx, vfs, path, FinalLink::Follow).await else { return false };
+    followed.path.is_empty() || is_directory(ctx, vfs, &followed.path).await.unwrap_or(false)
 }
 
 /// True if a path without links is a directory below the share's root.
-async fn is_directory(tree: &DiskTree, issuer: IoIssuer, path: &[String]) -> VfsResult<bool> {
-    let found = resolve(tree, issuer, path).await?.leaf;
+async fn is_directory(ctx: &RequestContext, vfs: &dyn Vfs, path: &[String]) -> VfsResult<bool> {
+    let found = resolve(ctx, vfs, path).await?.leaf;
     Ok(found.is_some_and(|leaf| leaf.stat.kind == FileKind::Directory))
 }
 
 /// Metadata of an open link as its client gets it. A link to a directory is a directory, too, like
 /// links of Windows: otherwise Windows would not enter it.
 pub async fn client_stat(
-    tree: &DiskTree,
-    issuer: IoIssuer,
+    ctx: &RequestContext,
     open: &LocalOpen,
     stat: FileStat,
-) -> FileStat {
-    if !tree.settings.follow_links || stat.kind != FileKind::Symlink {
-        return stat;
+) -> Result<FileStat, GateError> {
+    if !ctx.tree.settings.follow_links || stat.kind != FileKind::Symlink {
+        return Ok(stat);
     }
     let volume_path = open.state.lock().location.path.clone();
-    let Some(path) = relative_to_share(tree, &volume_path) else { return stat };
-    match leads_to_directory(tree, issuer, &path).await {
+    let Some(path) = relative_to_share(&ctx.tree, &volume_path) else { return Ok(stat) };
+    let is_directory = leads_to_directory(ctx, &*ctx.namespace().await?, &path).await;
+    Ok(match is_directory {
         true => FileStat { attributes: stat.attributes | FileAttributes::DIRECTORY, ..stat },
         false => stat,
-    }
+    })
 }
 
-async fn resolve(tree: &DiskTree, issuer: IoIssuer, path: &[String]) -> VfsResult<ResolvedPath> {
+async fn resolve(ctx: &RequestContext, vfs: &dyn Vfs, path: &[String]) -> VfsResult<ResolvedPath> {
     let parts: Vec<&str> = path.iter().map(String::as_str).collect();
-    tree.volume.resolve(issuer, &tree.root, &parts).await
+    vfs.resolve(ctx.node.issuer(), &ctx.tree.root, &parts).await
 }
 
 /// The first link on a path, and the index of its component.
 async fn first_link(
-    tree: &DiskTree,
-    issuer: IoIssuer,
+    ctx: &RequestContext,
+    vfs: &dyn Vfs,
     path: &[String],
 ) -> VfsResult<Option<(usize, ResolvedPath)>> {
     if path.is_empty() {
         return Ok(None);
     }
-    let (index, resolved) = match resolve(tree, issuer, path).await {
+    let (index, resolved) = match resolve(ctx, vfs, path).await {
         Err(VfsError::ReparsePointInPath { component, .. }) => {
-            (component, resolve(tree, issuer, &path[..=component]).await?)
+            (component, resolve(ctx, vfs, &path[..=component]).await?)
         }
         resolved => (path.len() - 1, resolved?),
     };
@@ -215,8 +218,8 @@ enum TargetPath {
 /// Reads the target of a link. `None` if it leads out of the share, or to a path that only clients
 /// can resolve, or if it was deleted.
 async fn read_target(
-    tree: &DiskTree,
-    issuer: IoIssuer,
+    ctx: &RequestContext,
+    vfs: &dyn Vfs,
     link: &ResolvedPath,
 ) -> VfsResult<Option<TargetPath>> {
     // Clients take a followed link for its target, so emptying a recycle bin would empty the target.
@@ -231,10 +234,10 @@ async fn read_target(
         return Ok(client_link
             .map(|client_link| TargetPath::Relative(parts(&client_link.substitute_name, '\\'))));
     };
-    Ok(match tree.volume.read_link(issuer, &location).await? {
+    Ok(match vfs.read_link(ctx.node.issuer(), &location).await? {
         LinkTarget::Relative(target) => Some(TargetPath::Relative(parts(&target, '/'))),
         LinkTarget::InVolume(target) => {
-            relative_to_share(tree, &target).map(TargetPath::FromShareRoot)
+            relative_to_share(&ctx.tree, &target).map(TargetPath::FromShareRoot)
         }
         LinkTarget::OutsideVolume => None,
     })

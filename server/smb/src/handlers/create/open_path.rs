@@ -144,8 +144,7 @@ async fn name_still_refers_to(
     target: Option<FileKey>,
 ) -> Result<bool, RequestFailure> {
     let dir = locations::parent_dir(location)?;
-    let _permit = ctx.node.gate.enter_for_lookup().await?;
-    match ctx.tree.volume.lookup(ctx.node.issuer(), &dir, location.name()).await {
+    match ctx.namespace().await?.lookup(ctx.node.issuer(), &dir, location.name()).await {
         Err(error) if error.is_gone() => Ok(false),
         entry => Ok(entry?.map(|entry| entry.stat.key) == target),
     }
@@ -175,19 +174,17 @@ async fn plan_without_links(
         || plan.terms.disposition == CreateDisposition::CREATE;
     let final_link =
         if opens_link_itself && stream.is_none() { FinalLink::NoFollow } else { FinalLink::Follow };
-    let tree = &ctx.tree;
-    let issuer = ctx.node.issuer();
-    let permit = ctx.node.gate.enter_for_lookup().await?;
-    let mut followed = links::follow(tree, issuer, path, final_link).await?;
+    let namespace = ctx.namespace().await?;
+    let mut followed = links::follow(ctx, &*namespace, path, final_link).await?;
     if followed.ends_in_link {
         options |= CreateOptions::OPEN_REPARSE_POINT;
         if options.contains(CreateOptions::DIRECTORY_FILE)
-            && links::leads_to_directory(tree, issuer, path).await
+            && links::leads_to_directory(ctx, &*namespace, path).await
         {
             options = options.without(CreateOptions::DIRECTORY_FILE);
         }
     }
-    drop(permit);
+    drop(namespace);
     if followed.path == path && options == plan.terms.create_options {
         return Ok(None);
     }
@@ -210,18 +207,17 @@ pub(super) async fn resolve(
     let components: Vec<&str> = path.iter().map(String::as_str).collect();
     let creates = plan.terms.disposition.creates();
     name_policy::check_path(ctx, components.iter().copied(), creates)?;
-    let volume = &ctx.tree.volume;
     let issuer = ctx.node.issuer();
     let root = &ctx.tree.root;
-    let permit = ctx.node.gate.enter_for_lookup().await?;
+    let namespace = ctx.namespace().await?;
     let resolved = match creates {
-        true => volume.resolve_for_create(issuer, root, &components).await,
+        true => namespace.resolve_for_create(issuer, root, &components).await,
         false if needs_only_entry(ctx, plan) => {
-            volume.resolve_with_ea_size(issuer, root, &components).await
+            namespace.resolve_with_ea_size(issuer, root, &components).await
         }
-        false => volume.resolve(issuer, root, &components).await,
+        false => namespace.resolve(issuer, root, &components).await,
     };
-    drop(permit);
+    drop(namespace);
     let resolved = match resolved {
         Err(VfsError::ReparsePointInPath { component, point }) => {
             return Err(symlink::reparse_point_failure(&plan.name, component, point.as_ref()));
@@ -250,16 +246,13 @@ async fn open_root(ctx: &RequestContext, plan: &OpenPlan) -> Result<CreateAttemp
     if plan.terms.create_options.contains(CreateOptions::DELETE_ON_CLOSE) {
         return Err(NtStatus::CANNOT_DELETE.into());
     }
-    let permit = ctx.node.gate.enter_for_lookup().await?;
-    let handle = ctx
-        .tree
-        .volume
-        .open(ctx.node.issuer(), &ctx.tree.root.file_ref(), OpenAccess::METADATA)
-        .await?;
+    let namespace = ctx.namespace().await?;
+    let handle =
+        namespace.open(ctx.node.issuer(), &ctx.tree.root.file_ref(), OpenAccess::METADATA).await?;
     let stat = handle.stat().await?;
     let stored_descriptor =
         share_root_descriptor(security_descriptor(&ctx.tree.settings, &*handle).await?);
-    drop(permit);
+    drop(namespace);
     let rights = EffectiveRights::of_root(stored_descriptor.as_ref(), ctx.session.token())?;
     let access = rights::grant_access(rights, &stat, plan, ctx.tree.maximal_access)?;
     let existing =

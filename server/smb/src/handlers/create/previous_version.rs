@@ -26,13 +26,15 @@ pub(super) async fn switch_to_snapshot(
     let requested = request.contexts.timewarp.take().map(|timewarp| timewarp.timestamp);
     let Some(snapshot_time) = requested.or(token) else { return Ok(ctx) };
     let share = ctx.tree.root.path.clone();
-    let permit = ctx.node.gate.enter_for_lookup().await?;
-    let root =
-        match ctx.tree.volume.snapshot_share_root(ctx.node.issuer(), &share, snapshot_time).await {
-            Err(VfsError::PathNotFound) => return Err(NtStatus::OBJECT_NAME_NOT_FOUND.into()),
-            root => root?,
-        };
-    drop(permit);
+    let root = match ctx
+        .namespace()
+        .await?
+        .snapshot_share_root(ctx.node.issuer(), &share, snapshot_time)
+        .await
+    {
+        Err(VfsError::PathNotFound) => return Err(NtStatus::OBJECT_NAME_NOT_FOUND.into()),
+        root => root?,
+    };
     let contexts = &mut request.contexts;
     contexts.durable_request = None;
     contexts.durable_request_v2 = None;

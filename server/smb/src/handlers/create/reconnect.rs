@@ -144,8 +144,8 @@ async fn path(
     // The log has the path to which links have led.
     let is_name_checked = !was_renamed && (plan.lease.is_some() || plan.file_id.is_none());
     if is_name_checked && ctx.tree.settings.follow_links {
-        let _permit = ctx.node.gate.enter_for_lookup().await?;
-        match links::follow(&ctx.tree, ctx.node.issuer(), &plan.components, FinalLink::Follow).await
+        match links::follow(ctx, &*ctx.namespace().await?, &plan.components, FinalLink::Follow)
+            .await
         {
             Ok(target) if is_stored(&in_volume(&target.path)) => return Ok(stored),
             Ok(_) | Err(VfsError::NotFound | VfsError::PathNotFound) => {}

@@ -50,10 +50,8 @@ pub(super) async fn read_metadata(
 ) -> Result<ResponseMetadata, FileAccessError> {
     let mut stat =
         name_policy::stat_of_open(&ctx.tree, local, file_access::stat(&ctx.node, local).await?);
-    if stat.kind == FileKind::Symlink
-        && let Ok(_permit) = ctx.node.gate.enter_for_lookup().await
-    {
-        stat = Box::pin(links::client_stat(&ctx.tree, ctx.node.issuer(), local, stat)).await;
+    if stat.kind == FileKind::Symlink {
+        stat = Box::pin(links::client_stat(ctx, local, stat)).await?;
     }
     let max_access = match response_options.max_access {
         Some(query) => Some(match Box::pin(maximal_access(ctx, local, query, &stat)).await {

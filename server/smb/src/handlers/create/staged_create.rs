@@ -48,13 +48,11 @@ pub(super) async fn run(
     let params = new_file_params(ctx, plan, resolved)?;
     let mut name = Guid::ZERO;
     ctx.node.random.fill(&mut name.0);
-    let permit = ctx.node.gate.enter_for_lookup().await?;
     let staged = ctx
-        .tree
-        .volume
+        .namespace()
+        .await?
         .stage_unmarked(ctx.node.issuer(), IntentMarker(u128::from_le_bytes(name.0)), &params)
         .await;
-    drop(permit);
     let object = match staged {
         Ok(object) => object,
         Err(error @ (VfsError::Unavailable | VfsError::Fenced)) => return Err(error.into()),
@@ -97,13 +95,11 @@ impl StagedCreate<'_> {
     }
 
     async fn sync(&self) -> Result<(), RequestFailure> {
-        let _permit = self.ctx.node.gate.enter_for_lookup().await?;
-        Ok(self.ctx.tree.volume.sync_staged(self.ctx.node.issuer(), &self.object).await?)
+        Ok(self.ctx.namespace().await?.sync_staged(self.ctx.node.issuer(), &self.object).await?)
     }
 
     async fn discard(&self) -> Result<(), RequestFailure> {
-        let _permit = self.ctx.node.gate.enter_for_lookup().await?;
-        discard_staged_file(self.ctx, self.object.marker).await;
+        discard_staged_file(self.ctx, &*self.ctx.namespace().await?, self.object.marker).await;
         Ok(())
     }
 

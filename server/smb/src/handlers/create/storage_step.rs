@@ -19,7 +19,7 @@ use holdfast_proto::types::{CreateAction, CreateDisposition, FileAttributes, Fil
 use holdfast_vfs::unix_rights::rights_of_everyone;
 use holdfast_vfs::{
     CreateParams, CreatedFile, DirRef, FileKind, IntentMarker, OpenAccess, OverwriteParams,
-    ResolvedPath, StagedObject, VfsError,
+    ResolvedPath, StagedObject, Vfs, VfsError,
 };
 use tracing::warn;
 
@@ -61,12 +61,13 @@ pub(super) async fn run_storage_step(
         state.intent(intent).is_some_and(|intent| intent.owner == incarnation)
     });
     let permit = entered.await?;
+    let vfs = ctx.tree.volume.with(&permit);
     let staged = staging_intent(ctx, plan, intent);
     let result = match step {
-        CreateStep::Overwrite(existing) => overwrite(ctx, plan, existing).await,
-        CreateStep::CreateFile(params) => create_file(ctx, resolved, &params, staged).await,
-        CreateStep::Publish(object) => publish(ctx, resolved, object).await,
-        CreateStep::CreateStream => create_stream(ctx, resolved, staged).await,
+        CreateStep::Overwrite(existing) => overwrite(ctx, vfs, plan, existing).await,
+        CreateStep::CreateFile(params) => create_file(ctx, vfs, resolved, &params, staged).await,
+        CreateStep::Publish(object) => publish(ctx, vfs, resolved, object).await,
+        CreateStep::CreateStream => create_stream(ctx, vfs, resolved, staged).await,
     };
     drop(permit);
     gap::pass(Gap::StorageToDecision).await;
@@ -160,11 +161,11 @@ fn new_security_descriptor(
 /// Creates the file. `staged` is the result of [`staging_intent`].
 async fn create_file(
     ctx: &RequestContext,
+    vfs: &dyn Vfs,
     resolved: &ResolvedPath,
     params: &CreateParams,
     staged: Option<IntentId>,
 ) -> Result<CreateStepResult, VfsError> {
-    let vfs = &ctx.tree.volume;
     let issuer = ctx.node.issuer();
     // The name is reserved: no other request of the cluster can take it now, in upper or lower
     // case.
@@ -178,7 +179,7 @@ async fn create_file(
         match vfs.publish_staged(issuer, &staged, &resolved.parent, &resolved.name).await {
             Ok(key) => CreatedFile::closed(key),
             Err(error) => {
-                discard_staged_file(ctx, intent_marker(intent)).await;
+                discard_staged_file(ctx, vfs, intent_marker(intent)).await;
                 if error != VfsError::LeavesVolume {
                     return name_changed_or_error(error);
                 }
@@ -198,7 +199,7 @@ async fn create_file(
             Err(error) => return name_changed_or_error(error),
         }
     };
-    sync_new_name(ctx, &resolved.parent).await?;
+    sync_new_name(ctx, vfs, &resolved.parent).await?;
     let location = locations::child(&resolved.parent, &resolved.name);
     if let Some(intent) = staged.filter(|_| planted::is(PlantedBug::MarkRemovedBeforeGrant)) {
         vfs.clear_marker(issuer, &locations::file_ref(&location, file.key)?, intent_marker(intent))
@@ -209,10 +210,10 @@ async fn create_file(
 
 async fn publish(
     ctx: &RequestContext,
+    vfs: &dyn Vfs,
     resolved: &ResolvedPath,
     staged: &StagedObject,
 ) -> Result<CreateStepResult, VfsError> {
-    let vfs = &ctx.tree.volume;
     let issuer = ctx.node.issuer();
     // The name may have been taken in another case before it was reserved.
     let result = match vfs.lookup(issuer, &resolved.parent, &resolved.name).await {
@@ -220,12 +221,13 @@ async fn publish(
         Ok(Some(_)) => Err(VfsError::AlreadyExists),
         Err(error) => Err(error),
     };
-    finish_new_name(ctx, resolved, result).await
+    finish_new_name(ctx, vfs, resolved, result).await
 }
 
 /// Syncs the name that a call to the storage has given to a new file or stream.
 async fn finish_new_name(
     ctx: &RequestContext,
+    vfs: &dyn Vfs,
     resolved: &ResolvedPath,
     result: Result<FileKey, VfsError>,
 ) -> Result<CreateStepResult, VfsError> {
@@ -233,7 +235,7 @@ async fn finish_new_name(
         Ok(key) => CreatedFile::closed(key),
         Err(error) => return name_changed_or_error(error),
     };
-    sync_new_name(ctx, &resolved.parent).await?;
+    sync_new_name(ctx, vfs, &resolved.parent).await?;
     let location = locations::child(&resolved.parent, &resolved.name);
     Ok(CreateStepResult::Done { file, action: CreateAction::Created, location })
 }
@@ -241,10 +243,10 @@ async fn finish_new_name(
 /// Creates a stream. The stream and its intent marker appear atomically.
 async fn create_stream(
     ctx: &RequestContext,
+    vfs: &dyn Vfs,
     resolved: &ResolvedPath,
     staged: Option<IntentId>,
 ) -> Result<CreateStepResult, VfsError> {
-    let vfs = &ctx.tree.volume;
     let issuer = ctx.node.issuer();
     let file = &resolved.parent;
     let name = &resolved.name;
@@ -253,7 +255,7 @@ async fn create_stream(
         Ok(Some(_)) => return Ok(CreateStepResult::NameChanged),
         Err(error) => Err(error),
     };
-    finish_new_name(ctx, resolved, result).await
+    finish_new_name(ctx, vfs, resolved, result).await
 }
 
 fn name_changed_or_error(error: VfsError) -> Result<CreateStepResult, VfsError> {
@@ -265,28 +267,29 @@ fn name_changed_or_error(error: VfsError) -> Result<CreateStepResult, VfsError> 
     }
 }
 
-pub(super) async fn discard_staged_file(ctx: &RequestContext, marker: IntentMarker) {
-    if let Err(error) = ctx.tree.volume.discard_staged(ctx.node.issuer(), marker).await {
+pub(super) async fn discard_staged_file(ctx: &RequestContext, vfs: &dyn Vfs, marker: IntentMarker) {
+    if let Err(error) = vfs.discard_staged(ctx.node.issuer(), marker).await {
         warn!(?marker, %error, "cannot remove a staged file");
     }
 }
 
 /// Makes a new name stable. A continuously available share only acknowledges what is stable, and
 /// that includes names.
-async fn sync_new_name(ctx: &RequestContext, dir: &DirRef) -> Result<(), VfsError> {
+async fn sync_new_name(ctx: &RequestContext, vfs: &dyn Vfs, dir: &DirRef) -> Result<(), VfsError> {
     if ctx.tree.settings.continuously_available {
-        ctx.tree.volume.sync_dir(ctx.node.issuer(), dir).await?;
+        vfs.sync_dir(ctx.node.issuer(), dir).await?;
     }
     Ok(())
 }
 
 async fn overwrite(
     ctx: &RequestContext,
+    vfs: &dyn Vfs,
     plan: &OpenPlan,
     existing: &ExistingFile,
 ) -> Result<CreateStepResult, VfsError> {
     let file_ref = locations::file_ref(&existing.location, existing.stat.key)?;
-    let opened = ctx.tree.volume.open(ctx.node.issuer(), &file_ref, OpenAccess::READ_WRITE).await;
+    let opened = vfs.open(ctx.node.issuer(), &file_ref, OpenAccess::READ_WRITE).await;
     let handle = match opened {
         Ok(handle) => handle,
         Err(error) if error.is_gone() => return Ok(CreateStepResult::NameChanged),

@@ -44,12 +44,10 @@ pub(super) async fn attempt(
             BaseFile { file, stat: leaf.stat, security: resolved.security }
         }
     };
-    let permit = ctx.node.gate.enter_for_lookup().await?;
-    let leaf = match ctx.tree.volume.lookup(ctx.node.issuer(), &base.file, name).await {
+    let leaf = match ctx.namespace().await?.lookup(ctx.node.issuer(), &base.file, name).await {
         Err(VfsError::Replaced { .. }) => return Ok(CreateAttempt::RetryLookup),
         leaf => leaf?,
     };
-    drop(permit);
     let parent = base.file;
     let name = name.to_owned();
     let security = base.security;
@@ -65,8 +63,8 @@ pub(super) async fn attempt(
 async fn root(ctx: &RequestContext) -> Result<BaseFile, RequestFailure> {
     let root = &ctx.tree.root;
     let issuer = ctx.node.issuer();
-    let _permit = ctx.node.gate.enter_for_lookup().await?;
-    let handle = ctx.tree.volume.open(issuer, &root.file_ref(), OpenAccess::METADATA).await?;
+    let namespace = ctx.namespace().await?;
+    let handle = namespace.open(issuer, &root.file_ref(), OpenAccess::METADATA).await?;
     let stored_descriptor =
         share_root_descriptor(security_descriptor(&ctx.tree.settings, &*handle).await?);
     let security = PathSecurity {

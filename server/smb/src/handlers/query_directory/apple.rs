@@ -9,6 +9,7 @@ use holdfast_node::{access, locations};
 use holdfast_proto::fsctl::ReparseTag;
 use holdfast_proto::info::directory::{AFP_INFO_SIZE, AppleAttributes, FinderInfo};
 use holdfast_proto::types::AccessMask;
+use holdfast_vfs::Vfs;
 use holdfast_vfs::{DirRef, FileRef, OpenAccess, PathSecurity, VfsError, VfsFile, VfsResult};
 
 use super::{ListedEntry, is_dot_entry};
@@ -19,10 +20,10 @@ const RESOURCE_FORK_STREAM: &str = ":AFP_Resource";
 /// Number of files that one listing examines at a time. Each needs a file descriptor.
 const CONCURRENT_FILES: usize = 8;
 
-/// Reads the attributes of the entries that are not hidden. The caller holds a permit of the gate
-/// for the directory.
+/// Reads the attributes of the entries that are not hidden.
 pub(super) async fn add_attributes(
     ctx: &RequestContext,
+    vfs: &dyn Vfs,
     open: &LocalOpen,
     directory: &dyn VfsFile,
     batch: &mut [ListedEntry],
@@ -31,6 +32,7 @@ pub(super) async fn add_attributes(
     let is_previous_version = open.root != ctx.tree.root.path;
     let reader = AttributeReader {
         ctx,
+        vfs,
         directory: location,
         directory_security: open
             .security(security_descriptor(&ctx.tree.settings, directory).await?),
@@ -49,6 +51,7 @@ pub(super) async fn add_attributes(
 /// Reads the attributes of the entries of one directory for one user.
 struct AttributeReader<'a> {
     ctx: &'a RequestContext,
+    vfs: &'a dyn Vfs,
     directory: FileRef,
     directory_security: Option<Bytes>,
     share_access: AccessMask,
@@ -83,8 +86,7 @@ impl AttributeReader<'_> {
             path: self.directory.path.join(&entry.name),
             key: entry.stat.key,
         });
-        let file =
-            tree.volume.open(self.ctx.node.issuer(), &location, OpenAccess::METADATA).await?;
+        let file = self.vfs.open(self.ctx.node.issuer(), &location, OpenAccess::METADATA).await?;
         let mut attributes =
             self.with_access(listed, security_descriptor(&tree.settings, &*file).await?);
         // Streams are data of the file.
@@ -117,14 +119,13 @@ impl AttributeReader<'_> {
     }
 
     async fn finder_info(&self, file: &FileRef) -> VfsResult<Option<FinderInfo>> {
-        let volume = &self.ctx.tree.volume;
         let issuer = self.ctx.node.issuer();
         let parent = DirRef { key: file.key, path: file.path.clone(), ancestors: Vec::new() };
-        let Some(entry) = volume.lookup(issuer, &parent, FINDER_INFO_STREAM).await? else {
+        let Some(entry) = self.vfs.lookup(issuer, &parent, FINDER_INFO_STREAM).await? else {
             return Ok(None);
         };
         let location = parent.child(&entry.name, entry.stat.key);
-        let stream = volume.open(issuer, &location, OpenAccess::READ).await?;
+        let stream = self.vfs.open(issuer, &location, OpenAccess::READ).await?;
         Ok(FinderInfo::from_afp_info(&stream.read_at(0, AFP_INFO_SIZE).await?))
     }
 }

@@ -15,7 +15,7 @@ use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_node::access;
 use holdfast_node::gate::IoKind;
 use holdfast_node::limits;
-use holdfast_node::opens::file_access;
+use holdfast_node::opens::file_access::{self, FileGuard};
 use holdfast_node::request::{HandlerResponse, HandlerResult, RequestContext, RequestFailure};
 use holdfast_node::session::{LocalOpen, SearchState};
 use holdfast_node::wildcard;
@@ -28,6 +28,7 @@ use holdfast_proto::msg::query_directory::{
     QueryDirectoryFlags, QueryDirectoryRequest, QueryDirectoryResponse,
 };
 use holdfast_proto::types::{AccessMask, Privileges};
+use holdfast_vfs::Vfs;
 use holdfast_vfs::short_names::short_name;
 use holdfast_vfs::{
     DirEntry, FileKind, FileRef, FileStat, NameFilter, VfsFile, VfsResult, check_name, ea_size,
@@ -185,7 +186,7 @@ async fn fill_listing(
                 entered_at = Instant::now();
             }
             let wanted = listing.estimated_room().map_or(batch, |room| room + READ_AHEAD_MARGIN);
-            match next_batch(ctx, open, &*directory, search, class, batch.min(wanted)).await {
+            match next_batch(ctx, open, &directory, search, class, batch.min(wanted)).await {
                 Ok(entries) if entries.is_empty() => break Ok(()),
                 Ok(entries) => {
                     ahead = entries.into();
@@ -220,21 +221,23 @@ async fn fill_listing(
 async fn next_batch(
     ctx: &RequestContext,
     open: &LocalOpen,
-    directory: &dyn VfsFile,
+    directory: &FileGuard<'_>,
     search: &mut SearchState,
     class: DirectoryClass,
     batch_size: usize,
 ) -> Result<Vec<ListedEntry>, RequestFailure> {
+    let vfs = ctx.tree.volume.with(directory);
+    let directory = &**directory;
     let stored = read_ahead(directory, search, batch_size).await?;
     let mut batch = match stored.is_empty() {
         true => Vec::new(),
-        false => entries_for_client(ctx, open, directory, stored).await?,
+        false => entries_for_client(ctx, vfs, open, directory, stored).await?,
     };
     recycle_bins::hide(ctx, open, directory, search, &mut batch).await?;
     dfs_links::merge(ctx, open, directory, search, &mut batch).await?;
     if class == DirectoryClass::IdBoth && ctx.session.lists_apple_attributes() && !batch.is_empty()
     {
-        Box::pin(apple::add_attributes(ctx, open, directory, &mut batch)).await?;
+        Box::pin(apple::add_attributes(ctx, vfs, open, directory, &mut batch)).await?;
     }
     Ok(batch)
 }
@@ -246,6 +249,7 @@ fn is_dot_entry(name: &str) -> bool {
 /// Applies the share's rules for rights, names and symbolic links to entries of the storage.
 async fn entries_for_client(
     ctx: &RequestContext,
+    vfs: &dyn Vfs,
     open: &LocalOpen,
     directory: &dyn VfsFile,
     entries: Vec<DirEntry>,
@@ -257,7 +261,7 @@ async fn entries_for_client(
             || name_policy::is_forbidden(&ctx.tree, &entry.name);
         let is_followed = ctx.tree.settings.follow_links && entry.stat.kind == FileKind::Symlink;
         let mut listed = match is_followed {
-            true => follow_link(ctx, open, entry).await,
+            true => follow_link(ctx, vfs, open, entry).await,
             false => ListedEntry::new(entry),
         };
         let entry = &mut listed.entry;
@@ -296,9 +300,14 @@ async fn hidden_flags(
 
 /// Replaces a link by what it leads to. A link that leads out of the share, or nowhere, is listed itself, so that it can
 /// be deleted.
-async fn follow_link(ctx: &RequestContext, open: &LocalOpen, entry: DirEntry) -> ListedEntry {
+async fn follow_link(
+    ctx: &RequestContext,
+    vfs: &dyn Vfs,
+    open: &LocalOpen,
+    entry: DirEntry,
+) -> ListedEntry {
     let dir = open.state.lock().location.path.clone();
-    match links::target_entry(&ctx.tree, ctx.node.issuer(), &dir, &entry).await {
+    match links::target_entry(ctx, vfs, &dir, &entry).await {
         Some((target, location)) => {
             ListedEntry { link_target: Some(location), ..ListedEntry::new(target) }
         }

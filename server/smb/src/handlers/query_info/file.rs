@@ -111,7 +111,7 @@ pub(super) async fn query_entry(
     let class = Class(request.file_info_class);
     check_access(class, open)?;
     let (FileMetadata { stat, ea_size }, names) = read_metadata(ctx, open, class).await?;
-    let stat = links::client_stat(&ctx.tree, ctx.node.issuer(), open, stat).await;
+    let stat = links::client_stat(ctx, open, stat).await?;
     let stat = name_policy::stat_of_open(&ctx.tree, open, stat);
     let ea = FileEaInformation { ea_size };
     match class {

@@ -60,17 +60,19 @@ async fn limited_statistics(
         sizes = within_limit(sizes, limit, quota_usage(ctx).await?);
     }
     if let Some(limit) = time_machine_limit {
-        sizes = within_limit(sizes, limit, time_machine::backup_usage(&ctx.node, &ctx.tree).await?);
+        let used =
+            time_machine::backup_usage(&ctx.node, &*ctx.namespace().await?, &ctx.tree.root).await?;
+        sizes = within_limit(sizes, limit, used);
     }
     Ok(sizes)
 }
 
 /// Bytes that the share uses, as the storage's quota counts them.
-async fn quota_usage(ctx: &RequestContext) -> Result<u64, VfsError> {
+async fn quota_usage(ctx: &RequestContext) -> Result<u64, RequestFailure> {
     let path = VolumePath::parse(&ctx.tree.settings.path)?;
-    match ctx.tree.volume.quota(ctx.node.issuer(), &path).await {
+    match ctx.namespace().await?.quota(ctx.node.issuer(), &path).await {
         Ok(quota) => Ok(quota.used),
-        Err(QuotaError::Storage(error)) => Err(error),
+        Err(QuotaError::Storage(error)) => Err(error.into()),
         // Without a quota, only a walk of the whole tree could measure it.
         Err(_) => Ok(0),
     }
@@ -96,10 +98,11 @@ async fn statistics(
     let dir = locations::parent_dir(&location)?;
     let path = if open.directory { VolumePath::parse(&location.path)? } else { dir.path };
     let issuer = ctx.node.issuer();
-    match ctx.tree.volume.statistics_at(issuer, &path).await {
+    let namespace = ctx.namespace().await?;
+    match namespace.statistics_at(issuer, &path).await {
         // The file was moved just now, or the open is a stream, whose parent is a file.
         Err(VfsError::NotFound | VfsError::NotADirectory) => {
-            Ok(ctx.tree.volume.statistics(issuer).await?)
+            Ok(namespace.statistics(issuer).await?)
         }
         statistics => Ok(statistics?),
     }

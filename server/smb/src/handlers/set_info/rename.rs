@@ -188,9 +188,7 @@ async fn look_up_path(
     replace_if_exists: bool,
 ) -> Result<TargetLookup, RequestFailure> {
     name_policy::check_path(ctx, components.iter().map(String::as_str), true)?;
-    let permit = ctx.node.gate.enter_for_lookup().await?;
-    let resolved = links::resolve_new_name(&ctx.tree, ctx.node.issuer(), components).await?;
-    drop(permit);
+    let resolved = links::resolve_new_name(ctx, &*ctx.namespace().await?, components).await?;
     name_policy::check_resolved(ctx, &resolved, true)?;
     name_policy::check_new_name(ctx, &resolved)?;
     let token = ctx.session.token();
@@ -253,9 +251,7 @@ async fn look_up_stream(
 ) -> Result<Option<TargetLookup>, RequestFailure> {
     let location = open.state.lock().location.clone();
     let file = locations::parent_dir(&location)?;
-    let permit = ctx.node.gate.enter_for_lookup().await?;
-    let found = ctx.tree.volume.lookup(ctx.node.issuer(), &file, name).await?;
-    drop(permit);
+    let found = ctx.namespace().await?.lookup(ctx.node.issuer(), &file, name).await?;
     let replace = match found.map(|found| found.stat) {
         Some(stat) if stat.key == open.file => return Ok(None),
         Some(stat) => {
@@ -326,9 +322,7 @@ async fn orphan_location(
     if lookup.replace.is_none() || lookup.to.is_stream() || !is_supported {
         return Ok(None);
     }
-    let permit = ctx.node.gate.enter_for_lookup().await?;
-    let directory = ctx.tree.volume.orphan_directory(ctx.node.issuer()).await?;
-    drop(permit);
+    let directory = ctx.namespace().await?.orphan_directory(ctx.node.issuer()).await?;
     // No watch must report this name, so the location has no ancestors.
     Ok(Some(FileLocation { ancestors: [].into(), ..locations::child(&directory, ORPHAN_PREFIX) }))
 }

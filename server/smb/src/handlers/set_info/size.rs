@@ -38,9 +38,7 @@ pub(super) async fn set_allocation(
     if size > 0 {
         // [MS-FSA] 2.1.5.15.1: space is allocated in whole clusters, so data in the last one is
         // kept.
-        let permit = ctx.node.gate.enter_for_lookup().await?;
-        let cluster_size = ctx.tree.volume.statistics(ctx.node.issuer()).await?.block_size;
-        drop(permit);
+        let cluster_size = ctx.namespace().await?.statistics(ctx.node.issuer()).await?.block_size;
         size = size.next_multiple_of(u64::from(cluster_size.max(1)));
     }
     set(ctx, open, SizeChange::Allocation(size)).await
