@@ -156,6 +156,7 @@ pub const DETECTED_BUGS: &[(&str, &[Bug])] = &[
             Bug::TakenNameAccepted,
             Bug::RefusalBeforeBarrier,
             Bug::ReplacedNameMissing,
+            Bug::PathNeverReserved,
         ],
     ),
     ("backups", &[Bug::CommittedSnapshotUnused]),

@@ -255,6 +255,10 @@ impl Plan {
             plan = plan.for_histories();
             plan.faults.clear();
         }
+        if planted == Some(PlantedBug::PathNeverReserved) {
+            plan = plan.for_rules();
+            plan.options.topic = Some(RuleTopic::Starvation);
+        }
         if planted == Some(PlantedBug::AddressMovesAtOnce) {
             plan.options.floating_addresses = true;
         }

@@ -37,7 +37,7 @@ pub async fn check(run: &mut RuleRun) -> RuleResult {
     let name = run.new_name();
     save(&saver, &name, "first").await?;
 
-    run.world.delays.slow_down(slow.logon.node, 1, SLOW_STEP, run.world.plan.recovery_timeout);
+    run.world.slow_down(slow.logon.node, 1, SLOW_STEP, run.world.plan.recovery_timeout);
     let is_answered = AtomicBool::new(false);
     let slow_request = async {
         let result = send(&slow, request, &name).await;
