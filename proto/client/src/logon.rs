@@ -201,10 +201,13 @@ impl LogonAttempt<'_> {
         let encryption = (!ciphers.is_empty()).then(|| EncryptionCapabilities {
             ciphers: ciphers.iter().map(|cipher| WireCipher(cipher.to_wire())).collect(),
         });
-        let capabilities = match encryption {
+        let mut capabilities = match encryption {
             Some(_) => CAPABILITIES | GlobalCapabilities::ENCRYPTION,
             None => CAPABILITIES,
         };
+        if self.offer.multichannel {
+            capabilities |= GlobalCapabilities::MULTI_CHANNEL;
+        }
         let request = NegotiateRequest {
             security_mode: SecurityMode::SIGNING_ENABLED,
             capabilities,

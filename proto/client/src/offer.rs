@@ -17,6 +17,8 @@ pub struct ClientOffer<'a> {
     pub ciphers: &'a [Cipher],
     /// Encrypt even if neither server nor share requires it.
     pub encrypt: bool,
+    /// Ask for SMB2_GLOBAL_CAP_MULTI_CHANNEL.
+    pub multichannel: bool,
     /// Report a server without 3.1.1 or persistent handles: a node of a cluster has both.
     pub expects_cluster: bool,
 }
@@ -29,6 +31,7 @@ impl ClientOffer<'static> {
         dialects: &[Dialect::SMB_3_0_2, Dialect::SMB_3_1_1],
         ciphers: &[],
         encrypt: false,
+        multichannel: false,
         expects_cluster: true,
     };
 }

@@ -155,6 +155,7 @@ impl BenchClient {
                 dialects: DIALECTS,
                 ciphers: CIPHERS,
                 encrypt: settings.encrypt,
+                multichannel: false,
                 expects_cluster: false,
             },
             workstation: "HOLDFAST-BENCH",

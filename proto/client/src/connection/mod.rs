@@ -81,6 +81,8 @@ struct ConnectionState {
     credits: u32,
     pending: BTreeMap<u64, PendingRequest>,
     protection: MessageProtection,
+    /// The protection of the session that this connection is about to join as a further channel.
+    binding: Option<MessageProtection>,
     /// Header fields for acknowledgements of lease breaks.
     acknowledgment_envelope: Envelope,
 }
@@ -117,6 +119,26 @@ impl ClientConnection {
         ClientConnection(inner)
     }
 
+    /// Prepares a logon that binds this connection to the session of `first`, which must be signed and not encrypted
+    /// ([MS-SMB2] 3.2.4.2.3).
+    pub fn prepare_binding(&self, first: &ClientConnection) {
+        let protection = first.0.state.lock().protection.clone();
+        self.0.state.lock().binding = Some(protection);
+    }
+
+    /// Like [`SmbConnection::send_all`], for requests that do not depend on each other.
+    ///
+    /// # Errors
+    /// The connection has ended, or the credits do not come within `limit`.
+    pub async fn send_unrelated(
+        &self,
+        requests: &[Request],
+        envelope: Envelope,
+        limit: Duration,
+    ) -> Result<Vec<SentRequest>, NoResponse> {
+        self.0.send_all(requests, envelope, HeaderFlags::NONE, limit).await
+    }
+
     /// Closes the connection in the given mode.
     pub fn close_with(&self, mode: CloseMode) {
         self.0.close_with(mode);
@@ -151,7 +173,7 @@ impl SmbConnection for ClientConnection {
         envelope: Envelope,
         limit: Duration,
     ) -> Result<Vec<SentRequest>, NoResponse> {
-        self.0.send_all(requests, envelope, limit).await
+        self.0.send_all(requests, envelope, HeaderFlags::RELATED_OPERATIONS, limit).await
     }
 
     fn cancel(&self, message_id: u64, async_id: Option<u64>, envelope: Envelope) {
@@ -169,6 +191,7 @@ impl SmbConnection for ClientConnection {
     fn enable_signing(&self, key: SigningKey, acknowledgment_envelope: Envelope) {
         let mut state = self.0.state.lock();
         state.protection = MessageProtection::Signed(Arc::new(key));
+        state.binding = None;
         state.acknowledgment_envelope = acknowledgment_envelope;
     }
 
@@ -197,6 +220,7 @@ impl SharedConnection {
             next_message_id: 0,
             credits: 1,
             pending: BTreeMap::new(),
+            binding: None,
             protection: MessageProtection::None,
             acknowledgment_envelope: Envelope::default(),
         };
@@ -241,11 +265,12 @@ impl SharedConnection {
         self.monitor.protocol_violation(description);
     }
 
-    /// Sends requests in one frame once there are credits for them.
+    /// Sends requests in one frame once there are credits for them. All but the first get `later_flags`.
     async fn send_all(
         &self,
         requests: &[Request],
         envelope: Envelope,
+        later_flags: HeaderFlags,
         limit: Duration,
     ) -> Result<Vec<SentRequest>, NoResponse> {
         let deadline = Instant::now() + limit;
@@ -254,7 +279,7 @@ impl SharedConnection {
             let credits_granted = self.credits_granted.notified();
             tokio::pin!(credits_granted);
             credits_granted.as_mut().enable();
-            if let Some(sent) = self.try_send(requests, envelope, charge)? {
+            if let Some(sent) = self.try_send(requests, envelope, later_flags, charge)? {
                 return Ok(sent);
             }
             timeout(time_until(deadline), credits_granted).await.map_err(|_| NoResponse)?;
@@ -266,6 +291,7 @@ impl SharedConnection {
         &self,
         requests: &[Request],
         envelope: Envelope,
+        later_flags: HeaderFlags,
         charge: u32,
     ) -> Result<Option<Vec<SentRequest>>, NoResponse> {
         let mut state = self.state.lock();
@@ -277,6 +303,9 @@ impl SharedConnection {
             return Ok(None);
         }
         state.credits -= charge;
+        if let ([Request::SessionSetup(_)], Some(binding)) = (requests, &state.binding) {
+            state.protection = binding.clone();
+        }
         let mut receivers = Vec::with_capacity(requests.len());
         let mut messages = Vec::with_capacity(requests.len());
         for request in requests {
@@ -285,7 +314,7 @@ impl SharedConnection {
             header.credit_charge = credit_charge(request);
             header.credits = header.credits.saturating_add(header.credit_charge - 1);
             if !messages.is_empty() {
-                header.flags |= HeaderFlags::RELATED_OPERATIONS;
+                header.flags |= later_flags;
             }
             state.next_message_id += u64::from(header.credit_charge);
             let (responses_tx, responses) = mpsc::unbounded_channel();

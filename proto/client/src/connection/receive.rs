@@ -58,6 +58,8 @@ impl SharedConnection {
         let mut state = self.state.lock();
         state.credits += u32::from(header.credits);
         let protection = state.protection.clone();
+        // The last response of a binding has the signature of the new channel, which the logon checks.
+        let is_binding = state.binding.is_some();
         // A response to an abandoned request is not a violation.
         let command = state.pending.get(&header.message_id).map(|pending| pending.command);
         let responses = match is_interim {
@@ -71,7 +73,7 @@ impl SharedConnection {
         }
         let is_protected = match &protection {
             MessageProtection::None => true,
-            MessageProtection::Signed(_) if is_interim || is_encrypted => true,
+            MessageProtection::Signed(_) if is_interim || is_encrypted || is_binding => true,
             MessageProtection::Signed(key) => {
                 header.flags.contains(HeaderFlags::SIGNED)
                     && (is_verified || key.verify_message(Sender::Server, &message))
