@@ -230,6 +230,8 @@ planted_bugs! {
     OpenFileClaimed = "open-file-claimed",
     /// A create or rename is carried out although a name on its path has changed since its lookup.
     OutdatedLookupAccepted = "outdated-lookup-accepted",
+    /// A time is set on an open although a WRITE of that open is under way.
+    TimeSetDuringWrite = "time-set-during-write",
     /// The floating addresses of a fenced node move at once, although its process may still run.
     AddressMovesAtOnce = "address-moves-at-once",
     /// A directory is deleted although a create has begun in it since it was found empty.
