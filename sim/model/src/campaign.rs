@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 use crate::deviation::ModelTolerances;
 use crate::history::{History, ServerFeature, ServerFeatures, ServerTopology};
 use crate::player::{
-    DirectorySession, HistoryOutcome, HistoryVerdict, HistoryViolation, TargetServer,
+    DirectorySession, HistoryOutcome, HistoryVerdict, HistoryViolation, SessionPool, TargetServer,
     WorkspaceError, play,
 };
 use crate::shrink::shrink;
@@ -113,7 +113,9 @@ impl HistoryCampaign {
     /// The directory cannot be created.
     pub async fn play(&self, history: &History) -> Result<HistoryOutcome, WorkspaceError> {
         let (number, directory) = self.create_history_directory().await?;
-        let outcome = play(history, &self.target, &directory, &self.tolerances).await;
+        let outcome =
+            play(history, &self.target, &directory, &self.tolerances, &mut SessionPool::default())
+                .await;
         // The server may keep opens that their clients cannot reclaim. The directory then goes with that of the
         // campaign.
         let _ = self.try_on_node(DirectoryAction::Remove, &directory, number).await;
@@ -129,13 +131,32 @@ impl HistoryCampaign {
         history: &History,
     ) -> Result<HistoryOutcome, WorkspaceError> {
         let (_, directory) = self.create_history_directory().await?;
-        Ok(play(history, &self.target, &directory, &self.tolerances).await)
+        Ok(play(history, &self.target, &directory, &self.tolerances, &mut SessionPool::default())
+            .await)
+    }
+
+    /// Like [`Self::play_without_cleanup`], with the sessions of earlier histories. Only for a server that does not fail.
+    ///
+    /// # Errors
+    /// The directory cannot be created.
+    pub async fn play_in_pool(
+        &self,
+        history: &History,
+        pool: &mut SessionPool,
+    ) -> Result<HistoryOutcome, WorkspaceError> {
+        let (_, directory) = self.next_history_directory();
+        DirectorySession::create_directory_in_pool(&self.target, pool, &directory).await?;
+        Ok(play(history, &self.target, &directory, &self.tolerances, pool).await)
     }
 
     /// Returns the number of the next history, and the path of its directory.
-    async fn create_history_directory(&self) -> Result<(usize, String), WorkspaceError> {
+    fn next_history_directory(&self) -> (usize, String) {
         let number = self.histories_started.fetch_add(1, Ordering::Relaxed);
-        let directory = format!("{}\\{number}", self.directory);
+        (number, format!("{}\\{number}", self.directory))
+    }
+
+    async fn create_history_directory(&self) -> Result<(usize, String), WorkspaceError> {
+        let (number, directory) = self.next_history_directory();
         self.retry_on_nodes(DirectoryAction::Create, &directory, number).await?;
         Ok((number, directory))
     }

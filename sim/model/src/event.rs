@@ -57,6 +57,8 @@ pub struct ModelFileInfo {
     pub delete_pending: ModelValue<bool>,
     /// The value of the last touch.
     pub creation_time: ModelValue<u8>,
+    /// The value of the last touch that has set the last write time.
+    pub write_time: ModelValue<u8>,
     /// READONLY and HIDDEN.
     pub attributes: FileAttributes,
 }
@@ -114,6 +116,7 @@ impl ModelResponse {
                     && model.links.admits(&server.links)
                     && model.delete_pending.admits(&server.delete_pending)
                     && model.creation_time.admits(&server.creation_time)
+                    && model.write_time.admits(&server.write_time)
                     && model.attributes == server.attributes
             }
             (ModelResponse::Entries(model), ModelResponse::Entries(server)) => {
@@ -176,6 +179,8 @@ impl ServerMessage {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum HistoryEvent {
     Sent(HistoryClientId, HistoryRequestId, ClientOperation),
+    /// The requests that were just sent are one compound.
+    Compounded(SentCompound),
     Cancelled(HistoryClientId, HistoryRequestId),
     Received(HistoryClientId, ServerMessage),
     /// The interim response to a CHANGE_NOTIFY. From now on, changes must be reported.
@@ -186,6 +191,20 @@ pub enum HistoryEvent {
     RecycleBinRead(Vec<RecycledFile>),
     /// The client has lost or left its connection. Each request that it has sent may or may not take effect.
     Disconnected(HistoryClientId),
+}
+
+/// Requests with consecutive numbers that were sent in one frame.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct SentCompound {
+    pub first: HistoryRequestId,
+    pub last: HistoryRequestId,
+    pub is_related: bool,
+}
+
+impl SentCompound {
+    pub fn requests(self) -> impl Iterator<Item = HistoryRequestId> {
+        (self.first.0..=self.last.0).map(HistoryRequestId)
+    }
 }
 
 /// A file in the recycle bin.

@@ -200,7 +200,7 @@ pub enum HandleOperation {
     },
     Link(ModelPath),
     SetDeletePending(bool),
-    /// Sets the creation time to one of 256 values.
+    /// Sets the creation time to one of 256 values. An odd one also becomes the last write time.
     Touch(u8),
     /// Sets READONLY and HIDDEN.
     SetAttributes(FileAttributes),
@@ -220,6 +220,11 @@ pub enum HandleOperation {
 impl HandleOperation {
     pub fn is_close(&self) -> bool {
         matches!(self, HandleOperation::Close | HandleOperation::CloseWithSize)
+    }
+
+    /// True if [`HandleOperation::Touch`] with this value also sets the last write time.
+    pub fn touches_write_time(value: u8) -> bool {
+        value % 2 == 1
     }
 
     pub fn may_change_size(&self) -> bool {

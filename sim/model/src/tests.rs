@@ -1,5 +1,6 @@
 //! The judge accepts what the specification allows, and nothing else. Histories survive their text.
 
+mod compounds;
 mod metadata;
 mod other_servers;
 mod pipelining;

@@ -73,9 +73,12 @@ pub struct PlanSourceArgs {
     /// Play histories in which requests stall while others overtake them, without faults
     #[arg(long, conflicts_with_all = ["file", "histories", "rules"])]
     pub races: bool,
-    /// Play enumerated pairs of requests, with a stall at each step of the first. 498 seeds in a row play all
+    /// Play enumerated pairs of requests, with a stall at each step of the first. 500 seeds in a row play all
     #[arg(long, conflicts_with_all = ["file", "histories", "rules", "races"])]
     pub pairs: bool,
+    /// Play only these pairs: FIRST|SECOND[|PLACEMENT[|OBSERVER]], with * for any. Seeds 1 to 3 have the three setups
+    #[arg(long, value_name = "FILTER", requires = "pairs")]
+    pub pair: Option<String>,
     /// Plant this bug
     #[arg(long, value_name = "BUG", value_parser = parse_bug)]
     pub planted: Option<PlantedBug>,

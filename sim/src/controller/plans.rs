@@ -44,6 +44,11 @@ impl PlanSource {
                 file = Some(PlanFile::new(&format!("--{key}"), format!("{key} = true")));
             }
         }
+        if let Some(filter) = &source.pair {
+            flags += &format!(" --pair '{filter}'");
+            let text = format!("pairs = true\n[extras]\npair = {filter:?}");
+            file = Some(PlanFile::new("--pair", text));
+        }
         Ok(PlanSource { file, planted: source.planted, machine_version: None, flags })
     }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use serde::Serialize;
 
 use crate::plan::display::time;
+use crate::plan::pairs::pair_count;
 use crate::report::{RunCounters, RunReport};
 
 /// The most informative counters of a run, with their labels.
@@ -50,7 +51,11 @@ pub fn counts(counters: &RunCounters) -> String {
     let work = special.into_iter().find(|names| counters.get(names[0].0) > 0).unwrap_or(work);
     let formatted =
         faults.iter().chain(work).map(|(name, label)| format!("{} {label}", counters.get(name)));
-    formatted.collect::<Vec<_>>().join(", ")
+    let pairs = (counters.get("pairs_played") > 0).then(|| {
+        let [played, failed] = ["pairs_played", "pairs_failed"].map(|name| counters.get(name));
+        format!("{played} of {} pairs played, {failed} pairs failed", pair_count())
+    });
+    formatted.chain(pairs).collect::<Vec<_>>().join(", ")
 }
 
 /// The result of a run as a JSON object. Fields are only ever added.

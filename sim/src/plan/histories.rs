@@ -33,6 +33,7 @@ impl Plan {
     /// The world and the faults of this plan, with clients that play histories.
     pub(super) fn for_histories(mut self) -> Plan {
         self.histories = true;
+        self.pairs = false;
         self.timers = ClusterTimers {
             break_ack_millis: TIMEOUT_MILLIS,
             break_ack_persistent_millis: TIMEOUT_MILLIS,

@@ -14,7 +14,7 @@ mod focused_runs;
 mod histories;
 mod maintenance;
 mod options;
-mod pairs;
+pub mod pairs;
 mod rules;
 mod serde_formats;
 mod shrinking;
@@ -243,14 +243,7 @@ impl Plan {
             // A node that replies late makes the others stop claiming.
             plan.options.jitter = false;
         }
-        if planted == Some(PlantedBug::OutdatedLookupAccepted) {
-            plan = plan.for_pairs();
-        }
-        if planted == Some(PlantedBug::CloseOvertakesRequests) {
-            plan = plan.for_histories();
-            plan.faults.clear();
-            plan.slow_step_throughout("DecisionToStorage", Duration::from_millis(100));
-        }
+        plan = plan.with_pairs_of_planted_bug();
         if planted == Some(PlantedBug::OutdatedEmptinessAccepted) {
             plan = plan.for_histories();
             plan.faults.clear();

@@ -122,6 +122,9 @@ pub struct PlanOptions {
     /// If set, a run with rules checks only this topic.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub topic: Option<RuleTopic>,
+    /// If set, a run with pairs plays those whose name begins so, instead of the slice of its seed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pair: Option<String>,
 }
 
 impl PlanOptions {

@@ -1,20 +1,30 @@
-//! Plans that play a slice of the enumerated pairs of requests.
+//! Plans that play a slice of the enumerated pairs of requests, or the pairs that a filter names.
 
 use std::time::Duration;
 
+use holdfast_cluster::planted::PlantedBug;
+use holdfast_model::history::{PairSetup, RequestPair};
+
 use super::{Plan, PlanOptions};
 
-/// The slices into which the pairs are divided. With [`SETUPS`], the 500 seeds of a sweep then play all of them.
-const SLICES: u64 = 166;
-/// Whether nodes get delegations, and the share: 0 is continuously available.
-const SETUPS: [(bool, u8); 3] = [(false, 0), (true, 0), (true, 1)];
+/// Any so many seeds in a row play every pair in every setup once. It is the size of a sweep by default.
+const SEEDS_OF_ENUMERATION: u64 = 500;
+/// The setups of consecutive seeds, as positions in [`PairSetup::ALL`]. The last setup has the fewest pairs.
+const SETUP_CYCLE: [usize; 20] = [0, 0, 1, 2, 0, 1, 0, 1, 0, 1, 1, 0, 1, 2, 0, 1, 0, 1, 0, 1];
 /// The default of real nodes.
 const DELEGATION_BACKOFF: Duration = Duration::from_secs(2);
+
+/// Planted bugs, each with a filter for pairs that show it. Unlike a seed, a filter stays valid when the code changes.
+const PLANTED_PAIRS: &[(PlantedBug, &str)] = &[
+    (PlantedBug::CloseOvertakesRequests, "rename|close|same-open"),
+    (PlantedBug::OutdatedLookupAccepted, "overwrite|rename|same-node"),
+    (PlantedBug::TimeSetDuringWrite, "set-times|write|same-open"),
+];
 
 impl Plan {
     /// Pairs in a plain world of three nodes, in which nothing fails and only the stalled step is slow.
     pub(super) fn for_pairs(self) -> Plan {
-        let (has_delegation, _) = self.pair_setup();
+        let has_delegation = self.pair_setup() != PairSetup::WithoutDelegation;
         let delegation = has_delegation.then_some(DELEGATION_BACKOFF);
         let mut plan = Plan {
             races: false,
@@ -30,16 +40,48 @@ impl Plan {
         plan
     }
 
-    /// The pairs of this seed among all, and the share on which they are played.
-    pub fn pair_slice<T>(&self, all: Vec<T>) -> (Vec<T>, u8) {
-        let slice = self.seed / SETUPS.len() as u64 % SLICES;
-        let pairs = all.into_iter().skip(slice as usize).step_by(SLICES as usize);
-        (pairs.collect(), self.pair_setup().1)
+    /// The pairs that show the planted bug, if there are any. Otherwise this plan.
+    pub(super) fn with_pairs_of_planted_bug(self) -> Plan {
+        let Some((_, filter)) = PLANTED_PAIRS.iter().find(|(bug, _)| Some(*bug) == self.planted)
+        else {
+            return self;
+        };
+        let mut plan = self.for_pairs();
+        plan.options.pair = Some((*filter).to_owned());
+        plan
     }
 
-    fn pair_setup(&self) -> (bool, u8) {
-        SETUPS[(self.seed % SETUPS.len() as u64) as usize]
+    pub fn pair_setup(&self) -> PairSetup {
+        setup_of(self.seed)
     }
+
+    /// The pairs that the filter names, or else the slice of this seed.
+    pub fn selected_pairs(&self) -> Vec<RequestPair> {
+        let setup = self.pair_setup();
+        let all = RequestPair::all(setup).into_iter();
+        if let Some(filter) = &self.options.pair {
+            return all.filter(|pair| pair.matches(filter)).collect();
+        }
+        let seeds_before = |end| (0..end).filter(|seed| setup_of(*seed) == setup).count();
+        let slice = seeds_before(self.seed % SEEDS_OF_ENUMERATION);
+        all.skip(slice).step_by(seeds_before(SEEDS_OF_ENUMERATION)).collect()
+    }
+
+    /// True if the plan has a filter that names no pair.
+    pub(super) fn has_unknown_pair(&self) -> bool {
+        self.options.pair.as_ref().is_some_and(|filter| {
+            !RequestPair::all(PairSetup::WithoutDelegation).iter().any(|pair| pair.matches(filter))
+        })
+    }
+}
+
+/// The number of cases in the whole enumeration.
+pub fn pair_count() -> usize {
+    PairSetup::ALL.into_iter().map(|setup| RequestPair::all(setup).len()).sum()
+}
+
+fn setup_of(seed: u64) -> PairSetup {
+    PairSetup::ALL[SETUP_CYCLE[(seed % SETUP_CYCLE.len() as u64) as usize]]
 }
 
 #[cfg(test)]
@@ -50,14 +92,29 @@ mod tests {
     use super::*;
 
     #[test]
-    fn any_498_seeds_in_a_row_play_each_pair_in_each_setup() {
+    fn the_seeds_of_a_sweep_play_each_pair_once_in_each_setup() {
         let file = PlanFile::new("plan.toml", "pairs = true".to_owned());
-        let plans = (1_000..1_498).map(|seed| file.plan(Some(seed), None).unwrap());
         let mut played = BTreeSet::new();
-        for plan in plans {
-            let (pairs, share) = plan.pair_slice((0..200).collect());
-            played.extend(pairs.into_iter().map(|pair| (pair, share, plan.options.delegation)));
+        for seed in 1_234..1_234 + SEEDS_OF_ENUMERATION {
+            let plan = file.plan(Some(seed), None).unwrap();
+            for pair in plan.selected_pairs() {
+                assert!(played.insert((plan.pair_setup(), pair.to_string())), "{pair}");
+            }
         }
-        assert_eq!(played.len(), 200 * SETUPS.len());
+        assert_eq!(played.len(), pair_count());
+    }
+
+    #[test]
+    fn the_filter_of_each_planted_bug_names_pairs() {
+        for (bug, filter) in PLANTED_PAIRS {
+            assert!(!Plan::from_seed(1, Some(*bug)).selected_pairs().is_empty(), "{filter}");
+        }
+    }
+
+    #[test]
+    fn a_filter_that_names_no_pair_is_refused() {
+        let text = "pairs = true\n[extras]\npair = \"rename|shut\"";
+        let error = PlanFile::new("plan.toml", text.to_owned()).plan(Some(1), None).unwrap_err();
+        assert!(error.to_string().contains("no pair has this name"), "{error}");
     }
 }

@@ -98,6 +98,7 @@ impl Plan {
                 self.rules && (self.histories || self.clients > 1 || !self.faults.is_empty()),
                 "rules are checked by one client, without histories and faults".to_owned(),
             ),
+            ("pair", self.has_unknown_pair(), "no pair has this name".to_owned()),
             ("races", self.races && !self.histories, "races need histories".to_owned()),
             (
                 "pairs",

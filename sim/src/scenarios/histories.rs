@@ -5,12 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use holdfast_cluster::planted::PlantedBug;
 use holdfast_cluster::version::{APPLE_OPENS, EMPTINESS_VALIDATION, GUARDS, SECURITY_BREAKS};
 use holdfast_model::campaign::HistoryCampaign;
 use holdfast_model::deviation::{Deviation, ModelTolerances};
 use holdfast_model::history::{
-    GenerationMode, History, RequestPair, ServerFeature, ServerFeatures, ServerTopology, generate,
+    GenerationMode, History, ServerFeature, ServerFeatures, ServerTopology, generate,
 };
 use holdfast_model::operation::ShareKind;
 use holdfast_model::player::{
@@ -23,6 +22,7 @@ use madsim::rand::RngCore;
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
+use super::pairs;
 use crate::clients::{ClientContext, PASSWORD, SMB_PORT, USER, ordinary_share_of, share_of};
 use crate::event::{ClientEvent, SimClientId, SimEvent, SimTime};
 use crate::plan::Plan;
@@ -94,8 +94,7 @@ async fn play_all(
     } else {
         HistoryCampaign::new(target, tolerances, format!("host{}", host.0))
     };
-    // The recorded seeds of planted bugs have no Macs.
-    let allows_macs = plan.options.newest_version() >= APPLE_OPENS && plan.planted.is_none();
+    let allows_macs = plan.options.newest_version() >= APPLE_OPENS;
     let topology = ServerTopology { allows_macs, ..campaign.topology(features(plan)) };
     // Nodes begin to listen one after the other. Without faults, a refused connection ends the run.
     for node in (0..plan.nodes as usize).filter(|_| plan.faults.is_empty()) {
@@ -108,7 +107,7 @@ async fn play_all(
     }
     campaign.create_directory().await?;
     if plan.pairs {
-        return play_pairs(context, &campaign, is_violated).await;
+        return pairs::play(context, &campaign).await;
     }
     let mut has_verdict = false;
     for number in 0u64.. {
@@ -119,31 +118,6 @@ async fn play_all(
         let seed = plan.seed.wrapping_shl(24) | u64::from(host.0) << 16 | number;
         let history = generate(seed, generation_mode(plan, seed), &topology);
         has_verdict |= judge(context, &campaign, &history, is_violated).await?;
-    }
-    Ok(())
-}
-
-/// Plays each pair of the plan once for every step of its first request.
-async fn play_pairs(
-    context: &ClientContext,
-    campaign: &HistoryCampaign,
-    is_violated: &AtomicBool,
-) -> Result<(), WorkspaceError> {
-    let (pairs, share) = context.plan.pair_slice(RequestPair::all());
-    for pair in pairs {
-        let history = pair.history(share);
-        // The last history has no stall, because its first request has run out of steps.
-        for step in 0.. {
-            step_stall::choose(step);
-            judge(context, campaign, &history, is_violated).await?;
-            if is_violated.load(Ordering::Relaxed) {
-                return Ok(());
-            }
-            if !step_stall::has_stalled() {
-                break;
-            }
-        }
-        context.recorder.count("pairs_played", 1);
     }
     Ok(())
 }
@@ -197,10 +171,6 @@ fn features(plan: &Plan) -> ServerFeatures {
     if plan.options.recycle_bin {
         // The judge must be able to read the files in the bin.
         features.remove(&ServerFeature::Permissions);
-    }
-    if plan.planted.is_some_and(|bug| bug != PlantedBug::CloseOvertakesRequests) {
-        // The recorded seeds of the other bugs have no pipelining.
-        features.remove(&ServerFeature::Pipelining);
     }
     features
 }

@@ -4,6 +4,7 @@ mod contention;
 mod final_checks;
 mod histories;
 mod initial_setup;
+mod pairs;
 mod upgrade_probe;
 mod view_recorder;
 

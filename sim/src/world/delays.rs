@@ -24,6 +24,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
+use super::step_stall::StallPoint;
 use super::{SimWorld, race_schedule, reply_faults, step_stall};
 use crate::event::SimTime;
 use crate::plan::Plan;
@@ -140,14 +141,18 @@ impl DelayInjector {
 
     /// How long a task of a node waits at a gap. Zero for most tasks.
     pub fn delay_at_gap(&self, node: u64, gap: Gap, now: SimTime) -> Duration {
+        self.delay_at(node, StallPoint::Gap(gap), now)
+    }
+
+    fn delay_at(&self, node: u64, point: StallPoint, now: SimTime) -> Duration {
         let mut state = self.state.lock();
-        if gap == Gap::LogToState {
+        if point == StallPoint::Gap(Gap::LogToState) {
             let late = state.apply_lags.get_mut(&node).filter(|late| now < late.until);
             return late.map_or(Duration::ZERO, |late| late.delay(now));
         }
         let slow = state.slowdowns.get(&node).filter(|slow| now < slow.until);
         let Some(TaskSlowdown { one_in, max_delay, .. }) = slow.copied().or(self.jitter) else {
-            return self.race_stall(now);
+            return self.stall_at(point, now);
         };
         drop(state);
         let mut random = self.random.lock();
@@ -157,10 +162,15 @@ impl DelayInjector {
         }
     }
 
-    /// How long a step stalls so that other requests overtake it. Zero in plans without races or pairs.
+    /// How long a reply of the storage stalls.
     pub fn race_stall(&self, now: SimTime) -> Duration {
+        self.stall_at(StallPoint::StorageReply, now)
+    }
+
+    /// How long a step stalls so that other requests overtake it. Zero in plans without races or pairs.
+    fn stall_at(&self, point: StallPoint, now: SimTime) -> Duration {
         if self.has_pairs {
-            step_stall::count_step(now)
+            step_stall::count_step(now, point)
         } else if self.has_races {
             race_schedule::draw_stall(now, &mut self.random.lock())
         } else {
@@ -256,7 +266,7 @@ pub struct DelayedCluster<C> {
 impl<C> DelayedCluster<C> {
     async fn maybe_delay(&self) {
         let delay = self.world.upgrade().map_or(Duration::ZERO, |world| {
-            world.delays.delay_at_gap(self.node, Gap::Queued, world.recorder.now())
+            world.delays.delay_at(self.node, StallPoint::ClusterCall, world.recorder.now())
         });
         if !delay.is_zero() {
             sleep(delay).await;

@@ -27,6 +27,9 @@ const COMPARE_OUTCOMES_ONE_IN: u64 = 512;
 /// Invariants are checked after one entry in this many.
 const CHECK_ONE_IN: u64 = 4;
 
+/// Pairs repeat the same few entries, and a state is compared and checked this many times less often.
+const PAIRS_RARITY: u64 = 16;
+
 /// Data for checks that run once per entry, on the first node that applies it.
 #[derive(Default)]
 struct ObserverState {
@@ -107,7 +110,10 @@ pub fn install(world: &Arc<SimWorld>) {
                 let is_first_apply = *index > observer.last_index;
                 let lost = is_first_apply
                     .then(|| observer.find_open_lost_in_record(entry, &applied.outcome, state));
-                let compared = state_to_compare(*index, state);
+                let rarity = if world.plan.pairs { PAIRS_RARITY } else { 1 };
+                let sample = index.is_multiple_of(rarity).then_some(index / rarity);
+                let compared = sample.and_then(|sample| state_to_compare(sample, state));
+                let is_checked = sample.is_some_and(|sample| sample % CHECK_ONE_IN == 0);
                 // Planted omissions from snapshots are for the checkers of what clients see.
                 let checks_snapshot = is_first_apply && world.plan.planted.is_none();
                 let loss_in_snapshot =
@@ -119,7 +125,7 @@ pub fn install(world: &Arc<SimWorld>) {
                     content: hash_of_value(content),
                     state: hash_of_value(&(&applied.outcome, &compared)),
                     // Equal states keep or break their invariants alike. One check per entry is enough.
-                    broken_invariant: match is_first_apply && index % CHECK_ONE_IN == 0 {
+                    broken_invariant: match is_first_apply && is_checked {
                         true => find_broken_invariant(state),
                         false => None,
                     }
@@ -182,7 +188,7 @@ fn record_response(world: &SimWorld, incarnation: NodeIncarnation) {
     });
 }
 
-/// What is compared between the nodes, and with its snapshot, after the entry `index`.
+/// What is compared between the nodes, and with its snapshot, after the sampled entry number `index`.
 fn state_to_compare(index: u64, state: &ClusterState) -> Option<ClusterState> {
     // Powers of two cover the runs with few entries.
     let has_outcomes = index.is_power_of_two() || index.is_multiple_of(COMPARE_OUTCOMES_ONE_IN);

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_proto::NtStatus;
 use holdfast_proto::types::{AccessMask, LeaseState};
 
-use super::ClientCommand;
+use super::{ClientCommand, CompoundCommand};
 use crate::event::{HistoryEvent, HistoryRequestId, ModelResponse, ModelValue, ServerMessage};
 use crate::model::ServerModel;
 use crate::operation::{
@@ -42,6 +42,7 @@ pub struct ClientTracker {
     /// The breaks that have not been acknowledged, with their new states.
     breaks: BTreeMap<ModelLeaseId, LeaseState>,
     used_handles: BTreeSet<HistoryHandleId>,
+    compounded: BTreeSet<HistoryRequestId>,
 }
 
 impl ClientTracker {
@@ -57,6 +58,7 @@ impl ClientTracker {
                 }
             }
             HistoryEvent::Disconnected(client) => self.disconnect(*client),
+            HistoryEvent::Compounded(compound) => self.compounded.extend(compound.requests()),
             HistoryEvent::Cancelled(..)
             | HistoryEvent::Watching(..)
             | HistoryEvent::RecycleBinRead(_)
@@ -64,8 +66,8 @@ impl ClientTracker {
         }
     }
 
-    /// The request for a command. None if it makes no sense now, and for logons, drops and cancellations. `server`
-    /// supplies the current names of files.
+    /// The request for a command. None if it makes no sense now, and for logons, drops, cancellations and compounds.
+    /// `server` supplies the current names of files.
     pub fn operation_for(
         &self,
         client: HistoryClientId,
@@ -77,7 +79,10 @@ impl ClientTracker {
         let is_new = |id: &HistoryHandleId| !self.used_handles.contains(id);
         self.connected.get(&client)?;
         match command {
-            ClientCommand::LogOn { .. } | ClientCommand::Drop | ClientCommand::Cancel(_) => None,
+            ClientCommand::LogOn { .. }
+            | ClientCommand::Drop
+            | ClientCommand::Cancel(_)
+            | ClientCommand::Compound(..) => None,
             ClientCommand::LogOff => Some(ClientOperation::LogOff),
             // [MS-SMB2] 3.3.5.8 does not say what becomes of a CREATE that is in flight.
             ClientCommand::DisconnectTree => {
@@ -118,16 +123,19 @@ impl ClientTracker {
             // Appends that overlap must still fit.
             ClientCommand::OnHandle(id, HandleOperation::Append(_))
             | ClientCommand::Pipelined(id, HandleOperation::Append(_))
+            | ClientCommand::OnSecondChannel(id, HandleOperation::Append(_))
                 if server.size_in_blocks(*id) + self.requests.len() >= usize::from(BLOCKS_MAX) =>
             {
                 None
             }
-            ClientCommand::OnHandle(id, operation) | ClientCommand::Pipelined(id, operation) => {
+            ClientCommand::OnHandle(id, operation)
+            | ClientCommand::Pipelined(id, operation)
+            | ClientCommand::OnSecondChannel(id, operation) => {
                 own(id).filter(|handle| {
                     handle.state == HandleState::Open && applies_to(operation, &handle.request)
                 })?;
                 let mut pending = self.requests_for(*id);
-                let is_pipelined = matches!(command, ClientCommand::Pipelined(..));
+                let is_pipelined = !matches!(command, ClientCommand::OnHandle(..));
                 let is_free = pending.all(|(_, earlier)| {
                     may_overtake(operation, earlier)
                         || is_pipelined && may_pipeline(operation, earlier)
@@ -135,6 +143,35 @@ impl ClientTracker {
                 is_free.then(|| ClientOperation::OnHandle(*id, operation.clone()))
             }
         }
+    }
+
+    /// The requests of a compound. None if it makes no sense now.
+    pub fn compound_for(
+        &self,
+        client: HistoryClientId,
+        id: HistoryHandleId,
+        compound: &CompoundCommand,
+    ) -> Option<Vec<ClientOperation>> {
+        self.connected.get(&client)?;
+        let open = match &compound.open {
+            Some(open) => Some(open).filter(|_| !self.used_handles.contains(&id))?,
+            None => {
+                let is_usable =
+                    |it: &&TrackedHandle| it.client == client && it.state == HandleState::Open;
+                &self.handles.get(&id).filter(is_usable)?.request
+            }
+        };
+        let makes_sense = compound.is_valid()
+            && self.requests_for(id).next().is_none()
+            && compound.operations.iter().all(|operation| applies_to(operation, open));
+        makes_sense.then(|| compound.requests(id))
+    }
+
+    /// The unanswered requests for an open that its client may cancel. A server need not find a part of a compound that it
+    /// has not begun.
+    pub fn cancellable_requests(&self, handle: HistoryHandleId) -> Vec<HistoryRequestId> {
+        let requests = self.requests_for(handle).map(|(id, _)| id);
+        requests.filter(|id| !self.compounded.contains(id)).collect()
     }
 
     /// The unanswered requests that make or use an open.
@@ -206,6 +243,10 @@ impl ClientTracker {
             (ClientOperation::LogOn { .. }, _) => {
                 self.connected.insert(client);
             }
+            // A CLOSE that has inherited the error of a related request has closed nothing.
+            (ClientOperation::OnHandle(_, operation), ModelResponse::Status(status))
+                if operation.is_close()
+                    && ![NtStatus::SUCCESS, NtStatus::FILE_CLOSED].contains(status) => {}
             // The name was outdated, and the open still waits.
             (
                 ClientOperation::Reconnect(..),
@@ -215,7 +256,8 @@ impl ClientTracker {
                 ClientOperation::Open(id, _) | ClientOperation::Replay(id, _),
                 ModelResponse::Opened(grant),
             ) => {
-                let handle = self.handles.get_mut(&id).expect("its CREATE was sent");
+                // The CLOSE of its compound may have been answered first.
+                let Some(handle) = self.handles.get_mut(&id) else { return };
                 handle.state = HandleState::Open;
                 handle.has_lease = grant.caching.epoch != ModelValue::Any;
                 if let ModelValue::Is(durability) = grant.durability {

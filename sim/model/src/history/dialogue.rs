@@ -6,7 +6,7 @@ use holdfast_proto::types::{
     AccessMask, CreateDisposition, FileAttributes, LeaseState, ShareAccess,
 };
 
-use super::{ClientCommand, History, HistoryStep, StepPacing};
+use super::{ClientCommand, CompoundCommand, History, HistoryStep, StepPacing};
 use crate::event::{
     BreakNotification, CreateGrant, ListingEntry, ModelResponse, ModelValue, ReportedChange,
 };
@@ -110,7 +110,19 @@ impl Display for ClientCommand {
             ClientCommand::Pipelined(handle, operation) => {
                 write!(f, "{handle} {operation} pipelined")
             }
+            ClientCommand::OnSecondChannel(handle, operation) => {
+                write!(f, "{handle} {operation} second-channel")
+            }
+            ClientCommand::Compound(handle, compound) => write!(f, "{handle} {compound}"),
         }
+    }
+}
+
+impl Display for CompoundCommand {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        let open = self.open.iter().map(ToString::to_string);
+        let parts: Vec<_> = open.chain(self.operations.iter().map(ToString::to_string)).collect();
+        write!(f, "compound{} {}", flag(!self.is_related, "unrelated"), parts.join(" ; "))
     }
 }
 
@@ -237,8 +249,9 @@ impl Display for ModelResponse {
                 let delete_pending = field("delete-pending", &info.delete_pending);
                 write!(
                     f,
-                    "{delete_pending}{}{}",
+                    "{delete_pending}{}{}{}",
                     field("touched", &info.creation_time),
+                    field("written", &info.write_time),
                     attributes(info.attributes)
                 )
             }

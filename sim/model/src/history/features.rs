@@ -19,12 +19,14 @@ pub enum ServerFeature {
     Appends,
     MetadataWatches,
     Pipelining,
+    Multichannel,
+    Compounds,
 }
 
 pub type ServerFeatures = BTreeSet<ServerFeature>;
 
 impl ServerFeature {
-    pub const ALL: [ServerFeature; 14] = [
+    pub const ALL: [ServerFeature; 16] = [
         ServerFeature::Oplocks,
         ServerFeature::Leases,
         ServerFeature::DirectoryLeases,
@@ -39,6 +41,8 @@ impl ServerFeature {
         ServerFeature::Appends,
         ServerFeature::MetadataWatches,
         ServerFeature::Pipelining,
+        ServerFeature::Multichannel,
+        ServerFeature::Compounds,
     ];
 
     /// The features about attributes, permissions and sizes. Only some histories use any of them.
@@ -76,6 +80,8 @@ impl ServerFeature {
                 ("metadata-watches", "watches of sizes, times and attributes")
             }
             ServerFeature::Pipelining => ("pipelining", "several requests at once on one open"),
+            ServerFeature::Multichannel => ("multichannel", "two channels of one session"),
+            ServerFeature::Compounds => ("compounds", "compounds that change files"),
         }
     }
 }

@@ -4,20 +4,23 @@
 //! for example one on a handle whose CREATE has failed. Any part of a history is therefore a history.
 
 mod clients;
+mod compound;
 mod dialogue;
 mod features;
 mod generator;
 mod pairs;
 mod parser;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::operation::{HandleOperation, HistoryClientId, HistoryHandleId, OpenParameters};
 use crate::path::ModelPath;
 pub use clients::{ClientTracker, HandleState};
+pub use compound::CompoundCommand;
 pub use features::{ServerFeature, ServerFeatures};
 pub use generator::{GenerationMode, RACE_HEAD_START, ServerTopology, generate};
-pub use pairs::RequestPair;
+pub use pairs::{PairSetup, RequestPair};
 pub use parser::HistorySyntaxError;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -72,6 +75,21 @@ pub enum ClientCommand {
     OnHandle(HistoryHandleId, HandleOperation),
     /// Sent although other requests on the open are unanswered.
     Pipelined(HistoryHandleId, HandleOperation),
+    /// Pipelined on another connection of the session. A client with such a step binds that at each logon.
+    OnSecondChannel(HistoryHandleId, HandleOperation),
+    /// Skipped while another request on the open is unanswered.
+    Compound(HistoryHandleId, CompoundCommand),
+}
+
+impl History {
+    /// The clients that need a second channel.
+    pub fn multichannel_clients(&self) -> BTreeSet<HistoryClientId> {
+        let clients = self.steps.iter().filter_map(|step| match step {
+            HistoryStep::Act(client, ClientCommand::OnSecondChannel(..), _) => Some(*client),
+            _ => None,
+        });
+        clients.collect()
+    }
 }
 
 impl ClientCommand {

@@ -10,7 +10,7 @@ use holdfast_proto::types::{
 use super::dialogue::{
     ACCESS, ATTRIBUTES, CACHING, DENIED_ACCESS, DISPOSITIONS, FlagLetters, SHARE,
 };
-use super::{ClientCommand, History, HistoryStep, StepPacing};
+use super::{ClientCommand, CompoundCommand, History, HistoryStep, StepPacing};
 use crate::operation::{
     BLOCKS_MAX, BlockRange, CachingRequest, HandleOperation, HistoryClientId, HistoryHandleId,
     LeaseNumber, LockSequenceNumber, ModelAppInstance, ModelDurability, ModelFileKind,
@@ -153,19 +153,43 @@ fn command(words: &mut LineWords<'_>) -> Option<ClientCommand> {
         handle => HistoryHandleId(handle.strip_prefix('h')?.parse().ok()?),
     };
     let verb = words.next()?;
-    if let Some((_, disposition)) = DISPOSITIONS.iter().find(|(word, _)| *word == verb) {
-        return Some(ClientCommand::Open(handle, open_request(*disposition, words)?));
+    if let Some(disposition) = disposition(verb) {
+        return Some(ClientCommand::Open(handle, open_request(disposition, words)?));
     }
     Some(match verb {
         "reclaim" => ClientCommand::Reclaim(handle),
         "stat" => ClientCommand::Stat(handle, words.parse()?),
         "acknowledge" => ClientCommand::Acknowledge { handle, give_up: words.flag("none") },
         "cancel" => ClientCommand::Cancel(handle),
+        "compound" => ClientCommand::Compound(handle, compound(words)?),
+        _ if words.flag("second-channel") => {
+            ClientCommand::OnSecondChannel(handle, handle_operation(verb, words)?)
+        }
         _ if words.flag("pipelined") => {
             ClientCommand::Pipelined(handle, handle_operation(verb, words)?)
         }
         _ => ClientCommand::OnHandle(handle, handle_operation(verb, words)?),
     })
+}
+
+fn disposition(verb: &str) -> Option<CreateDisposition> {
+    DISPOSITIONS.iter().find(|(word, _)| *word == verb).map(|(_, disposition)| *disposition)
+}
+
+/// Reads requests that are separated by `;`.
+fn compound(words: &mut LineWords<'_>) -> Option<CompoundCommand> {
+    let is_related = !words.flag("unrelated");
+    let mut compound = CompoundCommand { open: None, operations: Vec::new(), is_related };
+    for (index, part) in std::mem::take(&mut words.0).split(|word| *word == ";").enumerate() {
+        let mut part = LineWords(part.to_vec());
+        let verb = part.next()?;
+        match disposition(verb).filter(|_| index == 0) {
+            Some(disposition) => compound.open = Some(open_request(disposition, &mut part)?),
+            None => compound.operations.push(handle_operation(verb, &mut part)?),
+        }
+        words.0.extend(part.0);
+    }
+    compound.is_valid().then_some(compound)
 }
 
 fn open_request(

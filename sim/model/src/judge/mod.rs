@@ -187,6 +187,7 @@ fn state_after(model: &ServerModel, event: &HistoryEvent) -> Option<ServerModel>
         HistoryEvent::Sent(client, id, operation) => {
             changed(&|next| next.submit(*client, *id, operation.clone()))
         }
+        HistoryEvent::Compounded(compound) => changed(&|next| next.join_compound(*compound)),
         HistoryEvent::Cancelled(_, id) => changed(&|next| next.cancel(*id)),
         HistoryEvent::RecycleBinRead(files) => {
             (model.recycled_files() == *files).then(|| model.clone())

@@ -21,8 +21,8 @@ impl ServerModel {
 
     /// True if an unanswered request is about to close the open.
     pub(super) fn is_closing(&self, handle: HistoryHandleId) -> bool {
-        self.requests.values().any(|request| {
-            request.operation.closed_handle() == Some(handle)
+        self.requests.iter().any(|(id, request)| {
+            request.operation.closed_handle() == Some(handle) && !self.awaits_predecessor(*id)
                 || request.earlier_instance == Some(handle)
         })
     }

@@ -148,7 +148,7 @@ impl ModelStep<'_> {
         if !self.opens.contains_key(&handle) {
             return refuse(NtStatus::FILE_CLOSED);
         }
-        let info = queried.clone().unwrap_or_else(|| self.query(handle));
+        let info = queried.clone().unwrap_or_else(|| self.query(id, handle));
         if queried.is_none() && self.requests.len() > 1 && self.either_way() {
             self.request_mut(id).queried = Some(info);
             return Err(StepInterruption::Waits);
@@ -250,6 +250,7 @@ impl ModelStep<'_> {
     }
 
     fn add_stream(&mut self, file: FileId, path: &ModelPath) {
+        self.forget_write_time(file);
         let stream = DataStream { name: path.stream, ..DataStream::default() };
         self.tree.streams.insert(StreamId { file, name: path.stream.map(fold) }, stream);
     }
@@ -375,6 +376,7 @@ impl ModelStep<'_> {
         if stream.name.is_none() {
             self.tree.file_mut(stream.file).attributes = attributes;
         }
+        self.forget_write_time(stream.file);
         let in_use: Vec<StreamId> = self.opens.values().map(|open| open.stream).collect();
         self.tree.streams.retain(|id, _| !id.is_named_stream_of(stream) || in_use.contains(id));
         self.tree.stream_mut(stream).blocks.clear();

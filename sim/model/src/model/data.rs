@@ -8,7 +8,7 @@ use super::locks::RangeAccess;
 use super::step::{ModelStep, StepResult, refuse};
 use crate::deviation::Deviation;
 use crate::event::{HistoryRequestId, ModelResponse, ModelValue};
-use crate::operation::{BlockRange, HistoryHandleId};
+use crate::operation::{BlockRange, HandleOperation, HistoryHandleId};
 
 impl ServerModel {
     /// The size of the stream of an open. 0 if it is closed.
@@ -47,6 +47,7 @@ impl ModelStep<'_> {
         self.prepare_write(id, handle, range)?;
         self.record_unacknowledged(id, handle);
         self.record_write(handle);
+        self.update_write_time(id, handle);
         let blocks = self.blocks(handle);
         let extends = range.end() > blocks.len();
         blocks.resize(blocks.len().max(range.end()), 0);
@@ -89,6 +90,7 @@ impl ModelStep<'_> {
         }
         self.record_unacknowledged(id, handle);
         self.record_write(handle);
+        self.update_write_time(id, handle);
         let zeroed = self.blocks(handle).iter_mut().take(range.end()).skip(range.start());
         zeroed.for_each(|block| *block = 0);
         Ok(())
@@ -109,6 +111,7 @@ impl ModelStep<'_> {
             self.report_modified(handle);
         }
         self.record_unacknowledged(id, handle);
+        self.update_write_time(id, handle);
         self.blocks(handle).resize(size, 0);
         let stream = self.opens[&handle].stream;
         self.tree.stream_mut(stream).unflushed.clear();
@@ -123,6 +126,9 @@ impl ModelStep<'_> {
             self.report_modified(handle);
         }
         self.tree.file_mut(file).creation_time = ModelValue::Is(time);
+        if HandleOperation::touches_write_time(time) {
+            self.set_write_time(handle, time);
+        }
         self.record_modification(handle);
     }
 

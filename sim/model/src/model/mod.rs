@@ -6,6 +6,7 @@
 
 mod app_instances;
 mod close;
+mod compounds;
 mod copy_on_write;
 mod create;
 mod data;
@@ -24,14 +25,16 @@ mod tree;
 mod unacknowledged;
 mod unflushed;
 mod watches;
+mod write_times;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use holdfast_proto::NtStatus;
 use holdfast_proto::types::{AccessMask, CreateAction, LeaseState, ShareAccess};
 
 use crate::deviation::ModelTolerances;
-use crate::event::{HistoryRequestId, ModelResponse, ServerMessage};
+use crate::event::{HistoryRequestId, ModelResponse, SentCompound, ServerMessage};
 use crate::operation::{
     ClientOperation, HistoryClientId, HistoryHandleId, LockSequenceNumber, ModelAppInstance,
     ModelDurability, ModelLeaseId,
@@ -77,6 +80,11 @@ struct PendingRequest {
     overlaps_break: bool,
     /// This change of data was checked while its open still had an exclusive oplock.
     keeps_own_oplock: bool,
+    /// No other request was unanswered at any time since this query was sent.
+    is_undisturbed_query: bool,
+    compound: Option<SentCompound>,
+    /// The error of the related request before this one, until this one has begun.
+    inherited_error: Option<NtStatus>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -161,6 +169,7 @@ impl ServerModel {
         self.prepare_session(client, &operation);
         let is_abandoned = !operation.concerns_session() && !self.is_listening(client);
         let status = if is_abandoned { RequestStatus::Abandoned } else { RequestStatus::Active };
+        let is_undisturbed_query = self.begin_overlap(&operation);
         self.requests.insert(
             id,
             PendingRequest {
@@ -176,6 +185,9 @@ impl ServerModel {
                 may_open_instead: false,
                 overlaps_break: false,
                 keeps_own_oplock: false,
+                is_undisturbed_query,
+                compound: None,
+                inherited_error: None,
             },
         );
     }
@@ -226,6 +238,7 @@ impl ServerModel {
     /// A break follows the response that grants its oplock or lease, or the client ignores it ([MS-SMB2] 3.2.5.19).
     pub fn may_withhold(&self, message: &ServerMessage) -> bool {
         let may_wait = match message {
+            ServerMessage::Response(id, _) if self.has_unfinished_compound(*id) => return true,
             ServerMessage::Response(..) => true,
             ServerMessage::BreakNotification(notification) => self
                 .leases
@@ -282,6 +295,7 @@ impl ServerModel {
                         && later.checked_file == request.checked_file
                         && later.may_open_instead == request.may_open_instead
                         && later.keeps_own_oplock == request.keeps_own_oplock
+                        && later.inherited_error == request.inherited_error
                 }
                 None => request.performed.is_some() || request.operation.is_query(),
             };
@@ -319,8 +333,8 @@ impl ServerModel {
     }
 
     fn actions(&self, tolerances: &ModelTolerances) -> Vec<(ServerAction, ActionObligation)> {
-        let serve =
-            self.requests.keys().map(|id| (ServerAction::Serve(*id), ActionObligation::Must));
+        let ready = self.requests.keys().filter(|id| !self.awaits_predecessor(**id));
+        let serve = ready.map(|id| (ServerAction::Serve(*id), ActionObligation::Must));
         let end =
             self.opens.keys().filter_map(|handle| self.implicit_close_action(*handle, tolerances));
         let optional_breaks = self.leases.keys().flat_map(|id| {

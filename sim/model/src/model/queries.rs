@@ -5,7 +5,7 @@ use holdfast_proto::types::AccessMask;
 use super::step::{ModelStep, StepResult};
 use super::tree::{FileLink, StreamId};
 use crate::deviation::Deviation;
-use crate::event::{ListingEntry, ModelFileInfo, ModelResponse, ModelValue};
+use crate::event::{HistoryRequestId, ListingEntry, ModelFileInfo, ModelResponse, ModelValue};
 use crate::operation::{HistoryHandleId, ModelFileKind};
 
 impl ModelStep<'_> {
@@ -17,7 +17,7 @@ impl ModelStep<'_> {
     }
 
     /// [MS-FSA] 2.1.5.12.6 and 2.1.5.12.27.
-    pub fn query(&mut self, handle: HistoryHandleId) -> ModelResponse {
+    pub fn query(&mut self, id: HistoryRequestId, handle: HistoryHandleId) -> ModelResponse {
         let is_directory = self.tree.kind(self.opens[&handle].stream) == ModelFileKind::Directory;
         let has_any_links = is_directory && self.deviates(Deviation::DirectoryLinkCount);
         let open = &self.opens[&handle];
@@ -34,6 +34,7 @@ impl ModelStep<'_> {
             links: if has_any_links { ModelValue::Any } else { ModelValue::Is(links) },
             delete_pending: ModelValue::Is(delete_pending || links == 0),
             creation_time: file.creation_time,
+            write_time: self.write_time(id, open.stream.file),
             attributes: file.attributes,
         })
     }

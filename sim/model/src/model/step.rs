@@ -183,6 +183,13 @@ impl ModelStep<'_> {
     fn serve(&mut self, id: HistoryRequestId) {
         let request = self.requests[&id].clone();
         let is_cancelled = request.status != RequestStatus::Active;
+        if let Some(status) = request.inherited_error {
+            self.request_mut(id).inherited_error = None;
+            if self.either_way() {
+                self.respond(id, ModelResponse::Status(status));
+            }
+            return;
+        }
         // [MS-SMB2] 3.3.5.16, 3.3.7.1: the server tries to cancel the request.
         let attempt = match request.performed {
             Some(handle) if matches!(*request.operation, ClientOperation::OnHandle(..)) => {
@@ -230,7 +237,12 @@ impl ModelStep<'_> {
                 return;
             }
         };
-        self.requests.remove(&id);
+        self.respond(id, response);
+    }
+
+    fn respond(&mut self, id: HistoryRequestId, response: ModelResponse) {
+        self.pass_on_error(id, &response);
+        let request = self.requests.remove(&id).expect("the request is being served");
         if request.status != RequestStatus::Abandoned {
             self.send(request.client, ServerMessage::Response(id, response));
         }
@@ -280,7 +292,7 @@ impl ModelStep<'_> {
         }
         match operation {
             HandleOperation::Read(range) => return self.read(handle, *range),
-            HandleOperation::Query => return Ok(self.query(handle)),
+            HandleOperation::Query => return Ok(self.query(id, handle)),
             HandleOperation::ListStreams => return Ok(self.list_streams(handle)),
             HandleOperation::List => return self.list(handle),
             HandleOperation::Watch { tree, filter } => return self.watch(handle, *tree, *filter),

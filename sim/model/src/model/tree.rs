@@ -11,6 +11,7 @@ use super::locks::RangeLock;
 use super::step::{ModelStep, StepResult, refuse};
 use super::unacknowledged::UnacknowledgedChange;
 use super::unflushed::UnflushedWrite;
+use super::write_times::ExplicitWriteTime;
 use crate::event::{HistoryRequestId, ModelValue};
 use crate::operation::{HistoryHandleId, ModelFileKind, ModelLeaseId};
 use crate::path::{ModelPath, NameLetter, fold};
@@ -54,6 +55,8 @@ impl StreamId {
 pub(super) struct ModelFile {
     pub kind: ModelFileKind,
     pub creation_time: ModelValue<u8>,
+    /// None if the last write time is one that the server has chosen.
+    pub write_time: Option<ExplicitWriteTime>,
     pub attributes: FileAttributes,
     /// What the access control list denies.
     pub denied: AccessMask,
@@ -138,6 +141,7 @@ impl FileTree {
             ModelFile {
                 kind,
                 creation_time: ModelValue::Any,
+                write_time: None,
                 attributes: FileAttributes::NONE,
                 denied: AccessMask::NONE,
             },

@@ -17,11 +17,12 @@ use holdfast_proto::NtStatus;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::deviation::ModelTolerances;
-use crate::event::{HistoryEvent, HistoryRequestId, ModelResponse, ServerMessage};
+use crate::event::{HistoryEvent, HistoryRequestId, ModelResponse, SentCompound, ServerMessage};
 use crate::history::{ClientCommand, ClientTracker, History, HistoryStep, StepPacing};
 use crate::judge::{JudgeRejection, SearchLimits, ServerActivity};
 use crate::operation::{ClientOperation, HistoryClientId};
-use connections::{ClientConnections, ConnectionEvent};
+pub use connections::SessionPool;
+use connections::{Channel, ClientConnections, ConnectionEvent};
 use requests::WireCodec;
 pub use target::{ConnectError, PlayerTimeouts, TargetServer, TargetShare};
 pub use transcript::HistoryViolation;
@@ -75,6 +76,7 @@ pub async fn play(
     target: &TargetServer,
     directory: &str,
     tolerances: &ModelTolerances,
+    pool: &mut SessionPool,
 ) -> HistoryOutcome {
     let codec = WireCodec::new(target, directory, history.block_size);
     let mut player = HistoryPlayer {
@@ -82,7 +84,7 @@ pub async fn play(
         expects_failures: tolerances.failures,
         expects_exhaustion: tolerances.scarce_descriptors,
         keeps_abandoned_connections: tolerances.server_is_holdfast,
-        connections: ClientConnections::new(target, codec),
+        connections: ClientConnections::new(target, pool, codec, history.multichannel_clients()),
         clients: ClientTracker::default(),
         transcript: HistoryTranscript::new(tolerances),
         last_logons: BTreeMap::new(),
@@ -120,6 +122,9 @@ pub async fn play(
         failures: player.failures,
     };
     player.release_opens().await;
+    if matches!(outcome.verdict, HistoryVerdict::Passed) && player.clients.handles.is_empty() {
+        player.connections.return_to_pool();
+    }
     outcome
 }
 
@@ -231,19 +236,22 @@ impl HistoryPlayer<'_> {
                 self.record(HistoryEvent::Disconnected(client));
             }
             ClientCommand::Cancel(handle) => {
-                let requests = self.clients.requests_for(*handle).map(|(id, _)| id);
-                // A compound is not cancelled: its parts would need a rule each.
-                let requests: Vec<_> = requests
-                    .filter(|_| {
-                        self.clients.handles.get(handle).is_some_and(|it| it.client == client)
-                    })
-                    .collect();
+                let mut requests = self.clients.cancellable_requests(*handle);
+                requests.retain(|_| {
+                    self.clients.handles.get(handle).is_some_and(|it| it.client == client)
+                });
                 if !requests.is_empty() {
                     self.transcript.add_step(step);
                 }
                 for id in requests {
                     self.record(HistoryEvent::Cancelled(client, id));
                     self.connections.cancel(client, id);
+                }
+            }
+            ClientCommand::Compound(handle, compound) => {
+                if let Some(operations) = self.clients.compound_for(client, *handle, compound) {
+                    self.transcript.add_step(step);
+                    self.send_compound(client, &operations, compound.is_related).await;
                 }
             }
             _ => {
@@ -256,9 +264,29 @@ impl HistoryPlayer<'_> {
                     self.record_departure(client);
                 }
                 let id = self.submit(client, operation.clone());
-                self.connections.send(client, id, &operation, &self.clients).await;
+                let channel = match command {
+                    ClientCommand::OnSecondChannel(..) => Channel::Second,
+                    _ => Channel::First,
+                };
+                self.connections.send(client, id, &operation, channel, &self.clients).await;
             }
         }
+    }
+
+    async fn send_compound(
+        &mut self,
+        client: HistoryClientId,
+        operations: &[ClientOperation],
+        is_related: bool,
+    ) {
+        let first = HistoryRequestId(self.next_request + 1);
+        for operation in operations {
+            self.submit(client, operation.clone());
+        }
+        let compound =
+            SentCompound { first, last: HistoryRequestId(self.next_request), is_related };
+        self.record(HistoryEvent::Compounded(compound));
+        self.connections.send_compound(client, compound, operations, &self.clients).await;
     }
 
     /// A client that leaves its connection never learns whether it had failed before.

@@ -13,6 +13,10 @@ use crate::operation::{
 };
 use crate::path::ModelPath;
 
+/// What every SMB 3 server has.
+const ALWAYS_OFFERED: [ServerFeature; 3] =
+    [ServerFeature::MetadataWatches, ServerFeature::Pipelining, ServerFeature::Compounds];
+
 impl DirectorySession<'_> {
     /// Tries the optional features in an empty directory, and leaves files there.
     ///
@@ -82,10 +86,11 @@ impl DirectorySession<'_> {
             (ServerFeature::Attributes, self.probe_attributes(directory, &file).await?),
             (ServerFeature::Permissions, self.probe_permissions(directory, &file).await?),
             (ServerFeature::Appends, appends),
+            (ServerFeature::Multichannel, self.probe_multichannel().await?),
         ];
         let offered =
             offers.into_iter().filter_map(|(feature, is_offered)| is_offered.then_some(feature));
-        Ok(offered.chain([ServerFeature::MetadataWatches, ServerFeature::Pipelining]).collect())
+        Ok(offered.chain(ALWAYS_OFFERED).collect())
     }
 
     /// True if a new file keeps the attribute HIDDEN.

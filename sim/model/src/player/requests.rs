@@ -169,6 +169,24 @@ impl WireCodec {
         vec![request]
     }
 
+    /// The requests of a compound. A related one uses the open of the one before it.
+    pub fn compound_requests(
+        &self,
+        client: HistoryClientId,
+        operations: &[ClientOperation],
+        is_related: bool,
+        clients: &ClientTracker,
+    ) -> Vec<Request> {
+        let requests =
+            operations.iter().enumerate().flat_map(|(index, operation)| match operation {
+                ClientOperation::OnHandle(_, operation) if is_related && index > 0 => {
+                    vec![self.on_handle(client, FileId::ANY, operation)]
+                }
+                _ => self.requests(client, operation, clients),
+            });
+        requests.collect()
+    }
+
     fn name(&self, client: HistoryClientId, path: &ModelPath) -> String {
         let names = path.names.iter().map(|name| format!("\\{name}"));
         let stream = path.stream.map(|stream| format!(":{stream}"));
@@ -455,8 +473,7 @@ fn set_info(
 fn touch(file_id: FileId, time: u8) -> Request {
     let creation_time = FileTime(FIRST_TOUCH + u64::from(time) * TICKS_PER_TOUCH);
     let mut times = FileBasicInformation { creation_time, ..FileBasicInformation::default() };
-    // Later writes through the open must then keep this time, which takes a server more steps.
-    if time % 2 == 1 {
+    if HandleOperation::touches_write_time(time) {
         times.last_write_time = creation_time;
     }
     set_info(file_id, FileInformationClass::BASIC, &times)

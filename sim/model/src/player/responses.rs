@@ -9,7 +9,7 @@ use holdfast_proto::info::notify::{FileAction, decode_changes};
 use holdfast_proto::msg::create::{DurableHandleFlags, LeaseFlags};
 use holdfast_proto::msg::oplock_break::LeaseBreakFlags;
 use holdfast_proto::msg::{CreateResponse, OplockBreakResponse, Response};
-use holdfast_proto::types::{FileAttributes, LeaseState, OplockLevel};
+use holdfast_proto::types::{FileAttributes, FileTime, LeaseState, OplockLevel};
 use holdfast_proto::wire::{DecodeError, Reader};
 
 use super::requests::{FIRST_TOUCH, OPLOCK_LEVELS, TICKS_PER_TOUCH, WireCodec, WireHandle};
@@ -188,13 +188,12 @@ impl WireCodec {
 
     fn file_info(&self, output: &[u8]) -> Result<ModelResponse, BadMessage> {
         let all = FileAllInformation::decode(&mut Reader::new(output))?;
-        let touch = all.basic.creation_time.0.checked_sub(FIRST_TOUCH);
-        let touch = touch.and_then(|ticks| u8::try_from(ticks / TICKS_PER_TOUCH).ok());
         Ok(ModelResponse::Info(ModelFileInfo {
             size: self.size(all.standard.end_of_file),
             links: ModelValue::Is(all.standard.number_of_links),
             delete_pending: ModelValue::Is(all.standard.delete_pending),
-            creation_time: touch.map_or(ModelValue::Any, ModelValue::Is),
+            creation_time: touch_value(all.basic.creation_time),
+            write_time: touch_value(all.basic.last_write_time),
             attributes: all.basic.attributes & (FileAttributes::READONLY | FileAttributes::HIDDEN),
         }))
     }
@@ -230,6 +229,13 @@ impl WireCodec {
         entries.sort();
         Ok(ModelResponse::Entries(entries))
     }
+}
+
+/// The value of the touch that sets this time. Any other time matches none that the model demands.
+fn touch_value(time: FileTime) -> ModelValue<u8> {
+    let ticks = time.0.checked_sub(FIRST_TOUCH);
+    let value = ticks.and_then(|ticks| u8::try_from(ticks / TICKS_PER_TOUCH).ok());
+    value.map_or(ModelValue::Any, ModelValue::Is)
 }
 
 /// The entries of a listing, without `.` and `..`.

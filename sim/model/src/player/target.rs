@@ -11,6 +11,7 @@ use holdfast_client::{
 use holdfast_proto::NtStatus;
 use holdfast_proto::crypto::Cipher;
 use holdfast_proto::msg::Envelope;
+use holdfast_proto::msg::negotiate::GlobalCapabilities;
 use holdfast_proto::types::{ClientGuid, FileTime, Guid, SessionId};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -85,6 +86,12 @@ pub(super) struct LoggedOnConnection {
 }
 
 impl LoggedOnConnection {
+    /// True if another connection can be bound to the session. The client cannot share the keys of an encrypted one.
+    pub fn allows_binding(&self) -> bool {
+        self.logged_on.server.capabilities.contains(GlobalCapabilities::MULTI_CHANNEL)
+            && !self.logged_on.is_encrypted
+    }
+
     pub fn envelope(&self) -> Envelope {
         Envelope {
             session: self.logged_on.session,
@@ -107,6 +114,17 @@ pub(super) struct LogonParameters<'a> {
     pub client_guid: ClientGuid,
     /// The client's last session. A logon replaces it, even if it fails later.
     pub session: &'a mut SessionId,
+    pub channel: ChannelRole<'a>,
+}
+
+/// What a connection is to its session.
+#[derive(Clone, Copy)]
+pub(super) enum ChannelRole<'a> {
+    Only,
+    /// Another one may be bound later.
+    First,
+    /// It is bound to the session of this connection.
+    Second(&'a LoggedOnConnection),
 }
 
 struct KeyRandom(fn(&mut [u8]));
@@ -149,6 +167,13 @@ impl TargetServer {
         };
         let stream = connect.await.map_err(|error| ConnectError::Socket(address, error))?;
         let connection = ClientConnection::with_observer(stream, watcher, observer);
+        let (previous_session, bind_to_session) = match login.channel {
+            ChannelRole::Only | ChannelRole::First => (*login.session, SessionId(0)),
+            ChannelRole::Second(first) => {
+                connection.prepare_binding(&first.connection);
+                (SessionId(0), first.logged_on.session)
+            }
+        };
         let logon = LogonAttempt {
             user: &self.user,
             password: &self.password,
@@ -157,13 +182,14 @@ impl TargetServer {
                 server: &address.ip().to_string(),
                 domain: &self.domain,
                 ciphers: &[Cipher::Aes128Gcm, Cipher::Aes128Ccm],
+                multichannel: !matches!(login.channel, ChannelRole::Only),
                 expects_cluster: false,
                 ..ClientOffer::FOR_CLUSTER
             },
             workstation: "MODEL",
             client_guid: login.client_guid,
-            previous_session: *login.session,
-            bind_to_session: SessionId(0),
+            previous_session,
+            bind_to_session,
             prefers_gmac: false,
             time: FileTime(0),
             negotiate_timeout: response_timeout,

@@ -215,6 +215,12 @@ impl DialoguePrinter {
             HistoryEvent::Sent(_, id, _) => {
                 self.steps.insert(*id, self.last_step.clone());
             }
+            HistoryEvent::Compounded(compound) => {
+                for (id, number) in compound.requests().zip(1..) {
+                    let step = self.last_step.replacen("compound", &format!("part-{number}"), 1);
+                    self.steps.insert(id, step);
+                }
+            }
             HistoryEvent::Received(client, message) => {
                 self.comment(&self.describe(*client, message))
             }

@@ -11,9 +11,10 @@ use holdfast_proto::msg::tree_connect::ShareCapabilities;
 use holdfast_proto::msg::{CreateRequest, CreateResponse, Request, Response};
 use holdfast_proto::types::{AccessMask, CreateDisposition, FileAttributes, FileId, SessionId};
 
+use super::SessionPool;
 use super::requests::WireCodec;
 use super::responses::{directory_entries, kind};
-use super::target::{ConnectError, LoggedOnConnection, LogonParameters, TargetServer};
+use super::target::{ChannelRole, ConnectError, LoggedOnConnection, LogonParameters, TargetServer};
 use crate::operation::{
     BLOCKS_MAX, BlockRange, HandleOperation, HistoryClientId, HistoryHandleId, ModelFileKind,
     OpenParameters, ShareKind,
@@ -71,9 +72,41 @@ impl<'a> DirectorySession<'a> {
             share,
             client_guid: target.new_guid(),
             session: &mut SessionId(0),
+            channel: ChannelRole::Only,
         };
         let link = target.log_on(login, Arc::new(IgnoringWatcher), |_| {}).await?;
         Ok(DirectorySession { target, link })
+    }
+
+    /// Creates a directory through the first node, in a session that the pool keeps.
+    ///
+    /// # Errors
+    /// The name exists, or the server refuses or does not answer.
+    pub async fn create_directory_in_pool(
+        target: &'a TargetServer,
+        pool: &mut SessionPool,
+        path: &str,
+    ) -> Result<(), WorkspaceError> {
+        let session = match pool.workspace.take() {
+            Some(link) => DirectorySession { target, link },
+            None => DirectorySession::connect(target, 0, 0).await?,
+        };
+        session.create_directory(path).await?;
+        pool.workspace = Some(session.link);
+        Ok(())
+    }
+
+    /// True if the first node binds a second channel to a session.
+    pub(super) async fn probe_multichannel(&self) -> Result<bool, ConnectError> {
+        let client_guid = self.target.new_guid();
+        let log_on = async |channel| {
+            let session = &mut SessionId(0);
+            let login = LogonParameters { node: 0, share: 0, client_guid, session, channel };
+            self.target.log_on(login, Arc::new(IgnoringWatcher), |_| {}).await
+        };
+        let first = log_on(ChannelRole::First).await?;
+        // A balancer in front of a cluster may pass the second connection to another node, which refuses it.
+        Ok(first.allows_binding() && log_on(ChannelRole::Second(&first)).await.is_ok())
     }
 
     /// What the server has announced for the share.

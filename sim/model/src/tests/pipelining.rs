@@ -1,9 +1,10 @@
 //! Several requests at once on one open.
 
 use holdfast_proto::NtStatus;
+use holdfast_proto::types::FileAttributes;
 
 use super::{TestDialogue, created, history_in_mode, opened};
-use crate::event::{ModelResponse, ModelValue};
+use crate::event::{ModelFileInfo, ModelResponse, ModelValue};
 use crate::history::GenerationMode;
 
 const FILE_CLOSED: ModelResponse = ModelResponse::Status(NtStatus::FILE_CLOSED);
@@ -44,6 +45,44 @@ fn a_rename_does_not_take_effect_after_the_close_of_its_open() {
         dialogue.respond(rename, renamed.clone());
         assert_eq!(dialogue.is_accepted(), is_right, "{found:?}, {renamed:?}");
     }
+}
+
+/// The response to a query of a file of two blocks that `touch 1` has touched.
+fn touched(write_time: ModelValue<u8>) -> ModelResponse {
+    ModelResponse::Info(ModelFileInfo {
+        size: ModelValue::Is(2),
+        links: ModelValue::Is(1),
+        delete_pending: ModelValue::Is(false),
+        creation_time: ModelValue::Is(1),
+        write_time,
+        attributes: FileAttributes::NONE,
+    })
+}
+
+#[test]
+fn a_write_under_way_does_not_undo_the_write_time_of_its_open() {
+    for (write_time, is_right) in [(ModelValue::Is(1), true), (ModelValue::Any, false)] {
+        let mut dialogue = TestDialogue::new();
+        dialogue.exchange("c0 h1 create a access=rw share=rwd", created());
+        let write = dialogue.send("c0 h1 write 0..2 7");
+        dialogue.exchange("c0 h1 touch 1 pipelined", ModelResponse::SUCCESS);
+        dialogue.exchange("c0 h1 query pipelined", touched(ModelValue::Any));
+        dialogue.respond(write, ModelResponse::SUCCESS);
+        dialogue.exchange("c0 h1 close", ModelResponse::SUCCESS);
+        dialogue.exchange("c1 h2 stat a", touched(write_time));
+        assert_eq!(dialogue.is_accepted(), is_right, "{write_time:?}");
+    }
+}
+
+#[test]
+fn a_write_of_another_open_changes_a_write_time_that_was_set() {
+    let mut dialogue = TestDialogue::new();
+    dialogue.exchange("c0 h1 create a access=rw share=rwd", created());
+    dialogue.exchange("c0 h1 touch 1", ModelResponse::SUCCESS);
+    dialogue.exchange("c1 h2 open a access=w share=rwd", opened());
+    dialogue.exchange("c1 h2 write 0..2 7", ModelResponse::SUCCESS);
+    dialogue.exchange("c0 h1 query", touched(ModelValue::Any));
+    assert!(dialogue.is_accepted());
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Draws histories. The generator follows the model, so that most commands find what they need.
 
 mod commands;
+mod compounds;
 mod departures;
 mod locks;
 mod metadata;
@@ -16,7 +17,8 @@ use std::time::Duration;
 
 use super::clients::TrackedHandle;
 use super::{
-    ClientCommand, ClientTracker, HandleState, History, HistoryStep, ServerFeatures, StepPacing,
+    ClientCommand, ClientTracker, CompoundCommand, HandleState, History, HistoryStep,
+    ServerFeatures, StepPacing,
 };
 use crate::deviation::ModelTolerances;
 use crate::event::{HistoryEvent, HistoryRequestId};
@@ -66,6 +68,8 @@ pub struct ServerTopology {
 
 struct HistoryGenerator<'a> {
     random: Rng,
+    /// Decides about compounds and channels.
+    framing_random: Rng,
     topology: &'a ServerTopology,
     profile: GeneratorProfile,
     /// The share of each client.
@@ -78,16 +82,19 @@ struct HistoryGenerator<'a> {
     /// The paths of the steps since the server has last settled. Further steps prefer them, so that they race.
     burst_paths: Vec<ModelPath>,
     next_handle: u16,
+    next_request: u32,
 }
 
 /// The history of a seed. Equal arguments give equal histories.
 pub fn generate(seed: u64, mode: GenerationMode, topology: &ServerTopology) -> History {
     let mut random = Rng::with_seed(seed);
+    let mut framing_random = Rng::with_seed(seed.rotate_left(41));
     let profile = GeneratorProfile::draw(&mut random, topology)
         .with_random_focus(&mut Rng::with_seed(!seed), topology)
         .with_random_metadata(&mut Rng::with_seed(seed.reverse_bits()), topology)
         .with_random_races(&mut Rng::with_seed(seed.swap_bytes()))
-        .with_random_pipelining(&mut Rng::with_seed(seed.rotate_left(23)), topology);
+        .with_random_pipelining(&mut Rng::with_seed(seed.rotate_left(23)), topology)
+        .with_random_framing(&mut framing_random, topology);
     let share_count = topology.shares.len() as u8;
     let ordinary_share = topology.shares.iter().position(|share| !share.continuously_available);
     let available_share = topology.shares.iter().position(|share| share.continuously_available);
@@ -104,6 +111,7 @@ pub fn generate(seed: u64, mode: GenerationMode, topology: &ServerTopology) -> H
     let block_size = if random.u8(..4) == 0 { 1024 } else { 1 };
     let mut generator = HistoryGenerator {
         random,
+        framing_random,
         topology,
         profile,
         shares,
@@ -113,6 +121,7 @@ pub fn generate(seed: u64, mode: GenerationMode, topology: &ServerTopology) -> H
         steps: Vec::new(),
         burst_paths: Vec::new(),
         next_handle: 1,
+        next_request: 0,
     };
     if let Some(prologue) = generator.profile.prologue {
         generator.play_prologue(prologue);
@@ -135,6 +144,10 @@ impl HistoryGenerator<'_> {
 
     fn pick<T: Clone>(&mut self, items: &[T]) -> T {
         items[self.random.usize(..items.len())].clone()
+    }
+
+    fn is_mac(&self, client: HistoryClientId) -> bool {
+        self.has_macs && client.0.is_multiple_of(2)
     }
 
     fn new_handle(&mut self) -> HistoryHandleId {
@@ -173,6 +186,7 @@ impl HistoryGenerator<'_> {
                     self.maybe_leave_during_request();
                     self.maybe_overtake_change();
                     self.maybe_close_during_requests();
+                    self.maybe_set_time_during_write();
                 }
             }
             let Some((client, command)) = self.next_command() else { continue };
@@ -205,6 +219,7 @@ impl HistoryGenerator<'_> {
             .or_else(|| self.react_to_break_or_loss())
             .or_else(|| self.random_command())
             .filter(|(_, command)| self.has_room_for(command))
+            .map(|(client, command)| (client, self.maybe_compound(client, command)))
     }
 
     /// The name that a command opens or gives to a file, or else the name of its open.
@@ -216,7 +231,12 @@ impl HistoryGenerator<'_> {
                 _,
                 HandleOperation::Rename { to: path, .. } | HandleOperation::Link(path),
             ) => Some(path.clone()),
-            ClientCommand::OnHandle(handle, _) => self.model.path_of(*handle),
+            ClientCommand::Compound(_, CompoundCommand { open: Some(open), .. }) => {
+                Some(open.path.clone())
+            }
+            ClientCommand::OnHandle(handle, _) | ClientCommand::Compound(handle, _) => {
+                self.model.path_of(*handle)
+            }
             _ => None,
         }
     }
@@ -288,8 +308,7 @@ impl HistoryGenerator<'_> {
         pace: StepPacing,
     ) -> bool {
         if let ClientCommand::Open(_, open) = &mut command
-            && self.has_macs
-            && client.0.is_multiple_of(2)
+            && self.is_mac(client)
         {
             open.apple = true;
             // A Mac asks for persistence where it can, and then for no lease.
@@ -309,7 +328,14 @@ impl HistoryGenerator<'_> {
                 self.model.disconnect(client);
             }
             ClientCommand::Cancel(handle) => {
-                self.clients.requests_for(*handle).for_each(|(id, _)| self.model.cancel(id));
+                for id in self.clients.cancellable_requests(*handle) {
+                    self.model.cancel(id);
+                }
+            }
+            ClientCommand::Compound(handle, compound) => {
+                if !self.submit_compound(client, *handle, compound) {
+                    return false;
+                }
             }
             _ => match self.clients.operation_for(client, &command, &self.model) {
                 Some(operation) => self.submit(client, operation),
@@ -328,7 +354,8 @@ impl HistoryGenerator<'_> {
     }
 
     fn submit(&mut self, client: HistoryClientId, operation: ClientOperation) {
-        let id = HistoryRequestId(self.steps.len() as u32);
+        let id = HistoryRequestId(self.next_request);
+        self.next_request += 1;
         self.clients.observe(&HistoryEvent::Sent(client, id, operation.clone()));
         self.model.submit(client, id, operation);
     }

@@ -11,6 +11,8 @@ use crate::operation::{HandleOperation, HistoryHandleId, ModelFileKind};
 
 /// How likely a burst is a CLOSE behind other requests on its open.
 const CLOSE_BURST_PERCENT: u8 = 25;
+/// How likely a burst sets the last write time behind writes.
+const TIME_BURST_PERCENT: u8 = 15;
 /// How likely a command is for the open of an unanswered request.
 const SAME_OPEN_PERCENT: u8 = 60;
 /// Commands whose effect the response to a CLOSE, or an open by another client, can show.
@@ -35,6 +37,9 @@ impl HistoryGenerator<'_> {
                 if operation == HandleOperation::Close && is_file && self.random.bool() {
                     operation = HandleOperation::CloseWithSize;
                 }
+                if self.uses(ServerFeature::Multichannel) && self.framing_random.bool() {
+                    return ClientCommand::OnSecondChannel(handle, operation);
+                }
                 ClientCommand::Pipelined(handle, operation)
             }
             command => command,
@@ -49,7 +54,10 @@ impl HistoryGenerator<'_> {
         });
         let mut burst = steps.take_while(|(_, pace)| *pace != StepPacing::Settle);
         let handle = burst.find_map(|step| match step {
-            (ClientCommand::Pipelined(handle, _), StepPacing::Overlap) => Some(*handle),
+            (
+                ClientCommand::Pipelined(handle, _) | ClientCommand::OnSecondChannel(handle, _),
+                StepPacing::Overlap,
+            ) => Some(*handle),
             _ => None,
         })?;
         self.percent(SAME_OPEN_PERCENT).then_some(handle)
@@ -86,5 +94,31 @@ impl HistoryGenerator<'_> {
             });
         }
         self.append_step(client, ClientCommand::Echo, StepPacing::Settle);
+    }
+
+    /// Perhaps sends writes and a last write time on one open, as a program does that copies a file, and then queries the time.
+    pub(super) fn maybe_set_time_during_write(&mut self) {
+        let is_possible = self.uses(ServerFeature::Pipelining) && self.clients.requests.is_empty();
+        if !is_possible || !self.percent(TIME_BURST_PERCENT) {
+            return;
+        }
+        let Some((client, ClientCommand::OnHandle(handle, write))) =
+            self.on_handle(CommandKind::Write)
+        else {
+            return;
+        };
+        let touch = HandleOperation::Touch(self.steps.len() as u8 | 1);
+        let mut burst = [write.clone(), write, touch];
+        self.random.shuffle(&mut burst);
+        for operation in burst {
+            self.append_step(
+                client,
+                ClientCommand::OnHandle(handle, operation),
+                StepPacing::Overlap,
+            );
+        }
+        self.append_step(client, ClientCommand::Echo, StepPacing::Settle);
+        let query = ClientCommand::OnHandle(handle, HandleOperation::Query);
+        self.append_step(client, query, StepPacing::Settle);
     }
 }

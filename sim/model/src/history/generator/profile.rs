@@ -197,6 +197,24 @@ impl GeneratorProfile {
         self
     }
 
+    /// Perhaps adds compounds, and a second channel to pipelining.
+    pub fn with_random_framing(mut self, random: &mut Rng, topology: &ServerTopology) -> Self {
+        if random.u8(..3) == 0 && topology.features.contains(&ServerFeature::Compounds) {
+            self.features.insert(ServerFeature::Compounds);
+        }
+        // The break of an oplock could overtake its grant on the other channel, and names an open that is unknown then.
+        if random.u8(..3) > 0
+            && topology.features.contains(&ServerFeature::Multichannel)
+            && self.features.contains(&ServerFeature::Pipelining)
+            && !self.features.contains(&ServerFeature::Oplocks)
+        {
+            self.features.insert(ServerFeature::Multichannel);
+            // With several channels, [MS-SMB2] 3.3.5.14 checks the sequences of all opens. The model does that for lasting ones.
+            self.lock_sequence_percent = 0;
+        }
+        self
+    }
+
     /// Prefers up to three random kinds, and those that change names or end opens. A race needs several of them in a row.
     pub fn favour_races(&mut self, random: &mut Rng) {
         let mut candidates = self.kinds.clone();
@@ -222,11 +240,8 @@ impl GeneratorProfile {
                 ServerFeature::HardLinks => random.u8(..if favours_one_node { 6 } else { 2 }) == 0,
                 ServerFeature::ZeroData => true,
                 ServerFeature::AppInstances => random.u8(..5) == 0,
-                ServerFeature::Attributes
-                | ServerFeature::Permissions
-                | ServerFeature::Appends
-                | ServerFeature::MetadataWatches
-                | ServerFeature::Pipelining => false,
+                // The others are drawn from random numbers of their own.
+                _ => false,
             };
             if is_used {
                 features.insert(*feature);

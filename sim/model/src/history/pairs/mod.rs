@@ -1,25 +1,33 @@
 //! Enumerates pairs of requests: the first one stalls, the second one overtakes it, and a third client looks at the files.
 
 mod kinds;
+mod observers;
+mod script;
 
-use super::{History, RACE_HEAD_START};
-use kinds::{KINDS, RequestKind};
+use std::fmt;
 
-/// The time for each request that overtakes the first one. Waiting for its response would end the race if it waits for that one.
-const OVERTAKE_PAUSE: &str = "pause 35000us";
+use kinds::{KINDS, RequestKind, SLOW_WRITE};
+use observers::{OBSERVERS, Observer, REFUSED_OBSERVERS};
 
-/// The files of [`kinds`]. The pause lets a node that works alone get its delegations.
-const SCENE: &str = "
-    c0 h10 create d directory access=r share=rwd
-    c0 h10 close
-    c0 h11 create e directory access=r share=rwd
-    c0 h11 close
-    c0 h12 create d/a access=w share=rwd
-    c0 h12 write 0..2 1
-    c0 h12 close
-    c0 h13 create d/b access=w share=rwd
-    c0 h13 close
-    pause 10000us";
+/// The cluster and the share on which a pair is played.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum PairSetup {
+    WithoutDelegation,
+    /// On the continuously available share, where the log still decides about names.
+    Delegation,
+    /// On the other share, where the holder of an exclusive delegation also decides about names.
+    DelegatedNames,
+}
+
+impl PairSetup {
+    pub const ALL: [PairSetup; 3] =
+        [PairSetup::WithoutDelegation, PairSetup::Delegation, PairSetup::DelegatedNames];
+
+    /// The number of the share. The first one is continuously available.
+    fn share(self) -> u8 {
+        u8::from(self == PairSetup::DelegatedNames)
+    }
+}
 
 /// Where the second request is sent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -29,40 +37,17 @@ enum Placement {
     OtherNode,
 }
 
-/// How a client of a third node notices what the two requests have done.
-#[derive(PartialEq, Eq, Debug)]
-struct Observer {
-    /// Steps before the two requests.
-    preparation: &'static str,
-    /// Steps after the second request.
-    probes: &'static [&'static str],
+impl Placement {
+    const ALL: [Placement; 3] = [Placement::SameOpen, Placement::SameNode, Placement::OtherNode];
+
+    fn name(self) -> &'static str {
+        match self {
+            Placement::SameOpen => "same-open",
+            Placement::SameNode => "same-node",
+            Placement::OtherNode => "other-node",
+        }
+    }
 }
-
-/// CREATEs that a server can refuse from its storage alone, until a change has happened.
-const OLD_NAME_PROBE: &str = "c2 h21 create d/a access=r share=rwd";
-const NEW_NAME_PROBE: &str = "c2 h22 open e/a access=r share=rwd";
-
-static OBSERVERS: [Observer; 3] = [
-    Observer {
-        preparation: "",
-        probes: &[
-            OLD_NAME_PROBE,
-            // A lease shows whatever disturbs its file afterwards.
-            "c2 h22 open e/a access=r share=rwd lease=RH key=22",
-            "c2 h23 open d/a:s access=r share=rwd",
-        ],
-    },
-    Observer {
-        preparation: "c2 h20 open d/a access=r share=rwd lease=R key=20",
-        probes: &["c2 h20 query", "c2 h20 read 0..4 pipelined", NEW_NAME_PROBE],
-    },
-    Observer {
-        preparation: "c2 h20 open . directory access=r share=rwd
-                      c2 h20 watch tree
-                      c2 h24 open d directory access=r share=rwd lease=R key=24",
-        probes: &[OLD_NAME_PROBE, NEW_NAME_PROBE],
-    },
-];
 
 /// One case of the enumeration. It is played once for each step at which the server can stall its first request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -74,72 +59,60 @@ pub struct RequestPair {
 }
 
 impl RequestPair {
-    /// Every case, always in the same order.
-    pub fn all() -> Vec<RequestPair> {
+    /// Every case of a setup, always in the same order.
+    pub fn all(setup: PairSetup) -> Vec<RequestPair> {
         let mut pairs = Vec::new();
-        for (first, second) in
-            KINDS.iter().flat_map(|first| KINDS.iter().map(move |it| (first, it)))
-        {
-            for placement in [Placement::SameOpen, Placement::SameNode, Placement::OtherNode] {
-                let cases = OBSERVERS.iter().map(|observer| RequestPair {
-                    first,
-                    second,
-                    placement,
-                    observer,
-                });
-                pairs.extend(cases.filter(RequestPair::is_possible));
+        let mut add = |first, second, observers: &'static [Observer]| {
+            for placement in Placement::ALL {
+                let pair = |observer| RequestPair { first, second, placement, observer };
+                pairs.extend(observers.iter().map(pair));
             }
+        };
+        for first in KINDS {
+            KINDS.iter().for_each(|second| add(first, second, &OBSERVERS));
         }
+        for (grant, observer) in &REFUSED_OBSERVERS {
+            add(&SLOW_WRITE, grant, std::slice::from_ref(observer));
+        }
+        pairs.retain(|pair| {
+            pair.is_possible() && (setup != PairSetup::DelegatedNames || pair.has_sole_user())
+        });
         pairs
     }
 
+    /// True if `filter` is the beginning of the pair's name, in whole parts. The part `*` stands for any.
+    pub fn matches(&self, filter: &str) -> bool {
+        let mut names = self.names().into_iter();
+        filter.split('|').all(|part| names.next().is_some_and(|name| part == "*" || part == name))
+    }
+
+    fn names(&self) -> [&'static str; 4] {
+        [self.first.name, self.second.name, self.placement.name(), self.observer.name]
+    }
+
     /// Two requests can share an open if they need the same kind of open, and the first one does not end it. Any request can be
-    /// followed by the departure of its client.
+    /// followed by the departure of its client, which then has the opens of that request and no others.
     fn is_possible(&self) -> bool {
         let ends_open = self.first.is_departure() || self.first.request.starts_with("close");
         let needs_same_open = self.first.open.is_some() && self.first.open == self.second.open;
+        let is_plain_departure = self.second.is_departure() && self.second.uses("d/a");
         self.placement != Placement::SameOpen
-            || !self.first.is_departure() && self.second.is_departure()
+            || !self.first.is_departure() && is_plain_departure
             || !ends_open && needs_same_open
     }
 
-    /// The history of the case on one share of a server with three nodes.
-    pub fn history(&self, share: u8) -> History {
-        self.dialogue(share).parse().expect("the kinds and observers are valid steps")
+    /// True if no other node has anything open in `d` when the first request is sent. Only then is its delegation exclusive.
+    fn has_sole_user(&self) -> bool {
+        let has_remote_open = self.placement == Placement::OtherNode
+            && self.second.open.is_some_and(|open| open.starts_with("open d"));
+        self.observer.observation.before.is_empty() && !has_remote_open
     }
+}
 
-    fn dialogue(&self, share: u8) -> String {
-        let second_node = u8::from(self.placement == Placement::OtherNode);
-        let (second_client, second_handle) = match self.placement {
-            Placement::SameOpen => ("c0", "h1"),
-            Placement::SameNode | Placement::OtherNode => ("c1", "h2"),
-        };
-        let requests = [("c0", "h1", self.first), (second_client, second_handle, self.second)];
-        let mut lines = vec![
-            format!("c0 logon node=0 share={share}"),
-            format!("c1 logon node={second_node} share={share}"),
-            format!("c2 logon node=2 share={share}"),
-            SCENE.to_owned(),
-            self.observer.preparation.to_owned(),
-        ];
-        let own_opens = if self.placement == Placement::SameOpen { 1 } else { 2 };
-        for (client, handle, kind) in &requests[..own_opens] {
-            lines.extend(kind.open.map(|open| format!("{client} {handle} {open}")));
-        }
-        for (client, handle, kind) in requests {
-            lines.extend(kind.preparation.map(|step| format!("{client} {handle} {step}")));
-        }
-        let [first, second] = requests.map(|(client, handle, kind)| match kind.open {
-            _ if kind.is_departure() => format!("{client} {} &", kind.request),
-            Some(_) => format!("{client} {handle} {} pipelined &", kind.request),
-            None => format!("{client} {handle} {} &", kind.request),
-        });
-        lines.extend([first, format!("pause {}us", RACE_HEAD_START.as_micros()), second]);
-        lines.extend(
-            self.observer.probes.iter().map(|probe| format!("{OVERTAKE_PAUSE}\n{probe} &")),
-        );
-        lines.push("c2 echo".to_owned());
-        lines.join("\n")
+/// The name of the case: its two kinds, its placement and its observer.
+impl fmt::Display for RequestPair {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.names().join("|"))
     }
 }
 
@@ -177,11 +150,12 @@ mod tests {
         })
     }
 
+    const PLAIN: PairSetup = PairSetup::WithoutDelegation;
     const OPERATIONS: usize = 19;
 
     #[test]
     fn every_operation_but_the_listings_is_a_request_of_some_pair() {
-        let steps = RequestPair::all().into_iter().flat_map(|pair| pair.history(0).steps);
+        let steps = RequestPair::all(PLAIN).into_iter().flat_map(|pair| pair.history(PLAIN).steps);
         let numbers = steps.filter_map(|step| match step {
             HistoryStep::Act(client, ClientCommand::Pipelined(_, operation), _)
                 if client.0 == 1 =>
@@ -191,5 +165,29 @@ mod tests {
             _ => None,
         });
         assert_eq!(numbers.collect::<BTreeSet<_>>(), (0..OPERATIONS).collect());
+    }
+
+    #[test]
+    fn each_case_has_a_name_of_its_own() {
+        let pairs = RequestPair::all(PLAIN);
+        assert_eq!(
+            pairs.iter().map(ToString::to_string).collect::<BTreeSet<_>>().len(),
+            pairs.len()
+        );
+    }
+
+    #[test]
+    fn a_filter_selects_by_the_parts_of_a_name() {
+        let selected = |filter| {
+            let pairs = RequestPair::all(PLAIN).into_iter().filter(|pair| pair.matches(filter));
+            pairs.map(|pair| pair.to_string()).collect::<Vec<_>>()
+        };
+        assert_eq!(selected("rename|close").len(), 9);
+        assert_eq!(
+            selected("*|*|other-node|refused-open"),
+            ["write|open-read-lease|other-node|refused-open"]
+        );
+        assert!(selected("rename|close|same-open|names|more").is_empty());
+        assert!(selected("renam|close").is_empty());
     }
 }
