@@ -228,6 +228,148 @@ planted_bugs! {
     ClaimNotRecalled = "claim-not-recalled",
     /// A node agrees to the claim of a file that it has open outside the log.
     OpenFileClaimed = "open-file-claimed",
+    /// A node keeps its own claim of a file when it agrees to another node's.
+    PassedClaimKept = "passed-claim-kept",
+    /// A node keeps a claim that was recalled.
+    RecalledClaimKept = "recalled-claim-kept",
+    /// A claim counts although it was recalled before all nodes had replied.
+    RecalledAttemptGranted = "recalled-attempt-granted",
+    /// The recall of a claim is confirmed although the file's opens are not in the log.
+    RecalledFileNotRecorded = "recalled-file-not-recorded",
+    /// A node agrees to the claim of a file while its own attempt is under way.
+    ClaimsCross = "claims-cross",
+    /// A file is claimed although the log has it, or a command about it is on its way there.
+    SubmittedFileClaimed = "submitted-file-claimed",
+    /// A file is claimed although a command about it with an unknown outcome may still reach the log.
+    UnsettledFileClaimed = "unsettled-file-claimed",
+    /// A node forgets a claim whose shared delegation it has not applied yet.
+    EarlyClaimForgotten = "early-claim-forgotten",
+    /// A claim is used while its shared delegation is being returned.
+    ClaimUsedDuringReturn = "claim-used-during-return",
+    /// A claim does not need the agreement of suspected nodes.
+    ClaimSkipsSuspected = "claim-skips-suspected",
+    /// A claim is used before its node has applied what the other nodes had applied.
+    ClaimBeforeApplied = "claim-before-applied",
+    /// A claim covers a path on which a rename would not recall it.
+    ClaimThroughOtherPath = "claim-through-other-path",
+    /// A claim covers an open that deletes its file when it is closed.
+    ClaimDeletesOnClose = "claim-deletes-on-close",
+    /// A claim covers a step that concerns the clients that cache or watch the directory.
+    ClaimChangesDirectory = "claim-changes-directory",
+    /// A claim spares a transient open its read index although the log has the file.
+    ClaimHidesLoggedOpens = "claim-hides-logged-opens",
+    /// A transient open reads a security descriptor although another node may have granted an oplock under a claim.
+    ClaimedOplockOverlooked = "claimed-oplock-overlooked",
+    /// A node uses a shared directory in which files were claimed before it joined.
+    LateJoinerIgnoresClaims = "late-joiner-ignores-claims",
+    /// A directory is delegated to one node while others hold shared delegations of it.
+    DelegatedWhileShared = "delegated-while-shared",
+    /// A shared delegation is granted while one node holds the whole directory.
+    SharedWhileDelegated = "shared-while-delegated",
+    /// A shared delegation is granted although its directory can be renamed without a recall.
+    SharedWhileMovable = "shared-while-movable",
+    /// A create takes one commit although a request waits for its directory.
+    StagedDespiteWaiters = "staged-despite-waiters",
+    /// A create takes one commit although its directory is open through another node.
+    StagedDespiteForeignOpen = "staged-despite-foreign-open",
+    /// A create takes one commit although a client caches the listing of its directory.
+    StagedDespiteLease = "staged-despite-lease",
+    /// A create takes one commit although a directory above it is watched as a tree.
+    StagedDespiteTreeWatch = "staged-despite-tree-watch",
+    /// A stream is created with one commit.
+    StagedStream = "staged-stream",
+    /// A create is answered before its end although a client of the same node watches the directory.
+    StagedDespiteLocalWatch = "staged-despite-local-watch",
+    /// A staged file gets its name although its sync has failed.
+    StagedSyncIgnored = "staged-sync-ignored",
+    /// The open of a staged create that has failed deletes whatever has its name.
+    WithdrawnCreateDeletes = "withdrawn-create-deletes",
+    /// A deletion is answered before its end by a node that does not hold the directory.
+    EndDeferredWithoutDelegation = "end-deferred-without-delegation",
+    /// A deletion is answered before its end although a client has the directory open.
+    EndDeferredInOpenDirectory = "end-deferred-in-open-directory",
+    /// A deletion is answered before its end although an open of the directory is on its way to the log.
+    EndDeferredBesideOpen = "end-deferred-beside-open",
+    /// A deletion is answered before its end although the file is open by another name.
+    EndDeferredForOpenFile = "end-deferred-for-open-file",
+    /// The command that carries the end of a step overtakes the requests that have waited for that step.
+    CarriedEndsWakeNobody = "carried-ends-wake-nobody",
+    /// A directory is returned before the deferred end of a deletion in it is submitted.
+    ReturnOvertakesEnd = "return-overtakes-end",
+    /// A new watch reports a change that was answered before its directory was opened.
+    WatchReportsEarlierStep = "watch-reports-earlier-step",
+    /// An open is taken over although its file has other opens.
+    TakeoverOfSharedFile = "takeover-of-shared-file",
+    /// An open is taken over although a request waits for its file.
+    TakeoverDespiteWaiters = "takeover-despite-waiters",
+    /// An open is taken over while a storage step changes its file.
+    TakeoverDuringStep = "takeover-during-step",
+    /// An open is taken over while a directory above it is being renamed.
+    TakeoverBeneathRename = "takeover-beneath-rename",
+    /// An open is taken over although its client has not been notified of a lease break.
+    TakeoverDuringBreak = "takeover-during-break",
+    /// An open is taken over with a lease that a reconnect would lose to byte-range locks.
+    TakeoverKeepsLostLease = "takeover-keeps-lost-lease",
+    /// An open is taken over although it is not persistent.
+    TakeoverOfDurableOpen = "takeover-of-durable-open",
+    /// An open is taken over by the session of another client.
+    TakeoverByOtherClient = "takeover-by-other-client",
+    /// An open is taken over although it is about to expire.
+    TakeoverNearExpiry = "takeover-near-expiry",
+    /// The open of a directory or a stream is taken over.
+    TakeoverOfDirectory = "takeover-of-directory",
+    /// An open is taken over in a directory that is delegated to another node.
+    TakeoverInForeignDirectory = "takeover-in-foreign-directory",
+    /// A reconnect that must be refused begins a takeover.
+    TakeoverByInvalidReconnect = "takeover-by-invalid-reconnect",
+    /// A takeover includes the client's opens of other users and shares.
+    TakeoverAcrossUsers = "takeover-across-users",
+    /// A reconnect to a provisional open is granted without a check of its user, keys and name.
+    ProvisionalGrantUnchecked = "provisional-grant-unchecked",
+    /// A provisional open is granted to a session other than the one that took it over.
+    ProvisionalGrantToAnySession = "provisional-grant-to-any-session",
+    /// An open does not wait for the takeover of its file.
+    OpenIgnoresTakeover = "open-ignores-takeover",
+    /// A rename does not wait for the takeover of a file that it replaces or moves.
+    RenameIgnoresTakeover = "rename-ignores-takeover",
+    /// A reconnect in the log does not wait for the takeover of its open.
+    ReconnectIgnoresTakeover = "reconnect-ignores-takeover",
+    /// Requests that wait for a provisional open are not woken when it is reclaimed.
+    TakeoverEndWakesNobody = "takeover-end-wakes-nobody",
+    /// A takeover goes on although a request waits for one of its opens.
+    ContendedTakeoverLasts = "contended-takeover-lasts",
+    /// The end of a session closes provisional opens that its client has never reclaimed.
+    SessionEndsDuringTakeover = "session-ends-during-takeover",
+    /// Followers wait for their election timeout although the leader refuses connections.
+    RefusalStartsNoElection = "refusal-starts-no-election",
+    /// A follower gives its leader up when their stream breaks, without dialling it again.
+    LiveLeaderGivenUp = "live-leader-given-up",
+    /// All followers of a lost leader stand for election at the same moment.
+    FollowersStandTogether = "followers-stand-together",
+    /// A follower of a lost leader goes on standing for election after it has voted.
+    CandidacyOutlastsVote = "candidacy-outlasts-vote",
+    /// After a split vote, both candidates wait for their election timeout.
+    SplitVoteAwaitsTimeout = "split-vote-awaits-timeout",
+    /// A leader that has restarted does not ask for an election.
+    RestartedLeaderSilent = "restarted-leader-silent",
+    /// A leader grants node leases without confirming its quorum.
+    LeaseWithoutQuorum = "lease-without-quorum",
+    /// A node that does not apply the log gets node leases.
+    LeaseForLaggingNode = "lease-for-lagging-node",
+    /// A node gets a lease while the entry that fences it is on its way.
+    LeaseAfterFenceProposed = "lease-after-fence-proposed",
+    /// A new leader fences a node without waiting for the leases of earlier terms.
+    EarlierLeasesForgotten = "earlier-leases-forgotten",
+    /// A new leader expects the short lease of a leader although another term lies between them.
+    OlderLeaderLeaseShort = "older-leader-lease-short",
+    /// A new leader overlooks the lease that its predecessor got while it was a follower.
+    FollowerLeaseForgotten = "follower-lease-forgotten",
+    /// A leader takes the end of a lease from its own clock, without a margin for the holder's.
+    LeaseIgnoresDrift = "lease-ignores-drift",
+    /// Timed fencing does not wait for the storage operations of a process that has exited.
+    ExitEndsTimedWait = "exit-ends-timed-wait",
+    /// The refusal of one fence lets its node have leases although another fence is on its way.
+    RefusedFenceLiftsAll = "refused-fence-lifts-all",
     /// A create or rename is carried out although a name on its path has changed since its lookup.
     OutdatedLookupAccepted = "outdated-lookup-accepted",
     /// A time is set on an open although a WRITE of that open is under way.

@@ -12,6 +12,7 @@ use super::machine::DelegatedMachine;
 use crate::command::{Command, RecordedFile};
 use crate::handle::SubmitError;
 use crate::outcome::{CommandRefusal, Outcome};
+use crate::planted::{self, PlantedBug};
 use crate::raft::submit::submitter::CommandSubmitter;
 use crate::sometimes;
 
@@ -49,7 +50,9 @@ pub async fn return_delegation(
 ) -> Result<(), SubmitError> {
     let replica = &submitter.replica;
     // The end of a deletion would break a lease that the next user of the directory gets.
-    submitter.deferred_ends.wait_until_submitted().await;
+    if !planted::is(PlantedBug::ReturnOvertakesEnd) {
+        submitter.deferred_ends.wait_until_submitted().await;
+    }
     let files =
         wait_for_storage_steps(submitter, |machine| machine.files_to_record_for_return(dir));
     let Some(files) = files.await else { return Ok(()) };

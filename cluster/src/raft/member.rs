@@ -156,6 +156,14 @@ impl ClusterMember {
         self.raft.metrics().borrow_watched().current_term
     }
 
+    /// Ends this node's stream to `peer`. The simulated network cannot reset a connection between running processes.
+    #[cfg(madsim)]
+    pub fn reset_stream_to(&self, peer: NodeId) {
+        if let Some(link) = self.submitter.links.get(peer.0) {
+            link.reset();
+        }
+    }
+
     fn router(&self) -> CommandRouter<'_> {
         CommandRouter {
             incarnation: self.incarnation,

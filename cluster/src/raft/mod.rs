@@ -56,8 +56,9 @@ pub use member::ClusterMember;
 #[cfg(not(madsim))]
 pub use network::{CredentialsError, ParcelId, ParcelStore, PeerCredentials, fetch_parcel};
 pub use network::{PeerSecurity, peer_name};
+pub use node_lease::expiry::{GrantedLeases, ProposalAdmission};
 pub use node_lease::timing::{
-    DRAIN_TIMEOUT as NODE_LEASE_DRAIN, RENEWAL_INTERVAL as NODE_LEASE_RENEWAL,
-    TIMED_FENCING_DELAY as NODE_LEASE_TIMED,
+    DRAIN_TIMEOUT as NODE_LEASE_DRAIN, LEADER_LEASE_LENGTH as LEADER_LEASE,
+    RENEWAL_INTERVAL as NODE_LEASE_RENEWAL, TIMED_FENCING_DELAY as NODE_LEASE_TIMED,
 };
 pub use replica::EffectReceiver;

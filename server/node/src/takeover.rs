@@ -10,6 +10,7 @@ use std::time::Duration;
 use holdfast_cluster::command::{Command, OpenRef};
 use holdfast_cluster::handle::SubmitError;
 use holdfast_cluster::outcome::OpenGrant;
+use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_cluster::state::limits::TAKEOVER_OPENS;
 use holdfast_cluster::state::{ClusterState, WaitTarget};
 use holdfast_cluster::{sometimes, task};
@@ -130,7 +131,9 @@ pub async fn run(node: &Arc<Node>) {
         }
         for _ in 0..POLLS_PER_IDLE_SCAN {
             tokio::time::sleep(POLL_INTERVAL).await;
-            end_contended(node);
+            if !planted::is(PlantedBug::ContendedTakeoverLasts) {
+                end_contended(node);
+            }
         }
         end_idle(node);
     }

@@ -61,8 +61,8 @@ pub struct LogCluster {
     pub transcript: Vec<TranscriptLine>,
     contracts: ContractChecker,
     has_delegation: bool,
-    machines: BTreeMap<NodeIncarnation, DelegatedMachine>,
-    in_flight: Vec<(CommandEntry, CommandFootprint)>,
+    pub machines: BTreeMap<NodeIncarnation, DelegatedMachine>,
+    pub in_flight: Vec<(CommandEntry, CommandFootprint)>,
     now: Duration,
     random: Rng,
 }

@@ -66,7 +66,7 @@ pub fn check_decision(
 }
 
 /// True if `node` holds the directory, and a rename of any directory on this path would recall it.
-fn holds_path(state: &ClusterState, node: NodeIncarnation, location: &FileLocation) -> bool {
+pub fn holds_path(state: &ClusterState, node: NodeIncarnation, location: &FileLocation) -> bool {
     let directory = location.parent_location();
     state.delegations().any(|(dir, delegation)| {
         dir == location.parent

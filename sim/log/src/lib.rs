@@ -12,6 +12,7 @@ mod limits;
 mod log;
 mod random;
 mod samples;
+pub mod shortcuts;
 mod since;
 mod tree;
 
@@ -43,7 +44,13 @@ pub fn check_random_commands(seed: u64) -> Result<usize, ContractViolation> {
     let result = generator
         .set_up(&mut cluster)
         .and_then(|()| (0..STEPS).try_for_each(|_| generator.step(&mut cluster)));
-    let transcript = cluster.transcript;
+    case_result(result, &cluster.transcript)
+}
+
+fn case_result(
+    result: anyhow::Result<()>,
+    transcript: &[impl ToString],
+) -> Result<usize, ContractViolation> {
     match result {
         Ok(()) => Ok(transcript.len()),
         Err(error) => {

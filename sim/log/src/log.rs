@@ -5,10 +5,11 @@ use std::sync::Arc;
 use anyhow::{Result, ensure};
 use holdfast_cluster::command::{Command, NodeIncarnation, SubmitId};
 use holdfast_cluster::encoding::{decode_snapshot, encode_snapshot};
+use holdfast_cluster::outcome::Outcome;
 use holdfast_cluster::state::{ApplyResult, ClusterState, CommandEntry};
 use holdfast_proto::types::{Incarnation, NodeId};
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct ReplicatedLog {
     pub state: Arc<ClusterState>,
     pub index: u64,
@@ -26,6 +27,12 @@ impl ReplicatedLog {
         let NodeIncarnation { node, number: incarnation } = submitter;
         let submit = SubmitId { node, incarnation, sequence: self.sequence };
         CommandEntry { elapsed_nanos: 0, submit, command }
+    }
+
+    /// Applies a new entry at once.
+    pub fn submit(&mut self, submitter: NodeIncarnation, command: Command) -> Outcome {
+        let entry = self.new_entry(submitter, command);
+        self.apply(&entry).outcome
     }
 
     pub fn apply(&mut self, entry: &CommandEntry) -> ApplyResult {

@@ -172,6 +172,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::super::CheckerSet;
+    use super::super::shortcut_bugs::SHORTCUT_BUGS;
     use super::*;
 
     #[test]
@@ -182,8 +183,9 @@ mod tests {
             .chain(UNIT_TESTED_ONLY.iter().copied())
             .collect();
         assert_eq!(CheckerSet::all().names().collect::<BTreeSet<_>>(), listed);
-        let detected: BTreeSet<Bug> =
-            DETECTED_BUGS.iter().flat_map(|(_, bugs)| bugs.iter().copied()).collect();
+        let of_checkers = DETECTED_BUGS.iter().flat_map(|(_, bugs)| *bugs);
+        let of_shortcuts = SHORTCUT_BUGS.iter().flat_map(|(_, bugs)| *bugs);
+        let detected: BTreeSet<Bug> = of_checkers.chain(of_shortcuts).copied().collect();
         assert_eq!(detected, BTreeSet::from(Bug::ALL));
     }
 }

@@ -33,6 +33,7 @@ mod registers;
 mod replicas_agree;
 mod reply_discipline;
 mod right_owner;
+pub mod shortcut_bugs;
 mod single_issuer;
 mod slow_storage;
 mod sole_holders;

@@ -41,7 +41,7 @@ pub struct SimArguments {
 
 #[derive(Subcommand)]
 pub enum SimCommand {
-    /// Run many seeds, one process each. Without --plan, some of them are then run with --histories, --races and --rules
+    /// Run many seeds, one process each. Without --plan, some of them are then run with --histories, --races, --rules and --shortcuts
     Sweep(SweepArgs),
     /// Run one seed, or one plan
     Run(RunArgs),
@@ -79,6 +79,9 @@ pub struct PlanSourceArgs {
     /// Play only these pairs: FIRST|SECOND[|PLACEMENT[|OBSERVER]], with * for any. Seeds 1 to 3 have the three setups
     #[arg(long, value_name = "FILTER", requires = "pairs")]
     pub pair: Option<String>,
+    /// Dwell on one shortcut, which the seed selects: claims, staged creates, deferred ends, takeovers, early elections or node leases
+    #[arg(long, conflicts_with_all = ["file", "histories", "rules", "races", "pairs"])]
+    pub shortcuts: bool,
     /// Plant this bug
     #[arg(long, value_name = "BUG", value_parser = parse_bug)]
     pub planted: Option<PlantedBug>,
@@ -180,6 +183,9 @@ pub struct PlantedArgs {
     /// Start at the recorded seeds, and try only a few more
     #[arg(long)]
     pub recorded: bool,
+    /// Only the bugs of shortcuts. They have no recorded seeds, and must be found within the first 48 seeds of --shortcuts
+    #[arg(long)]
+    pub shortcuts: bool,
     /// Only this bug
     #[arg(long, value_parser = parse_bug)]
     pub bug: Option<PlantedBug>,

@@ -37,6 +37,7 @@ impl PlanSource {
             ("races", source.races),
             ("pairs", source.pairs),
             ("rules", source.rules),
+            ("shortcuts", source.shortcuts),
         ];
         for (key, is_set) in kinds {
             if is_set {
@@ -56,6 +57,13 @@ impl PlanSource {
     pub fn with_bug(bug: PlantedBug, machine_version: Option<u32>) -> PlanSource {
         let flags = format!(" --planted {}", bug.name());
         PlanSource { file: None, planted: Some(bug), machine_version, flags }
+    }
+
+    /// Makes the plans of `--shortcuts`, with a planted bug.
+    pub fn shortcuts_with_bug(bug: PlantedBug) -> PlanSource {
+        let file = Some(PlanFile::new("--shortcuts", "shortcuts = true".to_owned()));
+        let flags = format!(" --shortcuts --planted {}", bug.name());
+        PlanSource { file, planted: Some(bug), machine_version: None, flags }
     }
 
     /// The plan of a seed. Without a seed, the file's own seed is used.

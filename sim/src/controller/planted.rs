@@ -1,6 +1,7 @@
 //! The command `planted`: it plants each bug and searches for a seed that shows it.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::path::Path;
 use std::time::Instant;
 
@@ -11,8 +12,9 @@ use parking_lot::Mutex;
 use super::arguments::PlantedArgs;
 use super::plans::PlanSource;
 use super::sweep::first_failure;
-use super::worker_process::{WorkerProgram, format_seconds};
-use crate::plan::Plan;
+use super::worker_process::{WorkerOutcome, WorkerProgram, format_seconds};
+use crate::checkers::shortcut_bugs::shortcut_of;
+use crate::plan::{Plan, Shortcut};
 use crate::report::exit;
 
 /// File with one seed for each bug that shows it, for quick checks.
@@ -20,41 +22,33 @@ const RECORDED_SEEDS_FILE: &str = "planted_seeds.txt";
 /// How many seeds to try from a recorded one on. A change of the code may have changed the recorded run, so
 /// that it no longer shows the bug.
 const RECORDED_SEARCH_LIMIT: u64 = 60;
+/// The seeds that must find the bugs of shortcuts. A sweep of 150 seeds runs them all.
+const SHORTCUT_SEEDS: RangeInclusive<u64> = 1..=48;
 
 pub fn run(arguments: &PlantedArgs) -> anyhow::Result<u8> {
     let worker = WorkerProgram::build()?;
     let is_selected = |bug: &PlantedBug| arguments.bug.is_none_or(|only| only == *bug);
-    let bugs: Vec<PlantedBug> = PlantedBug::ALL.into_iter().filter(is_selected).collect();
-    println!("{:<30} {:>6} {:>10}  found by", "planted bug", "seeds", "time");
-    let mut missed = 0;
+    let (shortcut_bugs, mut bugs): (Vec<_>, Vec<_>) = PlantedBug::ALL
+        .into_iter()
+        .filter(is_selected)
+        .partition(|bug| shortcut_of(*bug).is_some());
+    bugs.retain(|_| !arguments.shortcuts);
+    println!("{:<32} {:>6} {:>10}  found by", "planted bug", "seeds", "time");
+    let mut missed =
+        search_in_parallel(shortcut_bugs, arguments.jobs, |bug| search_in_shortcuts(&worker, bug))?;
     if arguments.recorded {
-        // Each search is short. Therefore several bugs are searched for at the same time.
         let recorded_seeds = read_recorded_seeds()?;
-        let remaining = Mutex::new(bugs.into_iter());
-        let search = || {
-            let mut missed = 0;
-            while let Some(bug) = { remaining.lock().next() } {
-                let Some(range) = recorded_seeds.get(bug.name()).copied() else {
-                    bail!("no seed of {} is recorded", bug.name());
-                };
-                let found = search_for_bug(&worker, bug, range)?;
-                println!("{}", found.text);
-                if let Some(seed) = found.seed.filter(|seed| *seed != range.from) {
-                    println!(
-                        "  record seed {seed} in {RECORDED_SEEDS_FILE}: the one there shows it no more"
-                    );
-                }
-                missed += usize::from(found.seed.is_none());
+        missed += search_in_parallel(bugs, arguments.jobs, |bug| {
+            let Some(range) = recorded_seeds.get(bug.name()).copied() else {
+                bail!("no seed of {} is recorded", bug.name());
+            };
+            let mut found = search_for_bug(&worker, bug, range)?;
+            if let Some(seed) = found.seed.filter(|seed| *seed != range.from) {
+                found.text += &format!(
+                    "\n  record seed {seed} in {RECORDED_SEEDS_FILE}: the one there shows it no more"
+                );
             }
-            Ok(missed)
-        };
-        missed = std::thread::scope(|scope| {
-            let searches: Vec<_> =
-                (0..arguments.jobs.max(1)).map(|_| scope.spawn(search)).collect();
-            let ended = searches
-                .into_iter()
-                .map(|search| search.join().map_err(|_| anyhow!("a search panicked"))?);
-            ended.sum::<anyhow::Result<usize>>()
+            Ok(found)
         })?;
     } else {
         for bug in bugs {
@@ -70,6 +64,31 @@ pub fn run(arguments: &PlantedArgs) -> anyhow::Result<u8> {
         }
     }
     Ok(if missed == 0 { exit::OK } else { exit::CORRECTNESS })
+}
+
+/// Runs short searches for `jobs` bugs at a time. Returns the number of bugs that were not found.
+fn search_in_parallel(
+    bugs: Vec<PlantedBug>,
+    jobs: usize,
+    search: impl Fn(PlantedBug) -> anyhow::Result<SearchResult> + Sync,
+) -> anyhow::Result<usize> {
+    let remaining = Mutex::new(bugs.into_iter());
+    let search_remaining = || {
+        let mut missed = 0;
+        while let Some(bug) = { remaining.lock().next() } {
+            let found = search(bug)?;
+            println!("{}", found.text);
+            missed += usize::from(found.seed.is_none());
+        }
+        Ok(missed)
+    };
+    std::thread::scope(|scope| {
+        let searches: Vec<_> = (0..jobs.max(1)).map(|_| scope.spawn(search_remaining)).collect();
+        let ended = searches
+            .into_iter()
+            .map(|search| search.join().map_err(|_| anyhow!("a search panicked"))?);
+        ended.sum()
+    })
 }
 
 /// The seeds to try, and how many at a time.
@@ -98,21 +117,46 @@ fn search_for_bug(
     let started_at = Instant::now();
     let found =
         first_failure(worker, &PlanSource::with_bug(bug, machine_version), from, limit, jobs)?;
-    let row_prefix = |seeds: u64| {
-        format!("{:<30} {seeds:>6} {:>10}  ", bug.name(), format_seconds(started_at.elapsed()))
-    };
-    let Some((plan, outcome)) = found else {
-        return Ok(SearchResult { text: format!("{}NOT FOUND", row_prefix(limit)), seed: None });
+    let seeds = found.as_ref().map_or(limit, |(plan, _)| plan.seed - from + 1);
+    Ok(confirm(worker, row_prefix(bug, seeds, started_at), found))
+}
+
+/// Tries the seeds that dwell on the shortcut of `bug`.
+fn search_in_shortcuts(worker: &WorkerProgram, bug: PlantedBug) -> anyhow::Result<SearchResult> {
+    let started_at = Instant::now();
+    let plans = PlanSource::shortcuts_with_bug(bug);
+    let mut found = None;
+    let mut seeds = 0;
+    for seed in SHORTCUT_SEEDS.filter(|seed| Some(Shortcut::of_seed(*seed)) == shortcut_of(bug)) {
+        seeds += 1;
+        found = first_failure(worker, &plans, seed, 1, 1)?;
+        if found.is_some() {
+            break;
+        }
+    }
+    Ok(confirm(worker, row_prefix(bug, seeds, started_at), found))
+}
+
+fn row_prefix(bug: PlantedBug, seeds: u64, started_at: Instant) -> String {
+    format!("{:<32} {seeds:>6} {:>10}  ", bug.name(), format_seconds(started_at.elapsed()))
+}
+
+/// A failure counts only if the same plan succeeds without the bug.
+fn confirm(
+    worker: &WorkerProgram,
+    row_prefix: String,
+    failure: Option<(Plan, WorkerOutcome)>,
+) -> SearchResult {
+    let Some((plan, outcome)) = failure else {
+        return SearchResult { text: format!("{row_prefix}NOT FOUND"), seed: None };
     };
     let seed = plan.seed;
-    let row_prefix = row_prefix(plan.seed - from + 1);
-    // The plan was made for this bug. Without the bug, it must succeed.
     if !worker.run(&Plan { planted: None, ..plan }, &[]).is_ok() {
         let text = format!("{row_prefix}seed {seed} fails without the bug too: a bug of our own");
-        return Ok(SearchResult { text, seed: None });
+        return SearchResult { text, seed: None };
     }
     let text = format!("{row_prefix}{}, seed {seed}: {}", outcome.kind(), outcome.report.violation);
-    Ok(SearchResult { text, seed: Some(seed) })
+    SearchResult { text, seed: Some(seed) }
 }
 
 fn read_recorded_seeds() -> anyhow::Result<BTreeMap<String, SeedRange>> {

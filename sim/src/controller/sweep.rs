@@ -26,6 +26,8 @@ const HISTORIES_ONE_IN: u64 = 2;
 const RACES_ONE_IN: u64 = 8;
 /// One in this many seeds of a sweep is run with rules, too.
 const RULES_ONE_IN: u64 = 5;
+/// One in this many seeds of a sweep is run with a shortcut, too.
+const SHORTCUTS_ONE_IN: u64 = 3;
 
 /// Totals of a sweep.
 #[derive(Default)]
@@ -82,8 +84,7 @@ impl SeedRun {
 
 pub fn run(arguments: &SweepArgs) -> anyhow::Result<u8> {
     let code = sweep(arguments)?;
-    let source = &arguments.source;
-    if source.file.is_some() || source.histories || source.races || source.pairs || source.rules {
+    if !PlanSource::new(&arguments.source)?.is_seed_only() {
         return Ok(code);
     }
     let mut with_histories = further_sweep(arguments, "histories", HISTORIES_ONE_IN);
@@ -94,6 +95,10 @@ pub fn run(arguments: &SweepArgs) -> anyhow::Result<u8> {
     with_races.source.races = true;
     println!("\nHistories of races:");
     let code = code.max(sweep(&with_races)?);
+    let mut with_shortcuts = further_sweep(arguments, "shortcuts", SHORTCUTS_ONE_IN);
+    with_shortcuts.source.shortcuts = true;
+    println!("\nCases of shortcuts:");
+    let code = code.max(sweep(&with_shortcuts)?);
     let mut with_rules = further_sweep(arguments, "rules", RULES_ONE_IN);
     with_rules.source.rules = true;
     println!("\nCases of single rules:");

@@ -35,6 +35,9 @@ impl fmt::Display for Plan {
         if self.rules {
             writeln!(f, "The client checks random cases of single rules.")?;
         }
+        if let Some(shortcut) = self.shortcut() {
+            writeln!(f, "The cases dwell on the shortcut \"{shortcut}\".")?;
+        }
         if let Some(bug) = self.planted {
             writeln!(f, "This mistake is planted: {}.", bug.name())?;
         }

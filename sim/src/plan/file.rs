@@ -98,6 +98,7 @@ impl PlanFile {
             drawn if is_set("pairs") => drawn.for_pairs(),
             drawn if is_set("races") => drawn.for_races(),
             drawn if is_set("histories") => drawn.for_histories(),
+            drawn if is_set("shortcuts") => drawn.for_shortcuts(),
             drawn if is_set("rules") => drawn.for_rules(),
             drawn => drawn,
         };

@@ -17,6 +17,7 @@ mod options;
 pub mod pairs;
 mod rules;
 mod serde_formats;
+mod shortcuts;
 mod shrinking;
 mod situations;
 pub mod step_kinds;
@@ -38,6 +39,7 @@ use crate::random_stream::RandomStream;
 pub use faults::{Fault, GapFreeze, ReplyFault, ReplyFaultEffect, SINGLE_KIND_MODULUS, TargetNode};
 pub use options::{ClientRole, PlanOptions};
 pub use rules::RuleTopic;
+pub use shortcuts::Shortcut;
 pub use shrinking::SettingOverride;
 
 /// In runs whose fault phase is at least this long, clients work slowly. Such a run would otherwise take as much CPU
@@ -151,6 +153,9 @@ pub struct Plan {
     /// The only client checks random cases of the rules that the reference model lacks, instead of the workload.
     #[serde(default)]
     pub rules: bool,
+    /// The cases of the rules dwell on one shortcut, which the seed selects.
+    #[serde(default)]
+    pub shortcuts: bool,
     #[serde(with = "serde_formats::TimersInFile")]
     pub timers: ClusterTimers,
     /// Timing of Raft, as an administrator may set it.
@@ -289,6 +294,7 @@ impl Plan {
             races: false,
             pairs: false,
             rules: false,
+            shortcuts: false,
             timers,
             elections: Elections::default(),
             handle_timeout_millis,

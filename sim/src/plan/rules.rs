@@ -12,7 +12,7 @@ use super::{Plan, PlanOptions};
 /// One in this many seeds has no delegation.
 const WITHOUT_DELEGATION_ONE_IN: u64 = 4;
 /// The default backoff after the recall of a delegation.
-const DELEGATION_BACKOFF: Duration = Duration::from_secs(2);
+pub(super) const DELEGATION_BACKOFF: Duration = Duration::from_secs(2);
 
 /// A group of rules.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]

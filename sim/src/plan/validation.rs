@@ -99,6 +99,11 @@ impl Plan {
                 "rules are checked by one client, without histories and faults".to_owned(),
             ),
             ("pair", self.has_unknown_pair(), "no pair has this name".to_owned()),
+            (
+                "shortcuts",
+                self.shortcuts && (!self.rules || self.nodes != 3),
+                "shortcuts are checked as rules, on three nodes".to_owned(),
+            ),
             ("races", self.races && !self.histories, "races need histories".to_owned()),
             (
                 "pairs",

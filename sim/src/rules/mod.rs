@@ -23,6 +23,7 @@ mod rights;
 mod settings;
 mod shadow_copies;
 mod starvation;
+mod shortcuts;
 mod storage_calls;
 mod volumes;
 
@@ -99,6 +100,13 @@ pub async fn check_all(world: Arc<SimWorld>, activity: Arc<Mutex<String>>) {
     let mut run =
         RuleRun { world, random: Rng::with_seed(0), cases: 0, names: 0, transcript: Vec::new() };
     run.wait_until_ready().await;
+    if let Some(shortcut) = run.world.plan.shortcut() {
+        run.random.seed(seeds.next_u64());
+        *activity.lock() = format!("checking the rules of {shortcut}");
+        let result = shortcuts::check(&mut run, shortcut).await;
+        run.world.delays.clear();
+        return run.report(shortcut.to_string(), result);
+    }
     for &(topic, lag, check) in TOPICS {
         // A change of one topic leaves the cases of the others alone.
         run.random.seed(seeds.next_u64());
@@ -114,13 +122,11 @@ pub async fn check_all(world: Arc<SimWorld>, activity: Arc<Mutex<String>>) {
         }
         let result = check(&mut run).await;
         run.world.delays.clear();
-        let recorder = &run.world.recorder;
-        if let Err(RuleViolation(description)) = result {
-            // The report has only one line.
-            run.transcript.iter().for_each(|line| println!("# {line}"));
-            return recorder.record(SimEvent::RuleViolated { topic, description });
+        let is_violated = result.is_err();
+        run.report(topic, result);
+        if is_violated {
+            return;
         }
-        recorder.record(SimEvent::RulesKept { topic, cases: run.cases });
     }
 }
 
@@ -156,6 +162,17 @@ impl RuleRun {
         }
         // A node begins to listen after it has joined.
         sleep(STARTUP_PAUSE).await;
+    }
+
+    fn report(&self, topic: String, result: RuleResult) {
+        self.world.recorder.record(match result {
+            Ok(()) => SimEvent::RulesKept { topic, cases: self.cases },
+            Err(RuleViolation(description)) => {
+                // The report has only one line.
+                self.transcript.iter().for_each(|line| println!("# {line}"));
+                SimEvent::RuleViolated { topic, description }
+            }
+        });
     }
 
     fn begin_case(&mut self, case: &impl Debug) {

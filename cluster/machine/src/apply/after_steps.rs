@@ -3,6 +3,7 @@
 use super::{CommandResult, StateTransition};
 use crate::command::{Command, DutyId, IntentId};
 use crate::outcome::CommandRefusal;
+use crate::planted::{self, PlantedBug};
 
 impl StateTransition<'_> {
     /// Skips steps that an entry of their own has ended meanwhile.
@@ -25,7 +26,10 @@ impl StateTransition<'_> {
                 self.end_duty(id, true)?;
             }
         }
-        self.resolve_waits();
+        // Requests that have waited for these steps came before the command.
+        if !planted::is(PlantedBug::CarriedEndsWakeNobody) {
+            self.resolve_waits();
+        }
         Ok(self.execute(command))
     }
 }

@@ -223,7 +223,10 @@ impl ClusterState {
         let is_only_user = || self.is_used_only_by(candidate, dir, is_covered);
         self.is_active(candidate)
             && is_available
-            && !self.is_shared_with_others(dir, candidate)
+            && !planted::suppress(
+                PlantedBug::DelegatedWhileShared,
+                self.is_shared_with_others(dir, candidate),
+            )
             && self.is_location_stable(dir, location)
             && !is_watched()
             && (is_only_user() || planted::is(PlantedBug::DelegatedWhileUsed))

@@ -7,6 +7,7 @@ use holdfast_proto::types::{FileKey, Incarnation, NodeId};
 
 use super::{ClusterState, Delegation, limits};
 use crate::command::{FileLocation, NodeIncarnation};
+use crate::planted::{self, PlantedBug};
 use crate::version::SHARED_DELEGATION;
 
 impl ClusterState {
@@ -44,10 +45,13 @@ impl ClusterState {
         location: &FileLocation,
     ) -> bool {
         self.version() >= SHARED_DELEGATION
-            && self.delegation(dir).is_none()
+            && planted::assume(PlantedBug::SharedWhileDelegated, self.delegation(dir).is_none())
             && self.shared_delegation(dir, candidate).is_none()
             && self.shared_delegations.len() < limits::DELEGATIONS
-            && self.is_location_stable(dir, location)
+            && planted::assume(
+                PlantedBug::SharedWhileMovable,
+                self.is_location_stable(dir, location),
+            )
     }
 
     /// True if files in `dir` may have been claimed before `incarnation` joined, and so without its knowledge.
@@ -57,8 +61,12 @@ impl ClusterState {
         incarnation: NodeIncarnation,
     ) -> bool {
         // The number of an incarnation is the log index of its join.
-        self.shared_delegations_of(dir)
-            .any(|delegation| delegation.shared_since < Some(incarnation.number.0))
+        let is_older =
+            |delegation: &Delegation| delegation.shared_since < Some(incarnation.number.0);
+        planted::suppress(
+            PlantedBug::LateJoinerIgnoresClaims,
+            self.shared_delegations_of(dir).any(is_older),
+        )
     }
 
     pub(super) fn is_shared_with_others(&self, dir: FileKey, except: NodeIncarnation) -> bool {

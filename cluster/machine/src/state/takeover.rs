@@ -11,6 +11,7 @@ use super::{ClusterState, Open};
 use crate::command::{Command, OpenRef};
 use crate::legacy::LegacyRule;
 use crate::log_time::LogTime;
+use crate::planted::{self, PlantedBug};
 use crate::version::TAKEOVER_BY_CLIENT;
 
 /// An open that expires sooner is not taken over, because provisional opens do not expire.
@@ -26,12 +27,20 @@ impl ClusterState {
         let eligible = |id| self.eligible_for_takeover(id, *session).map(|(open, _)| open);
         let is_valid =
             eligible(*open).is_some_and(|open| self.check_reconnect(open, reconnect).is_ok());
-        if !is_valid || self.version() < TAKEOVER_BY_CLIENT {
+        // A client that cannot reclaim one open must not hold up the files of the others.
+        if !planted::assume(PlantedBug::TakeoverByInvalidReconnect, is_valid)
+            || self.version() < TAKEOVER_BY_CLIENT
+        {
             return Vec::new();
         }
         let opens = self.disconnected_opens(*client_guid).filter_map(eligible);
         opens
-            .filter(|open| *open.owner == *owner && open.share == *share)
+            .filter(|open| {
+                planted::assume(
+                    PlantedBug::TakeoverAcrossUsers,
+                    *open.owner == *owner && open.share == *share,
+                )
+            })
             .map(Open::open_ref)
             .collect()
     }
@@ -45,27 +54,44 @@ impl ClusterState {
         let (key, file, open) = self.open_with_file(id)?;
         let deadline = self.expiry_of(open)?;
         let session = self.session(session)?;
-        let is_uncontended = file.open_count() == 1
-            && file.waiters.is_empty()
-            && file.duty.is_none()
-            && file.overwriting.is_none()
-            && self.staged_intent(key).is_none()
-            && self.moving_directory_above(&open.location).is_none()
-            && (self.has_legacy_rule(LegacyRule::WaitsWithoutGuards)
-                || !self.is_guarded(&open.location, key));
+                // A new node might not find the file, and the step may end the open.
+        let is_moving = self.moving_directory_above(&open.location).is_some();
+        let is_in_step = match self.has_legacy_rule(LegacyRule::WaitsWithoutGuards) {
+            true => {
+                file.duty.is_some()
+                    || file.overwriting.is_some()
+                    || self.staged_intent(key).is_some()
+            }
+            false => !is_moving && self.is_guarded(&open.location, key),
+        };
+// What other opens and requests may do depends on whether this open is connected.
+        let is_uncontended =
+            planted::assume(PlantedBug::TakeoverOfSharedFile, file.open_count() == 1)
+                && planted::assume(PlantedBug::TakeoverDespiteWaiters, file.waiters.is_empty())
+                && !planted::suppress(PlantedBug::TakeoverDuringStep, is_in_step)
+                && !planted::suppress(PlantedBug::TakeoverBeneathRename, is_moving);
+        // Only a reconnect in the log starts the timer of a break, or ends a lease.
         let keeps_lease = file.leases().all(|(id, lease)| {
-            lease.pending_notification().is_none() && !file.is_lost_to_locks(id)
+            planted::assume(PlantedBug::TakeoverDuringBreak, lease.pending_notification().is_none())
+                && !planted::suppress(PlantedBug::TakeoverKeepsLostLease, file.is_lost_to_locks(id))
         });
-        let is_eligible = open.is_persistent()
-            && open.client_guid == session.client_guid
-            && deadline.millis_since(self.time) >= REMAINING_MILLIS_MIN
-            && !file.directory
-            && !open.location.is_stream()
+        let has_time = deadline.millis_since(self.time) >= REMAINING_MILLIS_MIN;
+        // Requests about other files reach these opens, and do not wait for a takeover.
+        let is_plain_file = !file.directory && !open.location.is_stream();
+        // The holder of a delegation relies on being the only node with opens in the directory.
+        let holder = self.delegation_holder_at(&open.location);
+        let is_accessible = holder.is_none_or(|holder| holder == session.incarnation);
+        // Other kinds of opens give way to a contender while they are disconnected.
+        let is_eligible = planted::assume(PlantedBug::TakeoverOfDurableOpen, open.is_persistent())
+            && planted::assume(
+                PlantedBug::TakeoverByOtherClient,
+                open.client_guid == session.client_guid,
+            )
+            && planted::assume(PlantedBug::TakeoverNearExpiry, has_time)
+            && planted::assume(PlantedBug::TakeoverOfDirectory, is_plain_file)
+            && planted::assume(PlantedBug::TakeoverInForeignDirectory, is_accessible)
             && is_uncontended
-            && keeps_lease
-            && self
-                .delegation_holder_at(&open.location)
-                .is_none_or(|holder| holder == session.incarnation);
+            && keeps_lease;
         is_eligible.then_some((open, deadline))
     }
 

@@ -110,7 +110,7 @@ impl ClusterState {
                     == ConflictResolution::default()
         };
         (is_state_visible || planted::is(PlantedBug::TransientOpenIgnoresHolder))
-            && !may_break_oplock
+            && !planted::suppress(PlantedBug::ClaimedOplockOverlooked, may_break_oplock)
             && self.share(terms.share).is_some()
             && !self.is_guarded(location, file)
             && self.takeover_of(file).is_none()

@@ -100,10 +100,12 @@ impl DelegatedMachine {
         {
             return None;
         }
-        let others = self
-            .replicated
-            .nodes()
-            .filter(|(node, record)| *node != self.incarnation.node && !record.has_ended());
+        // A suspected node may come back, and would then submit commands without a recall.
+        let others = self.replicated.nodes().filter(|(node, record)| {
+            let is_skipped =
+                planted::is(PlantedBug::ClaimSkipsSuspected) && record.status != NodeStatus::Live;
+            *node != self.incarnation.node && !record.has_ended() && !is_skipped
+        });
         let peers = others
             .map(|(node, record)| {
                 (record.status == NodeStatus::Live).then(|| record.node_incarnation(node))
@@ -120,7 +122,12 @@ impl DelegatedMachine {
         if result == ClaimResult::Unavailable {
             self.directory_usage.pause_sharing(now);
         }
-        if result == ClaimResult::Granted && status == Some(AttemptStatus::Pending) {
+        // A node that has agreed and then recalled the claim has forgotten it, and its command is on its way.
+        let is_recalled = planted::suppress(
+            PlantedBug::RecalledAttemptGranted,
+            status != Some(AttemptStatus::Pending),
+        );
+        if result == ClaimResult::Granted && !is_recalled {
             sometimes!("file_is_claimed");
             peers.iter().for_each(|peer| self.forget_claim(*file, *peer));
             self.claims.held.insert(*file, *scope);
@@ -138,7 +145,10 @@ impl DelegatedMachine {
         if !self.is_free_to_claim(file) {
             return PeerReply::FileInUse;
         }
-        self.claims.held.remove(&file);
+        // The new holder forgets this node's claim, and so will not recall it.
+        if !planted::is(PlantedBug::PassedClaimKept) {
+            self.claims.held.remove(&file);
+        }
         let scope = ClaimScope { holder, dir, delegation_index };
         let scopes = self.claims.foreign.entry(file).or_default();
         if !scopes.contains(&scope) {
@@ -149,9 +159,11 @@ impl DelegatedMachine {
 
     /// Gives up the claim of a file. True if it has opens that must be recorded.
     pub fn release_claim(&mut self, file: FileKey) -> bool {
-        self.claims.held.remove(&file);
+        if !planted::is(PlantedBug::RecalledClaimKept) {
+            self.claims.held.remove(&file);
+        }
         self.claims.requested.entry(file).and_modify(|status| *status = AttemptStatus::Recalled);
-        self.delegated.file(file).is_some()
+        planted::suppress(PlantedBug::RecalledFileNotRecorded, self.delegated.file(file).is_some())
     }
 
     /// A claim that has to be recalled before a pinned command is submitted.
@@ -205,7 +217,7 @@ impl DelegatedMachine {
 
     fn holds_claim_in(&self, file: FileKey, dir: FileKey) -> bool {
         self.claims.held.get(&file).is_some_and(|scope| scope.dir == dir && !self.has_ended(scope))
-            && !self.directory_usage.is_returning(dir)
+            && !self.is_returning(dir)
             && !self.is_unsettled(file)
             && self.foreign_claimants(file).next().is_none()
     }
@@ -236,7 +248,10 @@ impl DelegatedMachine {
             .replicated
             .shared_delegation(scope.dir, scope.holder)
             .and_then(|it| it.shared_since);
-        self.applied_index >= scope.delegation_index && current != Some(scope.delegation_index)
+        planted::assume(
+            PlantedBug::EarlyClaimForgotten,
+            self.applied_index >= scope.delegation_index,
+        ) && current != Some(scope.delegation_index)
     }
 
     fn scope_at(&self, location: &FileLocation) -> Option<ClaimScope> {
@@ -244,8 +259,9 @@ impl DelegatedMachine {
         let delegation = self.replicated.shared_delegation(dir, self.incarnation)?;
         let is_covered = !location.is_stream()
             && location.approximate_size() <= limits::DELEGATED_LOCATION_BYTES
-            && delegation.has_same_ancestors(location)
-            && !self.directory_usage.is_returning(dir);
+            // Only the rename of a directory above the delegation's own path recalls it.
+            && planted::assume(PlantedBug::ClaimThroughOtherPath, delegation.has_same_ancestors(location))
+            && !self.is_returning(dir);
         is_covered.then_some(ClaimScope {
             holder: self.incarnation,
             dir,
@@ -253,17 +269,27 @@ impl DelegatedMachine {
         })
     }
 
+    /// The files to record were listed when the return began, so a later open would outlive the delegation.
+    fn is_returning(&self, dir: FileKey) -> bool {
+        planted::suppress(PlantedBug::ClaimUsedDuringReturn, self.directory_usage.is_returning(dir))
+    }
+
     fn is_free_to_claim(&self, file: FileKey) -> bool {
         let is_open =
-            self.delegated.file(file).is_some() && !planted::is(PlantedBug::OpenFileClaimed);
+            planted::suppress(PlantedBug::OpenFileClaimed, self.delegated.file(file).is_some());
+        // A pinned command has passed its recalls already.
+        let is_in_log = self.is_or_may_be_in_log(&FootprintResource::File(file));
+        // Two nodes that agreed to each other's attempts would both hold the claim.
+        let is_requested = self.claims.requested.contains_key(&file);
         !is_open
-            && !self.is_or_may_be_in_log(&FootprintResource::File(file))
-            && !self.claims.requested.contains_key(&file)
+            && !planted::suppress(PlantedBug::SubmittedFileClaimed, is_in_log)
+            && !planted::suppress(PlantedBug::ClaimsCross, is_requested)
             && !self.is_unsettled(file)
     }
 
     fn is_unsettled(&self, file: FileKey) -> bool {
         let files = &self.claims.unsettled_files;
-        files.len() >= UNSETTLED_FILES_MAX || files.contains(&file)
+        files.len() >= UNSETTLED_FILES_MAX
+            || planted::suppress(PlantedBug::UnsettledFileClaimed, files.contains(&file))
     }
 }

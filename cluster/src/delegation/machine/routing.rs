@@ -162,7 +162,8 @@ impl DelegatedMachine {
         // A directory that is being opened in the log may get a lease before the storage step ends.
         let is_pinned = |dir| self.is_pinned(&FootprintResource::File(dir));
         let must_drop = step.needs_log
-            || !is_exclusive && step.concerns_directory
+            || !is_exclusive
+                && planted::suppress(PlantedBug::ClaimChangesDirectory, step.concerns_directory)
             || !step.written_files.is_subset(&footprint.files().collect())
             || step.begins_storage_step && footprint.parents().any(is_pinned);
         sometimes!("local_step_is_dropped", must_drop);
@@ -194,8 +195,10 @@ impl DelegatedMachine {
         match command {
             Command::OpenFile { terms, file, location, directory } => {
                 let is_claimed = || {
+                    // A claim says nothing about the name, which other nodes look up without a recall.
+                    let deletes = terms.create_options.contains(CreateOptions::DELETE_ON_CLOSE);
                     self.holds_claim_at(*file, location)
-                        && !terms.create_options.contains(CreateOptions::DELETE_ON_CLOSE)
+                        && !planted::suppress(PlantedBug::ClaimDeletesOnClose, deletes)
                 };
                 // The step would be dropped, unless a delegated open is in its way.
                 let is_futile = terms.durability.survives_node()
@@ -301,7 +304,10 @@ impl DelegatedMachine {
         // Other nodes need no recall for commands about opens that they have in the log.
         let is_claimed = || {
             self.holds_claim_at(open.file, open.location)
-                && self.replicated.file(open.file).is_none()
+                && planted::assume(
+                    PlantedBug::ClaimHidesLoggedOpens,
+                    self.replicated.file(open.file).is_none(),
+                )
         };
         let is_delegated =
             !open.terms.has_hard_links && (self.is_delegated_here(open.location) || is_claimed());
@@ -338,11 +344,17 @@ impl DelegatedMachine {
         else {
             return false;
         };
-        let is_unobservable = self.is_delegated_here(location)
-            && self.replicated.file(location.parent).is_none()
-            && !self.is_pinned(&FootprintResource::File(location.parent));
+        // Without the delegation, another node could open the directory before the end, and cache the old listing.
+        let is_holder = self.is_delegated_here(location);
+        let is_open = self.replicated.file(location.parent).is_some();
+        let is_being_opened = self.is_pinned(&FootprintResource::File(location.parent));
+        let is_unobservable = planted::assume(PlantedBug::EndDeferredWithoutDelegation, is_holder)
+            && !planted::suppress(PlantedBug::EndDeferredInOpenDirectory, is_open)
+            && !planted::suppress(PlantedBug::EndDeferredBesideOpen, is_being_opened);
+        // An open by another name would report the old number of links.
+        let is_closed = self.replicated.file(*file).is_some_and(|file| file.open_count() == 0);
         !location.is_stream()
-            && self.replicated.file(*file).is_some_and(|file| file.open_count() == 0)
+            && planted::assume(PlantedBug::EndDeferredForOpenFile, is_closed)
             && (is_unobservable || planted::is(PlantedBug::DeletionEndsLaterEverywhere))
     }
 }

@@ -295,6 +295,12 @@ impl PeerLink {
         self.exchange_hello().await.map(|(welcome, _)| welcome)
     }
 
+    /// Ends the stream, as a reset in the network would.
+    #[cfg(madsim)]
+    pub fn reset(&self) {
+        self.set_down("the stream was reset", LinkError::Broken(self.peer));
+    }
+
     /// Ends a link that is not used any more. [`run`](Self::run) must not be driven after that.
     pub fn retire(&self) {
         self.set_unreachable("it is not a member any more");

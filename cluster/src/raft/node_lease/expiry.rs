@@ -96,7 +96,10 @@ impl GrantedLeases {
         let mut grants = self.grants.lock();
         grants.advance_to_term(term, now);
         // A renewal that was checked in an older term must not be granted in the current one.
-        if grants.term != term || grants.fences_proposed.contains_key(&incarnation) {
+        let is_outdated = grants.term != term;
+        // The replica shows the node as live until the fence is applied.
+        let is_being_fenced = grants.fences_proposed.contains_key(&incarnation);
+        if is_outdated || planted::suppress(PlantedBug::LeaseAfterFenceProposed, is_being_fenced) {
             sometimes!("no_lease_for_whose_end_is_on_its_way");
             return false;
         }
@@ -128,12 +131,17 @@ impl GrantedLeases {
         let mut grants = self.grants.lock();
         grants.advance_to_term(term, now);
         // Timed fencing also waits for operations that the storage still carries out.
-        let remaining =
-            match extra_delay.is_zero() && grants.process_exited.contains(&incarnation) {
-                true => Duration::ZERO,
-                false => (grants.lease_end(incarnation) + CLOCK_DRIFT_MAX + extra_delay)
-                    .saturating_sub(now),
-            };
+        let awaits_only_lease =
+            planted::assume(PlantedBug::ExitEndsTimedWait, extra_delay.is_zero());
+        let drift = if planted::is(PlantedBug::LeaseIgnoresDrift) {
+            Duration::ZERO
+        } else {
+            CLOCK_DRIFT_MAX
+        };
+        let remaining = match awaits_only_lease && grants.process_exited.contains(&incarnation) {
+            true => Duration::ZERO,
+            false => (grants.lease_end(incarnation) + drift + extra_delay).saturating_sub(now),
+        };
         if grants.term == term && remaining.is_zero() {
             *grants.fences_proposed.entry(incarnation).or_default() += 1;
             return ProposalAdmission::Admitted;
@@ -151,7 +159,7 @@ impl GrantedLeases {
         }
         if let Some(proposed) = grants.fences_proposed.get_mut(&incarnation) {
             *proposed -= 1;
-            if *proposed == 0 {
+            if planted::assume(PlantedBug::RefusedFenceLiftsAll, *proposed == 0) {
                 grants.fences_proposed.remove(&incarnation);
             }
         }
@@ -183,13 +191,19 @@ impl TermGrants {
 
     /// The latest time, on this node's boot clock, until which `incarnation` may hold a lease.
     fn lease_end(&self, incarnation: NodeIncarnation) -> Duration {
-        let earlier_terms_end = match self.previous_leader {
-            // Each term has one leader, so that no other node has granted it anything since it was seen to lead.
-            Some(leader) if leader.term + 1 == self.term && leader.node == incarnation.node => {
-                (self.term_started_at + LEADER_LEASE_LENGTH)
-                    .max(leader.first_seen_at + NODE_LEASE_LENGTH)
+        let has_led = |leader: &PreviousLeader| {
+            leader.node == incarnation.node
+                && planted::assume(PlantedBug::OlderLeaderLeaseShort, leader.term + 1 == self.term)
+        };
+        let earlier_terms_end = match self.previous_leader.filter(has_led) {
+            _ if planted::is(PlantedBug::EarlierLeasesForgotten) => Duration::ZERO,
+            Some(_) if planted::is(PlantedBug::FollowerLeaseForgotten) => {
+                self.term_started_at + LEADER_LEASE_LENGTH
             }
-            _ => self.term_started_at + NODE_LEASE_LENGTH,
+            // Each term has one leader, so that no other node has granted it anything since it was seen to lead.
+            Some(leader) => (self.term_started_at + LEADER_LEASE_LENGTH)
+                .max(leader.first_seen_at + NODE_LEASE_LENGTH),
+            None => self.term_started_at + NODE_LEASE_LENGTH,
         };
         self.last_granted_at.get(&incarnation).map_or(earlier_terms_end, |granted_at| {
             earlier_terms_end.max(*granted_at + NODE_LEASE_LENGTH)

@@ -99,7 +99,9 @@ impl LeaseGrantor {
             return RenewalVerdict::NotLeading;
         };
         // Raft's leader lease is no proof of a quorum: followers may give it up early, and its clock stops if the host is paused.
-        if raft.ensure_linearizable(ReadPolicy::ReadIndex).await.is_err() {
+        if !planted::is(PlantedBug::LeaseWithoutQuorum)
+            && raft.ensure_linearizable(ReadPolicy::ReadIndex).await.is_err()
+        {
             return RenewalVerdict::NotLeading;
         }
         let state = self.submitter.replica.state();
@@ -110,7 +112,9 @@ impl LeaseGrantor {
         let status = incarnations::status(&state, incarnation);
         let is_live_or_suspected =
             matches!(status, Some(IncarnationStatus::Live | IncarnationStatus::Suspected { .. }));
-        if is_live_or_suspected && self.is_behind(incarnation, health.applied_index) {
+        // Such a node answers from an old state, and carries out nothing that others wait for.
+        let is_behind = is_live_or_suspected && self.is_behind(incarnation, health.applied_index);
+        if planted::suppress(PlantedBug::LeaseForLaggingNode, is_behind) {
             return RenewalVerdict::Behind;
         }
         match status {

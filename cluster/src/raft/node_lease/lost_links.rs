@@ -16,6 +16,7 @@ use tokio::time::{sleep, timeout};
 
 use super::grantor::LeaseGrantor;
 use super::timing::RENEWAL_INTERVAL;
+use crate::planted::{self, PlantedBug};
 use crate::raft::incarnations;
 use crate::raft::log_health::LogHealth;
 use crate::raft::network::LinkEvent;
@@ -52,7 +53,10 @@ impl LostLinkWatcher {
             let vote = watcher.submitter.raft.metrics().borrow_watched().vote;
             if vote.committed
                 && vote.leader_id.voted_for == peer
-                && state.version() >= EARLY_ELECTIONS
+                && planted::suppress(
+                    PlantedBug::RefusalStartsNoElection,
+                    state.version() >= EARLY_ELECTIONS,
+                )
             {
                 let watcher = Arc::clone(&watcher);
                 task::spawn(async move {
@@ -68,7 +72,9 @@ impl LostLinkWatcher {
         let CommandSubmitter { raft, links, replica, node, .. } = &*self.submitter;
         let leader = vote.leader_id.voted_for;
         let Some(link) = links.get(leader) else { return Ok(()) };
-        if !matches!(timeout(REFUSAL_TIMEOUT, link.probe()).await, Ok(Err(_))) {
+        // A device in the network can reset the streams of all followers at once, and they would be a majority.
+        let is_refused = matches!(timeout(REFUSAL_TIMEOUT, link.probe()).await, Ok(Err(_)));
+        if !planted::assume(PlantedBug::LiveLeaderGivenUp, is_refused) {
             return Ok(());
         }
         sometimes!("leader_refuses_connections");
@@ -87,12 +93,15 @@ impl LostLinkWatcher {
             sleep(CANDIDACY_INTERVAL).await;
             // Raft's metrics show a vote only once it is saved. A node that stood meanwhile would depose the candidate for
             // which it has just voted, and could not win against that one's longer log.
-            if raft.with_raft_state(|state| *state.vote_ref()).await? != vote {
+            let has_voted = raft.with_raft_state(|state| *state.vote_ref()).await? != vote;
+            if planted::suppress(PlantedBug::CandidacyOutlastsVote, has_voted) {
                 break;
             }
             let is_fit =
                 replica.incarnation().is_some() && self.log_health.unfit_reason().is_none();
-            if candidate.node == *node && !candidate.is_arbiter && is_fit {
+            let has_turn =
+                planted::assume(PlantedBug::FollowersStandTogether, candidate.node == *node);
+            if has_turn && !candidate.is_arbiter && is_fit {
                 let with_pre_vote = true;
                 raft.trigger().elect(with_pre_vote).await?;
             }

@@ -21,6 +21,7 @@ use super::view::StartupView;
 use crate::command::NodeIncarnation;
 use crate::delegation::router::run_maintenance;
 use crate::handle::NodeLease;
+use crate::planted::{self, PlantedBug};
 use crate::raft::config::MemberConfig;
 use crate::raft::leadership_transfer::resign_for_predecessor;
 use crate::raft::log_health::LogHealth;
@@ -199,7 +200,7 @@ impl MemberStartup {
             self.start_services(&raft, &log_health, &replica, &links, (&handshake, &identities));
         let served = self.serve(listener, &handshake, &raft, &identities, &services);
         self.initialize(&raft, &log_health, &handshake, (&links, &identities)).await?;
-        if let Some(term) = led_term {
+        if let Some(term) = led_term.filter(|_| !planted::is(PlantedBug::RestartedLeaderSilent)) {
             let own = self.config.node.0;
             self.tasks.spawn(resign_for_predecessor(own, term, roster.members(), links.clone()));
         }

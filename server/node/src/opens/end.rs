@@ -48,7 +48,9 @@ async fn run_session_end(node: Arc<Node>, session: Arc<Session>, reason: Session
     session.drained.store(true, Ordering::Relaxed);
     wait_for_closes(node, session.id).await;
     // The end of the session must not close or prolong opens that it has never reclaimed.
-    takeover::end(node, session).await;
+    if !planted::is(PlantedBug::SessionEndsDuringTakeover) {
+        takeover::end(node, session).await;
+    }
     for chunk in unsynced.chunks(limits::CLOSES_PER_ENTRY_MAX) {
         if !close_unsynced_opens(node, session.id, chunk).await {
             // One open with an abandoned storage step fails the whole command. That open ends with its

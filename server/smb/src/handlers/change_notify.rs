@@ -82,7 +82,7 @@ async fn record_tree_watch(ctx: &RequestContext, open: &LocalOpen) -> Result<(),
 
 /// Waits until the watch cannot report a change from before its open, or until the request may wait no longer.
 async fn wait_for_earlier_steps(ctx: &RequestContext, open: &LocalOpen, recursive: bool) {
-    if ctx.info.has_next_in_compound {
+    if planted::assume(PlantedBug::WatchReportsEarlierStep, ctx.info.has_next_in_compound) {
         return;
     }
     let may_begin = ctx.node.cluster.wait_for_state(|state| {

@@ -1,6 +1,7 @@
 //! Draws commands. Most of them fit what their node sees; a few have one wrong field.
 
 mod creates;
+mod focus;
 mod nodes;
 mod opens;
 mod settings;
@@ -20,6 +21,7 @@ use crate::log::before_join;
 use crate::random::RandomChoice;
 use crate::samples;
 use crate::tree::{self, NameTree};
+pub use focus::CommandFocus;
 use storage_steps::PerformedSteps;
 
 pub const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];

@@ -65,9 +65,14 @@ impl ClusterState {
         let Command::ReconnectOpen { open, session, channel_sequence, .. } = command else {
             return None;
         };
-        let file =
-            self.file_of_open(*open).filter(|file| self.takeover_of(*file) == Some(*session))?;
-        self.check_reconnect(self.open(*open)?, command).ok()?;
+        let file = self.file_of_open(*open)?;
+        let is_own = self.takeover_of(file)? == *session;
+        let is_valid = self.check_reconnect(self.open(*open)?, command).is_ok();
+        if !planted::assume(PlantedBug::ProvisionalGrantToAnySession, is_own)
+            || !planted::assume(PlantedBug::ProvisionalGrantUnchecked, is_valid)
+        {
+            return None;
+        }
         let grant =
             self.describe_grant(file, *open, GrantKind::Reattached, GrantBarrier::default());
         Some(OpenGrant {
@@ -80,8 +85,12 @@ impl ClusterState {
     /// What must end before the open can be reattached.
     pub(super) fn reattachment_blocker(&self, open: OpenId) -> Option<WaitTarget> {
         let file = self.file_of_open(open)?;
+        let is_provisional = planted::suppress(
+            PlantedBug::ReconnectIgnoresTakeover,
+            self.takeover_of(file).is_some(),
+        );
         self.legacy_wait(|steps| steps.for_reattachment(open))
-            .or_else(|| self.takeover_of(file).map(|_| WaitTarget::File(file)))
+            .or_else(|| is_provisional.then_some(WaitTarget::File(file)))
     }
 
     /// Finds the open by FileId.Persistent, and a persistent open by its CreateGuid, too.

@@ -12,7 +12,8 @@ use crate::apply::leases::directory_leases::parent_lease;
 use crate::apply::{CommandDecision, StateTransition, submitter_of};
 use crate::command::{FileLocation, IntentId, NodeIncarnation, OpenTerms, StagedFile, SubmitId};
 use crate::outcome::{CommandRefusal, Outcome};
-use crate::state::{ClusterState, FileState, NameKey};
+use crate::planted::{self, PlantedBug};
+use crate::state::{ClusterState, FileState, NameKey, Open};
 
 /// A directory with more opens counts as watched, so that a create need not look at all of them.
 const SCANNED_OPENS_MAX: usize = 256;
@@ -26,19 +27,28 @@ impl ClusterState {
         location: &FileLocation,
     ) -> bool {
         let is_unobserved = |dir: &FileState| {
-            dir.waiters.is_empty()
+            // Only an open's own node knows whether it has a watch.
+            let is_local =
+                |open: &Open| open.bound_to().is_some_and(|(server, _)| server == creator);
+            // The end breaks the lease, and a break must precede the response.
+            let is_cached = || {
+                dir.leases()
+                    .any(|(id, lease)| !lease.state.is_empty() && Some(id) != parent_lease(terms))
+            };
+            // A request that waits may open the directory before the end.
+            planted::assume(PlantedBug::StagedDespiteWaiters, dir.waiters.is_empty())
                 && dir.open_count() <= SCANNED_OPENS_MAX
-                && dir
-                    .opens()
-                    .all(|open| open.bound_to().is_some_and(|(server, _)| server == creator))
-                && dir
-                    .leases()
-                    .all(|(id, lease)| lease.state.is_empty() || Some(id) == parent_lease(terms))
+                && planted::assume(PlantedBug::StagedDespiteForeignOpen, dir.opens().all(is_local))
+                && !planted::suppress(PlantedBug::StagedDespiteLease, is_cached())
         };
         let is_tree_watched = |dir: &FileState| {
-            dir.open_count() > SCANNED_OPENS_MAX || dir.opens().any(|open| open.watches_tree)
+            dir.open_count() > SCANNED_OPENS_MAX
+                || planted::suppress(
+                    PlantedBug::StagedDespiteTreeWatch,
+                    dir.opens().any(|open| open.watches_tree),
+                )
         };
-        !location.is_stream()
+        !planted::suppress(PlantedBug::StagedStream, location.is_stream())
             && self.file(location.parent).is_none_or(is_unobserved)
             && !location.ancestors.iter().filter_map(|dir| self.file(*dir)).any(is_tree_watched)
     }
@@ -101,7 +111,7 @@ impl StateTransition<'_> {
             .filter(|open| open.action == CreateAction::Created)
             .map(|open| open.id)
             .collect();
-        for open in &opens {
+        for open in opens.iter().filter(|_| !planted::is(PlantedBug::WithdrawnCreateDeletes)) {
             self.update_open(*open, |open| {
                 open.create_options = open.create_options.without(CreateOptions::DELETE_ON_CLOSE);
             });

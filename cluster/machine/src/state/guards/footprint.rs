@@ -151,14 +151,15 @@ impl ClusterState {
             Command::ReservePath { location, .. } => return guards_of_path(location),
             // The new node of the open has to find the file at its path.
             Command::ReconnectOpen { .. } => {
-                if let Some((file, _, open)) = self.find_for_reconnect(command).and_then(|id| self.open_with_file(id)) {
+                let open = self.find_for_reconnect(command);
+                if let Some((file, _, open)) = open.and_then(|id| self.open_with_file(id)) {
                     footprint.add_name(&open.location, Some(file), Shared);
                 }
             }
             Command::SetDeletePending { open, pending: true, .. } => {
                 if let Some((file, _, open)) = self.open_with_file(open.open) {
                     footprint.add(file_guard(file, open), Exclusive);
- footprint.add(Guard::Tree(file), Exclusive);
+                    footprint.add(Guard::Tree(file), Exclusive);
                 }
             }
             Command::SetDeletePending { open, pending: false, .. }

@@ -6,6 +6,7 @@
 use futures::future::join;
 use holdfast_cluster::command::{Command, IntentId, StagedFile};
 use holdfast_cluster::outcome::{CommandRefusal, OpenGrant, Outcome};
+use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_cluster::sometimes;
 use holdfast_cluster::state::NameHolder;
 use holdfast_cluster::version::STAGED_CREATES;
@@ -139,7 +140,7 @@ impl StagedCreate<'_> {
         let ctx = self.ctx;
         let has_open = ctx.node.cluster.state().open_by_ref(grant.open).is_some()
             && !ctx.node.gate.is_sealed(grant.open);
-        if has_open && synced.is_ok() {
+        if has_open && planted::assume(PlantedBug::StagedSyncIgnored, synced.is_ok()) {
             match run_storage_step(
                 ctx,
                 self.plan,
@@ -151,7 +152,8 @@ impl StagedCreate<'_> {
             {
                 Ok(CreateStepResult::Done { .. }) => {
                     // A watch must report the file before any change that follows the response.
-                    if ctx.node.watches.is_watched(self.resolved.parent.key) {
+                    let is_watched = ctx.node.watches.is_watched(self.resolved.parent.key);
+                    if planted::suppress(PlantedBug::StagedDespiteLocalWatch, is_watched) {
                         ctx.node
                             .cluster
                             .submit(Command::EndCreate { intent, file: grant.file })

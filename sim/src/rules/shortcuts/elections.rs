@@ -1,0 +1,95 @@
+//! Elections without a timeout: a leader whose process has ended is replaced at once, and one that runs is not
+//! (`docs/design/takeover.md`).
+
+use std::time::Duration;
+
+use holdfast_cluster::command::Command;
+use holdfast_log_sim::RandomChoice;
+use holdfast_proto::types::NodeId;
+use tokio::time::{sleep, timeout};
+
+use crate::rules::client::SETTLE_TIME;
+use crate::rules::{RuleResult, RuleRun, RuleViolation, expect_one_of};
+use crate::world::CrashKind;
+
+/// Raft's own timers start no election this soon.
+const EARLY_ELECTION_MAX: Duration = Duration::from_millis(350);
+/// The follower with the higher id stands for election this much later.
+const CANDIDACY_INTERVAL: Duration = Duration::from_millis(15);
+/// A new process listens within this time.
+const RESTART_TIME: Duration = Duration::from_millis(100);
+/// The old leader takes no part in the election.
+const DOWNTIME: Duration = Duration::from_millis(500);
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum LeaderEvent {
+    /// The streams of both followers break, and the leader runs on.
+    StreamsReset,
+    Killed,
+    /// The first follower notices it so late that both stand at about the same moment.
+    KilledWithSplitVote,
+    /// The second follower's turn comes while it saves its vote for the first.
+    KilledWithSlowVoter,
+    /// The leader listens again before the followers notice anything.
+    RestartedUnnoticed,
+}
+
+pub async fn check(run: &mut RuleRun) -> RuleResult {
+    use LeaderEvent::*;
+    let events = [StreamsReset, Killed, KilledWithSlowVoter, RestartedUnnoticed].repeat(2);
+    for event in events.into_iter().chain([KilledWithSplitVote; 6]) {
+        check_case(run, event).await?;
+        run.wait_until_ready().await;
+    }
+    Ok(())
+}
+
+async fn check_case(run: &mut RuleRun, event: LeaderEvent) -> RuleResult {
+    sleep(Duration::from_millis(run.random.u64(..100))).await;
+    let leader = run.leader().await?;
+    let followers = run.other_nodes(leader);
+    let follower = run.pick(&followers);
+    run.begin_case(&(event, leader, follower));
+    // With equal logs, each follower can win.
+    run.administer(Command::Tick).await?;
+    let member = |node| {
+        let member = run.world.machine(node).raft_node();
+        member.ok_or_else(|| RuleViolation(format!("node {node} does not run")))
+    };
+    let term = member(follower)?.term();
+    let elections = match event {
+        LeaderEvent::StreamsReset => {
+            for node in &followers {
+                member(*node)?.reset_stream_to(NodeId(leader));
+            }
+            sleep(EARLY_ELECTION_MAX).await;
+            0..=0
+        }
+        LeaderEvent::Killed => {
+            run.world.crash(leader, CrashKind::Process, DOWNTIME);
+            1..=1
+        }
+        LeaderEvent::KilledWithSplitVote => {
+            let jitter = Duration::from_micros(run.random.u64(..3_000));
+            run.world.freeze(followers[0], CANDIDACY_INTERVAL - Duration::from_millis(2) + jitter);
+            run.world.crash(leader, CrashKind::Process, DOWNTIME);
+            1..=2
+        }
+        LeaderEvent::KilledWithSlowVoter => {
+            run.world.stall_disk(followers[1], CANDIDACY_INTERVAL * run.random.u32(3..8));
+            run.world.crash(leader, CrashKind::Process, DOWNTIME);
+            1..=1
+        }
+        LeaderEvent::RestartedUnnoticed => {
+            followers.iter().for_each(|node| run.world.freeze(*node, RESTART_TIME));
+            run.world.crash(leader, CrashKind::Process, Duration::ZERO);
+            sleep(RESTART_TIME).await;
+            1..=2
+        }
+    };
+    let commit = timeout(EARLY_ELECTION_MAX, run.submit_through(follower, Command::Tick)).await;
+    commit.map_err(|_| RuleViolation(format!("no entry commits in {EARLY_ELECTION_MAX:?}")))??;
+    sleep(SETTLE_TIME * 3).await;
+    let terms = member(follower)?.term() - term;
+    expect_one_of("the number of new terms", terms, &Vec::from_iter(elections))
+}

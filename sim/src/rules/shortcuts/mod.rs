@@ -1,0 +1,135 @@
+//! Cases that dwell on one shortcut: first in the simulation of the log alone, then in the run's cluster.
+
+mod claims;
+mod deferred_ends;
+mod elections;
+mod node_leases;
+mod staged_creates;
+mod takeovers;
+
+use std::time::Duration;
+
+use holdfast_log_sim::shortcuts::{
+    CommandFocus, check_claims, check_focused_commands, check_lease_grants,
+};
+use holdfast_proto::NtStatus;
+use holdfast_proto::msg::change_notify::ChangeNotifyFlags;
+use holdfast_proto::msg::{ChangeNotifyRequest, CreateRequest};
+use holdfast_proto::types::{AccessMask, CompletionFilter, FileId, LeaseState, OplockLevel};
+use tokio::time::{Instant, sleep};
+
+use super::client::{LogonRequest, RuleClient};
+use super::log_simulation::check_cases;
+use super::{RuleResult, RuleRun, RuleViolation, requests};
+use crate::plan::Shortcut;
+use crate::world::CrashKind;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// Longer than any case, and than an open needs to be taken over, in milliseconds.
+const HANDLE_TIMEOUT: u32 = 60_000;
+const RESTART_DELAY: Duration = Duration::from_millis(50);
+
+pub async fn check(run: &mut RuleRun, shortcut: Shortcut) -> RuleResult {
+    let mut check_log =
+        |focus, cases| check_cases(run, cases, |seed| check_focused_commands(focus, seed));
+    match shortcut {
+        Shortcut::Claims => {
+            check_log(CommandFocus::SharedDelegations, 15)?;
+            check_cases(run, 120, check_claims)?;
+            claims::check(run).await
+        }
+        Shortcut::StagedCreates => {
+            check_log(CommandFocus::StagedCreates, 40)?;
+            staged_creates::check(run).await
+        }
+        Shortcut::DeferredEnds => {
+            check_log(CommandFocus::DeferredEnds, 40)?;
+            deferred_ends::check(run).await
+        }
+        Shortcut::Takeovers => {
+            check_log(CommandFocus::Takeovers, 70)?;
+            takeovers::check(run).await
+        }
+        Shortcut::EarlyElections => elections::check(run).await,
+        Shortcut::NodeLeases => {
+            check_cases(run, 40, check_lease_grants)?;
+            node_leases::check(run).await
+        }
+    }
+}
+
+impl RuleRun {
+    fn other_nodes(&self, node: u64) -> Vec<u64> {
+        (1..=self.world.plan.nodes).filter(|other| *other != node).collect()
+    }
+
+    async fn leader(&self) -> RuleResult<u64> {
+        self.world.leader().await.ok_or_else(|| RuleViolation("no node leads".to_owned()))
+    }
+
+    /// A new client of the share that is continuously available.
+    async fn client_on(&mut self, node: u64) -> RuleResult<RuleClient> {
+        let logon = LogonRequest { node, ..self.logon_request(&RuleRun::share_name(true)) };
+        self.log_on(logon).await
+    }
+
+    /// A client on each node, in the order of the nodes.
+    async fn client_on_each_node(&mut self) -> RuleResult<Vec<RuleClient>> {
+        let mut clients = Vec::new();
+        for node in 1..=self.world.plan.nodes {
+            clients.push(self.client_on(node).await?);
+        }
+        Ok(clients)
+    }
+
+    async fn new_directory(&mut self, client: &RuleClient) -> RuleResult<String> {
+        let name = self.new_name();
+        client.open_briefly(requests::create_directory(&name)).await?;
+        Ok(name)
+    }
+
+    /// Opens a directory, and asks for a lease on its listing.
+    fn leased_directory(&mut self, name: &str) -> CreateRequest {
+        let mut request = requests::open(name, AccessMask::READ_DATA);
+        request.requested_oplock_level = OplockLevel::LEASE;
+        request.contexts.lease = Some(requests::lease(self.new_guid(), LeaseState::RH, true));
+        request
+    }
+
+    /// Kills a node's process, which starts again at once.
+    fn restart(&self, node: u64) {
+        self.world.crash(node, CrashKind::Process, RESTART_DELAY);
+    }
+
+    /// Holds back what `node` and `others` send to each other, until the network is healed.
+    fn separate(&self, node: u64, others: &[u64]) {
+        let id = |number| self.world.machine(number).id();
+        for other in others {
+            self.world.network.cut(id(node), id(*other));
+            self.world.network.cut(id(*other), id(node));
+        }
+    }
+}
+
+/// The status with which a request for changes of names ends.
+async fn watch(client: &RuleClient, file_id: FileId, is_tree: bool) -> RuleResult<NtStatus> {
+    let request = ChangeNotifyRequest {
+        flags: if is_tree { ChangeNotifyFlags::WATCH_TREE } else { ChangeNotifyFlags::NONE },
+        output_buffer_length: 4 << 10,
+        file_id,
+        completion_filter: CompletionFilter::NAMES,
+    };
+    Ok(client.request(request).await?.0)
+}
+
+/// Waits until `is_done`, which must take no longer than `limit`.
+async fn expect_within(subject: &str, limit: Duration, is_done: impl Fn() -> bool) -> RuleResult {
+    let deadline = Instant::now() + limit;
+    while !is_done() {
+        if Instant::now() >= deadline {
+            return Err(RuleViolation(format!("{subject} takes longer than {limit:?}")));
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+    Ok(())
+}
