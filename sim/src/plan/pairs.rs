@@ -57,11 +57,13 @@ impl Plan {
 
     /// The pairs that the filter names, or else the slice of this seed.
     pub fn selected_pairs(&self) -> Vec<RequestPair> {
-        let setup = self.pair_setup();
-        let all = RequestPair::all(setup).into_iter();
         if let Some(filter) = &self.options.pair {
+            // Also those that the enumeration leaves out in this setup: a run without a history fails.
+            let all = RequestPair::all(PairSetup::WithoutDelegation).into_iter();
             return all.filter(|pair| pair.matches(filter)).collect();
         }
+        let setup = self.pair_setup();
+        let all = RequestPair::all(setup).into_iter();
         let seeds_before = |end| (0..end).filter(|seed| setup_of(*seed) == setup).count();
         let slice = seeds_before(self.seed % SEEDS_OF_ENUMERATION);
         all.skip(slice).step_by(seeds_before(SEEDS_OF_ENUMERATION)).collect()
