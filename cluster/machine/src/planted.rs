@@ -300,8 +300,6 @@ planted_bugs! {
     WatchReportsEarlierStep = "watch-reports-earlier-step",
     /// An open is taken over although its file has other opens.
     TakeoverOfSharedFile = "takeover-of-shared-file",
-    /// An open is taken over although a request waits for its file.
-    TakeoverDespiteWaiters = "takeover-despite-waiters",
     /// An open is taken over while a storage step changes its file.
     TakeoverDuringStep = "takeover-during-step",
     /// An open is taken over while a directory above it is being renamed.

@@ -60,7 +60,6 @@ pub const SHORTCUT_BUGS: &[(Shortcut, &[Bug])] = &[
         Shortcut::Takeovers,
         &[
             Bug::TakeoverOfSharedFile,
-            Bug::TakeoverDespiteWaiters,
             Bug::TakeoverDuringStep,
             Bug::TakeoverBeneathRename,
             Bug::TakeoverDuringBreak,

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::rules::DELEGATION_BACKOFF;
 use super::{Plan, PlanOptions, SimFencingMode};
 
-/// So short that several requests fit into the time for which the end of a step is deferred.
+/// Messages, storage calls and syncs are fast, so that another request can come while an end is deferred.
 const LATENCY: (Duration, Duration) = (Duration::from_micros(20), Duration::from_micros(100));
 
 /// A way in which the server saves a commit, a message or a timeout.

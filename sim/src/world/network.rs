@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use madsim::net::NetSim;
 use madsim::runtime::Handle;
@@ -46,6 +47,11 @@ impl SimNetwork {
                 self.net.unclog_link(from, to);
             }
         }
+    }
+
+    /// Sets the shortest and the longest time that a message takes.
+    pub fn set_latency(&self, (min, max): (Duration, Duration)) {
+        self.net.update_config(|config| config.send_latency = min..max);
     }
 
     /// Removes all cuts.

@@ -67,7 +67,7 @@ impl ClusterState {
 // What other opens and requests may do depends on whether this open is connected.
         let is_uncontended =
             planted::assume(PlantedBug::TakeoverOfSharedFile, file.open_count() == 1)
-                && planted::assume(PlantedBug::TakeoverDespiteWaiters, file.waiters.is_empty())
+                && file.waiters.is_empty()
                 && !planted::suppress(PlantedBug::TakeoverDuringStep, is_in_step)
                 && !planted::suppress(PlantedBug::TakeoverBeneathRename, is_moving);
         // Only a reconnect in the log starts the timer of a break, or ends a lease.

@@ -11,13 +11,13 @@ use holdfast_proto::msg::CreateRequest;
 use holdfast_proto::types::{AccessMask, CreateOptions};
 use tokio::time::sleep;
 
-use super::watch;
+use super::{separate, watch};
 use crate::rules::client::{RuleClient, SETTLE_TIME};
 use crate::rules::{RuleResult, RuleRun, RuleViolation, expect, requests};
 
 const CASES: usize = 36;
 /// Long enough for another node to serve several requests before the end.
-const END_DELAY: Duration = Duration::from_millis(40);
+const END_DELAY: Duration = Duration::from_millis(60);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum NameChange {
@@ -50,8 +50,12 @@ pub async fn check(run: &mut RuleRun) -> RuleResult {
         }
         check_next_request(run, observer, &above, change, next).await?;
     }
+    let leader = run.leader().await?;
     for client in &clients {
         check_return(run, client).await?;
+        if client.logon.node != leader {
+            check_watch_before_end(run, client, &observers[leader as usize - 1]).await?;
+        }
     }
     let node = run.any_node();
     let change = run.pick(&[NameChange::Create, NameChange::Delete]);
@@ -61,6 +65,35 @@ pub async fn check(run: &mut RuleRun) -> RuleResult {
     run.wait_until_ready().await;
     let observer = run.client_on(node % 3 + 1).await?;
     check_next_request(run, &observer, &above, change, CreateSameName).await
+}
+
+/// The end of a create reaches the log only after a watch of the tree above it has begun.
+async fn check_watch_before_end(
+    run: &mut RuleRun,
+    client: &RuleClient,
+    observer: &RuleClient,
+) -> RuleResult {
+    run.begin_case(&("watch before the end", client.logon.node));
+    let node = client.logon.node;
+    let world = run.world.clone();
+    let cluster = run.cluster(node)?;
+    let others = run.other_nodes(node);
+    let cut_off_after_grant = async {
+        while !cluster.state().intents().any(|(_, intent)| intent.staged.is_some()) {
+            sleep(Duration::from_millis(1)).await;
+        }
+        separate(&world, node, &others);
+        Ok(())
+    };
+    let change = NameChange::Create;
+    let (above, ()) = try_join(make_change(run, client, change), cut_off_after_grant).await?;
+    let heal = async {
+        sleep(END_DELAY / 2).await;
+        world.network.heal();
+        Ok(())
+    };
+    let watch_tree = check_next_request(run, observer, &above, change, NextRequest::TreeWatch);
+    try_join(watch_tree, heal).await.map(drop)
 }
 
 /// The end of a deletion precedes the return of its directory, after which others may cache the listing.

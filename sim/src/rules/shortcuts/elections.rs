@@ -18,6 +18,8 @@ const EARLY_ELECTION_MAX: Duration = Duration::from_millis(350);
 const CANDIDACY_INTERVAL: Duration = Duration::from_millis(15);
 /// A new process listens within this time.
 const RESTART_TIME: Duration = Duration::from_millis(100);
+/// A vote splits if both followers stand before either has the other's request.
+const SLOW_NETWORK: (Duration, Duration) = (Duration::from_millis(3), Duration::from_millis(4));
 /// The old leader takes no part in the election.
 const DOWNTIME: Duration = Duration::from_millis(500);
 
@@ -26,8 +28,10 @@ enum LeaderEvent {
     /// The streams of both followers break, and the leader runs on.
     StreamsReset,
     Killed,
-    /// The first follower notices it so late that both stand at about the same moment.
-    KilledWithSplitVote,
+    /// The first follower notices the loss late. At some delays both stand at the same moment, and split the vote.
+    KilledAndNoticedLate {
+        late_millis: u64,
+    },
     /// The second follower's turn comes while it saves its vote for the first.
     KilledWithSlowVoter,
     /// The leader listens again before the followers notice anything.
@@ -37,7 +41,8 @@ enum LeaderEvent {
 pub async fn check(run: &mut RuleRun) -> RuleResult {
     use LeaderEvent::*;
     let events = [StreamsReset, Killed, KilledWithSlowVoter, RestartedUnnoticed].repeat(2);
-    for event in events.into_iter().chain([KilledWithSplitVote; 6]) {
+    let late = (8..=26).step_by(2).map(|late_millis| KilledAndNoticedLate { late_millis });
+    for event in events.into_iter().chain(late) {
         check_case(run, event).await?;
         run.wait_until_ready().await;
     }
@@ -69,9 +74,9 @@ async fn check_case(run: &mut RuleRun, event: LeaderEvent) -> RuleResult {
             run.world.crash(leader, CrashKind::Process, DOWNTIME);
             1..=1
         }
-        LeaderEvent::KilledWithSplitVote => {
-            let jitter = Duration::from_micros(run.random.u64(..3_000));
-            run.world.freeze(followers[0], CANDIDACY_INTERVAL - Duration::from_millis(2) + jitter);
+        LeaderEvent::KilledAndNoticedLate { late_millis } => {
+            run.world.network.set_latency(SLOW_NETWORK);
+            run.world.freeze(followers[0], Duration::from_millis(late_millis));
             run.world.crash(leader, CrashKind::Process, DOWNTIME);
             1..=2
         }
@@ -81,14 +86,18 @@ async fn check_case(run: &mut RuleRun, event: LeaderEvent) -> RuleResult {
             1..=1
         }
         LeaderEvent::RestartedUnnoticed => {
-            followers.iter().for_each(|node| run.world.freeze(*node, RESTART_TIME));
+            // The world's own freeze takes one node at a time.
+            let hosts = || followers.iter().map(|node| run.world.machine(*node).id());
+            hosts().for_each(|host| run.world.handle.pause(host));
             run.world.crash(leader, CrashKind::Process, Duration::ZERO);
             sleep(RESTART_TIME).await;
+            hosts().for_each(|host| run.world.handle.resume(host));
             1..=2
         }
     };
     let commit = timeout(EARLY_ELECTION_MAX, run.submit_through(follower, Command::Tick)).await;
     commit.map_err(|_| RuleViolation(format!("no entry commits in {EARLY_ELECTION_MAX:?}")))??;
+    run.world.network.set_latency(run.world.plan.network);
     sleep(SETTLE_TIME * 3).await;
     let terms = member(follower)?.term() - term;
     expect_one_of("the number of new terms", terms, &Vec::from_iter(elections))

@@ -22,7 +22,7 @@ use super::client::{LogonRequest, RuleClient};
 use super::log_simulation::check_cases;
 use super::{RuleResult, RuleRun, RuleViolation, requests};
 use crate::plan::Shortcut;
-use crate::world::CrashKind;
+use crate::world::{CrashKind, SimWorld};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// Longer than any case, and than an open needs to be taken over, in milliseconds.
@@ -100,14 +100,14 @@ impl RuleRun {
     fn restart(&self, node: u64) {
         self.world.crash(node, CrashKind::Process, RESTART_DELAY);
     }
+}
 
-    /// Holds back what `node` and `others` send to each other, until the network is healed.
-    fn separate(&self, node: u64, others: &[u64]) {
-        let id = |number| self.world.machine(number).id();
-        for other in others {
-            self.world.network.cut(id(node), id(*other));
-            self.world.network.cut(id(*other), id(node));
-        }
+/// Holds back what `node` and `others` send to each other, until the network is healed.
+fn separate(world: &SimWorld, node: u64, others: &[u64]) {
+    let id = |number| world.machine(number).id();
+    for other in others {
+        world.network.cut(id(node), id(*other));
+        world.network.cut(id(*other), id(node));
     }
 }
 

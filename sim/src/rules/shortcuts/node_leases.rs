@@ -8,7 +8,7 @@ use holdfast_cluster::raft::{LEADER_LEASE, NODE_LEASE, NODE_LEASE_RENEWAL};
 use holdfast_log_sim::RandomChoice;
 use tokio::time::sleep;
 
-use super::expect_within;
+use super::{expect_within, separate};
 use crate::rules::{RuleResult, RuleRun, expect};
 
 /// Clocks differ, and a renewal may be under way.
@@ -53,7 +53,7 @@ async fn check_case(run: &mut RuleRun, trouble: NodeTrouble) -> RuleResult {
         run.world.apply_late(node, limit + NODE_LEASE, limit);
         run.submit_through(leader, Command::Tick).await?;
     } else {
-        run.separate(node, &others);
+        separate(&run.world, node, &others);
     }
     expect_within("the end of the lease", limit + LEASE_SLACK, || !has_lease(run, node)).await?;
     // The fence follows.

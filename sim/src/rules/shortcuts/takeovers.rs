@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use futures::future::try_join;
 use holdfast_cluster::handle::Cluster;
+use holdfast_cluster::log_time::LogTime;
 use holdfast_log_sim::RandomChoice;
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::create::DurableHandleReconnectV2;
 use holdfast_proto::msg::{CreateRequest, LogoffRequest};
-use holdfast_proto::types::{FileId, ShareAccess};
+use holdfast_proto::types::{FileId, OpenId, ShareAccess};
 use tokio::time::sleep;
 
 use super::{HANDLE_TIMEOUT, expect_within};
@@ -50,11 +51,14 @@ async fn check_case(run: &mut RuleRun, interruption: Interruption) -> RuleResult
     run.begin_case(&interruption);
     let node = run.any_node();
     let first = run.client_on(node).await?;
+    // A directory that earlier contenders have used may be delegated, and then a reconnect takes an entry.
+    let directory = run.new_directory(&first).await?;
     let mut reconnects = Vec::new();
     for _ in 0..OPENS {
-        reconnects.push(open_persistent(run, &first).await?);
+        reconnects.push(open_persistent(run, &first, &directory).await?);
     }
     let mut client = move_to_any_node(run, first).await?;
+    let expiry = expiry_of(run, &reconnects[OPENS - 1]).await?;
     let mut reclaimed = Vec::new();
     for reconnect in &reconnects[..2] {
         reclaimed.push(client.open(reconnect.clone()).await?.file_id);
@@ -80,7 +84,9 @@ async fn check_case(run: &mut RuleRun, interruption: Interruption) -> RuleResult
             client.perform(LogoffRequest::default()).await?;
             reclaimed.clear();
             client = move_to_any_node(run, client).await?;
-            // A logoff closes the opens that the session has.
+            let after_logoff = expiry_of(run, &reconnects[OPENS - 1]).await?;
+            expect("the expiry of an open that was not reclaimed", after_logoff, expiry)?;
+            // The client has given up the opens that its session had.
             reconnects.drain(..2);
         }
         Interruption::NodeLoss => {
@@ -108,8 +114,13 @@ async fn check_case(run: &mut RuleRun, interruption: Interruption) -> RuleResult
 }
 
 /// Creates a file that is shared with nobody. Returns the request that reclaims its open.
-async fn open_persistent(run: &mut RuleRun, client: &RuleClient) -> RuleResult<CreateRequest> {
-    let mut request = requests::create(&run.new_name(), requests::READ_WRITE);
+async fn open_persistent(
+    run: &mut RuleRun,
+    client: &RuleClient,
+    directory: &str,
+) -> RuleResult<CreateRequest> {
+    let mut request =
+        requests::create(&format!("{directory}\\{}", run.new_name()), requests::READ_WRITE);
     request.share_access = ShareAccess::NONE;
     let create_guid = run.new_guid();
     let mut reconnect = request.clone();
@@ -120,6 +131,14 @@ async fn open_persistent(run: &mut RuleRun, client: &RuleClient) -> RuleResult<C
     reconnect.contexts.durable_reconnect_v2 =
         Some(DurableHandleReconnectV2 { file_id, create_guid, flags });
     Ok(reconnect)
+}
+
+/// When the open expires. None if it is connected, or gone.
+async fn expiry_of(run: &mut RuleRun, reconnect: &CreateRequest) -> RuleResult<Option<LogTime>> {
+    let state = run.any_state().await?;
+    let context = reconnect.contexts.durable_reconnect_v2.as_ref();
+    let open = context.and_then(|context| state.open(OpenId(context.file_id.persistent)));
+    Ok(open.and_then(|open| state.expiry_of(open)))
 }
 
 async fn expect_not_found(client: &RuleClient, reconnect: CreateRequest) -> RuleResult {
