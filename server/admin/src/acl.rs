@@ -18,7 +18,7 @@ use holdfast_proto::types::security_descriptor::{
 use holdfast_proto::types::{AccessMask, Sid};
 use holdfast_vfs::name_translation::to_client_name;
 use holdfast_vfs::unix_rights::share_root_descriptor;
-use holdfast_vfs::{FileKind, FileRef, OpenAccess, Vfs, VfsError, VfsFile, VfsResult, VolumePath};
+use holdfast_vfs::{FileKind, FileRef, OpenAccess, VfsError, VfsFile, VfsResult, VolumePath};
 use tonic::Status;
 
 use crate::audit::access_name;

@@ -171,6 +171,8 @@ pub struct ModelTolerances {
     pub scarce_descriptors: bool,
     /// The shares have a recycle bin, which must end up with exactly the files that were deleted.
     pub recycle_bin: bool,
+    /// Each client has one connection and sends no compounds, so a break must follow the response that grants its lease.
+    pub breaks_follow_grants: bool,
 }
 
 impl ModelTolerances {
@@ -184,6 +186,7 @@ impl ModelTolerances {
             storage_power_cuts: false,
             scarce_descriptors: false,
             recycle_bin: false,
+            breaks_follow_grants: false,
         }
     }
 }

@@ -123,7 +123,6 @@ pub const DETECTED_BUGS: &[(&str, &[Bug])] = &[
         &[
             Bug::LockSequencesLost,
             Bug::OldNameForgotten,
-            Bug::LeaseBreaksBeforeGrant,
             Bug::WatchOutlivesOpen,
             Bug::WaitingRequestUnpinned,
             Bug::ListingChangedAlone,
@@ -157,6 +156,7 @@ pub const DETECTED_BUGS: &[(&str, &[Bug])] = &[
             Bug::RefusalBeforeBarrier,
             Bug::ReplacedNameMissing,
             Bug::PathNeverReserved,
+            Bug::LeaseBreaksBeforeGrant,
         ],
     ),
     ("backups", &[Bug::CommittedSnapshotUnused]),

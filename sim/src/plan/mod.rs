@@ -82,6 +82,12 @@ const PROBED_BUGS: [PlantedBug; 12] = [
 const SEGMENT_BUGS: [PlantedBug; 2] =
     [PlantedBug::SegmentNamedBeforeSync, PlantedBug::SegmentRemovedBeforePurge];
 
+/// Bugs that the cases of one topic of rules show.
+const RULE_BUGS: [(PlantedBug, RuleTopic); 2] = [
+    (PlantedBug::PathNeverReserved, RuleTopic::Starvation),
+    (PlantedBug::TakenNameAccepted, RuleTopic::LogEntries),
+];
+
 /// Bugs that need storage which stalls, or whose mounts a fence evicts.
 const STORAGE_BUGS: [PlantedBug; 2] = [PlantedBug::SilentDuringStall, PlantedBug::FenceIsPermanent];
 
@@ -253,9 +259,9 @@ impl Plan {
             plan = plan.for_histories();
             plan.faults.clear();
         }
-        if planted == Some(PlantedBug::PathNeverReserved) {
+        if let Some((_, topic)) = RULE_BUGS.iter().find(|(bug, _)| Some(*bug) == planted) {
             plan = plan.for_rules();
-            plan.options.topic = Some(RuleTopic::Starvation);
+            plan.options.topic = Some(*topic);
         }
         if planted == Some(PlantedBug::AddressMovesAtOnce) {
             plan.options.floating_addresses = true;

@@ -18,6 +18,15 @@ const DELEGATION_BACKOFF: Duration = Duration::from_secs(2);
 const PLANTED_PAIRS: &[(PlantedBug, &str)] = &[
     (PlantedBug::CloseOvertakesRequests, "rename|close|same-open"),
     (PlantedBug::OutdatedLookupAccepted, "overwrite|rename|same-node"),
+    (PlantedBug::NameGuardIgnored, "rename|create|other-node"),
+    (PlantedBug::FileGuardIgnored, "rename|delete|other-node"),
+    (PlantedBug::EntriesGuardIgnored, "rename|open-directory|other-node"),
+    (PlantedBug::TreeGuardIgnored, "create-stream|rename-directory|other-node"),
+    (PlantedBug::CloseIgnoresGuards, "rename|close-temporary|other-node"),
+    (PlantedBug::FullDirectoryMarked, "logoff-full-directory|stat|other-node"),
+    (PlantedBug::RefusalBeforeBarrier, "write|lock|other-node|refused-read"),
+    (PlantedBug::ReplacedNameMissing, "replace-by-directory|stat|other-node"),
+    (PlantedBug::LeaseBreaksBeforeGrant, "open-leased|overwrite|other-node"),
     (PlantedBug::TimeSetDuringWrite, "set-times|write|same-open"),
 ];
 

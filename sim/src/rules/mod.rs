@@ -22,8 +22,8 @@ mod requests;
 mod rights;
 mod settings;
 mod shadow_copies;
-mod starvation;
 mod shortcuts;
+mod starvation;
 mod storage_calls;
 mod volumes;
 

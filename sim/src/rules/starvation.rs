@@ -11,8 +11,8 @@ use holdfast_proto::types::{AccessMask, CreateDisposition};
 use super::client::{LogonRequest, RuleClient};
 use super::{RuleResult, RuleRun, expect, requests};
 
-/// Each step of the slow node takes up to this long, which is more than a whole save of the other client.
-const SLOW_STEP: Duration = Duration::from_millis(30);
+/// Each step of the slow node takes up to this long, which is enough for several saves of the other client.
+const SLOW_STEP: Duration = Duration::from_millis(120);
 /// Far more saves than fit into three attempts of the slow request.
 const SAVES_MAX: usize = 150;
 

@@ -54,7 +54,7 @@ impl ClusterState {
         let (key, file, open) = self.open_with_file(id)?;
         let deadline = self.expiry_of(open)?;
         let session = self.session(session)?;
-                // A new node might not find the file, and the step may end the open.
+        // A new node might not find the file, and the step may end the open.
         let is_moving = self.moving_directory_above(&open.location).is_some();
         let is_in_step = match self.has_legacy_rule(LegacyRule::WaitsWithoutGuards) {
             true => {
@@ -64,7 +64,7 @@ impl ClusterState {
             }
             false => !is_moving && self.is_guarded(&open.location, key),
         };
-// What other opens and requests may do depends on whether this open is connected.
+        // What other opens and requests may do depends on whether this open is connected.
         let is_uncontended =
             planted::assume(PlantedBug::TakeoverOfSharedFile, file.open_count() == 1)
                 && file.waiters.is_empty()

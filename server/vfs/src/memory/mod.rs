@@ -20,6 +20,7 @@ mod store;
 #[cfg(test)]
 mod tests;
 mod tree;
+mod vacated_name;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -44,6 +45,7 @@ pub use state::StorageCounters;
 use state::StorageState;
 use store::SharedStorage;
 pub use store::StorageControl;
+use vacated_name::VacatedName;
 
 /// Default capacity of a volume: 1 TiB.
 const CAPACITY: u64 = 1 << 40;
@@ -320,6 +322,11 @@ impl Vfs for MemoryVolume {
         mode: RenameMode,
     ) -> VfsResult<RenameResult> {
         let key = from.key;
+        let vacated_name = VacatedName::for_rename(&self.store, key, dir.key, mode);
+        if vacated_name.is_some() {
+            // Stands for the first call, so that others can come between the two.
+            self.submit(issuer, StorageOperation::Lookup, |_, _| Ok(())).await?;
+        }
         let operation = StorageOperation::Rename {
             key,
             from: (from.dir.key, from.name.to_owned()),

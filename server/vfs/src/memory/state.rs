@@ -1,6 +1,6 @@
 //! State of the storage, and the checks that operations have to pass.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_proto::fsctl::ReparseTag;
 use holdfast_proto::types::{FileAttributes, FileKey, FileTime, Incarnation, NodeId, VolumeId};
@@ -50,6 +50,8 @@ pub(super) struct StorageState {
     pub(super) caches: Option<HostCaches>,
     /// Operations that were submitted and neither applied nor dropped.
     pub(super) in_flight: BTreeMap<(NodeId, Incarnation), usize>,
+    /// Directories and files whose entry a directory is replacing.
+    pub(super) vacated_names: BTreeSet<(InodeId, InodeId)>,
     pub(super) submitted: u64,
     pub(super) counters: StorageCounters,
 }
@@ -72,6 +74,7 @@ impl StorageState {
             fenced: BTreeMap::new(),
             caches: None,
             in_flight: BTreeMap::new(),
+            vacated_names: BTreeSet::new(),
             submitted: 0,
             counters: StorageCounters::default(),
         }
@@ -214,6 +217,7 @@ impl StorageState {
         self.record_examined(dir);
         match self.trees.current.find_ignoring_case(dir, name) {
             Some((name, _)) if StorageState::is_hidden(dir, &name) => Ok(None),
+            Some((_, id)) if self.vacated_names.contains(&(dir, id)) => Ok(None),
             Some((name, id)) => self.entry(name, id).map(Some),
             None => Ok(None),
         }

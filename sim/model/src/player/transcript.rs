@@ -8,7 +8,7 @@ use crate::event::{HistoryEvent, HistoryRequestId, ServerMessage};
 use crate::failure_time::last_healthy_position;
 use crate::history::{History, HistoryStep};
 use crate::judge::{JudgeRejection, LinearizabilityJudge, SearchLimits};
-use crate::operation::HistoryClientId;
+use crate::operation::{ClientOperation, HistoryClientId, ModelLeaseId};
 
 /// Messages of the model that a dialogue shows at most.
 const ALTERNATIVES_MAX: usize = 8;
@@ -94,10 +94,34 @@ impl HistoryTranscript {
 
     pub fn add_event(&mut self, event: HistoryEvent) {
         let is_unexpected = self.anomaly.is_none() && !self.judge.observe(&event);
+        let is_early_break = self.tolerances.breaks_follow_grants
+            && matches!(&event, HistoryEvent::Received(_, ServerMessage::BreakNotification(it)) if !self.has_response_for(it.lease));
         self.lines.push(TranscriptLine::Event(event));
-        if is_unexpected {
+        if is_early_break {
+            let description = "a break has overtaken the response that grants its lease";
+            self.add_anomaly(SuspectedViolation::Protocol(description.to_owned()));
+        } else if is_unexpected {
             self.add_anomaly(SuspectedViolation::UnexpectedMessage);
         }
+    }
+
+    /// True if a CREATE that asks for `lease` has been answered.
+    fn has_response_for(&self, lease: ModelLeaseId) -> bool {
+        let mut requests = Vec::new();
+        self.lines.iter().any(|line| match line {
+            TranscriptLine::Event(HistoryEvent::Sent(
+                client,
+                id,
+                ClientOperation::Open(handle, open),
+            )) => {
+                requests.extend((open.lease_id(*client, *handle) == Some(lease)).then_some(*id));
+                false
+            }
+            TranscriptLine::Event(HistoryEvent::Received(_, ServerMessage::Response(id, _))) => {
+                requests.contains(id)
+            }
+            _ => false,
+        })
     }
 
     /// Keeps the first suspected violation, unless a later one is certainly a violation.

@@ -82,6 +82,15 @@ impl StateTransition<'_> {
 
     /// Refuses a request that has waited long enough. The break that it waited for goes on.
     fn time_out_wait(&mut self, number: WaitNumber) {
+        // Those before it in the queue have timed out first, and it may have waited only for them.
+        if self
+            .state
+            .waits
+            .get(&number)
+            .is_some_and(|wait| matches!(wait.target, WaitTarget::Guards(_)))
+        {
+            self.resolve_waits();
+        }
         let Some(wait) = self.state.waits.get(&number).cloned() else { return };
         let (terms, file, overwrites) = match &wait.command {
             Command::OpenFile { terms, file, .. } => (Some(terms), Some(*file), false),
