@@ -68,7 +68,6 @@ pub const DETECTED_BUGS: &[(&str, &[Bug])] = &[
             Bug::BreakSkipsSuspected,
             Bug::LaterBreaksOverlooked,
             Bug::ForeignWritesBreakNothing,
-            Bug::EpochBeforeAcknowledgement,
         ],
     ),
     ("kept back", &[Bug::WriteLeaseNotAwaited]),
@@ -79,8 +78,6 @@ pub const DETECTED_BUGS: &[(&str, &[Bug])] = &[
             Bug::BreakRecordedBeforeSent,
             Bug::BreakToldBeforeApplied,
             Bug::OldBreakSentCounts,
-            Bug::ListingBrokenAtBegin,
-            Bug::EpochBeforeAcknowledgement,
             Bug::DecidedWhileRecorded,
         ],
     ),
@@ -100,7 +97,6 @@ pub const DETECTED_BUGS: &[(&str, &[Bug])] = &[
     ("breaks", &[Bug::BreakTimerRunsOn, Bug::AbsentBreakEnds]),
     ("epochs", &[Bug::EpochPerNode]),
     ("right owner", &[Bug::AnybodyReclaims]),
-    ("logons", &[Bug::PreviousSessionOverlooked]),
     ("submits", &[Bug::RefusalForgotten]),
     ("sole holders", &[Bug::AbsentOpensShareAll]),
     (
@@ -132,7 +128,6 @@ pub const DETECTED_BUGS: &[(&str, &[Bug])] = &[
             Bug::ReadIndexReused,
             Bug::TransientOpenIgnoresHolder,
             Bug::SecondNameUnnoticed,
-            Bug::ReturnedDuringStep,
             Bug::OpenedAloneBeneathRename,
         ],
     ),
@@ -156,6 +151,10 @@ pub const DETECTED_BUGS: &[(&str, &[Bug])] = &[
             Bug::RefusalBeforeBarrier,
             Bug::ReplacedNameMissing,
             Bug::PathNeverReserved,
+            Bug::ReturnedDuringStep,
+            Bug::EpochBeforeAcknowledgement,
+            Bug::ListingBrokenAtBegin,
+            Bug::PreviousSessionOverlooked,
             Bug::LeaseBreaksBeforeGrant,
         ],
     ),
@@ -165,7 +164,8 @@ pub const DETECTED_BUGS: &[(&str, &[Bug])] = &[
 
 /// Checkers that report violations only in their unit tests, because every bug that would violate their property
 /// violates another one first.
-pub const UNIT_TESTED_ONLY: &[&str] = &["log time", "fresh ids", "stalls", "slow storage"];
+pub const UNIT_TESTED_ONLY: &[&str] =
+    &["log time", "fresh ids", "logons", "stalls", "slow storage"];
 
 #[cfg(test)]
 mod tests {

@@ -83,7 +83,11 @@ const SEGMENT_BUGS: [PlantedBug; 2] =
     [PlantedBug::SegmentNamedBeforeSync, PlantedBug::SegmentRemovedBeforePurge];
 
 /// Bugs that the cases of one topic of rules show.
-const RULE_BUGS: [(PlantedBug, RuleTopic); 2] = [
+const RULE_BUGS: [(PlantedBug, RuleTopic); 6] = [
+    (PlantedBug::ReturnedDuringStep, RuleTopic::LogEntries),
+    (PlantedBug::EpochBeforeAcknowledgement, RuleTopic::LogEntries),
+    (PlantedBug::ListingBrokenAtBegin, RuleTopic::LogEntries),
+    (PlantedBug::PreviousSessionOverlooked, RuleTopic::Logons),
     (PlantedBug::PathNeverReserved, RuleTopic::Starvation),
     (PlantedBug::TakenNameAccepted, RuleTopic::LogEntries),
 ];
@@ -231,6 +235,9 @@ impl Plan {
         }
         if planted == Some(PlantedBug::BreakRecordedBeforeSent) {
             plan.add_delays_after_breaks();
+        }
+        if planted == Some(PlantedBug::MarkRemovedBeforeGrant) {
+            plan.slow_step_throughout("StorageToDecision", Duration::from_millis(200));
         }
         if planted == Some(PlantedBug::BreakTimerRunsOn) {
             plan.add_short_break_timeouts();

@@ -1,5 +1,7 @@
 //! Checks that logons and tree connects on any node obey changed settings of users, shares and encryption
-//! (`docs/access.md`, `docs/shares.md`).
+//! (`docs/access.md`, `docs/shares.md`), and that a logon ends the previous session of its client.
+
+use std::time::Duration;
 
 use holdfast_client::{ClientOffer, LogonError};
 use holdfast_cluster::command::{Command, ShareEntry, SharePolicy, ShareSettings, UserSettings};
@@ -13,6 +15,8 @@ use super::client::{LogonRequest, RuleClient, refusal_of};
 use super::{ExpectedRefusals, RuleResult, RuleRun, expect, requests, user_settings};
 
 const CASES: usize = 14;
+/// Far longer than a logon takes.
+const REPLICA_LAG: Duration = Duration::from_millis(200);
 const NAME: &str = "guarded";
 /// The network of all simulated clients, and another one.
 const OWN_NETWORK: &str = "10.0.1.0/24";
@@ -42,7 +46,25 @@ pub async fn check(run: &mut RuleRun) -> RuleResult {
         }
         case.check(run).await?;
     }
-    run.administer(Command::SetEncryption { required: false, accept_unencrypted: false }).await
+    run.administer(Command::SetEncryption { required: false, accept_unencrypted: false }).await?;
+    for node in 1..=run.world.plan.nodes {
+        check_previous_session(run, node).await?;
+    }
+    Ok(())
+}
+
+/// [MS-SMB2] 3.3.5.5.3: the previous session ends, also if the replica of `node` does not have it yet.
+async fn check_previous_session(run: &mut RuleRun, node: u64) -> RuleResult {
+    run.begin_case(&("previous session", node));
+    run.world.apply_late(node, REPLICA_LAG, run.world.plan.recovery_timeout);
+    let usual = run.logon_request(&RuleRun::share_name(true));
+    let first = run.log_on(LogonRequest { node: node % run.world.plan.nodes + 1, ..usual }).await?;
+    let previous_session = first.session.session;
+    let _second =
+        run.log_on(LogonRequest { node, previous_session, ..first.logon.clone() }).await?;
+    run.world.delays.clear();
+    let is_left = run.state_of(node).await?.session(previous_session).is_some();
+    expect("that the previous session is left", is_left, false)
 }
 
 impl LogonCase {

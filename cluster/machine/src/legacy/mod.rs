@@ -59,7 +59,8 @@ pub(crate) enum LegacyRule {
     EpochWithoutCaching,
     /// There are no guards: each rule waits for some storage steps by itself, and no close waits.
     WaitsWithoutGuards,
-    /// A lookup is accepted although a missing name was created since, or although it is older than the recorded changes.
+    /// A lookup is accepted although a missing name was created since, or although it is older than the recorded changes. A
+    /// reconnect that has waited is accepted although its open has moved into a delegation.
     PartialValidation,
 }
 

@@ -171,8 +171,10 @@ fn check_notification(
     let LogTransition { before, after, .. } = step;
     if let Some(timer) = timer_of(lease) {
         let can_acknowledge = after.can_send_break(id, timer.sent_by) || after.has_lost_sessions();
+        // An oplock ends with its open, so the timeout takes nothing from a client that has closed it.
+        let is_given_up = matches!(id.key, LeaseName::Oplock(open) if after.open(open).is_some_and(|open| open.is_closing()));
         ensure!(
-            can_acknowledge,
+            can_acknowledge || is_given_up,
             "the timer of {id:?} runs, but its client may have missed the break"
         );
         return Ok(());

@@ -205,6 +205,12 @@ fn check_waits(step: &LogTransition<'_>) -> Result<()> {
         );
         let is_due = wait.deadline.is_some_and(|deadline| deadline <= after.time())
             && !before.has_lost_sessions();
+        // The deadlines before its own may free its guards.
+        let may_get_its_turn = matches!(wait.target, WaitTarget::Guards(_))
+            && before.waits().any(|(_, other)| {
+                other.submit != wait.submit
+                    && other.deadline.is_some_and(|deadline| deadline <= after.time())
+            });
         match (step.successful_command(), &wait.command) {
             (Some(Command::CancelWait { wait: named }), _) if *named == wait.submit => {
                 ensure!(outcome == Some(&Outcome::Refused(Cancelled)))
@@ -213,7 +219,10 @@ fn check_waits(step: &LogTransition<'_>) -> Result<()> {
                 Some(Command::Tick),
                 command @ (Command::OpenFile { terms, file, .. }
                 | Command::BeginCreate { terms, target: Some(file), .. }),
-            ) if is_due && before.opens().all(|(_, open)| after.open(open.id).is_some()) => {
+            ) if is_due
+                && !may_get_its_turn
+                && before.opens().all(|(_, open)| after.open(open.id).is_some()) =>
+            {
                 let mode = ShareMode::of_contender(
                     terms.access,
                     terms.share_access,

@@ -51,11 +51,21 @@ impl StateTransition<'_> {
                 let open = open.open_ref();
                 return Ok(CommandDecision::Now(Outcome::OwnedBy { open, owner, session }));
             }
+            // A rename has moved the open into a delegation while the request waited. Only a new submit recalls that.
+            _ if self.is_in_foreign_delegation(submit_id, open) => {
+                return Err(CommandRefusal::PlaceChanged);
+            }
             Some(_) | None => self.reattach(id, *session, *client_guid, *channel_sequence),
         }
         let mut grant = self.build_grant(id, GrantKind::Reattached);
         grant.action = CreateAction::Opened;
         Ok(CommandDecision::Now(Outcome::Granted(Box::new(grant))))
+    }
+
+    fn is_in_foreign_delegation(&self, submit_id: SubmitId, open: &Open) -> bool {
+        let holder = self.state.delegation_holder_at(&open.location);
+        !self.state.has_legacy_rule(LegacyRule::PartialValidation)
+            && holder.is_some_and(|holder| holder != submitter_of(submit_id))
     }
 }
 

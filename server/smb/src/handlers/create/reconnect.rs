@@ -4,7 +4,7 @@
 use std::sync::atomic::Ordering;
 
 use holdfast_cluster::command::Command;
-use holdfast_cluster::outcome::Outcome;
+use holdfast_cluster::outcome::{CommandRefusal, Outcome};
 use holdfast_cluster::state::{GuidUse, Open};
 use holdfast_node::peers::open_owner::{BoundOpen, ReleaseReply};
 use holdfast_node::request::submit::FinalOutcome;
@@ -19,7 +19,7 @@ use super::open_path::CreateAttempt;
 use super::plan::ReconnectPlan;
 use super::{owner_requests, register_open, submit};
 
-/// How often an open may change its owner before the client has to try again later.
+/// How often an open may change its owner or place before the client has to try again later.
 const OWNER_CHANGES_MAX: usize = 16;
 
 /// Serves a CREATE that reconnects to an open.
@@ -36,6 +36,7 @@ pub async fn run(ctx: &RequestContext, plan: &ReconnectPlan) -> HandlerResult {
             None => submit::submit_once(ctx, command).await?,
         };
         match outcome {
+            FinalOutcome::Refused(CommandRefusal::PlaceChanged) => {}
             FinalOutcome::Refused(refusal) => {
                 if let Some(bound_open) = open_awaiting_fence(ctx, id) {
                     owner_requests::request_release(ctx, bound_open).await?;
