@@ -71,7 +71,7 @@ impl Volume {
         self.0.snapshot_provider()
     }
 
-    /// The same volume with other rules for the rights of files that have no security descriptor.
+    /// A copy of this volume with other rules for the rights of files that have no security descriptor.
     pub(crate) fn with_strict_permissions(&self, strict: StrictPermissions) -> Option<Volume> {
         self.0.with_strict_permissions(strict).map(Volume)
     }

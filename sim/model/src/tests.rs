@@ -569,7 +569,8 @@ fn a_deviation_is_tolerated_only_if_it_is_named() {
 fn the_guarantees_list_each_deviation_of_holdfast() {
     let page = include_str!("../../../docs/guarantees.md");
     for deviation in Deviation::ALL {
-        let is_listed = page.contains(&format!("| `{deviation}` | {} |", deviation.section()));
+        let is_listed = page.contains(&format!("| `{deviation}` | {} |", deviation.section()))
+            || page.contains(&format!("\n- `{deviation}`: "));
         assert_eq!(is_listed, Deviation::OF_HOLDFAST.contains(deviation), "{deviation}");
     }
 }

@@ -141,6 +141,7 @@ pub const DETECTED_BUGS: &[(&str, &[Bug])] = &[
             Bug::OutdatedLookupAccepted,
             Bug::OutdatedEmptinessAccepted,
             Bug::CloseOvertakesRequests,
+            Bug::TimeSetDuringWrite,
             Bug::NameGuardIgnored,
             Bug::FileGuardIgnored,
             Bug::EntriesGuardIgnored,

@@ -47,7 +47,7 @@ pub use shrinking::SettingOverride;
 const LONG_RUN: Duration = Duration::from_secs(60);
 
 /// Planted bugs that show only under a delegation.
-const DELEGATION_BUGS: [PlantedBug; 12] = [
+const DELEGATION_BUGS: [PlantedBug; 11] = [
     PlantedBug::RecordedDuringStep,
     PlantedBug::DelegatedWhileUsed,
     PlantedBug::RecordedWithoutLocks,
@@ -56,14 +56,13 @@ const DELEGATION_BUGS: [PlantedBug; 12] = [
     PlantedBug::PersistentDecidedAlone,
     PlantedBug::DelegationOutlivesFence,
     PlantedBug::SecondNameUnnoticed,
-    PlantedBug::ReturnedDuringStep,
     PlantedBug::OpenedAloneBeneathRename,
     PlantedBug::WaitingRequestUnpinned,
     PlantedBug::ListingChangedAlone,
 ];
 
 /// Planted bugs that show only to a client that probes two nodes.
-const PROBED_BUGS: [PlantedBug; 12] = [
+const PROBED_BUGS: [PlantedBug; 11] = [
     PlantedBug::RecordedWithoutLocks,
     PlantedBug::DecidedWhileRecorded,
     PlantedBug::ReleasedUnsynced,
@@ -72,7 +71,6 @@ const PROBED_BUGS: [PlantedBug; 12] = [
     PlantedBug::TransientOpenOnOldState,
     PlantedBug::TransientOpenIgnoresHolder,
     PlantedBug::SecondNameUnnoticed,
-    PlantedBug::ReturnedDuringStep,
     PlantedBug::OpenedAloneBeneathRename,
     PlantedBug::WaitingRequestUnpinned,
     PlantedBug::ListingChangedAlone,

@@ -121,9 +121,9 @@ pub(super) struct LogonParameters<'a> {
 #[derive(Clone, Copy)]
 pub(super) enum ChannelRole<'a> {
     Only,
-    /// Another one may be bound later.
+    /// The channel of the logon. Another one may be bound later.
     First,
-    /// It is bound to the session of this connection.
+    /// A further channel of the session of this connection.
     Second(&'a LoggedOnConnection),
 }
 
