@@ -97,7 +97,7 @@ impl GuardAccess {
     }
 }
 
-/// Who holds or needs guards, in the order of precedence. Each waits for the conflicting users before it.
+/// A holder or requester of guards. The variants are in the order of precedence: a user waits for conflicting users before it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub(crate) enum GuardUser {
     Step(NameHolder),

@@ -186,7 +186,9 @@ impl NodeTask {
         self.world.cluster().random.shuffle(&mut attempt.peers);
         let mut result = ClaimResult::Granted;
         for peer in &attempt.peers {
-            let (task, node, request) = (self.clone(), peer.node, attempt.request());
+            let task = self.clone();
+            let node = peer.node;
+            let request = attempt.request();
             if self.world.cluster().random.percent(CLAIM_TIMEOUT_PERCENT) {
                 self.world.scheduler.spawn(None, async move {
                     task.request_claim(node, request).await;
