@@ -101,6 +101,13 @@ impl ClusterState {
     /// Refusals and reattached opens are not reported: they are found when the request is decided next.
     pub(crate) fn find_missed_wakeup(&self) -> Option<String> {
         self.waits().find_map(|(number, wait)| {
+            // A request may need fewer guards by now, as a replay does whose open was closed. It keeps its place all the same,
+            // and the release of a guard that it has named wakes it.
+            if let WaitTarget::Guards(guards) = &wait.target
+                && self.blocking_guard(guards, GuardUser::Request(number)).is_some()
+            {
+                return None;
+            }
             let mut copy = self.clone();
             let mut transition = StateTransition::new(&mut copy, 0, wait.submit);
             match coverage::without_recording(|| {
