@@ -105,7 +105,7 @@ pub trait Cluster: Send + Sync {
     fn node_lease(&self) -> &Arc<NodeLease>;
 }
 
-impl dyn Cluster {
+impl dyn Cluster + '_ {
     /// Returns once `condition` holds for the local replica. It is evaluated after every change, so it must be cheap.
     pub async fn wait_for_state(&self, condition: impl Fn(&ClusterState) -> bool) {
         loop {
@@ -198,6 +198,18 @@ impl NodeLease {
             }
         }
         true
+    }
+
+    /// Returns once [`Self::is_fenced`] is true.
+    pub async fn wait_until_fenced(&self) {
+        loop {
+            // Created before the check, so that a change in between is not missed.
+            let changed = self.changed.notified();
+            if self.is_fenced() {
+                return;
+            }
+            changed.await;
+        }
     }
 
     /// True once the incarnation is known to be fenced.

@@ -278,6 +278,10 @@ planted_bugs! {
     StagedDespiteTreeWatch = "staged-despite-tree-watch",
     /// A stream is created with one commit.
     StagedStream = "staged-stream",
+    /// A directory is created with one commit, and the log takes it for a file.
+    StagedDirectory = "staged-directory",
+    /// A replayed create stages a new file although its first attempt may have made one.
+    StagedReplay = "staged-replay",
     /// A create is answered before its end although a client of the same node watches the directory.
     StagedDespiteLocalWatch = "staged-despite-local-watch",
     /// A staged file gets its name although its sync has failed.
@@ -292,6 +296,8 @@ planted_bugs! {
     EndDeferredBesideOpen = "end-deferred-beside-open",
     /// A deletion is answered before its end although the file is open by another name.
     EndDeferredForOpenFile = "end-deferred-for-open-file",
+    /// The deletion of a directory is answered before its end.
+    EndDeferredForDirectory = "end-deferred-for-directory",
     /// The command that carries the end of a step overtakes the requests that have waited for that step.
     CarriedEndsWakeNobody = "carried-ends-wake-nobody",
     /// A directory is returned before the deferred end of a deletion in it is submitted.
@@ -350,6 +356,10 @@ planted_bugs! {
     SplitVoteAwaitsTimeout = "split-vote-awaits-timeout",
     /// A leader that has restarted does not ask for an election.
     RestartedLeaderSilent = "restarted-leader-silent",
+    /// A follower of a lost leader begins a new term although no majority would elect it.
+    ElectionWithoutPreVote = "election-without-pre-vote",
+    /// A follower of a lost leader stands for election although its log is unfit to lead.
+    UnfitFollowerStands = "unfit-follower-stands",
     /// A leader grants node leases without confirming its quorum.
     LeaseWithoutQuorum = "lease-without-quorum",
     /// A node that does not apply the log gets node leases.
@@ -378,6 +388,10 @@ planted_bugs! {
     OutdatedEmptinessAccepted = "outdated-emptiness-accepted",
     /// A CLOSE does not wait for the requests that are under way on its open.
     CloseOvertakesRequests = "close-overtakes-requests",
+    /// A CLOSE that waits for a storage step is answered after a timeout.
+    CloseAnsweredByTimeout = "close-answered-by-timeout",
+    /// A deletion spares the directory lease of its client although it has waited for another client's open of a stream.
+    ExemptionOutlastsStreams = "exemption-outlasts-streams",
     /// Commands do not wait for the guard of a name.
     NameGuardIgnored = "name-guard-ignored",
     /// Commands do not wait for the guard of a file.

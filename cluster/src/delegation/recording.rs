@@ -8,7 +8,6 @@ use std::time::Duration;
 use holdfast_proto::types::FileKey;
 use tokio::time::{Instant, sleep};
 
-use super::machine::DelegatedMachine;
 use crate::command::{Command, RecordedFile};
 use crate::handle::SubmitError;
 use crate::outcome::{CommandRefusal, Outcome};
@@ -16,8 +15,6 @@ use crate::planted::{self, PlantedBug};
 use crate::raft::submit::submitter::CommandSubmitter;
 use crate::sometimes;
 
-/// Pause before it is checked again whether a storage step has ended.
-const STEP_POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// How long one attempt to record files may take.
 const SUBMIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long recording a file is retried while it conflicts with the replicated state, and the pause between attempts.
@@ -53,8 +50,7 @@ pub async fn return_delegation(
     if !planted::is(PlantedBug::ReturnOvertakesEnd) {
         submitter.deferred_ends.wait_until_submitted().await;
     }
-    let files =
-        wait_for_storage_steps(submitter, |machine| machine.files_to_record_for_return(dir));
+    let files = replica.wait_for_delegated(|machine| machine.files_to_record_for_return(dir));
     let Some(files) = files.await else { return Ok(()) };
     sometimes!("delegated_directory_is_returned_with_open_files", !files.is_empty());
     let result = move_to_log(submitter, &files, Some(dir)).await;
@@ -71,10 +67,8 @@ async fn move_to_log(
     returned_dir: Option<FileKey>,
 ) -> Result<(), SubmitError> {
     let replica = &submitter.replica;
-    while replica.delegated_satisfies(|machine| !machine.try_start_recording(files)) {
-        sleep(STEP_POLL_INTERVAL).await;
-    }
-    let states = wait_for_storage_steps(submitter, |machine| machine.states_to_record(files));
+    replica.wait_for_delegated(|machine| machine.try_start_recording(files).then_some(())).await;
+    let states = replica.wait_for_delegated(|machine| machine.states_to_record(files));
     let Some(states) = states.await else { return Ok(()) };
     let mut parts = split_into_entries(states);
     let last = parts.pop().unwrap_or_default();
@@ -86,20 +80,6 @@ async fn move_to_log(
     }
     replica.finish_recording(files);
     Ok(())
-}
-
-/// Polls `read`, which returns `None` while a storage step is in progress, until it returns a value. `None` if
-/// delegation is disabled.
-async fn wait_for_storage_steps<T>(
-    submitter: &CommandSubmitter,
-    read: impl Fn(&mut DelegatedMachine) -> Option<T>,
-) -> Option<T> {
-    loop {
-        if let Some(value) = submitter.replica.with_delegated(&read)? {
-            return Some(value);
-        }
-        sleep(STEP_POLL_INTERVAL).await;
-    }
 }
 
 /// Divides files into parts that fit into one entry each.

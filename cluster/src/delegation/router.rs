@@ -9,7 +9,7 @@ use holdfast_proto::types::FileKey;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::claiming::{self, RETURN_REPLY_TIMEOUT};
-use super::machine::{CommandFootprint, CommandRoute};
+use super::machine::{CommandFootprint, CommandRoute, DelegatedMachine};
 use super::recording;
 use crate::command::{Command, NodeIncarnation, SubmitId};
 use crate::handle::{Cluster, SubmitError};
@@ -20,13 +20,9 @@ use crate::raft::submit::read_batches::ReadIndexBatcher;
 use crate::raft::submit::submitter::CommandSubmitter;
 use crate::shared_ticks;
 use crate::sometimes;
-use crate::state::TransientOpen;
+use crate::state::{ClusterState, TransientOpen};
 use crate::task;
 
-/// Initial and maximum backoff while a command waits for a file to be recorded in the log, or for a storage step to
-/// end.
-const RETRY_PAUSE: Duration = Duration::from_millis(1);
-const RETRY_PAUSE_MAX: Duration = Duration::from_millis(32);
 /// Timeout of one recall request to the holder of a delegation, and the pause before the next request.
 const RECALL_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 const RECALL_RETRY_INTERVAL: Duration = Duration::from_millis(20);
@@ -60,10 +56,12 @@ impl CommandRouter<'_> {
     ) -> Result<Outcome, SubmitError> {
         self.claim_if_useful(&command).await;
         let mut deadline = Instant::now() + limit;
-        let mut pause = RETRY_PAUSE;
+        let replica = &self.submitter.replica;
         loop {
+            // Created before the decision, so that an end in between is not missed.
+            let work_ended = replica.delegated_work_ended.notified();
             let now = self.submitter.clock.boot();
-            command = match self.submitter.replica.decide(command, now) {
+            command = match replica.decide(command, now) {
                 CommandRoute::Decided { outcome, stale_listings } => {
                     for dir in stale_listings {
                         Box::pin(self.break_directory_leases(dir, limit)).await?;
@@ -71,11 +69,14 @@ impl CommandRouter<'_> {
                     return Ok(outcome);
                 }
                 CommandRoute::AwaitRecording(command) => {
-                    self.back_off(&mut pause).await?;
+                    // A recording needs a leader, like the command itself.
+                    let remaining = deadline.saturating_duration_since(Instant::now());
+                    let recorded = Box::pin(timeout(remaining, self.unless_ended(work_ended)));
+                    recorded.await.map_err(|_| SubmitError::Unknown)??;
                     command
                 }
                 CommandRoute::AwaitStorageStep(command) => {
-                    self.back_off(&mut pause).await?;
+                    Box::pin(self.unless_ended(work_ended)).await?;
                     deadline = Instant::now() + limit;
                     command
                 }
@@ -87,8 +88,8 @@ impl CommandRouter<'_> {
                 }
                 CommandRoute::SubmitToLog(command, footprint) => {
                     let pin = FootprintPin { submitter: self.submitter, footprint };
-                    while pin.is_blocked_by_storage_step() {
-                        self.back_off(&mut pause).await?;
+                    if pin.is_blocked_by_storage_step() {
+                        Box::pin(self.unless_ended(pin.wait_for_storage_steps())).await?;
                         deadline = Instant::now() + limit;
                     }
                     while let Some((file, holder)) = pin.claim_to_recall() {
@@ -138,14 +139,14 @@ impl CommandRouter<'_> {
         }
     }
 
-    /// Sleeps, and doubles the next pause.
-    async fn back_off(&self, pause: &mut Duration) -> Result<(), SubmitError> {
-        if self.submitter.tasks.is_closed() || self.submitter.lease.is_fenced() {
-            return Err(SubmitError::Ended);
+    /// Waits for `event`, and fails if this incarnation ends first.
+    async fn unless_ended(&self, event: impl Future<Output = ()>) -> Result<(), SubmitError> {
+        tokio::select! {
+            biased;
+            () = self.submitter.tasks.closed() => Err(SubmitError::Ended),
+            () = self.submitter.lease.wait_until_fenced() => Err(SubmitError::Ended),
+            () = event => Ok(()),
         }
-        sleep(*pause).await;
-        *pause = (*pause * 2).min(RETRY_PAUSE_MAX);
-        Ok(())
     }
 
     /// Submits a break of the leases on `dir`. Needed when a delegated storage step has made the cached listings of the
@@ -309,8 +310,8 @@ impl CommandRouter<'_> {
 
     /// Returns the delegation of `dir`, or waits for the return that another task has started.
     async fn return_and_wait(&self, dir: FileKey) -> Result<(), SubmitError> {
-        let is_delegated = || self.submitter.replica.state().is_delegated_to(dir, self.incarnation);
-        if !is_delegated() {
+        let is_returned = |state: &ClusterState| !state.is_delegated_to(dir, self.incarnation);
+        if is_returned(&self.submitter.replica.state()) {
             return Ok(());
         }
         if self
@@ -323,9 +324,7 @@ impl CommandRouter<'_> {
                 task::spawn(async move { recording::return_delegation(&submitter, dir).await });
             return returning.await.map_err(|_| SubmitError::Ended)?;
         }
-        while is_delegated() {
-            sleep(RETRY_PAUSE).await;
-        }
+        self.cluster.wait_for_state(is_returned).await;
         Ok(())
     }
 }
@@ -391,6 +390,13 @@ impl FootprintPin<'_> {
                 .submitter
                 .replica
                 .delegated_satisfies(|machine| machine.is_blocked_by_storage_step(&self.footprint))
+    }
+
+    async fn wait_for_storage_steps(&self) {
+        let replica = &self.submitter.replica;
+        let is_free =
+            |machine: &DelegatedMachine| !machine.is_blocked_by_storage_step(&self.footprint);
+        replica.wait_for_delegated(|machine| is_free(machine).then_some(())).await;
     }
 
     fn claim_to_recall(&self) -> Option<(FileKey, NodeIncarnation)> {

@@ -97,7 +97,7 @@ impl ClusterMember {
     /// For a node that is about to leave because a mount is dead: commands that wait for a delegated create, rename or deletion
     /// fail with [`SubmitError::Ended`]. Only this node could finish such a step.
     pub fn abandon_delegated_storage_steps(&self) {
-        self.replica.with_delegated(|machine| machine.abandon_storage_steps());
+        self.replica.abandon_delegated_storage_steps();
     }
 
     /// Stops everything that runs for this node, and returns when the log is closed.

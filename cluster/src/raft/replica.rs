@@ -61,6 +61,8 @@ pub struct LocalReplica {
     delegated: Mutex<Option<DelegatedMachine>>,
     /// Notified after each delegated decision. One task waits for it.
     delegated_decision: Notify,
+    /// Notified when a delegated storage step or a recording has ended, for all tasks that wait for one.
+    pub delegated_work_ended: Notify,
     waiters: Mutex<ReplicaWaiters>,
     effects: mpsc::UnboundedSender<(EffectId, Effect)>,
     /// Notified after each batch with [`AppliedBatch::incarnations_changed`]. One task waits for it.
@@ -111,6 +113,7 @@ impl LocalReplica {
             state_changed: Notify::new(),
             delegated: Mutex::new(None),
             delegated_decision: Notify::new(),
+            delegated_work_ended: Notify::new(),
             waiters: Mutex::new(ReplicaWaiters::default()),
             effects,
             incarnations_changed: Notify::new(),
@@ -235,6 +238,7 @@ impl LocalReplica {
         let Some(machine) = delegated.as_mut() else {
             return CommandRoute::SubmitToLog(command, CommandFootprint::default());
         };
+        let ends_step = machine.ends_delegated_storage_step(&command);
         let (decision, applied) = machine.decide(command, now);
         if let Some(applied) = applied {
             machine.publish_decision(&mut self.published.write());
@@ -242,7 +246,32 @@ impl LocalReplica {
             self.delegated_decision.notify_one();
             self.notify_delegated_step(applied);
         }
+        if ends_step {
+            self.delegated_work_ended.notify_waiters();
+        }
         decision
+    }
+
+    /// Returns the first value that `read` gives. It is called again after the end of each delegated storage step or recording.
+    /// `None` if delegation is disabled.
+    pub async fn wait_for_delegated<T>(
+        &self,
+        read: impl Fn(&mut DelegatedMachine) -> Option<T>,
+    ) -> Option<T> {
+        loop {
+            // Created before the check, so that an end in between is not missed.
+            let work_ended = self.delegated_work_ended.notified();
+            if let Some(value) = self.with_delegated(&read)? {
+                return Some(value);
+            }
+            work_ended.await;
+        }
+    }
+
+    /// Lets the commands fail that wait for a delegated storage step, and all that would.
+    pub fn abandon_delegated_storage_steps(&self) {
+        self.with_delegated(DelegatedMachine::abandon_storage_steps);
+        self.delegated_work_ended.notify_waiters();
     }
 
     /// Resolves once there was a delegated decision since the last call. One task at a time.
@@ -257,6 +286,7 @@ impl LocalReplica {
             machine.finish_recording(files);
             *self.published.write() = machine.merged_state();
             self.state_changed.notify_waiters();
+            self.delegated_work_ended.notify_waiters();
         }
     }
 

@@ -23,12 +23,10 @@ use crate::request::submit::submit_until_decided;
 use crate::request::{RequestContext, RequestFailure};
 use crate::session::Session;
 
-/// How often the node looks for requests that wait for a provisional open.
-const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// A takeover ends when its client has reclaimed nothing for this long.
 const IDLE_MAX: Duration = Duration::from_secs(5);
-/// Polls between two searches for idle takeovers, and the most that one search ends.
-const POLLS_PER_IDLE_SCAN: usize = 10;
+/// The time between two searches for idle takeovers, and the most that one search ends.
+const IDLE_SCAN_INTERVAL: Duration = Duration::from_millis(100);
 const IDLE_ENDS_PER_SCAN: usize = 32;
 /// Opens that this node's entries move at one time. Commands of other clients wait behind these entries.
 const MOVING_OPENS_MAX: usize = TAKEOVER_OPENS;
@@ -62,6 +60,8 @@ pub async fn end_lost_session(node: &Node, session: SessionId) -> Result<(), Sub
 }
 
 /// Decides a reconnect by a takeover, which it begins if it is the first. None: the reconnect needs an entry of its own.
+///
+/// The open may be sealed or reclaimed already. The caller checks both, as for a grant from the log.
 pub async fn reclaim(
     ctx: &RequestContext,
     reconnect: &Command,
@@ -77,9 +77,6 @@ pub async fn reclaim(
         }
     }
     let grant = node.cluster.state().provisional_grant(reconnect);
-    let grant = grant.filter(|grant| {
-        !node.gate.is_sealed(grant.open) && ctx.session.file_open(grant.open).is_none()
-    });
     if grant.is_some() {
         sometimes!("reconnect_is_answered_from_the_replica");
         progress.last_reclaim_at = node.clock.boot();
@@ -129,13 +126,23 @@ pub async fn run(node: &Arc<Node>) {
         while own_takeovers(node, &node.cluster.state()).next().is_none() {
             node.takeovers.begun.notified().await;
         }
-        for _ in 0..POLLS_PER_IDLE_SCAN {
-            tokio::time::sleep(POLL_INTERVAL).await;
-            if !planted::is(PlantedBug::ContendedTakeoverLasts) {
-                end_contended(node);
-            }
+        tokio::select! {
+            biased;
+            () = tokio::time::sleep(IDLE_SCAN_INTERVAL) => {}
+            () = end_contended_after_each_change(node) => {}
         }
         end_idle(node);
+    }
+}
+
+/// Never returns. A request begins to wait for a provisional open only by a change of the state.
+async fn end_contended_after_each_change(node: &Arc<Node>) {
+    loop {
+        let state_changed = node.cluster.state_changed().notified();
+        if !planted::is(PlantedBug::ContendedTakeoverLasts) {
+            end_contended(node);
+        }
+        state_changed.await;
     }
 }
 

@@ -105,6 +105,8 @@ deviations! {
         "A directory reports the link count of POSIX, which includes its own entry and those of its subdirectories.";
     UncheckedDeleteAccess, "unchecked-delete-access", "[MS-FSA] 2.1.5.15",
         "An open without DELETE access can rename its file, or cancel its deletion.";
+    BreakBeforeGrant, "break-before-grant", "[MS-SMB2] 3.2.5.19.2",
+        "A lease break overtakes the response that grants the lease, and so the client ignores it.";
 }
 
 impl Deviation {
@@ -171,8 +173,6 @@ pub struct ModelTolerances {
     pub scarce_descriptors: bool,
     /// The shares have a recycle bin, which must end up with exactly the files that were deleted.
     pub recycle_bin: bool,
-    /// Each client has one connection and sends no compounds, so a break must follow the response that grants its lease.
-    pub breaks_follow_grants: bool,
 }
 
 impl ModelTolerances {
@@ -186,7 +186,6 @@ impl ModelTolerances {
             storage_power_cuts: false,
             scarce_descriptors: false,
             recycle_bin: false,
-            breaks_follow_grants: false,
         }
     }
 }

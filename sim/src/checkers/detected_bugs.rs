@@ -141,6 +141,8 @@ pub const DETECTED_BUGS: &[(&str, &[Bug])] = &[
             Bug::OutdatedLookupAccepted,
             Bug::OutdatedEmptinessAccepted,
             Bug::CloseOvertakesRequests,
+            Bug::CloseAnsweredByTimeout,
+            Bug::ExemptionOutlastsStreams,
             Bug::TimeSetDuringWrite,
             Bug::NameGuardIgnored,
             Bug::FileGuardIgnored,

@@ -17,6 +17,8 @@ const DELEGATION_BACKOFF: Duration = Duration::from_secs(2);
 /// Planted bugs, each with a filter for pairs that show it. Unlike a seed, a filter stays valid when the code changes.
 const PLANTED_PAIRS: &[(PlantedBug, &str)] = &[
     (PlantedBug::CloseOvertakesRequests, "rename|close|same-open"),
+    (PlantedBug::CloseAnsweredByTimeout, "rename|close-temporary|other-node"),
+    (PlantedBug::ExemptionOutlastsStreams, "close-stream|stat|other-node|deleter"),
     (PlantedBug::OutdatedLookupAccepted, "overwrite|rename|same-node"),
     (PlantedBug::NameGuardIgnored, "rename|create|other-node"),
     (PlantedBug::FileGuardIgnored, "rename|delete|other-node"),

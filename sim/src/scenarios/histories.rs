@@ -65,7 +65,6 @@ async fn play_all(
         // A file without a name keeps its descriptor, which may be the only one.
         scarce_descriptors: plan.descriptors != usize::MAX,
         recycle_bin: plan.options.recycle_bin,
-        breaks_follow_grants: plan.pairs,
         ..ModelTolerances::of_holdfast()
     };
     if plan.options.delegation.is_none() {

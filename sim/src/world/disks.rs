@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_cluster::disk::sim::SimOperation;
+use holdfast_cluster::wal::WalConfig;
 use holdfast_proto::types::NodeId;
 use tokio::time::sleep;
 
@@ -35,8 +36,19 @@ impl SimWorld {
     /// A node's disk is full for a while.
     pub fn fill_disk(self: &Arc<Self>, number: u64, lasts: Duration) {
         self.recorder.record_fault(format!("the disk of node {number} is full for {lasts:?}"));
+        self.limit_free_space(number, 0, lasts);
+    }
+
+    /// A node's disk is low on space for a while, and still takes its log.
+    pub fn leave_little_disk_space(self: &Arc<Self>, number: u64, lasts: Duration) {
+        self.recorder.record_fault(format!("node {number} is low on disk space for {lasts:?}"));
+        self.limit_free_space(number, WalConfig::default().low_bytes * 3 / 4, lasts);
+    }
+
+    fn limit_free_space(self: &Arc<Self>, number: u64, free_bytes: u64, lasts: Duration) {
         let disk = self.machine(number).log_disk();
-        disk.set_capacity(disk.files().iter().map(|(_, length)| length).sum());
+        let used_bytes: u64 = disk.files().iter().map(|(_, length)| length).sum();
+        disk.set_capacity(used_bytes + free_bytes);
         self.schedule_disk_fault_end(number, DiskFaultKind::Full, lasts);
     }
 

@@ -62,6 +62,8 @@ pub(crate) enum LegacyRule {
     /// A lookup is accepted although a missing name was created since, or although it is older than the recorded changes. A
     /// reconnect that has waited is accepted although its open has moved into a delegation.
     PartialValidation,
+    /// A deletion spares the directory lease of its client although it has waited for another client's open of a stream.
+    ExemptionOutlastsStreams,
 }
 
 impl LegacyRule {
@@ -91,7 +93,10 @@ impl LegacyRule {
             | AppInstanceByFile
             | EagerTimeoutRestart
             | ImmediateAddressRemoval => RELEASE_0_3,
-            EpochWithoutCaching | WaitsWithoutGuards | PartialValidation => RELEASE_0_4,
+            EpochWithoutCaching
+            | WaitsWithoutGuards
+            | PartialValidation
+            | ExemptionOutlastsStreams => RELEASE_0_4,
         }
     }
 }

@@ -131,7 +131,7 @@ impl DelegatedMachine {
 
     /// Whether `command` ends an intent or a duty that exists only in the delegated state. The log cannot decide such a
     /// command.
-    fn ends_delegated_storage_step(&self, command: &Command) -> bool {
+    pub fn ends_delegated_storage_step(&self, command: &Command) -> bool {
         match command {
             Command::GrantCreate { intent, .. }
             | Command::FailCreate { intent, .. }
@@ -339,7 +339,7 @@ impl DelegatedMachine {
     /// flight.
     pub fn may_respond_before_end_duty(&self, duty: DutyId) -> bool {
         let record = self.replicated.duty(duty);
-        let Some(DutyKind::Delete { file, location, directory: false }) =
+        let Some(DutyKind::Delete { file, location, directory }) =
             record.map(|record| &record.duty.kind)
         else {
             return false;
@@ -353,7 +353,7 @@ impl DelegatedMachine {
             && !planted::suppress(PlantedBug::EndDeferredBesideOpen, is_being_opened);
         // An open by another name would report the old number of links.
         let is_closed = self.replicated.file(*file).is_some_and(|file| file.open_count() == 0);
-        !location.is_stream()
+        !planted::suppress(PlantedBug::EndDeferredForDirectory, *directory)
             && planted::assume(PlantedBug::EndDeferredForOpenFile, is_closed)
             && (is_unobservable || planted::is(PlantedBug::DeletionEndsLaterEverywhere))
     }

@@ -97,12 +97,13 @@ impl LostLinkWatcher {
             if planted::suppress(PlantedBug::CandidacyOutlastsVote, has_voted) {
                 break;
             }
+            // An arbiter has no incarnation, and neither has a node that waits for its storage.
             let is_fit =
                 replica.incarnation().is_some() && self.log_health.unfit_reason().is_none();
             let has_turn =
                 planted::assume(PlantedBug::FollowersStandTogether, candidate.node == *node);
-            if has_turn && !candidate.is_arbiter && is_fit {
-                let with_pre_vote = true;
+            if has_turn && planted::assume(PlantedBug::UnfitFollowerStands, is_fit) {
+                let with_pre_vote = !planted::is(PlantedBug::ElectionWithoutPreVote);
                 raft.trigger().elect(with_pre_vote).await?;
             }
         }

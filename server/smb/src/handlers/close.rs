@@ -1,6 +1,7 @@
 //! CLOSE ([MS-SMB2] 3.3.5.10).
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use holdfast_cluster::command::{Command, OpenRef};
 use holdfast_cluster::outcome::{CommandRefusal, Outcome};
@@ -165,6 +166,9 @@ async fn complete_deletions(
         }
         Outcome::Refused(CommandRefusal::StaleOpen) => return Err(NtStatus::FILE_CLOSED.into()),
         Outcome::Refused(refusal) => return Err(refusal.into()),
+        _ if planted::is(PlantedBug::CloseAnsweredByTimeout) => {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
         _ => {
             // The open is closing while a storage step holds its guards.
             ctx.wait_for_state(|state| state.open(open.open_ref.open).is_none()).await?;

@@ -90,6 +90,16 @@ impl History {
         });
         clients.collect()
     }
+
+    /// The clients that may get the server's messages in another order than it has queued them: those with a second channel, and
+    /// those with compounds, which hold responses back.
+    pub fn clients_with_unordered_messages(&self) -> BTreeSet<HistoryClientId> {
+        let with_compounds = self.steps.iter().filter_map(|step| match step {
+            HistoryStep::Act(client, ClientCommand::Compound(..), _) => Some(*client),
+            _ => None,
+        });
+        with_compounds.chain(self.multichannel_clients()).collect()
+    }
 }
 
 impl ClientCommand {

@@ -86,7 +86,7 @@ pub async fn play(
         keeps_abandoned_connections: tolerances.server_is_holdfast,
         connections: ClientConnections::new(target, pool, codec, history.multichannel_clients()),
         clients: ClientTracker::default(),
-        transcript: HistoryTranscript::new(tolerances),
+        transcript: HistoryTranscript::new(history, tolerances),
         last_logons: BTreeMap::new(),
         failed_clients: BTreeSet::new(),
         failures: 0,
@@ -192,7 +192,7 @@ impl HistoryPlayer<'_> {
         // The time that it takes to confirm a violation does not excuse it.
         let is_violated = self.transcript.anomaly().is_some();
         let judged_until = if is_violated { self.last_event_at } else { Instant::now() };
-        if judged_until > self.deadline {
+        if judged_until > self.deadline && self.transcript.may_involve_timeouts() {
             self.undecided_reason.get_or_insert(UndecidedReason::TooSlow);
         }
     }

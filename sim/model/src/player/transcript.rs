@@ -1,14 +1,17 @@
 //! The record of a history that is being played, and its judgement.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
 use crate::deviation::{Deviation, ModelTolerances};
-use crate::event::{HistoryEvent, HistoryRequestId, ServerMessage};
+use crate::event::{HistoryEvent, HistoryRequestId, ModelResponse, ServerMessage};
 use crate::failure_time::last_healthy_position;
 use crate::history::{History, HistoryStep};
 use crate::judge::{JudgeRejection, LinearizabilityJudge, SearchLimits};
-use crate::operation::{ClientOperation, HistoryClientId, ModelLeaseId};
+use crate::operation::{
+    CachingRequest, ClientOperation, HandleOperation, HistoryClientId, ModelDurability,
+    ModelLeaseId,
+};
 
 /// Messages of the model that a dialogue shows at most.
 const ALTERNATIVES_MAX: usize = 8;
@@ -64,6 +67,7 @@ enum TranscriptLine {
 
 pub(super) struct HistoryTranscript {
     tolerances: ModelTolerances,
+    unordered_clients: BTreeSet<HistoryClientId>,
     lines: Vec<TranscriptLine>,
     /// The judge after all events, or after the last one before the suspected violation.
     pub judge: LinearizabilityJudge,
@@ -73,10 +77,11 @@ pub(super) struct HistoryTranscript {
 }
 
 impl HistoryTranscript {
-    pub fn new(tolerances: &ModelTolerances) -> HistoryTranscript {
+    pub fn new(history: &History, tolerances: &ModelTolerances) -> HistoryTranscript {
         let judge = LinearizabilityJudge::new(tolerances.clone());
         HistoryTranscript {
             tolerances: tolerances.clone(),
+            unordered_clients: history.clients_with_unordered_messages(),
             lines: Vec::new(),
             judge,
             anomaly: None,
@@ -94,15 +99,53 @@ impl HistoryTranscript {
 
     pub fn add_event(&mut self, event: HistoryEvent) {
         let is_unexpected = self.anomaly.is_none() && !self.judge.observe(&event);
-        let is_early_break = self.tolerances.breaks_follow_grants
-            && matches!(&event, HistoryEvent::Received(_, ServerMessage::BreakNotification(it)) if !self.has_response_for(it.lease));
+        let is_early_break = self.is_break_before_grant(&event);
         self.lines.push(TranscriptLine::Event(event));
         if is_early_break {
-            let description = "a break has overtaken the response that grants its lease";
-            self.add_anomaly(SuspectedViolation::Protocol(description.to_owned()));
+            self.add_anomaly(SuspectedViolation::Protocol(format!(
+                "a break has overtaken the response that grants its lease ({})",
+                Deviation::BreakBeforeGrant
+            )));
         } else if is_unexpected {
             self.add_anomaly(SuspectedViolation::UnexpectedMessage);
         }
+    }
+
+    fn is_break_before_grant(&self, event: &HistoryEvent) -> bool {
+        let HistoryEvent::Received(client, ServerMessage::BreakNotification(notification)) = event
+        else {
+            return false;
+        };
+        // A response may be lost with an earlier connection of the client, or with one that is failing.
+        let is_logon = |line: &&TranscriptLine| matches!(line, TranscriptLine::Event(HistoryEvent::Sent(sender, _, ClientOperation::LogOn { .. })) if sender == client);
+        let is_ordered = !self.tolerances.failures
+            && !self.unordered_clients.contains(client)
+            && self.lines.iter().filter(is_logon).count() <= 1;
+        is_ordered
+            && !self.tolerances.deviations.contains(&Deviation::BreakBeforeGrant)
+            && !self.has_response_for(notification.lease)
+    }
+
+    /// True if the server may have let a timeout run out in these events, given enough time. Without caching, durable opens and
+    /// failures, time is no reason for any response, except for one that asks the client to try again.
+    pub fn may_involve_timeouts(&self) -> bool {
+        let starts_timer = |event: &HistoryEvent| match event {
+            HistoryEvent::Sent(_, _, ClientOperation::Open(_, open)) => {
+                open.caching != CachingRequest::None || open.durability != ModelDurability::Volatile
+            }
+            HistoryEvent::Sent(_, _, ClientOperation::OnHandle(_, operation)) => {
+                *operation == HandleOperation::MakeResilient
+            }
+            HistoryEvent::Received(
+                _,
+                ServerMessage::Response(_, ModelResponse::Status(status)),
+            ) => status.is_not_now(),
+            _ => false,
+        };
+        // A server may also close a connection for which it has waited too long.
+        self.tolerances.failures
+            || matches!(self.anomaly, Some(SuspectedViolation::Protocol(_)))
+            || self.events().iter().any(starts_timer)
     }
 
     /// True if a CREATE that asks for `lease` has been answered.
@@ -294,5 +337,76 @@ impl DialoguePrinter {
 
     fn comment(&mut self, comment: &str) {
         writeln!(self.text, "    # {comment}").expect("a string takes any text");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_proto::types::LeaseState;
+
+    use super::*;
+    use crate::event::BreakNotification;
+    use crate::history::ClientCommand;
+    use crate::operation::ShareKind;
+
+    const CLIENT: HistoryClientId = HistoryClientId(0);
+    const LEASED_OPEN: &str = "c0 h1 create a access=r share=rwd lease=RH key=1\n";
+
+    /// A transcript in which the first open of `dialogue` is sent, and the lease that it asks for.
+    fn after_open(
+        dialogue: &str,
+        tolerances: &ModelTolerances,
+    ) -> (HistoryTranscript, Option<ModelLeaseId>) {
+        let history: History = dialogue.parse().unwrap();
+        let HistoryStep::Act(_, ClientCommand::Open(handle, open), _) = &history.steps[0] else {
+            panic!("{dialogue}")
+        };
+        let mut transcript = HistoryTranscript::new(&history, tolerances);
+        let operation = ClientOperation::Open(*handle, open.clone());
+        transcript.add_event(HistoryEvent::Sent(CLIENT, HistoryRequestId(1), operation));
+        (transcript, open.lease_id(CLIENT, *handle))
+    }
+
+    #[test]
+    fn a_break_must_follow_its_grant_where_messages_keep_their_order() {
+        let strict = ModelTolerances::of_holdfast();
+        let with_failures = ModelTolerances { failures: true, ..strict.clone() };
+        let mut lenient = strict.clone();
+        lenient.deviations.insert(Deviation::BreakBeforeGrant);
+        for (later_steps, logons, tolerances, is_violation) in [
+            ("", 1, &strict, true),
+            ("c1 h2 flush second-channel", 1, &strict, true),
+            ("", 2, &strict, false),
+            ("c0 h1 flush second-channel", 1, &strict, false),
+            ("c0 h1 compound flush ; close", 1, &strict, false),
+            ("", 1, &with_failures, false),
+            ("", 1, &lenient, false),
+        ] {
+            let (mut transcript, lease) =
+                after_open(&format!("{LEASED_OPEN}{later_steps}"), tolerances);
+            for id in (2..).take(logons).map(HistoryRequestId) {
+                let share = ShareKind { continuously_available: true, scale_out: false };
+                let logon = ClientOperation::LogOn { share };
+                transcript.add_event(HistoryEvent::Sent(CLIENT, id, logon));
+            }
+            let notification = ServerMessage::BreakNotification(BreakNotification {
+                lease: lease.unwrap(),
+                from: LeaseState::RH,
+                to: LeaseState::NONE,
+                epoch: 2,
+                needs_acknowledgement: true,
+            });
+            let event = HistoryEvent::Received(CLIENT, notification);
+            assert_eq!(transcript.is_break_before_grant(&event), is_violation, "{later_steps}");
+        }
+    }
+
+    #[test]
+    fn time_excuses_nothing_in_a_history_of_plain_opens() {
+        for (options, is_timed) in [("", false), ("lease=RH key=1", true), ("persistent", true)] {
+            let open = format!("c0 h1 create a access=r share=rwd {options}");
+            let (transcript, _) = after_open(&open, &ModelTolerances::of_holdfast());
+            assert_eq!(transcript.may_involve_timeouts(), is_timed, "{options}");
+        }
     }
 }

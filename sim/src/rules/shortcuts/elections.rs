@@ -8,8 +8,9 @@ use holdfast_log_sim::RandomChoice;
 use holdfast_proto::types::NodeId;
 use tokio::time::{sleep, timeout};
 
+use super::separate;
 use crate::rules::client::SETTLE_TIME;
-use crate::rules::{RuleResult, RuleRun, RuleViolation, expect_one_of};
+use crate::rules::{RuleResult, RuleRun, RuleViolation, expect, expect_one_of};
 use crate::world::CrashKind;
 
 /// Raft's own timers start no election this soon.
@@ -20,6 +21,8 @@ const CANDIDACY_INTERVAL: Duration = Duration::from_millis(15);
 const RESTART_TIME: Duration = Duration::from_millis(100);
 /// A vote splits if both followers stand before either has the other's request.
 const SLOW_NETWORK: (Duration, Duration) = (Duration::from_millis(3), Duration::from_millis(4));
+/// A node notices within this time that its disk fills up.
+const SPACE_CHECK_TIME: Duration = Duration::from_millis(700);
 /// The old leader takes no part in the election.
 const DOWNTIME: Duration = Duration::from_millis(500);
 
@@ -34,6 +37,10 @@ enum LeaderEvent {
     },
     /// The second follower's turn comes while it saves its vote for the first.
     KilledWithSlowVoter,
+    /// The first follower has little disk space, and leaves its turn to the second.
+    KilledWithUnfitFollower,
+    /// The followers cannot reach each other for a while, and begin no term that they could not win.
+    KilledWithoutQuorum,
     /// The leader listens again before the followers notice anything.
     RestartedUnnoticed,
 }
@@ -42,7 +49,8 @@ pub async fn check(run: &mut RuleRun) -> RuleResult {
     use LeaderEvent::*;
     let events = [StreamsReset, Killed, KilledWithSlowVoter, RestartedUnnoticed].repeat(2);
     let late = (8..=26).step_by(2).map(|late_millis| KilledAndNoticedLate { late_millis });
-    for event in events.into_iter().chain(late) {
+    let hindered = [KilledWithUnfitFollower, KilledWithoutQuorum];
+    for event in events.into_iter().chain(late).chain(hindered) {
         check_case(run, event).await?;
         run.wait_until_ready().await;
     }
@@ -84,6 +92,21 @@ async fn check_case(run: &mut RuleRun, event: LeaderEvent) -> RuleResult {
             run.world.stall_disk(followers[1], CANDIDACY_INTERVAL * run.random.u32(3..8));
             run.world.crash(leader, CrashKind::Process, DOWNTIME);
             1..=1
+        }
+        LeaderEvent::KilledWithUnfitFollower => {
+            run.world.leave_little_disk_space(followers[0], SPACE_CHECK_TIME + DOWNTIME);
+            sleep(SPACE_CHECK_TIME).await;
+            run.world.crash(leader, CrashKind::Process, DOWNTIME);
+            sleep(EARLY_ELECTION_MAX).await;
+            expect("the new leader", run.leader().await?, followers[1])?;
+            1..=1
+        }
+        LeaderEvent::KilledWithoutQuorum => {
+            separate(&run.world, followers[0], &followers[1..]);
+            run.world.crash(leader, CrashKind::Process, DOWNTIME);
+            sleep(EARLY_ELECTION_MAX).await;
+            run.world.network.heal();
+            return expect("the term without a quorum", member(follower)?.term(), term);
         }
         LeaderEvent::RestartedUnnoticed => {
             // The world's own freeze takes one node at a time.

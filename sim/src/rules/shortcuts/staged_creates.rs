@@ -6,6 +6,7 @@ use futures::future::{join, try_join};
 use holdfast_cluster::handle::Cluster;
 use holdfast_log_sim::RandomChoice;
 use holdfast_proto::NtStatus;
+use holdfast_proto::msg::query_directory::QueryDirectoryFlags;
 use holdfast_proto::types::AccessMask;
 use holdfast_vfs::VfsError;
 use holdfast_vfs::memory::StorageOperation;
@@ -41,6 +42,8 @@ pub async fn check(run: &mut RuleRun) -> RuleResult {
     for spared_calls in 0..STORAGE_CALLS_MAX {
         check_failed_call(run, &creator, spared_calls).await?;
     }
+    check_replay_after_rename(run, &creator).await?;
+    check_directory(run, &creator).await?;
     for _ in 0..CRASHES {
         check_crash(run).await?;
     }
@@ -107,6 +110,32 @@ async fn check_failed_call(run: &mut RuleRun, client: &RuleClient, spared: usize
         expect("that the file exists", client.exists(&file).await?, created.is_ok())?;
     }
     Ok(())
+}
+
+/// A replay that finds its name free stages nothing: it gets the open of its first attempt.
+async fn check_replay_after_rename(run: &mut RuleRun, client: &RuleClient) -> RuleResult {
+    run.begin_case(&"replay after a rename");
+    let directory = run.new_directory(client).await?;
+    let mut request = requests::create(&format!("{directory}\\f"), requests::READ_WRITE);
+    request.contexts.durable_request_v2 =
+        Some(requests::durable(run.new_guid(), true, HANDLE_TIMEOUT));
+    let first = client.open(request.clone()).await?.file_id;
+    let mover = client.open(requests::open(&request.name, AccessMask::DELETE)).await?.file_id;
+    client.perform(requests::rename(mover, &format!("{directory}\\g"), false)).await?;
+    client.close(mover).await?;
+    let replayed = client.replay(request).await?;
+    expect("the replayed open", replayed.map(|open| open.file_id), Ok(first))?;
+    client.close(first).await
+}
+
+/// A directory takes two commits, because the log would take a staged one for a file.
+async fn check_directory(run: &mut RuleRun, client: &RuleClient) -> RuleResult {
+    run.begin_case(&"directory");
+    let mut request = requests::create_directory(&run.new_name());
+    request.desired_access = AccessMask::READ_DATA;
+    let directory = client.open(request).await?.file_id;
+    client.perform(requests::list(directory, QueryDirectoryFlags::NONE)).await?;
+    client.close(directory).await
 }
 
 /// A node is killed at any moment between a persistent create and its end. The replay gets the file.

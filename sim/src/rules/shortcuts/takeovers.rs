@@ -172,7 +172,7 @@ async fn reclaim_beside_contender(
     reconnect: &CreateRequest,
 ) -> RuleResult<FileId> {
     let contender = new_contender(run).await?;
-    let delay = Duration::from_micros(run.random.u64(..15_000));
+    let delay = Duration::from_micros(run.random.u64(..4_000));
     run.record_step(&delay);
     let reclaim = async {
         sleep(delay).await;

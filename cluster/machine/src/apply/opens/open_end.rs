@@ -134,6 +134,13 @@ impl StateTransition<'_> {
         let base_file = closed.locations.last().map(|(_, location)| location);
         let base_file =
             base_file.filter(|location| location.is_stream()).map(|location| location.parent);
+        if let Some(base_file) = base_file
+            && self.state.file(base_file).is_some_and(|base| !base.queued_deletions.is_empty())
+            && !self.state.has_legacy_rule(LegacyRule::ExemptionOutlastsStreams)
+            && !planted::is(PlantedBug::ExemptionOutlastsStreams)
+        {
+            self.limit_exemption_to_closer(base_file, closed.exempt_lease);
+        }
         if self.state.delete_pending(file) {
             self.queue_deletions_of_closed_names(file, closed);
         }
@@ -156,9 +163,7 @@ impl StateTransition<'_> {
         if closed.locations.is_empty() {
             return;
         }
-        // The client that requested the deletion does not know when it happens, unless it also closed the last open.
-        *state.exempt_lease =
-            state.exempt_lease.filter(|_| *state.exempt_lease == closed.exempt_lease);
+        self.limit_exemption_to_closer(file, closed.exempt_lease);
         for (share, location) in closed.locations {
             let name = NameKey::of(&location);
             let base_name =
@@ -169,6 +174,13 @@ impl StateTransition<'_> {
             }
             self.queue_deletion(file, share, location);
         }
+    }
+
+    /// Called for a close that a deletion has waited for. The client that requested the deletion does not know when it happens,
+    /// unless the close is its own, and so its directory lease has to break.
+    fn limit_exemption_to_closer(&mut self, file: FileKey, closer_lease: Option<LeaseId>) {
+        let state = self.file_mut(file);
+        *state.exempt_lease = state.exempt_lease.filter(|lease| Some(*lease) == closer_lease);
     }
 
     /// The open streams of a file that were opened by that name of it. Before version 8: all open streams.

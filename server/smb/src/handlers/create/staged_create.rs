@@ -33,8 +33,8 @@ pub(super) fn is_possible(ctx: &RequestContext, plan: &OpenPlan, resolved: &Reso
     let state = node.cluster.state();
     let location = || locations::child(&resolved.parent, &resolved.name);
     state.version() >= STAGED_CREATES
-        && !plan.terms.replay
-        && !plan.wants_directory()
+        && !planted::suppress(PlantedBug::StagedReplay, plan.terms.replay)
+        && !planted::suppress(PlantedBug::StagedDirectory, plan.wants_directory())
         && (ctx.tree.settings.continuously_available || !is_in_own_directory(ctx, resolved))
         && state.allows_staged_create(node.cluster.incarnation(), &plan.terms, &location())
         && !node.shares_without_staging.lock().contains(&ctx.tree.share)

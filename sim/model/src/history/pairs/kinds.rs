@@ -84,13 +84,18 @@ const fn create(name: &'static str, request: &'static str) -> RequestKind {
     RequestKind { name, open: None, preparation: None, request, observation: Observation::NONE }
 }
 
-/// The first request of triples. Its open has no access that the lease of the second one denies.
+/// The first request of the triples with a refusal. Its open has no access that the lease of the second one denies.
 pub(super) static SLOW_WRITE: RequestKind =
     on("write", "open d/a access=w share=rwd", "write 1..3 2");
 pub(super) const LOCK: RequestKind = on("lock", FILE, "lock 1..3");
 /// Only part of triples. Its grant waits for writes under way, and it keeps out opens for deletion without a break.
 pub(super) static WRITE_SHARING_LEASE: RequestKind =
     create("open-read-lease", "open d/a access=r share=rw lease=R key=1");
+
+/// Only part of a triple, in which it delays the deletion of its file.
+pub(super) static STREAM_CLOSE: RequestKind =
+    on("close-stream", "open d/a:s access=r share=rwd", "close");
+pub(super) const STAT: RequestKind = create("stat", "stat d/a");
 
 /// Listings are left out: they are no snapshots, so the model cannot judge one that overlaps a change.
 pub(super) static KINDS: &[RequestKind] = &[
@@ -134,5 +139,5 @@ pub(super) static KINDS: &[RequestKind] = &[
     create("create", "create e/a access=w share=rwd"),
     create("create-directory", "create e/a directory access=r share=rwd"),
     create("open-directory", "open e directory access=r share=-"),
-    create("stat", "stat d/a"),
+    STAT,
 ];

@@ -6,8 +6,8 @@ mod script;
 
 use std::fmt;
 
-use kinds::{KINDS, RequestKind, SLOW_WRITE};
-use observers::{OBSERVERS, Observer, REFUSED_OBSERVERS};
+use kinds::{KINDS, RequestKind, SLOW_WRITE, STAT, STREAM_CLOSE};
+use observers::{DELETER, OBSERVERS, Observer, REFUSED_OBSERVERS};
 
 /// The cluster and the share on which a pair is played.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -74,6 +74,7 @@ impl RequestPair {
         for (grant, observer) in &REFUSED_OBSERVERS {
             add(&SLOW_WRITE, grant, std::slice::from_ref(observer));
         }
+        add(&STREAM_CLOSE, &STAT, std::slice::from_ref(&DELETER));
         pairs.retain(|pair| {
             pair.is_possible() && (setup != PairSetup::DelegatedNames || pair.has_sole_user())
         });

@@ -64,3 +64,16 @@ pub(super) static REFUSED_OBSERVERS: [(&RequestKind, Observer); 3] = [
         ),
     ),
 ];
+
+/// Deletes the file under its own directory lease while a stream is open. That lease must break, because the name goes later.
+pub(super) static DELETER: Observer = observer(
+    "deleter",
+    &[
+        "c2 h23 create d/a:s access=r share=rwd",
+        "c2 h23 close",
+        "c2 h24 open d directory access=r share=rwd lease=R key=24",
+        "c2 h20 open d/a access=rd share=rwd lease=R key=20 parent=24 delete-on-close",
+    ],
+    // The second probe shows that the stream was still open after this close.
+    &["c2 h20 close", OLD_NAME_PROBE],
+);
