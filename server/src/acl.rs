@@ -6,6 +6,7 @@ use anyhow::{Context, anyhow};
 use clap::{Args, Subcommand};
 use holdfast_admin::pb::{self, acl_change::Base};
 use holdfast_admin::{AdminClient, access_name};
+use holdfast_cli::confirmation::confirm;
 use holdfast_cli::node_selector::{NodeSelector, print_success};
 use holdfast_cli::{CommandResult, block_on, json};
 use holdfast_node::access::{SHARE_CHANGE, SHARE_READ};
@@ -14,7 +15,6 @@ use holdfast_proto::types::security_descriptor::AceFlags;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use crate::confirmation::confirm;
 use crate::file_paths;
 use crate::listing::{ListFormat, TableColumns};
 

@@ -6,12 +6,12 @@ use anyhow::bail;
 use clap::Args;
 use holdfast_admin::AdminError;
 use holdfast_admin::pb::{self, import_step::Kind};
+use holdfast_cli::confirmation::confirm;
 use holdfast_cli::node_selector::{NodeSelector, print_success};
 use holdfast_cli::{CommandResult, block_on};
 use holdfast_input::SizeLimit;
 use holdfast_input::printable;
 
-use crate::confirmation::confirm;
 use crate::settings::{error_in_file, format_step, is_change};
 
 pub const LONG_ABOUT: &str = "Make users, groups, shares, their rights and floating addresses match a file.\n\n\

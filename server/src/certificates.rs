@@ -195,8 +195,8 @@ fn print_status(config: &ConfigFileArgument, dir: Option<PathBuf>, json: bool) -
         (Some(NodeConfig { certificates: Some(path), .. }), None) => path.clone(),
         _ => {
             bail!(
-                "the configuration names no certificates: the nodes talk in plain text, over \
-                        loopback alone"
+                "the configuration names no certificates: the nodes communicate without encryption, and only \
+                 over loopback"
             );
         }
     };
@@ -268,7 +268,7 @@ fn format_validity(certificate: &CertificateInfo, now: std::time::Duration) -> S
     let until = format_date(certificate.not_after);
     match certificate.not_after.checked_sub(now) {
         None => format!("EXPIRED since {until}"),
-        Some(remaining) => format!("good until {until}, {} days", remaining.as_secs() / 86_400),
+        Some(remaining) => format!("valid until {until}, {} days", remaining.as_secs() / 86_400),
     }
 }
 
@@ -298,16 +298,16 @@ pub fn issuer_for_init(
         (Some(directory), None) => {
             let Some(id) = cluster_id else {
                 bail!(
-                    "the configuration names certificates: pass --authority with the directory of the \
-                            cluster's authority, which is made if there is none; --token; or, where the \
-                            node's certificate was issued elsewhere, --cluster-id"
+                    "the configuration needs a certificate. Pass --authority with the directory of the \
+                     cluster's CA, which is created if it is missing, or --token. If the certificate was \
+                     issued elsewhere, pass --cluster-id"
                 );
             };
             let directory = CertificateDirectory::at(directory);
             if !fs::exists(directory.identity_path()).unwrap_or(false) {
                 bail!(
                     "{}: there is no certificate yet. On the host of the CA, run `holdfast cluster \
-                     certificates issue --node {}` and bring its directory here; or pass --authority",
+                     certificates issue --node {}` and copy its directory here, or pass --authority",
                     directory.identity_path().display(),
                     config.id.0
                 );

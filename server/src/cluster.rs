@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{anyhow, bail};
 use clap::{Subcommand, ValueEnum};
 use holdfast_cli::argument_values::parse_volume_id;
+use holdfast_cli::confirmation::confirm_on_terminal;
 use holdfast_cli::node_selector::{ConfigFileArgument, NodeSelector, print_success};
 use holdfast_cli::{CommandResult, block_on};
 use holdfast_cluster::clock::HostClock;
@@ -17,7 +18,6 @@ use holdfast_proto::types::Guid;
 
 use super::certificates::{self, CertificatesCommand};
 use super::config::describe_initial_members;
-use super::confirmation::confirm_on_terminal;
 use super::recover::{self, RecoverArguments};
 use super::settings::{self, ExportSettingsArguments, ImportSettingsArguments};
 use super::{next_steps, token};
@@ -178,7 +178,7 @@ async fn adopt_volume(volume: u64, is_confirmed: bool, node: NodeSelector) -> Co
     confirm_on_terminal(&prompt, is_confirmed)?;
     client.adopt_volume(volume).await?;
     print_success(format_args!(
-        "Volume {volume} is this cluster's now: its nodes go on by themselves."
+        "Volume {volume} now belongs to this cluster. Its nodes continue automatically."
     ))
 }
 
@@ -213,8 +213,8 @@ async fn init(
     let existing_cluster = cluster_id.or(issuer.as_ref().map(|issuer| issuer.cluster_id()));
     if options.join && existing_cluster.is_none() {
         bail!(
-            "which cluster is the node to join? --cluster-id says it (`holdfast status` on \
-                    one of its nodes shows it); --authority and --token know it, too"
+            "name the cluster to join with --cluster-id, --authority or --token. `holdfast status` on one of \
+             its nodes shows its id"
         );
     }
     let id = existing_cluster.unwrap_or_else(|| new_cluster_id(&HostRandom));
@@ -248,7 +248,7 @@ async fn init(
 
 /// Creates the certificate directory with the owner of the data directory, so that the node can
 /// read it.
-fn make_certificate_directory(config: &NodeConfig) -> CommandResult {
+pub(super) fn make_certificate_directory(config: &NodeConfig) -> CommandResult {
     let Some(directory) = &config.certificates else { return Ok(()) };
     let parent_exists = directory.parent().is_some_and(Path::is_dir);
     if parent_exists && config.data_directory.is_dir() {
@@ -280,10 +280,10 @@ fn existing_cluster_argument(
 fn ensure_no_second_cluster(config: &NodeConfig, argument: Option<&str>) -> anyhow::Result<()> {
     match argument {
         Some(argument) if config.peers.len() == 1 => Err(anyhow!(
-            "{argument} means a cluster of other nodes, and the configuration lists node {} alone, which would \
-             bootstrap a second one on the same storage. If the cluster is there already, add --join; if \
-             it is not bootstrapped yet, list all of its nodes as [[cluster.peer]]. A cluster of this node \
-             alone needs its own id or CA",
+            "{argument} refers to a cluster of other nodes, but the configuration lists only node {}. That \
+             would create a second cluster on the same storage. If the cluster already runs, add --join. \
+             Otherwise list all of its nodes as [[cluster.peer]]. A cluster of one node needs its own id or \
+             CA",
             config.id.0
         )),
         _ => Ok(()),
@@ -298,7 +298,7 @@ pub(super) fn parse_cluster_id(text: &str) -> anyhow::Result<Guid> {
 
 /// Checks a cluster's name. The part before the first dot is the NetBIOS name, and the whole is the
 /// DNS name.
-fn parse_cluster_name(text: &str) -> anyhow::Result<String> {
+pub(super) fn parse_cluster_name(text: &str) -> anyhow::Result<String> {
     let label_fits = |label: &str, length_max: usize| {
         let letter = |c: char| c.is_ascii_alphanumeric() || c == '-';
         !label.is_empty() && label.len() <= length_max && label.chars().all(letter)

@@ -8,7 +8,6 @@ mod audit;
 mod certificates;
 mod cluster;
 mod config;
-mod confirmation;
 mod console;
 mod core_dumps;
 mod directory_access;

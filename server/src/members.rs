@@ -117,7 +117,7 @@ async fn run_to_completion(change: Change, common: MemberChangeOptions) -> Comma
             return print_success(format_args!("{}, after {elapsed:.2} s", reply.text));
         }
         if progress.has_timed_out() {
-            bail!("not done after {wait} s ({}); repeat the command to go on with it", reply.text);
+            bail!("not done after {wait} s ({}); repeat the command to continue", reply.text);
         }
         progress.pause(&reply.text).await;
     }

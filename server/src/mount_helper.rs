@@ -70,7 +70,7 @@ async fn serve_requests(config_path: &Path, data_directory: &Path, volume: Volum
         match serve_request(config_path, &request, volume).await {
             Ok(()) => sleep(POLL_INTERVAL).await,
             Err(reason) => {
-                tracing::error!("volume {} is not mounted anew yet: {reason}", volume.0);
+                tracing::error!("volume {} is not remounted yet: {reason}", volume.0);
                 sleep(RETRY_DELAY).await;
             }
         }
@@ -97,7 +97,7 @@ async fn serve_request(
 
 async fn remount(config: &NodeConfig, volume: VolumeId, path: &Path) -> anyhow::Result<()> {
     MountTable::check_fstab(path)?;
-    tracing::info!(path = %path.display(), "mounting volume {} anew", volume.0);
+    tracing::info!(path = %path.display(), "remounting volume {}", volume.0);
     match config.fence.unfence_command(volume) {
         None => mounts::unmount(path, UnmountMode::Detach).await?,
         Some(command) => {

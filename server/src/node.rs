@@ -4,10 +4,11 @@ use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
 use holdfast_admin::{AdminClient, pb};
 use holdfast_cli::argument_values::{parse_node_id, parse_seconds};
+use holdfast_cli::confirmation::confirm;
 use holdfast_cli::node_selector::{NodeSelector, print_success};
+use holdfast_cli::plural::pluralize;
 use holdfast_cli::{CommandResult, block_on};
 
-use super::confirmation::confirm;
 use super::fencing;
 use super::listing::ListFormat;
 use super::members::{self, AddNodeArguments, RemoveNodeArguments, ReplaceNodeArguments};
@@ -146,23 +147,19 @@ async fn fence(arguments: FenceArguments) -> CommandResult {
     let mut request = pb::FenceNodeRequest { node: number, incarnation: 0, force, confirmed };
     let first = client.fence_node(request).await?;
     if first.ended {
-        return print_success(format_args!(
-            "node {number} (incarnation {}) does not live: {}",
-            first.incarnation, first.detail
-        ));
+        return print_success(format_args!("Node {number} is not running: {}", first.detail));
     }
     request.incarnation = first.incarnation;
     // The first request has checked that a quorum remains. Its repetitions must not be refused for
     // that reason.
     request.force = true;
-    println!("node {number} (incarnation {}) is to be fenced", first.incarnation);
+    println!("Fencing node {number}");
     let mut progress = ProgressPoller::start(wait);
     loop {
         let reply = client.fence_node(request).await?;
         if reply.ended {
             return print_success(format_args!(
-                "node {number} (incarnation {}) can touch no storage any more, after {:.2} s: {}",
-                reply.incarnation,
+                "Node {number} is fenced after {:.2} s: {}",
                 progress.elapsed().as_secs_f64(),
                 reply.detail
             ));
@@ -174,8 +171,8 @@ async fn fence(arguments: FenceArguments) -> CommandResult {
         let state_text = format!("{}{attempts}", reply.detail);
         if progress.has_timed_out() {
             bail!(
-                "no proof that node {number} can touch no storage after {wait} s ({state_text}); what \
-                 it holds open waits. `holdfast status` on the other nodes says what they tried"
+                "node {number} is not fenced after {wait} s ({state_text}), so its open files stay \
+                 blocked. `holdfast status` on the other nodes shows what they have tried"
             );
         }
         progress.pause(&state_text).await;
@@ -190,7 +187,7 @@ async fn drain(arguments: DrainArguments) -> CommandResult {
         let reply = drain_once(&mut client, number, force).await?;
         if reply.drained {
             return print_success(format_args!(
-                "node {number} serves nobody any more, after {:.2} s; `holdfast node resume \
+                "Node {number} is drained after {:.2} s. `holdfast node resume \
                  {number}` or a restart puts it back into service",
                 progress.elapsed().as_secs_f64()
             ));
@@ -202,17 +199,12 @@ async fn drain(arguments: DrainArguments) -> CommandResult {
         );
         if progress.has_timed_out() {
             bail!(
-                "node {number} is not drained after {wait} s: {state_text}. It goes on draining; \
-                 `holdfast node resume {number}` takes it back"
+                "node {number} is not drained after {wait} s: {state_text}. It continues to drain; `holdfast \
+                 node resume {number}` cancels that"
             );
         }
         progress.pause(&state_text).await;
     }
-}
-
-/// A number of things, such as "1 session" or "2 sessions".
-fn pluralize(number: u64, noun: &str) -> String {
-    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }
 
 /// The confirmation prompt for fencing a node.

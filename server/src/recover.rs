@@ -8,6 +8,7 @@ use anyhow::anyhow;
 use clap::Args;
 use holdfast_admin::{ActionOutcome, AdminAction, AuditActor, format_age, format_timestamp};
 use holdfast_cli::CommandResult;
+use holdfast_cli::confirmation::confirm;
 use holdfast_cli::node_selector::{ConfigFileArgument, print_success};
 use holdfast_cluster::clock::HostClock;
 use holdfast_cluster::ports::{Clock, RandomSource};
@@ -19,8 +20,6 @@ use holdfast_host::data_directory::{DataDirectory, DataDirectoryLock, chown_to_d
 use holdfast_host::random::HostRandom;
 use holdfast_proto::types::{Guid, NodeId, VolumeId};
 use holdfast_vfs::local::VolumeIdFile;
-
-use super::confirmation::confirm;
 
 pub const LONG_ABOUT: &str = "Continue with one node after most nodes are lost for good.\n\n\
     A cluster decides nothing while half of its nodes or more are away. If their data directories still exist, start \

@@ -7,11 +7,10 @@ use clap::Args;
 use holdfast_admin::pb;
 use holdfast_admin::pb::import_step::Kind;
 use holdfast_cli::CommandResult;
+use holdfast_cli::confirmation::confirm;
 use holdfast_cli::node_selector::{NodeSelector, print_success};
 use holdfast_host::data_directory::write_atomically;
 use holdfast_input::SizeLimit;
-
-use super::confirmation::confirm;
 
 pub const EXPORT_HELP: &str = "Write users, shares, floating addresses and settings of the cluster to a file.\n\n\
     The file contains the password hashes of the users: keep it secret. Only you can read it. People can edit it, and \
@@ -89,7 +88,7 @@ pub async fn import(arguments: ImportSettingsArguments) -> CommandResult {
             if dry_run { " would be made." } else { "." }
         ));
     }
-    confirm(&format!("{changes} changes are to be made."), yes)?;
+    confirm(&format!("{changes} changes will be made."), yes)?;
     request.carry_out = true;
     client.import_settings(request).await?;
     print_success(format_args!("{changes} changes are made."))

@@ -8,11 +8,11 @@ use holdfast_admin::pb::change_snapshots_request::Change;
 use holdfast_admin::policy_values::{format_interval, parse_interval};
 use holdfast_admin::{AdminClient, pb};
 use holdfast_cli::argument_values::parse_volume_id;
+use holdfast_cli::confirmation::confirm;
 use holdfast_cli::node_selector::{NodeSelector, print_success};
 use holdfast_cli::{CommandResult, block_on};
 use serde_json::json;
 
-use crate::confirmation::confirm;
 use crate::listing::{ListFormat, TableColumns};
 
 pub const LONG_ABOUT: &str = "Create and delete snapshots of volumes, by hand or by schedule.\n\n\

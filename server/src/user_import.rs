@@ -165,7 +165,7 @@ fn fail_on_errors(errors: Vec<String>, remedy: &str) -> anyhow::Result<()> {
         more => format!("\n  and {more} more lines"),
     };
     let shown: Vec<String> = errors.into_iter().take(ERRORS_MAX).collect();
-    Err(anyhow!("nobody was imported; {remedy}:\n  {}{more}", shown.join("\n  ")))
+    Err(anyhow!("no user was imported; {remedy}:\n  {}{more}", shown.join("\n  ")))
 }
 
 #[cfg(test)]

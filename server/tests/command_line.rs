@@ -178,7 +178,7 @@ fn a_dev_cluster_is_administered_and_its_node_comes_back() {
         .unwrap();
     add.stdin.take().unwrap().write_all(b"wrong horse\n").unwrap();
     assert!(add.wait().unwrap().success());
-    assert_failure(&dev.run(&["share", "add", "demo"]), "share \"demo\" is there already");
+    assert_failure(&dev.run(&["share", "add", "demo"]), "share \"demo\" already exists");
 
     let first = dev.pid().unwrap();
     Command::new("kill").args(["-9", &first.to_string()]).status().unwrap();
@@ -209,7 +209,7 @@ fn a_node_is_drained_resumed_and_never_fences_itself() {
     assert_failure(&dev.run(&["node", "drain", "1"]), "node 1 is the only live node");
 
     let drained = dev.run(&["node", "drain", "1", "--force"]);
-    assert!(drained.status.success() && printed(&drained).contains("serves nobody any more"));
+    assert!(drained.status.success() && printed(&drained).contains("is drained after"));
     assert!(printed(&dev.run(&["status"])).contains("DRAINED"));
     assert!(dev.run(&["node", "resume", "1"]).status.success());
     assert!(printed(&dev.run(&["status"])).contains(", serving,"));

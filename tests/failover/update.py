@@ -76,7 +76,7 @@ def update(cluster, members, load, mount, delegated):
         if node < cluster.count:
             left = list(range(node + 1, cluster.count + 1))
             until("older nodes are named", lambda: members.status(1)["outdated_nodes"] == left)  # noqa: B023
-            refused("not every node knows this yet", *new_setting)
+            refused("run an older version", *new_setting)
     until("the new version begins", lambda: members.status(1)["outdated_nodes"] == [])
     waiting = files_away(cluster)
     if len(waiting) != 1 + len(delegated):

@@ -312,10 +312,9 @@ fn decide_by_mode(
             return decision("owner", "administrators may do everything with it".to_owned());
         }
         sid if *sid == Sid::everyone() && descriptor.owner == Some(Sid::administrators()) => {
-            let reason = format!(
-                "it belongs to the account of the server, and its mode {mode:04o} lets everybody read it: it is open \
-                 to every user of the share"
-            );
+            let reason = "it belongs to the account of the server and has no access control list, so it is open to \
+                          every user of the share"
+                .to_owned();
             return decision("mode", reason);
         }
         sid if *sid == Sid::everyone() => "all other users".to_owned(),

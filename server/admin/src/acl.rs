@@ -293,10 +293,9 @@ async fn store(file: &dyn VfsFile, descriptor: &SecurityDescriptor) -> VfsResult
 }
 
 async fn enter_gate(node: &Node) -> Result<NodePermit, Status> {
-    node.gate
-        .enter_for_lookup()
-        .await
-        .map_err(|_| Status::unavailable("this node may not use the storage now; ask another one"))
+    node.gate.enter_for_lookup().await.map_err(|_| {
+        Status::unavailable("this node cannot use the storage now: run the command on another host")
+    })
 }
 
 fn storage_status(path: &str, error: &VfsError) -> Status {

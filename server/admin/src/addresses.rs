@@ -41,7 +41,7 @@ pub(super) fn add_command(state: &ClusterState, text: &str) -> Result<Command, S
     if state.addresses().eligible_holders().next().is_none() {
         return Err(Status::failed_precondition(
             "no node in service takes floating addresses: write [addresses] interface = \"eth0\" \
-             into the configuration of each that is to, and restart it \
+             into the configuration of each node that should, and restart it \
              (`holdfast config check --help`)",
         ));
     }
@@ -90,7 +90,7 @@ pub(super) async fn probe_for_conflicts(
             AddressCheck::Conflict(objection) => {
                 return Err(Status::failed_precondition(format!(
                     "{address} cannot be a floating address on node {node}: {objection}. Choose another one, \
-                     or add it all the same with --force"
+                     or add it anyway with --force"
                 )));
             }
             AddressCheck::Failed(reason) => probe_errors.push(format!("node {node}: {reason}")),
@@ -164,7 +164,7 @@ fn describe_state(record: &FloatingAddress) -> String {
         (Some(_), Some(AddressDestination::Node(node))) => format!("goes to node {}", node.0),
         (Some(_), Some(AddressDestination::Anywhere)) => "leaves".to_owned(),
         (Some(_), None) if record.holder_suspected_at.is_some() => {
-            "its node is suspected: it moves when there is a proof".to_owned()
+            "its node does not respond: it moves once that node is fenced".to_owned()
         }
         (Some(_), None) => String::new(),
         (None, _) if record.assignable_at.is_some() => {

@@ -24,7 +24,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Debug, thiserror::Error)]
 pub enum AdminError {
     /// No node listens on the socket of the data directory.
-    #[error("{}: no node answers here ({reason}); is `holdfast serve` running with this data directory?", data_directory.display())]
+    #[error("{}: no node answers here ({reason}). Start it with `systemctl start holdfast` or `holdfast serve`", data_directory.display())]
     NodeUnreachable { data_directory: PathBuf, reason: String },
     /// Only the node's own user and root may connect.
     #[error("{}: this is the data directory of {owner}: only that user and root may ask its node", data_directory.display())]

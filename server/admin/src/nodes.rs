@@ -37,7 +37,7 @@ pub(super) fn fence(
     let node = NodeId(request.node);
     let record = node_record(&state, node)?;
     if request.incarnation != 0 && request.incarnation != record.incarnation.0 {
-        let detail = format!("it joined again as incarnation {}", record.incarnation.0);
+        let detail = "it has restarted and joined again".to_owned();
         return Ok(pb::FenceNodeReply {
             incarnation: request.incarnation,
             ended: true,
@@ -57,7 +57,7 @@ pub(super) fn fence(
     if !ended {
         if node == cluster.incarnation().node {
             return Err(Status::failed_precondition(
-                "a node does not fence itself: ask another one, by its --config or --node-dir",
+                "a node does not fence itself: run the command on another host, or with another node's --config",
             ));
         }
         if !request.force {
@@ -95,11 +95,13 @@ pub(super) async fn confirm_fenced(cluster: &dyn Cluster, node: NodeId) -> Resul
     let proof = FenceProof::Command { exit_status: 0 };
     tracing::warn!(
         ?incarnation,
-        "an administrator says that this node can touch no storage any more"
+        "an administrator confirms that this node can no longer write to the storage"
     );
     match cluster.submit(Command::FenceNode { incarnation, proof, volumes: Vec::new() }).await {
         Ok(Outcome::Done) => Ok(()),
-        Ok(other) => Err(Status::aborted(format!("the cluster did not take it: {other:?}"))),
+        Ok(other) => {
+            Err(Status::aborted(format!("the cluster has refused the confirmation: {other:?}")))
+        }
         Err(error) => Err(submit_error_status(error)),
     }
 }
@@ -155,7 +157,7 @@ fn current_incarnation(state: &ClusterState, node: NodeId) -> Result<NodeIncarna
     let record = node_record(state, node)?;
     match record.status {
         NodeStatus::Ended(_) => Err(Status::failed_precondition(format!(
-            "node {} does not live: there is nothing to drain",
+            "node {} is not running: there is nothing to drain",
             node.0
         ))),
         NodeStatus::Live | NodeStatus::Suspected { .. } => Ok(record.node_incarnation(node)),
@@ -205,12 +207,12 @@ fn ensure_another_node_serves(
     }
     Err(Status::failed_precondition(match others.as_slice() {
         [] => format!(
-            "node {} is the only live node, and no other would serve clients: --force drains it all the same",
+            "node {} is the only live node, so no node would serve clients. --force drains it anyway",
             node.0
         ),
         _ => format!(
-            "no other live node serves clients: with node {} drained, nobody would (`holdfast node \
-             resume` puts a drained one back; --force does it all the same)",
+            "node {} is the last one that serves clients. Resume another node with `holdfast node resume`, \
+             or drain this one anyway with --force",
             node.0
         ),
     }))
@@ -234,8 +236,8 @@ fn ensure_quorum_remains(
         return Ok(());
     }
     Err(Status::failed_precondition(format!(
-        "without node {}, {remaining} of {} nodes would be live, and {quorum} are needed to decide \
-         anything: the cluster would stop, and the proof could not be noted (--force tries it)",
+        "without node {}, {remaining} of {} nodes would be live, and {quorum} are needed for a quorum: the \
+         cluster would stop, and could not record the fence (--force tries anyway)",
         node.0,
         voters.len()
     )))
@@ -350,7 +352,7 @@ mod tests {
 
         let refused = drain(&*cluster, &request(2, false)).await.unwrap_err();
         assert_eq!(refused.code(), Code::FailedPrecondition);
-        assert!(refused.message().contains("no other live node serves"), "{refused}");
+        assert!(refused.message().contains("is the last one that serves"), "{refused}");
         assert!(drain(&*cluster, &request(2, true)).await.is_ok());
     }
 

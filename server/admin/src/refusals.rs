@@ -7,12 +7,12 @@ use tonic::Status;
 /// The gRPC status for a refusal. `subject` is a phrase such as "user Jane".
 pub(super) fn refusal_status(refusal: CommandRefusal, subject: &str) -> Status {
     match refusal {
-        CommandRefusal::Exists => Status::already_exists(format!("{subject} is there already")),
+        CommandRefusal::Exists => Status::already_exists(format!("{subject} already exists")),
         CommandRefusal::NotFound => Status::not_found(format!("there is no {subject}")),
         CommandRefusal::InUse => Status::failed_precondition(format!("{subject} is in use")),
         CommandRefusal::UnfitVolume => Status::failed_precondition(format!(
             "{subject}: its volume failed an examination, so nothing on it can be continuously available. \
-             `holdfast status` says why, and `holdfast doctor` examines it anew; \
+             `holdfast status` shows why, and `holdfast doctor` tests it again; \
              --not-continuously-available serves it without that promise"
         )),
         CommandRefusal::OtherFencing => Status::failed_precondition(format!(
@@ -20,7 +20,7 @@ pub(super) fn refusal_status(refusal: CommandRefusal, subject: &str) -> Status {
              --fencing (`holdfast share list`): all of them need the same"
         )),
         CommandRefusal::OldVersion => Status::failed_precondition(format!(
-            "{subject}: not every node knows this yet. Update the others first; `holdfast status` names them"
+            "{subject}: some nodes run an older version that does not support this. Update them first; `holdfast status` names them"
         )),
         CommandRefusal::InsufficientResources => {
             Status::resource_exhausted(format!("{subject}: the cluster holds as many as it may"))
@@ -47,7 +47,9 @@ pub(super) fn submit_error_status(error: SubmitError) -> Status {
         SubmitError::Unknown => Status::unavailable(
             "the cluster has no quorum now, or is too slow; the change may still be carried out",
         ),
-        SubmitError::Ended => Status::unavailable("this node is shutting down; ask another one"),
+        SubmitError::Ended => {
+            Status::unavailable("this node is shutting down: run the command on another host")
+        }
     }
 }
 

@@ -140,7 +140,7 @@ impl AdminService {
     pub(super) fn joined(&self) -> Result<&JoinedNode, Status> {
         self.joined.get().ok_or_else(|| {
             Status::unavailable(
-                "this node has not joined the cluster yet; `holdfast status` says what it waits for",
+                "this node has not joined the cluster yet; `holdfast status` shows what it waits for",
             )
         })
     }

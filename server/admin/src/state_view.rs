@@ -53,7 +53,7 @@ impl PreJoinState {
     pub(super) fn read(&self) -> Result<StateView, Status> {
         let (state, applied) = self.view.state().ok_or_else(|| {
             Status::unavailable(
-                "this node has not joined the cluster yet; `holdfast status` says what it waits for",
+                "this node has not joined the cluster yet; `holdfast status` shows what it waits for",
             )
         })?;
         Ok(StateView { state, applied, stale_since: Some(self.last_log_write) })

@@ -191,7 +191,7 @@ fn list_nodes(
     nodes.extend(never_joined.map(|member| pb::Node {
         id: member.node.0,
         detail: match member.is_arbiter {
-            true => "it votes, and serves nobody".to_owned(),
+            true => "it votes, and accepts no clients".to_owned(),
             false => "it has not joined yet".to_owned(),
         },
         peer_address: member.address.clone(),
@@ -267,20 +267,18 @@ pub(super) fn describe_pending_fence(record: &NodeRecord, fencer: NodeId) -> Str
     let unfenced_volumes: Vec<String> =
         record.unfenced_volumes.iter().map(|volume| volume.0.to_string()).collect();
     match unfenced_volumes.as_slice() {
-        [] => format!("node {} is to bring the proof", fencer.0),
-        [one] => format!("node {} is to bring the proof for volume {one}", fencer.0),
-        _ => format!(
-            "node {} is to bring the proofs for volumes {}",
-            fencer.0,
-            unfenced_volumes.join(", ")
-        ),
+        [] => format!("node {} is fencing it", fencer.0),
+        [one] => format!("node {} is fencing it from volume {one}", fencer.0),
+        _ => {
+            format!("node {} is fencing it from volumes {}", fencer.0, unfenced_volumes.join(", "))
+        }
     }
 }
 
 pub(super) fn describe_proof(proof: &FenceProof, identity: &NodeIdentity) -> String {
     match proof {
         FenceProof::ProcessEnded { pid, lock_dropped: true } => {
-            format!("process {pid} has ended and its lock has dropped")
+            format!("process {pid} has exited and released its lock")
         }
         FenceProof::ProcessEnded { pid, lock_dropped: false } => format!("process {pid} has ended"),
         FenceProof::Rejoined => "it joined again".to_owned(),
@@ -292,7 +290,7 @@ pub(super) fn describe_proof(proof: &FenceProof, identity: &NodeIdentity) -> Str
             "its storage clients were evicted, or are gone".to_owned()
         }
         FenceProof::Command { exit_status } => format!("fence command, exit status {exit_status}"),
-        FenceProof::LeaseExpired => "without a proof: its lease was over".to_owned(),
+        FenceProof::LeaseExpired => "without a proof: its node lease has expired".to_owned(),
     }
 }
 

@@ -14,14 +14,14 @@ pub(super) async fn ensure_share_directory_exists(
     let path = &settings.path;
     let Some(volume) = node.volume(settings.volume) else {
         return Err(Status::failed_precondition(format!(
-            "this node has no volume {id}: ask another one"
+            "this node has no volume {id}: run the command on a host that has it"
         )));
     };
     let directory =
         VolumePath::parse(path).map_err(|error| Status::invalid_argument(error.to_string()))?;
     let namespace = volume.enter(&node.gate).await.map_err(|_| {
         Status::unavailable(
-            "this node may not touch the storage now; ask another one, or try again",
+            "this node cannot use the storage now: try again, or run the command on another host",
         )
     })?;
     match namespace.share_root(node.issuer(), &directory).await {

@@ -1,9 +1,11 @@
 //! What the subcommands of `holdfast` share: argument parsers, prompts, signals and JSON output.
 
 pub mod argument_values;
+pub mod confirmation;
 pub mod json;
 pub mod node_selector;
 pub mod password;
+pub mod plural;
 pub mod share_address;
 pub mod stop_signal;
 

@@ -125,7 +125,7 @@ pub fn evaluate_clock(skew: &Result<Duration, ControllerError>) -> DoctorFinding
         Err(why) => {
             return DoctorFinding::ok(check, "unknown").warn(
                 format!("no domain controller was asked for its time: {why}"),
-                "check DNS and the network; without a domain controller, nobody gets new tickets",
+                "check DNS and the network; without a domain controller, no user gets new tickets",
             );
         }
     };

@@ -130,7 +130,7 @@ pub async fn retire(node: &Arc<Node>) -> bool {
             tracing::info!(?other, "this node was removed from the cluster");
         }
         other => {
-            tracing::warn!(?other, "cannot remove this node from the cluster: it ends all the same")
+            tracing::warn!(?other, "cannot remove this node from the cluster: it exits anyway")
         }
     }
     node.service.retired.raise();

@@ -355,9 +355,9 @@ impl JoinedProcess<'_> {
             () = &mut shutdown_requested => Ok(ShutdownReason::Requested),
             // Without the log no open can be released. The nodes that take over must not wait for
             // this one.
-            halted = raft_node.halted() => bail!("this node cannot go on: {halted}"),
+            halted = raft_node.halted() => bail!("this node cannot continue: {halted}"),
             () = node.service.retired() => {
-                tracing::info!("removed from the cluster: nothing is left to do here");
+                tracing::info!("this node was removed from the cluster, and exits");
                 raft_node.shutdown().await;
                 watchdog_device::disarm(feeder, self.config, node).await;
                 return Ok(ShutdownReason::Requested);
@@ -479,12 +479,12 @@ async fn run_arbiter(
     let result = tokio::select! {
         biased;
         () = shutdown_requested => Ok(()),
-        halted = raft_node.halted() => bail!("this node cannot go on: {halted}"),
+        halted = raft_node.halted() => bail!("this node cannot continue: {halted}"),
         reason = raft_node.wait_rejected() => Err(anyhow!("the cluster refuses this node: {reason}")),
         ended = admin => Err(admin_exit_error(ended)),
     };
     if timeout(LEAVE_TIMEOUT, raft_node.leave()).await.is_err() {
-        tracing::warn!("nobody took leadership over");
+        tracing::warn!("no other node has taken over leadership");
     }
     raft_node.shutdown().await;
     result
@@ -492,7 +492,7 @@ async fn run_arbiter(
 
 fn admin_exit_error(result: Result<(), ServeError>) -> anyhow::Error {
     match result {
-        Ok(()) => anyhow!("the admin service ended by itself"),
+        Ok(()) => anyhow!("the admin service has stopped unexpectedly"),
         Err(error) => anyhow!("the admin service: {error}"),
     }
 }

@@ -31,7 +31,7 @@ impl NodeFaultInjector for ProcessFaultInjector {
                 return freeze(duration);
             }
         };
-        tracing::warn!(?fault, "an administrator tests how clients survive this");
+        tracing::warn!(?fault, "an administrator injects a fault, for a test");
         tokio::spawn(async move {
             sleep(FAULT_DELAY).await;
             if let Err(error) = kill_process(getpid(), signal) {
@@ -65,7 +65,7 @@ fn freeze(duration: Duration) -> std::io::Result<()> {
     let pid = std::process::id();
     tracing::warn!(
         lasts = ?duration,
-        "an administrator tests how clients survive that this process stands still"
+        "an administrator freezes this process, for a test"
     );
     let mut child = Command::new("/proc/self/exe")
         .args(["freeze-process".to_owned(), pid.to_string(), process_start_time(pid)?.to_string()])
@@ -73,7 +73,7 @@ fn freeze(duration: Duration) -> std::io::Result<()> {
         .stdin(Stdio::null())
         .spawn()?;
     std::thread::Builder::new().name("thaw".to_owned()).spawn(move || match child.wait() {
-        Ok(status) if status.success() => tracing::warn!("this process goes on"),
+        Ok(status) if status.success() => tracing::warn!("this process continues"),
         ended => tracing::error!(?ended, "this process was not frozen as it should be"),
     })?;
     Ok(())

@@ -149,7 +149,7 @@ async fn serve(config: NodeConfig, snapshots: SnapshotConfig) -> anyhow::Result<
     let result = assembly::run(&config, snapshots, resources, shutdown_requested).await;
     match &result {
         Ok(ShutdownReason::Requested) => tracing::info!("ended in order"),
-        Ok(ShutdownReason::StorageLost) => tracing::info!("starts anew, to wait for its storage"),
+        Ok(ShutdownReason::StorageLost) => tracing::info!("restarts to wait for its storage"),
         Err(error) => tracing::error!(%error, "ended"),
     }
     result

@@ -115,7 +115,7 @@ impl VolumeManager {
                 Ok(volume) => {
                     self.opened.lock().extend(volume.map(|volume| (*id, volume)));
                     if self.troubles.lock().remove(id).is_some() {
-                        info!(volume = id.0, path = %path.display(), "the volume is there");
+                        info!(volume = id.0, path = %path.display(), "the volume is available");
                     }
                 }
                 Err(error) => {
@@ -251,7 +251,7 @@ impl VolumeManager {
                         info!(volume = id, files, "removed the streams of files that are gone")
                     }
                     Err(error) => {
-                        warn!(volume = id, %error, "the files of streams cannot be looked for")
+                        warn!(volume = id, %error, "cannot search for the files of named streams")
                     }
                 }
             }
@@ -582,7 +582,7 @@ mod tests {
         assert!(trouble(&other).await.contains("is not this cluster's volume: is it mounted?"));
         assert!(fs::read_dir(&mount).unwrap().next().is_none(), "nothing is written there");
         fs::remove_dir(&mount).unwrap();
-        assert!(trouble(&other).await.contains("is not there"));
+        assert!(trouble(&other).await.contains("cannot be read"));
         symlink(&real, &mount).unwrap();
         let waited = timeout(VOLUME_CHECK_INTERVAL * 5, other.wait_until_found()).await;
         assert!(waited.is_ok(), "it goes on by itself");

@@ -21,8 +21,8 @@ impl AdminService {
         let volume = VolumeId(share.volume);
         if self.volumes.is_empty() {
             return Err(Status::failed_precondition(
-                "this node is an arbiter and has no volumes, so it cannot tell whether the directory is there: ask \
-                 another one",
+                "this node is an arbiter and has no volumes, so it cannot check the directory: run the \
+                 command on another host",
             ));
         }
         if !self.volumes.contains(&volume) {

@@ -201,7 +201,7 @@ mod tests {
         file.groups.clear();
         file.shares.push(SettingsFile::from_state(&cluster().state(), 1).unwrap().shares.remove(0));
         let problems = SettingsPlan::new(&file, &new.state(), true).err().unwrap();
-        assert!(problems.to_string().contains("share \"plans\" is there already"), "{problems}");
+        assert!(problems.to_string().contains("share \"plans\" already exists"), "{problems}");
     }
 
     #[test]

@@ -91,11 +91,7 @@ impl<'d> ConfigSection<'d> {
     ) -> Option<T> {
         if self.is_absent(key) {
             self.known_keys.borrow_mut().push(key);
-            self.record_problem(
-                self.line,
-                key,
-                "this setting is needed and is not there".to_owned(),
-            );
+            self.record_problem(self.line, key, "this setting is required".to_owned());
             return None;
         }
         self.optional(key, read)

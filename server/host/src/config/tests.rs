@@ -174,7 +174,10 @@ fn metrics_need_an_address_and_a_token() {
     assert_eq!(again, config);
     assert!(!format!("{config:?}").contains("0123456789abcdef"), "the token is secret");
     assert_refused(&text.replace("89abcdef", ""), "26: metrics.token: a token has at least 16");
-    assert_refused(&text.replace("token", "password"), "24: metrics.token: this setting is needed");
+    assert_refused(
+        &text.replace("token", "password"),
+        "24: metrics.token: this setting is required",
+    );
 }
 
 #[test]

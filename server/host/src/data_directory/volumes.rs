@@ -25,7 +25,7 @@ pub enum VolumeRecognition {
 /// continues a sentence that begins with the directory's path.
 #[derive(Debug, thiserror::Error)]
 pub enum VolumeRecordError {
-    #[error("is not there: {0}. Is it mounted?")]
+    #[error("cannot be read: {0}. Is it mounted?")]
     UnreadableIdFile(io::Error),
     #[error(
         "is closed to the node's user (id {user}): permission denied. Run `chown {user} {path}` and \

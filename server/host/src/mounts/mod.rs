@@ -18,7 +18,7 @@ pub enum MountError {
     #[error("{}: {error}", path.display())]
     Io { path: PathBuf, error: io::Error },
     #[error(
-        "/etc/fstab has no line for {}, so that it cannot be mounted anew after a fence. Add one whose \
+        "/etc/fstab has no line for {}, so that it cannot be remounted after a fence. Add one whose \
          mount point is the volume's path",
         .0.display()
     )]

@@ -17,15 +17,15 @@ pub enum ClientMisuse {
     #[error("it is not encrypted, and its session demands that")]
     UnencryptedForSession,
     #[error(
-        "it is not encrypted, and its share demands that (`holdfast cluster set --help` tells \
-        how to let clients in that cannot encrypt)"
+        "it is not encrypted, and its share demands that (`holdfast cluster set --help` shows how to accept \
+         clients that cannot encrypt)"
     )]
     UnencryptedForShare,
     #[error("it is for a session that this connection does not have")]
     UnknownSession,
     #[error("it is a NEGOTIATE and signed, before there is a key")]
     SignedNegotiate,
-    #[error("its credits do not pay for what it brings or asks for")]
+    #[error("its credit charge is too low for its payload or its response")]
     InsufficientCreditCharge,
     #[error("it is a CANCEL and neither signed nor encrypted")]
     UnprotectedCancel,

@@ -51,7 +51,7 @@ async fn refused_requests_are_logged_once_per_connection_and_reason() {
     for (opcode, why) in [
         ("opcode=TREE_DISCONNECT", "it is not signed"),
         ("opcode=READ", "it is malformed: the structure size is 48 and not 49"),
-        ("opcode=READ", "its credits do not pay"),
+        ("opcode=READ", "its credit charge is too low"),
         ("opcode=CANCEL", "neither signed nor encrypted"),
     ] {
         assert_eq!(log.lines_with(&[why]).len(), 2, "{why}\n{}", log.text());

@@ -121,7 +121,7 @@ mod tests {
     fn wrong_cephfs_settings_are_reported_with_a_remedy() {
         let cephfs = "[fence.cephfs]\nfile_system = \"files\"\n";
         for (sections, expected) in [
-            ("[fence.cephfs]\n".to_owned(), "fence.cephfs.file_system: this setting is needed"),
+            ("[fence.cephfs]\n".to_owned(), "fence.cephfs.file_system: this setting is required"),
             (format!("{cephfs}user = \"a/../b\"\n"), "fence.cephfs.user: a name in Ceph"),
             (format!("{cephfs}keyring = \"AQSECRET==\"\n"), "not the absolute path"),
             (format!("[fence]\nuse = \"process\"\n{cephfs}"), "fence.use: "),

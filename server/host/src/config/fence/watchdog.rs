@@ -81,7 +81,7 @@ mod tests {
     #[test]
     fn wrong_watchdog_settings_are_reported() {
         for (settings, expected) in [
-            ("[fence.watchdog]\n".to_owned(), "fence.watchdog.device: this setting is needed"),
+            ("[fence.watchdog]\n".to_owned(), "fence.watchdog.device: this setting is required"),
             (WATCHDOG.replace("/nowhere/", ""), "absolute path"),
             (format!("{WATCHDOG}timeout_seconds = 2\n"), "3 to 120"),
             (

@@ -1,4 +1,4 @@
-//! Asks before a command does something that cannot be undone.
+//! Questions on the terminal, such as before a command does something that cannot be undone.
 
 use std::io::{self, IsTerminal, Write};
 
@@ -20,7 +20,7 @@ pub fn confirm(prompt: &str, is_confirmed: bool) -> anyhow::Result<()> {
     if !io::stdin().is_terminal() {
         bail!("{prompt}\nNothing was done. To confirm this, add --yes");
     }
-    eprint!("{prompt}\nType \"{YES}\" to go on: ");
+    eprint!("{prompt}\nType \"{YES}\" to continue: ");
     io::stderr().flush()?;
     let answer = holdfast_input::read_line(io::stdin().lock(), SizeLimit::ANSWER);
     let answer = answer.map_err(|error| anyhow!("nothing was done: {error}"))?;
@@ -39,6 +39,22 @@ pub fn confirm_on_terminal(prompt: &str, is_confirmed: bool) -> anyhow::Result<(
     if is_confirmed || io::stdin().is_terminal() {
         return confirm(prompt, is_confirmed);
     }
-    eprintln!("{prompt}\nGoing on: there is no terminal to ask at.");
+    eprintln!("{prompt}\nContinuing without confirmation, because there is no terminal.");
     Ok(())
+}
+
+/// Asks for a value, with `proposal` for an empty answer. Without a terminal, nothing is asked and the answer is None.
+///
+/// # Errors
+/// The terminal cannot be read.
+pub fn ask(question: &str, proposal: Option<&str>) -> anyhow::Result<Option<String>> {
+    if !io::stdin().is_terminal() {
+        return Ok(None);
+    }
+    let hint = proposal.map(|proposal| format!(" [{proposal}]")).unwrap_or_default();
+    eprint!("{question}{hint}: ");
+    io::stderr().flush()?;
+    let answer = holdfast_input::read_line(io::stdin().lock(), SizeLimit::ANSWER)?;
+    let answer = Some(answer.trim()).filter(|answer| !answer.is_empty()).or(proposal);
+    Ok(Some(answer.unwrap_or_default().to_owned()))
 }
