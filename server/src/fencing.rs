@@ -14,6 +14,15 @@ pub fn format_fencings(status: &pb::StatusReply, is_selected: impl Fn(u64) -> bo
     proofs.chain(failures.map(format_failure)).collect()
 }
 
+/// A line for each node whose fence has failed.
+pub fn format_failures(status: &pb::StatusReply) -> String {
+    let line = |failure: &pb::FencingFailure| {
+        let volume = volume_prefix(failure.volume);
+        format!("FENCE     of node {} fails: {volume}{}\n", failure.node, failure.why)
+    };
+    status.fencing_failures.iter().map(line).collect()
+}
+
 fn format_proof(fencing: &pb::Fencing) -> String {
     let requested_at = fencing.asked_micros;
     let method = match (fencing.means(), &fencing.command) {

@@ -19,7 +19,7 @@ pub fn run(node: &NodeSelector) -> ExitCode {
     let result = block_on(async {
         let mut client = node.connect().await?;
         let status = client.status().await?;
-        let Health { state: health, findings } = assess(&status, HostClock.wall());
+        let Health { state: health, findings, .. } = assess(&status, HostClock.wall());
         if health == HealthState::Down || status.arbiter || !status.in_domain {
             return Ok((health, findings));
         }
@@ -58,7 +58,7 @@ fn format_check_line(health: HealthState, findings: &[String]) -> String {
 pub fn summarize(status: &pb::StatusReply, now: Duration) -> (bool, String) {
     let node = status.node;
     let activity = if status.arbiter { "Votes" } else { "Serves clients" };
-    let Health { state, findings } = assess(status, now);
+    let Health { state, findings, .. } = assess(status, now);
     match state {
         HealthState::Down => (false, findings.join("; ")),
         HealthState::NeedsAttention => (

@@ -36,7 +36,7 @@ impl ListFormat {
         if self.json {
             json::print(&json::array(items, to_json));
         } else if io::stdout().is_terminal() {
-            print!("{}", format_table(items, columns));
+            print!("{}", format_table(items, columns, Headings::Shown));
         } else {
             items.iter().for_each(|item| println!("{}", printable(&line(item))));
         }
@@ -55,13 +55,21 @@ impl ListFormat {
     }
 }
 
-/// A table with headings. Empty cells contain a hyphen. Empty if there are no items.
-fn format_table<T>(items: &[T], columns: TableColumns<'_, T>) -> String {
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Headings {
+    Shown,
+    Omitted,
+}
+
+/// A table with aligned columns. Empty cells contain a hyphen. Empty if there are no items.
+pub fn format_table<T>(items: &[T], columns: TableColumns<'_, T>, headings: Headings) -> String {
     if items.is_empty() {
         return String::new();
     }
-    let mut rows =
-        vec![columns.iter().map(|(heading, _)| (*heading).to_owned()).collect::<Vec<_>>()];
+    let mut rows: Vec<Vec<String>> = Vec::new();
+    if headings == Headings::Shown {
+        rows.push(columns.iter().map(|(heading, _)| (*heading).to_owned()).collect());
+    }
     let cells = |item| columns.iter().map(|(_, cell)| printable(&cell(item))).collect();
     rows.extend(items.iter().map(cells));
     for cell in rows.iter_mut().flatten().filter(|cell| cell.is_empty()) {
@@ -88,12 +96,12 @@ mod tests {
         let columns: TableColumns<'_, (u64, &str)> =
             &[("NODE", |item| item.0.to_string()), ("NAME", |item| item.1.to_owned())];
         assert_eq!(
-            format_table(&[(1, "files"), (12, "")], columns),
+            format_table(&[(1, "files"), (12, "")], columns, Headings::Shown),
             "NODE  NAME\n1     files\n12    -\n"
         );
-        assert_eq!(format_table(&[], columns), "");
+        assert_eq!(format_table(&[], columns, Headings::Shown), "");
         assert_eq!(
-            format_table(&[(1, "a\u{1b}[31m\n")], columns).lines().nth(1),
+            format_table(&[(1, "a\u{1b}[31m\n")], columns, Headings::Shown).lines().nth(1),
             Some("1     a\u{fffd}[31m\u{fffd}")
         );
     }

@@ -1,18 +1,19 @@
 //! `holdfast status`: shows one node's view of its cluster.
 
 use clap::Args;
-use holdfast_admin::health::{self, volume_troubles};
+use holdfast_admin::health::{self, describe_volume_trouble, volume_troubles};
 use holdfast_admin::pb;
 use holdfast_admin::pb::node::Standing;
 use holdfast_cli::json;
 use holdfast_cli::node_selector::NodeSelector;
+use holdfast_cli::plural::pluralize;
 use holdfast_cli::{CommandResult, block_on};
 use holdfast_cluster::clock::HostClock;
 use holdfast_cluster::ports::Clock;
 use holdfast_proto::types::Guid;
 use serde_json::{Value, json};
 
-use super::listing::TableColumns;
+use super::listing::{Headings, TableColumns, format_table};
 use super::share::TIMED_FENCING_WARNING;
 use super::{address, fencing, status_warnings};
 
@@ -28,6 +29,15 @@ pub struct StatusArguments {
     /// (serves no clients, or has no quorum)
     #[arg(long, conflicts_with = "json")]
     pub check: bool,
+    /// Also show incarnations, process ids, the log index, and the steps of past fencings
+    #[arg(short, long, conflicts_with_all = ["json", "check"])]
+    verbose: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Verbosity {
+    Normal,
+    Verbose,
 }
 
 pub fn run(arguments: StatusArguments) -> CommandResult {
@@ -36,54 +46,24 @@ pub fn run(arguments: StatusArguments) -> CommandResult {
         if arguments.json {
             json::print(&status_json(&status));
         } else {
-            print!("{}", format_status(&status));
+            let verbosity = if arguments.verbose { Verbosity::Verbose } else { Verbosity::Normal };
+            print!("{}", format_status(&status, verbosity));
         }
         Ok(())
     })
 }
 
-fn format_status(status: &pb::StatusReply) -> String {
-    if !status.missing_volumes.is_empty() {
-        let mut text = format!("node {} serves nothing and waits for its storage:\n", status.node);
-        for missing in &status.missing_volumes {
-            text += &format!("VOLUME    {} at {}\n", missing.volume, missing.why);
-        }
-        return text
-            + "It votes meanwhile. Once every volume is there, the node goes on by itself\n";
+fn format_status(status: &pb::StatusReply, verbosity: Verbosity) -> String {
+    let verdict = health::assess(status, HostClock.wall());
+    let mut text = format!("{}: {}\n", verdict.state.label(), verdict.headline);
+    // The headline has the first one.
+    for missing in status.missing_volumes.iter().skip(1) {
+        text += &format!("VOLUME    {} at {}\n", missing.volume, missing.why);
     }
-    if status.waits_for_storage {
-        return format!(
-            "node {} has not joined: a volume of its settings does not answer yet. Check the mount. The node \
-             joins automatically when the volume responds\n",
-            status.node
-        );
+    if status.incarnation == 0 && !status.arbiter || status.waits_to_be_added {
+        return text;
     }
-    if status.waits_to_be_added {
-        return format!(
-            "node {0} is not a cluster member yet. Run `holdfast node add {0}` on an existing node\n",
-            status.node
-        );
-    }
-    if status.incarnation == 0 && !status.arbiter {
-        return format!(
-            "node {} has not joined: it finds no quorum of the cluster's nodes. Start more of them; its \
-             log says whom it does not reach, and why\n",
-            status.node
-        );
-    }
-    let mut text = format!(
-        "cluster   {} ({})\nanswering node {} (incarnation {}), {}, log applied to {}\n",
-        status.cluster_name,
-        format_cluster_id(status),
-        status.node,
-        status.incarnation,
-        service_state(status),
-        status.applied
-    );
-    text += &match status.leader {
-        0 => "leader    none known\n".to_owned(),
-        leader => format!("leader    node {leader}\n"),
-    };
+    text += &format_cluster(status, verbosity);
     text += &status_warnings::format_all(status, HostClock.wall());
     if !status.log_trouble.is_empty() {
         text += &format!("LOG       {}\n", status.log_trouble);
@@ -93,16 +73,40 @@ fn format_status(status: &pb::StatusReply) -> String {
     }
     text += &format_volume_warnings(status);
     text += &format!(
-        "opens     {}\nsessions  {}\nshares    {}\nusers     {}\n\n",
+        "opens     {}\nsessions  {}\nshares    {}\nusers     {}\n",
         status.opens, status.sessions, status.shares, status.users
     );
     if status.encryption_required {
-        text.insert_str(text.len() - 1, "sessions must be encrypted\n");
+        text += "sessions must be encrypted\n";
     }
     if status.unencrypted_accepted {
-        text.insert_str(text.len() - 1, "clients that cannot encrypt are let in all the same\n");
+        text += "clients that cannot encrypt are accepted nevertheless\n";
     }
-    text + &format_nodes(status, NodeFilter(None)) + &address::format_addresses(&status.addresses)
+    let nodes = match verbosity {
+        Verbosity::Normal => {
+            format_table(&status.nodes, NODE_SUMMARY_COLUMNS, Headings::Omitted)
+                + &fencing::format_failures(status)
+        }
+        Verbosity::Verbose => format_nodes(status, NodeFilter(None)),
+    };
+    text + "\n" + &nodes + &address::format_addresses(&status.addresses)
+}
+
+fn format_cluster(status: &pb::StatusReply, verbosity: Verbosity) -> String {
+    let pb::StatusReply { cluster_name, node, incarnation, applied, .. } = status;
+    let state = service_state(status);
+    let answering = match verbosity {
+        Verbosity::Normal => format!("node {node}, {state}, version {}", status.program),
+        Verbosity::Verbose => {
+            format!("node {node} (incarnation {incarnation}), {state}, log applied to {applied}")
+        }
+    };
+    let leader = match status.leader {
+        0 => "none known".to_owned(),
+        leader => format!("node {leader}"),
+    };
+    let id = format_cluster_id(status);
+    format!("\ncluster   {cluster_name} ({id})\nanswering {answering}\nleader    {leader}\n")
 }
 
 /// Volumes that administrators should know something about.
@@ -117,7 +121,8 @@ fn format_volume_warnings(status: &pb::StatusReply) -> String {
     let timed = timed.map(|volume| {
         format!("VOLUME    {volume} is fenced by time alone: {TIMED_FENCING_WARNING}\n")
     });
-    let troubled = volume_troubles(status).map(|trouble| format!("VOLUME    {trouble}\n"));
+    let troubled = volume_troubles(status)
+        .map(|(node, trouble)| format!("VOLUME    {}\n", describe_volume_trouble(node, trouble)));
     troubled.chain(unfit).chain(timed).collect()
 }
 
@@ -144,7 +149,7 @@ impl NodeFilter {
 }
 
 /// A line for each node, and for each fencing that the status reports.
-pub fn format_nodes(status: &pb::StatusReply, filter: NodeFilter) -> String {
+fn format_nodes(status: &pb::StatusReply, filter: NodeFilter) -> String {
     let selected = status.nodes.iter().filter(|node| filter.matches(node.id));
     selected.map(format_node).collect::<String>()
         + &fencing::format_fencings(status, |node| filter.matches(node))
@@ -152,11 +157,11 @@ pub fn format_nodes(status: &pb::StatusReply, filter: NodeFilter) -> String {
 
 fn service_state(status: &pb::StatusReply) -> &'static str {
     if status.arbiter {
-        return "an arbiter: it votes, and serves nobody";
+        return "an arbiter: it votes, and accepts no clients";
     }
     match (status.serving, status.withdrawn) {
         (true, _) => "serving",
-        (false, true) => "DRAINED: it serves nobody until `holdfast node resume`",
+        (false, true) => "DRAINED: it accepts no clients until `holdfast node resume`",
         (false, false) if !status.listen_trouble.is_empty() => "NOT SERVING: it cannot listen",
         (false, false) if lacks_storage(status) => "NOT SERVING: it lacks its storage",
         (false, false) => "NOT SERVING: no quorum, or not ready",
@@ -192,13 +197,39 @@ pub fn format_node(node: &pb::Node) -> String {
     )
 }
 
+fn node_state(node: &pb::Node) -> String {
+    format!("{}{}", standing_name(node), if node.withdrawn { ", drained" } else { "" })
+}
+
+/// Columns of the nodes in `holdfast status`, whose cells need no headings.
+const NODE_SUMMARY_COLUMNS: TableColumns<'static, pb::Node> = &[
+    ("NODE", |node| format!("node {}", node.id)),
+    ("STATE", |node| match node.role.as_str() {
+        role @ ("arbiter" | "removed") => role.to_owned(),
+        _ => node_state(node),
+    }),
+    ("NAME", |node| node.name.clone()),
+    ("ADDRESS", |node| match node.client_address() {
+        address if address.is_empty() => node.peer_address.clone(),
+        address => address,
+    }),
+    ("USE", |node| match node.standing() {
+        Standing::Live => {
+            format!(
+                "{}, {}",
+                pluralize(node.sessions, "session"),
+                pluralize(node.opens, "open file")
+            )
+        }
+        _ => node.detail.clone(),
+    }),
+];
+
 /// Columns of the table of nodes.
 pub const NODE_COLUMNS: TableColumns<'static, pb::Node> = &[
     ("NODE", |node| node.id.to_string()),
     ("NAME", |node| node.name.clone()),
-    ("STATE", |node| {
-        format!("{}{}", standing_name(node), if node.withdrawn { ", drained" } else { "" })
-    }),
+    ("STATE", node_state),
     ("ROLE", |node| node.role.clone()),
     ("HOST", |node| node.host().map(|host| host.to_string()).unwrap_or_default()),
     ("CLIENTS AT", pb::Node::client_address),
@@ -295,6 +326,27 @@ fn status_json(status: &pb::StatusReply) -> Value {
 mod tests {
     use super::*;
 
+    fn normal_status(status: &pb::StatusReply) -> String {
+        format_status(status, Verbosity::Normal)
+    }
+
+    #[test]
+    fn the_verdict_comes_first_and_incarnations_only_on_request() {
+        let mut node = pb::Node { id: 1, role: "votes".to_owned(), ..pb::Node::default() };
+        node.set_standing(Standing::Live);
+        let status = pb::StatusReply {
+            node: 1,
+            incarnation: 7,
+            serving: true,
+            nodes: vec![node],
+            ..pb::StatusReply::default()
+        };
+        let output = normal_status(&status);
+        assert!(output.starts_with("OK: All nodes are healthy.\n"), "{output}");
+        assert!(!output.contains("incarnation") && !output.contains("log applied"), "{output}");
+        assert!(format_status(&status, Verbosity::Verbose).contains("(incarnation 7)"));
+    }
+
     #[test]
     fn other_nodes_report_a_drained_node() {
         let mut node = pb::Node { id: 3, withdrawn: true, ..pb::Node::default() };
@@ -328,13 +380,12 @@ mod tests {
             waits_to_be_added: true,
             ..pb::StatusReply::default()
         };
-        assert!(format_status(&waits).contains("a volume of its settings does not answer"));
+        assert!(normal_status(&waits).contains("waits for its storage, which does not respond"));
         let reason = "/srv/a is not this cluster's volume: is it mounted?".to_owned();
         let missing = vec![pb::MissingVolume { volume: 3, why: reason }];
         let unmounted = pb::StatusReply { missing_volumes: missing, ..waits };
         assert!(
-            format_status(&unmounted)
-                .contains("VOLUME    3 at /srv/a is not this cluster's volume")
+            normal_status(&unmounted).contains("volume 3: /srv/a is not this cluster's volume")
         );
         assert!(
             json::to_string(&status_json(&unmounted))
@@ -342,13 +393,13 @@ mod tests {
         );
         let joined = pb::StatusReply { node: 2, incarnation: 9, ..pb::StatusReply::default() };
         assert!(
-            format_status(&joined).contains("NOT SERVING: no quorum"),
+            normal_status(&joined).contains("NOT SERVING: no quorum"),
             "{}",
-            format_status(&joined)
+            normal_status(&joined)
         );
         let trouble = "0.0.0.0:445: Permission denied".to_owned();
         let not_listening = pb::StatusReply { listen_trouble: trouble, ..joined };
-        let output = format_status(&not_listening);
+        let output = normal_status(&not_listening);
         assert!(output.contains("NOT SERVING: it cannot listen,"), "{output}");
         assert!(
             output.contains("LISTEN    clients cannot connect to 0.0.0.0:445: Perm"),

@@ -56,8 +56,8 @@ fn format_outdated_nodes(status: &pb::StatusReply) -> String {
         nodes => {
             let nodes: Vec<String> = nodes.iter().map(u64::to_string).collect();
             format!(
-                "UPDATE    an older Holdfast than another node's is on node {}: what is new begins once it \
-                 is updated, or the node removed\n",
+                "UPDATE    node {} runs an older version than others. New features begin when it is \
+                 updated or removed\n",
                 nodes.join(", ")
             )
         }
@@ -127,29 +127,29 @@ fn format_certificate_expiry(status: &pb::StatusReply, now: Duration) -> String 
         return String::new();
     }
     let describe_expiry = |end: Duration| match end.checked_sub(now) {
-        None => format!("has ended on {}", format_date(end)),
+        None => format!("expired on {}", format_date(end)),
         Some(remaining) => format!(
-            "ends on {}, in {} days",
+            "expires on {}, in {} days",
             format_date(end),
             remaining.as_secs() / SECONDS_PER_DAY
         ),
     };
     if node_expiry < now + EXPIRY_WARNING_PERIOD {
         return format!(
-            "CERTIFICATE of this node {}; then the others refuse it: issue another (`holdfast cluster \
-             certificates --help`)\n",
+            "CERTIFICATE of this node {}. Other nodes refuse an expired one. Renew it: see `holdfast \
+             cluster certificates --help`\n",
             describe_expiry(node_expiry)
         );
     }
     if ca_expiry < now + EXPIRY_WARNING_PERIOD {
         return format!(
-            "AUTHORITY of the nodes' certificates {}; then no node takes another one for genuine: \
-             replace it (`holdfast cluster certificates --help`)\n",
+            "AUTHORITY of the nodes' certificates {}. Nodes cannot connect with an expired CA. \
+             Replace it: see `holdfast cluster certificates --help`\n",
             describe_expiry(ca_expiry)
         );
     }
     format!(
-        "certificate good until {}, its authority until {}\n",
+        "certificate valid until {}, its CA until {}\n",
         format_date(node_expiry),
         format_date(ca_expiry)
     )
@@ -183,18 +183,20 @@ mod tests {
         assert_eq!(format_certificate_expiry(&pb::StatusReply::default(), now), "");
         assert_eq!(
             output(31, 400),
-            "certificate good until 2027-02-15, its authority until 2028-02-19\n"
+            "certificate valid until 2027-02-15, its CA until 2028-02-19\n"
         );
         assert!(
-            output(29, 400).starts_with("CERTIFICATE of this node ends on 2027-02-13, in 29 days")
+            output(29, 400)
+                .starts_with("CERTIFICATE of this node expires on 2027-02-13, in 29 days")
         );
         assert!(
-            output(400, 3).starts_with("AUTHORITY of the nodes' certificates ends on 2027-01-18")
+            output(400, 3)
+                .starts_with("AUTHORITY of the nodes' certificates expires on 2027-01-18")
         );
         let ended = pb::StatusReply { certificate_until_micros: 1, ..pb::StatusReply::default() };
         assert!(
             format_certificate_expiry(&ended, now)
-                .contains("has ended on 1970-01-01; then the others refuse")
+                .contains("expired on 1970-01-01. Other nodes refuse")
         );
     }
 

@@ -127,7 +127,7 @@ const INVALID_COMMAND_LINES: &[(&str, &str, &str)] = &[
     ("status --watch", "unexpected argument '--watch'", "`watch holdfast status`"),
     ("user list --format json", "unexpected argument '--format'", "--json prints JSON"),
     ("dev --nodes 0", "invalid value '0'", "1..=9"),
-    ("status --verbose", "unexpected argument '--verbose'", "the options are --node-dir"),
+    ("status --details", "unexpected argument '--details'", "the options are --node-dir"),
     ("bench files/x --user jane", "invalid value 'files/x'", "//SERVER/SHARE"),
     ("bench //files/x", "required arguments were not provided", "--user <NAME>"),
     ("bench //files/x --user jane --password x", "unexpected argument '--password'", "asks for it"),

@@ -117,7 +117,7 @@ fn nodes_report_a_missing_quorum_and_conflicting_data_directories() {
         String::from_utf8_lossy(&output.stdout).into_owned()
     };
     let _one = NodeProcess::start(&settings);
-    wait_for_text("it finds no quorum of the cluster's nodes. Start more of them", status);
+    wait_for_text("it finds no quorum. Start more than half of the nodes", status);
     let two = NodeProcess::start(&other);
     wait_for_text(", serving,", status);
 

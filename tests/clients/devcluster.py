@@ -110,10 +110,10 @@ class DevCluster:
     def pid(self, node):
         return int((self.node_dir(node) / "pid").read_text())
 
-    def status(self, node):
+    def status(self, node, *options):
         """What `holdfast status` prints of the cluster as one node sees it; "" without an answer."""
         answer = subprocess.run(
-            [binary(), "status", "--node-dir", self.node_dir(node)],
+            [binary(), "status", *options, "--node-dir", self.node_dir(node)],
             check=False, capture_output=True, text=True, timeout=20,
         )
         return answer.stdout if answer.returncode == 0 else ""
@@ -133,7 +133,7 @@ class DevCluster:
         """The fencers' certificates: each incarnation that was proved dead, and when."""
         lines = set()
         for node in range(1, self.count + 1):
-            lines.update(re.findall(r"^fencing .*$", self.status(node), re.MULTILINE))
+            lines.update(re.findall(r"^fencing .*$", self.status(node, "--verbose"), re.MULTILINE))
         return sorted(lines)
 
     def listens(self, node):

@@ -228,7 +228,7 @@ def arbiter(clients):
         roles = {each["id"]: each["role"] for each in shown["nodes"]}
         if roles != {1: "votes", 2: "votes", 3: "arbiter"}:
             raise AssertionError(roles)
-        if "an arbiter: it votes, and serves nobody" not in pair.status(3) or pair.listens(3):
+        if "an arbiter: it votes, and accepts no clients" not in pair.status(3) or pair.listens(3):
             raise AssertionError("the arbiter does not say what it is, or serves")
         refused("allow_faults = true", "chaos", "--node-dir", pair.node_dir(1), "--", "true")
         load = Load(pair, clients, [[1, 2], [2, 1]], opener=None)

@@ -7,6 +7,7 @@ import contextlib
 import http.client
 import os
 import pathlib
+import re
 import shutil
 import signal
 import ssl
@@ -164,8 +165,11 @@ class ConsoleTest:
         expect(first).to_contain_text("waiting: test at 127.0.0.1 opens it")
         expect(first).to_contain_text("to acknowledge a lease break")
         self.picture("files")
+        # The console learns the addresses of clients every 2 s.
+        time.sleep(5)
         os.kill(cluster.pid(2), signal.SIGSTOP)
         expect(first).to_contain_text("reserved for its disconnected client")
+        expect(first.locator("td[data-label=Client]")).to_have_text("127.0.0.1")
         self.go_to("Cluster")
         expect(page.locator("#failovers")).to_contain_text("still wait for their clients")
         client.drop()
@@ -173,10 +177,22 @@ class ConsoleTest:
         assert handle.read(0, 5) == b"saved"
         expect(page.locator("#failovers")).to_contain_text("handles reconnected: 1; closed or expired: 0")
         expect(page.locator("#failovers")).to_contain_text("has restarted")
-        expect(page.locator("h1")).to_have_text("All nodes are healthy")
+        expect(page.locator("h1")).to_have_text("All nodes are healthy.")
+        expect(page.locator("#peak")).to_have_text(re.compile(r"peak: (?!0\. ).* Failovers \(dashed\): 1"))
+        expect(page.locator("#nodes td[data-label=Version]")).to_have_text([re.compile(r"\d+\.\d+")] * 3)
         self.picture("failover")
         handle.close()
         client.drop()
+
+    def shares(self):
+        cluster, page = self.cluster, self.page
+        (volume_of(cluster) / "gone").mkdir()
+        holdfast(cluster, "share", "add", "gone", "--path", "gone")
+        (volume_of(cluster) / "gone").rmdir()
+        self.go_to("Shares")
+        expect(page.locator("#shares td[data-label=Free]").first).to_have_text(re.compile(r"[\d.]+ [KMGT]iB"))
+        expect(page.locator("#shares .problem")).to_contain_text("its free space is unknown")
+        self.picture("shares")
 
     def actions(self, count):
         page = self.page
@@ -186,7 +202,8 @@ class ConsoleTest:
         expect(session).to_have_count(0)
         self.go_to("Cluster")
         page.get_by_role("button", name="Drain").nth(2).click()
-        expect(page.locator("h1")).to_have_text("A node is drained")
+        expect(page.locator("h1[data-health=WARNING] code")).to_have_text("holdfast node resume 3")
+        self.picture("warning")
         wait_until("node 3 takes no clients", lambda: not self.cluster.listens(3))
         page.get_by_role("button", name="Resume").click()
         self.cluster.wait_all()
@@ -224,6 +241,7 @@ def main():
             test.files(arguments.files)
             test.failover()
             test.actions(arguments.files)
+        test.shares()
         holdfast(cluster, "console", "remove-token", "alice")
         expect(page.get_by_label("Token")).to_be_visible()
         assert not problems, problems

@@ -282,8 +282,10 @@ impl JoinedProcess<'_> {
             let fence_log = self.fence_log.clone();
             node.allow_faults(Arc::new(ProcessFaultInjector { fence_log }));
         }
-        if self.config.metrics.is_some() {
+        if self.config.metrics.is_some() || self.config.console.is_some() {
             node.metrics.enable();
+        }
+        if self.config.metrics.is_some() {
             // The task runs until the process exits.
             tokio::spawn(monitoring::measure_takeovers(node.clone()));
         }

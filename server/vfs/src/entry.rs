@@ -154,6 +154,19 @@ pub struct VolumeStatistics {
     pub name_max: u32,
 }
 
+impl VolumeStatistics {
+    /// The sizes for a directory that may hold `limit` bytes, and holds `used`.
+    pub fn within_limit(self, limit: u64, used: u64) -> VolumeStatistics {
+        let remaining = limit.saturating_sub(used);
+        VolumeStatistics {
+            total: self.total.min(limit),
+            free: self.free.min(remaining),
+            available: self.available.min(remaining),
+            ..self
+        }
+    }
+}
+
 /// Attributes that clients set and that are stored with a file. Those of [`FSCTL_ATTRIBUTES`] are stored, too.
 /// All others follow from the kind of the object.
 pub const SETTABLE_ATTRIBUTES: FileAttributes = FileAttributes(

@@ -1,13 +1,15 @@
 //! The requests of the console's page. Actions use the handlers of the admin protocol, with their checks and audit records.
 
+use holdfast_cluster::clock::HostClock;
 use holdfast_cluster::command::ConsoleToken;
+use holdfast_cluster::ports::Clock;
 use holdfast_node::open_files::{self, SuspectedHolderPolicy};
 use serde::{Deserialize, Deserializer};
 use serde_json::{Value, json};
 use tonic::{Request, Status};
 
 use super::tables::{self, TableQuery};
-use super::{ConsoleServer, overview};
+use super::{ConsoleServer, overview, shares};
 use crate::pb::{self, admin_server::Admin};
 use crate::refusals::submit_error_status;
 use crate::service::run_blocking;
@@ -17,6 +19,7 @@ use crate::sessions::collect_client_reports;
 #[serde(rename_all = "snake_case")]
 pub(super) enum ApiRequest {
     Overview,
+    Shares(TableQuery),
     Sessions(TableQuery),
     Files(TableQuery),
     /// Moves delegated opens into the log, so that `Files` has them. This slows clients, so the page does not repeat it.
@@ -38,6 +41,7 @@ impl ApiRequest {
         !matches!(
             self,
             ApiRequest::Overview
+                | ApiRequest::Shares(_)
                 | ApiRequest::Sessions(_)
                 | ApiRequest::Files(_)
                 | ApiRequest::RecallDelegations
@@ -52,10 +56,12 @@ impl ApiRequest {
                 let status = service.status(Request::new(pb::StatusRequest {})).await?.into_inner();
                 let mut overview =
                     overview::build(&status, &service.local_state().unwrap_or_default());
-                overview["failovers"] = server.failovers.lock().to_json();
+                overview["failovers"] = server.failovers.lock().to_json(HostClock.wall());
+                overview["activity"] = server.activity.lock().to_json(HostClock.boot());
                 overview["read_only"] = token.read_only.into();
                 Ok(overview)
             }
+            ApiRequest::Shares(query) => Ok(shares::list(&service.joined()?.node, &query).await),
             ApiRequest::Sessions(query) => {
                 let list = service
                     .list_sessions(Request::new(pb::ListSessionsRequest {}))
@@ -67,7 +73,9 @@ impl ApiRequest {
                 let cluster = &*service.joined()?.cluster;
                 let addresses = collect_client_reports(cluster).await.addresses;
                 let state = cluster.state();
-                run_blocking(move || tables::files(&state, &addresses, &query)).await
+                let last_addresses = server.client_addresses.lock().clone();
+                run_blocking(move || tables::files(&state, &addresses, &last_addresses, &query))
+                    .await
             }
             ApiRequest::RecallDelegations => {
                 let recalled = open_files::recall_all_delegations(

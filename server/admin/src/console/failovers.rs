@@ -72,11 +72,13 @@ impl FailoverHistory {
         }
     }
 
-    pub fn to_json(&self) -> Value {
+    /// `now` is on the wall clock.
+    pub fn to_json(&self, now: Duration) -> Value {
         let timeline = |timeline: &FailoverTimeline| {
             json!({
                 "node": timeline.incarnation.node.0,
                 "started_at": timeline.started_at.as_secs(),
+                "age": now.saturating_sub(timeline.started_at).as_secs(),
                 "steps": timeline.steps,
                 "waits_for_clients": !timeline.waiting_opens.is_empty(),
             })

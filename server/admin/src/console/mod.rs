@@ -3,10 +3,13 @@
 //! The page sends its token in a header and there are no cookies, so a browser never adds credentials to the request of
 //! another site. The page shows every value as text, and its content security policy forbids anything else.
 
+mod activity;
 mod api;
+mod client_addresses;
 mod failovers;
 mod logon_limit;
 mod overview;
+mod shares;
 mod tables;
 mod tls;
 pub(crate) mod tokens;
@@ -25,7 +28,9 @@ use parking_lot::Mutex;
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
+use self::activity::ActivityHistory;
 use self::api::ApiRequest;
+use self::client_addresses::ClientAddresses;
 use self::failovers::FailoverHistory;
 use self::logon_limit::LogonLimiter;
 use crate::http::{self, HttpResponse, respond, text_response};
@@ -60,6 +65,8 @@ struct ConsoleServer {
     settings: ConsoleSettings,
     service: Arc<AdminService>,
     failovers: Mutex<FailoverHistory>,
+    activity: Mutex<ActivityHistory>,
+    client_addresses: Mutex<ClientAddresses>,
     logons: Mutex<LogonLimiter>,
 }
 
@@ -73,9 +80,13 @@ pub fn spawn(settings: Option<&ConsoleSettings>, service: &Arc<AdminService>) {
         settings: settings.clone(),
         service: service.clone(),
         failovers: Mutex::default(),
+        activity: Mutex::default(),
+        client_addresses: Mutex::default(),
         logons: Mutex::default(),
     });
     tokio::spawn(failovers::observe(server.clone()));
+    tokio::spawn(activity::observe(server.clone()));
+    tokio::spawn(client_addresses::observe(server.clone()));
     let serve = move |stream, peer: std::net::SocketAddr| {
         server.clone().serve(stream, peer.ip().to_canonical())
     };

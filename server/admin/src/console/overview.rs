@@ -9,38 +9,27 @@ use holdfast_input::printable;
 use serde_json::{Value, json};
 
 use super::tables::TableRow;
-use crate::health::{self, HealthState};
+use crate::health;
 use crate::pb::{self, node::Standing};
 
 pub(super) fn build(status: &pb::StatusReply, state: &ClusterState) -> Value {
     let nodes: Vec<TableRow> = status.nodes.iter().map(|node| node_row(status, node)).collect();
-    let volumes = volume_rows(status, state);
     let addresses: Vec<TableRow> = status.addresses.iter().map(address_row).collect();
     let verdict = health::assess(status, HostClock.wall());
-    let has_problem = |rows: &[TableRow]| rows.iter().any(|row| !row.problems.is_empty());
-    let headline = if verdict.state == HealthState::Good {
-        "All nodes are healthy"
-    } else if health::quorum_problem(status).is_some() {
-        "No quorum: this page may be out of date"
-    } else if has_problem(&nodes) {
-        "A node needs attention"
-    } else if has_problem(&volumes) {
-        "The storage needs attention"
-    } else if has_problem(&addresses) {
-        "An address is not served"
-    } else if status.nodes.iter().any(|node| node.withdrawn) {
-        "A node is drained"
-    } else {
-        "The cluster needs attention"
+    let findings = match verdict.findings.as_slice() {
+        // The headline has said it already.
+        [_] => String::new(),
+        all => format!("All problems: {}", all.join("; ")),
     };
-    let findings = if verdict.state == HealthState::Good { Vec::new() } else { verdict.findings };
     json!({
         "cluster": status.cluster_name,
         "node": status.node,
-        "headline": headline,
-        "findings": printable(&findings.join("; ")),
+        "health": verdict.state.label(),
+        "headline": verdict.headline,
+        "findings": printable(&findings),
+        "is_outdated": !health::has_quorum(status),
         "nodes": nodes,
-        "volumes": volumes,
+        "volumes": volume_rows(status, state),
         "addresses": addresses,
     })
 }
@@ -59,7 +48,7 @@ fn node_row(status: &pb::StatusReply, node: &pb::Node) -> TableRow {
         Standing::Unknown => ("unknown", None),
     };
     let mut problems = node.troubles.clone();
-    if node.standing() != Standing::Live && health::node_warning(node).is_some() {
+    if health::is_absent(node) {
         problems.push(if node.detail.is_empty() {
             "it serves no clients".to_owned()
         } else {
@@ -83,10 +72,16 @@ fn node_row(status: &pb::StatusReply, node: &pb::Node) -> TableRow {
         format!("{} ({})", node.id, node.name),
         format!("{state}{leader}"),
         node.client_address(),
+        program_version(status, node).to_owned(),
         node.sessions.to_string(),
         node.opens.to_string(),
     ];
     TableRow { id: node.id.to_string(), cells, problems, action }
+}
+
+fn program_version<'s>(status: &'s pb::StatusReply, node: &'s pb::Node) -> &'s str {
+    // An arbiter reports to no other node, but knows its own program.
+    if node.id == status.node { &status.program } else { &node.program }
 }
 
 fn volume_rows(status: &pb::StatusReply, state: &ClusterState) -> Vec<TableRow> {
@@ -131,7 +126,7 @@ fn address_row(address: &pb::Address) -> TableRow {
 mod tests {
     use super::*;
 
-    fn headline(change: fn(&mut pb::StatusReply)) -> Value {
+    fn overview(change: fn(&mut pb::StatusReply)) -> Value {
         let node = |id, role: &str, standing: Standing| pb::Node {
             id,
             role: role.to_owned(),
@@ -146,21 +141,21 @@ mod tests {
         let mut status =
             pb::StatusReply { node: 1, leader: 1, serving: true, nodes, ..Default::default() };
         change(&mut status);
-        build(&status, &ClusterState::default())["headline"].take()
+        build(&status, &ClusterState::default())
     }
 
     #[test]
     fn the_headline_follows_the_verdict_of_the_status() {
-        assert_eq!(headline(|_| {}), "All nodes are healthy");
-        assert_eq!(
-            headline(
-                |status| status.unreached = vec![pb::Unreached { node: 3, ..Default::default() }]
-            ),
-            "No quorum: this page may be out of date"
-        );
-        assert_eq!(
-            headline(|status| status.log_trouble = "the disk is full".to_owned()),
-            "The cluster needs attention"
-        );
+        let healthy = overview(|_| {});
+        assert_eq!(healthy["headline"], "All nodes are healthy.");
+        assert_eq!(healthy["findings"], "");
+        let isolated = overview(|status| {
+            status.unreached = vec![pb::Unreached { node: 3, ..Default::default() }];
+        });
+        assert_eq!(isolated["health"], "CRITICAL");
+        assert_eq!(isolated["is_outdated"], true);
+        let full = overview(|status| status.log_trouble = "the disk is full".to_owned());
+        assert_eq!(full["health"], "WARNING");
+        assert!(full["headline"].as_str().unwrap().contains("the disk is full. Check the disk"));
     }
 }

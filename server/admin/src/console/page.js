@@ -4,12 +4,17 @@
 /** @typedef {{id: string, cells: string[], problems: string[], action: keyof typeof ACTIONS | null}} TableRow */
 /** @typedef {{rows: TableRow[], total: number, page: number, pages: number}} TablePage */
 /** @typedef {{seconds: number, name: string, description: string}} TimelineStep */
-/** @typedef {{node: number, started_at: number, steps: TimelineStep[], waits_for_clients: boolean}} Failover */
+/** @typedef {{node: number, started_at: number, age: number, steps: TimelineStep[], waits_for_clients: boolean}} Failover */
+/** @typedef {{start_age: number, end_age: number, rate: number}} RequestRate */
 /**
- * @typedef {{cluster: string, node: number, headline: string, findings: string, read_only: boolean, nodes: TableRow[],
- *   volumes: TableRow[], addresses: TableRow[], failovers: Failover[]}} Overview
+ * @typedef {{cluster: string, node: number, health: string, headline: string, findings: string, is_outdated: boolean,
+ *   read_only: boolean, nodes: TableRow[], volumes: TableRow[], addresses: TableRow[], failovers: Failover[],
+ *   activity: RequestRate[]}} Overview
  */
 
+/** The width and height of the graph's viewBox. */
+const GRAPH_SIZE = 100;
+const LISTS = ["shares", "sessions", "files"];
 const POLL_MILLIS = 1500;
 const TYPING_PAUSE_MILLIS = 200;
 const REQUEST_TIMEOUT_MILLIS = 15000;
@@ -137,13 +142,44 @@ function timeline(failover) {
   );
 }
 
+/**
+ * Text between backticks is a command.
+ * @param {string} health @param {string} text
+ */
+function showHeadline(health, text) {
+  byId("headline").dataset.health = health;
+  if (sources.get(byId("headline")) === text) return;
+  sources.set(byId("headline"), text);
+  byId("headline").replaceChildren(...text.split("`").map((part, index) => (index % 2 ? element("code", "", part) : part)));
+}
+
+/** @param {RequestRate[]} rates @param {Failover[]} failovers */
+function showActivity(rates, failovers) {
+  const peak = Math.max(0, ...rates.map(({ rate }) => rate));
+  // A node that has started within the hour has less to show.
+  const minutes = Math.min(Math.max(Math.ceil((rates[0]?.start_age ?? 0) / 60), 1), 60);
+  /** @param {number} age */
+  const x = (age) => GRAPH_SIZE * Math.max(1 - age / (minutes * 60), 0);
+  /** @param {RequestRate} interval */
+  const bar = ({ start_age, end_age, rate }) =>
+    `M${x(start_age)} ${GRAPH_SIZE}v${(-GRAPH_SIZE * rate) / (peak || 1)}H${x(end_age)}V${GRAPH_SIZE}z`;
+  byId("rates").setAttribute("d", rates.map(bar).join(""));
+  const recent = failovers.filter(({ age }) => age <= minutes * 60);
+  byId("marks").setAttribute("d", recent.map(({ age }) => `M${x(age)} 0V${GRAPH_SIZE}`).join(""));
+  setText("span", `${minutes} min ago`);
+  const rate = peak.toLocaleString("en", { maximumSignificantDigits: 3 });
+  setText("peak", `Requests per second at the peak: ${rate}. Failovers (dashed): ${recent.length}`);
+}
+
 /** @param {Overview} overview */
 function showOverview(overview) {
   isReadOnly = overview.read_only;
-  document.title = `${overview.cluster}: ${overview.headline}`;
-  setText("origin", `Cluster ${overview.cluster}, seen from node ${overview.node}${isReadOnly ? ", read-only" : ""}`);
-  setText("headline", overview.headline);
+  document.title = `${overview.cluster}: ${overview.health}`;
+  const notes = `${isReadOnly ? ", read-only" : ""}${overview.is_outdated ? "; this page may be out of date" : ""}`;
+  setText("origin", `Cluster ${overview.cluster}, seen from node ${overview.node}${notes}`);
+  showHeadline(overview.health, overview.headline);
   setText("findings", overview.findings);
+  showActivity(overview.activity, overview.failovers);
   showTable("nodes", overview.nodes);
   showTable("volumes", overview.volumes);
   showTable("addresses", overview.addresses);
@@ -171,7 +207,7 @@ async function refresh() {
       if (list) showList(list);
       setText("error", "");
     } catch (error) {
-      setText("headline", "Not connected");
+      showHeadline("CRITICAL", "Not connected");
       setText("error", messageOf(error));
     }
   }
@@ -199,8 +235,8 @@ async function recall() {
 }
 
 function navigate() {
-  view = ["sessions", "files"].find((name) => location.hash === `#/${name}`) ?? "cluster";
-  for (const id of ["cluster", "sessions", "files"]) byId(id).hidden = id !== view;
+  view = LISTS.find((name) => location.hash === `#/${name}`) ?? "cluster";
+  for (const id of ["cluster", ...LISTS]) byId(id).hidden = id !== view;
   for (const link of document.links) link.ariaCurrent = link.hash === `#/${view}` ? "page" : null;
   byId("list").hidden = view === "cluster";
   byId("recall").hidden = view !== "files";

@@ -7,6 +7,7 @@ use holdfast_proto::types::{AccessMask, FileKey, ShareAccess};
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::{Value, json};
 
+use super::client_addresses::ClientAddresses;
 use crate::file_use::describe_request;
 use crate::files::{open_to_proto, user_names_by_sid};
 use crate::pb;
@@ -37,18 +38,32 @@ pub(super) struct TableQuery {
 }
 
 impl TableQuery {
-    fn matches<const N: usize>(&self, texts: impl FnOnce() -> [String; N]) -> bool {
+    pub fn matches<const N: usize>(&self, texts: impl FnOnce() -> [String; N]) -> bool {
         let normalize = |text: &str| text.trim().to_lowercase().replace('\\', "/");
         self.filter.is_empty() || normalize(&texts().join("\n")).contains(&normalize(&self.filter))
     }
 
     fn page_of<T>(&self, items: &[T], row: impl Fn(&T) -> TableRow) -> Value {
-        let pages = items.len().div_ceil(PAGE_ROWS).max(1);
-        let page = self.page.min(pages - 1);
-        let rows: Vec<TableRow> =
-            items.iter().skip(page * PAGE_ROWS).take(PAGE_ROWS).map(row).collect();
-        json!({ "rows": rows, "total": items.len(), "page": page, "pages": pages })
+        self.page_json(self.items_on_page(items).map(row).collect(), items.len())
     }
+
+    pub fn items_on_page<'i, T>(&self, items: &'i [T]) -> impl Iterator<Item = &'i T> + use<'i, T> {
+        items.iter().skip(self.existing_page(items.len()) * PAGE_ROWS).take(PAGE_ROWS)
+    }
+
+    /// `rows` are those of [`Self::items_on_page`], for `total` items.
+    pub fn page_json(&self, rows: Vec<TableRow>, total: usize) -> Value {
+        let page = self.existing_page(total);
+        json!({ "rows": rows, "total": total, "page": page, "pages": page_count(total) })
+    }
+
+    fn existing_page(&self, total: usize) -> usize {
+        self.page.min(page_count(total) - 1)
+    }
+}
+
+fn page_count(total: usize) -> usize {
+    total.div_ceil(PAGE_ROWS).max(1)
 }
 
 pub(super) fn sessions(all: &[pb::Session], query: &TableQuery) -> Value {
@@ -73,6 +88,7 @@ pub(super) fn sessions(all: &[pb::Session], query: &TableQuery) -> Value {
 pub(super) fn files(
     state: &ClusterState,
     addresses: &BTreeMap<u64, String>,
+    last_addresses: &ClientAddresses,
     query: &TableQuery,
 ) -> Value {
     let users = user_names_by_sid(state);
@@ -86,16 +102,23 @@ pub(super) fn files(
                 .push(format!("waiting: {}", describe_request(lookup, &wait.command)));
         }
     }
+    let describe = |key: FileKey, open: &Open| {
+        let mut file = open_to_proto(state, lookup, key, open);
+        if file.client.is_empty() {
+            file.client = last_addresses.get(open.client_guid).unwrap_or_default().to_owned();
+        }
+        file
+    };
     let matches = |(key, open): &(FileKey, &Open)| {
         query.matches(|| {
-            let file = open_to_proto(state, lookup, *key, open);
+            let file = describe(*key, open);
             [file.path, file.user, file.client]
         })
     };
     let mut found: Vec<(FileKey, &Open)> = state.opens().filter(matches).collect();
     found.sort_by_cached_key(|(key, open)| (!waiters.contains_key(key), is_served(state, open)));
     query.page_of(&found, |(key, open)| {
-        let file = open_to_proto(state, lookup, *key, open);
+        let file = describe(*key, open);
         let mut problems = blocking_reasons(&file, is_served(state, open));
         problems.extend(waiters.get(key).cloned().unwrap_or_default());
         let node = if file.node == 0 { "none".to_owned() } else { file.node.to_string() };

@@ -57,12 +57,12 @@ async fn limited_statistics(
     });
     let (size_limit, time_machine_limit) = limits.unwrap_or_default();
     if let Some(limit) = size_limit {
-        sizes = within_limit(sizes, limit, quota_usage(ctx).await?);
+        sizes = sizes.within_limit(limit, quota_usage(ctx).await?);
     }
     if let Some(limit) = time_machine_limit {
         let used =
             time_machine::backup_usage(&ctx.node, &*ctx.namespace().await?, &ctx.tree.root).await?;
-        sizes = within_limit(sizes, limit, used);
+        sizes = sizes.within_limit(limit, used);
     }
     Ok(sizes)
 }
@@ -75,16 +75,6 @@ async fn quota_usage(ctx: &RequestContext) -> Result<u64, RequestFailure> {
         Err(QuotaError::Storage(error)) => Err(error.into()),
         // Without a quota, only a walk of the whole tree could measure it.
         Err(_) => Ok(0),
-    }
-}
-
-fn within_limit(sizes: VolumeStatistics, limit: u64, used: u64) -> VolumeStatistics {
-    let remaining = limit.saturating_sub(used);
-    VolumeStatistics {
-        total: sizes.total.min(limit),
-        free: sizes.free.min(remaining),
-        available: sizes.available.min(remaining),
-        ..sizes
     }
 }
 

@@ -1,10 +1,12 @@
 //! The verdict on a node and its cluster. `holdfast status`, `holdfast doctor`, systemd's status line, the console and
 //! the metrics all take it from here, so that they cannot disagree.
 
+mod problems;
+
 use std::time::Duration;
 
-use holdfast_host::certificates::{EXPIRY_WARNING_PERIOD, format_date};
 use holdfast_host::fence::FENCE_TROUBLE_PREFIX;
+use holdfast_input::printable;
 use holdfast_node::coherence_status::COHERENCE_PROBLEM_PREFIX;
 use holdfast_node::service::QUIC_PROBLEM_PREFIX;
 
@@ -37,23 +39,30 @@ pub struct Health {
     pub state: HealthState,
     /// At least one phrase, the most serious first.
     pub findings: Vec<String>,
+    /// One line for administrators: that all is well, or the cause and remedy of the most urgent problem.
+    pub headline: String,
 }
 
 /// Judges a node by its status. `now` is the time since the Unix epoch.
 pub fn assess(status: &pb::StatusReply, now: Duration) -> Health {
-    let down = down_reason(status);
-    let mut findings = collect_warnings(status, now);
-    let state = match (&down, findings.is_empty()) {
-        (Some(_), _) => HealthState::Down,
-        (None, false) => HealthState::NeedsAttention,
-        (None, true) => HealthState::Good,
+    let outage = problems::outage(status);
+    let state = if outage.is_some() { HealthState::Down } else { HealthState::NeedsAttention };
+    let problems: Vec<_> = outage.into_iter().chain(problems::warnings(status, now)).collect();
+    let Some(most_urgent) = problems.iter().min_by_key(|problem| problem.urgency) else {
+        return good_health(status);
     };
-    findings.splice(0..0, down);
-    if findings.is_empty() {
-        let activity = if status.arbiter { "votes" } else { "serves clients" };
-        findings.push(format!("node {} {activity}, and no trouble is known", status.node));
+    Health {
+        state,
+        headline: printable(&most_urgent.advice.replace('\n', " ")),
+        findings: problems.into_iter().map(|problem| problem.finding).collect(),
     }
-    Health { state, findings }
+}
+
+fn good_health(status: &pb::StatusReply) -> Health {
+    let activity = if status.arbiter { "votes" } else { "serves clients" };
+    let finding = format!("node {} {activity}, and no trouble is known", status.node);
+    let headline = "All nodes are healthy.".to_owned();
+    Health { state: HealthState::Good, findings: vec![finding], headline }
 }
 
 /// How many members vote, and how many of them a node reaches.
@@ -88,49 +97,8 @@ pub fn has_quorum(status: &pb::StatusReply) -> bool {
 
 /// Names the missing quorum. None if there is one, or if the node first waits for something else.
 pub fn quorum_problem(status: &pb::StatusReply) -> Option<String> {
-    if has_quorum(status) || startup_obstacle(status).is_some() {
-        return None;
-    }
-    let node = status.node;
-    let unreached: Vec<String> = status.unreached.iter().map(|it| it.node.to_string()).collect();
-    Some(match unreached.as_slice() {
-        [] => format!("no quorum: node {node} finds no leader"),
-        nodes => format!("no quorum: node {node} does not reach {}", nodes.join(", ")),
-    })
-}
-
-/// What keeps the node from trying to join.
-fn startup_obstacle(status: &pb::StatusReply) -> Option<String> {
-    let node = status.node;
-    if let Some(missing) = status.missing_volumes.first() {
-        return Some(format!("node {node} waits for volume {}: {}", missing.volume, missing.why));
-    }
-    if status.waits_for_storage {
-        return Some(format!("node {node} waits for its storage, which does not answer"));
-    }
-    status.waits_to_be_added.then(|| format!("node {node} waits for `holdfast node add {node}`"))
-}
-
-/// Why the node serves no clients, or has no quorum. None if it does its work.
-fn down_reason(status: &pb::StatusReply) -> Option<String> {
-    let node = status.node;
-    if let Some(reason) = startup_obstacle(status).or_else(|| quorum_problem(status)) {
-        return Some(reason);
-    }
-    match (status.serving || status.arbiter, status.withdrawn) {
-        (true, _) => None,
-        (false, true) => Some(format!("node {node} is drained: `holdfast node resume {node}`")),
-        (false, false) => Some(format!("node {node} serves no clients")),
-    }
-}
-
-/// Every volume that a node cannot serve, as a phrase that begins with its number.
-pub fn volume_troubles(status: &pb::StatusReply) -> impl Iterator<Item = String> {
-    status.nodes.iter().flat_map(|node| {
-        node.volume_troubles.iter().map(|trouble| {
-            format!("{} is {} on node {}: {}", trouble.volume, trouble.state, node.id, trouble.why)
-        })
-    })
+    let problem = problems::missing_quorum(status);
+    problem.filter(|_| problems::startup_obstacle(status).is_none()).map(|it| it.finding)
 }
 
 /// The problems that nodes report, by node id. The local node's are omitted because the status has
@@ -145,56 +113,22 @@ pub fn reported_troubles(status: &pb::StatusReply) -> impl Iterator<Item = (u64,
     })
 }
 
-/// The problems of all nodes that this status reports.
-fn collect_warnings(status: &pb::StatusReply, now: Duration) -> Vec<String> {
-    let mut troubles = Vec::new();
-    if !status.log_trouble.is_empty() {
-        troubles.push(format!("log: {}", status.log_trouble));
-    }
-    if !status.listen_trouble.is_empty() {
-        troubles.push(format!("clients cannot connect to {}", status.listen_trouble));
-    }
-    let expiries = [
-        ("certificate of this node", status.certificate_until_micros),
-        ("authority of the certificates", status.authority_until_micros),
-    ];
-    for (what, valid_until) in
-        expiries.map(|(what, valid_until)| (what, Duration::from_micros(valid_until)))
-    {
-        if !valid_until.is_zero() && valid_until < now + EXPIRY_WARNING_PERIOD {
-            troubles.push(format!("{what}: valid until {}", format_date(valid_until)));
-        }
-    }
-    troubles.extend(volume_troubles(status).map(|it| format!("volume {it}")));
-    troubles.extend(status.unfit_volumes.iter().map(|unfit| {
-        format!("volume {} is not continuously available: {}", unfit.volume, unfit.why)
-    }));
-    troubles.extend(status.nodes.iter().filter_map(|node| {
-        let is_itself = node.id == status.node;
-        node_warning(node).filter(|_| !is_itself).map(|what| format!("node {} {what}", node.id))
-    }));
-    troubles
-        .extend(reported_troubles(status).map(|(node, trouble)| format!("node {node}: {trouble}")));
-    troubles.extend(status.fencing_failures.iter().map(|failure| {
-        format!("fencing node {} fails, and its files are blocked: {}", failure.node, failure.why)
-    }));
-    let unassigned = status.addresses.iter().filter(|address| address.node == 0);
-    troubles.extend(unassigned.map(|address| format!("no node has address {}", address.address)));
-    let outdated = status.outdated_nodes.iter();
-    troubles.extend(outdated.map(|node| format!("node {node} runs an older program than others")));
-    troubles
+/// True for a member that should serve clients, and does not run or respond.
+pub fn is_absent(node: &pb::Node) -> bool {
+    // An arbiter never joins, so its absence is only known without a quorum.
+    !matches!(node.role.as_str(), "arbiter" | "removed") && node.standing() != Standing::Live
 }
 
-/// What is wrong with the standing of a node. None if it is as it should be.
-pub(crate) fn node_warning(node: &pb::Node) -> Option<&'static str> {
-    match (node.role.as_str(), node.standing()) {
-        // An arbiter never joins, so its absence is only known without a quorum.
-        ("arbiter" | "removed", _) => None,
-        (_, Standing::Live) if node.withdrawn => Some("is drained"),
-        (_, Standing::Live) => None,
-        (_, Standing::Suspected) => Some("does not answer, and its files are blocked"),
-        (_, Standing::Fenced | Standing::Left | Standing::Unknown) => Some("does not run"),
-    }
+/// A volume that a node cannot serve, as a phrase that begins with its number.
+pub fn describe_volume_trouble(node: &pb::Node, trouble: &pb::VolumeTrouble) -> String {
+    format!("{} is {} on node {}: {}", trouble.volume, trouble.state, node.id, trouble.why)
+}
+
+/// Every volume that a node cannot serve, with that node.
+pub fn volume_troubles(
+    status: &pb::StatusReply,
+) -> impl Iterator<Item = (&pb::Node, &pb::VolumeTrouble)> {
+    status.nodes.iter().flat_map(|node| node.volume_troubles.iter().map(move |it| (node, it)))
 }
 
 #[cfg(test)]
@@ -241,7 +175,7 @@ mod tests {
         for (expected, change) in cases {
             let mut status = serving();
             change(&mut status);
-            let Health { state: health, findings } = assess(&status, NOW);
+            let Health { state: health, findings, .. } = assess(&status, NOW);
             assert_eq!(health, HealthState::NeedsAttention, "{expected}");
             assert!(findings.join(" ").contains(expected), "no {expected} in {findings:?}");
         }
@@ -261,10 +195,46 @@ mod tests {
             ("finds no leader", pb::StatusReply { node: 1, ..pb::StatusReply::default() }),
             ("waits for its storage", pb::StatusReply { waits_for_storage: true, ..serving() }),
         ] {
-            let Health { state: health, findings } = assess(&status, NOW);
+            let Health { state: health, findings, .. } = assess(&status, NOW);
             assert_eq!(health, HealthState::Down, "{expected}");
             assert!(findings[0].contains(expected), "no {expected} in {findings:?}");
         }
+    }
+
+    fn headline(change: impl FnOnce(&mut pb::StatusReply)) -> String {
+        let mut status = serving();
+        change(&mut status);
+        assess(&status, NOW).headline
+    }
+
+    #[test]
+    fn the_headline_names_the_cause_instead_of_its_symptom() {
+        let expired = headline(|status| {
+            status.unreached = vec![pb::Unreached { node: 2, ..pb::Unreached::default() }];
+            status.certificate_until_micros = 1;
+        });
+        assert!(
+            expired.starts_with("The certificate of node 1 expired on 1970-01-01"),
+            "{expired}"
+        );
+        let unfenced = headline(|status| {
+            status.nodes[1].set_standing(Standing::Suspected);
+            let why = "exit status 1".to_owned();
+            status.fencing_failures =
+                vec![pb::FencingFailure { node: 2, why, ..Default::default() }];
+        });
+        assert!(unfenced.starts_with("Node 2 cannot be fenced"), "{unfenced}");
+        let closed_port = headline(|status| {
+            status.serving = false;
+            status.listen_trouble = "0.0.0.0:445: Address in use".to_owned();
+        });
+        assert!(closed_port.starts_with("Clients cannot connect to 0.0.0.0:445"), "{closed_port}");
+    }
+
+    #[test]
+    fn the_headline_is_one_printable_line_whatever_a_node_reports() {
+        let line = headline(|status| status.nodes[1].troubles = vec!["a\nb\u{1b}[2J".to_owned()]);
+        assert!(line.starts_with("Node 2 reports: a b\u{fffd}[2J."), "{line}");
     }
 
     #[test]

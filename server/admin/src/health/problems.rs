@@ -1,0 +1,332 @@
+//! The problems that a status shows, each with its cause and remedy.
+
+use std::time::Duration;
+
+use holdfast_cluster::command::VolumeTroubleKind;
+use holdfast_host::certificates::{EXPIRY_WARNING_PERIOD, format_date};
+use holdfast_host::fence::{FENCE_TROUBLE_PREFIX, missing};
+use holdfast_node::storage_health;
+
+use super::{
+    VoterCount, describe_volume_trouble, has_quorum, is_absent, reported_troubles, volume_troubles,
+};
+use crate::pb::{self, node::Standing};
+
+const RESUMES_AUTOMATICALLY: &str = "The node continues automatically once that is fixed.";
+
+/// The order in which administrators should look at problems. A cause comes before its symptoms.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Urgency {
+    /// Other nodes refuse this one, which looks like a lost quorum.
+    ExpiredCertificate,
+    /// This node cannot take part in the cluster.
+    Isolation,
+    /// This node cannot serve clients, for a known reason.
+    LocalFault,
+    NotServing,
+    FailedFence,
+    /// Another node does not serve, or clients can do less than usual.
+    Degradation,
+    /// Clients notice nothing yet.
+    Risk,
+}
+
+pub(super) struct Problem {
+    pub urgency: Urgency,
+    /// The phrase for `findings` in JSON and for `status --check`. Monitoring systems match these.
+    pub finding: String,
+    /// Cause and remedy, in sentences.
+    pub advice: String,
+}
+
+/// Why the node serves no clients, or has no quorum. None if it does its work.
+pub(super) fn outage(status: &pb::StatusReply) -> Option<Problem> {
+    let node = status.node;
+    if let Some(problem) = startup_obstacle(status).or_else(|| missing_quorum(status)) {
+        return Some(problem);
+    }
+    if status.serving || status.arbiter {
+        return None;
+    }
+    Some(if status.withdrawn {
+        Problem {
+            urgency: Urgency::LocalFault,
+            finding: format!("node {node} is drained: `holdfast node resume {node}`"),
+            advice: drained_advice(node),
+        }
+    } else {
+        Problem {
+            urgency: Urgency::NotServing,
+            finding: format!("node {node} serves no clients"),
+            advice: format!(
+                "Node {node} does not accept clients yet. If that lasts, read its log with `journalctl -u holdfast`."
+            ),
+        }
+    })
+}
+
+/// What keeps the node from trying to join.
+pub(super) fn startup_obstacle(status: &pb::StatusReply) -> Option<Problem> {
+    let node = status.node;
+    let urgency = Urgency::Isolation;
+    if let Some(pb::MissingVolume { volume, why }) = status.missing_volumes.first() {
+        return Some(Problem {
+            urgency,
+            finding: format!("node {node} waits for volume {volume}: {why}"),
+            advice: format!(
+                "Node {node} waits for its storage, volume {volume}: {} {RESUMES_AUTOMATICALLY}",
+                with_full_stop(why)
+            ),
+        });
+    }
+    if status.waits_for_storage {
+        return Some(Problem {
+            urgency,
+            finding: format!("node {node} waits for its storage, which does not answer"),
+            advice: format!(
+                "Node {node} waits for its storage, which does not respond. Check the mount. {RESUMES_AUTOMATICALLY}"
+            ),
+        });
+    }
+    status.waits_to_be_added.then(|| Problem {
+        urgency,
+        finding: format!("node {node} waits for `holdfast node add {node}`"),
+        advice: format!(
+            "Node {node} is not a cluster member yet. Run `holdfast node add {node}` on an existing node."
+        ),
+    })
+}
+
+pub(super) fn missing_quorum(status: &pb::StatusReply) -> Option<Problem> {
+    if has_quorum(status) {
+        return None;
+    }
+    let node = status.node;
+    let unreached: Vec<String> = status.unreached.iter().map(|it| it.node.to_string()).collect();
+    let list = unreached.join(", ");
+    let finding = match unreached.len() {
+        0 => format!("no quorum: node {node} finds no leader"),
+        _ => format!("no quorum: node {node} does not reach {list}"),
+    };
+    let voters = VoterCount::of(status);
+    let advice = if status.incarnation == 0 && !status.arbiter {
+        format!(
+            "Node {node} has not joined the cluster, because it finds no quorum. Start more than half of the nodes. \
+             If they run, `journalctl -u holdfast` shows why they are not reached."
+        )
+    } else if voters.reached < voters.quorum() {
+        let nodes = if unreached.len() == 1 { "node" } else { "nodes" };
+        format!(
+            "Node {node} has no quorum, because it does not reach {nodes} {list}. Start the missing {nodes}, or repair \
+             the network."
+        )
+    } else {
+        format!(
+            "Node {node} has no quorum, because no leader is elected. If that lasts, read the logs of the nodes with \
+             `journalctl -u holdfast`."
+        )
+    };
+    Some(Problem { urgency: Urgency::Isolation, finding, advice })
+}
+
+/// The problems of all nodes that this status reports, except for the [`outage`].
+pub(super) fn warnings(status: &pb::StatusReply, now: Duration) -> Vec<Problem> {
+    let mut problems = local_warnings(status, now);
+    let troubled = volume_troubles(status);
+    problems.extend(troubled.map(|(node, trouble)| troubled_volume(status, node, trouble)));
+    problems.extend(status.unfit_volumes.iter().map(unfit_volume));
+    let others = status.nodes.iter().filter(|node| node.id != status.node);
+    problems.extend(others.filter_map(node_out_of_service));
+    problems.extend(reported_troubles(status).map(|(node, trouble)| reported(node, trouble)));
+    problems.extend(status.fencing_failures.iter().map(failed_fence));
+    let unassigned = status.addresses.iter().filter(|address| address.node == 0);
+    problems.extend(unassigned.map(|pb::Address { address, .. }| Problem {
+        urgency: Urgency::Degradation,
+        finding: format!("no node has address {address}"),
+        advice: format!(
+            "No node serves the floating address {address}. `holdfast address list` shows why."
+        ),
+    }));
+    problems.extend(status.outdated_nodes.iter().map(|node| Problem {
+        urgency: Urgency::Risk,
+        finding: format!("node {node} runs an older program than others"),
+        advice: format!(
+            "Node {node} runs an older version of Holdfast than other nodes, so new features are off. Update it."
+        ),
+    }));
+    problems
+}
+
+fn local_warnings(status: &pb::StatusReply, now: Duration) -> Vec<Problem> {
+    let pb::StatusReply { node, log_trouble, listen_trouble, .. } = status;
+    let log = (!log_trouble.is_empty()).then(|| Problem {
+        urgency: Urgency::Degradation,
+        finding: format!("log: {log_trouble}"),
+        advice: format!(
+            "Node {node} reports: {} Check the disk of its data directory, and the load of its host.",
+            with_full_stop(log_trouble)
+        ),
+    });
+    let listener = (!listen_trouble.is_empty()).then(|| Problem {
+        urgency: Urgency::LocalFault,
+        finding: format!("clients cannot connect to {listen_trouble}"),
+        advice: format!(
+            "Clients cannot connect to {} Check smb.listen of node {node}, and stop any other SMB server on its host.",
+            with_full_stop(listen_trouble)
+        ),
+    });
+    let certificate = ExpiringCertificate {
+        valid_until_micros: status.certificate_until_micros,
+        name: "certificate of this node",
+        subject: format!("The certificate of node {node}"),
+        remedy: "Renew it with `holdfast cluster certificates issue`.",
+    };
+    let authority = ExpiringCertificate {
+        valid_until_micros: status.authority_until_micros,
+        name: "authority of the certificates",
+        subject: "The cluster's CA certificate".to_owned(),
+        remedy: "Replace the CA with `holdfast cluster certificates rotate`.",
+    };
+    [log, listener, certificate.problem(now), authority.problem(now)]
+        .into_iter()
+        .flatten()
+        .collect()
+}
+
+struct ExpiringCertificate {
+    /// Since the Unix epoch. 0 for a node without certificates.
+    valid_until_micros: u64,
+    /// The certificate in a [`Problem::finding`].
+    name: &'static str,
+    /// The certificate in a [`Problem::advice`].
+    subject: String,
+    remedy: &'static str,
+}
+
+impl ExpiringCertificate {
+    fn problem(self, now: Duration) -> Option<Problem> {
+        let ExpiringCertificate { valid_until_micros, name, subject, remedy } = self;
+        let valid_until = Duration::from_micros(valid_until_micros);
+        if valid_until.is_zero() || valid_until >= now + EXPIRY_WARNING_PERIOD {
+            return None;
+        }
+        let date = format_date(valid_until);
+        let finding = format!("{name}: valid until {date}");
+        Some(if valid_until < now {
+            let advice = format!(
+                "{subject} expired on {date}, so other nodes refuse new connections. {remedy}"
+            );
+            Problem { urgency: Urgency::ExpiredCertificate, finding, advice }
+        } else {
+            let advice = format!("{subject} expires on {date}. {remedy}");
+            Problem { urgency: Urgency::Risk, finding, advice }
+        })
+    }
+}
+
+fn troubled_volume(
+    status: &pb::StatusReply,
+    node: &pb::Node,
+    trouble: &pb::VolumeTrouble,
+) -> Problem {
+    // The other kinds carry their remedy in their reason.
+    let is_stalled = trouble.state == storage_health::state_name(VolumeTroubleKind::Stalled);
+    let remedy = if is_stalled { " Check the storage and its mount." } else { "" };
+    Problem {
+        urgency: if node.id == status.node { Urgency::LocalFault } else { Urgency::Degradation },
+        finding: format!("volume {}", describe_volume_trouble(node, trouble)),
+        advice: format!(
+            "Node {} does not serve volume {}: {}{remedy}",
+            node.id,
+            trouble.volume,
+            with_full_stop(&trouble.why)
+        ),
+    }
+}
+
+fn unfit_volume(pb::UnfitVolume { volume, why }: &pb::UnfitVolume) -> Problem {
+    Problem {
+        urgency: Urgency::Degradation,
+        finding: format!("volume {volume} is not continuously available: {why}"),
+        advice: format!(
+            "Volume {volume} is not continuously available, because it has failed a test: {} Repair the storage, then \
+             run `holdfast doctor`.",
+            with_full_stop(why)
+        ),
+    }
+}
+
+fn node_out_of_service(node: &pb::Node) -> Option<Problem> {
+    let id = node.id;
+    let problem = |phrase: &str, advice| {
+        Some(Problem {
+            urgency: Urgency::Degradation,
+            finding: format!("node {id} {phrase}"),
+            advice,
+        })
+    };
+    match node.standing() {
+        Standing::Live if node.withdrawn => problem("is drained", drained_advice(id)),
+        _ if !is_absent(node) => None,
+        Standing::Suspected => problem(
+            "does not answer, and its files are blocked",
+            format!(
+                "Node {id} does not respond, and its open files are blocked until it is fenced. If that lasts, check \
+                 its host and the fence."
+            ),
+        ),
+        _ if node.incarnation == 0 => problem(
+            "does not run",
+            format!(
+                "Node {id} at {} has not joined the cluster yet. Set up its host, or start its service.",
+                node.peer_address
+            ),
+        ),
+        _ => problem(
+            "does not run",
+            format!(
+                "Node {id} ({}) is not running. Start its host, or run `systemctl start holdfast` there.",
+                node.name
+            ),
+        ),
+    }
+}
+
+/// A problem that a node reports about itself.
+fn reported(node: u64, trouble: &str) -> Problem {
+    let finding = format!("node {node}: {trouble}");
+    let cause = trouble.strip_prefix(FENCE_TROUBLE_PREFIX).unwrap_or(trouble);
+    let mut advice = format!("Node {node} reports: {}", with_full_stop(cause));
+    if !cause.starts_with(missing::WARNING_PREFIX) {
+        advice += " Run `holdfast doctor` on its host for the remedy.";
+    }
+    Problem { urgency: Urgency::Risk, finding, advice }
+}
+
+fn failed_fence(pb::FencingFailure { node, why, .. }: &pb::FencingFailure) -> Problem {
+    let mut advice = format!(
+        "Node {node} cannot be fenced, so its open files are blocked: {}",
+        with_full_stop(why)
+    );
+    if !why.contains(missing::WARNING_PREFIX) {
+        advice += &format!(
+            " Repair the fence, or make sure that its host is off and run `holdfast node fence {node} --confirm-off`."
+        );
+    }
+    Problem {
+        urgency: Urgency::FailedFence,
+        finding: format!("fencing node {node} fails, and its files are blocked: {why}"),
+        advice,
+    }
+}
+
+fn drained_advice(node: u64) -> String {
+    format!(
+        "Node {node} is drained and accepts no clients. Run `holdfast node resume {node}` when its maintenance is over."
+    )
+}
+
+fn with_full_stop(text: &str) -> String {
+    let text = text.trim_end();
+    if text.ends_with(['.', '?']) { text.to_owned() } else { format!("{text}.") }
+}
