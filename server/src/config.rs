@@ -1,6 +1,6 @@
 //! `holdfast config`: checks a configuration file before a node depends on it.
 
-use std::net::{SocketAddr, UdpSocket};
+use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 
 use anyhow::{anyhow, bail};
@@ -199,7 +199,7 @@ pub fn run(command: ConfigCommand) -> CommandResult {
     if let Some(warning) = missing::warning_for_config(&config) {
         eprintln!("warning: {warning}");
     }
-    let verdict = if is_for_this_host(&config) {
+    let verdict = if is_address_of_this_host(config.peer_listen.ip()) {
         let account = NodeAccount::of(&DataDirectory::at(&config.data_directory));
         account.run(|| check_host(&file, &config, &account)).map_err(|error| {
             match account.is_below_this_process() {
@@ -246,21 +246,23 @@ fn check_host(file: &Path, config: &NodeConfig, account: &NodeAccount) -> Comman
     {
         eprintln!("warning: {warning}");
     }
-    let problems = block_on(fence_problems(config))?;
+    check_fence(config).map_err(|error| anyhow!("{}: {error}", file.display()))
+}
+
+pub(super) fn is_address_of_this_host(address: IpAddr) -> bool {
+    // A socket can only have an address of its own host.
+    UdpSocket::bind((address, 0)).is_ok()
+}
+
+/// Checks the fence methods as a node does at its start. The calling thread must have the node's ids.
+pub(super) fn check_fence(config: &NodeConfig) -> CommandResult {
+    let problems = block_on(async {
+        Ok(NodeFencer::new(&config.fence, FenceContext::for_checks(config)?).check().await)
+    })?;
     if !problems.is_empty() {
-        bail!("{}: the fence cannot work: {}", file.display(), problems.join("\n"));
+        bail!("the fence cannot work: {}", problems.join("\n"));
     }
     Ok(())
-}
-
-fn is_for_this_host(config: &NodeConfig) -> bool {
-    // A socket can only have an address of its own host.
-    UdpSocket::bind((config.peer_listen.ip(), 0)).is_ok()
-}
-
-/// Checks the fence methods as a node does at its start.
-async fn fence_problems(config: &NodeConfig) -> anyhow::Result<Vec<String>> {
-    Ok(NodeFencer::new(&config.fence, FenceContext::for_checks(config)?).check().await)
 }
 
 /// Names what the node needs and this host lacks.
@@ -300,7 +302,7 @@ fn format_summary(config: &NodeConfig, verdict: &str) -> String {
     let quic = config.quic.as_ref().map(|quic| format_addresses(&quic.listen));
     let quic = quic.map(|addresses| format!(" and over QUIC on {addresses}")).unwrap_or_default();
     let joins = match config.peers.len() {
-        1 => ", unless `holdfast cluster init --join` has it join one that is there",
+        1 => ", unless `holdfast cluster init --join` makes it join an existing one",
         _ => "",
     };
     let faults = match config.allow_faults {

@@ -93,13 +93,42 @@ fn run_checks(arguments: &DoctorArguments) -> anyhow::Result<DoctorReport> {
     let config = arguments.node.config()?;
     let trials =
         arguments.trials || config.data_directory.parent().is_some_and(dev::is_dev_directory);
+    let findings = examine(&config, trials, ExaminationScope::Cluster)?;
+    Ok((config, findings))
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum ExaminationScope {
+    /// Only what needs no other node.
+    Host,
+    Cluster,
+}
+
+/// Prints the report for a node that was just set up. Returns the worst verdict.
+pub fn report_after_setup(
+    config: &NodeConfig,
+    scope: ExaminationScope,
+) -> anyhow::Result<Severity> {
+    let findings = examine(config, false, scope)?;
+    print!("{}", format_report(config, &findings));
+    Ok(worst_severity(&findings))
+}
+
+fn examine(
+    config: &NodeConfig,
+    trials: bool,
+    scope: ExaminationScope,
+) -> anyhow::Result<Vec<DoctorFinding>> {
     let progress = ProgressPrinter::start("disks and volumes of this host")?;
     let account = NodeAccount::of(&DataDirectory::at(&config.data_directory));
     let mut findings =
-        account.run(|| block_on(async { Ok(examine_host(&config, &account, trials).await) }))?;
-    findings.extend(block_on(async { Ok(crate::fence_findings::examine(&config).await) })?);
-    findings.extend(block_on(async { Ok(examine_cluster(&config, &account, &progress).await) })?);
-    Ok((config, findings))
+        account.run(|| block_on(async { Ok(examine_host(config, &account, trials).await) }))?;
+    findings.extend(block_on(async { Ok(crate::fence_findings::examine(config).await) })?);
+    if scope == ExaminationScope::Cluster {
+        findings
+            .extend(block_on(async { Ok(examine_cluster(config, &account, &progress).await) })?);
+    }
+    Ok(findings)
 }
 
 async fn examine_host(

@@ -37,6 +37,7 @@ mod reference;
 pub mod serve;
 mod session;
 mod settings;
+mod setup;
 mod share;
 mod share_access;
 mod snapshot;
@@ -56,6 +57,7 @@ use std::process::ExitCode;
 use std::sync::LazyLock;
 
 use clap::{CommandFactory, Parser, Subcommand};
+use holdfast_chaos::drill;
 use holdfast_host::broken_pipe::exit_on_broken_pipe;
 use holdfast_host::build_info;
 
@@ -75,9 +77,9 @@ static VERSION: LazyLock<String> = LazyLock::new(|| {
     after_help = "To try Holdfast, run `holdfast dev`. It starts three nodes on this machine and prints how to \
         connect.\n\n\
         To set up a cluster:\n  \
-        1. Write a configuration file for each node (see `holdfast config check --help`).\n  \
-        2. Create the data directory of each node with `holdfast cluster init`.\n  \
-        3. Start each node with `holdfast serve`."
+        1. Run `holdfast setup` on the first host. It prints a command for each other host.\n  \
+        2. Run that command, `holdfast join`, on each other host.\n  \
+        3. Test a failover with `holdfast drill`."
 )]
 struct CommandLine {
     #[command(subcommand)]
@@ -89,13 +91,22 @@ enum TopLevelCommand {
     /// Start a whole cluster on this machine, to try Holdfast
     #[command(long_about = holdfast_chaos::dev::LONG_ABOUT)]
     Dev(holdfast_chaos::dev::DevArguments),
+    /// Create a cluster, with this host as its first node
+    #[command(long_about = setup::SETUP_HELP, after_help = setup::SETUP_EXAMPLES)]
+    Setup(setup::SetupArguments),
+    /// Make this host a node of the cluster that `holdfast setup` has created
+    #[command(long_about = setup::JOIN_HELP)]
+    Join(setup::JoinArguments),
+    /// Test a failover of this cluster with its real fence
+    #[command(long_about = drill::LONG_ABOUT, after_help = drill::AFTER_HELP)]
+    Drill(drill::DrillArguments),
     /// Test whether a program survives failovers and other faults of its file server
     #[command(long_about = holdfast_chaos::LONG_ABOUT, after_help = holdfast_chaos::AFTER_HELP)]
     Chaos(holdfast_chaos::ChaosArguments),
     /// Run one node
     #[command(long_about = "Run one node.\n\n\
-        `holdfast cluster init` must have created its data directory. Run the node as the user who owns that \
-        directory.\n\n\
+        `holdfast setup`, `join` or `cluster init` must have created its data directory. Run the node as the user who \
+        owns that directory.\n\n\
         SIGTERM ends the node in order, and other nodes continue at once with what it served. A node that the \
         others have fenced ends itself with SIGKILL. Run it under a supervisor that always starts it again \
         (systemd: Restart=always, RestartSec=0.1, StartLimitIntervalSec=0). As a systemd service with Type=notify, \
@@ -209,6 +220,7 @@ pub fn main() -> ExitCode {
         command,
         TopLevelCommand::Dev(_)
             | TopLevelCommand::Chaos(_)
+            | TopLevelCommand::Drill(_)
             | TopLevelCommand::Serve(_)
             | TopLevelCommand::Bench(_)
             | TopLevelCommand::Verify(_)
@@ -223,6 +235,8 @@ fn run_command(command: TopLevelCommand) -> ExitCode {
     let result = match command {
         TopLevelCommand::Dev(arguments) => holdfast_chaos::dev::run(arguments),
         TopLevelCommand::Chaos(arguments) => holdfast_chaos::run(arguments),
+        TopLevelCommand::Setup(arguments) => setup::run_setup(arguments),
+        TopLevelCommand::Join(arguments) => setup::run_join(arguments),
         TopLevelCommand::MountHelper(arguments) => mount_helper::run(&arguments),
         TopLevelCommand::MdsClient => holdfast_host::fence::run_mds_client().map_err(Into::into),
         TopLevelCommand::FreezeProcess(arguments) => serve::freeze_process(&arguments),
@@ -258,6 +272,7 @@ fn run_command(command: TopLevelCommand) -> ExitCode {
             return health::run(&arguments.node);
         }
         TopLevelCommand::Status(arguments) => status::run(arguments),
+        TopLevelCommand::Drill(arguments) => return drill::run(&arguments),
         TopLevelCommand::Serve(arguments) => return serve::run(arguments),
         TopLevelCommand::Doctor(arguments) => return doctor::run(&arguments),
         TopLevelCommand::Verify(arguments) => return verify::run(&arguments),

@@ -14,10 +14,13 @@ use crate::node_account::NodeAccount;
 const UNIT_FILES: [&str; 2] =
     ["/etc/systemd/system/holdfast.service", "/usr/lib/systemd/system/holdfast.service"];
 
+pub fn is_unit_installed() -> bool {
+    UNIT_FILES.iter().any(|unit| Path::new(unit).exists())
+}
+
 /// The command that starts the node whose configuration is in `file`.
 pub fn start_command(file: &Path, config: &NodeConfig) -> String {
-    let has_unit = UNIT_FILES.iter().any(|unit| Path::new(unit).exists());
-    if has_unit && file == Path::new(DEFAULT_CONFIG_FILE) {
+    if is_unit_installed() && file == Path::new(DEFAULT_CONFIG_FILE) {
         return "systemctl enable --now --no-block holdfast".to_owned();
     }
     let serve = format!("holdfast serve --config {}", file.display());

@@ -14,8 +14,8 @@ use holdfast_cli::node_selector::ConfigFileArgument;
 use holdfast_cluster::clock::HostClock;
 use holdfast_cluster::raft::fetch_parcel;
 use holdfast_host::certificates::{
-    CertificateAuthority, CertificateDirectory, JoinToken, NODE_VALIDITY_DAYS, ParcelDirectory,
-    parse_pem_certificates,
+    CertificateAuthority, CertificateDirectory, CertificateParcel, JoinToken, NODE_VALIDITY_DAYS,
+    ParcelDirectory, parse_pem_certificates,
 };
 use holdfast_host::config::NodeConfig;
 use holdfast_host::data_directory::DataDirectory;
@@ -25,6 +25,9 @@ use holdfast_proto::types::{Guid, NodeId};
 use zeroize::Zeroizing;
 
 use super::certificates::parse_peer_name;
+
+/// How long a token is valid by default.
+pub const TOKEN_HOURS: u32 = 24;
 
 /// Arguments of `holdfast cluster certificates token`.
 #[derive(Args)]
@@ -38,7 +41,7 @@ pub struct TokenArguments {
     #[command(flatten)]
     config: ConfigFileArgument,
     /// Hours for which the token is valid
-    #[arg(long, value_name = "HOURS", default_value_t = 24, value_parser = parse_hours)]
+    #[arg(long, value_name = "HOURS", default_value_t = TOKEN_HOURS, value_parser = parse_hours)]
     hours: u32,
     /// Days until the certificate expires
     #[arg(long, value_name = "DAYS", default_value_t = NODE_VALIDITY_DAYS, value_parser = parse_days)]
@@ -58,20 +61,43 @@ pub fn create(arguments: TokenArguments) -> CommandResult {
     directory.check_initialized()?;
     let parcel = authority.issue_parcel(NodeId(arguments.node), arguments.days, &HostClock)?;
     let token = JoinToken::new(config.peer_listen, &HostRandom);
-    let lifetime = Duration::from_secs(60 * 60) * arguments.hours;
-    ParcelDirectory::at(directory.parcels(), Arc::new(HostClock)).put(
-        &token.parcel_id(),
-        &token.seal(&parcel),
-        lifetime,
-    )?;
+    store_parcel(&directory, &token, &parcel.to_bytes(), arguments.hours)?;
     eprintln!(
-        "With this token node {} can fetch its certificate from node {}, once, within {} h. Who has \
-         it can become node {}: hand it over like a password, to `holdfast cluster init --token`, with \
-         --join if the cluster is there already",
+        "With this token, node {} can fetch its certificate from node {} once, within {} h. Anyone who has \
+         it can become node {}, so keep it secret. Pass it to `holdfast cluster init --token`, with --join \
+         if the cluster already runs",
         arguments.node, config.id.0, arguments.hours, arguments.node
     );
     println!("{token}");
     Ok(())
+}
+
+/// Encrypts `parcel` for `token`, and stores it where the node of `directory` hands it out.
+pub fn store_parcel(
+    directory: &DataDirectory,
+    token: &JoinToken,
+    parcel: &[u8],
+    hours: u32,
+) -> CommandResult {
+    let lifetime = Duration::from_secs(60 * 60) * hours;
+    let parcels = ParcelDirectory::at(directory.parcels(), Arc::new(HostClock));
+    Ok(parcels.put(&token.parcel_id(), &token.seal(parcel), lifetime)?)
+}
+
+/// Fetches and decrypts the parcel of a token, which is used up by that. `renewal` says how to get another token.
+pub async fn redeem(token: &JoinToken, renewal: &str) -> anyhow::Result<Zeroizing<Vec<u8>>> {
+    let fetched = fetch_parcel(token.address, &token.parcel_id()).await;
+    let sealed = fetched.map_err(|error| {
+        anyhow!(
+            "{}: no node hands out certificates there: {error}. Check that the node runs, and that no firewall blocks \
+             this port",
+            token.address
+        )
+    })?;
+    let Some(sealed) = sealed else {
+        bail!("the token was used already, or has expired. {renewal}");
+    };
+    Ok(token.open(sealed)?)
 }
 
 /// Asks for a token, and fetches the node's certificate with it. Returns the cluster's id.
@@ -89,17 +115,11 @@ pub async fn fetch_certificate(config: &NodeConfig) -> anyhow::Result<Guid> {
         );
     }
     let token: JoinToken = read_token()?.parse()?;
-    let fetched = fetch_parcel(token.address, &token.parcel_id()).await;
-    let sealed = fetched.map_err(|error| {
-        anyhow!("{}: no node hands out certificates there: {error}", token.address)
-    })?;
-    let Some(sealed) = sealed else {
-        bail!(
-            "the token is not known there: it was used already, or its time is over; have \
-                    another one made"
-        );
-    };
-    let parcel = token.open(sealed)?;
+    if token.invited_host.is_some() {
+        bail!("this token is from `holdfast setup`: pass it to `holdfast join`");
+    }
+    let renewal = "`holdfast cluster certificates token` makes another one";
+    let parcel = CertificateParcel::from_bytes(&redeem(&token, renewal).await?)?;
     let names = parse_pem_certificates(parcel.identity.as_bytes())?
         .into_iter()
         .next()
@@ -111,14 +131,14 @@ pub async fn fetch_certificate(config: &NodeConfig) -> anyhow::Result<Guid> {
             Ok(cluster_id)
         }
         _ => Err(anyhow!(
-            "the token is for {name}, and the configuration is node {}'s; have another one made",
+            "the token is for {name}, but the configuration is for node {}. Create another token",
             config.id.0
         )),
     }
 }
 
-/// Reads a token. Tokens are never arguments, because every user of the host can read those.
-fn read_token() -> io::Result<Zeroizing<String>> {
+/// Asks for a token, or reads it from standard input. Every user of the host could read an argument.
+pub fn read_token() -> io::Result<Zeroizing<String>> {
     if io::stdin().is_terminal() {
         return rpassword::prompt_password("Token: ").map(Zeroizing::new);
     }

@@ -8,7 +8,7 @@ use super::*;
 const INVALID_COMMAND_LINES: &[(&str, &str, &str)] = &[
     // Commands.
     ("stauts", "unrecognized subcommand 'stauts'", "'status'"),
-    ("begin", "unrecognized subcommand 'begin'", "the commands are dev, chaos, serve"),
+    ("begin", "unrecognized subcommand 'begin'", "the commands are dev, setup, join"),
     ("start", "unrecognized subcommand 'start'", "`holdfast serve`"),
     ("stop", "unrecognized subcommand 'stop'", "`holdfast node drain`"),
     ("restart", "unrecognized subcommand 'restart'", "`systemctl restart holdfast`"),
@@ -16,7 +16,7 @@ const INVALID_COMMAND_LINES: &[(&str, &str, &str)] = &[
     ("version", "unrecognized subcommand 'version'", "`holdfast --version`"),
     ("backup", "unrecognized subcommand 'backup'", "`holdfast cluster export FILE`"),
     ("restore f", "unrecognized subcommand 'restore'", "`holdfast cluster import FILE`"),
-    ("join", "unrecognized subcommand 'join'", "`holdfast cluster init --join`"),
+    ("cluster join", "unrecognized subcommand 'join'", "`holdfast cluster init --join`"),
     ("-v", "unexpected argument '-v'", "`holdfast --help`"),
     ("completions csh", "invalid value 'csh'", "bash, elvish, fish"),
     ("users list", "unrecognized subcommand 'users'", "'user'"),

@@ -111,7 +111,7 @@ fn hint_for_subcommand(path: &[&str], rejected: &str) -> Option<&'static str> {
         ([], "restore") => {
             "`holdfast cluster import FILE` reads the file of `holdfast cluster export`"
         }
-        ([] | ["cluster"], "join" | "add-node") => {
+        (["cluster"], "join") | ([] | ["cluster"], "add-node") => {
             "prepare the new node with `holdfast cluster init --join`; then `holdfast node add` adds it"
         }
         ([] | ["cluster"], "leave" | "remove-node") => {

@@ -187,7 +187,7 @@ path = "volume"
         )
 
     forged = made[:-8] + ("0" * 8 if made[-8:] != "0" * 8 else "1" * 8)
-    for wrong, why in ((forged, "not known there"), ("rubbish", "this is not a token")):
+    for wrong, why in ((forged, "was used already, or has expired"), ("rubbish", "this is not a token")):
         answer = join(9, wrong)
         if answer.returncode != 1 or why not in answer.stderr:
             raise AssertionError(f"a wrong token: {answer}")
@@ -196,7 +196,7 @@ path = "volume"
         raise AssertionError(f"a good token: {answer}")
     nodes.command("status", "--config", new / "node9.toml")
     answer = join(8, made)
-    if answer.returncode != 1 or "not known there" not in answer.stderr:
+    if answer.returncode != 1 or "was used already, or has expired" not in answer.stderr:
         raise AssertionError(f"a token that was used: {answer}")
     for folder in (nodes.cluster.node_dir(1) / "log", nodes.cluster.dir / "screen"):
         if made.split(",")[2] in folder.read_text(errors="replace"):

@@ -19,7 +19,7 @@ from lab_site import open_site, require
 
 # isort: split
 import ceph_cluster
-from cluster_setup import NODES, await_health, bootstrap_cluster, manual_block, write_configuration
+from cluster_setup import CONFIGURATION, NODES, await_health, manual_block, run_guided_setup
 from first_day import by, said
 from hosts import PACKAGING
 
@@ -38,7 +38,7 @@ class CephFsLab:
         for host in self.hosts:
             self.install(host)
         said("three hosts have mounted it")
-        bootstrap_cluster(self.hosts, start_services)
+        self.set_up_cluster()
 
     def install(self, host):
         host.install_holdfast()
@@ -46,10 +46,11 @@ class CephFsLab:
         host.run(f"set -e; cd {KEY_DIRECTORY}\n{manual_block(PAGE, 'install -m 644 ceph.conf')}")
         host.file("/etc/fstab").write_text(manual_block(PAGE, "fuse.ceph"))
         mount_volume(host)
-        self.configure_fence(host)
 
-    def configure_fence(self, host):
-        write_configuration(host, manual_block(PAGE, "[fence.cephfs]"))
+    def set_up_cluster(self):
+        run_guided_setup(self.hosts, start_services)
+        if manual_block(PAGE, "[fence.cephfs]") not in self.hosts[0].file(CONFIGURATION).read_text():
+            raise AssertionError("setup has not configured the fence of the manual")
 
     def boot(self, host):
         """Turns a host on, which mounts and starts what its administrator has enabled."""

@@ -4,6 +4,7 @@ import re
 
 from first_day import begin_with_token, by, configure, manual, said, token_for
 from hosts import ROOT, until
+from setup_commands import install_systemctl, is_start_due, join_lines, run_setup_command
 from writer import PASSWORD, serves
 
 NODES = (1, 2, 3)
@@ -39,6 +40,28 @@ def bootstrap_cluster(hosts, start_services):
     for host in others:
         begin_with_token(host, token_for("setup.md", first, host.number, host.number))
         start_services(host)
+    add_user_and_share(hosts)
+
+
+def run_guided_setup(hosts, start_services):
+    """docs/first-cluster.md, for storage that has a built-in fence"""
+
+    def start_enabled_units():
+        for host in filter(is_start_due, hosts):
+            start_services(host)
+
+    first, *others = hosts
+    for host in hosts:
+        install_systemctl(host)
+    peers = "".join(f" --peer {host.address}" for host in others)
+    lines = join_lines(run_setup_command(first, f"holdfast setup{peers}", start_enabled_units))
+    for host in others:
+        run_setup_command(host, lines[host.address], start_enabled_units)
+    add_user_and_share(hosts)
+
+
+def add_user_and_share(hosts):
+    first = hosts[0]
     for host in hosts:
         host.service.wait(HEALTH_LIMIT)
     by("setup.md", first, "holdfast user add jane", f"{PASSWORD}\n")

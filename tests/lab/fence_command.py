@@ -9,7 +9,7 @@ import pathlib
 import sys
 
 from cephfs_lab import CephFsLab, open_lab, start_services
-from cluster_setup import CONFIGURATION, write_configuration
+from cluster_setup import CONFIGURATION, bootstrap_cluster, write_configuration
 from devcluster import binary
 from figures import HOST_FAULTS, addresses_from, describe_damage, measure_host_fault
 from first_day import said
@@ -38,6 +38,11 @@ class ReleasedLab(CephFsLab):
         site.program = program
         super().__init__(site)
         self.ceph.host.run(FENCE_RIGHTS)
+
+    def set_up_cluster(self):
+        for host in self.hosts:
+            self.configure_fence(host)
+        bootstrap_cluster(self.hosts, start_services)
 
     def configure_fence(self, host):
         for path, body in SCRIPTS.items():

@@ -1,12 +1,14 @@
 //! `holdfast bench`: how fast a share is, seen from its clients. It works with any SMB 3 server.
 
 mod client;
+mod durable_open;
 mod latencies;
 mod lease_breaks;
 mod listings;
 mod load;
 mod measurement;
 mod opens;
+pub mod persistent_writer;
 mod progress;
 mod reconnects;
 mod report;

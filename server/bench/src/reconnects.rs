@@ -5,99 +5,37 @@ use std::time::Duration;
 
 use futures::future::{join_all, try_join_all};
 use holdfast_proto::NtStatus;
-use holdfast_proto::msg::create::{
-    DurableHandleFlags, DurableHandleReconnectV2, DurableHandleRequestV2,
-};
-use holdfast_proto::types::{CreateGuid, FileId, LeaseKey, OplockLevel, SessionId};
+use holdfast_proto::types::SessionId;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
-use super::client::{
-    BenchClient, LogonSettings, RequestError, new_guid, open_request, rwh_lease_context,
-};
+use super::client::{BenchClient, LogonSettings, RequestError, new_guid, open_request};
+use super::durable_open::DurableOpenHolder;
 use super::load::repeat_for;
 use super::measurement::{BenchContext, ClientSet, MeasurementError, MeasurementResult};
-use super::opens::{DURABLE_TIMEOUT_MILLIS, create_files, persistence_unavailable};
+use super::opens::{DURABLE_TIMEOUT_MILLIS, create_files};
 
 /// How long a client retries the reclaim. The server may need a moment to detect that the old
 /// connection is closed.
 const RECLAIM_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_DELAY: Duration = Duration::from_millis(5);
 
-/// A client with an open file that survives the connection.
-struct DurableOpenHolder {
-    client: BenchClient,
-    path: String,
-    file_id: FileId,
-    create_guid: CreateGuid,
-    lease: LeaseKey,
-    flags: DurableHandleFlags,
-}
-
-impl DurableOpenHolder {
-    /// Opens a file persistently if the share offers it, and durably otherwise. None if the server
-    /// does not keep it.
-    async fn open(
-        client: BenchClient,
-        path: String,
-    ) -> Result<Option<DurableOpenHolder>, RequestError> {
-        let flags = match persistence_unavailable(&client) {
-            None => DurableHandleFlags::PERSISTENT,
-            Some(_) => DurableHandleFlags::NONE,
-        };
-        let create_guid = new_guid();
-        let lease = new_guid();
-        let durable =
-            DurableHandleRequestV2 { timeout: DURABLE_TIMEOUT_MILLIS, flags, create_guid };
-        let mut request = open_request(path.clone());
-        request.contexts.durable_request_v2 = Some(durable);
-        let opened = client.open_leased(request, lease).await?;
-        if opened.contexts.durable_v2.is_none() {
-            client.log_off().await;
-            return Ok(None);
-        }
-        let file_id = opened.file_id;
-        Ok(Some(DurableOpenHolder { client, path, file_id, create_guid, lease, flags }))
-    }
-
-    /// Closes the file. The end of the session alone would not.
-    async fn close(&self) -> Result<(), RequestError> {
-        let closed = self.client.close(self.file_id).await;
-        self.client.log_off().await;
-        closed
-    }
-
-    /// Drops the connection, logs on again and reclaims the open.
-    async fn reconnect(&mut self, settings: &LogonSettings) -> Result<(), RequestError> {
-        let BenchClient { server, guid, logon, .. } = &self.client;
-        let server = server.clone();
-        let guid = *guid;
-        let session = logon.session;
-        self.client.disconnect();
-        let client = BenchClient::log_on(&server, settings, guid, session).await;
-        self.client = client.map_err(|_| RequestError::Timeout(server))?;
-        let deadline = Instant::now() + RECLAIM_TIMEOUT;
-        loop {
-            match self.reopen().await {
-                Err(error) if is_retryable(&error) && Instant::now() < deadline => {
-                    sleep(RETRY_DELAY).await;
-                }
-                result => return result,
+/// Drops the connection, logs on again and reclaims the open.
+async fn reconnect(
+    holder: &mut DurableOpenHolder,
+    settings: &LogonSettings,
+) -> Result<(), RequestError> {
+    let server = holder.client.server.clone();
+    let logged_on = holder.log_on_again(&server, settings).await;
+    logged_on.map_err(|_| RequestError::Timeout(server))?;
+    let deadline = Instant::now() + RECLAIM_TIMEOUT;
+    loop {
+        match holder.reclaim().await {
+            Err(error) if is_retryable(&error) && Instant::now() < deadline => {
+                sleep(RETRY_DELAY).await;
             }
+            result => return result,
         }
-    }
-
-    async fn reopen(&mut self) -> Result<(), RequestError> {
-        let mut request = open_request(self.path.clone());
-        request.requested_oplock_level = OplockLevel::LEASE;
-        request.contexts.lease = Some(rwh_lease_context(self.lease));
-        request.contexts.durable_reconnect_v2 = Some(DurableHandleReconnectV2 {
-            file_id: self.file_id,
-            create_guid: self.create_guid,
-            flags: self.flags,
-        });
-        self.file_id = self.client.create(request).await?.file_id;
-        Ok(())
     }
 }
 
@@ -116,10 +54,10 @@ pub async fn measure(bench: &BenchContext, clients: &ClientSet) -> MeasurementRe
             let server = bench.server(number);
             let client =
                 BenchClient::log_on(server, &bench.account, new_guid(), SessionId(0)).await;
-            Ok::<_, MeasurementError>(
-                DurableOpenHolder::open(client.map_err(MeasurementError::unreachable)?, path)
-                    .await?,
-            )
+            let client = client.map_err(MeasurementError::unreachable)?;
+            let opened =
+                DurableOpenHolder::open(client, open_request(path), DURABLE_TIMEOUT_MILLIS);
+            Ok::<_, MeasurementError>(opened.await?)
         }
     });
     let holders: Option<Vec<DurableOpenHolder>> =
@@ -137,7 +75,7 @@ pub async fn measure(bench: &BenchContext, clients: &ClientSet) -> MeasurementRe
         async move {
             let mut holder = holders[worker].lock().await;
             let started_at = Instant::now();
-            holder.reconnect(&settings).await?;
+            reconnect(&mut holder, &settings).await?;
             Ok(started_at.elapsed())
         }
     };

@@ -3,6 +3,7 @@
 
 mod child_nodes;
 pub mod dev;
+pub mod drill;
 mod failover;
 mod fault;
 mod fault_injector;
@@ -59,7 +60,7 @@ use plan::ChaosPlan;
 use proxy::FaultProxy;
 use report::{ChaosReport, OutputFormats, RunSetup};
 use rounds::RoundRunner;
-use running_cluster::RunningCluster;
+use running_cluster::{ClusterUse, RunningCluster};
 use schedule::{FaultChoice, FaultSchedule};
 use scratch_cluster::ScratchCluster;
 use test_cluster::{ImpossibleFault, TestCluster};
@@ -281,7 +282,7 @@ async fn with_cluster(settings: &RunSettings, arguments: ChaosArguments) -> Comm
     let timeline = Arc::new(RoundTimeline::new());
     // Checked first, so that nothing is changed in a cluster that does not allow faults.
     let running = match &settings.running_node {
-        Some(node) => Some(RunningCluster::find(node.clone(), &timeline).await?),
+        Some(node) => Some(RunningCluster::find(node.clone(), &timeline, ClusterUse::Chaos).await?),
         None => None,
     };
     if let Some(running) = &running {

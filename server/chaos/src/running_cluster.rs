@@ -39,6 +39,24 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const ALLOW_FAULTS_HINT: &str = "If this cluster is for tests, add these lines to the configuration file of each such node, and restart it:\n  \
     [testing]\n  allow_faults = true\n";
 
+/// The command that uses a running cluster.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum ClusterUse {
+    /// Injects faults, which every node must allow.
+    Chaos,
+    /// Only fences a node, which every administrator may do.
+    Drill,
+}
+
+impl ClusterUse {
+    fn command(self) -> &'static str {
+        match self {
+            ClusterUse::Chaos => "chaos",
+            ClusterUse::Drill => "drill",
+        }
+    }
+}
+
 /// A running cluster, and what a run has made there.
 pub struct RunningCluster {
     nodes: Arc<RemoteNodes>,
@@ -57,11 +75,14 @@ impl RunningCluster {
     pub async fn find(
         data_directory: DataDirectory,
         timeline: &Arc<RoundTimeline>,
+        purpose: ClusterUse,
     ) -> anyhow::Result<RunningCluster> {
         let mut client = AdminClient::connect(&data_directory).await?;
         let status = client.status().await?;
         let targets = client.fault_targets().await?;
-        ensure_faults_allowed(&status, &targets.nodes)?;
+        if purpose == ClusterUse::Chaos {
+            ensure_faults_allowed(&status, &targets.nodes)?;
+        }
         let mut addresses = serving_nodes(&status);
         // A node may have joined or exited between the two replies.
         addresses.retain(|data_directory, _| {
@@ -79,7 +100,7 @@ impl RunningCluster {
             )
         })?;
         let root = PathBuf::from(&volume.path);
-        let name = unused_name(&mut client, &root).await?;
+        let name = unused_name(&mut client, &root, purpose).await?;
         let directory = format!("holdfast-{name}");
         let title = format_title(&status, &addresses, &name, &root.join(&directory));
         let login = ShareLogin {
@@ -98,7 +119,7 @@ impl RunningCluster {
             directory: directory.clone(),
             owner_template: data_directory.path().to_owned(),
         };
-        let share = TestShare::new(Arc::clone(&cluster), location, timed);
+        let share = TestShare::new(Arc::clone(&cluster), location, timed, purpose.command());
         Ok(RunningCluster {
             nodes,
             cluster,
@@ -118,6 +139,30 @@ impl RunningCluster {
         self.cluster.undo_faults().await;
         self.remove_test_resources().await?;
         self.cluster.heal().await
+    }
+
+    /// Like [`TestCluster::clean_up`], but does not wait until every node serves again.
+    pub async fn clean_up_without_healing(
+        &self,
+        stop_signals: &mut StopSignals,
+    ) -> anyhow::Result<()> {
+        self.run_cleanup(self.remove_test_resources(), stop_signals).await
+    }
+
+    /// Runs `cleanup` until a timeout or a stop signal. Its error says how to complete it by hand.
+    async fn run_cleanup(
+        &self,
+        cleanup: impl Future<Output = anyhow::Result<()>>,
+        stop_signals: &mut StopSignals,
+    ) -> anyhow::Result<()> {
+        let removed = tokio::select! {
+            biased;
+            () = stop_signals.received() => Err(anyhow!("not everything could be removed in time")),
+            removed = timeout(CLEANUP_TIMEOUT, cleanup) => {
+                removed.unwrap_or_else(|_| Err(anyhow!("the cluster does not answer in time")))
+            }
+        };
+        removed.map_err(|reason| anyhow!("{reason}; {}", self.manual_cleanup_steps()))
     }
 
     /// Removes share, directory and user.
@@ -185,14 +230,7 @@ impl TestCluster for RunningCluster {
     }
 
     async fn clean_up(&self, stop_signals: &mut StopSignals) -> anyhow::Result<()> {
-        let removed = tokio::select! {
-            biased;
-            () = stop_signals.received() => Err(anyhow!("not everything could be removed in time")),
-            removed = timeout(CLEANUP_TIMEOUT, self.restore()) => {
-                removed.unwrap_or_else(|_| Err(anyhow!("the cluster does not answer in time")))
-            }
-        };
-        removed.map_err(|reason| anyhow!("{reason}; {}", self.manual_cleanup_steps()))
+        self.run_cleanup(self.restore(), stop_signals).await
     }
 }
 
@@ -235,11 +273,15 @@ fn ensure_faults_allowed(
 }
 
 /// A name that no share, user or directory has.
-async fn unused_name(client: &mut AdminClient, volume: &Path) -> anyhow::Result<String> {
+async fn unused_name(
+    client: &mut AdminClient,
+    volume: &Path,
+    purpose: ClusterUse,
+) -> anyhow::Result<String> {
     let shares = client.shares().await?;
     let users = client.users().await?;
     loop {
-        let name = format!("chaos-{:08x}", HostRandom.next_u64() as u32);
+        let name = format!("{}-{:08x}", purpose.command(), HostRandom.next_u64() as u32);
         let is_taken = shares.iter().any(|share| share.name.eq_ignore_ascii_case(&name))
             || users.iter().any(|user| user.name.eq_ignore_ascii_case(&name))
             || volume.join(format!("holdfast-{name}")).exists();

@@ -66,7 +66,7 @@ impl ScratchCluster {
         let timed_fencing = false;
         Ok(ScratchCluster {
             layout,
-            share: TestShare::new(Arc::clone(&cluster), location, timed_fencing),
+            share: TestShare::new(Arc::clone(&cluster), location, timed_fencing, "chaos"),
             cluster,
             supervisor: Mutex::new(Some(supervisor)),
             events: Mutex::new(Some(events)),

@@ -65,11 +65,16 @@ pub struct TestShare {
 }
 
 impl TestShare {
-    /// `timed` must be the setting of the other shares of the volume.
-    pub fn new(cluster: Arc<FaultInjector>, location: ShareLocation, timed: bool) -> TestShare {
+    /// `timed` must be the setting of the other shares of the volume. `command` is the subcommand that uses the share.
+    pub fn new(
+        cluster: Arc<FaultInjector>,
+        location: ShareLocation,
+        timed: bool,
+        command: &str,
+    ) -> TestShare {
         let settings = pb::Share {
             name: cluster.login.share.clone(),
-            comment: "Belongs to a run of `holdfast chaos`".to_owned(),
+            comment: format!("Belongs to a run of `holdfast {command}`"),
             volume: location.volume,
             continuously_available: true,
             ca_timeout_millis: CA_TIMEOUT_MILLIS,

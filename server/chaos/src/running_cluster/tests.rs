@@ -154,7 +154,8 @@ impl TestNode {
         while !self.scratch.path().join("node/admin.sock").exists() {
             tokio::task::yield_now().await;
         }
-        RunningCluster::find(self.directory(), &Arc::new(RoundTimeline::new())).await
+        RunningCluster::find(self.directory(), &Arc::new(RoundTimeline::new()), ClusterUse::Chaos)
+            .await
     }
 
     /// Shares, users, open files, and what the volume contains.

@@ -5,7 +5,7 @@
 //! the token is used or has expired. The stored or intercepted parcel is useless without the token.
 
 use std::fmt;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::str::FromStr;
 
 use holdfast_cluster::ports::RandomSource;
@@ -22,8 +22,8 @@ const SECRET_SIZE: usize = 32;
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum JoinTokenError {
     #[error(
-        "this is not a token. `holdfast cluster certificates token` prints tokens, such as \
-         holdfast1,192.0.2.1:14451,0123…"
+        "this is not a token, or only a part of one. `holdfast setup` and `holdfast cluster certificates token` print \
+         tokens, such as holdfast1,192.0.2.1:14451,0123…"
     )]
     Malformed,
     #[error("the data that the node sent does not belong to this token")]
@@ -34,6 +34,8 @@ pub enum JoinTokenError {
 pub struct JoinToken {
     /// Address of the node that stores the parcel.
     pub address: SocketAddr,
+    /// The host for which `holdfast setup` has made the token. None: the parcel is only a [`CertificateParcel`].
+    pub invited_host: Option<IpAddr>,
     secret: Zeroizing<[u8; SECRET_SIZE]>,
 }
 
@@ -46,12 +48,35 @@ pub struct CertificateParcel {
     pub trust_bundle: Vec<u8>,
 }
 
+impl CertificateParcel {
+    pub fn to_bytes(&self) -> Zeroizing<Vec<u8>> {
+        let identity = self.identity.as_bytes();
+        let length = (identity.len() as u64).to_be_bytes();
+        Zeroizing::new([&length[..], identity, &self.trust_bundle].concat())
+    }
+
+    /// # Errors
+    /// The bytes are not those of [`CertificateParcel::to_bytes`].
+    pub fn from_bytes(content: &[u8]) -> Result<CertificateParcel, JoinTokenError> {
+        let (length, rest) = content.split_first_chunk().ok_or(JoinTokenError::ForeignParcel)?;
+        let length = usize::try_from(u64::from_be_bytes(*length))
+            .map_err(|_| JoinTokenError::ForeignParcel)?;
+        let (identity, trust_bundle) =
+            rest.split_at_checked(length).ok_or(JoinTokenError::ForeignParcel)?;
+        let identity = std::str::from_utf8(identity).map_err(|_| JoinTokenError::ForeignParcel)?;
+        Ok(CertificateParcel {
+            identity: Zeroizing::new(identity.to_owned()),
+            trust_bundle: trust_bundle.to_vec(),
+        })
+    }
+}
+
 impl JoinToken {
     /// Creates a token for a parcel that will be stored at the node with this address.
     pub fn new(address: SocketAddr, random: &dyn RandomSource) -> JoinToken {
         let mut secret = Zeroizing::new([0; SECRET_SIZE]);
         random.fill(&mut *secret);
-        JoinToken { address, secret }
+        JoinToken { address, invited_host: None, secret }
     }
 
     /// The id of the parcel, derived from the secret.
@@ -62,11 +87,8 @@ impl JoinToken {
     }
 
     /// Encrypts a parcel, in the form in which it is stored and sent.
-    pub fn seal(&self, parcel: &CertificateParcel) -> Vec<u8> {
-        let identity = parcel.identity.as_bytes();
-        let mut content = (identity.len() as u64).to_be_bytes().to_vec();
-        content.extend_from_slice(identity);
-        content.extend_from_slice(&parcel.trust_bundle);
+    pub fn seal(&self, parcel: &[u8]) -> Vec<u8> {
+        let mut content = parcel.to_vec();
         // Sealing fails only for lengths that exceed any memory.
         self.key()
             .seal_in_place_append_tag(nonce(), Aad::from(self.parcel_id()), &mut content)
@@ -78,21 +100,13 @@ impl JoinToken {
     ///
     /// # Errors
     /// The parcel was not sealed with this token.
-    pub fn open(&self, mut sealed: Vec<u8>) -> Result<CertificateParcel, JoinTokenError> {
+    pub fn open(&self, sealed: Vec<u8>) -> Result<Zeroizing<Vec<u8>>, JoinTokenError> {
+        let mut buffer = Zeroizing::new(sealed);
         let content = self
             .key()
-            .open_in_place(nonce(), Aad::from(self.parcel_id()), &mut sealed)
+            .open_in_place(nonce(), Aad::from(self.parcel_id()), &mut buffer)
             .map_err(|_| JoinTokenError::ForeignParcel)?;
-        let (length, rest) = content.split_first_chunk().ok_or(JoinTokenError::ForeignParcel)?;
-        let length = usize::try_from(u64::from_be_bytes(*length))
-            .map_err(|_| JoinTokenError::ForeignParcel)?;
-        let (identity, trust_bundle) =
-            rest.split_at_checked(length).ok_or(JoinTokenError::ForeignParcel)?;
-        let identity = std::str::from_utf8(identity).map_err(|_| JoinTokenError::ForeignParcel)?;
-        Ok(CertificateParcel {
-            identity: Zeroizing::new(identity.to_owned()),
-            trust_bundle: trust_bundle.to_vec(),
-        })
+        Ok(Zeroizing::new(content.to_vec()))
     }
 
     fn key(&self) -> LessSafeKey {
@@ -120,7 +134,8 @@ impl fmt::Display for JoinToken {
     /// The text contains the secret, and is meant for the new node alone.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{PREFIX},{},", self.address)?;
-        self.secret.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        self.secret.iter().try_for_each(|byte| write!(f, "{byte:02x}"))?;
+        self.invited_host.map_or(Ok(()), |host| write!(f, ",{host}"))
     }
 }
 
@@ -143,8 +158,10 @@ impl FromStr for JoinToken {
             let digits = std::str::from_utf8(digits).map_err(|_| JoinTokenError::Malformed)?;
             *byte = u8::from_str_radix(digits, 16).map_err(|_| JoinTokenError::Malformed)?;
         }
+        let invited_host = parts.next().map(str::parse).transpose();
+        let invited_host = invited_host.map_err(|_| JoinTokenError::Malformed)?;
         match parts.next() {
-            None => Ok(JoinToken { address, secret }),
+            None => Ok(JoinToken { address, invited_host, secret }),
             Some(_) => Err(JoinTokenError::Malformed),
         }
     }
@@ -169,8 +186,9 @@ mod tests {
         let read: JoinToken = format!("{token}\n").parse().unwrap();
         assert_eq!(read.address, address);
         assert_eq!(read.parcel_id(), token.parcel_id());
-        let sealed = token.seal(&parcel());
-        assert!(read.open(sealed.clone()).is_ok_and(|opened| opened == parcel()));
+        let sealed = token.seal(&parcel().to_bytes());
+        let opened = CertificateParcel::from_bytes(&read.open(sealed.clone()).unwrap());
+        assert!(opened.is_ok_and(|opened| opened == parcel()));
 
         let other = JoinToken::new(address, &HostRandom);
         assert_ne!(other.parcel_id(), token.parcel_id());
@@ -181,6 +199,15 @@ mod tests {
             assert!(token.open(changed).is_err(), "changed at {at}");
         }
         assert!(token.open(Vec::new()).is_err());
+    }
+
+    #[test]
+    fn a_token_keeps_its_invited_host() {
+        let mut token = JoinToken::new("[2001:db8::1]:9".parse().unwrap(), &HostRandom);
+        for host in [None, "2001:db8::2".parse().ok()] {
+            token.invited_host = host;
+            assert_eq!(token.to_string().parse::<JoinToken>().unwrap().invited_host, host);
+        }
     }
 
     #[test]

@@ -30,8 +30,8 @@ pub enum DataDirectoryError {
     NotEmpty(PathBuf),
     /// There is no node in the directory.
     #[error(
-        "{}: there is no node in this data directory. For a new cluster, run `holdfast cluster \
-         init` first. If the cluster is not new, this is the wrong directory, or its disk is not \
+        "{}: there is no node in this data directory. For a new cluster, run `holdfast setup` or `holdfast \
+         cluster init` first. If the cluster is not new, this is the wrong directory, or its disk is not \
          mounted. Holdfast never creates a data directory by itself, because a node without its \
          votes could harm the cluster",
         .0.display()
@@ -133,6 +133,29 @@ impl DataDirectory {
         chown_to_directory_owner(self.path()).map_err(io)
     }
 
+    /// Removes what an interrupted [`DataDirectory::initialize`] has left.
+    ///
+    /// # Errors
+    /// A node has run here, and may have voted. Or something cannot be removed.
+    pub fn discard_unused(&self) -> Result<(), DataDirectoryError> {
+        let io = |error| DataDirectoryError::Io { path: self.path().to_owned(), error };
+        if !self.path().try_exists().map_err(io)? {
+            return Ok(());
+        }
+        let _lock = DataDirectoryLock::acquire(self)?;
+        // Every process of a node writes this file before it opens its log.
+        if self.pid_file().try_exists().map_err(io)? {
+            return Err(DataDirectoryError::NotEmpty(self.path().to_owned()));
+        }
+        for subdirectory in [self.incarnation_locks(), self.wal(), self.store()] {
+            match fs::remove_dir_all(subdirectory) {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(io(error)),
+                _ => {}
+            }
+        }
+        fs::remove_file(self.lock_file()).map_err(io)
+    }
+
     /// Checks that this data directory was created, without changing anything in it.
     pub fn check_initialized(&self) -> Result<(), DataDirectoryError> {
         for subdirectory in [self.incarnation_locks(), self.wal(), self.store()] {
@@ -227,6 +250,20 @@ mod tests {
     use tempfile::TempDir;
 
     use super::*;
+
+    #[test]
+    fn only_a_directory_in_which_no_node_has_run_is_discarded() {
+        let scratch = TempDir::new().unwrap();
+        let directory = DataDirectory::at(scratch.path());
+        fs::create_dir(directory.wal()).unwrap();
+        directory.discard_unused().unwrap();
+        assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 0);
+
+        fs::create_dir(directory.wal()).unwrap();
+        directory.write_pid().unwrap();
+        assert!(matches!(directory.discard_unused(), Err(DataDirectoryError::NotEmpty(_))));
+        assert!(directory.wal().exists());
+    }
 
     #[test]
     fn a_data_directory_of_another_user_is_not_taken_for_an_empty_one() {

@@ -1,7 +1,7 @@
 //! A node's data directory, and the paths in it.
 //!
 //! Invariants:
-//! - Only `cluster init` and `dev` create one. Nothing else ever starts in an empty or foreign directory.
+//! - Only `setup`, `join`, `cluster init` and `dev` create one. Nothing else ever starts in an empty or foreign directory.
 //! - One process at a time holds the directory ([`DataDirectoryLock`]).
 //! - Each incarnation of the node has a lock file of its own ([`IncarnationLock`]), which is locked until
 //!   its process is gone. A fencer takes the release of the lock for the end of the incarnation.

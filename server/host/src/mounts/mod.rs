@@ -10,7 +10,7 @@ use std::process::ExitStatus;
 
 pub use remount::{UnmountMode, mount, unmount};
 pub use request::RemountRequest;
-pub use table::MountTable;
+pub use table::{MountEntry, MountTable};
 
 /// Why a mount table cannot be read, or a volume cannot be unmounted or mounted.
 #[derive(Debug, thiserror::Error)]

@@ -8,7 +8,9 @@ use super::MountError;
 /// One line of a table.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct MountEntry {
-    mount_point: PathBuf,
+    /// The device, or the remote file system.
+    pub source: String,
+    pub mount_point: PathBuf,
     /// The type of the file system.
     pub fs_type: String,
     pub options: Vec<String>,
@@ -36,12 +38,12 @@ impl MountTable {
     pub fn parse(text: &str) -> MountTable {
         let entry = |line: &str| {
             let mut fields = line.split_ascii_whitespace();
-            fields.next().filter(|source| !source.starts_with('#'))?;
+            let source = fields.next().filter(|source| !source.starts_with('#'))?.to_owned();
             let point =
                 fields.next()?.replace("\\040", " ").replace("\\011", "\t").replace("\\134", "\\");
             let fs_type = fields.next()?.to_owned();
             let options = fields.next().unwrap_or_default().split(',').map(str::to_owned).collect();
-            Some(MountEntry { mount_point: point.into(), fs_type, options })
+            Some(MountEntry { source, mount_point: point.into(), fs_type, options })
         };
         MountTable(text.lines().filter_map(entry).collect())
     }
@@ -49,6 +51,15 @@ impl MountTable {
     /// The entry whose mount point is exactly `path`. Of several, the last one hides the others.
     pub fn entry_at(&self, path: &Path) -> Option<&MountEntry> {
         self.0.iter().rfind(|entry| entry.mount_point == path)
+    }
+
+    /// The entry of the file system in which `path` lies. The path must contain no symbolic link.
+    pub fn entry_containing(&self, path: &Path) -> Option<&MountEntry> {
+        path.ancestors().find_map(|directory| self.entry_at(directory))
+    }
+
+    pub fn entries(&self) -> &[MountEntry] {
+        &self.0
     }
 
     /// Fails if the mount helper could not mount `path`.

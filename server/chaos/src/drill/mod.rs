@@ -1,0 +1,301 @@
+//! `holdfast drill`: fences a node of a running cluster while a client writes through it.
+
+mod target;
+
+use std::convert::Infallible;
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, anyhow, bail};
+use clap::Args;
+use holdfast_admin::{AdminClient, AdminError, pb};
+use holdfast_bench::persistent_writer::{PersistentWriter, ReclaimError, WriterLosses};
+use holdfast_cli::argument_values::{parse_node_id, parse_seconds};
+use holdfast_cli::block_on;
+use holdfast_cli::confirmation::confirm;
+use holdfast_cli::node_selector::NodeSelector;
+use holdfast_proto::types::NodeId;
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::local_cluster::stop_signals::StopSignals;
+use crate::running_cluster::{ClusterUse, RunningCluster};
+use crate::test_cluster::TestCluster;
+use crate::timeline::RoundTimeline;
+
+/// How long the client writes before the node is fenced.
+const WARM_UP: Duration = Duration::from_secs(1);
+/// The pause between two writes or reconnects, and so the resolution of the blackout.
+const CLIENT_PAUSE: Duration = Duration::from_millis(10);
+const FENCE_POLL_INTERVAL: Duration = Duration::from_millis(20);
+const EXIT_NOT_RUN: u8 = 2;
+
+pub const LONG_ABOUT: &str = "Test a failover of this cluster with its real fence.\n\n\
+    A client opens a file with a persistent handle, locks a range, and writes through another node than this host's. \
+    That node is then fenced, as by `holdfast node fence`: its host may be turned off. The client reclaims its handle \
+    on a remaining node, and reads back all that it has written. The command reports the blackout and any loss.\n\n\
+    The command first lists the clients that it will disturb, and asks. It uses a share, a user and a directory of its \
+    own, and removes them afterwards.\n\n\
+    The blackout of a real failure differs, because the cluster first has to notice it.";
+
+pub const AFTER_HELP: &str = "Exit status:\n  \
+    0  nothing was lost\n  \
+    1  the failover did not complete, something was lost, or the drill's share could not be removed\n  \
+    2  no node was fenced";
+
+#[derive(Args)]
+pub struct DrillArguments {
+    /// Number of the node to fence [default: the other node with the fewest sessions, and not the leader if possible]
+    #[arg(value_name = "NODE", value_parser = parse_node_id)]
+    number: Option<u64>,
+    /// Do not ask. This confirms that the node may be fenced, and its clients disconnected
+    #[arg(long)]
+    yes: bool,
+    /// Seconds to wait for the failover, and then for the return of the node
+    #[arg(long, value_name = "SECONDS", default_value_t = 120, value_parser = parse_seconds)]
+    wait: u64,
+    #[command(flatten)]
+    node: NodeSelector,
+}
+
+/// A drill that was confirmed.
+struct Drill {
+    cluster: RunningCluster,
+    admin: AdminClient,
+    target: pb::Node,
+    time_limit: Duration,
+}
+
+/// Runs the command, and returns an exit status of [`AFTER_HELP`].
+pub fn run(arguments: &DrillArguments) -> ExitCode {
+    block_on(async { Drill::confirm(arguments).await?.run().await }).unwrap_or_else(|error| {
+        eprintln!("holdfast: {error}");
+        ExitCode::from(EXIT_NOT_RUN)
+    })
+}
+
+impl Drill {
+    /// Chooses the node, and asks the administrator. Changes nothing.
+    async fn confirm(arguments: &DrillArguments) -> anyhow::Result<Drill> {
+        let mut admin = arguments.node.connect().await?;
+        let status = admin.status().await?;
+        let target = target::choose(&status, arguments.number)?.clone();
+        target::ensure_arbiters_run(&status).await?;
+        let timeline = Arc::new(RoundTimeline::new());
+        let directory = arguments.node.data_directory()?;
+        let cluster = RunningCluster::find(directory, &timeline, ClusterUse::Drill).await?;
+        cluster.ensure_reachable().await?;
+        print!("{}", target::describe_disturbance(&status, &target, &admin.sessions().await?));
+        confirm(&format!("Fence node {}?", target.id), arguments.yes)?;
+        Ok(Drill { cluster, admin, target, time_limit: Duration::from_secs(arguments.wait) })
+    }
+
+    /// Fails only if no fence was requested.
+    async fn run(mut self) -> anyhow::Result<ExitCode> {
+        let mut signals = StopSignals::listen()?;
+        let started = timeout(self.time_limit, self.start_writer());
+        let started = unless_stopped(&mut signals, async {
+            started
+                .await
+                .map_err(|_| anyhow!("the cluster does not respond: see `holdfast status`"))?
+        });
+        let mut writer = match started.await {
+            Ok(writer) => writer,
+            Err(error) => {
+                return Err(match self.cluster.clean_up_without_healing(&mut signals).await {
+                    Ok(()) => error,
+                    Err(cleanup_error) => anyhow!("{error}\n{cleanup_error}"),
+                });
+            }
+        };
+        let verdict = unless_stopped(&mut signals, self.fail_over_and_check(&mut writer)).await;
+        match &verdict {
+            Ok(summary) => println!("PASSED: {summary}"),
+            Err(error) => println!("FAILED: {error}"),
+        }
+        drop(writer);
+        let cleaned = self.cluster.clean_up_without_healing(&mut signals).await;
+        if let Err(error) = &cleaned {
+            eprintln!("holdfast: {error}");
+        }
+        if verdict.is_ok() {
+            self.report_return(&mut signals).await;
+        }
+        Ok(if verdict.is_ok() && cleaned.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    }
+
+    async fn start_writer(&self) -> anyhow::Result<PersistentWriter> {
+        self.cluster.prepare().await?;
+        self.cluster.share().reset().await?;
+        let injector = self.cluster.injector();
+        let address = injector.nodes.addresses().get(&NodeId(self.target.id)).copied();
+        let address = address.context("the node has stopped serving clients meanwhile")?;
+        let login = &injector.login;
+        let password = login.password.as_deref().unwrap_or_default();
+        let mut writer =
+            PersistentWriter::open(address, &login.share, &login.user, password).await?;
+        println!("Writing to a persistent handle through node {}", self.target.id);
+        let started_at = Instant::now();
+        while started_at.elapsed() < WARM_UP {
+            writer.write_block().await?;
+            sleep(CLIENT_PAUSE).await;
+        }
+        Ok(writer)
+    }
+
+    /// Returns the summary of a drill that has passed.
+    async fn fail_over_and_check(
+        &mut self,
+        writer: &mut PersistentWriter,
+    ) -> anyhow::Result<String> {
+        let target = NodeId(self.target.id);
+        let deadline = Instant::now() + self.time_limit;
+        let fenced = Notify::new();
+        let fencing = async {
+            fence(&mut self.admin, &self.target, deadline).await?;
+            fenced.notify_one();
+            anyhow::Ok(())
+        };
+        let writing = async {
+            // A host that is turned off closes no connection. The client leaves it as a witness would ask it to.
+            tokio::select! {
+                biased;
+                () = fenced.notified() => {}
+                _ = write_until_failure(writer) => {}
+            }
+            move_to_other_node(writer, &self.cluster, target, deadline).await
+        };
+        let ((), successor) = tokio::try_join!(biased; fencing, writing)?;
+        println!("The client continues through node {}", successor.0);
+        let losses = writer.check_and_close().await?;
+        judge(losses, writer.acknowledged_blocks(), writer.longest_pause())
+    }
+
+    async fn report_return(&self, signals: &mut StopSignals) {
+        let node = self.target.id;
+        println!("Waiting for node {node} to return (Ctrl-C skips this)");
+        let started_at = Instant::now();
+        let injector = self.cluster.injector();
+        let returned =
+            timeout(self.time_limit, injector.nodes.wait_until_all_serve(&injector.login));
+        match unless_stopped(signals, async { returned.await? }).await {
+            Ok(()) => {
+                let seconds = started_at.elapsed().as_secs_f64();
+                println!("Node {node} serves clients again after {seconds:.1} s");
+            }
+            Err(_) => println!(
+                "Node {node} has not returned yet. If the fence has turned its host off, or cut it off from the storage, \
+                 undo that. `holdfast status` shows when it is back"
+            ),
+        }
+    }
+}
+
+async fn unless_stopped<T>(
+    signals: &mut StopSignals,
+    work: impl Future<Output = anyhow::Result<T>>,
+) -> anyhow::Result<T> {
+    tokio::select! {
+        biased;
+        () = signals.received() => Err(anyhow!("interrupted")),
+        result = work => result,
+    }
+}
+
+/// Has `target` fenced, and waits for the proof.
+async fn fence(
+    admin: &mut AdminClient,
+    target: &pb::Node,
+    deadline: Instant,
+) -> anyhow::Result<()> {
+    let node = target.id;
+    println!("Fencing node {node}");
+    let started_at = Instant::now();
+    let mut request =
+        pb::FenceNodeRequest { node, incarnation: target.incarnation, ..Default::default() };
+    loop {
+        let obstacle = match admin.fence_node(request).await {
+            Ok(reply) if reply.ended => {
+                let seconds = started_at.elapsed().as_secs_f64();
+                println!("Node {node} is fenced after {seconds:.2} s: {}", reply.detail);
+                return Ok(());
+            }
+            Ok(mut reply) => {
+                // The first request has checked that a quorum remains, which counts the node itself.
+                request.force = true;
+                reply.failures.pop().map_or(reply.detail, |failure| failure.why)
+            }
+            // The fenced node may have been the leader.
+            Err(error @ AdminError::OutcomeUnknown(_)) => error.to_string(),
+            Err(error) => return Err(error.into()),
+        };
+        if Instant::now() >= deadline {
+            bail!(
+                "node {node} is not fenced in time: {obstacle}. `holdfast status` on the other nodes shows what they \
+                 have tried"
+            );
+        }
+        sleep(FENCE_POLL_INTERVAL).await;
+    }
+}
+
+async fn write_until_failure(writer: &mut PersistentWriter) -> anyhow::Result<Infallible> {
+    loop {
+        writer.write_block().await?;
+        sleep(CLIENT_PAUSE).await;
+    }
+}
+
+/// Tries the other nodes in turn. Returns the one at which the client writes again.
+async fn move_to_other_node(
+    writer: &mut PersistentWriter,
+    cluster: &RunningCluster,
+    lost_node: NodeId,
+    deadline: Instant,
+) -> anyhow::Result<NodeId> {
+    let mut addresses = cluster.injector().nodes.addresses();
+    addresses.remove(&lost_node);
+    for (node, address) in addresses.iter().cycle() {
+        match writer.move_to(*address).await {
+            Ok(()) => return Ok(*node),
+            Err(ReclaimError::Unavailable(_)) if Instant::now() < deadline => {
+                sleep(CLIENT_PAUSE).await;
+            }
+            Err(error) => bail!("the client cannot continue through node {}: {error}", node.0),
+        }
+    }
+    bail!("no other node serves clients")
+}
+
+fn judge(losses: WriterLosses, writes: u64, blackout: Duration) -> anyhow::Result<String> {
+    if losses.blocks > 0 {
+        bail!(
+            "{} of {writes} acknowledged writes are lost. Do not use this cluster until `holdfast doctor` and the \
+             fence have been checked",
+            losses.blocks
+        );
+    }
+    if losses.is_lock_lost {
+        bail!("the client's byte-range lock is lost");
+    }
+    Ok(format!(
+        "the blackout was {:.2} s. The handle, its lock and all {writes} acknowledged writes have survived.",
+        blackout.as_secs_f64()
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn any_loss_fails_the_drill() {
+        let verdict = |blocks, is_lock_lost| {
+            judge(WriterLosses { blocks, is_lock_lost }, 90, Duration::from_millis(310))
+        };
+        assert!(verdict(0, false).unwrap().starts_with("the blackout was 0.31 s."));
+        assert!(verdict(2, false).unwrap_err().to_string().starts_with("2 of 90 acknowledged"));
+        assert!(verdict(0, true).unwrap_err().to_string().contains("lock is lost"));
+    }
+}

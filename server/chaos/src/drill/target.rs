@@ -1,0 +1,160 @@
+//! The node that a drill fences, and whom that disturbs.
+
+use std::time::Duration;
+
+use anyhow::{Context, bail};
+use holdfast_admin::health::{self, HealthState};
+use holdfast_admin::pb::{self, node::Standing};
+use holdfast_cli::plural::pluralize;
+use holdfast_cluster::clock::HostClock;
+use holdfast_cluster::ports::Clock;
+use holdfast_host::fence::FENCE_TROUBLE_PREFIX;
+use holdfast_input::printable;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+const LISTED_SESSIONS_MAX: usize = 20;
+const ARBITER_CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The node with the number `requested`, or else the one whose loss disturbs the fewest clients. That of the leader disturbs all.
+///
+/// # Errors
+/// The cluster could not bear the loss, or the node cannot be fenced from here.
+pub fn choose(status: &pb::StatusReply, requested: Option<u64>) -> anyhow::Result<&pb::Node> {
+    let verdict = health::assess(status, HostClock.wall());
+    let members = || status.nodes.iter().filter(|node| node.role == "votes");
+    let is_impaired = |node: &pb::Node| {
+        node.standing() != Standing::Live
+            || node.withdrawn
+            || !node.volume_troubles.is_empty()
+            || node.troubles.iter().any(|trouble| trouble.starts_with(FENCE_TROUBLE_PREFIX))
+    };
+    if verdict.state == HealthState::Down || members().any(is_impaired) {
+        bail!("a drill needs all nodes in service, and a working fence. {}", verdict.headline);
+    }
+    if status.arbiter {
+        bail!("an arbiter has no storage: run the drill on the host of another node");
+    }
+    let mut others = members().filter(|node| node.id != status.node);
+    match requested {
+        Some(number) if number == status.node => {
+            bail!(
+                "the fence may end this host, and the drill with it: run the drill on another host"
+            )
+        }
+        Some(number) => others.find(|node| node.id == number).with_context(|| {
+            format!("node {number} serves no clients: `holdfast node status` lists the nodes")
+        }),
+        None => others
+            .min_by_key(|node| (node.id == status.leader, node.sessions))
+            .context("the cluster has only one node that serves clients: add another one first"),
+    }
+}
+
+/// Fails if an arbiter is down. No status shows that while there is a quorum, and the fence would end the quorum.
+pub async fn ensure_arbiters_run(status: &pb::StatusReply) -> anyhow::Result<()> {
+    for arbiter in status.nodes.iter().filter(|node| node.role == "arbiter") {
+        let connecting = TcpStream::connect(arbiter.peer_address.as_str());
+        if !matches!(timeout(ARBITER_CONNECT_TIMEOUT, connecting).await, Ok(Ok(_))) {
+            bail!(
+                "the arbiter, node {}, does not respond at {}, so the drill could stop the cluster. Start it first",
+                arbiter.id,
+                arbiter.peer_address
+            );
+        }
+    }
+    Ok(())
+}
+
+pub fn describe_disturbance(
+    status: &pb::StatusReply,
+    target: &pb::Node,
+    sessions: &[pb::Session],
+) -> String {
+    let mut text = format!(
+        "The drill fences node {} ({}). Depending on the fence, its process is killed, or its host loses power or \
+         storage.\n",
+        target.id,
+        printable(&target.name)
+    );
+    let disturbed: Vec<&pb::Session> = sessions.iter().filter(|it| it.node == target.id).collect();
+    text += match disturbed.len() {
+        0 => "It has no clients now.\n",
+        _ => {
+            "These clients are disconnected, and lose their open files unless those are durable or persistent:\n"
+        }
+    };
+    for session in disturbed.iter().take(LISTED_SESSIONS_MAX) {
+        let files = pluralize(session.opens, "open file");
+        text += &format!("  {} at {}, {files}\n", printable(&session.user), session.address);
+    }
+    if disturbed.len() > LISTED_SESSIONS_MAX {
+        let rest = disturbed.len() - LISTED_SESSIONS_MAX;
+        text += &format!("  and {rest} more: see `holdfast session list`\n");
+    }
+    if target.id == status.leader {
+        text += "It is the leader, so the clients of all nodes may wait for an election.\n";
+    }
+    for address in status.addresses.iter().filter(|address| address.node == target.id) {
+        text += &format!("The floating address {} moves to another node.\n", address.address);
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn healthy_cluster() -> pb::StatusReply {
+        let node = |id, sessions| pb::Node {
+            id,
+            sessions,
+            role: "votes".to_owned(),
+            standing: Standing::Live.into(),
+            ..pb::Node::default()
+        };
+        let nodes = vec![node(1, 0), node(2, 5), node(3, 1)];
+        pb::StatusReply { node: 1, leader: 1, serving: true, nodes, ..Default::default() }
+    }
+
+    #[test]
+    fn the_follower_with_the_fewest_sessions_is_the_default() {
+        let status = healthy_cluster();
+        assert_eq!(choose(&status, None).unwrap().id, 3);
+        assert_eq!(choose(&status, Some(2)).unwrap().id, 2);
+        assert_eq!(
+            choose(&pb::StatusReply { leader: 3, ..healthy_cluster() }, None).unwrap().id,
+            2
+        );
+        assert!(choose(&status, Some(1)).unwrap_err().to_string().contains("on another host"));
+        assert!(choose(&status, Some(9)).unwrap_err().to_string().contains("serves no clients"));
+    }
+
+    #[test]
+    fn a_cluster_that_is_impaired_already_is_left_alone() {
+        type Change = fn(&mut pb::Node);
+        let cases: [(&str, Change); 3] = [
+            ("is drained", |node| node.withdrawn = true),
+            ("does not respond", |node| node.set_standing(Standing::Suspected)),
+            ("no fence", |node| node.troubles = vec![format!("{FENCE_TROUBLE_PREFIX}no fence")]),
+        ];
+        for (cause, change) in cases {
+            let mut status = healthy_cluster();
+            change(&mut status.nodes[1]);
+            let refusal = choose(&status, Some(3)).unwrap_err().to_string();
+            assert!(refusal.contains(cause), "{refusal}");
+        }
+    }
+
+    #[test]
+    fn only_the_clients_of_the_target_are_listed() {
+        let session =
+            |node| pb::Session { node, user: format!("user{node}"), ..Default::default() };
+        let mut sessions = vec![session(3); LISTED_SESSIONS_MAX + 2];
+        sessions.insert(0, session(2));
+        let status = healthy_cluster();
+        let text = describe_disturbance(&status, &status.nodes[2], &sessions);
+        assert_eq!(text.matches("user3").count(), LISTED_SESSIONS_MAX);
+        assert!(text.contains("and 2 more") && !text.contains("user2"), "{text}");
+    }
+}

@@ -1,0 +1,243 @@
+//! The fence of a new cluster: its options, the proposal for the storage, and its section of the configuration.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::net::IpAddr;
+use std::path::Path;
+
+use anyhow::{Context, anyhow, bail};
+use clap::Args;
+use holdfast_cli::confirmation::ask;
+use holdfast_host::config::quoted;
+use serde::{Deserialize, Serialize};
+
+use super::storage::StorageKind;
+
+const WATCHDOG_DEVICE: &str = "/dev/watchdog0";
+const FENCE_OPTIONS: &str =
+    "--fence-agent, --fence-watchdog, --fence-command or --no-fence. See docs/fencing.md";
+
+#[derive(Args, Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[command(next_help_heading = "Fence")]
+pub struct FenceOptions {
+    /// Evict lost nodes from this CephFS file system [default for a volume on CephFS]
+    #[arg(long, value_name = "FILE_SYSTEM", group = "fence")]
+    fence_cephfs: Option<String>,
+    /// Turn lost hosts off with this agent of Pacemaker, such as fence_redfish
+    #[arg(long, value_name = "NAME", group = "fence")]
+    fence_agent: Option<String>,
+    /// A parameter of the agent. With @ADDRESS, it applies to the host with that address. Can be given several times
+    #[arg(long, value_name = "KEY[@ADDRESS]=VALUE", requires = "fence_agent", value_parser = parse_agent_setting)]
+    agent_parameter: Vec<AgentSetting>,
+    /// A parameter of the agent whose value is in a file, which every host must have
+    #[arg(long, value_name = "KEY[@ADDRESS]=FILE", requires = "fence_agent", value_parser = parse_agent_setting)]
+    agent_secret: Vec<AgentSetting>,
+    /// Let a lost host reset itself with this watchdog device
+    #[arg(long, value_name = "DEVICE", group = "fence")]
+    fence_watchdog: Option<String>,
+    /// Cut lost hosts off with this program, which every host must have
+    #[arg(long, value_name = "PROGRAM", group = "fence")]
+    fence_command: Option<String>,
+    /// Use no fence. The open files of a lost host then stay locked until it returns
+    #[arg(long, group = "fence")]
+    no_fence: bool,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct AgentSetting {
+    key: String,
+    /// None: all hosts.
+    host: Option<IpAddr>,
+    value: String,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum FenceChoice {
+    CephFs(String),
+    Agent {
+        name: String,
+        parameters: Vec<AgentSetting>,
+        secrets: Vec<AgentSetting>,
+        hosts: Vec<IpAddr>,
+    },
+    Watchdog(String),
+    Command(String),
+    None,
+}
+
+fn parse_agent_setting(text: &str) -> anyhow::Result<AgentSetting> {
+    let (name, value) = text.split_once('=').context("write KEY=VALUE, or KEY@ADDRESS=VALUE")?;
+    let (key, host) = match name.split_once('@') {
+        Some((key, host)) => (key, Some(host.parse().context("an IP address must follow the @")?)),
+        None => (name, None),
+    };
+    Ok(AgentSetting { key: key.to_owned(), host, value: value.to_owned() })
+}
+
+impl FenceOptions {
+    /// The fence that the options name, or that the storage has built in, or else that the administrator enters. `hosts` are
+    /// the addresses of the nodes with storage.
+    pub fn choose(&self, storage: &StorageKind, hosts: Vec<IpAddr>) -> anyhow::Result<FenceChoice> {
+        if let Some(name) = &self.fence_agent {
+            return self.agent(name, hosts);
+        }
+        let named = (self.fence_cephfs.clone().map(FenceChoice::CephFs))
+            .or(self.fence_watchdog.clone().map(FenceChoice::Watchdog))
+            .or(self.fence_command.clone().map(FenceChoice::Command))
+            .or(self.no_fence.then_some(FenceChoice::None));
+        match (named, storage) {
+            (Some(fence), _) => Ok(fence),
+            (None, StorageKind::CephFs { file_system: Some(name) }) => {
+                Ok(FenceChoice::CephFs(name.clone()))
+            }
+            (None, StorageKind::CephFs { file_system: None }) => {
+                let name = ask("Name of the CephFS file system, as `ceph fs ls` shows it", None)?;
+                let name = name.context(
+                    "the mount does not name its CephFS file system: pass --fence-cephfs",
+                )?;
+                Ok(FenceChoice::CephFs(name))
+            }
+            (None, _) => ask_for_fence(storage),
+        }
+    }
+
+    fn agent(&self, name: &str, hosts: Vec<IpAddr>) -> anyhow::Result<FenceChoice> {
+        let mut named_hosts =
+            self.agent_parameter.iter().chain(&self.agent_secret).flat_map(|it| it.host);
+        if let Some(unknown) = named_hosts.find(|host| !hosts.contains(host)) {
+            bail!(
+                "a parameter of the agent is for {unknown}, which is not the address of a node with storage"
+            );
+        }
+        Ok(FenceChoice::Agent {
+            name: name.to_owned(),
+            parameters: self.agent_parameter.clone(),
+            secrets: self.agent_secret.clone(),
+            hosts,
+        })
+    }
+}
+
+fn ask_for_fence(storage: &StorageKind) -> anyhow::Result<FenceChoice> {
+    let proposal = Some(WATCHDOG_DEVICE).filter(|device| Path::new(device).exists());
+    let question = format!(
+        "A fence keeps a lost host from writing, and {storage} has none built in. For a power switch, run this again \
+         with --fence-agent.\nPath of a watchdog device or a fence command, or \"none\""
+    );
+    match ask(&question, proposal)? {
+        Some(answer) if answer == "none" => Ok(FenceChoice::None),
+        Some(device) if device.starts_with("/dev/") => Ok(FenceChoice::Watchdog(device)),
+        Some(program) if program.starts_with('/') => Ok(FenceChoice::Command(program)),
+        _ => Err(anyhow!("{storage} has no built-in fence: pass {FENCE_OPTIONS}")),
+    }
+}
+
+impl FenceChoice {
+    pub fn to_toml(&self) -> String {
+        match self {
+            FenceChoice::CephFs(name) => {
+                format!("\n[fence.cephfs]\nfile_system = {}\n", quoted(name))
+            }
+            FenceChoice::Agent { name, parameters, secrets, hosts } => {
+                let settings = |host| {
+                    inline_table("parameters", parameters, host)
+                        + &inline_table("secret_files", secrets, host)
+                };
+                let mut text =
+                    format!("\n[fence.agent]\nname = {}\n{}", quoted(name), settings(None));
+                for host in hosts {
+                    text += &format!(
+                        "\n[[fence.agent.host]]\naddress = \"{host}\"\n{}",
+                        settings(Some(*host))
+                    );
+                }
+                text
+            }
+            FenceChoice::Watchdog(device) => {
+                format!("\n[fence.watchdog]\ndevice = {}\n", quoted(device))
+            }
+            FenceChoice::Command(program) => {
+                format!("\n[fence]\ncommand = [{}]\n", quoted(program))
+            }
+            FenceChoice::None => String::new(),
+        }
+    }
+}
+
+/// A line with those of `settings` that apply to exactly `host`. Empty if there are none.
+fn inline_table(name: &str, settings: &[AgentSetting], host: Option<IpAddr>) -> String {
+    let own = settings.iter().filter(|setting| setting.host == host);
+    let table: BTreeMap<&str, &str> = own.map(|it| (it.key.as_str(), it.value.as_str())).collect();
+    if table.is_empty() {
+        return String::new();
+    }
+    format!("{name} = {}\n", toml::Value::from(table))
+}
+
+impl fmt::Display for FenceChoice {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            FenceChoice::CephFs(name) => {
+                write!(f, "built in: evicts lost nodes from the CephFS \"{name}\"")
+            }
+            FenceChoice::Agent { name, .. } => write!(f, "the agent {name} turns lost hosts off"),
+            FenceChoice::Watchdog(device) => write!(f, "lost hosts reset themselves by {device}"),
+            FenceChoice::Command(program) => write!(f, "the command {program}"),
+            FenceChoice::None => {
+                write!(f, "NONE: the open files of a lost host stay locked until it returns")
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_host::config::FenceMethod;
+
+    use super::super::plan::tests::{example_plan, parsed_configuration};
+    use super::*;
+
+    fn hosts() -> Vec<IpAddr> {
+        vec![[192, 0, 2, 1].into(), [192, 0, 2, 2].into()]
+    }
+
+    fn agent_options(parameters: &[&str]) -> FenceOptions {
+        FenceOptions {
+            fence_agent: Some("fence_redfish".to_owned()),
+            agent_parameter: parameters.iter().map(|it| parse_agent_setting(it).unwrap()).collect(),
+            agent_secret: vec![parse_agent_setting("password=/etc/holdfast/secret").unwrap()],
+            ..FenceOptions::default()
+        }
+    }
+
+    #[test]
+    fn an_agent_gets_the_parameters_of_each_host() {
+        let options = agent_options(&["username=a=b", "ip@192.0.2.1=bmc1", "ip@192.0.2.2=bmc2"]);
+        let plan = example_plan(
+            options.choose(&StorageKind::Network("nfs4".to_owned()), hosts()).unwrap(),
+        );
+        let config = parsed_configuration(&plan, &plan.first_host);
+        assert!(matches!(config.fence.method, Some(FenceMethod::Agent(_))));
+        let text = plan.fence.to_toml();
+        assert!(text.contains("parameters = { username = \"a=b\" }"), "{text}");
+        assert!(text.contains("\"192.0.2.2\"\nparameters = { ip = \"bmc2\" }"), "{text}");
+    }
+
+    #[test]
+    fn a_parameter_for_an_unknown_host_is_refused() {
+        let refused = agent_options(&["ip@192.0.2.9=bmc9"]).agent("fence_redfish", hosts());
+        assert!(refused.unwrap_err().to_string().contains("192.0.2.9"));
+    }
+
+    #[test]
+    fn an_option_overrides_the_fence_of_the_storage() {
+        let cephfs = StorageKind::CephFs { file_system: Some("files".to_owned()) };
+        let built_in = FenceOptions::default().choose(&cephfs, hosts()).unwrap();
+        assert_eq!(built_in, FenceChoice::CephFs("files".to_owned()));
+        let options =
+            FenceOptions { fence_watchdog: Some(WATCHDOG_DEVICE.to_owned()), ..Default::default() };
+        let plan = example_plan(options.choose(&cephfs, hosts()).unwrap());
+        assert!(parsed_configuration(&plan, &plan.first_host).fence.watchdog.is_some());
+    }
+}

@@ -1,0 +1,313 @@
+//! The steps that give a host its configuration, certificate and data directory. Each can be repeated.
+
+use std::net::IpAddr;
+use std::os::unix::fs::{MetadataExt, chown};
+use std::os::unix::net::UnixDatagram;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use anyhow::{Context, anyhow, bail};
+use holdfast_cli::node_selector::DEFAULT_CONFIG_FILE;
+use holdfast_cli::{CommandResult, block_on};
+use holdfast_cluster::clock::HostClock;
+use holdfast_host::addresses::InterfaceSource;
+use holdfast_host::addresses::linux::HostInterfaces;
+use holdfast_host::certificates::{
+    CertificateAuthority, CertificateDirectory, CertificateParcel, NODE_VALIDITY_DAYS,
+};
+use holdfast_host::cluster_identity::new_cluster_id;
+use holdfast_host::config::{ConfigError, NodeConfig};
+use holdfast_host::data_directory::{DataDirectory, InitMode, with_path, write_atomically};
+use holdfast_host::random::HostRandom;
+use holdfast_input::{SizeLimit, printable};
+use holdfast_proto::types::Guid;
+use holdfast_vfs::local::VolumeIdFile;
+use holdfast_vfs::name_rules::STAGING_DIRECTORY;
+use rustix::net::netdevice;
+
+use super::plan::{CERTIFICATE_DIRECTORY, DATA_DIRECTORY, HostFacts, VOLUME};
+use super::record::{NodeOrigin, SetupLock, SetupRecord};
+use super::storage::StorageKind;
+use crate::cluster::make_certificate_directory;
+use crate::config::check_fence;
+use crate::node_account::{FULL_DIRECTORY_ACCESS, NodeAccount, is_denied};
+
+/// The example that the package copies to [`DEFAULT_CONFIG_FILE`].
+const EXAMPLE_CONFIG_FILE: &str = "/usr/share/holdfast/holdfast.toml";
+
+/// Refuses a host on which somebody has set up a node in another way.
+pub fn ensure_host_is_unused() -> CommandResult {
+    let data_directory = Path::new(DATA_DIRECTORY);
+    let has_entries = match fs::read_dir(data_directory) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => false,
+        listed => listed.map_err(|error| with_path(data_directory, &error))?.next().is_some(),
+    };
+    if has_entries {
+        bail!(
+            "{DATA_DIRECTORY} is not empty, so this host may be a node already. Nothing was changed. Start that node \
+             with `systemctl start holdfast`, or see \"Start over\" in docs/first-cluster.md"
+        );
+    }
+    let certificate = CertificateDirectory::at(CERTIFICATE_DIRECTORY).identity_path();
+    if certificate.exists() {
+        bail!(
+            "{} belongs to another node. Nothing was changed. Move it away first",
+            certificate.display()
+        );
+    }
+    ensure_configuration_is_replaceable(None)
+}
+
+/// Only the package's example may be overwritten, and `own_text`, which an interrupted run has written.
+fn ensure_configuration_is_replaceable(own_text: Option<&str>) -> CommandResult {
+    let file = Path::new(DEFAULT_CONFIG_FILE);
+    if !file.try_exists().map_err(|error| with_path(file, &error))? {
+        return Ok(());
+    }
+    let read = |file| holdfast_input::read_text_file(file, SizeLimit::CONFIGURATION);
+    let found = read(file).map_err(|error| anyhow!("{DEFAULT_CONFIG_FILE}: {error}"))?;
+    let is_example = read(Path::new(EXAMPLE_CONFIG_FILE)).is_ok_and(|example| example == found);
+    if !is_example && own_text != Some(&found) {
+        bail!(
+            "{DEFAULT_CONFIG_FILE} has been edited, and is not overwritten. Move it away, or continue by hand: see \
+             docs/setup.md"
+        );
+    }
+    Ok(())
+}
+
+/// The steps for one host, whose checks have passed.
+pub struct Installation<'r> {
+    record: &'r SetupRecord,
+    config_text: String,
+    config: NodeConfig,
+    account: NodeAccount,
+    /// None for an arbiter.
+    storage: Option<StorageKind>,
+    /// The node's user cannot write to the root of the volume yet.
+    needs_volume_owner: bool,
+}
+
+impl Installation<'_> {
+    /// Checks the host. Changes nothing.
+    pub fn prepare(record: &SetupRecord) -> anyhow::Result<Installation<'_>> {
+        let plan = &record.plan;
+        let host = record.host()?;
+        let interface =
+            find_interface(host.address, plan.interface.as_deref().filter(|_| !host.is_arbiter))?;
+        let host_name = fs::read_to_string("/proc/sys/kernel/hostname")?.trim().to_owned();
+        let config_text = plan.configuration(host, &HostFacts { host_name, interface });
+        let config = parse_planned(&config_text)?;
+        ensure_configuration_is_replaceable(Some(&config_text))?;
+        let account = NodeAccount::of(&DataDirectory::at(DATA_DIRECTORY));
+        let storage =
+            (!host.is_arbiter).then(|| StorageKind::at(plan.volume_path())).transpose()?;
+        let needs_volume_owner = storage.is_some()
+            && account.run(|| Ok(is_denied(plan.volume_path(), FULL_DIRECTORY_ACCESS)))?;
+        let installation =
+            Installation { record, config_text, config, account, storage, needs_volume_owner };
+        installation.check_volume()?;
+        installation.check_authority()?;
+        let checked = installation.account.run(|| check_fence(&installation.config));
+        checked.map_err(|error| {
+            anyhow!("{error}\nFix that on this host, and run this command again.")
+        })?;
+        Ok(installation)
+    }
+
+    /// The directory of the CA, if this is the first node.
+    fn authority(&self) -> Option<PathBuf> {
+        match &self.record.origin {
+            NodeOrigin::Setup(choices) => Some(choices.authority()),
+            NodeOrigin::Token(_) => None,
+        }
+    }
+
+    /// The first node takes only a volume of no cluster. The others must find the one that it has taken.
+    fn check_volume(&self) -> CommandResult {
+        if self.storage.is_none() {
+            return Ok(());
+        }
+        let plan = &self.record.plan;
+        let volume = &plan.volume;
+        let found =
+            VolumeIdFile::read(plan.volume_path()).map_err(|error| anyhow!("{volume}: {error}"))?;
+        match (found.map(|id_file| id_file.cluster), &self.record.origin) {
+            (Some(owner), _) if owner != plan.cluster_id() => {
+                Err(foreign_volume_error(volume, owner))
+            }
+            (None, NodeOrigin::Token(_)) => bail!(
+                "{volume} is not the storage that {} has mounted there: it has no file .holdfast/volume. Mount the \
+                 shared storage, and run this command again",
+                plan.first_host.address
+            ),
+            (Some(_), NodeOrigin::Token(_)) => self.check_user_ids(),
+            _ => Ok(()),
+        }
+    }
+
+    /// The package chooses the ids of its user on each host anew, and the volume has those of the first host.
+    fn check_user_ids(&self) -> CommandResult {
+        let plan = &self.record.plan;
+        let staging = plan.volume_path().join(STAGING_DIRECTORY);
+        if !self.account.run(|| Ok(is_denied(&staging, FULL_DIRECTORY_ACCESS)))? {
+            return Ok(());
+        }
+        let owner = fs::metadata(&staging).map_err(|error| with_path(&staging, &error))?;
+        bail!(
+            "the user {account} cannot write to {}, because it has other ids than on {}. If those are free here, run \
+             the following, and then this command again:\n  \
+             groupmod --gid {} {account} && usermod --uid {} {account}\n  \
+             chown -R {account}: {DATA_DIRECTORY} {CERTIFICATE_DIRECTORY}",
+            plan.volume,
+            plan.first_host.address,
+            owner.gid(),
+            owner.uid(),
+            account = self.account
+        )
+    }
+
+    fn check_authority(&self) -> CommandResult {
+        let Some(directory) = self.authority() else { return Ok(()) };
+        // A CA that cannot be read is reported when it is needed.
+        match CertificateAuthority::open(&directory) {
+            Ok(found) if found.cluster_id() != self.record.plan.cluster_id() => bail!(
+                "{} has the CA of another cluster. Nothing was changed. Name another directory with --authority",
+                directory.display()
+            ),
+            _ => Ok(()),
+        }
+    }
+
+    pub fn describe(&self) -> String {
+        let plan = &self.record.plan;
+        let mut text = format!("This host becomes {}.\n\n", self.record);
+        for host in plan.hosts() {
+            let role = if host.is_arbiter { ", arbiter" } else { "" };
+            let place = if host.node == self.record.node { " (this host)" } else { "" };
+            text += &format!("  node {}     {}{role}{place}\n", host.node, host.address);
+        }
+        if let (Some(storage), Some(interface)) = (&self.storage, &self.config.address_interface) {
+            let caution = match storage {
+                StorageKind::Local(_) => ", which hosts with separate kernels cannot share",
+                _ => "",
+            };
+            text += &format!("  storage    {} ({storage}{caution})\n", printable(&plan.volume));
+            text += &format!("  fence      {}\n", printable(&plan.fence.to_string()));
+            text += &format!("  addresses  floating addresses on {}\n", printable(interface));
+        }
+        text += "\nHoldfast will:\n";
+        if self.needs_volume_owner {
+            let volume = printable(&plan.volume);
+            text +=
+                &format!("  - make {} the owner of {volume}, but not of its files\n", self.account);
+        }
+        if let Some(authority) = self.authority() {
+            text += "  - mark the storage as this cluster's\n";
+            text += &format!("  - create the cluster's CA in {}\n", authority.display());
+        }
+        text + &format!(
+            "  - write {DEFAULT_CONFIG_FILE} and the node's certificate\n  \
+             - create the data directory {DATA_DIRECTORY}\n  \
+             - enable and start holdfast.service\n"
+        )
+    }
+
+    /// The record must have been saved, so that a repetition uses the same cluster id.
+    pub fn carry_out(self, lock: &SetupLock) -> CommandResult {
+        if self.authority().is_some() {
+            self.claim_volume(lock)?;
+        }
+        let file = Path::new(DEFAULT_CONFIG_FILE);
+        // The file may get the token for the metrics later, so only the node's group reads it.
+        write_atomically(file, self.config_text.as_bytes(), 0o640)
+            .and_then(|()| chown(file, None, Some(self.account.group_id())))
+            .map_err(|error| with_path(file, &error))?;
+        self.install_certificate()?;
+        let plan = &self.record.plan;
+        let directory = DataDirectory::at(DATA_DIRECTORY);
+        directory.discard_unused()?;
+        let created =
+            directory.initialize(&self.config, plan.cluster_id(), &plan.name, InitMode::Bootstrap);
+        block_on(async { Ok(created.await?) })
+    }
+
+    /// Creates the volume id file, by which `holdfast setup` on another host notices this cluster before it has a quorum.
+    fn claim_volume(&self, lock: &SetupLock) -> CommandResult {
+        let plan = &self.record.plan;
+        let root = plan.volume_path();
+        if self.needs_volume_owner {
+            chown(root, Some(self.account.user_id()), Some(self.account.group_id())).map_err(
+                |error| {
+                    anyhow!(
+                        "{}: {error}. Let the user {} write to it, and run this again",
+                        plan.volume,
+                        self.account
+                    )
+                },
+            )?;
+        }
+        let id_file = self.account.run(|| {
+            VolumeIdFile::create(root, plan.cluster_id(), VOLUME, new_cluster_id(&HostRandom))
+                .and_then(|_| VolumeIdFile::read(root))
+                .map_err(|error| anyhow!("{}: {error}", plan.volume))
+        })?;
+        let owner =
+            id_file.with_context(|| format!("{} has lost its id file", plan.volume))?.cluster;
+        if owner != plan.cluster_id() {
+            // Another host was faster. This one has nothing yet, and can join that cluster.
+            SetupRecord::remove(lock)?;
+            return Err(foreign_volume_error(&plan.volume, owner));
+        }
+        Ok(())
+    }
+
+    fn install_certificate(&self) -> CommandResult {
+        make_certificate_directory(&self.config)?;
+        let directory = CertificateDirectory::at(CERTIFICATE_DIRECTORY);
+        let id = self.record.plan.cluster_id();
+        if let Some(authority) = self.authority() {
+            let authority =
+                CertificateAuthority::open_or_create(&authority, Some(id), || id, &HostClock)?;
+            authority.issue(self.config.id, &directory, NODE_VALIDITY_DAYS, &HostClock)?;
+        }
+        if let Some(parcel) = &self.record.certificate {
+            directory.install_parcel(&CertificateParcel::from_bytes(parcel)?)?;
+        }
+        directory.credentials(id, self.config.id)?;
+        Ok(())
+    }
+}
+
+/// The interface for floating addresses: the `named` one, or else that of `address`. This asks the kernel, because a container's
+/// /sys may show the interfaces of its host.
+fn find_interface(address: IpAddr, named: Option<&str>) -> anyhow::Result<String> {
+    let socket = UnixDatagram::unbound()?;
+    if let Some(name) = named {
+        netdevice::name_to_index(&socket, name)
+            .map_err(|_| anyhow!("this host has no interface {name}. `ip link` lists them"))?;
+        return Ok(name.to_owned());
+    }
+    let own = HostInterfaces.all()?.into_iter().find(|interface| interface.address == address);
+    let own =
+        own.with_context(|| format!("no interface of this host has the address {address}"))?;
+    Ok(netdevice::index_to_name(&socket, own.index)?)
+}
+
+/// Its error has no line numbers, because there is no file yet.
+fn parse_planned(text: &str) -> anyhow::Result<NodeConfig> {
+    match NodeConfig::parse(Path::new(DEFAULT_CONFIG_FILE), text) {
+        Err(ConfigError::Invalid { problems, .. }) => {
+            let lines = problems.iter().map(|it| format!("\n  {}: {}", it.setting, it.message));
+            bail!("these settings cannot work on this host:{}", lines.collect::<String>())
+        }
+        parsed => Ok(parsed?),
+    }
+}
+
+fn foreign_volume_error(volume: &str, owner: Guid) -> anyhow::Error {
+    anyhow!(
+        "{volume} belongs to another cluster, {owner}. If that is the one that you are setting up, run `holdfast setup` \
+         on its first host, which prints the command for this host. If that cluster is lost, see docs/backup.md"
+    )
+}

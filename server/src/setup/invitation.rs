@@ -1,0 +1,111 @@
+//! The parcel by which the first host passes the plan and a certificate to another one, and the steps that follow a set-up.
+
+use std::path::Path;
+
+use anyhow::{anyhow, bail};
+use holdfast_cluster::clock::HostClock;
+use holdfast_host::certificates::{CertificateAuthority, JoinToken, NODE_VALIDITY_DAYS};
+use holdfast_host::config::NodeConfig;
+use holdfast_host::data_directory::DataDirectory;
+use holdfast_host::random::HostRandom;
+use serde::{Deserialize, Serialize};
+
+use super::plan::{ClusterPlan, PlannedHost};
+use super::record::{NodeOrigin, SetupRecord};
+use crate::config::is_address_of_this_host;
+use crate::token::{self, TOKEN_HOURS};
+
+const FIRST_USE: &str = "  holdfast user add NAME\n  \
+    holdfast share add NAME\n  \
+    holdfast address add ADDRESS    # a free address, at which clients connect\n  \
+    holdfast drill                  # tests a failover\n";
+
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Invitation {
+    plan: ClusterPlan,
+    node: u64,
+    /// The bytes of a certificate parcel.
+    certificate: Vec<u8>,
+}
+
+/// Redeems a token of `holdfast setup`. A token for another host is refused before it is used up.
+pub async fn accept(token: &JoinToken) -> anyhow::Result<SetupRecord> {
+    let Some(host) = token.invited_host else {
+        bail!(
+            "this token is from `holdfast cluster certificates token`: pass it to `holdfast cluster init --token`"
+        );
+    };
+    if !is_address_of_this_host(host) {
+        bail!(
+            "this token is for the host {host}, and this host does not have that address. The token is still valid"
+        );
+    }
+    let renewal = format!("For a new one, run `holdfast setup` on {} again", token.address.ip());
+    let parcel = token::redeem(token, &renewal).await?;
+    let Invitation { plan, node, certificate } = serde_json::from_slice(&parcel).map_err(|_| {
+        anyhow!(
+            "the first host has another version of Holdfast. Install the same one here. {renewal}"
+        )
+    })?;
+    let origin = NodeOrigin::Token(token.parcel_id());
+    Ok(SetupRecord { plan, node, origin, certificate: Some(certificate), is_installed: false })
+}
+
+/// What the administrator does next. On the first host, this makes a token for each of `absent_hosts`.
+pub fn next_steps(
+    record: &SetupRecord,
+    config: &NodeConfig,
+    absent_hosts: &[PlannedHost],
+) -> anyhow::Result<String> {
+    if absent_hosts.is_empty() {
+        // The hosts that were set up earlier were examined by themselves, and an arbiter cannot test the storage.
+        let doctor = if config.is_arbiter() { "  holdfast doctor\n" } else { "" };
+        return Ok(format!(
+            "All hosts are set up. Next, on a host with storage:\n{doctor}{FIRST_USE}\n\
+             Move the CA's directory from {} to a safe place: its key can issue node certificates.\n",
+            record.plan.first_host.address
+        ));
+    }
+    match &record.origin {
+        NodeOrigin::Setup(choices) => {
+            invite(&record.plan, &choices.authority(), config, absent_hosts)
+        }
+        NodeOrigin::Token(_) => {
+            let addresses: Vec<String> =
+                absent_hosts.iter().map(|host| host.address.to_string()).collect();
+            Ok(format!("No node runs on {} yet. Continue there.\n", addresses.join(", ")))
+        }
+    }
+}
+
+fn invite(
+    plan: &ClusterPlan,
+    authority: &Path,
+    config: &NodeConfig,
+    hosts: &[PlannedHost],
+) -> anyhow::Result<String> {
+    let authority = CertificateAuthority::open(authority).map_err(|error| {
+        anyhow!("{error}. Tokens need the cluster's CA: put its directory back")
+    })?;
+    if authority.cluster_id() != plan.cluster_id() {
+        bail!("{} is of another cluster", authority.trust_bundle_path().display());
+    }
+    let directory = DataDirectory::at(&config.data_directory);
+    let mut text = format!(
+        "Each of these commands works once, within {TOKEN_HOURS} hours. Keep them secret.\n"
+    );
+    for host in hosts {
+        let certificate = authority.issue_parcel(host.id(), NODE_VALIDITY_DAYS, &HostClock)?;
+        let certificate = certificate.to_bytes().to_vec();
+        let invitation = Invitation { plan: plan.clone(), node: host.node, certificate };
+        let mut token = JoinToken::new(config.peer_listen, &HostRandom);
+        token.invited_host = Some(host.address);
+        token::store_parcel(&directory, &token, &serde_json::to_vec(&invitation)?, TOKEN_HOURS)?;
+        // A shell would take the brackets of an IPv6 address for a pattern.
+        let quote = if token.address.is_ipv6() { "'" } else { "" };
+        text +=
+            &format!("\nOn {}, as root:\n  holdfast join {quote}{token}{quote}\n", host.address);
+    }
+    Ok(text)
+}

@@ -1,0 +1,132 @@
+//! The settings that all nodes of a new cluster share, and the configuration file that follows from them for each.
+
+use std::net::{IpAddr, SocketAddr};
+use std::path::Path;
+
+use holdfast_host::config::quoted;
+use holdfast_proto::types::{Guid, NodeId, VolumeId};
+use serde::{Deserialize, Serialize};
+
+use super::fence_choice::FenceChoice;
+
+pub const DATA_DIRECTORY: &str = "/var/lib/holdfast";
+pub const CERTIFICATE_DIRECTORY: &str = "/etc/holdfast/certificates";
+pub const VOLUME: VolumeId = VolumeId(1);
+const PEER_PORT: u16 = 14_451;
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct PlannedHost {
+    pub node: u64,
+    pub address: IpAddr,
+    pub is_arbiter: bool,
+}
+
+impl PlannedHost {
+    pub fn id(&self) -> NodeId {
+        NodeId(self.node)
+    }
+
+    pub fn peer_address(&self) -> SocketAddr {
+        SocketAddr::new(self.address, PEER_PORT)
+    }
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ClusterPlan {
+    /// The bytes of a [`Guid`].
+    pub id: [u8; 16],
+    pub name: String,
+    pub first_host: PlannedHost,
+    pub other_hosts: Vec<PlannedHost>,
+    pub volume: String,
+    pub fence: FenceChoice,
+    /// The interface for floating addresses. None: on each host, that of its own address.
+    pub interface: Option<String>,
+}
+
+/// What a node's configuration takes from its own host.
+pub struct HostFacts {
+    pub host_name: String,
+    pub interface: String,
+}
+
+impl ClusterPlan {
+    pub fn cluster_id(&self) -> Guid {
+        Guid(self.id)
+    }
+
+    pub fn hosts(&self) -> impl Iterator<Item = &PlannedHost> + Clone {
+        [&self.first_host].into_iter().chain(&self.other_hosts)
+    }
+
+    pub fn volume_path(&self) -> &Path {
+        Path::new(&self.volume)
+    }
+
+    pub fn configuration(&self, host: &PlannedHost, facts: &HostFacts) -> String {
+        let mut text = format!(
+            "# Configuration of the Holdfast node on this host. `holdfast config check --help` explains every key.\n\n\
+             [node]\nid = {}\nname = {}\nfolder = \"{DATA_DIRECTORY}\"\n\n\
+             [cluster]\nlisten = \"{}\"\ncertificates = \"{CERTIFICATE_DIRECTORY}\"\n",
+            host.node,
+            quoted(&facts.host_name),
+            host.peer_address()
+        );
+        for peer in self.hosts() {
+            let role = if peer.is_arbiter { "role = \"arbiter\"\n" } else { "" };
+            let address = peer.peer_address();
+            text +=
+                &format!("\n[[cluster.peer]]\nid = {}\naddress = \"{address}\"\n{role}", peer.node);
+        }
+        if host.is_arbiter {
+            return text;
+        }
+        text += &format!("\n[[volume]]\nid = {}\npath = {}\n", VOLUME.0, quoted(&self.volume));
+        text += &self.fence.to_toml();
+        text + &format!("\n[addresses]\ninterface = {}\n", quoted(&facts.interface))
+    }
+}
+
+#[cfg(test)]
+pub mod tests {
+    use holdfast_host::config::NodeConfig;
+
+    use super::*;
+
+    /// Two storage nodes and an arbiter.
+    pub fn example_plan(fence: FenceChoice) -> ClusterPlan {
+        let host = |node: u8| PlannedHost {
+            node: node.into(),
+            address: [192, 0, 2, node].into(),
+            is_arbiter: node == 3,
+        };
+        ClusterPlan {
+            id: [7; 16],
+            name: "FILES".to_owned(),
+            first_host: host(1),
+            other_hosts: vec![host(2), host(3)],
+            volume: "/srv/\"odd\"\n[testing]".to_owned(),
+            fence,
+            interface: None,
+        }
+    }
+
+    pub fn parsed_configuration(plan: &ClusterPlan, host: &PlannedHost) -> NodeConfig {
+        let facts = HostFacts { host_name: "files\"1".to_owned(), interface: "eth0".to_owned() };
+        NodeConfig::parse(Path::new("/etc/n.toml"), &plan.configuration(host, &facts)).unwrap()
+    }
+
+    #[test]
+    fn every_host_gets_a_valid_configuration_with_the_same_members() {
+        let plan = example_plan(FenceChoice::CephFs("files".to_owned()));
+        let configs: Vec<NodeConfig> =
+            plan.hosts().map(|host| parsed_configuration(&plan, host)).collect();
+        assert!(configs.iter().all(|config| config.peers == configs[0].peers));
+        assert_eq!(configs[1].volumes[&VOLUME], plan.volume_path());
+        assert_eq!(configs[1].name, "files\"1");
+        assert!(configs[1].fence.cephfs(VOLUME).is_some());
+        assert!(configs[2].is_arbiter() && configs[2].volumes.is_empty());
+    }
+}

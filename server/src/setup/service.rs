@@ -1,0 +1,153 @@
+//! Starts the node's systemd unit, and waits for the node and its peers.
+
+use std::fs;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use anyhow::{anyhow, bail};
+use futures::future::join_all;
+use holdfast_admin::health::{self, HealthState};
+use holdfast_admin::{AdminClient, AdminError, pb};
+use holdfast_cli::CommandResult;
+use holdfast_cluster::clock::HostClock;
+use holdfast_cluster::ports::Clock;
+use holdfast_doctor::reachability;
+use holdfast_host::config::NodeConfig;
+use holdfast_host::data_directory::{DataDirectory, with_path, write_atomically};
+use holdfast_host::mounts::MountTable;
+
+use super::plan::{ClusterPlan, PlannedHost};
+use super::storage::DEFAULT_VOLUME;
+use crate::progress_poller::ProgressPoller;
+
+const START_TIMEOUT_SECONDS: u64 = 60;
+/// How long a complete cluster may take to elect a leader and to test its storage. `doctor` then reports what is wrong.
+const SETTLE_TIMEOUT_SECONDS: u64 = 120;
+const MOUNT_ORDER_FILE: &str = "/etc/systemd/system/holdfast.service.d/volume.conf";
+
+/// Refuses to create a cluster with a host that is a node already.
+pub async fn ensure_no_node_listens(plan: &ClusterPlan) -> CommandResult {
+    for host in plan.hosts() {
+        if listens(host).await {
+            bail!(
+                "a node runs at {} already, so this would be a second cluster. Nothing was changed. Run `holdfast \
+                 setup` on that cluster's first host, which prints the command for this host",
+                host.peer_address()
+            );
+        }
+    }
+    Ok(())
+}
+
+async fn listens(host: &PlannedHost) -> bool {
+    reachability::probe(host.id(), host.peer_address()).await.connected.is_ok()
+}
+
+pub fn start(config: &NodeConfig) -> CommandResult {
+    DataDirectory::at(&config.data_directory).check_initialized()?;
+    order_after_mounts(config)?;
+    run_program("systemctl", &["enable", "--now", "--no-block", "holdfast"]).map(drop)
+}
+
+/// Has systemd unmount the storage only after the node has exited. The unit itself names only the default volume.
+fn order_after_mounts(config: &NodeConfig) -> CommandResult {
+    let mounted = MountTable::mounted()?;
+    let mut units = String::new();
+    for volume in config.volumes.values().filter(|path| *path != Path::new(DEFAULT_VOLUME)) {
+        let Some(mount) = mounted.entry_containing(volume) else { continue };
+        let mount_point = mount.mount_point.to_string_lossy();
+        units += &format!(
+            "After={}",
+            run_program("systemd-escape", &["--path", "--suffix=mount", &mount_point])?
+        );
+    }
+    let file = Path::new(MOUNT_ORDER_FILE);
+    if units.is_empty() || file.exists() {
+        return Ok(());
+    }
+    file.parent()
+        .map_or(Ok(()), fs::create_dir_all)
+        .and_then(|()| write_atomically(file, format!("[Unit]\n{units}").as_bytes(), 0o644))
+        .map_err(|error| with_path(file, &error).into())
+}
+
+/// Returns the program's standard output.
+fn run_program(program: &str, arguments: &[&str]) -> anyhow::Result<String> {
+    let output = Command::new(program).args(arguments).stdin(Stdio::null()).output();
+    let output = output.map_err(|error| anyhow!("{program}: {error}"))?;
+    if !output.status.success() {
+        let message = String::from_utf8_lossy(&output.stderr);
+        bail!("`{program} {}` has failed: {}", arguments.join(" "), message.trim());
+    }
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+/// Waits until this host's node runs, and if all others do, until the cluster is healthy. Returns the hosts that are not set
+/// up yet.
+pub async fn wait_for_node(
+    config: &NodeConfig,
+    plan: &ClusterPlan,
+) -> anyhow::Result<Vec<PlannedHost>> {
+    let directory = DataDirectory::at(&config.data_directory);
+    let status = wait_until_running(config, &directory).await?;
+    // A node that has joined once is set up, even if it is down now.
+    let has_joined = |host: &PlannedHost| {
+        status.nodes.iter().any(|node| node.id == host.node && node.incarnation != 0)
+    };
+    let others = plan.hosts().filter(|host| host.id() != config.id && !has_joined(host));
+    let absent =
+        join_all(others.map(async |host| (!listens(host).await).then(|| host.clone()))).await;
+    let absent: Vec<PlannedHost> = absent.into_iter().flatten().collect();
+    if absent.is_empty() {
+        wait_until_settled(&directory).await;
+    }
+    Ok(absent)
+}
+
+async fn wait_until_running(
+    config: &NodeConfig,
+    directory: &DataDirectory,
+) -> anyhow::Result<pb::StatusReply> {
+    let mut progress = ProgressPoller::start(START_TIMEOUT_SECONDS);
+    loop {
+        // The node hands out certificates at this port.
+        let listening = reachability::probe(config.id, config.peer_listen).await.connected;
+        let obstacle = match (read_status(directory).await, listening) {
+            (Ok(status), Ok(_)) => return Ok(status),
+            (Ok(status), Err(_)) => health::assess(&status, HostClock.wall()).headline,
+            (Err(error), _) => error.to_string(),
+        };
+        if progress.has_timed_out() {
+            bail!(
+                "the node does not start: {obstacle}\nSee `journalctl -u holdfast`, and then run this command again"
+            );
+        }
+        progress.pause("waiting for the node to start; `journalctl -u holdfast` has its log").await;
+    }
+}
+
+async fn wait_until_settled(directory: &DataDirectory) {
+    let mut progress = ProgressPoller::start(SETTLE_TIMEOUT_SECONDS);
+    while !progress.has_timed_out() {
+        let obstacle = match read_status(directory).await {
+            Ok(status) => {
+                let verdict = health::assess(&status, HostClock.wall());
+                let is_ready =
+                    |node: &pb::Node| !health::is_absent(node) && node.volume_troubles.is_empty();
+                if verdict.state != HealthState::Down
+                    && !status.nodes.is_empty()
+                    && status.nodes.iter().all(is_ready)
+                {
+                    return;
+                }
+                verdict.headline
+            }
+            Err(error) => error.to_string(),
+        };
+        progress.pause(&obstacle).await;
+    }
+}
+
+async fn read_status(directory: &DataDirectory) -> Result<pb::StatusReply, AdminError> {
+    AdminClient::connect(directory).await?.status().await
+}
