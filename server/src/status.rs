@@ -1,5 +1,6 @@
 //! `holdfast status`: shows one node's view of its cluster.
 
+use anyhow::anyhow;
 use clap::Args;
 use holdfast_admin::health::{self, describe_volume_trouble, volume_troubles};
 use holdfast_admin::pb;
@@ -10,6 +11,7 @@ use holdfast_cli::plural::pluralize;
 use holdfast_cli::{CommandResult, block_on};
 use holdfast_cluster::clock::HostClock;
 use holdfast_cluster::ports::Clock;
+use holdfast_host::certificates::{CertificateDirectory, format_date, parse_pem_certificates};
 use holdfast_proto::types::Guid;
 use serde_json::{Value, json};
 
@@ -42,7 +44,10 @@ enum Verbosity {
 
 pub fn run(arguments: StatusArguments) -> CommandResult {
     block_on(async {
-        let status = arguments.node.connect().await?.status().await?;
+        let connected = arguments.node.connect().await;
+        let mut client =
+            connected.map_err(|error| startup_error(&arguments.node).unwrap_or(error))?;
+        let status = client.status().await?;
         if arguments.json {
             json::print(&status_json(&status));
         } else {
@@ -50,6 +55,21 @@ pub fn run(arguments: StatusArguments) -> CommandResult {
             print!("{}", format_status(&status, verbosity));
         }
         Ok(())
+    })
+}
+
+/// Why a node cannot start, if its certificate has expired. Whatever else cannot be read here, the node's log reports.
+fn startup_error(node: &NodeSelector) -> Option<anyhow::Error> {
+    let config = node.config().ok()?;
+    let (identity, _) = CertificateDirectory::at(config.certificates?).read().ok()?;
+    let end = parse_pem_certificates(identity.as_bytes()).ok()?.first()?.not_after;
+    (end < HostClock.wall()).then(|| {
+        anyhow!(
+            "node {} cannot start, because its certificate expired on {}. Renew it with `holdfast cluster certificates \
+             issue`",
+            config.id.0,
+            format_date(end)
+        )
     })
 }
 

@@ -5,6 +5,7 @@ On the way, `setup` and `join` are refused for each mistake, and are killed at t
 """
 
 import argparse
+import contextlib
 import itertools
 import json
 import os
@@ -84,7 +85,8 @@ def check_refusals_of_setup(host):
 
 def check_questions(host):
     """On a terminal, `setup` needs no options."""
-    answers = "192.0.2.2\n192.0.2.3\n/usr/local/sbin/holdfast-fence\nFILES\nno\n"
+    host.file("/etc/hosts").write_text("192.0.2.3 third\n")
+    answers = "192.0.2.2\nthird\n/usr/local/sbin/holdfast-fence\nFILES\nno\n"
     shown = host.run("script --quiet --command 'holdfast setup' /dev/null", answers, check=False).stdout
     for text in ("node 1 of the cluster FILES", "192.0.2.3, arbiter", "nothing was done"):
         assert text in shown, shown
@@ -161,6 +163,9 @@ def set_up_with_mistakes(site, setup):
     token = lines[third.address].split()[-1]
     assert "is not the storage" in third.run("holdfast join --yes", token, check=False).stderr
     third.run("umount /srv/holdfast")
+    third.run("groupmod --gid 4242 holdfast && usermod --uid 4242 holdfast && chown -R holdfast: /var/lib/holdfast")
+    refusal = third.run("holdfast join --yes", check=False).stderr
+    third.run(refusal.partition("and then this command again:\n")[2] or "false")
     assert "All hosts are set up" in set_up(third, "holdfast join", token)
     assert not join_lines(set_up(first, setup))
 
@@ -220,7 +225,7 @@ def check_drill_with_broken_fence(site):
     for host in site.hosts.values():
         host.file("/usr/local/sbin/holdfast-fence").write_text("#!/bin/sh\nexit 1\n")
     drill = first.run("holdfast drill --yes --wait 3", check=False)
-    assert drill.returncode == 1 and "FAILED: node 2 is not fenced" in drill.stdout, drill
+    assert drill.returncode == 1 and "FAILED: " in drill.stdout, drill
     for host in site.hosts.values():
         install_fence(host)
     said("the drill fails if the fence does")
@@ -237,6 +242,37 @@ def check_drill_needs_all_nodes(site):
     said("the drill is refused while a host is off")
 
 
+@contextlib.contextmanager
+def three_hosts(package=None, debian=None):
+    """A site whose hosts have Holdfast and a fence command installed."""
+    alone("--pid", "--fork", "--kill-child", "--mount-proc")
+    scratch = pathlib.Path(tempfile.mkdtemp(prefix="holdfast-guided-setup-"))
+    for name in ("storage", "hosts"):
+        (scratch / name).mkdir()
+    os.makedirs("/run/netns", exist_ok=True)
+    for folder in ("/run/netns", scratch / "hosts"):
+        run("mount", "-t", "tmpfs", "tmpfs", folder)
+    if package:
+        mount_control_groups()
+    lower = prepare(debian, package, scratch / "hosts") if package else "/"
+    site = Site(scratch / "hosts", scratch / "storage", lower, None if package else binary())
+    try:
+        for number in (1, 2, 3):
+            host = ContainerHost(site, number, package) if package else HostWithoutSystemd(site, number)
+            site.hosts[number] = host
+            host.install()
+            install_fence(host)
+        yield site
+    except BaseException:
+        for host in filter(lambda host: (host.folder / "log").exists(), site.hosts.values()):
+            print(f"-- {host.name}:", *host.log().splitlines()[-15:], sep="\n")
+        raise
+    finally:
+        site.end()
+        run("umount", "--lazy", "--recursive", scratch / "hosts", check=False)
+        shutil.rmtree(scratch, ignore_errors=True)
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--arbiter", action="store_true", help="make the third host an arbiter, and make no mistakes")
@@ -245,27 +281,9 @@ def main():
     arguments = parser.parse_args()
     if bool(arguments.package) != bool(arguments.debian):
         parser.error("--package and --debian need each other")
-    alone("--pid", "--fork", "--kill-child", "--mount-proc")
-    scratch = pathlib.Path(tempfile.mkdtemp(prefix="holdfast-guided-setup-"))
-    for name in ("storage", "hosts"):
-        (scratch / name).mkdir()
-    os.makedirs("/run/netns", exist_ok=True)
-    for folder in ("/run/netns", scratch / "hosts"):
-        run("mount", "-t", "tmpfs", "tmpfs", folder)
-    package = arguments.package
-    if package:
-        mount_control_groups()
-    lower = prepare(arguments.debian, package, scratch / "hosts") if package else "/"
-    site = Site(scratch / "hosts", scratch / "storage", lower, None if package else binary())
-    try:
-        for number in (1, 2, 3):
-            host = site.hosts[number] = (
-                ContainerHost(site, number, package) if package else HostWithoutSystemd(site, number)
-            )
-            host.install()
-            install_fence(host)
+    with three_hosts(arguments.package, arguments.debian) as site:
         setup = manual(PAGE, SETUP_WITH_ARBITER if arguments.arbiter else SETUP)
-        if package or arguments.arbiter:
+        if arguments.package or arguments.arbiter:
             print(set_up_at_once(site, setup))
         else:
             set_up_with_mistakes(site, setup)
@@ -273,16 +291,6 @@ def main():
         if arguments.arbiter:
             print(check_drill_with_broken_fence(site))
         check_drill_needs_all_nodes(site)
-    except BaseException:
-        for host in site.hosts.values():
-            print(
-                f"-- {host.name}:", *(host.log().splitlines()[-15:] if (host.folder / "log").exists() else []), sep="\n"
-            )
-        raise
-    finally:
-        site.end()
-        run("umount", "--lazy", "--recursive", scratch / "hosts", check=False)
-        shutil.rmtree(scratch, ignore_errors=True)
 
 
 if __name__ == "__main__":

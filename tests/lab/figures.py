@@ -248,8 +248,13 @@ def follow_manual(lab):
         yield Result("doctor", "volume and fence pass", True)
     fault = HostFault(lambda *_: by("cephfs.md", first, "holdfast node fence 2 --yes"))
     yield measure_host_fault(lab, "fenced-by-hand", fault, [second])
-    lab.await_health()
-    drill = first.run("holdfast drill --yes --wait 50", check=False)
+
+    def try_drill():
+        """It is refused until the node that was just fenced is in service again."""
+        done = first.run("holdfast drill --yes --wait 50", check=False)
+        return "needs all nodes" not in done.stderr and done
+
+    drill = until("the drill runs", try_drill)
     verdict = re.search(r"^(?:PASSED|FAILED): (.*)", drill.stdout, re.MULTILINE)
     yield Result("drill", verdict[1] if verdict else drill.stderr.strip(), drill.returncode == 0)
     lab.await_health()

@@ -130,8 +130,10 @@ impl Installation<'_> {
         }
         let plan = &self.record.plan;
         let volume = &plan.volume;
-        let found =
-            VolumeIdFile::read(plan.volume_path()).map_err(|error| anyhow!("{volume}: {error}"))?;
+        let read =
+            || VolumeIdFile::read(plan.volume_path()).map_err(|error| anyhow!("{volume}: {error}"));
+        // The node's user may have no access yet, and NFS may give root none.
+        let found = self.account.run(read).or_else(|_| read())?;
         match (found.map(|id_file| id_file.cluster), &self.record.origin) {
             (Some(owner), _) if owner != plan.cluster_id() => {
                 Err(foreign_volume_error(volume, owner))

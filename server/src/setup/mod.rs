@@ -113,8 +113,8 @@ pub fn run_join(arguments: JoinArguments) -> CommandResult {
     let record = match SetupRecord::load(&lock)? {
         Some(record) => {
             // A repetition needs no token, so none is asked for.
-            let may_ask = arguments.token.is_some() || !io::stdin().is_terminal();
-            let token = if may_ask { read_token(arguments.token)? } else { None };
+            let would_ask = arguments.token.is_none() && io::stdin().is_terminal();
+            let token = if would_ask { None } else { read_token(arguments.token)? };
             ensure_same_token(&record, token.as_ref())?;
             record
         }

@@ -24,6 +24,8 @@ use crate::running_cluster::{ClusterUse, RunningCluster};
 use crate::test_cluster::TestCluster;
 use crate::timeline::RoundTimeline;
 
+/// How long the cluster may take to create the share, and to open the file.
+const PREPARATION_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long the client writes before the node is fenced.
 const WARM_UP: Duration = Duration::from_secs(1);
 /// The pause between two writes or reconnects, and so the resolution of the blackout.
@@ -94,7 +96,7 @@ impl Drill {
     /// Fails only if no fence was requested.
     async fn run(mut self) -> anyhow::Result<ExitCode> {
         let mut signals = StopSignals::listen()?;
-        let started = timeout(self.time_limit, self.start_writer());
+        let started = timeout(PREPARATION_TIMEOUT, self.start_writer());
         let started = unless_stopped(&mut signals, async {
             started
                 .await
@@ -232,7 +234,7 @@ async fn fence(
         };
         if Instant::now() >= deadline {
             bail!(
-                "node {node} is not fenced in time: {obstacle}. `holdfast status` on the other nodes shows what they \
+                "node {node} is not fenced in time: {obstacle}\n`holdfast status` on the other nodes shows what they \
                  have tried"
             );
         }
