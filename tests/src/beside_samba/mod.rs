@@ -9,6 +9,7 @@ mod daemon;
 mod idle;
 mod samba;
 mod table;
+mod trees;
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -27,16 +28,18 @@ use cases::{BenchmarkCase, MetricKind};
 use ctdb::CtdbCluster;
 use samba::SambaServer;
 use table::{RoundMeasurement, TableRow};
+use trees::{TreeCase, TreeComparison};
 
 /// Text of `beside-samba --help`.
 pub const LONG_ABOUT: &str = "\
 Compare the speed of Holdfast and of Samba on this machine.
 
-Starts a cluster of three nodes and a Samba server, and runs \"holdfast bench\" on one and the other in turn.
-Prints the table of docs/measurements.md, which takes ten to twenty minutes; --row chooses some of its rows.
+Starts a cluster of three nodes and a Samba server in TMPDIR, and measures one and the other in turn: first
+with real clients on trees of files, then with \"holdfast bench\". Prints the tables of docs/measurements.md,
+which takes about an hour; --row chooses some of their rows, and --row tree those of the first.
 --only, --clients, --spread and --continuously-available choose other rows instead.
-Needs root and the package \"samba\". Rows with persistent handles need Samba 4.25, and rows with CTDB
-the package \"ctdb\".
+Needs root and the packages \"samba\", \"samba-vfs-modules\", \"smbclient\" and \"rclone\". Rows with persistent
+handles need Samba 4.25, and rows with CTDB the package \"ctdb\".
 
 Exit status: 0 everything was measured, 2 something could not be measured.";
 
@@ -64,6 +67,9 @@ pub struct ComparisonArguments {
     /// Time for each measurement in seconds
     #[arg(long, value_name = "S", default_value_t = 2, value_parser = clap::value_parser!(u64).range(1..=600))]
     seconds: u64,
+    /// Make the trees so many times as large
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=100))]
+    tree_scale: u64,
     /// Spread the clients over the three nodes. They work in one directory
     #[arg(long)]
     spread: bool,
@@ -76,6 +82,15 @@ pub struct ComparisonArguments {
 }
 
 impl ComparisonArguments {
+    fn selected_tree_cases(&self) -> Vec<TreeCase> {
+        let is_whole_table = self.selected_cases().is_none();
+        let mut cases = trees::all_cases();
+        cases.retain(|case| {
+            is_whole_table || self.rows.iter().any(|text| case.title.contains(text))
+        });
+        cases
+    }
+
     /// The rows that the options choose. None if they choose nothing, which stands for the whole table.
     fn selected_cases(&self) -> Option<Vec<BenchmarkCase>> {
         if !self.rows.is_empty() {
@@ -136,7 +151,8 @@ struct HoldfastTargets {
 
 async fn compare(arguments: &ComparisonArguments) -> anyhow::Result<()> {
     let chosen = arguments.selected_cases();
-    if chosen.as_ref().is_some_and(Vec::is_empty) {
+    let tree_cases = arguments.selected_tree_cases();
+    if chosen.as_ref().is_some_and(Vec::is_empty) && tree_cases.is_empty() {
         bail!("no row has such a title: docs/measurements.md lists them");
     }
     let old_cluster = match &arguments.old {
@@ -157,9 +173,24 @@ async fn compare(arguments: &ComparisonArguments) -> anyhow::Result<()> {
         current: BenchmarkTarget::of_cluster(&cluster),
         old: old_cluster.as_ref().map(BenchmarkTarget::of_cluster),
     };
-    let failed =
-        print_table(arguments, &holdfast, cluster.directory(), &chosen.unwrap_or_else(cases::all))
-            .await?;
+    let home = cluster.directory().join("samba");
+    let samba = SambaServer::start(&home, &home, "").await?;
+    let mut failed = 0;
+    if !tree_cases.is_empty() {
+        let comparison = TreeComparison {
+            samba: &samba,
+            cluster: &cluster,
+            old_cluster: old_cluster.as_ref(),
+            rounds: arguments.rounds,
+            scale: arguments.tree_scale,
+        };
+        failed += comparison.print_table(&tree_cases).await;
+    }
+    let cases = chosen.unwrap_or_else(cases::all);
+    if !cases.is_empty() {
+        failed += print_table(arguments, &holdfast, &samba, cluster.directory(), &cases).await?;
+    }
+    drop(samba);
     cluster.stop().await?;
     if let Some(old_cluster) = old_cluster {
         old_cluster.stop().await?;
@@ -167,22 +198,21 @@ async fn compare(arguments: &ComparisonArguments) -> anyhow::Result<()> {
     if failed > 0 { Err(anyhow!("measurements that failed: {failed}")) } else { Ok(()) }
 }
 
-/// Starts the peers in `directory`, and measures each case. Returns the number of cases that failed.
+/// Starts CTDB in `directory` if a case needs it, and measures each case. Returns the number of cases that failed.
 async fn print_table(
     arguments: &ComparisonArguments,
     holdfast: &HoldfastTargets,
+    samba: &SambaServer,
     directory: &Path,
     cases: &[BenchmarkCase],
 ) -> anyhow::Result<usize> {
-    let home = directory.join("samba");
-    let samba = [SambaServer::start(&home, &home, "").await?];
     let needs_ctdb = cases.iter().any(|case| case.is_beside_ctdb);
     let ctdb = if needs_ctdb { CtdbCluster::start(&directory.join("ctdb")).await? } else { None };
     println!("\n{}", table::headings(holdfast.old.is_some()));
     let mut failed = 0;
     for case in cases {
         let servers: &[SambaServer] = match &ctdb {
-            _ if !case.is_beside_ctdb => &samba,
+            _ if !case.is_beside_ctdb => std::slice::from_ref(samba),
             Some(ctdb) => &ctdb.servers,
             None => {
                 println!("| {} | CTDB is not installed |", case.title);

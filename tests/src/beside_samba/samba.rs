@@ -3,7 +3,7 @@
 use std::fs;
 use std::io::Write;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, anyhow};
@@ -15,6 +15,8 @@ use crate::client::TestAccount;
 pub struct SambaServer {
     _smbd: SambaDaemon,
     pub address: SocketAddr,
+    /// Has a directory for each share.
+    pub storage: PathBuf,
 }
 
 impl SambaServer {
@@ -47,7 +49,7 @@ impl SambaServer {
                 .arg(&file),
         )?;
         smbd.wait_until(|| TcpStream::connect(address).is_ok()).await?;
-        Ok(SambaServer { _smbd: smbd, address })
+        Ok(SambaServer { _smbd: smbd, address, storage: storage.to_owned() })
     }
 }
 
@@ -58,12 +60,15 @@ pub enum SambaShare {
     Ordinary,
     /// Writes are synced.
     Synced,
+    /// Samba's nearest to a continuously available share of Holdfast: synced writes, and its module for syncs of names.
+    Stable,
     /// Handles can be persistent.
     Persistent,
 }
 
 impl SambaShare {
-    const ALL: [SambaShare; 3] = [SambaShare::Ordinary, SambaShare::Synced, SambaShare::Persistent];
+    const ALL: [SambaShare; 4] =
+        [SambaShare::Ordinary, SambaShare::Synced, SambaShare::Stable, SambaShare::Persistent];
 
     pub fn name(self) -> String {
         format!("{self:?}")
@@ -73,6 +78,7 @@ impl SambaShare {
         match self {
             SambaShare::Ordinary => "",
             SambaShare::Synced => "sync always = yes",
+            SambaShare::Stable => "sync always = yes\nstrict sync = yes\nvfs objects = syncops",
             SambaShare::Persistent => "continuous availability = yes",
         }
     }
