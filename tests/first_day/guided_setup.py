@@ -180,6 +180,17 @@ def set_up_at_once(site, setup):
     return output
 
 
+def check_linked_volume(site):
+    """systemd must stop the node before the mount that the link leads to."""
+    for host in site.hosts.values():
+        host.run("ln -s /srv/holdfast /srv/link")
+    set_up_at_once(site, f"{SETUP} --volume /srv/link")
+    for host in site.hosts.values():
+        order = host.run("cat /etc/systemd/system/holdfast.service.d/volume.conf").stdout
+        assert order == "[Unit]\nAfter=srv-holdfast.mount\n", order
+    said("the unit is ordered after the mount of a linked volume")
+
+
 def first_line_of_status(host):
     return host.run("holdfast status").stdout.splitlines()[0]
 
@@ -276,12 +287,16 @@ def three_hosts(package=None, debian=None):
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--arbiter", action="store_true", help="make the third host an arbiter, and make no mistakes")
+    parser.add_argument("--linked-volume", action="store_true", help="only set up a volume that is a symbolic link")
     parser.add_argument("--package", type=pathlib.Path, help="file that packaging/build-deb has made")
     parser.add_argument("--debian", type=pathlib.Path, help="folder with a clean Debian that has systemd")
     arguments = parser.parse_args()
     if bool(arguments.package) != bool(arguments.debian):
         parser.error("--package and --debian need each other")
     with three_hosts(arguments.package, arguments.debian) as site:
+        if arguments.linked_volume:
+            check_linked_volume(site)
+            return
         setup = manual(PAGE, SETUP_WITH_ARBITER if arguments.arbiter else SETUP)
         if arguments.package or arguments.arbiter:
             print(set_up_at_once(site, setup))

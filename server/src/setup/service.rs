@@ -54,7 +54,8 @@ fn order_after_mounts(config: &NodeConfig) -> CommandResult {
     let mounted = MountTable::mounted()?;
     let mut units = String::new();
     for volume in config.volumes.values().filter(|path| *path != Path::new(DEFAULT_VOLUME)) {
-        let Some(mount) = mounted.entry_containing(volume) else { continue };
+        let path = volume.canonicalize().map_err(|error| with_path(volume, &error))?;
+        let Some(mount) = mounted.entry_containing(&path) else { continue };
         let mount_point = mount.mount_point.to_string_lossy();
         units += &format!(
             "After={}",
