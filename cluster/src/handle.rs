@@ -11,6 +11,7 @@ use tokio::sync::Notify;
 
 use crate::change::ChangeFeed;
 use crate::command::{Command, DutyId, NodeIncarnation, SubmitId};
+use crate::command::{FileLocation, LocatedDirectory, OpenTerms};
 use crate::members::{MemberChange, MemberChangeStatus, MemberInfo};
 use crate::outcome::Outcome;
 use crate::peer::{NoPeerReply, PeerReply, PeerRequest};
@@ -55,6 +56,14 @@ pub trait Cluster: Send + Sync {
     /// True if the open of `command` can be served as a [`crate::state::TransientOpen`], which nothing records.
     /// Otherwise the command has to be submitted.
     async fn allows_transient_open(&self, command: &Command) -> Result<bool, SubmitError>;
+    /// True if a delegation covers the creation of a file at `location`. Waits for one that is worth requesting first.
+    async fn may_create_without_log(
+        &self,
+        terms: &OpenTerms,
+        location: &FileLocation,
+    ) -> Result<bool, SubmitError>;
+    /// Reports the keys and names of the subdirectories that a client has listed, so that their delegations can precede a walk.
+    fn record_listing(&self, listed: &LocatedDirectory, subdirectories: &[(FileKey, String)]);
     /// True if a delegation keeps other nodes from renaming or deleting the file of `open`, which must have a single name.
     /// The replica is then current for that file. Counts as a use of the delegation.
     fn delegation_covers_open(&self, open: OpenId) -> bool;

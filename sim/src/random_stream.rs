@@ -47,6 +47,8 @@ pub enum RandomStream {
     StoragePathLosses = 0x0070_4a6e,
     StorageFaults = 0x00ce_9f50,
 
+    DelegatedTrees = 0x0007_4ee5,
+
     // Focused runs and situations.
     DelayOnlyRun = 0x00ca_1b00,
     DelayOnlyWorkload = 0x00de_460f,

@@ -16,7 +16,7 @@ from smbprotocol.create_contexts import CreateContextName, SMB2CreateContextRequ
 from smbprotocol.open import CreateOptions, ImpersonationLevel, Open
 
 # With this value of HOLDFAST_LOG, a node logs each delegation that it asks for.
-LOG_DELEGATIONS = "info,holdfast_cluster::raft::deciding=debug,holdfast_cluster::delegation::router=debug"
+LOG_DELEGATIONS = "info,holdfast_cluster::raft::deciding=debug,holdfast_cluster::delegation=debug"
 DELEGATION_REQUESTED = re.compile("asked to decide alone|requested the delegation of a directory")
 PLAIN_OPEN = {"persistent": False, "durable": False, "lease": 0}
 

@@ -101,6 +101,7 @@ const NODE_LAYERS: &[&str] = &[
     "change_notify",
     "change_listeners",
     "recycling",
+    "lost_names",
     "duties",
     "opens",
     "tasks",

@@ -10,6 +10,7 @@ use std::sync::{Arc, OnceLock};
 use holdfast_proto::types::{CompletionFilter, FileKey};
 
 use crate::command::FileLocation;
+use crate::state::DelegationScope;
 
 /// A change, with the names that it concerns.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -24,9 +25,8 @@ pub enum DirectoryChange {
     Modified { location: FileLocation, filter: CompletionFilter },
     /// The directory is delete pending. Watches on it report that, and nothing after it.
     DeletePending { dir: FileKey },
-    /// The holder has returned the delegation of `dir`. Its changes there were not reported to other nodes, which had
-    /// no watches on it.
-    DelegationReturned { dir: FileKey },
+    /// The delegation of `dir` has ended. Its holder's changes were not reported to other nodes, which had no watches there.
+    DelegationReturned { dir: FileKey, scope: DelegationScope },
     /// Changes that no node can report exactly, for example because their node has failed. Anything in `parents` may
     /// have had the kinds of change in `filter`. `ancestors` are the directories above `parents`.
     Unknown { parents: BTreeSet<FileKey>, ancestors: BTreeSet<FileKey>, filter: CompletionFilter },

@@ -35,7 +35,7 @@ pub use domain::{
 };
 pub use holdfast_proto::types::Privileges;
 pub use lease_name::{LeaseInstance, LeaseName};
-pub use location::{DirectoryVersion, FileLocation, NameVersion};
+pub use location::{DirectoryVersion, FileLocation, LocatedDirectory, NameVersion};
 pub use nodes::{FenceProof, NodeIdentity, StorageClient};
 pub use recorded_file::RecordedFile;
 pub use settings::{
@@ -764,6 +764,26 @@ pub enum Command {
     DelegateShared {
         dir: FileKey,
         location: FileLocation,
+    },
+    /// Like [`Command::Delegate`], for a directory with everything beneath it. The delegations that the node has there
+    /// become part of it.
+    DelegateTree {
+        dir: FileKey,
+        location: FileLocation,
+    },
+    /// Like [`Command::Delegate`], for several directories. Those that cannot be delegated are skipped.
+    DelegateDirectories {
+        directories: Vec<LocatedDirectory>,
+    },
+    /// Returns delegations under which the submitting node has nothing to record.
+    ReturnDelegations {
+        directories: Vec<FileKey>,
+    },
+    /// Has the log close the opens in `files`, which delete their names, if the submitting node is lost before it has
+    /// done that under its delegation.
+    PromiseDeletions {
+        files: Vec<RecordedFile>,
+        withdrawn: Vec<FileKey>,
     },
     /// Moves the state of files from the submitting node's delegated state into the log, which decides about them from
     /// then on.

@@ -412,6 +412,40 @@ planted_bugs! {
     ReplacedNameMissing = "replaced-name-missing",
     /// A request whose lookup is out of date again and again does not reserve its path.
     PathNeverReserved = "path-never-reserved",
+    /// A tree is delegated although another node has an open, a storage step or a waiting request in it.
+    TreeDelegatedWhileUsed = "tree-delegated-while-used",
+    /// A tree is delegated although another node holds a directory in it.
+    TreeOverForeignDelegation = "tree-over-foreign-delegation",
+    /// A tree is delegated while a directory in it is being renamed.
+    TreeDelegatedDuringMove = "tree-delegated-during-move",
+    /// A directory is delegated although it lies in a delegated tree.
+    DirectoryDelegatedInTree = "directory-delegated-in-tree",
+    /// The rename of a directory does not recall the tree that contains it.
+    DirectoryMovesInTree = "directory-moves-in-tree",
+    /// The open of a directory's stream does not recall the directory.
+    StreamIgnoresDirectoryHolder = "stream-ignores-directory-holder",
+    /// A transient open of a directory overlooks that another node may be creating or deleting it.
+    DelegatedDirectoryLooksIdle = "delegated-directory-looks-idle",
+    /// The watch of a tree is known only to its own node.
+    TreeWatchedAlone = "tree-watched-alone",
+    /// The holder of a directory's name opens the directory without holding that, too.
+    DirectoryOpenedWithoutDelegation = "directory-opened-without-delegation",
+    /// The holder of a directory opens it for changes without holding its name.
+    DirectoryChangedWithoutName = "directory-changed-without-name",
+    /// A directory stays in the delegated state although the log decides about a name in it.
+    DirectoryApartFromEntries = "directory-apart-from-entries",
+    /// A directory is created without the log although no delegation covers its content.
+    DirectoryBornUndelegated = "directory-born-undelegated",
+    /// A command goes to the log while a delegated step creates or deletes its directory.
+    SubmittedBeneathDelegatedStep = "submitted-beneath-delegated-step",
+    /// A deletion on a continuously available share is confirmed without a promise in the log.
+    DeletionNotPromised = "deletion-not-promised",
+    /// The promise of a deletion stays after the deletion was cancelled or has failed.
+    PromiseNotWithdrawn = "promise-not-withdrawn",
+    /// The deletions that a lost node has promised are not carried out.
+    PromisedDeletionLost = "promised-deletion-lost",
+    /// Nobody syncs the names that a lost holder of a delegation has changed.
+    LostHoldersNamesUnsynced = "lost-holders-names-unsynced",
 }
 
 impl PlantedBug {

@@ -93,6 +93,10 @@ pub const GUARDS: u32 = RELEASE_0_4;
 /// The version since which a shadow copy set names the ClientGuid of its client.
 pub const SHADOW_COPY_CLIENT_GUIDS: u32 = RELEASE_0_4;
 
+/// The version since which delegations cover whole volumes, new trees, the opens of directories, and names on continuously
+/// available shares.
+pub const WIDE_DELEGATION: u32 = RELEASE_0_4;
+
 impl ShareSettings {
     /// The version that introduced the newest of the settings that are in use.
     fn required_version(&self) -> u32 {
@@ -192,6 +196,10 @@ impl Command {
             Command::BreakHandles { .. } => SECURITY_BREAKS,
             Command::AfterSteps { .. } => STAGED_CREATES,
             Command::DelegateShared { .. } => SHARED_DELEGATION,
+            Command::DelegateTree { .. }
+            | Command::DelegateDirectories { .. }
+            | Command::ReturnDelegations { .. }
+            | Command::PromiseDeletions { .. } => WIDE_DELEGATION,
             Command::CloseDisconnected { .. } => ADMINISTRATIVE_CLOSES,
             Command::RecordVolumeGuid { .. } => VOLUME_IDS,
             Command::RecordCoherence { .. } => COHERENCE,

@@ -3,7 +3,8 @@
 //! - [`machine`] holds the delegated state, and determines where each command is decided. It does no I/O.
 //! - [`recording`] moves delegated state into the log: single files, or all files of a delegation that is returned.
 //! - [`claiming`] exchanges claims of single files with other nodes, in directories that several of them use.
-//! - [`router`] takes each command to where it is decided, and requests, recalls and returns delegations.
+//! - [`router`] takes each command to where it is decided, and recalls delegations.
+//! - [`maintenance`] requests and returns delegations in the background.
 //!
 //! The replicated state records which incarnation holds which directory ([`crate::state::Delegation`]). The rules and
 //! their reasons are in `docs/design/delegation.md`.
@@ -14,5 +15,6 @@
 
 pub mod claiming;
 pub mod machine;
+pub mod maintenance;
 mod recording;
 pub mod router;

@@ -1,5 +1,5 @@
 //! Moves delegated state into the Raft log: single files, or all open files of a directory whose delegation is
-//! returned.
+//! returned. Also submits the promises of deletions.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -8,12 +8,14 @@ use std::time::Duration;
 use holdfast_proto::types::FileKey;
 use tokio::time::{Instant, sleep};
 
+use super::machine::{PromiseUpdate, Recording};
 use crate::command::{Command, RecordedFile};
 use crate::handle::SubmitError;
 use crate::outcome::{CommandRefusal, Outcome};
 use crate::planted::{self, PlantedBug};
 use crate::raft::submit::submitter::CommandSubmitter;
-use crate::sometimes;
+use crate::state::limits;
+use crate::{sometimes, task};
 
 /// How long one attempt to record files may take.
 const SUBMIT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -46,10 +48,7 @@ pub async fn return_delegation(
     dir: FileKey,
 ) -> Result<(), SubmitError> {
     let replica = &submitter.replica;
-    // The end of a deletion would break a lease that the next user of the directory gets.
-    if !planted::is(PlantedBug::ReturnOvertakesEnd) {
-        submitter.deferred_ends.wait_until_submitted().await;
-    }
+    wait_for_deferred_ends(submitter).await;
     let files = replica.wait_for_delegated(|machine| machine.files_to_record_for_return(dir));
     let Some(files) = files.await else { return Ok(()) };
     sometimes!("delegated_directory_is_returned_with_open_files", !files.is_empty());
@@ -59,7 +58,90 @@ pub async fn return_delegation(
     result
 }
 
-/// Freezes `files`, waits for their storage steps, and records their state. The last entry also returns the delegation
+/// Returns delegations that are marked as being returned. Those without files to record share their entries.
+pub fn return_in_background(submitter: &Arc<CommandSubmitter>, dirs: Vec<FileKey>) {
+    let (unused, used): (Vec<_>, Vec<_>) = dirs.into_iter().partition(|dir| {
+        submitter.replica.delegated_satisfies(|machine| machine.may_return_in_batch(*dir))
+    });
+    // Errors are ignored here: they mean that this incarnation has ended.
+    for dir in used {
+        let submitter = Arc::clone(submitter);
+        task::spawn(async move { return_delegation(&submitter, dir).await });
+    }
+    if !unused.is_empty() {
+        let submitter = Arc::clone(submitter);
+        task::spawn(async move { return_unused(&submitter, &unused).await });
+    }
+}
+
+async fn return_unused(submitter: &CommandSubmitter, dirs: &[FileKey]) -> Result<(), SubmitError> {
+    wait_for_deferred_ends(submitter).await;
+    for batch in dirs.chunks(limits::RETURNED_BATCH) {
+        let command = Command::ReturnDelegations { directories: batch.to_vec() };
+        while submit_until_known(submitter, &command).await? != Outcome::Done {
+            sleep(CONFLICT_RETRY_INTERVAL).await;
+        }
+        let now = submitter.clock.boot();
+        submitter.replica.with_delegated(|machine| {
+            batch.iter().for_each(|dir| machine.finish_return(*dir, now))
+        });
+    }
+    Ok(())
+}
+
+/// The end of a deletion would break a lease that the next user of its directory gets.
+async fn wait_for_deferred_ends(submitter: &CommandSubmitter) {
+    if !planted::is(PlantedBug::ReturnOvertakesEnd) {
+        submitter.deferred_ends.wait_until_submitted().await;
+    }
+}
+
+/// Brings the log's promises of deletions up to date. If it has no room for a new one, it gets the file instead.
+///
+/// # Errors
+/// This incarnation has ended.
+pub async fn update_promises(
+    submitter: &Arc<CommandSubmitter>,
+    update: PromiseUpdate,
+) -> Result<(), SubmitError> {
+    sometimes!("deletion_is_promised_or_withdrawn");
+    let is_new =
+        matches!(&update.command, Command::PromiseDeletions { files, .. } if !files.is_empty());
+    let mut outcome = submit_until_known(submitter, &update.command).await?;
+    while outcome != Outcome::Done && !is_new {
+        sleep(CONFLICT_RETRY_INTERVAL).await;
+        outcome = submit_until_known(submitter, &update.command).await?;
+    }
+    submitter.replica.finish_delegated_work(|machine| machine.finish_promise_update(&update));
+    match outcome {
+        Outcome::Done => Ok(()),
+        _ => record_files(submitter, update.files).await,
+    }
+}
+
+/// Submits a command under one id until its outcome is known, so that it is applied once at most.
+///
+/// # Errors
+/// This incarnation has ended.
+pub async fn submit_until_known(
+    submitter: &CommandSubmitter,
+    command: &Command,
+) -> Result<Outcome, SubmitError> {
+    let id = submitter.next_id();
+    loop {
+        match submitter.submit_as(id, command.clone(), SUBMIT_TIMEOUT).await {
+            Ok(Outcome::Refused(CommandRefusal::NodeGone)) => return Err(SubmitError::Ended),
+            Err(SubmitError::Unknown) => {
+                tracing::warn!(
+                    "cannot record a change of delegations because no leader replies: trying again"
+                );
+            }
+            result => return result,
+        }
+    }
+}
+
+/// Waits for the storage steps of `files`, freezes them, and records their state. The last entry also returns the delegation
 /// of `returned_dir`.
 async fn move_to_log(
     submitter: &Arc<CommandSubmitter>,
@@ -67,10 +149,9 @@ async fn move_to_log(
     returned_dir: Option<FileKey>,
 ) -> Result<(), SubmitError> {
     let replica = &submitter.replica;
-    replica.wait_for_delegated(|machine| machine.try_start_recording(files).then_some(())).await;
-    let states = replica.wait_for_delegated(|machine| machine.states_to_record(files));
-    let Some(states) = states.await else { return Ok(()) };
-    let mut parts = split_into_entries(states);
+    let recording = replica.wait_for_delegated(|machine| machine.try_begin_recording(files));
+    let Some(Recording { keys, files }) = recording.await else { return Ok(()) };
+    let mut parts = split_into_entries(files);
     let last = parts.pop().unwrap_or_default();
     for files in parts {
         submit_until_recorded(submitter, files, None).await?;
@@ -78,7 +159,7 @@ async fn move_to_log(
     if !last.is_empty() || returned_dir.is_some() {
         submit_until_recorded(submitter, last, returned_dir).await?;
     }
-    replica.finish_recording(files);
+    replica.finish_recording(&keys);
     Ok(())
 }
 
@@ -101,40 +182,32 @@ fn split_into_entries(files: Vec<RecordedFile>) -> Vec<Vec<RecordedFile>> {
 
 /// Submits `files` until they are recorded. Meanwhile no command about them is decided.
 ///
-/// A retry after an unknown outcome keeps its submit id: recording a state twice would reopen closed files. A refused
-/// batch is halved until the conflicting file is isolated. Once conflicts have lasted for [`CONFLICT_TIMEOUT`], such a
+/// A refused batch is halved until the conflicting file is isolated. Once conflicts have lasted for [`CONFLICT_TIMEOUT`], such a
 /// file is left out, and its opens are lost. Only the last batch carries `returned_dir`.
 async fn submit_until_recorded(
     submitter: &Arc<CommandSubmitter>,
     files: Vec<RecordedFile>,
     returned_dir: Option<FileKey>,
 ) -> Result<(), SubmitError> {
-    let mut parts = vec![(submitter.next_id(), files)];
+    let mut parts = vec![files];
     let mut first_conflict_at = None;
-    while let Some((id, mut files)) = parts.pop() {
-        let returned_dir = returned_dir.filter(|_| parts.is_empty());
-        let command =
-            Command::RecordFiles { files: files.clone(), returned_directory: returned_dir };
-        match submitter.submit_as(id, command, SUBMIT_TIMEOUT).await {
-            Ok(Outcome::Refused(CommandRefusal::NodeGone)) => return Err(SubmitError::Ended),
-            Ok(Outcome::Refused(_)) if files.len() > 1 => {
+    while let Some(mut files) = parts.pop() {
+        let returned_directory = returned_dir.filter(|_| parts.is_empty());
+        let command = Command::RecordFiles { files: files.clone(), returned_directory };
+        match submit_until_known(submitter, &command).await? {
+            Outcome::Refused(_) if files.len() > 1 => {
                 let rest = files.split_off(files.len() / 2);
-                parts.extend([rest, files].map(|files| (submitter.next_id(), files)));
+                parts.extend([rest, files]);
             }
-            Ok(Outcome::Refused(refusal)) => {
+            Outcome::Refused(refusal) => {
                 sleep(CONFLICT_RETRY_INTERVAL).await;
                 if first_conflict_at.get_or_insert_with(Instant::now).elapsed() >= CONFLICT_TIMEOUT
                 {
                     log_dropped_opens(&std::mem::take(&mut files), refusal);
                 }
-                parts.push((submitter.next_id(), files));
+                parts.push(files);
             }
-            Ok(_) => {}
-            Err(SubmitError::Ended) => return Err(SubmitError::Ended),
-            Err(SubmitError::Unknown) => {
-                tracing::warn!("cannot record delegated files in the log: trying again");
-                parts.push((id, files));
-            }
+            _ => {}
         }
     }
     Ok(())

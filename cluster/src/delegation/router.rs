@@ -9,7 +9,9 @@ use holdfast_proto::types::FileKey;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::claiming::{self, RETURN_REPLY_TIMEOUT};
-use super::machine::{CommandFootprint, CommandRoute, DelegatedMachine};
+use super::machine::{
+    CommandFootprint, CommandRoute, CreateTarget, DelegatedMachine, PromiseUpdate,
+};
 use super::recording;
 use crate::command::{Command, NodeIncarnation, SubmitId};
 use crate::handle::{Cluster, SubmitError};
@@ -18,7 +20,6 @@ use crate::peer::{PeerReply, PeerRequest};
 use crate::planted::{self, PlantedBug};
 use crate::raft::submit::read_batches::ReadIndexBatcher;
 use crate::raft::submit::submitter::CommandSubmitter;
-use crate::shared_ticks;
 use crate::sometimes;
 use crate::state::{ClusterState, TransientOpen};
 use crate::task;
@@ -28,12 +29,6 @@ const RECALL_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 const RECALL_RETRY_INTERVAL: Duration = Duration::from_millis(20);
 /// A holder that has not replied for this long is reported to the leader, which may have it fenced.
 const HOLDER_SILENCE_MAX: Duration = Duration::from_secs(5);
-/// Timeout of one attempt to submit [`Command::Delegate`].
-const DELEGATE_SUBMIT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Interval of [`run_maintenance`] while delegated files are in use.
-const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(50);
-/// Additional pause of [`run_maintenance`] while no delegated file is in use. A delegated decision ends it early.
-const IDLE_MAINTENANCE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Routes the commands of one incarnation.
 pub struct CommandRouter<'a> {
@@ -54,6 +49,9 @@ impl CommandRouter<'_> {
         mut command: Command,
         limit: Duration,
     ) -> Result<Outcome, SubmitError> {
+        if let Some(create) = CreateTarget::of(&command) {
+            self.await_delegation(create, limit).await?;
+        }
         self.claim_if_useful(&command).await;
         let mut deadline = Instant::now() + limit;
         let replica = &self.submitter.replica;
@@ -62,9 +60,10 @@ impl CommandRouter<'_> {
             let work_ended = replica.delegated_work_ended.notified();
             let now = self.submitter.clock.boot();
             command = match replica.decide(command, now) {
-                CommandRoute::Decided { outcome, stale_listings } => {
-                    for dir in stale_listings {
-                        Box::pin(self.break_directory_leases(dir, limit)).await?;
+                CommandRoute::Decided { outcome, stale_listings, promise_update } => {
+                    if promise_update.is_some() || !stale_listings.is_empty() {
+                        Box::pin(self.complete_in_log(stale_listings, promise_update, limit))
+                            .await?;
                     }
                     return Ok(outcome);
                 }
@@ -104,7 +103,7 @@ impl CommandRouter<'_> {
                     if blocking_delegation.is_none()
                         && log_outcome != Outcome::Refused(CommandRefusal::Delegated)
                     {
-                        self.request_delegation_if_due(&command);
+                        self.request_delegation_if_due(&command, Some(&log_outcome));
                         return Ok(log_outcome);
                     }
                     if let Some(dir) = blocking_delegation {
@@ -118,6 +117,54 @@ impl CommandRouter<'_> {
                 return Err(SubmitError::Unknown);
             }
         }
+    }
+
+    /// Requests a delegation that is likely to serve this CREATE and further ones, and waits for the outcome.
+    pub async fn await_delegation(
+        &self,
+        create: CreateTarget<'_>,
+        limit: Duration,
+    ) -> Result<(), SubmitError> {
+        let replica = &self.submitter.replica;
+        let now = self.submitter.clock.boot();
+        if replica.request_delegations(|machine| machine.request_before(create, now)) != Some(true)
+        {
+            return Ok(());
+        }
+        sometimes!("create_waits_for_its_delegation");
+        let answered = async {
+            replica
+                .wait_for_delegated(|machine| {
+                    (!machine.is_awaiting_delegation(create)).then_some(())
+                })
+                .await;
+        };
+        // A delegation needs a leader, like the command itself.
+        Box::pin(timeout(limit, self.unless_ended(answered)))
+            .await
+            .map_err(|_| SubmitError::Unknown)?
+    }
+
+    /// Submits what has to precede the response to a delegated decision. Each entry has its own task, so it continues if the
+    /// caller is cancelled.
+    async fn complete_in_log(
+        &self,
+        stale_listings: BTreeSet<FileKey>,
+        promise_update: Option<PromiseUpdate>,
+        limit: Duration,
+    ) -> Result<(), SubmitError> {
+        let updating = promise_update.map(|update| {
+            let submitter = Arc::clone(self.submitter);
+            task::spawn(async move { recording::update_promises(&submitter, update).await })
+        });
+        for dir in stale_listings {
+            self.break_directory_leases(dir, limit).await?;
+        }
+        let Some(updating) = updating else { return Ok(()) };
+        timeout(limit, updating)
+            .await
+            .map_err(|_| SubmitError::Unknown)?
+            .map_err(|_| SubmitError::Ended)?
     }
 
     /// The directory to recall after an outcome. A reconnect that finds no open may have missed one that another node has not
@@ -135,7 +182,7 @@ impl CommandRouter<'_> {
     async fn claim_if_useful(&self, command: &Command) {
         if claiming::claim_if_useful(self.cluster, self.submitter, command).await {
             // The other nodes may have left the directory.
-            self.request_delegation_if_due(command);
+            self.request_delegation_if_due(command, None);
         }
     }
 
@@ -159,6 +206,7 @@ impl CommandRouter<'_> {
         sometimes!("step_decided_alone_breaks_a_directory_lease");
         let submitter = Arc::clone(self.submitter);
         let breaking = task::spawn(async move {
+            recording::record_files(&submitter, BTreeSet::from([dir])).await?;
             loop {
                 match submitter.submit(Command::BreakDirectoryLeases { dir }, limit).await {
                     Err(SubmitError::Unknown) => {}
@@ -202,7 +250,10 @@ impl CommandRouter<'_> {
             let read_index = Box::pin(self.read_batcher.join(self.submitter.read_index(limit)));
             timeout(limit, read_index).await.map_err(|_| SubmitError::Unknown)??;
         }
-        self.request_delegation_if_due(command);
+        // A look at the attributes of a directory is no work in it.
+        if !open.directory {
+            self.request_delegation_if_due(command, None);
+        }
         let is_allowed = is_allowed();
         sometimes!("transient_open_was_allowed_only_by_an_old_state", !is_allowed);
         Ok(is_allowed)
@@ -286,18 +337,13 @@ impl CommandRouter<'_> {
         Ok(())
     }
 
-    /// Requests the delegation of the directory of `command` in the background, if this node uses that directory
-    /// repeatedly. `command` itself does not wait for the delegation.
-    fn request_delegation_if_due(&self, command: &Command) {
+    /// Requests a delegation for further commands like `command`, if one is due. `command` itself does not wait for it.
+    fn request_delegation_if_due(&self, command: &Command, log_outcome: Option<&Outcome>) {
         let now = self.submitter.clock.boot();
-        let candidate = self
-            .submitter
-            .replica
-            .with_delegated(|machine| machine.delegation_to_request(command, now));
-        if let Some(request) = candidate.flatten() {
-            let submitter = Arc::clone(self.submitter);
-            task::spawn(async move { acquire_delegation(&submitter, request).await });
-        }
+        self.submitter.replica.request_delegations(|machine| {
+            log_outcome.into_iter().for_each(|outcome| machine.record_outcome(outcome, now));
+            machine.request_after(command, now);
+        });
     }
 
     /// Handles a recall: returns the delegation of `dir`. After [`RETURN_REPLY_TIMEOUT`] this fails with
@@ -326,53 +372,6 @@ impl CommandRouter<'_> {
         }
         self.cluster.wait_for_state(is_returned).await;
         Ok(())
-    }
-}
-
-/// Periodically records the files that are due, returns idle delegations, and renews a delegation when its ids run low.
-pub async fn run_maintenance(submitter: Arc<CommandSubmitter>) {
-    loop {
-        if !submitter.replica.delegated_satisfies(|machine| !machine.is_unused()) {
-            // No delegated file is in use, so only idle delegations are left to return. That is not urgent.
-            let _ =
-                timeout(IDLE_MAINTENANCE_INTERVAL, submitter.replica.delegated_decision()).await;
-        }
-        shared_ticks::sleep(MAINTENANCE_INTERVAL).await;
-        let now = submitter.clock.boot();
-        let due = submitter.replica.with_delegated(|machine| machine.due_for_recording(now));
-        if let Some(files) = due.filter(|files| !files.is_empty()) {
-            sometimes!("durable_open_is_recorded_late");
-            let submitter = Arc::clone(&submitter);
-            // Errors are ignored here and below: they mean that this incarnation has ended.
-            task::spawn(async move { recording::record_files(&submitter, files).await });
-        }
-        let idle = submitter.replica.with_delegated(|machine| machine.start_returning_idle(now));
-        for dir in idle.unwrap_or_default() {
-            sometimes!("idle_directory_is_returned");
-            let submitter = Arc::clone(&submitter);
-            task::spawn(async move { recording::return_delegation(&submitter, dir).await });
-        }
-        let renewal = submitter.replica.with_delegated(|machine| machine.delegation_to_renew());
-        if let Some((dir, location)) = renewal.flatten() {
-            let submitter = Arc::clone(&submitter);
-            task::spawn(async move {
-                acquire_delegation(&submitter, Command::Delegate { dir, location }).await
-            });
-        }
-    }
-}
-
-/// Submits a request for a delegation, unless another request is in flight. If it is refused, commands are
-/// still decided in the log. The submit is retried until its outcome is known, because [`FootprintPin`] relies on that.
-async fn acquire_delegation(submitter: &CommandSubmitter, command: Command) {
-    let Ok(_guard) = submitter.delegation_request_lock.try_lock() else { return };
-    let id = submitter.next_id();
-    loop {
-        let result = submitter.submit_as(id, command.clone(), DELEGATE_SUBMIT_TIMEOUT).await;
-        if result != Err(SubmitError::Unknown) {
-            tracing::debug!(?command, ?result, "requested the delegation of a directory");
-            return;
-        }
     }
 }
 

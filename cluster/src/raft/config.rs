@@ -7,6 +7,7 @@ use openraft::{Config, SnapshotPolicy};
 
 use super::network::{MAX_APPEND_ENTRIES, PeerSecurity};
 use crate::command::NodeIdentity;
+use crate::delegation::machine::DelegationPolicy;
 use crate::planted::{self, PlantedBug};
 use crate::wal::WalConfig;
 
@@ -21,9 +22,8 @@ pub struct MemberConfig {
     pub security: PeerSecurity,
     pub timing: RaftTiming,
     pub snapshots: SnapshotConfig,
-    /// If set, the node requests delegations of directories that no other node uses. When another node has needed such
-    /// a directory, this one does not ask for it again for that time, and for twice as long after each further time.
-    pub delegation_backoff: Option<Duration>,
+    /// If set, the node requests delegations of what no other node uses.
+    pub delegation: Option<DelegationPolicy>,
     /// The longest that a busy leader waits for further commands before it proposes a batch.
     pub batch_linger: Duration,
     /// The longest that a leader holds back an append for which neither a commit nor a request waits.

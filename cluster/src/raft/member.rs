@@ -29,7 +29,9 @@ use super::storage::Raft;
 use super::task_scope::TaskScope;
 use crate::change::ChangeFeed;
 use crate::command::{Command, DutyId, NodeIncarnation, SubmitId};
+use crate::command::{FileLocation, LocatedDirectory, OpenTerms};
 use crate::delegation::claiming;
+use crate::delegation::machine::CreateTarget;
 use crate::delegation::router::CommandRouter;
 use crate::durations::DurationHistogram;
 use crate::handle::{Cluster, NodeLease, SubmitError};
@@ -295,6 +297,24 @@ impl Cluster for ClusterMember {
 
     async fn allows_transient_open(&self, command: &Command) -> Result<bool, SubmitError> {
         self.router().check_transient_open(command, SUBMIT_TIMEOUT).await
+    }
+
+    async fn may_create_without_log(
+        &self,
+        terms: &OpenTerms,
+        location: &FileLocation,
+    ) -> Result<bool, SubmitError> {
+        let create = CreateTarget { terms, location, directory: None };
+        self.router().await_delegation(create, SUBMIT_TIMEOUT).await?;
+        Ok(self
+            .replica
+            .delegated_satisfies(|machine| machine.may_create_without_log(terms, location)))
+    }
+
+    fn record_listing(&self, listed: &LocatedDirectory, subdirectories: &[(FileKey, String)]) {
+        let now = self.submitter.clock.boot();
+        self.replica
+            .request_delegations(|machine| machine.record_listing(listed, subdirectories, now));
     }
 
     fn delegation_covers_open(&self, open: OpenId) -> bool {

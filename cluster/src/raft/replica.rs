@@ -16,7 +16,9 @@ use tokio::sync::{Notify, mpsc, oneshot};
 
 use crate::change::{ChangeFeed, DirectoryChange};
 use crate::command::{Command, NodeIncarnation, SubmitId};
-use crate::delegation::machine::{CommandFootprint, CommandRoute, DelegatedMachine};
+use crate::delegation::machine::{
+    CommandFootprint, CommandRoute, DelegatedMachine, DelegationPolicy,
+};
 use crate::effect::{Effect, EffectId};
 use crate::outcome::Outcome;
 use crate::planted::{self, PlantedBug};
@@ -59,9 +61,11 @@ pub struct LocalReplica {
     pub state_changed: Notify,
     /// The delegated state machine, if delegation is enabled. Locked while `published` changes.
     delegated: Mutex<Option<DelegatedMachine>>,
-    /// Notified after each delegated decision. One task waits for it.
-    delegated_decision: Notify,
-    /// Notified when a delegated storage step or a recording has ended, for all tasks that wait for one.
+    /// Notified after each delegated decision, and when a volume has to be returned. One task waits for it.
+    maintenance_due: Notify,
+    /// Notified when a request for a delegation is queued. One task waits for it.
+    delegation_requested: Notify,
+    /// Notified when a delegated storage step, a recording or a request for a delegation has ended, for all tasks that wait for one.
     pub delegated_work_ended: Notify,
     waiters: Mutex<ReplicaWaiters>,
     effects: mpsc::UnboundedSender<(EffectId, Effect)>,
@@ -112,7 +116,8 @@ impl LocalReplica {
             published: RwLock::new(Arc::new(ClusterState::default())),
             state_changed: Notify::new(),
             delegated: Mutex::new(None),
-            delegated_decision: Notify::new(),
+            maintenance_due: Notify::new(),
+            delegation_requested: Notify::new(),
             delegated_work_ended: Notify::new(),
             waiters: Mutex::new(ReplicaWaiters::default()),
             effects,
@@ -212,11 +217,10 @@ impl LocalReplica {
     }
 
     /// Enables delegation for this incarnation.
-    /// `backoff`: see [`DelegatedMachine::new`].
-    pub fn enable_delegation(&self, incarnation: NodeIncarnation, backoff: Duration) {
+    pub fn enable_delegation(&self, incarnation: NodeIncarnation, policy: DelegationPolicy) {
         let applied = self.applied_index();
         *self.delegated.lock() =
-            Some(DelegatedMachine::new(incarnation, backoff, self.state(), applied));
+            Some(DelegatedMachine::new(incarnation, policy, self.state(), applied));
     }
 
     /// Calls `act` with the delegated state machine. `None` if delegation is disabled.
@@ -243,7 +247,7 @@ impl LocalReplica {
         if let Some(applied) = applied {
             machine.publish_decision(&mut self.published.write());
             drop(delegated);
-            self.delegated_decision.notify_one();
+            self.maintenance_due.notify_one();
             self.notify_delegated_step(applied);
         }
         if ends_step {
@@ -270,13 +274,37 @@ impl LocalReplica {
 
     /// Lets the commands fail that wait for a delegated storage step, and all that would.
     pub fn abandon_delegated_storage_steps(&self) {
-        self.with_delegated(DelegatedMachine::abandon_storage_steps);
-        self.delegated_work_ended.notify_waiters();
+        self.finish_delegated_work(DelegatedMachine::abandon_storage_steps);
     }
 
-    /// Resolves once there was a delegated decision since the last call. One task at a time.
-    pub async fn delegated_decision(&self) {
-        self.delegated_decision.notified().await;
+    /// Resolves once there was a delegated decision since the last call, or a volume has to be returned. One task at a time.
+    pub async fn maintenance_due(&self) {
+        self.maintenance_due.notified().await;
+    }
+
+    /// Like [`Self::with_delegated`], for a call that may queue requests for delegations.
+    pub fn request_delegations<T>(
+        &self,
+        act: impl FnOnce(&mut DelegatedMachine) -> T,
+    ) -> Option<T> {
+        self.with_delegated(|machine| {
+            let result = act(machine);
+            if machine.has_queued_request() {
+                self.delegation_requested.notify_one();
+            }
+            result
+        })
+    }
+
+    /// Resolves once a request for a delegation was queued since the last call. One task at a time.
+    pub async fn delegation_requested(&self) {
+        self.delegation_requested.notified().await;
+    }
+
+    /// Calls `finish`, which ends something that commands may wait for, and wakes these.
+    pub fn finish_delegated_work(&self, finish: impl FnOnce(&mut DelegatedMachine)) {
+        self.with_delegated(finish);
+        self.delegated_work_ended.notify_waiters();
     }
 
     /// Ends the recording of files.
@@ -309,6 +337,9 @@ impl LocalReplica {
         *self.published.write() = match delegated.as_mut() {
             Some(machine) => {
                 machine.update_replicated(state, applied);
+                if machine.must_return_volumes() {
+                    self.maintenance_due.notify_one();
+                }
                 machine.merged_state()
             }
             None => state,

@@ -154,7 +154,7 @@ pub fn config(node: NodeId, address: &str, boot: u64) -> MemberConfig {
         },
         batch_linger: MemberConfig::DEFAULT_BATCH_LINGER,
         replication_delay: MemberConfig::DEFAULT_REPLICATION_DELAY,
-        delegation_backoff: None,
+        delegation: None,
     }
 }
 

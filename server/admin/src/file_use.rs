@@ -6,6 +6,7 @@ use holdfast_cluster::command::{Command, FileLocation};
 use holdfast_cluster::state::{
     ClusterState, Guard, NameDigest, NameKey, WaitTarget, WaitingRequest,
 };
+use holdfast_cluster::state::{Delegation, DelegationScope};
 use holdfast_node::open_files::is_suspected;
 use holdfast_proto::types::{FileKey, FoldedName, NodeId, Sid};
 
@@ -48,17 +49,26 @@ pub(super) fn explain(
     files
 }
 
-/// The suspected node that holds the delegation of a file's directory. `path` begins with the
-/// share.
+/// The suspected node that holds the delegation of a file's directory, or of a tree above it. `path`
+/// begins with the share.
 fn suspected_holder(state: &ClusterState, path: &str) -> Option<NodeId> {
     let (share, below) = path.trim_matches('/').split_once('/')?;
     let share = &state.share_by_name(share)?.settings;
     let parent = below.rsplit_once('/').map_or("", |(parent, _)| parent);
     let directory = format!("{}/{parent}", share.path.trim_matches('/'));
     let directory = FoldedName::new(directory.trim_matches('/'));
+    let covers = |delegation: &Delegation| {
+        let top = FoldedName::new(&delegation.location.path);
+        let is_beneath = || {
+            directory.as_str().strip_prefix(top.as_str()).is_some_and(|rest| rest.starts_with('/'))
+        };
+        top == directory
+            || delegation.is_whole_volume()
+            || delegation.scope == DelegationScope::Tree && is_beneath()
+    };
     let (_, delegation) = state.delegations().find(|(key, delegation)| {
         key.volume == share.volume
-            && FoldedName::new(&delegation.location.path) == directory
+            && covers(delegation)
             && is_suspected(state, delegation.holder.node)
     })?;
     Some(delegation.holder.node)

@@ -7,6 +7,7 @@ use std::time::Duration;
 use holdfast_cluster::command::{FenceProof, NodeIdentity, VolumeTrouble};
 use holdfast_cluster::handle::Cluster;
 use holdfast_cluster::members::MemberInfo;
+use holdfast_cluster::state::DelegationScope;
 use holdfast_cluster::state::{ClusterState, IncarnationEnd, NodeRecord, NodeStatus};
 use holdfast_cluster::version;
 use holdfast_host::build_info;
@@ -240,7 +241,11 @@ fn node_to_proto(state: &ClusterState, id: NodeId, record: &NodeRecord) -> pb::N
         delegations: delegated().count() as u64,
         delegated_paths: delegated()
             .take(DELEGATED_PATHS_MAX)
-            .map(|it| format!("/{}", it.location.path))
+            .map(|it| match it.scope {
+                DelegationScope::Directory => format!("/{}", it.location.path),
+                DelegationScope::Tree if it.is_whole_volume() => "/**".to_owned(),
+                DelegationScope::Tree => format!("/{}/**", it.location.path),
+            })
             .collect(),
         volume_troubles: record.volume_troubles.iter().map(volume_trouble_to_proto).collect(),
         unproven_volumes: record.unfenced_volumes.iter().map(|volume| volume.0).collect(),

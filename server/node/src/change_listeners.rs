@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use holdfast_cluster::change::{ChangeListener, DirectoryChange};
 use holdfast_cluster::command::FileLocation;
+use holdfast_cluster::state::DelegationScope;
 use holdfast_proto::types::{CompletionFilter, FileKey, VolumeId};
 use holdfast_vfs::NameChange;
 
@@ -32,10 +33,14 @@ impl ChangeListener for ChangeListeners {
                     volume.invalidate_names(Some(&of_volume.copied().collect::<Vec<FileKey>>()));
                 }
             }
-            if let DirectoryChange::DelegationReturned { dir } = change
+            if let DirectoryChange::DelegationReturned { dir, scope } = change
                 && let Some(volume) = self.volumes.get(&dir.volume)
             {
-                volume.invalidate_names(Some(&[*dir]));
+                // The cache does not know which of its directories lie in a tree.
+                let directories = [*dir];
+                volume.invalidate_names(
+                    (*scope == DelegationScope::Directory).then_some(&directories),
+                );
             }
             for name in name_changes(change).into_iter().flatten() {
                 self.tunnel_cache.record_change(&name);

@@ -25,7 +25,7 @@ use crate::recycling::{self, RecycleResult};
 use crate::request::RequestFailure;
 use crate::request::submit::submit_until_decided;
 use crate::volume::Volume;
-use crate::{Node, locations};
+use crate::{Node, locations, lost_names};
 
 /// Pause before a step is tried again because the storage was unavailable.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
@@ -181,13 +181,19 @@ async fn record_creation_time(node: &Node, permit: &NodePermit, kind: &DutyKind)
 }
 
 /// True for refusals that are no fault of the storage and that clients handle. A client copies a
-/// file, for example, that cannot be moved to another file system.
+/// file, for example, that cannot be moved to another file system. The deletion that a lost node has
+/// promised may be done already.
 fn is_expected_error(kind: &DutyKind, error: &VfsError) -> bool {
-    !matches!(kind, DutyKind::Delete { .. })
-        && matches!(
-            error,
-            VfsError::LeavesVolume | VfsError::DirectoryNotEmpty | VfsError::AlreadyExists
-        )
+    match kind {
+        DutyKind::Delete { .. } => matches!(error, VfsError::Replaced { .. }),
+        DutyKind::CheckEmpty { .. } => error.is_gone() || *error == VfsError::DirectoryNotEmpty,
+        DutyKind::Rename { .. } => {
+            matches!(
+                error,
+                VfsError::LeavesVolume | VfsError::DirectoryNotEmpty | VfsError::AlreadyExists
+            )
+        }
+    }
 }
 
 fn log_failure(duty: &Duty, error: &VfsError, has_changed_names: bool) {
@@ -363,6 +369,7 @@ async fn sync_directories(
 ) -> Result<(), VfsError> {
     for dir in directories {
         let vfs = node.volume_with(dir.key.volume, permit)?;
+        lost_names::sync_if_due(node, vfs).await?;
         sync_unless_gone(node, vfs, dir).await?;
     }
     Ok(())

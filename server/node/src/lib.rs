@@ -17,6 +17,7 @@ pub mod limits;
 pub mod locations;
 pub mod lock_holders;
 pub mod logon;
+pub mod lost_names;
 mod managed_directories;
 pub mod metrics;
 pub mod offload_tokens;
@@ -104,6 +105,7 @@ pub struct Node {
     pub break_sender: BreakSender,
     /// Directory watches of this node's clients.
     pub watches: Arc<DirectoryWatches>,
+    name_syncs: lost_names::NameSyncs,
     /// Names that were removed recently, for file name tunneling.
     pub tunnel_cache: Arc<TunnelCache>,
     /// Work items that tasks of this node are finishing.
@@ -191,6 +193,7 @@ impl Node {
             syncs: Arc::default(),
             service: ServiceState::default(),
             coherence_status: CoherenceStatus::default(),
+            name_syncs: lost_names::NameSyncs::new(volumes.keys().copied()),
             storage_health: StorageHealth::new(volumes.keys().copied()),
             metrics: NodeMetrics::default(),
             addresses: NodeAddresses::default(),

@@ -13,6 +13,7 @@ use holdfast_auth::{
     DirectoryChain, DnsLocator, LdapDirectory, NameService, SystemKerberos, WinbindClient,
 };
 use holdfast_cluster::clock::HostClock;
+use holdfast_cluster::delegated_machine::{DelegationPolicy, TreePolicy};
 use holdfast_cluster::handle::Cluster;
 use holdfast_cluster::members::MemberInfo;
 use holdfast_cluster::ports::{Clock, RandomSource};
@@ -186,8 +187,8 @@ async fn leave_before_serving(
     ended.map_or_else(shutdown_reason_for, |_| Ok(ShutdownReason::Requested))
 }
 
-/// How long a node waits after a recall before it requests the directory's delegation again.
-const DELEGATION_BACKOFF: Duration = Duration::from_secs(2);
+const DELEGATION: DelegationPolicy =
+    DelegationPolicy { backoff: Duration::from_secs(2), trees: TreePolicy::VolumesIfAlone };
 
 fn cluster_config(
     config: &NodeConfig,
@@ -206,7 +207,7 @@ fn cluster_config(
         snapshots,
         batch_linger: raft::MemberConfig::DEFAULT_BATCH_LINGER,
         replication_delay: raft::MemberConfig::DEFAULT_REPLICATION_DELAY,
-        delegation_backoff: config.delegation.then_some(DELEGATION_BACKOFF),
+        delegation: config.delegation.then_some(DELEGATION),
     }
 }
 

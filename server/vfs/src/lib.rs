@@ -532,6 +532,9 @@ pub trait Vfs: Send + Sync + fmt::Debug {
     /// Makes the current names in `dir` stable. One sync serves all callers that wait.
     async fn sync_dir(&self, issuer: IoIssuer, dir: &DirRef) -> VfsResult<()>;
 
+    /// Makes the current names in all directories stable, also those that a failed node has changed.
+    async fn sync_all_names(&self, issuer: IoIssuer) -> VfsResult<()>;
+
     /// The directory for the storage tests of `holdfast doctor`, created if it is missing. Clients can neither see nor
     /// access it.
     async fn doctor_directory(&self, issuer: IoIssuer) -> VfsResult<DirRef>;

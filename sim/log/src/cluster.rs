@@ -10,9 +10,10 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use fastrand::Rng;
-use holdfast_cluster::command::{Command, NodeIncarnation};
+use holdfast_cluster::command::{Command, LocatedDirectory, NodeIncarnation};
 use holdfast_cluster::delegated_machine::{
-    ClaimResult, CommandFootprint, CommandRoute, DelegatedMachine,
+    ClaimResult, CommandFootprint, CommandRoute, CreateTarget, DelegatedMachine, DelegationPolicy,
+    Recording, TreePolicy,
 };
 use holdfast_cluster::outcome::{CommandRefusal, Outcome};
 use holdfast_cluster::peer::{PeerReply, PeerRequest};
@@ -35,6 +36,13 @@ const TICK_NANOS: u64 = 500_000_000;
 pub enum Delivery {
     Immediate,
     Delayed,
+}
+
+#[derive(PartialEq, Eq)]
+enum RecordResult {
+    Recorded,
+    /// One of the files has a storage step.
+    Postponed,
 }
 
 pub enum TranscriptLine {
@@ -60,7 +68,8 @@ pub struct LogCluster {
     pub tree: NameTree,
     pub transcript: Vec<TranscriptLine>,
     contracts: ContractChecker,
-    has_delegation: bool,
+    /// None if nodes have no delegated machines.
+    delegation: Option<TreePolicy>,
     pub machines: BTreeMap<NodeIncarnation, DelegatedMachine>,
     pub in_flight: Vec<(CommandEntry, CommandFootprint)>,
     now: Duration,
@@ -68,13 +77,13 @@ pub struct LogCluster {
 }
 
 impl LogCluster {
-    pub fn new(random: Rng, has_delegation: bool) -> LogCluster {
+    pub fn new(random: Rng, delegation: Option<TreePolicy>) -> LogCluster {
         LogCluster {
             log: ReplicatedLog::default(),
             tree: NameTree::default(),
             transcript: Vec::new(),
             contracts: ContractChecker::default(),
-            has_delegation,
+            delegation,
             machines: BTreeMap::new(),
             in_flight: Vec::new(),
             now: Duration::ZERO,
@@ -96,6 +105,12 @@ impl LogCluster {
         delivery: Delivery,
     ) -> Result<()> {
         self.now += COMMAND_TIME;
+        if let Some((create, machine)) =
+            CreateTarget::of(&command).zip(self.machines.get_mut(&node))
+        {
+            machine.request_before(create, self.now);
+            self.submit_requests(node)?;
+        }
         self.claim_if_useful(node, &command);
         self.check_transient_open(node, &command)?;
         let before = self.view_of(node);
@@ -103,22 +118,29 @@ impl LogCluster {
             return self.submit(node, command, CommandFootprint::default(), delivery);
         };
         match machine.decide(command.clone(), self.now).0 {
-            CommandRoute::Decided { outcome, stale_listings } => {
+            CommandRoute::Decided { outcome, stale_listings, promise_update } => {
                 self.transcript.push(TranscriptLine::DelegatedStep(
                     node,
                     command.clone(),
                     outcome.clone(),
                 ));
                 delegated_decisions::check_decision(&before, node, &command, &outcome, &self.tree)?;
+                if let Some(update) = promise_update {
+                    let entry = self.log.new_entry(node, update.command.clone());
+                    ensure!(self.apply(&entry)? == Outcome::Done, "a promise is refused");
+                    self.machine(node).finish_promise_update(&update);
+                }
                 self.check_delegated_states()?;
                 stale_listings.into_iter().try_for_each(|dir| {
                     self.route(node, Command::BreakDirectoryLeases { dir }, Delivery::Immediate)
                 })
             }
-            CommandRoute::RecordFirst(command, files) => {
-                self.record(node, &files, None)?;
-                self.route(node, command, delivery)
-            }
+            CommandRoute::RecordFirst(command, files) => match self.record(node, &files, None)? {
+                RecordResult::Recorded => self.route(node, command, delivery),
+                RecordResult::Postponed => {
+                    delegated_decisions::check_wait(&before, &self.log.state)
+                }
+            },
             CommandRoute::SubmitToLog(_, footprint)
                 if machine.is_blocked_by_storage_step(&footprint) =>
             {
@@ -126,6 +148,7 @@ impl LogCluster {
                 delegated_decisions::check_wait(&before, &self.log.state)
             }
             CommandRoute::SubmitToLog(command, footprint) => {
+                delegated_decisions::check_submit(&before, &self.log.state, &command)?;
                 self.recall_claims(node, &footprint)?;
                 self.submit(node, command, footprint, delivery)
             }
@@ -147,6 +170,23 @@ impl LogCluster {
         self.deliver(&entry, &footprint)
     }
 
+    /// Lets a client of `node` list one of the directories that it has open.
+    pub fn list_any(&mut self, node: NodeIncarnation) -> Result<()> {
+        let view = self.view_of(node);
+        let opens = view.opens().filter(|(file, open)| {
+            self.tree.is_directory(*file)
+                && open.bound_to().is_some_and(|(server, _)| server == node)
+        });
+        let Some(((dir, open), machine)) =
+            self.random.any_of(opens).zip(self.machines.get_mut(&node))
+        else {
+            return Ok(());
+        };
+        let listed = LocatedDirectory { dir, location: open.location.clone() };
+        machine.record_listing(&listed, &self.tree.subdirectories(dir), self.now);
+        self.submit_requests(node)
+    }
+
     /// Applies one of the last entries again, as after the loss of a leader.
     pub fn repeat_any(&mut self) -> Result<()> {
         match self.random.any_of(self.transcript.iter().rev().take(20)) {
@@ -163,7 +203,27 @@ impl LogCluster {
         if !due.is_empty() {
             self.record(node, &due, None)?;
         }
-        idle.into_iter().try_for_each(|dir| self.try_return(node, dir))
+        let (unused, used): (Vec<_>, _) =
+            idle.into_iter().partition(|dir| self.machine(node).may_return_in_batch(*dir));
+        if !unused.is_empty() {
+            let entry = self
+                .log
+                .new_entry(node, Command::ReturnDelegations { directories: unused.clone() });
+            self.apply(&entry)?;
+            let now = self.now;
+            unused.into_iter().for_each(|dir| self.machine(node).finish_return(dir, now));
+        }
+        used.into_iter().try_for_each(|dir| self.try_return(node, dir))
+    }
+
+    fn submit_requests(&mut self, node: NodeIncarnation) -> Result<()> {
+        while let Some(request) =
+            self.machines.get_mut(&node).and_then(DelegatedMachine::next_request)
+        {
+            let delivery = self.random.vary(Delivery::Immediate, 30, &[Delivery::Delayed]);
+            self.submit(node, request, CommandFootprint::default(), delivery)?;
+        }
+        Ok(())
     }
 
     fn submit(
@@ -191,11 +251,10 @@ impl LogCluster {
             let dir = self.log.state.conflicting_delegation(entry.submit, &entry.command);
             return dir.map_or(Ok(()), |dir| self.recall(dir));
         }
-        let Some(request) = machine.delegation_to_request(&entry.command, self.now) else {
-            return Ok(());
-        };
-        let delivery = self.random.vary(Delivery::Immediate, 30, &[Delivery::Delayed]);
-        self.submit(node, request, CommandFootprint::default(), delivery)
+        machine.finish_request(&entry.command, self.now);
+        machine.record_outcome(&outcome, self.now);
+        machine.request_after(&entry.command, self.now);
+        self.submit_requests(node)
     }
 
     fn apply(&mut self, entry: &CommandEntry) -> Result<Outcome> {
@@ -210,9 +269,12 @@ impl LogCluster {
         for machine in self.machines.values_mut() {
             machine.update_replicated(after.clone(), *index);
         }
-        if self.has_delegation && matches!(result.outcome, Outcome::Joined { .. }) {
+        if let Some(trees) = self.delegation
+            && matches!(result.outcome, Outcome::Joined { .. })
+        {
+            let policy = DelegationPolicy { backoff: DELEGATION_BACKOFF, trees };
             let node = self.log.incarnation_of(entry.submit.node);
-            let start = || DelegatedMachine::new(node, DELEGATION_BACKOFF, after.clone(), *index);
+            let start = || DelegatedMachine::new(node, policy, after.clone(), *index);
             self.machines.entry(node).or_insert_with(start);
         }
         // A record is complete only when its node has forgotten the files.
@@ -251,16 +313,14 @@ impl LogCluster {
         node: NodeIncarnation,
         keys: &BTreeSet<FileKey>,
         returned_directory: Option<FileKey>,
-    ) -> Result<()> {
-        let machine = self.machine(node);
-        ensure!(machine.try_start_recording(keys), "an earlier record has not ended");
-        let Some(files) = machine.states_to_record(keys) else {
-            anyhow::bail!("one of {keys:?} is to be recorded during a storage step")
+    ) -> Result<RecordResult> {
+        let Some(Recording { keys, files }) = self.machine(node).try_begin_recording(keys) else {
+            return Ok(RecordResult::Postponed);
         };
         let entry = self.log.new_entry(node, Command::RecordFiles { files, returned_directory });
         self.apply(&entry)?;
-        self.machine(node).finish_recording(keys);
-        self.check_delegated_states()
+        self.machine(node).finish_recording(&keys);
+        self.check_delegated_states().map(|()| RecordResult::Recorded)
     }
 
     fn recall(&mut self, dir: FileKey) -> Result<()> {
@@ -276,8 +336,9 @@ impl LogCluster {
     /// If a storage step is in progress, the next recall tries again.
     fn try_return(&mut self, holder: NodeIncarnation, dir: FileKey) -> Result<()> {
         let now = self.now;
-        if let Some(files) = self.machine(holder).files_to_record_for_return(dir) {
-            self.record(holder, &files, Some(dir))?;
+        if let Some(files) = self.machine(holder).files_to_record_for_return(dir)
+            && self.record(holder, &files, Some(dir))? == RecordResult::Recorded
+        {
             self.machine(holder).finish_return(dir, now);
         }
         Ok(())

@@ -8,10 +8,13 @@ use holdfast_cluster::command::{
     Command, FileLocation, NodeIncarnation, OpenDurability, OpenTerms,
 };
 use holdfast_cluster::outcome::{DutyKind, Outcome};
-use holdfast_cluster::state::{ClusterState, FileState, NameKey, TransientOpen, limits};
-use holdfast_proto::types::{CreateOptions, FileKey, LeaseState, ShareId};
+use holdfast_cluster::state::{
+    ClusterState, FileState, NameKey, TransientOpen, is_read_only, limits,
+};
+use holdfast_proto::types::{AccessMask, CreateOptions, FileKey, LeaseState, ShareId};
 
-use crate::contracts::check_lookup;
+use crate::contracts::delegations::{holder_at, trees_above};
+use crate::contracts::{check_lookup, lookup_of};
 use crate::tree::{NameTree, directories_above};
 
 /// Each active node with the log and its delegated state.
@@ -30,31 +33,31 @@ pub fn check_decision(
         return Ok(());
     }
     check_lookup(command, outcome, tree)?;
-    let is_available = |share: ShareId| {
-        before.share(share).is_some_and(|share| share.settings.continuously_available)
-    };
     let needs_log = |terms: &OpenTerms| {
         let records_first =
             before.share(terms.share).is_some_and(|share| share.settings.record_durable_first);
         terms.has_hard_links
             || terms.replay
             || records_first && terms.durability != OpenDurability::None
-            || terms.create_options.contains(CreateOptions::DELETE_ON_CLOSE)
-                && is_available(terms.share)
     };
     let is_forbidden = match command {
+        Command::OpenFile { terms, file, location, directory: true } => {
+            needs_log(terms) || !holds_directory(before, node, *file, location, terms.access)
+        }
         Command::OpenFile { terms, location, .. } => {
             needs_log(terms) || !holds_path(before, node, location)
         }
-        Command::BeginCreate { terms, location, target, staged, .. } => {
+        Command::BeginCreate { terms, location, staged, directory, .. } => {
             needs_log(terms)
                 || !holds_path(before, node, location)
                 || staged.is_some()
-                || target.is_none() && is_available(terms.share)
+                || *directory && !holds_tree(before, node, location)
+                || terms.create_options.contains(CreateOptions::DELETE_ON_CLOSE)
+                    && is_available(before, terms.share)
         }
         Command::BeginRename { link: true, .. } | Command::ReconnectOpen { .. } => true,
-        Command::BeginRename { open, .. } | Command::SetDeletePending { open, .. } => {
-            before.open(open.open).is_none_or(|open| is_available(open.share))
+        Command::BeginRename { open, .. } => {
+            before.open_with_file(open.open).is_none_or(|(_, file, _)| file.is_directory())
         }
         _ => false,
     };
@@ -65,14 +68,51 @@ pub fn check_decision(
     Ok(())
 }
 
+fn is_available(state: &ClusterState, share: ShareId) -> bool {
+    state.share(share).is_some_and(|share| share.settings.continuously_available)
+}
+
 /// True if `node` holds the directory, and a rename of any directory on this path would recall it.
 pub fn holds_path(state: &ClusterState, node: NodeIncarnation, location: &FileLocation) -> bool {
     let directory = location.parent_location();
-    state.delegations().any(|(dir, delegation)| {
+    let holds_parent = state.delegations().any(|(dir, delegation)| {
         dir == location.parent
             && delegation.holder == node
             && directories_above(&delegation.location).eq(directories_above(&directory))
-    })
+    });
+    holds_parent || holds_tree(state, node, location)
+}
+
+fn holds_tree(state: &ClusterState, node: NodeIncarnation, location: &FileLocation) -> bool {
+    trees_above(state, location).any(|(_, delegation)| delegation.holder == node)
+}
+
+/// True if `node` alone holds the content of a directory, and also its name if an open with `access` could change that.
+fn holds_directory(
+    state: &ClusterState,
+    node: NodeIncarnation,
+    dir: FileKey,
+    location: &FileLocation,
+    access: AccessMask,
+) -> bool {
+    let holds_content = state.delegation(dir).is_some_and(|it| it.holder == node)
+        || holds_tree(state, node, location);
+    let changes = AccessMask::DELETE | AccessMask::WRITE_DATA | AccessMask::WRITE_ATTRIBUTES;
+    holds_content && (!access.intersects(changes) || holder_at(state, location) == Some(node))
+}
+
+/// Judges a command that a node sends to the log, which sees neither its delegated directories nor their storage steps.
+pub fn check_submit(view: &ClusterState, log: &ClusterState, command: &Command) -> Result<()> {
+    let Some((location, ..)) = lookup_of(command) else { return Ok(()) };
+    let dir = location.listing_directory();
+    ensure!(
+        view.file(dir).is_some() == log.file(dir).is_some(),
+        "the log overlooks the opens of {dir}"
+    );
+    let name = NameKey::of(&location.parent_location());
+    let is_changing = step_locations(view, log).into_iter().any(|step| NameKey::of(step) == name);
+    ensure!(!is_changing, "the log overlooks a storage step above {}", location.path);
+    Ok(())
 }
 
 /// Judges that a node makes a command wait.
@@ -89,7 +129,19 @@ pub fn check_unshared(
 ) -> Result<()> {
     for (other, view) in views {
         let is_unshared = match *other == node {
-            true => holds_path(view, node, open.location) && !open.terms.has_hard_links,
+            true => {
+                let holds_directory = open.directory
+                    && holds_directory(view, node, open.file, open.location, open.terms.access);
+                (holds_path(view, node, open.location) || holds_directory)
+                    && !open.terms.has_hard_links
+            }
+            // The holder of a directory may read it, which a transient open does not notice.
+            false if open.directory => view.file(open.file).is_none_or(|file| {
+                file.opens().all(|it| {
+                    is_read_only(it.access)
+                        || it.bound_to().is_none_or(|(server, _)| server != *other)
+                })
+            }),
             false => {
                 view.file(open.file).is_none_or(|file| !file.serving_incarnations().contains(other))
             }
@@ -116,7 +168,7 @@ pub fn check_states(log: &ClusterState, views: &NodeViews) -> Result<()> {
         }
         for location in step_locations(view, log) {
             let path = &location.path;
-            let holder = log.delegation(location.parent).map(|delegation| delegation.holder);
+            let holder = holder_at(log, location);
             ensure!(holder == Some(*node), "{node:?} changes {path} without holding its directory");
             ensure!(log.reservation(&NameKey::of(location)).is_none(), "{path} is reserved twice");
         }
@@ -148,7 +200,29 @@ fn check_file(
     key: FileKey,
     file: &FileState,
 ) -> Result<()> {
-    ensure!(!file.is_directory(), "the directory {key} is outside the log");
+    let mut logged = log
+        .opens()
+        .map(|(_, open)| &open.location)
+        .chain(step_locations(log, &ClusterState::default()));
+    // The holder of a subdirectory records its opens, which change nothing here.
+    let is_recorded_by_others = |location: &FileLocation| {
+        log.opens().any(|(other, open)| {
+            open.location == *location
+                && is_read_only(open.access)
+                && log.file(other).is_some_and(FileState::is_directory)
+        })
+    };
+    ensure!(
+        !logged.any(|it| it.parent == key && !is_recorded_by_others(it)),
+        "the log decides about names in {key} without its opens"
+    );
+    let must_be_deleted = file.opens().any(|open| {
+        (open.deletes_on_close() || file.delete_pending()) && is_available(log, open.share)
+    });
+    ensure!(
+        file.duty().is_some() || must_be_deleted == log.promised_deletion(key).is_some(),
+        "the log must have a promise to delete {key}: {must_be_deleted}"
+    );
     ensure!(file.opens().count() <= limits::DELEGATED_FILE_OPENS + 1, "{key} has too many opens");
     for (id, lease) in file.leases() {
         ensure!(log.lease(id).is_none(), "{id:?} is in the log and on {node:?}");
@@ -159,10 +233,15 @@ fn check_file(
             matches!(open.durability, OpenDurability::None | OpenDurability::Durable { .. })
                 && open.app_instance.is_none()
                 && open.search.is_none()
+                && !open.watches_tree
                 && open.bound_to().is_some_and(|(_, session)| log.session(session).is_some());
         ensure!(is_plain, "{open:?} is outside the log");
-        ensure!(holds_path(log, node, &open.location), "{} has outlived its delegation", open.id);
-        let is_exclusive = log.delegation(open.location.parent).is_some();
+        let is_held = match file.is_directory() {
+            true => holds_directory(log, node, key, &open.location, open.access),
+            false => holds_path(log, node, &open.location),
+        };
+        ensure!(is_held, "{} has outlived its delegation", open.id);
+        let is_exclusive = holder_at(log, &open.location) == Some(node);
         ensure!(
             is_exclusive || !file.delete_pending() && !open.deletes_on_close(),
             "a claim deletes {key}"

@@ -40,7 +40,7 @@ pub struct ContractViolation {
 /// A contract is broken.
 pub fn check_random_commands(seed: u64) -> Result<usize, ContractViolation> {
     let mut generator = CommandGenerator::new(Rng::with_seed(seed));
-    let mut cluster = LogCluster::new(Rng::with_seed(!seed), generator.profile.has_delegation);
+    let mut cluster = LogCluster::new(Rng::with_seed(!seed), generator.profile.delegation());
     let result = generator
         .set_up(&mut cluster)
         .and_then(|()| (0..STEPS).try_for_each(|_| generator.step(&mut cluster)));

@@ -43,3 +43,4 @@ pub const AWAITED_STEPS: u32 = 22;
 pub const OTHER_STORAGE: u32 = 23;
 pub const APPLE_OPENS: u32 = 23;
 pub const GUARDS: u32 = 23;
+pub const WIDE_DELEGATION: u32 = 23;

@@ -79,6 +79,15 @@ impl NameTree {
         })
     }
 
+    /// The keys and names of the directories in `dir`.
+    pub fn subdirectories(&self, dir: FileKey) -> Vec<(FileKey, String)> {
+        let names = self
+            .names
+            .iter()
+            .filter(|((parent, _), file)| *parent == dir && self.is_directory(**file));
+        names.map(|((_, name), file)| (*file, name.clone())).collect()
+    }
+
     pub fn link_count(&self, file: FileKey) -> usize {
         self.names.values().filter(|named| **named == file).count()
     }

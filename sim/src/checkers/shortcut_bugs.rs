@@ -111,6 +111,28 @@ pub const SHORTCUT_BUGS: &[(Shortcut, &[Bug])] = &[
             Bug::RefusedFenceLiftsAll,
         ],
     ),
+    (
+        Shortcut::Trees,
+        &[
+            Bug::TreeDelegatedWhileUsed,
+            Bug::TreeOverForeignDelegation,
+            Bug::TreeDelegatedDuringMove,
+            Bug::DirectoryDelegatedInTree,
+            Bug::DirectoryMovesInTree,
+            Bug::StreamIgnoresDirectoryHolder,
+            Bug::DelegatedDirectoryLooksIdle,
+            Bug::TreeWatchedAlone,
+            Bug::DirectoryOpenedWithoutDelegation,
+            Bug::DirectoryChangedWithoutName,
+            Bug::DirectoryApartFromEntries,
+            Bug::DirectoryBornUndelegated,
+            Bug::SubmittedBeneathDelegatedStep,
+            Bug::DeletionNotPromised,
+            Bug::PromiseNotWithdrawn,
+            Bug::PromisedDeletionLost,
+            Bug::LostHoldersNamesUnsynced,
+        ],
+    ),
 ];
 
 /// The shortcut whose plans find `bug`.

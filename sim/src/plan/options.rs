@@ -2,13 +2,25 @@
 
 use std::time::Duration;
 
+use holdfast_cluster::delegated_machine::{DelegationPolicy, TreePolicy};
 use holdfast_cluster::disk::sim::SimRandom;
 use holdfast_cluster::planted::PlantedBug;
 use holdfast_cluster::version;
 use serde::{Deserialize, Serialize};
 
-use super::{Plan, RuleTopic, SimFencingMode, serde_formats};
+use super::{Plan, RuleTopic, Shortcut, SimFencingMode, serde_formats};
 use crate::random_stream::RandomStream;
+
+/// The trees whose delegation nodes request.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum DelegatedTrees {
+    None,
+    /// As real nodes do: new trees, and volumes while no other node has a client.
+    Default,
+    /// New trees, and volumes even if other nodes have clients. In most runs they have.
+    Volumes,
+}
 
 /// The special workload of an additional client.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -92,6 +104,9 @@ pub struct PlanOptions {
     /// before it requests the delegation again. Clients open many files without requesting a durable handle.
     #[serde(default, with = "serde_formats::time_or_none")]
     pub delegation: Option<Duration>,
+    /// If set, nodes with delegation request these trees, whatever the seed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub trees: Option<DelegatedTrees>,
     /// In a run with histories, the shares have a recycle bin.
     #[serde(default)]
     pub recycle_bin: bool,
@@ -127,7 +142,7 @@ pub struct PlanOptions {
     pub pair: Option<String>,
     /// If set, a run with shortcuts dwells on this one, whatever its seed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub shortcut: Option<super::Shortcut>,
+    pub shortcut: Option<Shortcut>,
 }
 
 impl PlanOptions {
@@ -238,6 +253,27 @@ impl Plan {
             let backoff_millis = [10, 100, 2_000][random.below(3) as usize];
             self.options.delegation = Some(Duration::from_millis(backoff_millis));
         }
+    }
+
+    /// How nodes request delegations. None if they hold none.
+    pub fn delegation_policy(&self) -> Option<DelegationPolicy> {
+        const CHOICES: [DelegatedTrees; 3] =
+            [DelegatedTrees::None, DelegatedTrees::Default, DelegatedTrees::Volumes];
+        let drawn =
+            CHOICES[self.stream(RandomStream::DelegatedTrees).below(CHOICES.len() as u64) as usize];
+        let default = match self.shortcut() {
+            Some(Shortcut::Trees) => DelegatedTrees::Default,
+            // Trees would take the requests away that the other shortcuts and their planted bugs need.
+            Some(_) => DelegatedTrees::None,
+            None if self.planted.is_some() => DelegatedTrees::None,
+            None => drawn,
+        };
+        let trees = match self.options.trees.unwrap_or(default) {
+            DelegatedTrees::None => TreePolicy::Never,
+            DelegatedTrees::Default => TreePolicy::VolumesIfAlone,
+            DelegatedTrees::Volumes => TreePolicy::VolumesAlways,
+        };
+        self.options.delegation.map(|backoff| DelegationPolicy { backoff, trees })
     }
 
     /// Adds a client that probes two nodes to some of the runs that have other options.

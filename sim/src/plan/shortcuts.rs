@@ -22,16 +22,18 @@ pub enum Shortcut {
     Takeovers,
     EarlyElections,
     NodeLeases,
+    Trees,
 }
 
 impl Shortcut {
-    pub const ALL: [Shortcut; 6] = [
+    pub const ALL: [Shortcut; 7] = [
         Shortcut::Claims,
         Shortcut::StagedCreates,
         Shortcut::DeferredEnds,
         Shortcut::Takeovers,
         Shortcut::EarlyElections,
         Shortcut::NodeLeases,
+        Shortcut::Trees,
     ];
 
     /// Seeds take the shortcuts in turn.
@@ -91,8 +93,8 @@ mod tests {
     }
 
     #[test]
-    fn six_seeds_in_a_row_have_all_shortcuts_unless_the_file_names_one() {
-        for (seed, shortcut) in (60..).zip(Shortcut::ALL) {
+    fn seven_seeds_in_a_row_have_all_shortcuts_unless_the_file_names_one() {
+        for (seed, shortcut) in (70..).zip(Shortcut::ALL) {
             let plan = read("shortcuts = true", seed, None);
             assert_eq!(plan.shortcut(), Some(shortcut));
             assert_eq!(read(&plan.to_toml(), seed, None), plan);

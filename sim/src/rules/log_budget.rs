@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use holdfast_cluster::command::{Command, ShareSettings};
+use holdfast_cluster::delegated_machine::TreePolicy;
 use holdfast_cluster::handle::Cluster;
 use holdfast_cluster::state::limits;
 use holdfast_log_sim::RandomChoice;
@@ -52,6 +53,10 @@ struct WorkDirectory {
 }
 
 pub async fn check(run: &mut RuleRun) -> RuleResult {
+    // The shortcut `trees` has the budget of nodes that hold trees.
+    if run.world.plan.delegation_policy().is_some_and(|policy| policy.trees != TreePolicy::Never) {
+        return Ok(());
+    }
     check_persistent_opens(run).await?;
     let is_available = run.percent(40);
     let share = RuleRun::share_name(is_available);
@@ -133,7 +138,7 @@ async fn perform(
     work.finish(client, &file, file_id).await
 }
 
-async fn log_length(run: &RuleRun) -> RuleResult<u64> {
+pub(super) async fn log_length(run: &RuleRun) -> RuleResult<u64> {
     run.state_of(1).await?;
     Ok(run.cluster(1)?.applied_index())
 }

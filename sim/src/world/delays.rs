@@ -11,6 +11,7 @@ use async_trait::async_trait;
 use futures::future::BoxFuture;
 use holdfast_cluster::change::ChangeFeed;
 use holdfast_cluster::command::{Command, DutyId, NodeIncarnation, SubmitId};
+use holdfast_cluster::command::{FileLocation, LocatedDirectory, OpenTerms};
 use holdfast_cluster::coverage;
 use holdfast_cluster::disk::sim::SimRandom;
 use holdfast_cluster::gap::Gap;
@@ -317,6 +318,18 @@ impl<C: Cluster> Cluster for DelayedCluster<C> {
         let allowed = self.inner.allows_transient_open(command).await;
         self.maybe_delay().await;
         allowed
+    }
+
+    async fn may_create_without_log(
+        &self,
+        terms: &OpenTerms,
+        location: &FileLocation,
+    ) -> Result<bool, SubmitError> {
+        self.inner.may_create_without_log(terms, location).await
+    }
+
+    fn record_listing(&self, listed: &LocatedDirectory, subdirectories: &[(FileKey, String)]) {
+        self.inner.record_listing(listed, subdirectories);
     }
 
     fn delegation_covers_open(&self, open: OpenId) -> bool {

@@ -241,6 +241,6 @@ fn config(world: &SimWorld, number: u64, boot: u64) -> MemberConfig {
             Some(_) => Duration::ZERO,
             None => MemberConfig::DEFAULT_REPLICATION_DELAY,
         },
-        delegation_backoff: world.plan.options.delegation,
+        delegation: world.plan.delegation_policy(),
     }
 }

@@ -315,6 +315,12 @@ impl<'a> StateTransition<'a> {
                 self.after_steps(intents, duties, command)
             }
             Command::DelegateShared { dir, location } => self.delegate_shared(*dir, location),
+            Command::DelegateTree { dir, location } => self.delegate_tree(*dir, location),
+            Command::DelegateDirectories { directories } => self.delegate_directories(directories),
+            Command::ReturnDelegations { directories } => self.return_delegations(directories),
+            Command::PromiseDeletions { files, withdrawn } => {
+                self.promise_deletions(files, withdrawn)
+            }
             Command::WatchTree { open } => self.watch_tree(*open),
             Command::RecordSearchPosition { open, pattern, last_name } => {
                 self.record_search_position(*open, pattern, last_name)

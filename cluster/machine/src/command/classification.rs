@@ -30,6 +30,8 @@ impl Command {
             | Command::ReservePath { .. }
             | Command::Delegate { .. }
             | Command::DelegateShared { .. }
+            | Command::DelegateTree { .. }
+            | Command::DelegateDirectories { .. }
             | Command::AfterSteps { .. }
             | Command::WatchTree { .. }
             | Command::RecordSearchPosition { .. } => 0,
@@ -96,6 +98,8 @@ impl Command {
             | Command::WithdrawLock { .. }
             | Command::CancelWait { .. }
             | Command::RecordFiles { .. }
+            | Command::ReturnDelegations { .. }
+            | Command::PromiseDeletions { .. }
             | Command::EndDuty { .. } => WINDS_DOWN,
             Command::RecordAuthenticator { .. }
             | Command::RecordCoherence { .. }

@@ -35,6 +35,25 @@ pub struct FileLocation {
     pub path: String,
 }
 
+/// A directory with its own location.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub struct LocatedDirectory {
+    pub dir: FileKey,
+    pub location: FileLocation,
+}
+
+impl LocatedDirectory {
+    /// The location of `name` in this directory.
+    pub fn child(&self, name: &str) -> FileLocation {
+        let LocatedDirectory { dir, location } = self;
+        if location.path.is_empty() {
+            return FileLocation { parent: *dir, ancestors: Arc::default(), path: name.to_owned() };
+        }
+        let path = format!("{}/{name}", location.path);
+        FileLocation { parent: *dir, ancestors: location.enclosing_directories().collect(), path }
+    }
+}
+
 impl FileLocation {
     /// The last component as it is spelt on the storage.
     pub fn name(&self) -> &str {
@@ -59,6 +78,12 @@ impl FileLocation {
     /// The directories above the name, beginning with the root of the volume. For a stream, the last one is its file.
     pub fn enclosing_directories(&self) -> impl Iterator<Item = FileKey> {
         self.ancestors.iter().copied().chain([self.parent])
+    }
+
+    /// The root of the volume.
+    pub fn volume_root(&self) -> LocatedDirectory {
+        let dir = *self.ancestors.first().unwrap_or(&self.parent);
+        LocatedDirectory { dir, location: FileLocation { parent: dir, ..FileLocation::default() } }
     }
 
     /// The directory whose listing shows changes at this location. For a stream that is the directory of its file,

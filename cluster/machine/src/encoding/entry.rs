@@ -7,10 +7,11 @@ use prost::Message;
 use super::record::{choice, record};
 use super::value::ProtobufCodec;
 use super::{ENTRY_FORMAT, EncodingError};
-use crate::command::{CoherenceResult, Command, StagedFile, VolumeTrouble};
+use crate::command::{CoherenceResult, Command, LocatedDirectory, StagedFile, VolumeTrouble};
 use crate::state::CommandEntry;
 
 record!(CoherenceResult => pb::CoherenceResult { partner: bare, passed: bare, has_other_storage: bare });
+record!(LocatedDirectory => pb::LocatedDirectory { dir: msg, location: msg });
 record!(StagedFile => pb::StagedFile { file: msg, name: bare });
 record!(VolumeTrouble => pb::VolumeTrouble { volume: bare, kind: bare, reason: bare });
 
@@ -112,6 +113,10 @@ choice!(Command => pb::Command, pb::command::Kind {
     EndTakeover(pb::EndTakeover) { reclaimed: many, unclaimed: many },
     AfterSteps(pb::AfterSteps) { intents: many, duties: many, command: one },
     DelegateShared(pb::DelegateShared) { dir: msg, location: msg },
+    DelegateTree(pb::DelegateTree) { dir: msg, location: msg },
+    DelegateDirectories(pb::DelegateDirectories) { directories: many },
+    ReturnDelegations(pb::ReturnDelegations) { directories: many },
+    PromiseDeletions(pb::PromiseDeletions) { files: many, withdrawn: many },
     WatchTree(pb::WatchTree) { open: msg },
     ReservePath(pb::ReservePath) { session: bare, location: msg },
     RecordSearchPosition(pb::RecordSearchPosition) { open: msg, pattern: bare, last_name: bare },

@@ -18,10 +18,11 @@ use crate::command::{IntentId, MachineAccount, NodeIncarnation};
 use crate::log_time::LogTime;
 use crate::outcome::Outcome;
 use crate::state::{
-    ClusterInfo, ClusterState, CoherenceRecord, Delegation, DutyRecord, GroupRecord, IdCounters,
-    IncarnationEnd, Intent, LostIncarnation, NameKey, NodeRecord, NodeStatus, ReplayCache,
-    SessionRecord, ShareRecord, StateIndexes, SubmitHistory, SubmitHistoryParts, UnfitVolume,
-    UserRecord, VolumeGuidRecord, WaitNumber, WaitTarget, WaitingRequest,
+    ClusterInfo, ClusterState, CoherenceRecord, Delegation, DelegationScope, DutyRecord, FileState,
+    GroupRecord, IdCounters, IncarnationEnd, Intent, LostIncarnation, NameKey, NodeRecord,
+    NodeStatus, ReplayCache, SessionRecord, ShareRecord, StateIndexes, SubmitHistory,
+    SubmitHistoryParts, UnfitVolume, UserRecord, VolumeGuidRecord, WaitNumber, WaitTarget,
+    WaitingRequest,
 };
 use crate::state::{NameChangeHistory, NameDigest, PrivilegeGrant, StagedSettings};
 
@@ -245,6 +246,7 @@ impl ProtobufCodec for (FileKey, Delegation) {
             request_sequence: delegation.request_sequence,
             first_id: delegation.first_id,
             shared_since: delegation.shared_since,
+            covers_tree: delegation.scope == DelegationScope::Tree,
         }
     }
     fn from_pb(pb: pb::Delegation) -> Result<(FileKey, Delegation), EncodingError> {
@@ -254,6 +256,7 @@ impl ProtobufCodec for (FileKey, Delegation) {
             request_sequence: pb.request_sequence,
             first_id: pb.first_id,
             shared_since: pb.shared_since,
+            scope: if pb.covers_tree { DelegationScope::Tree } else { DelegationScope::Directory },
         };
         Ok((required(pb.dir, "directory")?, delegation))
     }
@@ -394,6 +397,12 @@ pub fn encode_snapshot(state: &ClusterState) -> Bytes {
             .collect(),
         name_changes: (state.name_changes.count > 0).then(|| state.name_changes.to_pb()),
         timeouts_restarted_at: state.timeouts_restarted_at.as_ref().map(ProtobufCodec::to_pb),
+        promised_deletions: state
+            .promised_deletions
+            .iter()
+            .map(|(key, file)| file_to_pb(*key, file))
+            .collect(),
+        last_holder_loss: state.last_holder_loss,
         ..pb::Snapshot::default()
     };
     bytes.extend(after_files.encode_to_vec());
@@ -428,6 +437,7 @@ fn state_from_pb(message: pb::Snapshot) -> Result<ClusterState, EncodingError> {
         })?,
         name_changes: NameChangeHistory::from_pb(message.name_changes.unwrap_or_default())?,
         timeouts_restarted_at: message.timeouts_restarted_at.map(LogTime),
+        last_holder_loss: message.last_holder_loss,
         nodes: table(message.nodes, identity)?,
         sessions: table(message.sessions, identity)?,
         intents: table(message.intents, identity)?,
@@ -456,11 +466,8 @@ fn state_from_pb(message: pb::Snapshot) -> Result<ClusterState, EncodingError> {
         let group = GroupRecord::from_pb(group)?;
         state.groups.insert(FoldedName::new(&group.name), group);
     }
-    let mut interner = OpenInterner::default();
-    for file in message.files {
-        let (key, file) = file_from_pb(file, &mut interner)?;
-        state.files.insert(key, Arc::new(file));
-    }
+    state.files = files_from_pb(message.files)?;
+    state.promised_deletions = files_from_pb(message.promised_deletions)?;
     for duty in message.duties {
         let record = DutyRecord::from_pb(duty)?;
         state.duties.insert(record.duty.id, Arc::new(record));
@@ -483,6 +490,12 @@ fn state_from_pb(message: pb::Snapshot) -> Result<ClusterState, EncodingError> {
     }
     state.indexes = StateIndexes::rebuild(&state);
     Ok(state)
+}
+
+fn files_from_pb(files: Vec<pb::File>) -> Result<OrdMap<FileKey, Arc<FileState>>, EncodingError> {
+    let mut interner = OpenInterner::default();
+    let decoded = files.into_iter().map(|file| file_from_pb(file, &mut interner));
+    decoded.map(|result| result.map(|(key, file)| (key, Arc::new(file)))).collect()
 }
 
 /// Adds a waiting request to the file or intent that it waits for. If that is missing, the state's check reports it.

@@ -9,9 +9,12 @@ use std::sync::Arc;
 
 use holdfast_proto::types::{FileKey, OpenId, SessionId};
 
-use super::{ClusterState, SubtreeItem};
-use crate::command::{IntentId, RecordedFile};
+use super::{ClusterState, DelegationScope, Open, SubtreeItem};
+use crate::command::{FileLocation, IntentId, RecordedFile};
 use crate::planted::{self, PlantedBug};
+
+/// With more opens and storage steps beneath it, a directory counts as used by the log.
+const SCANNED_ITEMS_MAX: usize = 256;
 
 impl ClusterState {
     /// A copy of the replicated state, with this node's delegated state as its overlay.
@@ -31,8 +34,11 @@ impl ClusterState {
 
     /// True for a delegated open in a directory that only this node uses, so that no other node has a lease on it.
     pub fn is_exclusively_delegated_open(&self, open: OpenId) -> bool {
-        self.is_delegated_open(open)
-            && self.open(open).is_some_and(|open| self.delegation(open.location.parent).is_some())
+        let is_holder = |open: &Open| {
+            self.delegation_holder_at(&open.location)
+                == open.bound_to().map(|(incarnation, _)| incarnation)
+        };
+        self.is_delegated_open(open) && self.open(open).is_some_and(is_holder)
     }
 
     /// True if the intent is in this node's delegated state, and not in the log.
@@ -80,13 +86,34 @@ impl ClusterState {
         self.items_directly_in(dir).any(|item| !matches!(item, SubtreeItem::Open(_)))
     }
 
-    /// The open files of a directory.
-    pub fn open_files_in(&self, dir: FileKey) -> BTreeSet<FileKey> {
-        let file_of_item = |item| match item {
-            SubtreeItem::Open(open) => self.file_of_open(open),
-            SubtreeItem::Intent(_) | SubtreeItem::Duty(_) => None,
+    /// The files that a delegation of `dir` covers and that are in use, also the directory itself. None while a storage step is
+    /// under way there.
+    pub fn files_under_delegation(
+        &self,
+        dir: FileKey,
+        scope: DelegationScope,
+    ) -> Option<BTreeSet<FileKey>> {
+        let is_covered =
+            |item: &SubtreeItem| scope == DelegationScope::Tree || self.is_directly_in(*item, dir);
+        let mut files = BTreeSet::from_iter(self.file(dir).map(|_| dir));
+        for item in self.subtree_items(dir).filter(is_covered) {
+            match item {
+                SubtreeItem::Open(open) => files.extend(self.file_of_open(open)),
+                _ if planted::is(PlantedBug::ReturnedDuringStep) => {}
+                SubtreeItem::Intent(_) | SubtreeItem::Duty(_) => return None,
+            }
+        }
+        Some(files)
+    }
+
+    /// True if an open or a storage step concerns a stream of `file`, or a name in it. The state of `file` matters to these.
+    pub fn has_dependents(&self, file: FileKey) -> bool {
+        let depends = |location: &FileLocation| {
+            location.parent == file || location.listing_directory() == file
         };
-        self.items_directly_in(dir).filter_map(file_of_item).collect()
+        let mut items = self.subtree_items(file);
+        items.by_ref().take(SCANNED_ITEMS_MAX).any(|item| self.has_location(item, depends))
+            || items.next().is_some()
     }
 
     fn items_directly_in(&self, dir: FileKey) -> impl Iterator<Item = SubtreeItem> {

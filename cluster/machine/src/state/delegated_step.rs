@@ -33,7 +33,7 @@ pub struct DelegatedStep {
     pub result: ApplyResult,
     /// Every file whose state the command has changed.
     pub written_files: BTreeSet<FileKey>,
-    /// Directories whose leases the command, or a storage step that it begins, must break. These leases are in the log.
+    /// Directories whose leases the command, or a storage step that it begins, must break. Only the log breaks leases.
     pub stale_listings: BTreeSet<FileKey>,
     /// The command begins an intent or a duty.
     pub begins_storage_step: bool,
@@ -97,8 +97,7 @@ impl FileState {
     /// True if the file cannot stay in the delegated state: something waits or has a deadline, other files depend on
     /// it, an open must survive the node, or the state may not fit into one entry.
     pub fn must_be_in_log(&self) -> bool {
-        self.directory
-            || !self.queued_deletions.is_empty()
+        !self.queued_deletions.is_empty()
             // The file leaves its directory, and other nodes can then open it.
             || self.delete_pending_names.iter().any(|name| name.recycle.is_some())
             || self.opens.len() > limits::DELEGATED_FILE_OPENS
@@ -119,13 +118,14 @@ impl FileState {
 
 impl Open {
     /// True if the open must survive its node, has a deadline or a listing position, belongs to an application
-    /// instance, or is an open of a stream.
+    /// instance, watches a tree, or is an open of a stream.
     fn must_be_in_log(&self) -> bool {
         let must_survive_node = self.durability.survives_node();
         must_survive_node && !planted::is(PlantedBug::PersistentDecidedAlone)
             || self.is_disconnected()
             || self.app_instance.is_some()
             || self.search.is_some()
+            || planted::suppress(PlantedBug::TreeWatchedAlone, self.watches_tree)
             || self.location.is_stream()
     }
 }

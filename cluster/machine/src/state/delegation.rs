@@ -2,20 +2,30 @@
 //!
 //! A delegation names its directory by key and covers the names and files directly in it, so that it does not depend on
 //! any path. No other node may open, create or rename anything there, or open the directory itself, until the holder
-//! has returned the delegation or is fenced. Before version 22, a delegation covered the whole tree beneath its
-//! directory.
+//! has returned the delegation or is fenced. A delegation of a [tree](super::tree_delegation) also covers all
+//! directories beneath, as every delegation did before version 22.
 //!
 //! Each file is in exactly one state. Files that have a row in the replicated state are decided in the log, also for
 //! the holder. The holder keeps all others in its delegated state, in memory, and records a file in the log before it
 //! submits a command about it ([`crate::command::Command::RecordFiles`]).
 
-use holdfast_proto::types::{FileKey, FoldedName, NodeId, VolumeId};
+use holdfast_proto::types::{AccessMask, FileKey, FoldedName, NodeId, VolumeId};
 
 use super::invariants::{InvariantViolation, violation};
 use super::{ClusterState, FileState, NameKey, Open, SubtreeItem, WaitNumber, limits};
 use crate::command::{Command, FileLocation, NodeIncarnation, SubmitId};
 use crate::legacy::LegacyRule;
 use crate::planted::{self, PlantedBug};
+use crate::version::WIDE_DELEGATION;
+
+/// What a delegation covers.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub enum DelegationScope {
+    /// The directory itself, and the names and files directly in it.
+    Directory,
+    /// The directory with everything beneath it. The tree of a volume's root is the whole volume.
+    Tree,
+}
 
 /// The right of one incarnation to decide about the files of a directory without the log.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -30,9 +40,25 @@ pub struct Delegation {
     pub first_id: u64,
     /// The log index of the grant of a shared delegation. None for an exclusive one.
     pub shared_since: Option<u64>,
+    pub scope: DelegationScope,
 }
 
 impl Delegation {
+    pub fn is_whole_volume(&self) -> bool {
+        self.scope == DelegationScope::Tree && self.location.path.is_empty()
+    }
+
+    /// True if this delegation of `top` covers the name at `location`, which was reached by the delegation's own path.
+    pub fn covers_name(&self, top: FileKey, location: &FileLocation) -> bool {
+        let is_root = self.location.path.is_empty();
+        let mut above = self.location.enclosing_directories().filter(|_| !is_root).chain([top]);
+        let mut directories = location.enclosing_directories();
+        let below = location.path.strip_prefix(&self.location.path);
+        above.all(|dir| directories.next() == Some(dir))
+            && (self.scope == DelegationScope::Tree || directories.next().is_none())
+            && (is_root || below.is_some_and(|below| below.starts_with('/')))
+    }
+
     /// True if `location` was reached through the same directories as the delegated one. If not, a rename of one of
     /// them would not recall the delegation.
     pub fn has_same_ancestors(&self, location: &FileLocation) -> bool {
@@ -48,6 +74,11 @@ impl Delegation {
 /// True if `location` lies beneath `dir`.
 pub fn is_beneath(location: &FileLocation, dir: FileKey) -> bool {
     location.enclosing_directories().any(|ancestor| ancestor == dir)
+}
+
+/// True if an open with this access can change neither its file nor the entry in its directory.
+pub fn is_read_only(access: AccessMask) -> bool {
+    (AccessMask::FILE_GENERIC_READ | AccessMask::EXECUTE).contains(access)
 }
 
 impl ClusterState {
@@ -80,6 +111,7 @@ impl ClusterState {
         let covering = tree.into_iter().flatten().chain(directory).chain(file);
         covering
             .filter(|dir| self.delegations.contains_key(dir))
+            .chain(self.delegated_trees_above(location))
             .take(self.delegation_search_limit())
     }
 
@@ -89,10 +121,21 @@ impl ClusterState {
         if self.delegates_by_directory() { usize::MAX } else { 1 }
     }
 
-    /// The holder of the delegation that covers `location`.
-    pub(crate) fn delegation_holder_at(&self, location: &FileLocation) -> Option<NodeIncarnation> {
+    /// The exclusive delegation that covers `location`, with its directory.
+    pub fn delegation_at(&self, location: &FileLocation) -> Option<(FileKey, &Delegation)> {
         let dir = self.delegations_covering(location, None).next()?;
-        self.delegation(dir).map(|delegation| delegation.holder)
+        Some((dir, self.delegation(dir)?))
+    }
+
+    /// The holder of the delegation that covers `location`.
+    pub fn delegation_holder_at(&self, location: &FileLocation) -> Option<NodeIncarnation> {
+        self.delegation_at(location).map(|(_, delegation)| delegation.holder)
+    }
+
+    /// The log index at which a holder of an exclusive delegation was last lost, or 0. Its last changes of names may be
+    /// visible without being stable.
+    pub fn last_holder_loss(&self) -> u64 {
+        self.last_holder_loss
     }
 
     /// A delegated directory that conflicts with `command`. The command is refused until that delegation is returned.
@@ -113,6 +156,10 @@ impl ClusterState {
         let conflict_at = |location: &FileLocation, file: Option<FileKey>| {
             let shared = Some(location.listing_directory())
                 .filter(|dir| self.may_have_unknown_claims(*dir, submitter));
+            // The holder of a directory may have it open, and its streams depend on that.
+            let is_stream = location.is_stream() && self.version() >= WIDE_DELEGATION;
+            let is_stream = planted::suppress(PlantedBug::StreamIgnoresDirectoryHolder, is_stream);
+            let file = if is_stream { Some(location.parent) } else { file };
             self.delegations_covering(location, file).find(conflicts).or(shared)
         };
         match command {
@@ -128,7 +175,15 @@ impl ClusterState {
                 // date.
                 let beneath_source = || {
                     let is_ignored = planted::is(PlantedBug::OpenedAloneBeneathRename);
-                    self.delegations_in_subtree(file).find(|_| !is_ignored)
+                    // Saves the rename of a plain file a look at every delegation.
+                    let is_plain_file = self.version() >= WIDE_DELEGATION
+                        && !self.file(file).is_some_and(FileState::is_directory);
+                    if is_ignored || is_plain_file {
+                        return None;
+                    }
+                    self.delegations_in_subtree(file)
+                        .next()
+                        .or_else(|| self.tree_with_moving_directory(open.open, to))
                 };
                 conflict_at(to, *replace)
                     .or_else(beneath_source)
@@ -190,10 +245,7 @@ impl ClusterState {
 
     /// The delegated directories that are `dir` or lie beneath it.
     fn delegations_in_subtree(&self, dir: FileKey) -> impl Iterator<Item = FileKey> {
-        let inside = self
-            .delegations()
-            .filter(move |(key, delegation)| *key == dir || is_beneath(&delegation.location, dir));
-        inside.map(|(key, _)| key).take(self.delegation_search_limit())
+        self.delegations_within(dir).map(|(key, _)| key).take(self.delegation_search_limit())
     }
 
     /// True if `dir` can be delegated to `candidate`, or its delegation renewed: no other node has an open, a storage
@@ -212,13 +264,12 @@ impl ClusterState {
                 .next(),
         };
         let is_renewal = overlapping == Some(dir) && self.delegations[&dir].holder == candidate;
-        let has_room = self.delegations.len() < limits::DELEGATIONS;
-        let is_available = overlapping.is_none() && has_room || is_renewal;
-        let is_watched = || {
-            location
-                .enclosing_directories()
-                .any(|ancestor| self.is_tree_watched_by_others(ancestor, candidate))
-        };
+        let is_available = (overlapping.is_none() && self.has_room_for_delegation() || is_renewal)
+            && !self.is_delegated_tree(dir)
+            && !planted::suppress(
+                PlantedBug::DirectoryDelegatedInTree,
+                self.is_in_delegated_tree(location),
+            );
         let is_covered = |item| self.is_covered_by_delegation(item, dir);
         let is_only_user = || self.is_used_only_by(candidate, dir, is_covered);
         self.is_active(candidate)
@@ -228,17 +279,38 @@ impl ClusterState {
                 self.is_shared_with_others(dir, candidate),
             )
             && self.is_location_stable(dir, location)
-            && !is_watched()
+            && !self.is_watched_from_above(location, candidate)
             && (is_only_user() || planted::is(PlantedBug::DelegatedWhileUsed))
             && !self.has_foreign_waiters(candidate, dir)
-            && !self.has_incoming_foreign_opens(candidate, dir)
+            && !self
+                .has_incoming_foreign_opens(candidate, dir, |item| self.is_directly_in(item, dir))
     }
 
-    /// True if a storage step in `dir` concerns a file that other nodes than `candidate` have open. If it is a rename,
-    /// their opens arrive in `dir` when it ends.
-    fn has_incoming_foreign_opens(&self, candidate: NodeIncarnation, dir: FileKey) -> bool {
+    pub(super) fn has_room_for_delegation(&self) -> bool {
+        let is_wide = self.version() >= WIDE_DELEGATION;
+        self.delegations.len()
+            < if is_wide { limits::DELEGATIONS } else { limits::SHARED_DELEGATIONS }
+    }
+
+    /// True if a client on another incarnation than `except` watches a tree that contains `location`.
+    pub(super) fn is_watched_from_above(
+        &self,
+        location: &FileLocation,
+        except: NodeIncarnation,
+    ) -> bool {
+        location.enclosing_directories().any(|dir| self.is_tree_watched_by_others(dir, except))
+    }
+
+    /// True if a covered storage step beneath `dir` concerns a file that other nodes than `candidate` have open. If it is a
+    /// rename, their opens arrive there when it ends.
+    pub(super) fn has_incoming_foreign_opens(
+        &self,
+        candidate: NodeIncarnation,
+        dir: FileKey,
+        is_covered: impl Fn(SubtreeItem) -> bool,
+    ) -> bool {
         let brings_foreign_opens = |item| match item {
-            SubtreeItem::Duty(id) if self.is_directly_in(item, dir) => self
+            SubtreeItem::Duty(id) if is_covered(item) => self
                 .duty(id)
                 .is_some_and(|record| !self.is_used_only_by(candidate, record.file(), |_| true)),
             _ => false,
@@ -269,7 +341,15 @@ impl ClusterState {
 
     /// True if an open or a storage step concerns a name directly in `dir`.
     pub(super) fn is_directly_in(&self, item: SubtreeItem, dir: FileKey) -> bool {
-        let is_in = |location: &FileLocation| location.listing_directory() == dir;
+        self.has_location(item, |location| location.listing_directory() == dir)
+    }
+
+    /// True if `is_in` holds for a location of an open or a storage step.
+    pub(super) fn has_location(
+        &self,
+        item: SubtreeItem,
+        is_in: impl Fn(&FileLocation) -> bool,
+    ) -> bool {
         match item {
             SubtreeItem::Open(id) => self.open(id).is_some_and(|open| is_in(&open.location)),
             SubtreeItem::Intent(id) => {
@@ -290,7 +370,7 @@ impl ClusterState {
     }
 
     /// True if [`Self::find_foreign_use`] finds nothing. False if there is too much beneath `dir` to check.
-    fn is_used_only_by(
+    pub(super) fn is_used_only_by(
         &self,
         incarnation: NodeIncarnation,
         dir: FileKey,
@@ -331,7 +411,7 @@ impl ClusterState {
 
     /// True if a request of another incarnation waits for something beneath `dir`, or if there are too many waiting
     /// requests to check. Such a request could be decided while the directory is delegated.
-    fn has_foreign_waiters(&self, incarnation: NodeIncarnation, dir: FileKey) -> bool {
+    pub(super) fn has_foreign_waiters(&self, incarnation: NodeIncarnation, dir: FileKey) -> bool {
         let mut waits = self.waits();
         let concerns = |command: &Command| match command {
             Command::OpenFile { location, file, .. } => is_beneath(location, dir) || *file == dir,
@@ -375,8 +455,14 @@ impl ClusterState {
             .map(|(dir, delegation)| (delegation.holder, dir))
     }
 
-    /// Checks that holders are not fenced, and that no other node uses their directories. Before version 22, also checks
-    /// that delegated trees do not overlap.
+    fn is_read_only_directory_open(&self, item: SubtreeItem) -> bool {
+        let SubtreeItem::Open(id) = item else { return false };
+        self.open_with_file(id)
+            .is_some_and(|(_, file, open)| file.is_directory() && is_read_only(open.access))
+    }
+
+    /// Checks that holders are not fenced, and that no other node uses their directories. Also checks that delegated
+    /// trees contain no other delegation.
     pub(crate) fn check_delegations(&self) -> Result<(), InvariantViolation> {
         for (dir, delegation) in self.delegations() {
             let holder = delegation.holder;
@@ -387,9 +473,22 @@ impl ClusterState {
             if self.is_fenced_on(holder, dir.volume) {
                 return Err(violation!("{dir} is delegated to {holder:?}, which is fenced"));
             }
+            let mut trees_above = self.delegated_trees_above(&delegation.location);
+            if let Some(tree) = trees_above.find(|tree| *tree != dir) {
+                return Err(violation!(
+                    "{dir} is delegated, and so is the tree of {tree} above it"
+                ));
+            }
+            let is_covered = |item| match delegation.scope {
+                DelegationScope::Tree => true,
+                // The holder of a subdirectory may have recorded such an open.
+                DelegationScope::Directory => {
+                    self.is_covered_by_delegation(item, dir)
+                        && !self.is_read_only_directory_open(item)
+                }
+            };
             if delegation.shared_since.is_none()
-                && let Some(item) = self
-                    .find_foreign_use(holder, dir, |item| self.is_covered_by_delegation(item, dir))
+                && let Some(item) = self.find_foreign_use(holder, dir, is_covered)
             {
                 return Err(violation!(
                     "{dir} is delegated to {holder:?}, and another node has {item:?}"

@@ -26,8 +26,16 @@ pub const ADDRESSES: usize = 256;
 /// Client connections to a failed holder that the next holder of the address resets. Further clients must detect the
 /// loss themselves.
 pub const STALE_CONNECTIONS: usize = 16_384;
-/// Delegations of each kind, exclusive and shared.
-pub const DELEGATIONS: usize = 4_096;
+/// Exclusive delegations.
+pub const DELEGATIONS: usize = 16_384;
+/// Shared delegations, and exclusive ones before version 23.
+pub const SHARED_DELEGATIONS: usize = 4_096;
+/// Directories that one entry delegates. With their longest locations, they fit into an entry.
+pub const DELEGATED_BATCH: usize = 64;
+/// Delegations that one entry returns. Each counts as a change of names, of which 1,024 are remembered.
+pub const RETURNED_BATCH: usize = 512;
+/// Deletions that holders of delegations have promised.
+pub const PROMISED_DELETIONS: usize = 1_024;
 /// Ids that come with each delegation. At 1,000 delegations a second, [`OPEN_ID_END`] is reached after eight years.
 pub const DELEGATED_IDS: u64 = 1 << 18;
 /// Ids that came with each delegation of a tree, before version 22.

@@ -23,6 +23,7 @@ mod node;
 mod partial_fence;
 mod path_quota;
 mod pending_effects;
+mod promised_deletions;
 mod read;
 mod replay_cache;
 mod session;
@@ -32,6 +33,7 @@ mod shared_delegation;
 mod submit_history;
 mod takeover;
 mod transient_open;
+mod tree_delegation;
 mod volume_health;
 mod volume_snapshots;
 mod wait;
@@ -53,7 +55,7 @@ pub use coherence::CoherenceRecord;
 pub use deadline::DeadlineAction;
 pub use delegated_step::DelegatedStep;
 pub(crate) use delegated_step::WriteSet;
-pub use delegation::{Delegation, is_beneath};
+pub use delegation::{Delegation, DelegationScope, is_beneath, is_read_only};
 pub use file_state::{
     BreakTimer, ByteLock, CloseCause, ConflictResolution, Contender, FileState, Lease, LeaseId,
     Open, OpenBinding, PendingBreak, ShareMode, is_addressable, is_stat_only, level_of_state,
@@ -72,6 +74,7 @@ pub use name_changes::PathLookup;
 pub use node::{IncarnationEnd, LostIncarnation, NodeRecord, NodeStatus};
 pub(crate) use partial_fence::ScopedProof;
 pub(crate) use path_quota::excess_path_bytes;
+pub(crate) use promised_deletions::promiser_of;
 pub use replay_cache::ReplayCache;
 pub use session::SessionRecord;
 pub(crate) use settings::StagedSettings;
@@ -134,6 +137,10 @@ pub struct ClusterState {
     /// The delegated directories, by key.
     pub(crate) delegations: OrdMap<FileKey, Delegation>,
     pub(crate) shared_delegations: OrdMap<(FileKey, NodeIncarnation), Delegation>,
+    /// Delegated files that are to be deleted, each with the open whose close does that. They are not among `files`.
+    pub(crate) promised_deletions: OrdMap<FileKey, Arc<FileState>>,
+    /// The log index at which a holder of an exclusive delegation was last lost, or 0.
+    pub(crate) last_holder_loss: u64,
     pub(crate) lost_incarnations: OrdMap<NodeIncarnation, LostIncarnation>,
     /// Opens that a takeover has bound to each session, with the deadlines that they had before.
     pub(crate) provisional_opens: OrdMap<SessionId, OrdMap<OpenId, LogTime>>,

@@ -33,6 +33,11 @@ impl ClusterState {
         self.delegation_holders(dir).any(|holder| holder == incarnation)
     }
 
+    /// True if both states have the same exclusive delegations. Compares pointers, so false does not mean that they differ.
+    pub fn has_same_exclusive_delegations(&self, other: &ClusterState) -> bool {
+        self.delegations.ptr_eq(&other.delegations)
+    }
+
     /// True if both states have the same shared delegations. Compares pointers, so false does not mean that they differ.
     pub fn has_same_shared_delegations(&self, other: &ClusterState) -> bool {
         self.shared_delegations.ptr_eq(&other.shared_delegations)
@@ -47,7 +52,8 @@ impl ClusterState {
         self.version() >= SHARED_DELEGATION
             && planted::assume(PlantedBug::SharedWhileDelegated, self.delegation(dir).is_none())
             && self.shared_delegation(dir, candidate).is_none()
-            && self.shared_delegations.len() < limits::DELEGATIONS
+            && !self.is_in_delegated_tree(location)
+            && self.shared_delegations.len() < limits::SHARED_DELEGATIONS
             && planted::assume(
                 PlantedBug::SharedWhileMovable,
                 self.is_location_stable(dir, location),

@@ -5,7 +5,9 @@
 
 use holdfast_proto::types::{AccessMask, CreateAction, CreateOptions, FileKey, OpenId};
 
-use super::{ClusterState, ConflictResolution, Contender, FileState, ShareMode, limits};
+use super::{
+    ClusterState, ConflictResolution, Contender, DelegationScope, FileState, ShareMode, limits,
+};
 use crate::command::{Command, FileLocation, NodeIncarnation, OpenDurability, OpenRef, OpenTerms};
 use crate::outcome::{GrantBarrier, OpenGrant};
 use crate::planted::{self, PlantedBug};
@@ -24,7 +26,7 @@ pub struct TransientOpen<'c> {
     pub terms: &'c OpenTerms,
     pub file: FileKey,
     pub location: &'c FileLocation,
-    directory: bool,
+    pub directory: bool,
 }
 
 impl<'c> TransientOpen<'c> {
@@ -85,12 +87,12 @@ impl ClusterState {
     /// or would wait, or if the file may be in the delegated state of another incarnation than `incarnation`.
     pub fn allows_transient(&self, incarnation: NodeIncarnation, open: TransientOpen<'_>) -> bool {
         let TransientOpen { terms, file, location, .. } = open;
-        // Directories are always decided in the log.
-        let is_in_log = open.directory && self.delegates_by_directory();
-        let is_own =
-            |dir| self.delegation(dir).is_some_and(|delegation| delegation.holder == incarnation);
-        let is_state_visible =
-            is_in_log || self.delegations_covering(location, Some(file)).all(is_own);
+        let is_state_visible = match open.directory && self.delegates_by_directory() {
+            true => !self.may_be_changed_by_others(incarnation, file, location),
+            false => self.delegations_covering(location, Some(file)).all(|dir| {
+                self.delegation(dir).is_some_and(|delegation| delegation.holder == incarnation)
+            }),
+        };
         // Reading the security descriptor breaks oplocks, which another node may have granted under a claim.
         let may_break_oplock = !open.directory
             && terms.access.contains(AccessMask::READ_CONTROL)
@@ -115,5 +117,20 @@ impl ClusterState {
             && !self.is_guarded(location, file)
             && self.takeover_of(file).is_none()
             && self.file(file).is_none_or(has_no_conflict)
+    }
+
+    /// True if another incarnation may be creating or deleting the directory without the log. For that it has to hold both the
+    /// directory and its name.
+    fn may_be_changed_by_others(
+        &self,
+        own: NodeIncarnation,
+        dir: FileKey,
+        location: &FileLocation,
+    ) -> bool {
+        let Some((_, above)) = self.delegation_at(location) else { return false };
+        let holds_directory = above.scope == DelegationScope::Tree
+            || self.delegation(dir).is_some_and(|delegation| delegation.holder == above.holder);
+        above.holder != own
+            && planted::suppress(PlantedBug::DelegatedDirectoryLooksIdle, holds_directory)
     }
 }

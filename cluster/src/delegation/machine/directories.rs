@@ -1,24 +1,23 @@
-//! When a node requests the delegation of a directory, and when it returns it.
+//! What the delegations of a node cover, and when it returns them.
 //!
-//! A failed node blocks its delegated directories until it is fenced. A node therefore holds only those that its
-//! clients are using right now.
+//! A failed node blocks what it holds until it is fenced. A node therefore holds only what its clients are using right now.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use holdfast_proto::types::{CreateOptions, FileKey};
+use holdfast_proto::types::FileKey;
 
-use super::DelegatedMachine;
-use super::footprint::CommandFootprint;
-use crate::command::{Command, FileLocation};
+use super::footprint::{CommandFootprint, FootprintName, NameSource};
+use super::{DelegatedMachine, TreePolicy};
+use crate::command::FileLocation;
 use crate::planted::{self, PlantedBug};
-use crate::state::{Delegation, limits};
-use crate::version::SHARED_DELEGATION;
+use crate::state::{Delegation, DelegationScope, limits};
+use crate::version::WIDE_DELEGATION;
 
 /// A delegation that no client of this node has used for this long is returned.
-const IDLE_MAX: Duration = Duration::from_secs(2);
-/// Minimum interval between two delegation requests of this node.
-const REQUEST_INTERVAL_MIN: Duration = Duration::from_millis(5);
+pub(super) const IDLE_MAX: Duration = Duration::from_secs(2);
+/// Idle delegations are looked for only so often, so that one entry returns many.
+const IDLE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// The maximum backoff after a recall, as a multiple of the first.
 const BACKOFF_FACTOR_MAX: u32 = 256;
 
@@ -29,15 +28,15 @@ pub(super) struct DirectoryUsage {
     first_backoff: Duration,
     /// When each directory was last used. Entries older than [`IDLE_MAX`] are removed.
     last_used_at: BTreeMap<FileKey, Duration>,
-    /// Directories whose delegation is being returned. New commands in them go to the log.
-    returning: BTreeSet<FileKey>,
-    backoffs: BTreeMap<FileKey, RecallBackoff>,
-    last_request_at: Duration,
+    next_idle_check_at: Duration,
+    /// The delegations that are being returned. New commands under them go to the log.
+    returning: BTreeMap<FileKey, DelegationScope>,
+    backoffs: BTreeMap<(FileKey, DelegationScope), RecallBackoff>,
     /// Neither shared delegations nor claims are requested before this time.
     sharing_paused_until: Duration,
 }
 
-/// Keeps two nodes that share a directory from passing its delegation back and forth.
+/// Keeps two nodes that share a directory or volume from passing its delegation back and forth.
 struct RecallBackoff {
     /// No request is made before this time.
     until: Duration,
@@ -51,7 +50,31 @@ impl DirectoryUsage {
     }
 
     pub fn is_returning(&self, dir: FileKey) -> bool {
-        self.returning.contains(&dir)
+        self.returning.contains_key(&dir)
+    }
+
+    pub fn is_backing_off(&self, dir: FileKey, scope: DelegationScope, now: Duration) -> bool {
+        self.backoffs.get(&(dir, scope)).is_some_and(|backoff| now < backoff.until)
+    }
+
+    /// Postpones the next request for a delegation that is not available. Unlike a recall, this lengthens no later backoff.
+    pub fn postpone(&mut self, dir: FileKey, scope: DelegationScope, now: Duration) {
+        let until = now + self.first_backoff;
+        let pause =
+            self.backoffs.get(&(dir, scope)).map_or(Duration::ZERO, |backoff| backoff.pause);
+        self.backoffs.insert((dir, scope), RecallBackoff { until, pause });
+    }
+
+    fn back_off(&mut self, dir: FileKey, scope: DelegationScope, now: Duration) {
+        let earlier =
+            self.backoffs.get(&(dir, scope)).filter(|it| it.until + self.backoff_max() > now);
+        let doubled = earlier.map_or(Duration::ZERO, |backoff| backoff.pause * 2);
+        let pause = doubled.clamp(self.first_backoff, self.backoff_max());
+        self.backoffs.insert((dir, scope), RecallBackoff { until: now + pause, pause });
+    }
+
+    fn backoff_max(&self) -> Duration {
+        self.first_backoff * BACKOFF_FACTOR_MAX
     }
 
     pub fn pause_sharing(&mut self, now: Duration) {
@@ -66,6 +89,18 @@ impl DirectoryUsage {
     pub fn record_use(&mut self, dir: FileKey, now: Duration) -> bool {
         self.last_used_at.insert(dir, now).is_some()
     }
+
+    /// Forgets old uses and backoffs. False if that is not due yet.
+    fn expire_if_due(&mut self, now: Duration) -> bool {
+        if now < self.next_idle_check_at {
+            return false;
+        }
+        self.next_idle_check_at = now + IDLE_CHECK_INTERVAL;
+        self.last_used_at.retain(|_, at| now < *at + IDLE_MAX);
+        let backoff_max = self.backoff_max();
+        self.backoffs.retain(|_, backoff| backoff.until + backoff_max > now);
+        true
+    }
 }
 
 impl DelegatedMachine {
@@ -73,92 +108,130 @@ impl DelegatedMachine {
         self.replicated.delegations().filter(|(_, it)| it.holder == self.incarnation)
     }
 
-    /// The delegation of a directory that this node holds and has not begun to return.
+    /// True once delegations cover directories, trees and the names on continuously available shares.
+    pub(super) fn is_wide(&self) -> bool {
+        self.replicated.version() >= WIDE_DELEGATION
+    }
+
+    /// The exclusive delegation of a directory, if this node holds it and has not begun to return it.
     pub(super) fn active_delegation(&self, dir: FileKey) -> Option<&Delegation> {
         let delegation =
             self.replicated.delegation(dir).filter(|it| it.holder == self.incarnation)?;
-        (!self.directory_usage.returning.contains(&dir)).then_some(delegation)
+        (!self.directory_usage.is_returning(dir)).then_some(delegation)
     }
 
-    /// Whether `location` is covered by an active delegation of this node. Streams are not, nor locations that are too
-    /// large to be recorded, nor those that were reached through other ancestors than the delegated directory.
-    pub(super) fn is_delegated_here(&self, location: &FileLocation) -> bool {
-        !location.is_stream()
+    /// The active delegation that covers the name at `location`. None for streams, for locations that are too large to be
+    /// recorded, and for those that were reached by another path than the delegation's.
+    pub(super) fn delegation_of_name(
+        &self,
+        location: &FileLocation,
+    ) -> Option<(FileKey, &Delegation)> {
+        let (top, _) = self.replicated.delegation_at(location)?;
+        let delegation = self.active_delegation(top)?;
+        let is_covered = !location.is_stream()
             && location.approximate_size() <= limits::DELEGATED_LOCATION_BYTES
-            && self
-                .active_delegation(location.parent)
-                .is_some_and(|it| it.has_same_ancestors(location))
+            && delegation.covers_name(top, location);
+        is_covered.then_some((top, delegation))
     }
 
-    /// Records a CREATE that needed the log or a read index, and returns the request for a delegation that is due: an
-    /// exclusive one if possible. The first CREATE in a directory requests nothing: a delegation costs two log
-    /// entries.
-    pub fn delegation_to_request(&mut self, command: &Command, now: Duration) -> Option<Command> {
-        let (Command::OpenFile { terms, location, directory: false, .. }
-        | Command::BeginCreate { terms, location, directory: false, .. }) = command
-        else {
-            return None;
-        };
-        let may_bypass_log = self.allows_terms(terms) && !terms.durability.survives_node();
-        // Even a deletion in the log is faster for the holder: see `may_respond_before_end_duty`.
-        let deletes = terms.create_options.contains(CreateOptions::DELETE_ON_CLOSE);
-        if location.is_stream() || !(may_bypass_log || deletes) {
-            return None;
-        }
-        let dir = location.parent;
-        let usage = &mut self.directory_usage;
-        let wants_exclusive = usage.backoffs.get(&dir).is_none_or(|backoff| now >= backoff.until);
-        let wants_shared = matches!(command, Command::OpenFile { .. })
-            && !deletes
-            && self.replicated.version() >= SHARED_DELEGATION
-            && !usage.is_sharing_paused(now)
-            && self.replicated.shared_delegation(dir, self.incarnation).is_none();
-        let is_due = usage.record_use(dir, now)
-            && now >= usage.last_request_at + REQUEST_INTERVAL_MIN
-            && (wants_exclusive || wants_shared)
-            && self.replicated.delegates_by_directory()
-            && self.replicated.delegation(dir).is_none();
-        if !is_due {
-            return None;
-        }
-        usage.last_request_at = now;
-        let location = location.parent_location();
-        if wants_exclusive && self.replicated.can_delegate(self.incarnation, dir, &location) {
-            return Some(Command::Delegate { dir, location });
-        }
-        let can_share =
-            wants_shared && self.replicated.can_delegate_shared(self.incarnation, dir, &location);
-        can_share.then_some(Command::DelegateShared { dir, location })
+    pub(super) fn is_delegated_here(&self, location: &FileLocation) -> bool {
+        self.delegation_of_name(location).is_some()
     }
 
-    /// A delegation to request again for a new range of ids, once half of the current range is allocated.
-    pub fn delegation_to_renew(&self) -> Option<(FileKey, FileLocation)> {
-        if self.remaining_ids() > limits::DELEGATED_IDS / 2 {
-            return None;
+    /// The active delegation that covers the directory `dir` itself, and the names in it.
+    pub(super) fn delegation_of_directory(
+        &self,
+        dir: FileKey,
+        location: &FileLocation,
+    ) -> Option<(FileKey, &Delegation)> {
+        if self.replicated.delegation(dir).is_none() {
+            return self
+                .delegation_of_name(location)
+                .filter(|(_, it)| it.scope == DelegationScope::Tree);
         }
-        let mut active =
-            self.own_delegations().filter(|(dir, _)| self.active_delegation(*dir).is_some());
-        active.next().map(|(dir, delegation)| (dir, delegation.location.clone()))
+        let fits = location.approximate_size() <= limits::DELEGATED_LOCATION_BYTES;
+        Some((dir, self.active_delegation(dir).filter(|it| fits && it.location == *location)?))
     }
 
-    /// Marks the idle and the exhausted delegations as being returned, and lists them.
+    /// Whether exclusive delegations keep other nodes away from what has this name. A directory depends on its content, so it
+    /// needs its own delegation. An open that changes nothing needs no other: to change the name, a node must open the directory.
+    pub(super) fn holds_exclusively(&self, name: &FootprintName) -> bool {
+        let holds_name = self.is_delegated_here(&name.location);
+        let Some(dir) = name.directory else { return holds_name };
+        let holds_content = self.delegation_of_directory(dir, &name.location).is_some();
+        (holds_content || holds_name && planted::is(PlantedBug::DirectoryOpenedWithoutDelegation))
+            && planted::assume(
+                PlantedBug::DirectoryChangedWithoutName,
+                holds_name || name.is_read_only,
+            )
+    }
+
+    /// Records a use of the delegations that cover a name, and the directory that may have it.
+    pub(super) fn record_use_at(
+        &mut self,
+        location: &FileLocation,
+        directory: Option<FileKey>,
+        now: Duration,
+    ) {
+        let of_directory = directory.and_then(|dir| self.delegation_of_directory(dir, location));
+        let used = [self.delegation_of_name(location), of_directory].map(|found| {
+            // A new tree is held only while it grows. It would otherwise block directories that nobody has used for long.
+            found
+                .filter(|(_, it)| it.scope == DelegationScope::Directory || it.is_whole_volume())
+                .map(|(top, _)| top)
+        });
+        let shared = self.replicated.shared_delegation(location.parent, self.incarnation);
+        let shared = shared.filter(|_| directory.is_none()).map(|_| location.parent);
+        for dir in used.into_iter().chain([shared]).flatten() {
+            self.directory_usage.record_use(dir, now);
+        }
+    }
+
+    /// Records that the delegation of a name is used to create it.
+    pub(super) fn record_growth_at(&mut self, location: &FileLocation, now: Duration) {
+        if let Some((top, _)) = self.delegation_of_name(location) {
+            self.directory_usage.record_use(top, now);
+        }
+    }
+
+    /// True if this node may hold whole volumes. Its loss must not block clients of other nodes in directories that it has not used.
+    pub(super) fn is_alone(&self) -> bool {
+        match self.tree_policy {
+            TreePolicy::Never | TreePolicy::NewTrees => false,
+            TreePolicy::VolumesIfAlone => !self.replicated.has_clients_beside(self.incarnation),
+            TreePolicy::VolumesAlways => true,
+        }
+    }
+
+    /// True if this node holds a volume that it has to return, because other nodes have clients now.
+    pub fn must_return_volumes(&self) -> bool {
+        self.volumes.iter().any(|root| !self.directory_usage.is_returning(*root))
+            && !self.is_alone()
+    }
+
+    /// Marks as being returned, and lists, the delegations that are idle or exhausted, and volumes that others may need.
     pub fn start_returning_idle(&mut self, now: Duration) -> Vec<FileKey> {
-        self.directory_usage.last_used_at.retain(|_, at| now < *at + IDLE_MAX);
+        let mut due = if self.must_return_volumes() { self.volumes.clone() } else { Vec::new() };
         let is_exhausted = self.take_claim_exhaustion();
-        let is_due = |(dir, delegation): &(FileKey, &Delegation)| {
-            !self.directory_usage.last_used_at.contains_key(dir)
-                || is_exhausted && delegation.shared_since.is_some()
-        };
-        let mut idle: Vec<_> = self.own_delegations().filter(is_due).map(|(dir, _)| dir).collect();
-        idle.retain(|dir| self.start_returning(*dir));
-        idle
+        if self.directory_usage.expire_if_due(now) || is_exhausted {
+            self.requests.expire(now);
+            let is_due = |(dir, delegation): &(FileKey, &Delegation)| {
+                !self.directory_usage.last_used_at.contains_key(dir)
+                    || is_exhausted && delegation.shared_since.is_some()
+            };
+            due.extend(self.own_delegations().filter(is_due).map(|(dir, _)| dir));
+        }
+        due.retain(|dir| self.start_returning(*dir));
+        due
     }
 
     /// Marks as being returned, and lists, the delegations that a command with this footprint and an unknown outcome
     /// may still affect.
     pub fn start_returning_for(&mut self, footprint: &CommandFootprint) -> Vec<FileKey> {
-        let mut dirs = footprint.directories.clone();
-        dirs.extend(footprint.guarded_directory);
+        let named = footprint.names.iter().filter(|name| name.source == NameSource::Command);
+        let covering = named.filter_map(|name| self.replicated.delegation_at(&name.location));
+        let mut dirs = Vec::from_iter(covering.map(|(top, _)| top));
+        dirs.extend(footprint.named_files.iter().chain(&footprint.guarded_directory));
         dirs.retain(|dir| self.active_delegation(*dir).is_some() && self.start_returning(*dir));
         dirs
     }
@@ -173,31 +246,37 @@ impl DelegatedMachine {
 
     /// Marks the delegation of `dir` as being returned. False if it was marked already.
     pub fn start_returning(&mut self, dir: FileKey) -> bool {
-        self.directory_usage.returning.insert(dir)
+        let scope = self.scope_of(dir);
+        self.directory_usage.returning.insert(dir, scope).is_none()
+    }
+
+    fn scope_of(&self, dir: FileKey) -> DelegationScope {
+        self.replicated
+            .delegation(dir)
+            .map_or(DelegationScope::Directory, |delegation| delegation.scope)
     }
 
     /// The files that must be recorded before the delegation of `dir` is returned. `None` while a storage step is in
-    /// progress in `dir`.
+    /// progress under it, or a request may still widen it.
     pub fn files_to_record_for_return(&self, dir: FileKey) -> Option<BTreeSet<FileKey>> {
-        let has_storage_steps = self.delegated.has_storage_steps_in(dir);
-        if has_storage_steps && !planted::is(PlantedBug::ReturnedDuringStep) {
+        if self.requests.is_pending(dir) {
             return None;
         }
-        Some(self.delegated.open_files_in(dir))
+        self.delegated.files_under_delegation(dir, self.scope_of(dir))
     }
 
-    /// Completes the return of a delegation. If the directory is still in use here, it was recalled, so the next
-    /// request backs off.
+    /// True if [`crate::command::Command::ReturnDelegations`] can return the delegation, together with others.
+    pub fn may_return_in_batch(&self, dir: FileKey) -> bool {
+        self.is_wide() && self.files_to_record_for_return(dir).is_some_and(|files| files.is_empty())
+    }
+
+    /// Completes the return of a delegation. If it is still in use here, it was recalled, so the next request backs off.
     pub fn finish_return(&mut self, dir: FileKey, now: Duration) {
-        let DirectoryUsage { first_backoff, last_used_at, returning, backoffs, .. } =
-            &mut self.directory_usage;
-        returning.remove(&dir);
-        let pause_max = *first_backoff * BACKOFF_FACTOR_MAX;
-        backoffs.retain(|_, backoff| backoff.until + pause_max > now);
-        if last_used_at.contains_key(&dir) {
-            let doubled = backoffs.get(&dir).map(|backoff| (backoff.pause * 2).min(pause_max));
-            let pause = doubled.unwrap_or(*first_backoff);
-            backoffs.insert(dir, RecallBackoff { until: now + pause, pause });
+        let usage = &mut self.directory_usage;
+        if let Some(scope) = usage.returning.remove(&dir)
+            && usage.last_used_at.contains_key(&dir)
+        {
+            usage.back_off(dir, scope, now);
         }
     }
 }

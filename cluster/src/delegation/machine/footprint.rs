@@ -3,10 +3,10 @@
 //! A command is decided where its whole footprint is. A delegated step that writes a file outside its footprint is
 //! discarded.
 
-use holdfast_proto::types::{ClientGuid, CreateGuid, FileKey, OpenId, SessionId};
+use holdfast_proto::types::{AccessMask, ClientGuid, CreateGuid, FileKey, OpenId, SessionId};
 
 use crate::command::{Command, FileLocation, LeaseName, OpenTerms};
-use crate::state::{ClusterState, GuidUse, LeaseId, NameKey};
+use crate::state::{ClusterState, GuidUse, LeaseId, NameKey, is_read_only};
 
 /// Something that is decided either by one node or in the log, never in both places.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -17,15 +17,36 @@ pub(super) enum FootprintResource {
     CreateGuid(CreateGuid),
     /// All present and future opens of a session that ends.
     Session(SessionId),
+    /// A directory whose state the log reads or changes, because a command concerns a name in it. Only pins have this.
+    Listing(FileKey),
+}
+
+/// A name that a command concerns.
+#[derive(Debug)]
+pub(super) struct FootprintName {
+    pub location: FileLocation,
+    pub source: NameSource,
+    /// The directory that has this name, if the command opens it or is about an open of it.
+    pub directory: Option<FileKey>,
+    /// That open of the directory can change nothing.
+    pub is_read_only: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum NameSource {
+    /// The command contains the name. The log refuses it while another node holds that name.
+    Command,
+    /// One of the command's opens has the name.
+    Open,
 }
 
 /// What one command refers to.
 #[derive(Default, Debug)]
 pub struct CommandFootprint {
     pub(super) resources: Vec<FootprintResource>,
-    /// The directories of the names that the command itself contains. The log refuses it while another node holds one.
-    pub(super) directories: Vec<FileKey>,
-    /// The files that have these names. Unlike those of existing opens, other nodes may have claimed them.
+    /// The names that the command contains, and those of its opens.
+    pub(super) names: Vec<FootprintName>,
+    /// The files whose names the command contains. Unlike those of existing opens, other nodes may have claimed them.
     pub(super) named_files: Vec<FileKey>,
     /// A directory that the command may lease or mark for deletion. Delegated storage steps in that directory would not
     /// notice this, so they must end before the command is submitted.
@@ -72,10 +93,17 @@ impl FootprintBuilder<'_> {
     fn add_command(&mut self, command: &Command) {
         match command {
             Command::OpenFile { terms, file, location, directory } => {
-                self.add_create(terms, location, Some(*file));
-                self.footprint.guarded_directory = directory.then_some(*file);
+                self.add_location(location, Some(*file));
+                if *directory {
+                    self.mark_as_directory(*file, terms.access);
+                    self.footprint.guarded_directory = Some(*file);
+                }
+                self.add_terms(terms);
             }
-            Command::BeginCreate { terms, location, target, .. } => self.add_create(terms, location, *target),
+            Command::BeginCreate { terms, location, target, .. } => {
+                self.add_location(location, *target);
+                self.add_terms(terms);
+            }
             Command::ReservePath { location, .. } => self.add_location(location, None),
             Command::AfterSteps { command, .. } => self.add_command(command),
             Command::GrantCreate { file, .. } | Command::EndCreate { file, .. } => self.add_file(*file),
@@ -85,12 +113,8 @@ impl FootprintBuilder<'_> {
             }
             Command::SetDeletePending { open, .. } => {
                 self.add_open(open.open);
-                let is_directory = |file: &FileKey| {
-                    self.states.iter().any(|it| it.file(*file).is_some_and(|it| it.is_directory()))
-                };
-                let directory = self.footprint.files().find(is_directory);
-                self.footprint.guarded_directory = directory;
-            }
+                                self.footprint.guarded_directory = self.footprint.names.last().and_then(|name| name.directory);
+}
             Command::ReconnectOpen { open, .. } => self.add_open(*open),
             Command::ReleaseOpen { open }
             | Command::CloseOpen { open, .. }
@@ -116,11 +140,11 @@ impl FootprintBuilder<'_> {
             Command::AckLeaseBreak { client_guid, key, .. } => {
                 self.add_lease(*client_guid, (*key).into());
             }
-            // The intent, duty or wait has its footprint already. Directories are always in the log.
+            Command::BreakDirectoryLeases { dir } => self.add_file(*dir),
+            // The intent, duty or wait has its footprint already.
             Command::FailCreate { .. }
             | Command::EndDuty { .. }
             | Command::CancelWait { .. }
-            | Command::BreakDirectoryLeases { .. }
             // These commands concern only opens that are in the log.
             | Command::EndLostSessions { .. }
             | Command::BeginTakeover { .. }
@@ -128,6 +152,10 @@ impl FootprintBuilder<'_> {
             // These commands refer to no file.
             | Command::Delegate { .. }
             | Command::DelegateShared { .. }
+            | Command::DelegateTree { .. }
+            | Command::DelegateDirectories { .. }
+            | Command::ReturnDelegations { .. }
+            | Command::PromiseDeletions { .. }
             | Command::RecordFiles { .. }
             | Command::Tick
             | Command::BootstrapCluster { .. }
@@ -186,8 +214,7 @@ impl FootprintBuilder<'_> {
         self.add_resource(FootprintResource::File(file));
     }
 
-    fn add_create(&mut self, terms: &OpenTerms, location: &FileLocation, file: Option<FileKey>) {
-        self.add_location(location, file);
+    fn add_terms(&mut self, terms: &OpenTerms) {
         if let Some(lease) = terms.lease {
             self.add_lease(terms.client_guid, lease.key.into());
         }
@@ -204,27 +231,44 @@ impl FootprintBuilder<'_> {
 
     /// Adds a name that the command contains, and the file that has this name.
     fn add_location(&mut self, location: &FileLocation, file: Option<FileKey>) {
-        self.footprint.directories.push(location.listing_directory());
-        self.add_name(location);
+        self.add_name(location, NameSource::Command);
         self.footprint.resources.extend(file.map(FootprintResource::File));
         self.footprint.named_files.extend(file);
         self.footprint.named_files.extend(location.is_stream().then_some(location.parent));
     }
 
     /// Adds a name. For a stream, also adds its base file and that file's name.
-    fn add_name(&mut self, location: &FileLocation) {
+    fn add_name(&mut self, location: &FileLocation, source: NameSource) {
         self.add_resource(FootprintResource::Name(NameKey::of(location)));
+        self.footprint.names.push(FootprintName {
+            location: location.clone(),
+            source,
+            directory: None,
+            is_read_only: false,
+        });
         if location.is_stream() {
             self.add_file(location.parent);
             self.add_resource(FootprintResource::Name(NameKey::of(&location.parent_location())));
         }
     }
 
+    /// Records that the name which was added last is that of the directory `dir`, in an open with `access`.
+    fn mark_as_directory(&mut self, dir: FileKey, access: AccessMask) {
+        if let Some(name) = self.footprint.names.last_mut() {
+            name.directory = Some(dir);
+            name.is_read_only = is_read_only(access);
+        }
+    }
+
     fn add_open(&mut self, id: OpenId) {
-        let found = self.states.into_iter().find_map(|it| it.file_of_open(id).zip(it.open(id)));
-        if let Some((file, open)) = found {
-            self.add_file(file);
-            self.add_name(&open.location);
+        let Some((key, file, open)) = self.states.into_iter().find_map(|it| it.open_with_file(id))
+        else {
+            return;
+        };
+        self.add_file(key);
+        self.add_name(&open.location, NameSource::Open);
+        if file.is_directory() {
+            self.mark_as_directory(key, open.access);
         }
     }
 

@@ -9,7 +9,8 @@
 //! - Nothing is decided here about a resource that the log has, or that a command of this node has pinned.
 //! - Nothing is decided here about a file once its state was read to be recorded.
 //! - Nothing here waits or has a deadline, and no lease here is being broken.
-//! - Directories, streams, and resilient and persistent opens are never here.
+//! - Streams, and resilient and persistent opens, are never here.
+//! - A directory is here only while the log has no open, storage step or command that concerns a name in it.
 //!
 //! The command that ends a storage step cannot be discarded. If it leaves a state that only the log may have, the file
 //! is scheduled for recording at once.
@@ -17,8 +18,11 @@
 mod claims;
 mod directories;
 mod footprint;
+mod listings;
 mod pins;
+mod promises;
 mod recording_schedule;
+mod requests;
 mod routing;
 
 use std::collections::BTreeSet;
@@ -35,12 +39,42 @@ pub use claims::{ClaimAttempt, ClaimResult};
 use directories::DirectoryUsage;
 pub use footprint::CommandFootprint;
 use pins::PinCounts;
+pub use promises::PromiseUpdate;
 use recording_schedule::RecordingSchedule;
+pub use requests::CreateTarget;
+use requests::DelegationRequests;
 pub use routing::CommandRoute;
 
 /// Maximum number of delegated opens. Further ones are decided in the log. Bounds the time that returning a delegation
 /// takes.
 const OPENS_MAX: usize = 16_384;
+
+/// Which delegations a node requests, and how soon again after a recall.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct DelegationPolicy {
+    /// How long a delegation is not requested again after a recall. Doubles with each further recall.
+    pub backoff: Duration,
+    pub trees: TreePolicy,
+}
+
+/// Which trees a node requests. No answer depends on this, so the simulation tries each.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum TreePolicy {
+    Never,
+    /// The trees of directories that the node has just created.
+    NewTrees,
+    /// Also whole volumes, while no other node has a client. Real nodes use this.
+    VolumesIfAlone,
+    /// Also whole volumes, whenever the log allows it.
+    VolumesAlways,
+}
+
+/// Files on their way into the log. Commands about them wait until [`DelegatedMachine::finish_recording`].
+pub struct Recording {
+    pub keys: BTreeSet<FileKey>,
+    /// Each directory precedes what is in it, so that the close of a recorded open finds the leases that it has to break.
+    pub files: Vec<RecordedFile>,
+}
 
 /// The delegated state of one incarnation, and the replicated state on which it builds.
 pub struct DelegatedMachine {
@@ -58,6 +92,8 @@ pub struct DelegatedMachine {
     ids_end: u64,
     /// Files whose state is being recorded in the log. Commands about them wait.
     recording: BTreeSet<FileKey>,
+    /// Files whose promised deletion is being recorded or withdrawn. Commands about them wait.
+    promising: BTreeSet<FileKey>,
     /// The footprints of the commands of this node whose submits are in flight.
     submitted_pins: PinCounts,
     /// The footprints of this node's requests that wait in the replicated state. The log retries these requests without
@@ -65,6 +101,11 @@ pub struct DelegatedMachine {
     waiting_pins: PinCounts,
     /// Which directories were used lately, are being returned, or were recalled.
     directory_usage: DirectoryUsage,
+    tree_policy: TreePolicy,
+    requests: DelegationRequests,
+    /// Whether the replicated state has a delegation of this node, and the roots of the whole volumes among them.
+    has_delegations: bool,
+    volumes: Vec<FileKey>,
     /// When files with durable opens or pending deletions are due to be recorded in the log.
     recording_schedule: RecordingSchedule,
     claims: ClaimTable,
@@ -73,11 +114,10 @@ pub struct DelegatedMachine {
 }
 
 impl DelegatedMachine {
-    /// Creates the machine of an incarnation that has just joined. `backoff` is how long a delegation is not requested
-    /// again after a recall. It doubles with each further recall.
+    /// Creates the machine of an incarnation that has just joined.
     pub fn new(
         incarnation: NodeIncarnation,
-        backoff: Duration,
+        policy: DelegationPolicy,
         replicated: Arc<ClusterState>,
         applied_index: u64,
     ) -> Self {
@@ -91,7 +131,12 @@ impl DelegatedMachine {
             recording: BTreeSet::new(),
             submitted_pins: PinCounts::default(),
             waiting_pins: PinCounts::default(),
-            directory_usage: DirectoryUsage::new(backoff),
+            directory_usage: DirectoryUsage::new(policy.backoff),
+            tree_policy: policy.trees,
+            requests: DelegationRequests::default(),
+            has_delegations: false,
+            volumes: Vec::new(),
+            promising: BTreeSet::new(),
             recording_schedule: RecordingSchedule::default(),
             claims: ClaimTable::default(),
             are_storage_steps_abandoned: false,
@@ -104,17 +149,15 @@ impl DelegatedMachine {
     pub fn update_replicated(&mut self, replicated: Arc<ClusterState>, applied_index: u64) {
         let previous = std::mem::replace(&mut self.replicated, replicated);
         self.applied_index = applied_index;
-        let newest_first_id = self.own_delegations().map(|(_, it)| it.first_id).max();
+        let has_same_shared_delegations = self.replicated.has_same_shared_delegations(&previous);
+        if !has_same_shared_delegations
+            || !self.replicated.has_same_exclusive_delegations(&previous)
+        {
+            self.adopt_delegations();
+        }
         let log = &self.replicated;
         let delegated = Arc::make_mut(&mut self.delegated);
         delegated.copy_shared_tables_from(log);
-        if newest_first_id.is_none() {
-            delegated.forget_name_changes();
-        }
-        if let Some(first) = newest_first_id.filter(|first| *first >= self.ids_end) {
-            delegated.allocate_ids_from(first);
-            self.ids_end = first + limits::DELEGATED_IDS;
-        }
         // A file counts as recorded only if the log has one of its opens. If the log has the file with other opens,
         // they are another node's, and this node's recording was refused.
         self.recording.retain(|file| {
@@ -129,11 +172,31 @@ impl DelegatedMachine {
         if !log.has_same_sessions(&previous) {
             self.record_opens_of_ended_sessions();
         }
-        if !self.replicated.has_same_shared_delegations(&previous) {
+        if !has_same_shared_delegations {
             self.forget_ended_claims();
         }
         if !self.replicated.has_same_waits(&previous) {
             self.pin_waiting_requests();
+        }
+    }
+
+    /// Reads what follows from this node's delegations. That looks at all of them, so it is done only when they have changed.
+    fn adopt_delegations(&mut self) {
+        let newest_first_id = self.own_delegations().map(|(_, it)| it.first_id).max();
+        self.has_delegations = newest_first_id.is_some();
+        self.volumes = self
+            .own_delegations()
+            .filter(|(_, it)| it.is_whole_volume())
+            .map(|(root, _)| root)
+            .collect();
+        let delegated = Arc::make_mut(&mut self.delegated);
+        match newest_first_id {
+            None => delegated.forget_name_changes(),
+            Some(first) if first >= self.ids_end => {
+                delegated.allocate_ids_from(first);
+                self.ids_end = first + limits::DELEGATED_IDS;
+            }
+            Some(_) => {}
         }
     }
 
@@ -183,7 +246,7 @@ impl DelegatedMachine {
     }
 
     fn has_delegated_state(&self) -> bool {
-        !self.is_unused() || self.own_delegations().next().is_some()
+        !self.is_unused() || self.has_delegations
     }
 
     /// Whether the delegated state has no open and no storage step.
@@ -196,23 +259,52 @@ impl DelegatedMachine {
         self.ids_end.saturating_sub(self.delegated.last_allocated_id() + 1)
     }
 
-    /// Marks `files` as being recorded: commands about them wait until that is done. Returns false, and marks nothing,
-    /// if one of them is being recorded already: a state must enter the log only once.
-    pub fn try_start_recording(&mut self, files: &BTreeSet<FileKey>) -> bool {
-        let is_disjoint = self.recording.is_disjoint(files);
-        if is_disjoint {
-            self.recording.extend(files);
-        }
-        is_disjoint
-    }
-
-    /// Exports the state of `files` for recording. `None` while a storage step is in progress on one of them.
-    pub fn states_to_record(&self, files: &BTreeSet<FileKey>) -> Option<Vec<RecordedFile>> {
-        let has_storage_step = files.iter().any(|file| self.has_storage_step_on(*file));
-        if has_storage_step && !planted::is(PlantedBug::RecordedDuringStep) {
+    /// Begins to record `files`, and the open directories above them. None while one of these has a storage step or is being
+    /// recorded: a state must enter the log only once.
+    pub fn try_begin_recording(&mut self, files: &BTreeSet<FileKey>) -> Option<Recording> {
+        let keys = self.with_open_directories(files);
+        let has_storage_step = keys.iter().any(|file| self.has_storage_step_on(*file));
+        if planted::suppress(PlantedBug::RecordedDuringStep, has_storage_step)
+            || keys.iter().any(|file| self.is_frozen(*file))
+        {
             return None;
         }
-        Some(files.iter().filter_map(|file| self.delegated.export_file(*file)).collect())
+        self.recording.extend(&keys);
+        let mut files =
+            Vec::from_iter(keys.iter().filter_map(|file| self.delegated.export_file(*file)));
+        files.sort_by_key(|it| it.state.opens().next().map(|open| open.location.path.len()));
+        Some(Recording { keys, files })
+    }
+
+    /// `files`, and the directories in the delegated state that contain one of them, and so on upwards.
+    fn with_open_directories(&self, files: &BTreeSet<FileKey>) -> BTreeSet<FileKey> {
+        let mut all = files.clone();
+        let mut unvisited = Vec::from_iter(files.iter().copied());
+        while let Some(file) = unvisited.pop() {
+            let directories =
+                self.directories_of(file).filter(|dir| self.is_delegated_directory(*dir));
+            unvisited.extend(directories.filter(|dir| all.insert(*dir)));
+        }
+        all
+    }
+
+    /// True if `dir` is in the delegated state, so that the log must get it before anything in it.
+    fn is_delegated_directory(&self, dir: FileKey) -> bool {
+        planted::suppress(PlantedBug::DirectoryApartFromEntries, self.delegated.file(dir).is_some())
+    }
+
+    /// The directories through which a delegated file is open.
+    fn directories_of(&self, file: FileKey) -> impl Iterator<Item = FileKey> {
+        self.delegated
+            .file(file)
+            .into_iter()
+            .flat_map(|file| file.opens())
+            .map(|open| open.location.parent)
+    }
+
+    /// True while an entry about the delegated state of the file is on its way.
+    fn is_frozen(&self, file: FileKey) -> bool {
+        self.recording.contains(&file) || self.promising.contains(&file)
     }
 
     /// True while a storage step changes the file.

@@ -11,17 +11,17 @@ pub(super) struct PinCounts(BTreeMap<FootprintResource, u32>);
 
 impl PinCounts {
     pub fn add(&mut self, footprint: &CommandFootprint) {
-        for resource in &footprint.resources {
-            *self.0.entry(resource.clone()).or_default() += 1;
+        for resource in pinned_by(footprint) {
+            *self.0.entry(resource).or_default() += 1;
         }
     }
 
     pub fn remove(&mut self, footprint: &CommandFootprint) {
-        for resource in &footprint.resources {
-            let Some(count) = self.0.get_mut(resource) else { continue };
+        for resource in pinned_by(footprint) {
+            let Some(count) = self.0.get_mut(&resource) else { continue };
             *count -= 1;
             if *count == 0 {
-                self.0.remove(resource);
+                self.0.remove(&resource);
             }
         }
     }
@@ -29,4 +29,8 @@ impl PinCounts {
     pub fn contains(&self, resource: &FootprintResource) -> bool {
         self.0.contains_key(resource)
     }
+}
+
+fn pinned_by(footprint: &CommandFootprint) -> impl Iterator<Item = FootprintResource> {
+    footprint.resources.iter().cloned().chain(footprint.parents().map(FootprintResource::Listing))
 }

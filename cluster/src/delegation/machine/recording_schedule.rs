@@ -3,11 +3,14 @@
 //!
 //! Most such opens are closed sooner and never reach the log. If the node fails within the delay, the effect is that of
 //! any other server failure: the client has to open the file again, and a delete-on-close is not carried out.
+//!
+//! So is an open file beneath the top of a new tree. The log does not know its directory, which a program on the host could move out
+//! of the tree.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use holdfast_proto::types::FileKey;
+use holdfast_proto::types::{FileKey, ShareAccess};
 
 use super::DelegatedMachine;
 use crate::command::OpenDurability;
@@ -23,19 +26,6 @@ pub(super) struct RecordingSchedule {
 }
 
 impl RecordingSchedule {
-    /// Schedules or cancels the recording of `file`, given its state after a delegated step.
-    pub fn update(&mut self, file: FileKey, state: Option<&FileState>, now: Duration) {
-        match state {
-            // Only the end of a delegated storage step leaves such a state. Any other command would have gone to the
-            // log.
-            Some(state) if state.must_be_in_log() => self.schedule_now(file),
-            Some(state) if must_survive_node_failure(state) => {
-                self.due_at.entry(file).or_insert(now + RECORDING_DELAY);
-            }
-            _ => drop(self.due_at.remove(&file)),
-        }
-    }
-
     pub fn schedule_now(&mut self, file: FileKey) {
         self.due_at.insert(file, Duration::ZERO);
     }
@@ -50,14 +40,40 @@ fn must_survive_node_failure(file: &FileState) -> bool {
 }
 
 impl DelegatedMachine {
+    /// Schedules or cancels the recording of a file that a delegated step has written.
+    pub(super) fn schedule_recording(&mut self, file: FileKey, now: Duration) {
+        match self.delegated.file(file) {
+            // Only the end of a delegated storage step leaves such a state. Any other command would have gone to the
+            // log.
+            Some(state) if state.must_be_in_log() => self.recording_schedule.schedule_now(file),
+            Some(state)
+                if must_survive_node_failure(state) || self.is_in_unrecorded_directory(state) =>
+            {
+                self.recording_schedule.due_at.entry(file).or_insert(now + RECORDING_DELAY);
+            }
+            _ => drop(self.recording_schedule.due_at.remove(&file)),
+        }
+    }
+
+    fn is_in_unrecorded_directory(&self, file: &FileState) -> bool {
+        let shares_all = ShareAccess::READ | ShareAccess::WRITE | ShareAccess::DELETE;
+        // Clients hold directories open during all their work beneath. The lease of one that moves is broken anyway.
+        let mut exclusive =
+            file.opens().filter(|open| !file.is_directory() || open.share_access != shares_all);
+        exclusive.any(|open| {
+            let covering = self.replicated.delegation_at(&open.location);
+            covering.is_some_and(|(top, delegation)| {
+                top != open.location.parent && !delegation.is_whole_volume()
+            })
+        })
+    }
+
     /// Files that have to be recorded by now.
     pub fn due_for_recording(&mut self, now: Duration) -> BTreeSet<FileKey> {
         let state = &self.delegated;
         self.recording_schedule.due_at.retain(|file, _| state.file(*file).is_some());
         let due = self.recording_schedule.due_at.iter().filter(|(_, due)| now >= **due);
         let files = due.map(|(file, _)| *file);
-        files
-            .filter(|file| !self.recording.contains(file) && !self.has_storage_step_on(*file))
-            .collect()
+        files.filter(|file| !self.is_frozen(*file) && !self.has_storage_step_on(*file)).collect()
     }
 }

@@ -7,12 +7,15 @@ use std::time::Duration;
 use holdfast_proto::types::{CreateOptions, FileKey, OpenId, ShareId};
 
 use super::footprint::{CommandFootprint, FootprintResource};
-use super::{DelegatedMachine, OPENS_MAX};
-use crate::command::{Command, DutyId, OpenDurability, OpenTerms, SubmitId};
+use super::{DelegatedMachine, OPENS_MAX, PromiseUpdate};
+use crate::command::{Command, DutyId, FileLocation, OpenDurability, OpenTerms, SubmitId};
 use crate::outcome::{CommandRefusal, DutyKind, Outcome};
 use crate::planted::{self, PlantedBug};
 use crate::sometimes;
-use crate::state::{ApplyResult, CommandEntry, DelegatedStep, PathLookup, TransientOpen};
+use crate::state::{
+    ApplyResult, CommandEntry, DelegatedStep, DelegationScope, FileState, Open, PathLookup,
+    TransientOpen,
+};
 
 /// Set in the sequence numbers of delegated commands, so that they differ from those of submits to the log.
 const DELEGATED_SEQUENCE_BIT: u64 = 1 << 63;
@@ -21,8 +24,12 @@ const DELEGATED_SEQUENCE_BIT: u64 = 1 << 63;
 #[derive(Debug)]
 pub enum CommandRoute {
     /// The command was decided under a delegation. The leases on the directories in `stale_listings` must be broken
-    /// through the log before the client gets its response.
-    Decided { outcome: Outcome, stale_listings: BTreeSet<FileKey> },
+    /// through the log before the client gets its response, and `promise_update` must be in the log.
+    Decided {
+        outcome: Outcome,
+        stale_listings: BTreeSet<FileKey>,
+        promise_update: Option<PromiseUpdate>,
+    },
     /// The command has to be decided in the log. Its footprint is pinned until [`DelegatedMachine::unpin`].
     SubmitToLog(Command, CommandFootprint),
     /// The state of these files has to be recorded in the log first.
@@ -47,43 +54,63 @@ impl DelegatedMachine {
         if self.ends_delegated_storage_step(&entry.command) {
             let step =
                 self.delegated.try_apply_delegated(&self.replicated, self.applied_index, &entry);
-            return self.commit_step(step, now);
+            return self.commit_step(&entry.command, step, now);
         }
         let footprint = CommandFootprint::of(&entry.command, [&self.delegated, &self.replicated]);
         if self.has_outdated_lookup(&entry.command, &footprint) {
             sometimes!("node_refuses_an_outdated_lookup");
             let outcome = Outcome::Refused(CommandRefusal::PlaceChanged);
-            return (CommandRoute::Decided { outcome, stale_listings: BTreeSet::new() }, None);
+            return (
+                CommandRoute::Decided {
+                    outcome,
+                    stale_listings: BTreeSet::new(),
+                    promise_update: None,
+                },
+                None,
+            );
         }
-        let is_being_recorded = footprint.files().any(|file| self.recording.contains(&file));
-        let awaits_recording = is_being_recorded && !planted::is(PlantedBug::DecidedWhileRecorded);
+        let is_frozen = footprint.files().any(|file| self.is_frozen(file));
+        let awaits_recording = planted::suppress(PlantedBug::DecidedWhileRecorded, is_frozen);
         if !awaits_recording && let Some(step) = self.try_step(&entry, &footprint) {
-            for dir in footprint.parents() {
-                self.directory_usage.record_use(dir, now);
+            for name in &footprint.names {
+                self.record_use_at(&name.location, name.directory, now);
             }
-            return self.commit_step(step, now);
+            if let Command::BeginCreate { location, .. } = &entry.command {
+                self.record_growth_at(location, now);
+            }
+            return self.commit_step(&entry.command, step, now);
         }
-        let command = entry.command;
-        let delegated_files: BTreeSet<_> =
-            footprint.files().filter(|file| self.delegated.file(*file).is_some()).collect();
-        let is_in_storage_step = footprint.resources.iter().any(|it| self.is_in_storage_step(it));
+        (self.route_to_log(entry.command, footprint, awaits_recording), None)
+    }
+
+    /// Pins the footprint of a command for the log, unless delegated state is in its way.
+    fn route_to_log(
+        &mut self,
+        command: Command,
+        footprint: CommandFootprint,
+        awaits_recording: bool,
+    ) -> CommandRoute {
+        let files = footprint.files().filter(|file| self.delegated.file(*file).is_some());
+        let directories = footprint.parents().filter(|dir| self.is_delegated_directory(*dir));
+        let delegated_files: BTreeSet<_> = files.chain(directories).collect();
+        let is_in_storage_step = footprint.resources.iter().any(|it| self.is_in_storage_step(it))
+            || footprint.names.iter().any(|name| self.is_beneath_storage_step(&name.location));
         let ignores_step =
             !delegated_files.is_empty() && planted::is(PlantedBug::RecordedDuringStep);
-        let route = if is_in_storage_step && self.are_storage_steps_abandoned {
+        if is_in_storage_step && self.are_storage_steps_abandoned {
             sometimes!("command_fails_with_an_abandoned_step");
             CommandRoute::Abandoned
         } else if is_in_storage_step && !ignores_step {
             sometimes!("command_waits_for_a_step_decided_alone");
             CommandRoute::AwaitStorageStep(command)
-        } else if awaits_recording {
+        } else if awaits_recording || footprint.parents().any(|dir| self.is_frozen(dir)) {
             CommandRoute::AwaitRecording(command)
         } else if !delegated_files.is_empty() {
             CommandRoute::RecordFirst(command, delegated_files)
         } else {
             self.submitted_pins.add(&footprint);
             CommandRoute::SubmitToLog(command, footprint)
-        };
-        (route, None)
+        }
     }
 
     /// Lets no further command wait for a storage step. The steps keep their directories from being returned, so no other node
@@ -149,7 +176,7 @@ impl DelegatedMachine {
     ) -> Option<DelegatedStep> {
         // One step takes at most one id of each kind for each open.
         let has_ids = self.remaining_ids() > 2 * OPENS_MAX as u64;
-        let is_exclusive = footprint.parents().all(|dir| self.active_delegation(dir).is_some());
+        let is_exclusive = footprint.names.iter().all(|name| self.holds_exclusively(name));
         let is_delegated = has_ids
             && self.is_eligible(&entry.command, footprint)
             && (is_exclusive || self.is_covered_by_claim(footprint))
@@ -161,9 +188,12 @@ impl DelegatedMachine {
         let step = self.delegated.try_apply_delegated(&self.replicated, self.applied_index, entry);
         // A directory that is being opened in the log may get a lease before the storage step ends.
         let is_pinned = |dir| self.is_pinned(&FootprintResource::File(dir));
+        let holds_names =
+            || footprint.names.iter().all(|name| self.is_delegated_here(&name.location));
         let must_drop = step.needs_log
-            || !is_exclusive
-                && planted::suppress(PlantedBug::ClaimChangesDirectory, step.concerns_directory)
+            || planted::suppress(PlantedBug::ClaimChangesDirectory, step.concerns_directory)
+                && !holds_names()
+            || !self.can_keep_promises(&step)
             || !step.written_files.is_subset(&footprint.files().collect())
             || step.begins_storage_step && footprint.parents().any(is_pinned);
         sometimes!("local_step_is_dropped", must_drop);
@@ -173,27 +203,40 @@ impl DelegatedMachine {
     /// Makes the result of `step` the delegated state.
     fn commit_step(
         &mut self,
+        command: &Command,
         step: DelegatedStep,
         now: Duration,
     ) -> (CommandRoute, Option<ApplyResult>) {
         let DelegatedStep { state, result, written_files, stale_listings, .. } = step;
         self.delegated = Arc::new(state);
         sometimes!("command_is_decided_alone");
-        for file in written_files {
-            self.recording_schedule.update(file, self.delegated.file(file), now);
+        for file in &written_files {
+            self.schedule_recording(*file, now);
         }
-        (CommandRoute::Decided { outcome: result.outcome.clone(), stale_listings }, Some(result))
+        let promise_update = self.begin_promise_update(command, &written_files);
+        (
+            CommandRoute::Decided {
+                outcome: result.outcome.clone(),
+                stale_listings,
+                promise_update,
+            },
+            Some(result),
+        )
     }
 
     /// Whether this kind of command may be decided under a delegation at all. Covers the guarantees that need the log
     /// but that the resulting state does not show; [`DelegatedStep::needs_log`] covers the others.
     fn is_eligible(&self, command: &Command, footprint: &CommandFootprint) -> bool {
-        // Also true for an open that is not in the delegated state, which only the log can decide about.
-        let is_on_available_share = |open| {
-            self.delegated.open(open).is_none_or(|open| self.is_continuously_available(open.share))
-        };
         match command {
-            Command::OpenFile { terms, file, location, directory } => {
+            Command::OpenFile { terms, file, directory: true, .. } => {
+                self.is_wide()
+                    && self.allows_create(terms)
+                    && !terms.durability.survives_node()
+                    && !self.may_have_entries_in_log(*file)
+                    // The end of a step would have to break the lease, and only the log does that in the same entry.
+                    && (terms.lease.is_none() || !self.delegated.has_storage_steps_in(*file))
+            }
+            Command::OpenFile { terms, file, location, directory: false } => {
                 let is_claimed = || {
                     // A claim says nothing about the name, which other nodes look up without a recall.
                     let deletes = terms.create_options.contains(CreateOptions::DELETE_ON_CLOSE);
@@ -204,28 +247,78 @@ impl DelegatedMachine {
                 let is_futile = terms.durability.survives_node()
                     && self.delegated.file(*file).is_none()
                     && !planted::is(PlantedBug::PersistentDecidedAlone);
-                !directory
-                    && !is_futile
+                !is_futile
                     && self.allows_create(terms)
                     && (self.is_delegated_here(location) || is_claimed())
             }
-            Command::BeginCreate { terms, location, target, directory, staged } => {
-                !directory
-                    && staged.is_none()
-                    && self.allows_create(terms)
-                    && self.is_delegated_here(location)
-                    && !terms.durability.survives_node()
-                    && (target.is_some() || !self.is_continuously_available(terms.share))
+            Command::BeginCreate { terms, location, target: Some(_), directory, .. } => {
+                !directory && self.allows_storage_step(terms, location)
+            }
+            Command::BeginCreate { terms, location, directory, staged, .. } => {
+                // Other nodes must stay out of a new directory until its create has ended.
+                let covers_content = || {
+                    self.delegation_of_name(location)
+                        .is_some_and(|(_, it)| it.scope == DelegationScope::Tree)
+                };
+                staged.is_none()
+                    && self.may_create_without_log(terms, location)
+                    && (!directory
+                        || planted::assume(PlantedBug::DirectoryBornUndelegated, covers_content()))
             }
             Command::BeginRename { open, to, link, .. } => {
-                !link && self.is_delegated_here(to) && !is_on_available_share(open.open)
+                let is_plain_file = |(_, file, open): (_, &FileState, &Open)| {
+                    !file.is_directory() && self.may_change_names_on(open.share)
+                };
+                !link
+                    && self.is_delegated_here(to)
+                    && self.delegated.open_with_file(open.open).is_some_and(is_plain_file)
             }
-            Command::SetDeletePending { open, .. } => !is_on_available_share(open.open),
+            Command::SetDeletePending { open, .. } => {
+                self.delegated.open(open.open).is_some_and(|open| self.may_delete_on(open.share))
+            }
             Command::EndSession { .. }
             | Command::ReconnectOpen { .. }
             | Command::ReservePath { .. } => false,
             _ => footprint.files().any(|file| self.delegated.file(file).is_some()),
         }
+    }
+
+    /// Whether this node's delegations cover the creation of a file with these terms.
+    pub fn may_create_without_log(&self, terms: &OpenTerms, location: &FileLocation) -> bool {
+        self.allows_storage_step(terms, location) && self.may_change_names_on(terms.share)
+    }
+
+    /// Whether a CREATE may create or overwrite its file without the log. No deletion can be promised before the file exists.
+    fn allows_storage_step(&self, terms: &OpenTerms, location: &FileLocation) -> bool {
+        let needs_promise = terms.create_options.contains(CreateOptions::DELETE_ON_CLOSE)
+            && self.is_continuously_available(terms.share);
+        self.allows_create(terms)
+            && self.is_delegated_here(location)
+            && !terms.durability.survives_node()
+            && !needs_promise
+    }
+
+    /// Whether names on this share may change without the log. On a continuously available one, other nodes must make them
+    /// stable if this node fails before its sync. Before version 23, they only do that for the steps in the log.
+    fn may_change_names_on(&self, share: ShareId) -> bool {
+        self.is_wide() || !self.is_continuously_available(share)
+    }
+
+    /// Whether a command or a record about a name in `dir` is on its way to the log.
+    fn may_have_entries_in_log(&self, dir: FileKey) -> bool {
+        self.is_pinned(&FootprintResource::Listing(dir))
+            || self
+                .recording
+                .iter()
+                .any(|file| self.directories_of(*file).any(|parent| parent == dir))
+    }
+
+    /// Whether a delegated step is creating or deleting the directory of `location`.
+    fn is_beneath_storage_step(&self, location: &FileLocation) -> bool {
+        planted::suppress(
+            PlantedBug::SubmittedBeneathDelegatedStep,
+            self.delegated.is_guarded(location, location.parent),
+        )
     }
 
     /// Whether the terms, the limit of opens and the state of the session allow one more delegated open.
@@ -243,7 +336,7 @@ impl DelegatedMachine {
         let is_recorded_first = terms.durability != OpenDurability::None
             && share.is_some_and(|share| share.settings.record_durable_first);
         let must_log_deletion = terms.create_options.contains(CreateOptions::DELETE_ON_CLOSE)
-            && self.is_continuously_available(terms.share);
+            && !self.may_delete_on(terms.share);
         !has_hard_links
             && !terms.replay
             && terms.app_instance.is_none()
@@ -251,9 +344,7 @@ impl DelegatedMachine {
             && !must_log_deletion
     }
 
-    /// Whether namespace changes on this share must survive any failure. If a node fails after a name has appeared and
-    /// before it is synced, another node must sync it, and can find that duty only in the log.
-    fn is_continuously_available(&self, share: ShareId) -> bool {
+    pub(super) fn is_continuously_available(&self, share: ShareId) -> bool {
         self.replicated.share(share).is_some_and(|share| share.settings.continuously_available)
     }
 
@@ -266,10 +357,8 @@ impl DelegatedMachine {
         let replicated = &self.replicated;
         self.is_pinned(resource)
             || match resource {
-                // The subtree of a file contains its streams.
-                FootprintResource::File(file) => {
-                    replicated.file(*file).is_some()
-                        || replicated.subtree_items(*file).next().is_some()
+                FootprintResource::File(file) | FootprintResource::Listing(file) => {
+                    replicated.file(*file).is_some() || replicated.has_dependents(*file)
                 }
                 FootprintResource::Name(name) => replicated.reservation(name).is_some(),
                 FootprintResource::Lease(lease) => replicated.lease(*lease).is_some(),
@@ -285,7 +374,9 @@ impl DelegatedMachine {
     fn is_in_storage_step(&self, resource: &FootprintResource) -> bool {
         let mut terms = self.delegated.intents().map(|(_, intent)| &intent.terms);
         match resource {
-            FootprintResource::File(file) => self.has_storage_step_on(*file),
+            FootprintResource::File(file) | FootprintResource::Listing(file) => {
+                self.has_storage_step_on(*file)
+            }
             FootprintResource::Name(name) => self.delegated.reservation(name).is_some(),
             FootprintResource::Lease(id) => terms.any(|terms| {
                 terms.client_guid == id.client_guid
@@ -309,10 +400,16 @@ impl DelegatedMachine {
                     self.replicated.file(open.file).is_none(),
                 )
         };
-        let is_delegated =
-            !open.terms.has_hard_links && (self.is_delegated_here(open.location) || is_claimed());
+        let directory = open.directory.then_some(open.file);
+        let holds_directory = || {
+            self.is_wide()
+                && directory
+                    .is_some_and(|dir| self.delegation_of_directory(dir, open.location).is_some())
+        };
+        let is_delegated = !open.terms.has_hard_links
+            && (self.is_delegated_here(open.location) || holds_directory() || is_claimed());
         if is_delegated {
-            self.directory_usage.record_use(open.location.parent, now);
+            self.record_use_at(open.location, directory, now);
         }
         is_delegated
     }
@@ -330,7 +427,7 @@ impl DelegatedMachine {
         };
         let Some(record) = self.delegated.open(open).or_else(in_log) else { return false };
         sometimes!("delegation_covers_an_open_in_the_log", self.delegated.open(open).is_none());
-        self.directory_usage.record_use(record.location.parent, now);
+        self.record_use_at(&record.location.clone(), None, now);
         true
     }
 

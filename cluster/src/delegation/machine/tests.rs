@@ -2,6 +2,7 @@
 //! returned.
 
 mod claims;
+mod directories;
 
 use holdfast_proto::types::*;
 
@@ -86,7 +87,8 @@ fn machine_after(
     let location = FileLocation { parent, ancestors: [].into(), path: "dir".to_owned() };
     apply(&|_, _| delegate(DIR, location.clone()));
     let incarnation = state.node(NODE).unwrap().node_incarnation(NODE);
-    DelegatedMachine::new(incarnation, millis(2000), Arc::new(state), index)
+    let policy = DelegationPolicy { backoff: millis(2000), trees: TreePolicy::Never };
+    DelegatedMachine::new(incarnation, policy, Arc::new(state), index)
 }
 
 /// The CREATE of a file in the delegated directory, with a durable handle and the lease that it needs.
@@ -157,7 +159,7 @@ fn a_durable_open_is_recorded_once_it_has_lived_for_a_while() {
     let open_id = open(&mut machine, millis(1000));
     assert!(machine.due_for_recording(millis(1049)).is_empty());
     assert_eq!(machine.due_for_recording(millis(1050)), BTreeSet::from([FILE]));
-    assert!(machine.try_start_recording(&BTreeSet::from([FILE])));
+    assert!(machine.try_begin_recording(&BTreeSet::from([FILE])).is_some());
     assert!(machine.due_for_recording(millis(1100)).is_empty(), "it is being recorded");
 
     let mut machine = self::machine(false);
@@ -269,6 +271,15 @@ fn is_routed_to_log(machine: &mut DelegatedMachine, command: Command) -> bool {
     };
     machine.unpin(&footprint);
     true
+}
+
+fn request_after(
+    machine: &mut DelegatedMachine,
+    command: &Command,
+    now: Duration,
+) -> Option<Command> {
+    machine.request_after(command, now);
+    machine.next_request()
 }
 
 fn granted(outcome: Outcome) -> OpenRef {
@@ -438,7 +449,8 @@ fn a_lease_key_that_is_in_use_here_is_recorded_before_the_log_sees_it_again() {
     let mut machine = machine(false);
     let terms = with_lease(plain_terms(&machine, AccessMask::READ_DATA), 1);
     decide_delegated(&mut machine, open_file(terms.clone(), FILE));
-    assert_eq!(files_to_record_for(&mut machine, open_directory(terms)), BTreeSet::from([FILE]));
+    let replay = OpenTerms { replay: true, ..terms };
+    assert_eq!(files_to_record_for(&mut machine, open_directory(replay)), BTreeSet::from([FILE]));
 }
 
 #[test]
@@ -469,7 +481,7 @@ fn the_largest_file_that_is_decided_alone_fits_into_one_entry() {
     let file = BTreeSet::from([FILE]);
     assert_eq!(files_to_record_for(&mut machine, open()), file);
     assert_eq!(files_to_record_for(&mut machine, lock(opens[0], locks..locks + 1)), file);
-    let files = machine.states_to_record(&file).unwrap();
+    let files = machine.try_begin_recording(&file).unwrap().files;
     let command = Command::RecordFiles { files, returned_directory: None };
     let submit = SubmitId { node: NODE, incarnation: machine.incarnation.number, sequence: 1 };
     let bytes = encode_entry(&CommandEntry { elapsed_nanos: 0, submit, command }).len();
@@ -495,12 +507,14 @@ fn a_directory_is_asked_for_at_its_second_use_and_returned_when_it_is_idle() {
         Command::RecordFiles { files: Vec::new(), returned_directory: Some(DIR) },
     );
     let open = open_file(plain_terms(&machine, AccessMask::READ_DATA), FILE);
-    assert_eq!(machine.delegation_to_request(&open, millis(900)), None);
-    let request = machine.delegation_to_request(&open, millis(950)).unwrap();
-    assert_eq!(apply_in_log(&mut machine, request), Outcome::Done);
+    assert_eq!(request_after(&mut machine, &open, millis(900)), None);
+    let request = request_after(&mut machine, &open, millis(950)).unwrap();
+    assert_eq!(apply_in_log(&mut machine, request.clone()), Outcome::Done);
+    assert_eq!(machine.files_to_record_for_return(DIR), None, "a return waits for the request");
+    machine.finish_request(&request, millis(960));
     decide_delegated(&mut machine, open);
     assert_eq!(machine.start_returning_idle(millis(2999)), []);
-    assert_eq!(machine.start_returning_idle(millis(3000)), [DIR]);
+    assert_eq!(machine.start_returning_idle(millis(3250)), [DIR]);
     assert_eq!(machine.files_to_record_for_return(DIR), Some(BTreeSet::from([FILE])));
 }
 
@@ -516,8 +530,8 @@ fn persistent_opens_request_a_directory_only_if_they_delete_their_files() {
     let deleting = OpenTerms { create_options: CreateOptions::DELETE_ON_CLOSE, ..keeping.clone() };
     for (terms, is_requested) in [(keeping, false), (deleting, true)] {
         let open = open_file(terms, FILE);
-        assert_eq!(machine.delegation_to_request(&open, millis(900)), None);
-        assert_eq!(machine.delegation_to_request(&open, millis(950)).is_some(), is_requested);
+        assert_eq!(request_after(&mut machine, &open, millis(900)), None);
+        assert_eq!(request_after(&mut machine, &open, millis(950)).is_some(), is_requested);
     }
 }
 

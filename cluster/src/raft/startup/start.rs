@@ -19,7 +19,7 @@ use super::error::StartError;
 use super::founders::founding_members;
 use super::view::StartupView;
 use crate::command::NodeIncarnation;
-use crate::delegation::router::run_maintenance;
+use crate::delegation::maintenance::{run_maintenance, submit_requests};
 use crate::handle::NodeLease;
 use crate::planted::{self, PlantedBug};
 use crate::raft::config::MemberConfig;
@@ -519,8 +519,9 @@ impl MemberStartup {
             clock: self.ports.clock.clone(),
         };
         self.tasks.spawn(renewer.run());
-        if let Some(backoff) = self.config.delegation_backoff {
-            replica.enable_delegation(incarnation, backoff);
+        if let Some(policy) = self.config.delegation {
+            replica.enable_delegation(incarnation, policy);
+            self.tasks.spawn(submit_requests(services.submitter.clone()));
             self.tasks.spawn(run_maintenance(services.submitter.clone()));
         }
     }

@@ -9,7 +9,7 @@ use holdfast_cluster::effect::{Effect, EffectId};
 use holdfast_cluster::task;
 use tracing::info;
 
-use crate::{Node, duties};
+use crate::{Node, duties, lost_names};
 
 /// Starts to carry out one effect, if it is for this node.
 pub fn start(node: &Arc<Node>, id: EffectId, effect: Effect) {
@@ -34,8 +34,9 @@ pub fn start(node: &Arc<Node>, id: EffectId, effect: Effect) {
             let node = Arc::clone(node);
             task::spawn(async move { duties::resolve_intent(&node, intent).await });
         }
-        // The cluster handle processes outcomes of waits, and the Raft layer processes fences and
-        // ends of incarnations. The rest is for other nodes.
+        Effect::IncarnationEnded { .. } => lost_names::start_due_syncs(node),
+        // The cluster handle processes outcomes of waits, and the Raft layer processes fences.
+        // The rest is for other nodes.
         _ => {}
     }
 }
@@ -43,6 +44,7 @@ pub fn start(node: &Arc<Node>, id: EffectId, effect: Effect) {
 /// Carries out all effects that are due to this node according to the state, whichever it has
 /// missed. Called after a start.
 pub fn start_due(node: &Arc<Node>) {
+    lost_names::start_due_syncs(node);
     let state = node.cluster.state();
     let index = node.cluster.applied_index();
     for (ordinal, effect) in

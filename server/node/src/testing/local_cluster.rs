@@ -9,6 +9,7 @@ use futures::future::BoxFuture;
 use holdfast_cluster::command::{
     ClusterTimers, Command, DutyId, FenceProof, NodeIdentity, NodeIncarnation, SubmitId,
 };
+use holdfast_cluster::command::{FileLocation, LocatedDirectory, OpenTerms};
 use holdfast_cluster::effect::{Effect, EffectId};
 use holdfast_cluster::members::{MemberChange, MemberChangeStatus, MemberInfo};
 use holdfast_cluster::outcome::{CommandRefusal, Outcome};
@@ -328,6 +329,18 @@ impl Cluster for SingleNodeCluster {
         let open = TransientOpen::from_command(command);
         Ok(open.is_some_and(|open| self.state().allows_transient(self.own, open)))
     }
+
+    /// This cluster delegates no directory.
+    async fn may_create_without_log(
+        &self,
+        _terms: &OpenTerms,
+        _location: &FileLocation,
+    ) -> Result<bool, SubmitError> {
+        Ok(false)
+    }
+
+    /// This cluster delegates no directory.
+    fn record_listing(&self, _listed: &LocatedDirectory, _subdirectories: &[(FileKey, String)]) {}
 
     /// This cluster delegates no directory.
     fn delegation_covers_open(&self, _open: OpenId) -> bool {

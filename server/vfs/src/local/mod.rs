@@ -31,6 +31,7 @@ mod listing;
 mod metadata;
 mod mount_monitor;
 mod name_cache;
+mod name_sync;
 mod names;
 mod node_staging;
 mod open_error;
@@ -610,6 +611,10 @@ impl Vfs for LocalVolume {
         };
         let view = self.volume_of(&dir.path);
         group.sync(&view.dir_sync_failure, || view.pool.sync(sync)).await
+    }
+
+    async fn sync_all_names(&self, _issuer: IoIssuer) -> VfsResult<()> {
+        self.run(|volume| volume.sync_all_names()).await
     }
 
     async fn lock(&self, _issuer: IoIssuer, object: &DirRef) -> VfsResult<StorageLock> {

@@ -62,6 +62,14 @@ impl VolumeTrees {
         }
     }
 
+    /// Makes the current names in all directories stable.
+    pub(super) fn sync_all_names(&mut self) {
+        let ids = self.stable.inodes.keys().chain(self.current.inodes.keys());
+        for id in Vec::from_iter(ids.copied().filter(|id| *id != STAGING)) {
+            self.sync_names(id);
+        }
+    }
+
     /// Makes the names of an object stable.
     fn sync_links(&mut self, id: InodeId) {
         for successor in self.replaced_by.remove(&id).unwrap_or_default() {

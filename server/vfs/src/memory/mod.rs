@@ -387,6 +387,15 @@ impl Vfs for MemoryVolume {
         .await
     }
 
+    async fn sync_all_names(&self, issuer: IoIssuer) -> VfsResult<()> {
+        let operation = StorageOperation::SyncDir { dir: state::key_in(self.volume(), tree::ROOT) };
+        self.submit(issuer, operation, |state, _| {
+            state.trees.sync_all_names();
+            Ok(())
+        })
+        .await
+    }
+
     async fn lock(&self, issuer: IoIssuer, object: &DirRef) -> VfsResult<StorageLock> {
         self.stat(issuer, &object.file_ref()).await?;
         match self.locked.lock().insert(object.key) {

@@ -1,6 +1,7 @@
 //! Cases that dwell on one shortcut. They draw only the commands that lead to it, or that can disturb it.
 
 use holdfast_cluster::command::{Command, OpenDurability, StagedFile};
+use holdfast_cluster::delegated_machine::TreePolicy;
 use holdfast_cluster::version;
 use holdfast_proto::types::{AccessMask, CreateOptions};
 
@@ -15,6 +16,7 @@ pub enum CommandFocus {
     StagedCreates,
     DeferredEnds,
     Takeovers,
+    Trees,
 }
 
 /// Draws of a rename, until one concerns a directory.
@@ -64,12 +66,28 @@ const TAKEOVER_KINDS: &[(usize, DrawFn)] = &[
     (1, |_| Some(Command::Tick)),
 ];
 
+const TREE_KINDS: &[(usize, DrawFn)] = &[
+    (20, creates::open),
+    (14, opens::close),
+    (8, storage_steps::end),
+    (8, nodes::change_delegation),
+    (4, opens::set_delete_pending),
+    (2, rename_directory),
+    (1, opens::rename),
+    (1, watch_tree),
+    (2, opens::react_to_break),
+    (1, nodes::end_incarnation),
+    (1, nodes::log_on),
+];
+
 impl CommandGenerator {
     /// Narrows the drawn profile to `focus`.
     pub fn focus_on(&mut self, focus: CommandFocus) {
         let CommandGenerator { profile, random, .. } = self;
         profile.version = version::NEWEST;
         profile.has_delegation = false;
+        profile.tree_policy = TreePolicy::Never;
+        profile.tree_percent = 0;
         profile.second_volume_percent = 0;
         profile.defect_percent = 0;
         profile.app_instance_percent = 0;
@@ -105,6 +123,21 @@ impl CommandGenerator {
                 profile.opens_max = 12;
                 profile.timers.break_ack_persistent_millis = 60_000;
                 TAKEOVER_KINDS
+            }
+            CommandFocus::Trees => {
+                profile.has_delegation = random.percent(70);
+                profile.tree_policy = random.pick(&[
+                    TreePolicy::Never,
+                    TreePolicy::NewTrees,
+                    TreePolicy::VolumesAlways,
+                ]);
+                profile.tree_percent = 60;
+                profile.directory_percent = random.pick(&[35, 60]);
+                profile.first_node_percent = random.pick(&[70, 90, 100]);
+                profile.durable_percent = 5;
+                profile.link_percent = 0;
+                profile.share_all_percent = 98;
+                TREE_KINDS
             }
         };
         profile.kinds = kinds.iter().flat_map(|(weight, draw)| [*draw].repeat(*weight)).collect();

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use anyhow::Result;
 use fastrand::Rng;
 use holdfast_cluster::command::{ClusterTimers, Command, NodeIncarnation, ShareSettings};
+use holdfast_cluster::delegated_machine::TreePolicy;
 use holdfast_cluster::state::ClusterState;
 use holdfast_cluster::version;
 use holdfast_proto::types::{NodeId, VolumeId};
@@ -63,7 +64,10 @@ const OPTIONAL_KINDS: &[(usize, DrawFn)] = &[
 /// The preferences of one case.
 pub struct CaseProfile {
     /// Nodes have delegated machines. Otherwise they request and return delegations at random, and do not use them.
-    pub has_delegation: bool,
+    has_delegation: bool,
+    tree_policy: TreePolicy,
+    /// The share of random requests for delegations that concern a tree or several directories.
+    tree_percent: u8,
     version: u32,
     timers: ClusterTimers,
     kinds: Vec<DrawFn>,
@@ -86,6 +90,11 @@ pub struct CaseProfile {
 }
 
 impl CaseProfile {
+    /// None if nodes have no delegated machines.
+    pub fn delegation(&self) -> Option<TreePolicy> {
+        self.has_delegation.then_some(self.tree_policy)
+    }
+
     fn draw(random: &mut Rng) -> CaseProfile {
         let has_delegation = random.percent(35);
         let is_old = !has_delegation && random.percent(45);
@@ -98,6 +107,12 @@ impl CaseProfile {
         }
         CaseProfile {
             has_delegation,
+            tree_policy: random.pick(&[
+                TreePolicy::Never,
+                TreePolicy::NewTrees,
+                TreePolicy::VolumesAlways,
+            ]),
+            tree_percent: random.pick(&[0, 40]),
             version: if is_old {
                 random.pick(&version::ALL[..version::ALL.len() - 1])
             } else {
@@ -230,6 +245,7 @@ impl CommandGenerator {
             0..25 => cluster.deliver_any()?,
             25..28 => cluster.run_maintenance(node)?,
             28..30 => cluster.repeat_any()?,
+            30..36 => cluster.list_any(node)?,
             _ => {}
         }
         let view: Arc<ClusterState> = cluster.view_of(node);

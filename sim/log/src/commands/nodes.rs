@@ -3,8 +3,8 @@
 use std::net::Ipv4Addr;
 
 use holdfast_cluster::command::{
-    ClientPath, Command, FenceProof, NodeIdentity, SessionEndReason, StorageClient, VolumeTrouble,
-    VolumeTroubleKind,
+    ClientPath, Command, FenceProof, LocatedDirectory, NodeIdentity, SessionEndReason,
+    StorageClient, VolumeTrouble, VolumeTroubleKind,
 };
 use holdfast_cluster::state::limits;
 use holdfast_cluster::version;
@@ -13,6 +13,7 @@ use holdfast_proto::types::{NodeId, SessionId};
 use super::{CommandSource, NODES, VOLUMES};
 use crate::random::RandomChoice;
 use crate::samples;
+use crate::since;
 
 /// A node that never joins.
 const UNKNOWN_NODE: NodeId = NodeId(9);
@@ -138,10 +139,22 @@ pub fn change_delegation(source: &mut CommandSource<'_>) -> Option<Command> {
     }
     let held = source.any_of(source.view.delegations()).map(|(dir, _)| dir);
     if held.is_some() && source.percent(70) {
+        if source.percent(30) && source.may_use(since::WIDE_DELEGATION) {
+            let directories = source.view.delegations().map(|(dir, _)| dir);
+            return Some(Command::ReturnDelegations { directories: directories.collect() });
+        }
         return Some(Command::RecordFiles { files: Vec::new(), returned_directory: held });
     }
     let volume = source.volume();
     let (dir, location) = source.directory(volume);
+    if source.percent(source.profile.tree_percent) && source.may_use(since::WIDE_DELEGATION) {
+        if source.percent(75) {
+            return Some(Command::DelegateTree { dir, location });
+        }
+        let both = [(dir, location), source.directory(volume)];
+        let directories = both.map(|(dir, location)| LocatedDirectory { dir, location });
+        return Some(Command::DelegateDirectories { directories: directories.into() });
+    }
     Some(match source.percent(70) {
         true => Command::Delegate { dir, location },
         false => Command::DelegateShared { dir, location },

@@ -324,13 +324,15 @@ pub fn check_transient_open(step: &LogTransition<'_>) -> Result<()> {
         before.nodes().filter(|_| expected && !terms.access.contains(AccessMask::READ_CONTROL))
     {
         let node = record.node_incarnation(node);
-        let holder = super::delegations::holder_at(before, location)
-            .or(before.delegation(*file).map(|it| it.holder));
-        let is_in_log = *directory && step.has_version(since::DELEGATION_BY_DIRECTORY);
-        ensure!(
-            before.allows_transient(node, open)
-                == (is_in_log || holder.is_none_or(|holder| holder == node))
-        );
+        let of_name = super::delegations::holder_at(before, location);
+        let of_content = before.delegation(*file).map(|it| it.holder);
+        // Only the holder of both can create or delete a directory.
+        let holder = match *directory && step.has_version(since::DELEGATION_BY_DIRECTORY) {
+            true if super::delegations::trees_above(before, location).next().is_some() => of_name,
+            true => of_name.filter(|_| of_name == of_content),
+            false => of_name.or(of_content),
+        };
+        ensure!(before.allows_transient(node, open) == holder.is_none_or(|holder| holder == node));
     }
     Ok(())
 }

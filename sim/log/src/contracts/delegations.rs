@@ -6,7 +6,8 @@ use anyhow::{Result, ensure};
 use holdfast_cluster::change::DirectoryChange;
 use holdfast_cluster::command::{Command, FileLocation, NodeIncarnation};
 use holdfast_cluster::outcome::CommandRefusal::InUse;
-use holdfast_cluster::state::{ClusterState, Delegation, NameKey, Open};
+use holdfast_cluster::outcome::DutyKind;
+use holdfast_cluster::state::{ClusterState, Delegation, DelegationScope, NameKey, Open};
 use holdfast_proto::types::{AccessMask, FileKey};
 
 use super::lookups::lookup_of;
@@ -19,11 +20,26 @@ pub fn lies_beneath(location: &FileLocation, dir: FileKey) -> bool {
     directories_above(location).any(|above| above == dir)
 }
 
-fn covers(state: &ClusterState, dir: FileKey, location: &FileLocation) -> bool {
-    match state.version() >= since::DELEGATION_BY_DIRECTORY {
+fn covers(
+    state: &ClusterState,
+    dir: FileKey,
+    scope: DelegationScope,
+    location: &FileLocation,
+) -> bool {
+    match scope == DelegationScope::Directory && state.version() >= since::DELEGATION_BY_DIRECTORY {
         true => location.listing_directory() == dir,
         false => lies_beneath(location, dir),
     }
+}
+
+/// The delegated trees that contain `location`.
+pub fn trees_above<'s>(
+    state: &'s ClusterState,
+    location: &FileLocation,
+) -> impl Iterator<Item = (FileKey, &'s Delegation)> {
+    state
+        .delegations()
+        .filter(|(top, it)| it.scope == DelegationScope::Tree && lies_beneath(location, *top))
 }
 
 /// The node that holds the directory of `location` alone.
@@ -31,7 +47,7 @@ pub fn holder_at(state: &ClusterState, location: &FileLocation) -> Option<NodeIn
     let mut exclusive =
         state.delegations().filter(|(_, delegation)| delegation.shared_since.is_none());
     exclusive
-        .find(|(dir, _)| covers(state, *dir, location))
+        .find(|(dir, it)| covers(state, *dir, it.scope, location))
         .map(|(_, delegation)| delegation.holder)
 }
 
@@ -72,8 +88,11 @@ pub fn needs_recall(step: &LogTransition<'_>) -> bool {
         state.delegations().any(|(dir, delegation)| {
             let predates_join =
                 delegation.shared_since.is_some_and(|index| index < submitter.number.0);
-            let is_covered = covers(state, dir, location);
-            excludes_submit(delegation) && (is_covered || file == Some(dir))
+            let is_covered = covers(state, dir, delegation.scope, location);
+            let has_stream = location.is_stream()
+                && location.parent == dir
+                && step.has_version(since::WIDE_DELEGATION);
+            excludes_submit(delegation) && (is_covered || file == Some(dir) || has_stream)
                 || predates_join && is_covered
         })
     };
@@ -94,10 +113,18 @@ pub fn needs_recall(step: &LogTransition<'_>) -> bool {
             .open(*open)
             .is_some_and(|record| is_hidden(&record.location, state.file_of_open(*open))),
         Command::BeginRename { open, to, replace, .. } => {
-            state.file_of_open(open.open).is_some_and(|file| {
+            state.open_with_file(open.open).is_some_and(|(file, record, open)| {
+                let moves_in_tree = record.is_directory()
+                    && trees_above(state, &open.location)
+                        .chain(trees_above(state, to))
+                        .next()
+                        .is_some();
                 let brings_opens = holder_at(state, to).is_some()
                     && is_tree_used_by_others(state, submitter, file);
-                is_hidden(to, *replace) || within(file).next().is_some() || brings_opens
+                is_hidden(to, *replace)
+                    || within(file).next().is_some()
+                    || brings_opens
+                    || moves_in_tree
             })
         }
         Command::ReservePath { location, .. } => is_hidden(location, None),
@@ -114,12 +141,30 @@ pub fn needs_recall(step: &LogTransition<'_>) -> bool {
     }
 }
 
+/// The kinds of request for a delegation.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum RequestKind {
+    Directory,
+    Shared,
+    Tree,
+}
+
 pub fn add_obstacles(step: &LogTransition<'_>, obstacles: &mut Obstacles) {
-    let (Command::Delegate { dir, location } | Command::DelegateShared { dir, location }) =
-        step.command()
-    else {
-        return;
+    let (kind, dir, location) = match step.command() {
+        Command::Delegate { dir, location } => (RequestKind::Directory, dir, location),
+        Command::DelegateShared { dir, location } => (RequestKind::Shared, dir, location),
+        Command::DelegateTree { dir, location } => (RequestKind::Tree, dir, location),
+        _ => return,
     };
+    obstacles.add_if(is_unavailable(step, kind, *dir, location), InUse);
+}
+
+fn is_unavailable(
+    step: &LogTransition<'_>,
+    kind: RequestKind,
+    dir: FileKey,
+    location: &FileLocation,
+) -> bool {
     let state = step.before;
     let node = step.submitter();
     let may_move = |dir| {
@@ -127,27 +172,58 @@ pub fn add_obstacles(step: &LogTransition<'_>, obstacles: &mut Obstacles) {
             || state.duties().any(|record| record.file() == dir)
     };
     let is_by_directory = step.has_version(since::DELEGATION_BY_DIRECTORY);
-    obstacles
-        .add_if(is_by_directory && directories_above(location).chain([*dir]).any(may_move), InUse);
-    obstacles.add_if(state.reservation(&NameKey::of(location)).is_some(), InUse);
-    let is_shared = matches!(step.command(), Command::DelegateShared { .. });
-    let is_in_the_way = |(other, delegation): (FileKey, &Delegation)| match other == *dir {
-        true if is_shared => delegation.shared_since.is_none() || delegation.holder == node,
-        true => delegation.holder != node,
-        false => {
-            !is_by_directory
-                && (lies_beneath(location, other) || lies_beneath(&delegation.location, *dir))
+    let is_in_the_way = |(other, delegation): (FileKey, &Delegation)| {
+        let is_tree = delegation.scope == DelegationScope::Tree;
+        let is_above = lies_beneath(location, other);
+        let is_beneath = lies_beneath(&delegation.location, dir);
+        match kind {
+            RequestKind::Tree if other == dir || is_beneath => delegation.holder != node,
+            RequestKind::Shared if other == dir => {
+                delegation.shared_since.is_none() || delegation.holder == node
+            }
+            RequestKind::Directory if other == dir => delegation.holder != node || is_tree,
+            _ => is_tree && is_above || !is_by_directory && (is_above || is_beneath),
         }
     };
-    obstacles.add_if(state.delegations().any(is_in_the_way), InUse);
-    obstacles.add_if(!is_shared && concerns_others(step, *dir, location), InUse);
+    is_by_directory && directories_above(location).chain([dir]).any(may_move)
+        || state.reservation(&NameKey::of(location)).is_some()
+        || state.delegations().any(is_in_the_way)
+        || match kind {
+            RequestKind::Shared => false,
+            RequestKind::Directory => {
+                concerns_others(step, dir, DelegationScope::Directory, location)
+            }
+            RequestKind::Tree => {
+                concerns_others(step, dir, DelegationScope::Tree, location)
+                    || moves_directory(state, dir)
+            }
+        }
+}
+
+/// True if a directory that is being renamed, or waits for that, has its old or new name beneath `top`.
+fn moves_directory(state: &ClusterState, top: FileKey) -> bool {
+    let running = state.duties().filter_map(|record| match &record.duty.kind {
+        DutyKind::Rename { from, to, directory: true, .. } => Some([from, to]),
+        _ => None,
+    });
+    let waiting = state.waits().filter_map(|(_, wait)| {
+        let Command::BeginRename { open, to, .. } = &wait.command else { return None };
+        let (_, file, open) = state.open_with_file(open.open)?;
+        file.is_directory().then_some([&open.location, to])
+    });
+    running.chain(waiting).flatten().any(|location| lies_beneath(location, top))
 }
 
 /// True if another node uses the directory, watches it, or may get an open in it without a further submit.
-fn concerns_others(step: &LogTransition<'_>, dir: FileKey, location: &FileLocation) -> bool {
+fn concerns_others(
+    step: &LogTransition<'_>,
+    dir: FileKey,
+    scope: DelegationScope,
+    location: &FileLocation,
+) -> bool {
     let state = step.before;
     let node = step.submitter();
-    let is_inside = |location: &FileLocation| covers(state, dir, location);
+    let is_inside = |location: &FileLocation| covers(state, dir, scope, location);
     let mut above = directories_above(location).flat_map(|above| opens_of(state, above));
     let mut duties = state.duties().filter(|record| record.locations().into_iter().any(is_inside));
     let mut waits = state.waits().filter(|(_, wait)| submitter_of(wait.submit) != node);
@@ -180,9 +256,35 @@ pub fn check(step: &LogTransition<'_>) -> Result<()> {
             "watches miss the changes of a lost holder"
         );
     }
+    let has_lost_holder = before
+        .delegations()
+        .any(|(dir, it)| it.shared_since.is_none() && after.is_fenced_on(it.holder, dir.volume));
+    ensure!(
+        (after.last_holder_loss() == step.index)
+            == (has_lost_holder && step.has_version(since::WIDE_DELEGATION)),
+        "the nodes do not learn when names have to be synced"
+    );
     let node = step.submitter();
     match step.successful_command() {
-        Some(Command::Delegate { dir, .. } | Command::DelegateShared { dir, .. }) => {
+        Some(Command::DelegateDirectories { directories }) => {
+            let available = directories
+                .iter()
+                .filter(|it| !is_unavailable(step, RequestKind::Directory, it.dir, &it.location));
+            expected.extend(available.map(|it| (node, it.dir)));
+        }
+        Some(Command::ReturnDelegations { directories }) => {
+            expected.retain(|(holder, dir)| *holder != node || !directories.contains(dir));
+        }
+        Some(
+            command @ (Command::Delegate { dir, .. }
+            | Command::DelegateShared { dir, .. }
+            | Command::DelegateTree { dir, .. }),
+        ) => {
+            let beneath = before.delegations().filter(|(_, it)| lies_beneath(&it.location, *dir));
+            for (absorbed, _) in beneath.filter(|_| matches!(command, Command::DelegateTree { .. }))
+            {
+                expected.remove(&(node, absorbed));
+            }
             expected.insert((node, *dir));
             let first_id = after.delegations().map(|(_, delegation)| delegation.first_id).max();
             ensure!(

@@ -69,6 +69,10 @@ impl NameChanges {
         let Some(version) = after.name_version() else { return Ok(()) };
         let mut changed: Vec<FileKey> = before.delegations().map(|(dir, _)| dir).collect();
         changed.retain(|dir| before.delegation(*dir).is_some() && after.delegation(*dir).is_none());
+        if let Some(Command::DelegateTree { .. }) = step.successful_command() {
+            // The tree continues the delegations in it.
+            changed.clear();
+        }
         if let Some(Command::EndDuty { duty, done: true }) = step.successful_command() {
             match before.duty(*duty).map(|record| &record.duty.kind) {
                 Some(DutyKind::Delete { file, .. }) => changed.push(*file),

@@ -6,7 +6,7 @@ mod addresses;
 mod admission;
 mod breaks;
 mod creates;
-mod delegations;
+pub mod delegations;
 mod grants;
 mod guards;
 mod lookups;
@@ -15,6 +15,7 @@ mod nodes;
 mod obstacles;
 mod open_ends;
 mod open_requests;
+mod promises;
 mod queries;
 mod reclaims;
 mod sessions;
@@ -34,7 +35,7 @@ use holdfast_proto::types::{FileKey, LeaseState};
 use crate::log::{check_snapshot, submitter_of};
 use crate::since;
 use crate::tree::NameTree;
-pub use lookups::check_lookup;
+pub use lookups::{check_lookup, lookup_of};
 use obstacles::Obstacles;
 
 /// The state after one entry in this many is encoded and decoded.
@@ -114,6 +115,11 @@ impl ContractChecker {
         }
         self.obstacles_of(step).check(step.outcome())?;
         self.name_changes.check(step)?;
+        if promises::check(step)? == promises::PromiseEffect::Kept {
+            // The other contracts know only the opens that the log has had before.
+            self.lost_caches.record_fence(step);
+            return delegations::check(step);
+        }
         self.lost_caches.check_open_ends(step)?;
         if step.has_version(since::LOOKUP_VALIDATION) {
             step.decisions()

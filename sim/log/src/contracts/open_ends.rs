@@ -66,7 +66,7 @@ impl LostPageCaches {
         Ok(())
     }
 
-    fn record_fence(&mut self, step: &LogTransition<'_>) {
+    pub fn record_fence(&mut self, step: &LogTransition<'_>) {
         let (node, proof, boot_id) = match step.successful_command() {
             Some(Command::FenceNode { incarnation, proof, .. }) => (incarnation.node, proof, None),
             Some(Command::JoinNode { node, identity, proof }) => {

@@ -54,6 +54,10 @@ pub fn required_by(command: &Command) -> u32 {
         ReservePath { .. } => since::GUARDS,
         Delegate { .. } | RecordFiles { .. } | WatchTree { .. } => since::DELEGATION,
         DelegateShared { .. } => since::SHARED_DELEGATION,
+        DelegateTree { .. }
+        | DelegateDirectories { .. }
+        | ReturnDelegations { .. }
+        | PromiseDeletions { .. } => since::WIDE_DELEGATION,
         BreakDirectoryLeases { .. } => since::HOST_ACCESS,
         RecordCoherence { result: Some(result), .. } if result.has_other_storage => {
             since::OTHER_STORAGE

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use holdfast_cluster::command::Command;
-use holdfast_cluster::delegated_machine::{ClaimResult, CommandRoute, DelegatedMachine};
+use holdfast_cluster::delegated_machine::{
+    ClaimResult, CommandRoute, CreateTarget, DelegatedMachine, DelegationPolicy, TreePolicy,
+};
 use holdfast_cluster::outcome::Outcome;
 use holdfast_cluster::state::limits;
 
@@ -27,22 +29,38 @@ struct Holder<'a> {
 
 impl Holder<'_> {
     fn new(case: &mut LimitCase) -> Holder<'_> {
+        Holder::with_policy(case, TreePolicy::Never)
+    }
+
+    fn with_policy(case: &mut LimitCase, trees: TreePolicy) -> Holder<'_> {
         let log = &case.log;
+        let policy = DelegationPolicy { backoff: BACKOFF, trees };
         let machine =
-            DelegatedMachine::new(log.incarnation_of(NODE), BACKOFF, log.state.clone(), log.index);
+            DelegatedMachine::new(log.incarnation_of(NODE), policy, log.state.clone(), log.index);
         Holder { case, machine, now: BACKOFF }
     }
 
     fn perform(&mut self, command: Command) -> Result<()> {
-        self.case.perform(command)?;
+        self.case.perform(command.clone())?;
         self.machine.update_replicated(self.case.log.state.clone(), self.case.log.index);
+        self.machine.finish_request(&command, self.now);
         Ok(())
     }
 
     /// The delegation that two opens make the node request, after a pause.
     fn request_after(&mut self, pause: Duration) -> Option<Command> {
         self.now += pause;
-        (0..2).find_map(|_| self.machine.delegation_to_request(&open(numbered_file(0)), self.now))
+        let command = open(numbered_file(0));
+        self.machine.request_before(CreateTarget::of(&command)?, self.now);
+        self.machine.next_request().or_else(|| {
+            (0..2).for_each(|_| self.machine.request_after(&command, self.now));
+            self.machine.next_request()
+        })
+    }
+
+    fn renewal(&mut self) -> Option<Command> {
+        self.machine.renew_if_due();
+        self.machine.next_request()
     }
 
     fn acquire_after(&mut self, pause: Duration) -> Result<()> {
@@ -104,6 +122,28 @@ pub fn backoffs(case: &mut LimitCase) -> Result<()> {
     holder.acquire_after(MOMENT)
 }
 
+/// Nodes do not pass a volume back and forth.
+pub fn volume_backoffs(case: &mut LimitCase) -> Result<()> {
+    let mut holder = Holder::with_policy(case, TreePolicy::VolumesIfAlone);
+    let command = open(numbered_file(0));
+    let create = CreateTarget::of(&command).context("no CREATE")?;
+    for recalls in 0..BACKOFF_DOUBLINGS + 3 {
+        let request = holder.request_after(MOMENT);
+        ensure!(
+            matches!(request, Some(Command::DelegateTree { .. })),
+            "{request:?} after the backoff"
+        );
+        request.into_iter().try_for_each(|request| holder.perform(request))?;
+        holder.recall()?;
+        holder.now += BACKOFF * 2u32.pow(recalls.min(BACKOFF_DOUBLINGS)) - MOMENT;
+        ensure!(
+            !holder.machine.request_before(create, holder.now),
+            "a volume is requested during its backoff"
+        );
+    }
+    Ok(())
+}
+
 /// Claims pause after a node has not replied, and end before the other nodes must remember too many.
 pub fn claims(case: &mut LimitCase) -> Result<()> {
     let mut holder = Holder::new(case);
@@ -126,16 +166,15 @@ pub fn opens_and_ids(case: &mut LimitCase) -> Result<()> {
     let mut holder = Holder::new(case);
     holder.acquire_after(MOMENT)?;
     for _ in 0..limits::DELEGATED_IDS / 2 {
-        ensure!(holder.machine.delegation_to_renew().is_none(), "a node asks for ids too early");
+        ensure!(holder.renewal().is_none(), "a node asks for ids too early");
         let Some(Outcome::Granted(grant)) = holder.decide(open(numbered_file(0))) else {
             bail!("an open needs the log")
         };
         holder.decide(samples::close(grant.open)).context("a close needs the log")?;
     }
-    let (dir, location) =
-        holder.machine.delegation_to_renew().context("a node does not ask for ids")?;
-    holder.perform(Command::Delegate { dir, location })?;
-    ensure!(holder.machine.delegation_to_renew().is_none(), "a node ignores its new ids");
+    let renewal = holder.renewal().context("a node does not ask for ids")?;
+    holder.perform(renewal)?;
+    ensure!(holder.renewal().is_none(), "a node ignores its new ids");
     let delegated = (0..=OPENS_MAX).map_while(|number| holder.decide(open(numbered_file(number))));
     ensure!(delegated.count() == OPENS_MAX);
     Ok(())

@@ -27,10 +27,11 @@ const AUTHENTICATOR_SECONDS: u64 = 600;
 /// Changes of names that the log remembers at least.
 const NAME_CHANGES_KEPT: usize = 1_024;
 
-const CASES: [fn(&mut LimitCase) -> Result<()>; 13] = [
+const CASES: [fn(&mut LimitCase) -> Result<()>; 14] = [
     holder::opens_and_ids,
     holder::backoffs,
     holder::claims,
+    holder::volume_backoffs,
     small_tables,
     groups,
     transactions,
@@ -205,8 +206,12 @@ fn transactions(case: &mut LimitCase) -> Result<()> {
 fn delegations(case: &mut LimitCase) -> Result<()> {
     let exclusive: fn(_) -> _ = |(dir, location)| Command::Delegate { dir, location };
     let shared = |(dir, location)| Command::DelegateShared { dir, location };
-    for (first, request) in [(0, exclusive), (limits::DELEGATIONS, shared)] {
-        let end = first + limits::DELEGATIONS;
+    let kinds = [
+        (0, limits::DELEGATIONS, exclusive),
+        (limits::DELEGATIONS, limits::SHARED_DELEGATIONS, shared),
+    ];
+    for (first, count, request) in kinds {
+        let end = first + count;
         (first..end)
             .try_for_each(|number| case.perform(request(numbered_file(number))).map(drop))?;
         case.expect_refusal(request(numbered_file(end)), CommandRefusal::InUse)?;

@@ -8,6 +8,7 @@ use holdfast_cluster::outcome::{DutyKind, Outcome};
 use holdfast_proto::types::{FileKey, OpenId};
 
 use crate::cluster::LogCluster;
+use crate::contracts::delegations::holder_at;
 use crate::log::{ReplicatedLog, submitter_of};
 
 /// Judges each deletion that its node would answer before the end is in the log.
@@ -22,7 +23,7 @@ pub fn check_early_responses(cluster: &LogCluster) -> Result<()> {
             anyhow::bail!("{record:?} is answered before its end")
         };
         let path = &location.path;
-        let holder = state.delegation(location.parent).map(|delegation| delegation.holder);
+        let holder = holder_at(state, location);
         ensure!(holder == Some(record.owner), "other nodes can list {path} before its end");
         let is_open = |key| state.opens().any(|(opened, _)| opened == key);
         ensure!(!is_open(location.parent), "a client can list {path} before its end");

@@ -26,7 +26,7 @@ const CARRIED_ENDS_ONE_IN: usize = 20;
 pub fn check_focused_commands(focus: CommandFocus, seed: u64) -> Result<usize, ContractViolation> {
     let mut generator = CommandGenerator::new(Rng::with_seed(seed));
     generator.focus_on(focus);
-    let mut cluster = LogCluster::new(Rng::with_seed(!seed), generator.profile.has_delegation);
+    let mut cluster = LogCluster::new(Rng::with_seed(!seed), generator.profile.delegation());
     let result = play(&mut generator, &mut cluster, focus);
     case_result(result, &cluster.transcript)
 }
@@ -48,7 +48,7 @@ fn play(
                     deferred_ends::check_carried_ends(cluster)?;
                 }
             }
-            CommandFocus::SharedDelegations | CommandFocus::Takeovers => {}
+            CommandFocus::SharedDelegations | CommandFocus::Takeovers | CommandFocus::Trees => {}
         }
     }
     Ok(())

@@ -6,6 +6,7 @@ mod elections;
 mod node_leases;
 mod staged_creates;
 mod takeovers;
+mod trees;
 
 use std::time::Duration;
 
@@ -49,6 +50,10 @@ pub async fn check(run: &mut RuleRun, shortcut: Shortcut) -> RuleResult {
         Shortcut::Takeovers => {
             check_log(CommandFocus::Takeovers, 70)?;
             takeovers::check(run).await
+        }
+        Shortcut::Trees => {
+            check_log(CommandFocus::Trees, 60)?;
+            trees::check(run).await
         }
         Shortcut::EarlyElections => elections::check(run).await,
         Shortcut::NodeLeases => {

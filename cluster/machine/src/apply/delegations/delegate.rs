@@ -1,9 +1,8 @@
-//! Delegates a directory to the submitting node, or renews its delegation with a new range of ids.
+//! Delegates directories and trees to the submitting node. Each grant or renewal comes with a new range of ids.
 
 use crate::apply::*;
-use crate::command::FileLocation;
-use crate::planted::{self, PlantedBug};
-use crate::state::{Delegation, limits};
+use crate::command::{FileLocation, LocatedDirectory};
+use crate::state::{Delegation, DelegationScope, limits};
 
 impl StateTransition<'_> {
     /// Refused while another node uses anything in the directory, or watches the tree that it belongs to.
@@ -13,13 +12,51 @@ impl StateTransition<'_> {
         location: &FileLocation,
     ) -> CommandResult {
         Self::check_location(location)?;
-        let holder = self.submitter();
-        if !self.state.can_delegate(holder, dir, location) {
+        if !self.state.can_delegate(self.submitter(), dir, location) {
             return Err(CommandRefusal::InUse);
         }
-        let delegation = self.new_delegation(location, None)?;
-        self.state.shared_delegations.remove(&(dir, holder));
-        self.state.delegations.insert(dir, delegation);
+        let first_id = self.allocate_delegated_ids()?;
+        self.grant_directory(dir, location, first_id);
+        Ok(Outcome::Done)
+    }
+
+    pub(in crate::apply) fn delegate_directories(
+        &mut self,
+        directories: &[LocatedDirectory],
+    ) -> CommandResult {
+        if directories.len() > limits::DELEGATED_BATCH {
+            return Err(CommandRefusal::InvalidParameter);
+        }
+        directories.iter().try_for_each(|it| Self::check_location(&it.location))?;
+        let first_id = self.allocate_delegated_ids()?;
+        for LocatedDirectory { dir, location } in directories {
+            if self.state.can_delegate(self.submitter(), *dir, location) {
+                self.grant_directory(*dir, location, first_id);
+            }
+        }
+        Ok(Outcome::Done)
+    }
+
+    pub(in crate::apply) fn delegate_tree(
+        &mut self,
+        top: FileKey,
+        location: &FileLocation,
+    ) -> CommandResult {
+        Self::check_location(location)?;
+        let holder = self.submitter();
+        if !self.state.can_delegate_tree(holder, top, location) {
+            return Err(CommandRefusal::InUse);
+        }
+        let first_id = self.allocate_delegated_ids()?;
+        let within = self.state.delegations_within(top).filter(|(_, it)| it.holder == holder);
+        for dir in Vec::from_iter(within.map(|(dir, _)| dir)) {
+            self.state.delegations.remove(&dir);
+            self.state.shared_delegations.remove(&(dir, holder));
+        }
+        let delegation =
+            Delegation { scope: DelegationScope::Tree, ..self.new_delegation(location, first_id) };
+        self.state.delegations.insert(top, delegation);
+        self.drop_uncovered_promises();
         Ok(Outcome::Done)
     }
 
@@ -33,63 +70,48 @@ impl StateTransition<'_> {
         if !self.state.can_delegate_shared(holder, dir, location) {
             return Err(CommandRefusal::InUse);
         }
-        let delegation = self.new_delegation(location, Some(self.index))?;
+        let first_id = self.allocate_delegated_ids()?;
+        let delegation = Delegation {
+            shared_since: Some(self.index),
+            ..self.new_delegation(location, first_id)
+        };
         self.state.shared_delegations.insert((dir, holder), delegation);
         Ok(Outcome::Done)
     }
 
-    /// A delegation for the submitter, with a new range of ids.
-    fn new_delegation(
-        &mut self,
-        location: &FileLocation,
-        shared_since: Option<u64>,
-    ) -> Result<Delegation, CommandRefusal> {
+    fn grant_directory(&mut self, dir: FileKey, location: &FileLocation, first_id: u64) {
+        self.state.shared_delegations.remove(&(dir, self.submitter()));
+        let delegation = self.new_delegation(location, first_id);
+        self.state.delegations.insert(dir, delegation);
+    }
+
+    /// An exclusive delegation of one directory for the submitter.
+    fn new_delegation(&self, location: &FileLocation, first_id: u64) -> Delegation {
+        Delegation {
+            holder: self.submitter(),
+            location: location.clone(),
+            request_sequence: self.submit.sequence,
+            first_id,
+            shared_since: None,
+            scope: DelegationScope::Directory,
+        }
+    }
+
+    /// Reserves a range of ids, and returns the first.
+    fn allocate_delegated_ids(&mut self) -> Result<u64, CommandRefusal> {
         let id_count = match self.state.delegates_by_directory() {
             true => limits::DELEGATED_IDS,
             false => limits::TREE_DELEGATED_IDS,
         };
-        let counters = &mut self.state.counters;
-        let last_allocated = counters.open.max(counters.intent).max(counters.duty);
+        let last_allocated = self.state.last_allocated_id();
         let last_id = last_allocated + id_count;
         if last_id >= limits::OPEN_ID_END {
             return Err(CommandRefusal::InsufficientResources);
         }
+        let counters = &mut self.state.counters;
         counters.open = last_id;
         counters.intent = last_id;
         counters.duty = last_id;
-        let request_sequence = self.submit.sequence;
-        let first_id = last_allocated + 1;
-        Ok(Delegation {
-            holder: self.submitter(),
-            location: location.clone(),
-            request_sequence,
-            first_id,
-            shared_since,
-        })
-    }
-
-    /// Ends the delegations of an incarnation on the volumes where it is fenced. Its delegated state is lost, which is
-    /// safe: whatever must survive the node is in the log. Watching clients are notified of unknown changes.
-    pub(in crate::apply) fn end_delegations(&mut self, incarnation: NodeIncarnation) {
-        if planted::is(PlantedBug::DelegationOutlivesFence) {
-            return;
-        }
-        let ended = self.state.delegations();
-        let ended = ended.filter(|(dir, delegation)| {
-            delegation.holder == incarnation && self.state.is_fenced_on(incarnation, dir.volume)
-        });
-        let ended: Vec<(FileKey, FileLocation)> =
-            ended.map(|(dir, delegation)| (dir, delegation.location.clone())).collect();
-        sometimes!("delegation_ends_with_its_holder", !ended.is_empty());
-        for (dir, location) in ended {
-            if self.state.shared_delegations.remove(&(dir, incarnation)).is_some() {
-                // Files may have been written through the lost opens, whose close would have broken these leases.
-                self.break_listing_leases(dir, None);
-            } else {
-                self.state.delegations.remove(&dir);
-                self.state.record_name_change(dir);
-            }
-            self.report_unknown_changes_beneath(dir, &location);
-        }
+        Ok(last_allocated + 1)
     }
 }

@@ -2,5 +2,7 @@
 //! ([`crate::state::Delegation`]).
 
 pub mod delegate;
+pub mod delegation_end;
+pub mod promise_deletions;
 pub mod record_files;
 pub mod watch_tree;

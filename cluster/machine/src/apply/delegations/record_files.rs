@@ -7,7 +7,7 @@ use holdfast_proto::types::OpenId;
 
 use crate::apply::*;
 use crate::command::RecordedFile;
-use crate::state::{FileState, Open, OpenBinding, limits};
+use crate::state::{FileState, Open, OpenBinding, is_read_only, limits};
 
 impl StateTransition<'_> {
     /// Adds `files` to the replicated state, and closes those of their opens whose session has ended. If one of them
@@ -19,7 +19,6 @@ impl StateTransition<'_> {
         files: &[RecordedFile],
         returned_directory: Option<FileKey>,
     ) -> CommandResult {
-        let incarnation = self.submitter();
         if files.len() > limits::RECORDED_FILES {
             return Err(CommandRefusal::InvalidParameter);
         }
@@ -29,13 +28,9 @@ impl StateTransition<'_> {
             sometimes!("recorded_file_is_in_the_log_already");
             return Err(CommandRefusal::InUse);
         }
-        for recorded @ RecordedFile { file, state } in files {
-            if !self.collides_with_log(recorded) && self.can_record(state) {
-                let state = FileState { waiters: Default::default(), ..state.as_ref().clone() };
-                self.state.indexes.link_file(*file, &state);
-                self.state.files.insert(*file, Arc::new(state));
-                self.mark_dirty(*file);
-            }
+        for recorded in files {
+            self.state.promised_deletions.remove(&recorded.file);
+            self.try_add_file(recorded);
         }
         let recorded = files.iter().filter_map(|recorded| self.state.file(recorded.file));
         let opens = recorded.flat_map(|state| state.opens());
@@ -45,17 +40,23 @@ impl StateTransition<'_> {
         for duty in self.force_close(sessionless) {
             self.dispatch_duty(duty);
         }
-        if let Some(dir) = returned_directory {
-            self.state.shared_delegations.remove(&(dir, incarnation));
+        match returned_directory {
+            Some(dir) => self.return_delegations(&[dir]),
+            None => Ok(Outcome::Done),
         }
-        if let Some(dir) = returned_directory
-            && self.state.delegation(dir).is_some_and(|delegation| delegation.holder == incarnation)
-        {
-            self.state.delegations.remove(&dir);
-            self.state.record_name_change(dir);
-            self.report_change(DirectoryChange::DelegationReturned { dir });
+    }
+
+    /// Adds the state of a file, unless that would break an invariant.
+    pub(super) fn try_add_file(&mut self, recorded: &RecordedFile) -> bool {
+        let RecordedFile { file, state } = recorded;
+        let is_valid = !self.collides_with_log(recorded) && self.can_record(state);
+        if is_valid {
+            let state = FileState { waiters: Default::default(), ..state.as_ref().clone() };
+            self.state.indexes.link_file(*file, &state);
+            self.state.files.insert(*file, Arc::new(state));
+            self.mark_dirty(*file);
         }
-        Ok(Outcome::Done)
+        is_valid
     }
 
     /// True if the log already has the file, or one of its leases. Another node may have opened the file by a name that
@@ -71,9 +72,10 @@ impl StateTransition<'_> {
             self.state.file_of_open(*open).is_none() && open.0 <= self.state.counters.open
         };
         let is_in_foreign_delegation = |open: &Open| {
-            self.state
-                .delegation_holder_at(&open.location)
-                .is_some_and(|holder| holder != self.submitter())
+            // The holder of a directory reads it without the delegation of its name.
+            let needs_name = !(state.is_directory() && is_read_only(open.access));
+            let holder = self.state.delegation_holder_at(&open.location);
+            needs_name && holder.is_some_and(|holder| holder != self.submitter())
         };
         !state.opens().any(is_in_foreign_delegation)
             && !state.is_idle()

@@ -211,6 +211,10 @@ impl ClusterState {
             | Command::EndTakeover { .. }
             | Command::Delegate { .. }
             | Command::DelegateShared { .. }
+            | Command::DelegateTree { .. }
+            | Command::DelegateDirectories { .. }
+            | Command::ReturnDelegations { .. }
+            | Command::PromiseDeletions { .. }
             | Command::RecordFiles { .. }
             // These concern no file.
             | Command::BootstrapCluster { .. }

@@ -283,6 +283,10 @@ impl Vfs for DefectiveVolume {
         self.inner.sync_dir(issuer, dir).await
     }
 
+    async fn sync_all_names(&self, issuer: IoIssuer) -> VfsResult<()> {
+        self.inner.sync_all_names(issuer).await
+    }
+
     async fn lock(&self, issuer: IoIssuer, object: &DirRef) -> VfsResult<StorageLock> {
         match self.defect {
             CoherenceDefect::IgnoresLocks => Ok(Box::new(())),

@@ -387,7 +387,7 @@ async fn create_missing(
     if let Err(refusal) = check_creation(ctx, plan, resolved) {
         return refuse_unless_name_exists(ctx, plan, resolved, refusal).await;
     }
-    if staged_create::is_possible(ctx, plan, resolved)
+    if staged_create::is_possible(ctx, plan, resolved).await?
         && let Some(attempt) = Box::pin(staged_create::run(ctx, plan, resolved)).await?
     {
         return Ok(attempt);

@@ -12,7 +12,6 @@ use holdfast_node::active_work::WorkItem;
 use holdfast_node::caching::barrier::{self, BarrierOutcome};
 use holdfast_node::change_notify::directory_leases::{self, LeaseOrigin};
 use holdfast_node::descriptors::OpenDescriptor;
-use holdfast_node::duties;
 use holdfast_node::gate::{GateError, IoKind};
 use holdfast_node::opens::file_access::{self, FileAccessError};
 use holdfast_node::peers::open_owner::BoundOpen;
@@ -21,6 +20,7 @@ use holdfast_node::session::{
     ChannelSequenceState, EarlierSteps, LocalOpen, LocalOpenState, OpenRequests, SearchState,
     SessionOpen,
 };
+use holdfast_node::{duties, lost_names};
 use holdfast_proto::NtStatus;
 use holdfast_proto::types::{CreateAction, CreateOptions, LeaseState, OplockLevel};
 use holdfast_vfs::{DirEntry, VfsError, VfsFile};
@@ -145,6 +145,11 @@ async fn register(
     if ctx.session.is_closing() {
         return Err(GateError::Closed.into());
     }
+    let relies_on_name =
+        !grant.reattached && !grant.open.is_transient() && ctx.tree.settings.continuously_available;
+    if relies_on_name && lost_names::is_sync_due(&ctx.node, grant.file.volume) {
+        Box::pin(sync_lost_names(ctx)).await?;
+    }
     let is_late_overwrite = is_overwrite_during_break(grant);
     let mut local = new_local_open(ctx, grant);
     match known {
@@ -183,6 +188,10 @@ async fn register(
             client = %ctx.session.client_guid, "a client has reconnected to its open");
     }
     Ok((local, metadata))
+}
+
+async fn sync_lost_names(ctx: &RequestContext) -> Result<(), RequestFailure> {
+    Ok(lost_names::sync_if_due(&ctx.node, &*ctx.namespace().await?).await?)
 }
 
 /// True for an overwrite whose lease was being broken when the log granted it. That break must not wait for the response, because

@@ -22,22 +22,27 @@ use super::create_or_overwrite::{fail_intent, resolve_intent_in_background, with
 use super::open_path::{CreateAttempt, refuse_unless_stale};
 use super::plan::OpenPlan;
 use super::storage_step::{
-    CreateStep, CreateStepResult, discard_staged_file, is_in_own_directory, new_file_params,
-    run_storage_step,
+    CreateStep, CreateStepResult, discard_staged_file, new_file_params, run_storage_step,
 };
 use super::{register_open, submit};
 
 /// False for what needs an ordinary intent, and for what a delegation decides without any commit.
-pub(super) fn is_possible(ctx: &RequestContext, plan: &OpenPlan, resolved: &ResolvedPath) -> bool {
+pub(super) async fn is_possible(
+    ctx: &RequestContext,
+    plan: &OpenPlan,
+    resolved: &ResolvedPath,
+) -> Result<bool, RequestFailure> {
     let node = &ctx.node;
+    let location = locations::child(&resolved.parent, &resolved.name);
+    if node.cluster.may_create_without_log(&plan.terms, &location).await? {
+        return Ok(false);
+    }
     let state = node.cluster.state();
-    let location = || locations::child(&resolved.parent, &resolved.name);
-    state.version() >= STAGED_CREATES
+    Ok(state.version() >= STAGED_CREATES
         && !planted::suppress(PlantedBug::StagedReplay, plan.terms.replay)
         && !planted::suppress(PlantedBug::StagedDirectory, plan.wants_directory())
-        && (ctx.tree.settings.continuously_available || !is_in_own_directory(ctx, resolved))
-        && state.allows_staged_create(node.cluster.incarnation(), &plan.terms, &location())
-        && !node.shares_without_staging.lock().contains(&ctx.tree.share)
+        && state.allows_staged_create(node.cluster.incarnation(), &plan.terms, &location)
+        && !node.shares_without_staging.lock().contains(&ctx.tree.share))
 }
 
 /// Makes one attempt. None if the file cannot be staged: an ordinary intent then finds the right status.

@@ -125,12 +125,10 @@ pub(super) fn new_file_params(
 }
 
 /// True if the directory of the path is delegated to this node alone.
-pub(super) fn is_in_own_directory(ctx: &RequestContext, resolved: &ResolvedPath) -> bool {
+fn is_in_own_directory(ctx: &RequestContext, resolved: &ResolvedPath) -> bool {
     let cluster = &ctx.node.cluster;
-    cluster
-        .state()
-        .delegation(resolved.parent.key)
-        .is_some_and(|it| it.holder == cluster.incarnation())
+    let location = locations::child(&resolved.parent, &resolved.name);
+    cluster.state().delegation_holder_at(&location) == Some(cluster.incarnation())
 }
 
 /// Security descriptor of the new file: the client's, completed by what is inherited.

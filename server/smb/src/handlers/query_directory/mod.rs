@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_cluster::command::{Command, OpenDurability};
+use holdfast_cluster::command::{Command, LocatedDirectory, OpenDurability};
 use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_node::access;
 use holdfast_node::gate::IoKind;
@@ -233,6 +233,7 @@ async fn next_batch(
         true => Vec::new(),
         false => entries_for_client(ctx, vfs, open, directory, stored).await?,
     };
+    report_subdirectories(ctx, open, &batch);
     recycle_bins::hide(ctx, open, directory, search, &mut batch).await?;
     dfs_links::merge(ctx, open, directory, search, &mut batch).await?;
     if class == DirectoryClass::IdBoth && ctx.session.lists_apple_attributes() && !batch.is_empty()
@@ -240,6 +241,24 @@ async fn next_batch(
         Box::pin(apple::add_attributes(ctx, vfs, open, directory, &mut batch)).await?;
     }
     Ok(batch)
+}
+
+/// Lets the node request the delegations of the directories that a walk of the tree opens next.
+fn report_subdirectories(ctx: &RequestContext, open: &LocalOpen, batch: &[ListedEntry]) {
+    let is_subdirectory = |listed: &&ListedEntry| {
+        listed.entry.stat.kind == FileKind::Directory
+            && !listed.is_hidden
+            && listed.link_target.is_none()
+            && !is_dot_entry(&listed.entry.name)
+    };
+    let subdirectories =
+        batch.iter().filter(is_subdirectory).map(|it| (it.entry.stat.key, it.entry.name.clone()));
+    let subdirectories = Vec::from_iter(subdirectories);
+    if !subdirectories.is_empty() {
+        let listed =
+            LocatedDirectory { dir: open.file, location: open.state.lock().location.clone() };
+        ctx.node.cluster.record_listing(&listed, &subdirectories);
+    }
 }
 
 fn is_dot_entry(name: &str) -> bool {

@@ -18,6 +18,7 @@ use holdfast_cluster::command::{
     ClusterTimers, Command, FileLocation, NodeIncarnation, ShareSettings,
 };
 use holdfast_cluster::delegated_machine::DelegatedMachine;
+use holdfast_cluster::delegated_machine::{DelegationPolicy, TreePolicy};
 use holdfast_cluster::outcome::Outcome;
 use holdfast_cluster::state::{ClusterState, CommandEntry, NodeStatus};
 use holdfast_cluster::version;
@@ -35,7 +36,8 @@ use requests::NodeTask;
 const STEPS: usize = 1_500;
 /// No step takes time, so there must be no backoff.
 const NOW: Duration = Duration::ZERO;
-const NO_BACKOFF: Duration = Duration::ZERO;
+const POLICY: DelegationPolicy =
+    DelegationPolicy { backoff: Duration::ZERO, trees: TreePolicy::Never };
 
 struct ClaimWorld {
     /// A task that has no owner is a message in the network.
@@ -177,7 +179,7 @@ impl LaggingCluster {
         self.submit(incarnation, samples::log_on(incarnation, session, samples::guid(1)));
         let applied_index = self.log.index;
         let machine =
-            DelegatedMachine::new(incarnation, NO_BACKOFF, self.log.state.clone(), applied_index);
+            DelegatedMachine::new(incarnation, POLICY, self.log.state.clone(), applied_index);
         let node = LaggingNode { incarnation, session, machine, applied_index, stalled_steps: 0 };
         self.nodes.insert(id, node);
         Ok(())

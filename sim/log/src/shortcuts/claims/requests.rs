@@ -250,8 +250,13 @@ impl NodeTask {
         keys: &BTreeSet<FileKey>,
         returned_directory: Option<FileKey>,
     ) -> Result<()> {
-        self.world.scheduler.wait_until(|| self.machine().try_start_recording(keys)).await;
-        let files = self.machine().states_to_record(keys).context("a storage step")?;
+        let mut recording = None;
+        let begin = || {
+            recording = self.machine().try_begin_recording(keys);
+            recording.is_some()
+        };
+        self.world.scheduler.wait_until(begin).await;
+        let files = recording.context("the record has not begun")?.files;
         if !files.is_empty() || returned_directory.is_some() {
             let outcome = self.submit(Command::RecordFiles { files, returned_directory }).await;
             ensure!(outcome == Outcome::Done, "the record of {keys:?} gets {outcome:?}");

@@ -1,0 +1,62 @@
+//! Ends delegations, because their holder returns them or is lost.
+
+use crate::apply::*;
+use crate::planted::{self, PlantedBug};
+use crate::state::{Delegation, DelegationScope, limits};
+use crate::version::WIDE_DELEGATION;
+
+impl StateTransition<'_> {
+    /// Skips directories that the submitter does not hold.
+    pub(in crate::apply) fn return_delegations(
+        &mut self,
+        directories: &[FileKey],
+    ) -> CommandResult {
+        if directories.len() > limits::RETURNED_BATCH {
+            return Err(CommandRefusal::InvalidParameter);
+        }
+        let holder = self.submitter();
+        for &dir in directories {
+            self.state.shared_delegations.remove(&(dir, holder));
+            let Some(delegation) = self.state.delegation(dir).filter(|it| it.holder == holder)
+            else {
+                continue;
+            };
+            let scope = delegation.scope;
+            self.state.delegations.remove(&dir);
+            self.state.record_name_change(dir);
+            self.report_change(DirectoryChange::DelegationReturned { dir, scope });
+        }
+        self.drop_uncovered_promises();
+        Ok(Outcome::Done)
+    }
+
+    /// Ends the delegations of an incarnation on the volumes where it is fenced. Its delegated state is lost, which is
+    /// safe: whatever must survive the node is in the log. Watching clients are notified of unknown changes.
+    pub(in crate::apply) fn end_delegations(&mut self, incarnation: NodeIncarnation) {
+        if planted::is(PlantedBug::DelegationOutlivesFence) {
+            return;
+        }
+        let ended = self.state.delegations().filter(|(dir, delegation)| {
+            delegation.holder == incarnation && self.state.is_fenced_on(incarnation, dir.volume)
+        });
+        let ended: Vec<(FileKey, Delegation)> = ended.map(|(dir, it)| (dir, it.clone())).collect();
+        sometimes!("delegation_ends_with_its_holder", !ended.is_empty());
+        for (dir, Delegation { location, scope, .. }) in ended {
+            if self.state.shared_delegations.remove(&(dir, incarnation)).is_some() {
+                // Files may have been written through the lost opens, whose close would have broken these leases.
+                self.break_listing_leases(dir, None);
+            } else {
+                self.state.delegations.remove(&dir);
+                self.state.record_name_change(dir);
+                if self.state.version() >= WIDE_DELEGATION {
+                    self.state.last_holder_loss = self.index;
+                }
+            }
+            self.report_unknown_changes_beneath(dir, &location);
+            if scope == DelegationScope::Tree {
+                self.report_change(DirectoryChange::DelegationReturned { dir, scope });
+            }
+        }
+        self.keep_promises_of(incarnation);
+    }
+}

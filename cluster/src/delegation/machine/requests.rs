@@ -1,0 +1,332 @@
+//! When a node requests delegations.
+//!
+//! A CREATE waits for a delegation that is likely to serve many: of a volume that no other node uses, of a tree that is being
+//! created, and of the directories that a walk reaches next. Any other directory is requested after its second CREATE.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use holdfast_proto::types::{CreateAction, CreateOptions, FileKey};
+
+use super::directories::IDLE_MAX;
+use super::listings::RecentListings;
+use super::{DelegatedMachine, TreePolicy};
+use crate::command::{Command, FileLocation, LocatedDirectory, OpenTerms};
+use crate::outcome::Outcome;
+use crate::state::{DelegationScope, limits};
+use crate::version::SHARED_DELEGATION;
+
+/// Minimum interval between two requests for directories that were used twice.
+const REQUEST_INTERVAL_MIN: Duration = Duration::from_millis(5);
+/// With so many requests queued, commands go to the log instead of waiting for further ones.
+const QUEUED_REQUESTS_MAX: usize = 16;
+
+/// The requests of a node, and what they are predicted from. All times are on the boot clock.
+#[derive(Default)]
+pub(super) struct DelegationRequests {
+    /// The requests that are not submitted yet.
+    queue: VecDeque<Command>,
+    /// The exclusive delegations that are queued or in flight.
+    pending: BTreeMap<FileKey, DelegationScope>,
+    last_request_at: Duration,
+    /// When this node has created each directory through the log. Entries older than [`IDLE_MAX`] are removed.
+    created_at: BTreeMap<FileKey, Duration>,
+    listings: RecentListings,
+}
+
+impl DelegationRequests {
+    pub fn is_pending(&self, dir: FileKey) -> bool {
+        self.pending.contains_key(&dir)
+    }
+
+    pub fn expire(&mut self, now: Duration) {
+        self.created_at.retain(|_, at| now < *at + IDLE_MAX);
+        self.listings.expire(now);
+    }
+}
+
+/// The parts of a CREATE that decide which delegation it needs.
+#[derive(Clone, Copy)]
+pub struct CreateTarget<'c> {
+    pub terms: &'c OpenTerms,
+    pub location: &'c FileLocation,
+    /// The existing directory that the CREATE opens.
+    pub directory: Option<FileKey>,
+}
+
+impl<'c> CreateTarget<'c> {
+    /// None for other commands.
+    pub fn of(command: &'c Command) -> Option<CreateTarget<'c>> {
+        match command {
+            Command::OpenFile { terms, file, location, directory } => {
+                Some(CreateTarget { terms, location, directory: directory.then_some(*file) })
+            }
+            Command::BeginCreate { terms, location, .. } => {
+                Some(CreateTarget { terms, location, directory: None })
+            }
+            _ => None,
+        }
+    }
+
+    /// The directory whose delegation the CREATE needs most.
+    fn needed_directory(self) -> LocatedDirectory {
+        match self.directory {
+            Some(dir) => LocatedDirectory { dir, location: self.location.clone() },
+            None => LocatedDirectory {
+                dir: self.location.parent,
+                location: self.location.parent_location(),
+            },
+        }
+    }
+}
+
+/// The exclusive delegations that a command requests.
+fn requested_by(command: &Command) -> Vec<(FileKey, DelegationScope)> {
+    match command {
+        Command::Delegate { dir, .. } => vec![(*dir, DelegationScope::Directory)],
+        Command::DelegateTree { dir, .. } => vec![(*dir, DelegationScope::Tree)],
+        Command::DelegateDirectories { directories } => {
+            directories.iter().map(|it| (it.dir, DelegationScope::Directory)).collect()
+        }
+        _ => Vec::new(),
+    }
+}
+
+impl DelegatedMachine {
+    /// Queues the request that should precede a CREATE, if there is one. True if the CREATE should wait until
+    /// [`Self::is_awaiting_delegation`] is false.
+    pub fn request_before(&mut self, create: CreateTarget<'_>, now: Duration) -> bool {
+        let covering = match create.directory {
+            Some(dir) => self.delegation_of_directory(dir, create.location),
+            None => self.delegation_of_name(create.location),
+        };
+        let is_in_volume = covering.is_some_and(|(_, delegation)| delegation.is_whole_volume());
+        let is_covered = covering.is_some();
+        if is_in_volume || !self.is_wide() || !self.may_bypass_log(create) {
+            return false;
+        }
+        if !self.is_awaiting_delegation(create)
+            && !self.request_volume(create.location, now)
+            && !is_covered
+        {
+            self.request_new_tree_or_walk(create.needed_directory(), now);
+        }
+        !is_covered && self.is_awaiting_delegation(create)
+    }
+
+    /// True while the outcome of a request is unknown that would cover the CREATE.
+    pub fn is_awaiting_delegation(&self, create: CreateTarget<'_>) -> bool {
+        let pending = &self.requests.pending;
+        pending.contains_key(&create.directory.unwrap_or(create.location.parent))
+            || create
+                .location
+                .enclosing_directories()
+                .any(|dir| pending.get(&dir) == Some(&DelegationScope::Tree))
+    }
+
+    fn may_bypass_log(&self, create: CreateTarget<'_>) -> bool {
+        self.allows_terms(create.terms)
+            && !create.terms.durability.survives_node()
+            && !create.location.is_stream()
+    }
+
+    /// True if the volume of `location` was requested.
+    fn request_volume(&mut self, location: &FileLocation, now: Duration) -> bool {
+        if !self.is_alone() {
+            return false;
+        }
+        let root = location.volume_root();
+        let dir = root.dir;
+        if self.directory_usage.is_backing_off(dir, DelegationScope::Tree, now)
+            || self.volumes.contains(&dir)
+        {
+            return false;
+        }
+        let is_requested = self.request_tree(root, now);
+        if !is_requested {
+            // The check reads all opens of the volume.
+            self.directory_usage.postpone(dir, DelegationScope::Tree, now);
+        }
+        is_requested
+    }
+
+    fn request_tree(&mut self, top: LocatedDirectory, now: Duration) -> bool {
+        let LocatedDirectory { dir, location } = top;
+        let is_available = self.requests.queue.len() < QUEUED_REQUESTS_MAX
+            && !self.directory_usage.is_returning(dir)
+            && !self.requests.is_pending(dir)
+            && self.replicated.can_delegate_tree(self.incarnation, dir, &location);
+        if is_available {
+            self.queue_request(Command::DelegateTree { dir, location }, now);
+        }
+        is_available
+    }
+
+    fn request_new_tree_or_walk(&mut self, needed: LocatedDirectory, now: Duration) {
+        let dir = needed.dir;
+        if self.requests.created_at.remove(&dir).is_some() && self.request_tree(needed.clone(), now)
+        {
+            return;
+        }
+        let mut following = self.requests.listings.record_use(dir, now);
+        // The listing may have an older path of this directory.
+        if let Some(first) =
+            following.first_mut().filter(|_| self.may_request_directory(&needed, now))
+        {
+            *first = needed;
+            self.request_directories(following, now);
+        }
+    }
+
+    /// Records the subdirectories that a client has got in a listing. If it is walking a tree, they are requested now.
+    pub fn record_listing(
+        &mut self,
+        listed: &LocatedDirectory,
+        subdirectories: &[(FileKey, String)],
+        now: Duration,
+    ) {
+        let is_in_volume = self
+            .delegation_of_directory(listed.dir, &listed.location)
+            .is_some_and(|(_, delegation)| delegation.is_whole_volume());
+        if is_in_volume || !self.is_wide() {
+            return;
+        }
+        let located = subdirectories
+            .iter()
+            .map(|(dir, name)| LocatedDirectory { dir: *dir, location: listed.child(name) });
+        let fits = |it: &LocatedDirectory| {
+            it.location.approximate_size() <= limits::DELEGATED_LOCATION_BYTES
+        };
+        let next =
+            self.requests.listings.record(listed.dir, &Vec::from_iter(located.filter(fits)), now);
+        self.request_directories(next, now);
+    }
+
+    fn may_request_directory(&self, directory: &LocatedDirectory, now: Duration) -> bool {
+        let LocatedDirectory { dir, location } = directory;
+        location.approximate_size() <= limits::DELEGATED_LOCATION_BYTES
+            && self.replicated.delegation(*dir).is_none()
+            && !self.requests.is_pending(*dir)
+            && !self.directory_usage.is_returning(*dir)
+            && !self.directory_usage.is_backing_off(*dir, DelegationScope::Directory, now)
+            && self.replicated.can_delegate(self.incarnation, *dir, location)
+    }
+
+    /// Requests those of one group of directories that are available. They join the last queued batch if that has room.
+    fn request_directories(&mut self, mut directories: Vec<LocatedDirectory>, now: Duration) {
+        directories.retain(|directory| self.may_request_directory(directory, now));
+        if directories.is_empty() || self.requests.queue.len() >= QUEUED_REQUESTS_MAX {
+            return;
+        }
+        if let Some(Command::DelegateDirectories { directories: queued }) =
+            self.requests.queue.back_mut()
+            && queued.len() + directories.len() <= limits::DELEGATED_BATCH
+        {
+            directories.append(queued);
+            self.requests.queue.pop_back();
+        }
+        self.queue_request(Command::DelegateDirectories { directories }, now);
+    }
+
+    /// Records a directory that the log has created for this node.
+    pub fn record_outcome(&mut self, outcome: &Outcome, now: Duration) {
+        if let Outcome::Granted(grant) = outcome
+            && grant.directory
+            && grant.action == CreateAction::Created
+            && !grant.reattached
+            && self.tree_policy != TreePolicy::Never
+        {
+            self.requests.created_at.insert(grant.file, now);
+        }
+    }
+
+    /// Records a CREATE that needed the log or a read index, and queues the request for a delegation that is due: an
+    /// exclusive one if possible. The first CREATE in a directory requests nothing: a delegation costs two log entries.
+    pub fn request_after(&mut self, command: &Command, now: Duration) {
+        let Some(create) = CreateTarget::of(command) else { return };
+        // Even a deletion in the log is faster for the holder: see `may_respond_before_end_duty`.
+        let deletes = create.terms.create_options.contains(CreateOptions::DELETE_ON_CLOSE);
+        let is_useful = match command {
+            Command::BeginCreate { directory: true, .. } => false,
+            Command::OpenFile { directory: true, .. } => {
+                self.is_wide() && self.may_bypass_log(create)
+            }
+            _ => self.may_bypass_log(create) || deletes && !create.location.is_stream(),
+        };
+        if !is_useful {
+            return;
+        }
+        let needed = create.needed_directory();
+        let is_due = self.directory_usage.record_use(needed.dir, now)
+            && now >= self.requests.last_request_at + REQUEST_INTERVAL_MIN
+            && self.requests.queue.is_empty()
+            && self.replicated.delegates_by_directory()
+            && self.replicated.delegation(needed.dir).is_none();
+        if !is_due {
+            return;
+        }
+        self.requests.last_request_at = now;
+        let is_exclusive = self.may_request_directory(&needed, now);
+        let LocatedDirectory { dir, location } = needed;
+        let may_share = matches!(command, Command::OpenFile { directory: false, .. })
+            && !deletes
+            && self.replicated.version() >= SHARED_DELEGATION
+            && !self.directory_usage.is_sharing_paused(now)
+            && !self.requests.is_pending(dir);
+        if is_exclusive {
+            self.queue_request(Command::Delegate { dir, location }, now);
+        } else if may_share && self.replicated.can_delegate_shared(self.incarnation, dir, &location)
+        {
+            self.queue_request(Command::DelegateShared { dir, location }, now);
+        }
+    }
+
+    /// Requests a delegation again for a new range of ids, once half of the current range is allocated.
+    pub fn renew_if_due(&mut self) {
+        if self.remaining_ids() > limits::DELEGATED_IDS / 2 || !self.requests.queue.is_empty() {
+            return;
+        }
+        let is_renewable = |(dir, _): &(FileKey, _)| {
+            self.active_delegation(*dir).is_some() && !self.requests.is_pending(*dir)
+        };
+        let Some((dir, delegation)) = self.own_delegations().find(is_renewable) else { return };
+        let location = delegation.location.clone();
+        let scope = delegation.scope;
+        self.requests.pending.insert(dir, scope);
+        self.requests.queue.push_back(match scope {
+            DelegationScope::Directory => Command::Delegate { dir, location },
+            DelegationScope::Tree => Command::DelegateTree { dir, location },
+        });
+    }
+
+    fn queue_request(&mut self, command: Command, now: Duration) {
+        for (dir, scope) in requested_by(&command) {
+            self.requests.pending.insert(dir, scope);
+            self.directory_usage.record_use(dir, now);
+        }
+        self.requests.queue.push_back(command);
+    }
+
+    pub fn has_queued_request(&self) -> bool {
+        !self.requests.queue.is_empty()
+    }
+
+    /// The next request to submit. The caller passes it to [`Self::finish_request`] once its outcome is known.
+    pub fn next_request(&mut self) -> Option<Command> {
+        self.requests.queue.pop_front()
+    }
+
+    pub fn finish_request(&mut self, command: &Command, now: Duration) {
+        for (dir, scope) in requested_by(command) {
+            self.requests.pending.remove(&dir);
+            // The log may refuse what the replica allows, for example while its disk is nearly full.
+            if self
+                .replicated
+                .delegation(dir)
+                .is_none_or(|it| it.holder != self.incarnation || it.scope != scope)
+            {
+                self.directory_usage.postpone(dir, scope, now);
+            }
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! Opens of directories under a delegation, and new trees.
+
+use super::*;
+
+const SUBDIRECTORY: FileKey = FileKey { file: 20, ..DIR };
+
+fn holder_of_tree() -> DelegatedMachine {
+    machine_after(false, |dir, location| Command::DelegateTree { dir, location })
+}
+
+fn open_subdirectory(terms: OpenTerms) -> Command {
+    Command::OpenFile { terms, file: SUBDIRECTORY, location: in_dir("sub"), directory: true }
+}
+
+fn open_beneath(terms: OpenTerms) -> Command {
+    let location = LocatedDirectory { dir: SUBDIRECTORY, location: in_dir("sub") }.child("file");
+    Command::OpenFile { terms, file: FILE, location, directory: false }
+}
+
+#[test]
+fn the_holder_of_a_directory_reads_it_but_needs_its_name_to_change_it() {
+    let mut machine = machine(false);
+    let reading = plain_terms(&machine, AccessMask::READ_DATA);
+    let deleting = plain_terms(&machine, AccessMask::DELETE);
+    assert!(is_routed_to_log(&mut machine, open_subdirectory(reading.clone())));
+    assert!(is_routed_to_log(&mut machine, open_directory(deleting)));
+    granted(decide_delegated(&mut machine, open_directory(reading)));
+    assert_eq!(machine.files_to_record_for_return(DIR), Some(BTreeSet::from([DIR])));
+}
+
+#[test]
+fn open_directories_enter_the_log_before_what_is_in_them() {
+    let mut machine = holder_of_tree();
+    let terms = plain_terms(&machine, AccessMask::READ_DATA);
+    for open in [open_beneath, open_subdirectory, open_directory] {
+        granted(decide_delegated(&mut machine, open(terms.clone())));
+    }
+    let recording = machine.try_begin_recording(&BTreeSet::from([FILE])).unwrap();
+    assert_eq!(Vec::from_iter(recording.files.iter().map(|it| it.file)), [DIR, SUBDIRECTORY, FILE]);
+}
+
+#[test]
+fn a_directory_is_left_to_the_log_while_a_file_in_it_is_on_its_way_there() {
+    let mut machine = holder_of_tree();
+    let terms = plain_terms(&machine, AccessMask::READ_DATA);
+    granted(decide_delegated(&mut machine, open_beneath(terms.clone())));
+    assert!(machine.try_begin_recording(&BTreeSet::from([FILE])).is_some());
+    assert!(is_routed_to_log(&mut machine, open_subdirectory(terms)));
+}
+
+#[test]
+fn an_open_beneath_the_top_of_a_new_tree_is_recorded_soon() {
+    let mut machine = holder_of_tree();
+    let terms = plain_terms(&machine, AccessMask::READ_DATA);
+    granted(decide_delegated(&mut machine, open_file(terms.clone(), OTHER_FILE)));
+    granted(decide_delegated(&mut machine, open_beneath(terms)));
+    assert_eq!(machine.due_for_recording(millis(1050)), BTreeSet::from([FILE]));
+}
+
+#[test]
+fn only_creates_keep_a_new_tree_delegated() {
+    let mut machine = holder_of_tree();
+    let terms = plain_terms(&machine, AccessMask::READ_DATA);
+    granted(decide_delegated(&mut machine, open_beneath(terms.clone())));
+    assert_eq!(machine.start_returning_idle(millis(1001)), [DIR]);
+
+    let mut machine = holder_of_tree();
+    decide_delegated(&mut machine, create(terms));
+    assert_eq!(machine.start_returning_idle(millis(1001)), []);
+}
