@@ -10,7 +10,6 @@ use ghash::universal_hash::UniversalHash;
 use zeroize::Zeroize;
 
 use super::secret::Key128;
-use super::wide_ghash::{Sum, WideGhash};
 
 /// Length of a block of AES and of GHASH.
 const BLOCK: usize = 16;
@@ -18,52 +17,8 @@ const BLOCK: usize = 16;
 /// A key of AES-GMAC, with its schedule and hash subkey, which are computed only once.
 pub(super) struct Gmac {
     cipher: Aes128,
-    subkey: Subkey,
-}
-
-/// A prepared hash subkey.
-enum Subkey {
-    /// For processors that multiply 256 bits at a time.
-    Wide(WideGhash),
-    Portable(GHash),
-}
-
-/// A hash that is being computed.
-enum GhashState<'a> {
-    Wide(&'a WideGhash, Sum),
-    Portable(GHash),
-}
-
-impl Subkey {
-    fn new(subkey: &[u8; BLOCK]) -> Subkey {
-        match WideGhash::new(subkey) {
-            Some(wide) => Subkey::Wide(wide),
-            None => Subkey::Portable(GHash::new(subkey.into())),
-        }
-    }
-
-    fn begin(&self) -> GhashState<'_> {
-        match self {
-            Subkey::Wide(wide) => GhashState::Wide(wide, Sum::default()),
-            Subkey::Portable(ghash) => GhashState::Portable(ghash.clone()),
-        }
-    }
-}
-
-impl GhashState<'_> {
-    fn update(&mut self, blocks: &[[u8; BLOCK]]) {
-        match self {
-            GhashState::Wide(wide, sum) => wide.update(sum, blocks),
-            GhashState::Portable(ghash) => ghash.update_padded(blocks.as_flattened()),
-        }
-    }
-
-    fn finish(self) -> [u8; BLOCK] {
-        match self {
-            GhashState::Wide(_, sum) => sum.to_bytes(),
-            GhashState::Portable(ghash) => ghash.finalize().into(),
-        }
-    }
+    /// Keyed with the hash subkey, and without data.
+    hash: GHash,
 }
 
 impl Gmac {
@@ -71,9 +26,9 @@ impl Gmac {
         let cipher = Aes128::new(&(*key.expose()).into());
         let mut subkey = [0; BLOCK];
         cipher.encrypt_block((&mut subkey).into());
-        let prepared = Subkey::new(&subkey);
+        let hash = GHash::new((&subkey).into());
         subkey.zeroize();
-        Gmac { cipher, subkey: prepared }
+        Gmac { cipher, hash }
     }
 
     /// The tag over the concatenation of `parts`.
@@ -82,7 +37,7 @@ impl Gmac {
         nonce: &[u8; 12],
         parts: impl Iterator<Item = &'a [u8]>,
     ) -> [u8; BLOCK] {
-        let mut hash = self.subkey.begin();
+        let mut hash = self.hash.clone();
         let mut pending = [0; BLOCK];
         let mut pending_len = 0;
         let mut total = 0u64;
@@ -97,20 +52,17 @@ impl Gmac {
                 if pending_len < BLOCK {
                     continue;
                 }
-                hash.update(&[pending]);
+                hash.update_padded(&pending);
             }
-            let (whole, rest) = rest.as_chunks();
-            hash.update(whole);
+            let (whole, rest) = rest.as_chunks::<BLOCK>();
+            hash.update_padded(whole.as_flattened());
             pending_len = rest.len();
             pending[..pending_len].copy_from_slice(rest);
         }
         let mut lengths = [0; BLOCK];
         lengths[..8].copy_from_slice(&(total * 8).to_be_bytes());
-        pending[pending_len..].fill(0);
-        match pending_len {
-            0 => hash.update(&[lengths]),
-            _ => hash.update(&[pending, lengths]),
-        }
+        hash.update_padded(&pending[..pending_len]);
+        hash.update_padded(&lengths);
 
         let mut counter = [0; BLOCK];
         counter[..12].copy_from_slice(nonce);
@@ -118,7 +70,7 @@ impl Gmac {
         let mut tag = counter.into();
         self.cipher.encrypt_block(&mut tag);
         let mut tag: [u8; BLOCK] = tag.into();
-        for (byte, hashed) in tag.iter_mut().zip(hash.finish()) {
+        for (byte, hashed) in tag.iter_mut().zip(hash.finalize()) {
             *byte ^= hashed;
         }
         tag
@@ -139,10 +91,6 @@ mod tests {
         let data: Vec<u8> = (0..131u32).map(|i| (i * 37) as u8).collect();
         let aead = <Aes128Gcm as aes_gcm::KeyInit>::new(&key.into());
         let gmac = Gmac::new(&Key128::new(key));
-        let mut subkey = [0; BLOCK];
-        gmac.cipher.encrypt_block((&mut subkey).into());
-        let portable = Subkey::Portable(GHash::new((&subkey).into()));
-        let portable = Gmac { cipher: gmac.cipher.clone(), subkey: portable };
         for length in 0..data.len() {
             let whole = &data[..length];
             let expected =
@@ -150,10 +98,8 @@ mod tests {
             for cut in 0..=length {
                 let (left, right) = whole.split_at(cut);
                 let (middle, right) = right.split_at(right.len() / 3);
-                for gmac in [&gmac, &portable] {
-                    let tag = gmac.tag(&nonce, [left, middle, &[], right].into_iter());
-                    assert_eq!(tag[..], expected[..], "length {length}, cut at {cut}");
-                }
+                let tag = gmac.tag(&nonce, [left, middle, &[], right].into_iter());
+                assert_eq!(tag[..], expected[..], "length {length}, cut at {cut}");
             }
         }
     }

@@ -12,8 +12,6 @@ mod gmac;
 pub(crate) mod vectors;
 #[cfg_attr(not(target_arch = "x86_64"), path = "no_wide_cbc.rs")]
 mod wide_cbc;
-#[cfg_attr(not(target_arch = "x86_64"), path = "no_wide_ghash.rs")]
-mod wide_ghash;
 
 pub mod encryption;
 pub mod kdf;
