@@ -23,6 +23,7 @@ pub mod members;
 pub mod observe;
 pub mod pauses;
 pub mod peer;
+pub mod peer_address;
 pub mod ports;
 pub mod raft;
 pub mod shared_ticks;

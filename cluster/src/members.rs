@@ -12,7 +12,7 @@ pub const MEMBERS_MAX: usize = 9;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct MemberInfo {
     pub node: NodeId,
-    /// `ip:port`, where the other nodes find it.
+    /// `ip:port` or `name:port`, where the other nodes find it.
     pub address: String,
     /// The member votes. A new one first receives the log, without a vote.
     pub is_voter: bool,

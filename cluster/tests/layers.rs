@@ -28,6 +28,7 @@ const LAYERS: &[&str] = &[
     "task",
     "members",
     "peer",
+    "peer_address",
     "ports",
     "clock",
     "handle",

@@ -1,6 +1,6 @@
 //! `holdfast config`: checks a configuration file before a node depends on it.
 
-use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use anyhow::{anyhow, bail};
@@ -13,6 +13,7 @@ use holdfast_host::certificates::CertificateDirectory;
 use holdfast_host::config::NodeConfig;
 use holdfast_host::data_directory::DataDirectory;
 use holdfast_host::fence::{FenceContext, NodeFencer, missing};
+use holdfast_host::own_address::{self, is_address_of_this_host};
 use holdfast_smb::transport::quic::QuicService;
 use rustix::fs::Access;
 
@@ -55,7 +56,8 @@ pub(crate) const EXAMPLE_CONFIG: &str = r#"A configuration file:
                                    # administration over QUIC
 
   [cluster]
-  listen = "192.0.2.1:14451"       # for the other nodes
+  listen = "192.0.2.1:14451"       # for the other nodes. With certificates, a
+                                   # DNS name can stand for the IP address
   certificates = "/etc/holdfast/certificates"
                                    # needed unless all nodes use loopback; see
                                    # `holdfast cluster certificates --help`
@@ -65,7 +67,7 @@ pub(crate) const EXAMPLE_CONFIG: &str = r#"A configuration file:
 
   [[cluster.peer]]                 # one entry for each node with which the
   id = 1                           # cluster is bootstrapped, this one too
-  address = "192.0.2.1:14451"
+  address = "192.0.2.1:14451"      # that node's cluster.listen
   role = "storage"                 # default. An "arbiter" only votes and keeps
                                    # the log, without [smb] and [[volume]]
 
@@ -110,7 +112,7 @@ pub(crate) const EXAMPLE_CONFIG: &str = r#"A configuration file:
   secret_files = { password = "/etc/holdfast/redfish-password" }
   power_on = true                  # default: a fenced host is turned on again
   [[fence.agent.host]]             # one for each host; overrides the above
-  address = "192.0.2.1"            # that of its cluster.listen
+  address = "192.0.2.1"            # the address or name in its cluster.listen
   parameters = { ip = "bmc1.example.org" }
 
   [fence.watchdog]                 # optional: resets this host when its node has
@@ -165,7 +167,8 @@ Environment of the fence command:
   HOLDFAST_NODE, HOLDFAST_NODE_NAME    the node to cut off
   HOLDFAST_INCARNATION                 changes each time that the node starts
   HOLDFAST_SMB_ADDRESS                 where clients reached the node
-  HOLDFAST_PEER_ADDRESS                where other nodes reached it
+  HOLDFAST_PEER_ADDRESS                IP address and port at which other nodes reached it
+  HOLDFAST_DNS_NAME                    only if its cluster.listen has a name: that name
   HOLDFAST_BOOT_ID                     boot id of its host (/proc/sys/kernel/random/boot_id)
   HOLDFAST_PID, HOLDFAST_PROCESS_START its process; start in ticks since boot
   HOLDFAST_CLUSTER_ID                  the cluster
@@ -175,7 +178,7 @@ Environment of the fence command:
   HOLDFAST_VOLUME                      only for [volume.fence]: id of the volume
   PATH                                 a fixed path; no other variables are set
 
-The unfence command gets HOLDFAST_NODE, HOLDFAST_NODE_NAME and HOLDFAST_PEER_ADDRESS of its own host, HOLDFAST_VOLUME and HOLDFAST_TIMEOUT_SECONDS."#;
+The unfence command gets HOLDFAST_NODE, HOLDFAST_NODE_NAME, HOLDFAST_PEER_ADDRESS and HOLDFAST_DNS_NAME of its own host, HOLDFAST_VOLUME and HOLDFAST_TIMEOUT_SECONDS."#;
 
 fn format_addresses(addresses: &[SocketAddr]) -> String {
     addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
@@ -199,27 +202,25 @@ pub fn run(command: ConfigCommand) -> CommandResult {
     if let Some(warning) = missing::warning_for_config(&config) {
         eprintln!("warning: {warning}");
     }
-    let verdict = if is_address_of_this_host(config.peer_listen.ip()) {
-        let account = NodeAccount::of(&DataDirectory::at(&config.data_directory));
-        account.run(|| check_host(&file, &config, &account)).map_err(|error| {
-            match account.is_below_this_process() {
+    let verdict = match check_own_address(&config) {
+        Ok(()) => {
+            let account = NodeAccount::of(&DataDirectory::at(&config.data_directory));
+            account.run(|| check_host(&file, &config, &account)).map_err(|error| match account
+                .is_below_this_process()
+            {
                 true => anyhow!("{error}\nThis was checked as the node's user, {account}."),
                 false => error,
-            }
-        })?;
-        "good"
-    } else {
-        let problem = format!(
-            "cluster.listen: this host has no address {}, so the node cannot run here. Give each host its own node.id \
-             and cluster.listen",
-            config.peer_listen.ip()
-        );
-        // Scripts check the files of all hosts in one place. The file that this host's commands use must be its own.
-        if !is_named || file == Path::new(DEFAULT_CONFIG_FILE) {
-            bail!("{}: {problem}", file.display());
+            })?;
+            "good"
         }
-        eprintln!("warning: {problem}, and run this check there, too");
-        "valid for another host; its volumes, certificates and fence were not checked"
+        // Scripts check the files of all hosts in one place. The file that this host's commands use must be its own.
+        Err(problem) if !is_named || file == Path::new(DEFAULT_CONFIG_FILE) => {
+            bail!("{}: cluster.listen: {problem}", file.display())
+        }
+        Err(problem) => {
+            eprintln!("warning: cluster.listen: {problem}. Run this check on the node's host, too");
+            "valid for another host; its volumes, certificates and fence were not checked"
+        }
     };
     print_success(format_args!("{}: {}", file.display(), format_summary(&config, verdict)))
 }
@@ -249,9 +250,14 @@ fn check_host(file: &Path, config: &NodeConfig, account: &NodeAccount) -> Comman
     check_fence(config).map_err(|error| anyhow!("{}: {error}", file.display()))
 }
 
-pub(super) fn is_address_of_this_host(address: IpAddr) -> bool {
-    // A socket can only have an address of its own host.
-    UdpSocket::bind((address, 0)).is_ok()
+fn check_own_address(config: &NodeConfig) -> CommandResult {
+    let address = own_address::of_node(config, None)?.ip();
+    if !is_address_of_this_host(address) {
+        bail!(
+            "this host has no address {address}, so the node cannot run here. Give each host its own node.id and cluster.listen"
+        );
+    }
+    Ok(())
 }
 
 /// Checks the fence methods as a node does at its start. The calling thread must have the node's ids.

@@ -244,7 +244,7 @@ async fn examine_without_node(config: &NodeConfig, error: &AdminError) -> Vec<Do
         false => finding.warn(reason, remedy),
     }];
     for (node, address) in config.peers.iter().filter(|(node, _)| **node != config.id) {
-        findings.push(reachability::evaluate(&reachability::probe(*node, *address).await));
+        findings.push(reachability::evaluate(&reachability::probe(*node, address).await));
     }
     findings
 }

@@ -1,7 +1,5 @@
 //! `holdfast node add`, `remove` and `replace`: change the members of a running cluster.
 
-use std::net::SocketAddr;
-
 use anyhow::bail;
 use clap::Args;
 use holdfast_admin::pb;
@@ -11,6 +9,7 @@ use holdfast_cli::argument_values::{
     parse_new_node_id, parse_node_address, parse_node_id, parse_seconds,
 };
 use holdfast_cli::node_selector::{NodeSelector, print_success};
+use holdfast_cluster::peer_address::PeerAddress;
 
 use crate::progress_poller::ProgressPoller;
 
@@ -47,8 +46,8 @@ pub struct AddNodeArguments {
     #[arg(value_name = "NODE", value_parser = parse_new_node_id)]
     number: u64,
     /// Address at which the other nodes reach the new one: cluster.listen in its configuration file
-    #[arg(long, value_name = "IP:PORT", value_parser = parse_node_address)]
-    address: SocketAddr,
+    #[arg(long, value_name = "HOST:PORT", value_parser = parse_node_address)]
+    address: PeerAddress,
     #[command(flatten)]
     common: MemberChangeOptions,
 }
@@ -73,8 +72,8 @@ pub struct ReplaceNodeArguments {
     #[arg(value_name = "NEW", value_parser = parse_new_node_id)]
     new: u64,
     /// Address at which the other nodes reach the new one: cluster.listen in its configuration file
-    #[arg(long, value_name = "IP:PORT", value_parser = parse_node_address)]
-    address: SocketAddr,
+    #[arg(long, value_name = "HOST:PORT", value_parser = parse_node_address)]
+    address: PeerAddress,
     #[command(flatten)]
     common: MemberChangeOptions,
 }

@@ -36,7 +36,7 @@ pub fn peer_steps(config: &NodeConfig, id: Guid, name: &str, authority: Option<&
     let name = if name == DEFAULT_NAME { String::new() } else { format!(" --name {name}") };
     let others = || config.peers.iter().filter(|(node, _)| **node != config.id);
     let shares_host =
-        others().all(|(_, peer)| peer.ip().is_loopback() || peer.ip() == config.peer_listen.ip());
+        others().all(|(_, peer)| peer.is_loopback() || peer.host() == config.peer_listen.host());
     let argument = match authority.map(Path::display) {
         None => format!("--cluster-id {id}"),
         Some(authority) if shares_host => format!("--authority {authority}"),

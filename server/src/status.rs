@@ -204,8 +204,10 @@ pub fn format_node(node: &pb::Node) -> String {
     let standing = standing_name(node);
     let detail = if node.detail.is_empty() { String::new() } else { format!(" ({})", node.detail) };
     let host = node.host().map_or("unknown".to_owned(), |host| host.to_string());
+    let name =
+        if node.dns_name.is_empty() { String::new() } else { format!(" ({})", node.dns_name) };
     format!(
-        "node {:<3} {standing}{drained}{detail}  {}  incarnation {}  clients {}  pid {}  opens {}  sessions {}  {}  host {host}\n",
+        "node {:<3} {standing}{drained}{detail}  {}  incarnation {}  clients {}  pid {}  opens {}  sessions {}  {}  host {host}{name}\n",
         node.id,
         node.name,
         node.incarnation,
@@ -230,8 +232,8 @@ const NODE_SUMMARY_COLUMNS: TableColumns<'static, pb::Node> = &[
     }),
     ("NAME", |node| node.name.clone()),
     ("ADDRESS", |node| match node.client_address() {
-        address if address.is_empty() => node.peer_address.clone(),
-        address => address,
+        address if address.is_empty() => node.with_dns_name(&node.peer_address),
+        address => node.with_dns_name(&address),
     }),
     ("USE", |node| match node.standing() {
         Standing::Live => {
@@ -251,7 +253,9 @@ pub const NODE_COLUMNS: TableColumns<'static, pb::Node> = &[
     ("NAME", |node| node.name.clone()),
     ("STATE", node_state),
     ("ROLE", |node| node.role.clone()),
-    ("HOST", |node| node.host().map(|host| host.to_string()).unwrap_or_default()),
+    ("HOST", |node| {
+        node.with_dns_name(&node.host().map(|host| host.to_string()).unwrap_or_default())
+    }),
     ("CLIENTS AT", pb::Node::client_address),
     ("SESSIONS", |node| node.sessions.to_string()),
     ("OPEN FILES", |node| node.opens.to_string()),
@@ -289,6 +293,7 @@ pub fn node_json(node: &pb::Node) -> Value {
         "volume_troubles": json::array(&node.volume_troubles, volume_trouble),
         "unproven_volumes": node.unproven_volumes,
         "host": node.host().map(|host| host.to_string()),
+        "dns_name": json::nonempty(&node.dns_name),
         "client_address": node.client_address(),
         "commit": json::nonempty(&node.commit),
         "state_machine_version": json::nonzero(node.machine_version.into()),

@@ -19,6 +19,7 @@ use holdfast_host::certificates::{
 };
 use holdfast_host::config::NodeConfig;
 use holdfast_host::data_directory::DataDirectory;
+use holdfast_host::own_address;
 use holdfast_host::random::HostRandom;
 use holdfast_input::SizeLimit;
 use holdfast_proto::types::{Guid, NodeId};
@@ -60,7 +61,7 @@ pub fn create(arguments: TokenArguments) -> CommandResult {
     let directory = DataDirectory::at(&config.data_directory);
     directory.check_initialized()?;
     let parcel = authority.issue_parcel(NodeId(arguments.node), arguments.days, &HostClock)?;
-    let token = JoinToken::new(config.peer_listen, &HostRandom);
+    let token = JoinToken::new(own_address::of_node(&config, None)?, &HostRandom);
     store_parcel(&directory, &token, &parcel.to_bytes(), arguments.hours)?;
     eprintln!(
         "With this token, node {} can fetch its certificate from node {} once, within {} h. Anyone who has \

@@ -92,6 +92,8 @@ pub const APPLE_OPENS: u32 = RELEASE_0_4;
 pub const GUARDS: u32 = RELEASE_0_4;
 /// The version since which a shadow copy set names the ClientGuid of its client.
 pub const SHADOW_COPY_CLIENT_GUIDS: u32 = RELEASE_0_4;
+/// The version since which a member can have a DNS name in place of an IP address.
+pub const DNS_NAMES: u32 = RELEASE_0_4;
 
 /// The version since which delegations cover whole volumes, new trees, the opens of directories, and names on continuously
 /// available shares.

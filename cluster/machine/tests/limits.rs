@@ -168,10 +168,11 @@ fn a_users_groups_are_bounded_and_need_an_identity() {
 fn the_identity_of_a_node_is_limited() {
     let cluster = TestCluster::new();
     type FieldSetter = fn(&mut NodeIdentity, String);
-    let texts: [(&str, FieldSetter); 5] = [
+    let texts: [(&str, FieldSetter); 6] = [
         ("name", |identity, text| identity.name = text),
         ("smb_address", |identity, text| identity.smb_address = text),
         ("peer_address", |identity, text| identity.peer_address = text),
+        ("dns_name", |identity, text| identity.dns_name = text),
         ("boot_id", |identity, text| identity.boot_id = text),
         ("lock_path", |identity, text| identity.lock_path = text),
     ];

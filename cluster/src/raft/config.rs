@@ -8,6 +8,7 @@ use openraft::{Config, SnapshotPolicy};
 use super::network::{MAX_APPEND_ENTRIES, PeerSecurity};
 use crate::command::NodeIdentity;
 use crate::delegation::machine::DelegationPolicy;
+use crate::peer_address::PeerAddress;
 use crate::planted::{self, PlantedBug};
 use crate::wal::WalConfig;
 
@@ -77,6 +78,12 @@ impl Default for SnapshotConfig {
 impl MemberConfig {
     pub const DEFAULT_BATCH_LINGER: Duration = Duration::from_millis(2);
     pub const DEFAULT_REPLICATION_DELAY: Duration = Duration::from_millis(5);
+
+    /// The address by which this node is a member: with its DNS name, if it has one.
+    pub fn member_address(&self) -> String {
+        let address = PeerAddress::of(&self.identity);
+        address.map_or_else(|| self.identity.peer_address.clone(), |address| address.to_string())
+    }
 
     /// The settings in openraft's form. An arbiter lets others stand for election first.
     ///

@@ -148,6 +148,11 @@ impl ClusterMember {
         self.links.unreachable_members(&self.roster.members()).await
     }
 
+    /// The IP address and port at which this node is connected to another one now.
+    pub fn connected_address(&self, node: NodeId) -> Option<std::net::SocketAddr> {
+        self.links.get(node.0)?.connected_address()
+    }
+
     /// The node that seems to lead.
     pub async fn leader(&self) -> Option<NodeId> {
         self.raft.current_leader().await.map(NodeId)

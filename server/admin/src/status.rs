@@ -7,6 +7,7 @@ use std::time::Duration;
 use holdfast_cluster::command::{FenceProof, NodeIdentity, VolumeTrouble};
 use holdfast_cluster::handle::Cluster;
 use holdfast_cluster::members::MemberInfo;
+use holdfast_cluster::peer_address::PeerAddress;
 use holdfast_cluster::state::DelegationScope;
 use holdfast_cluster::state::{ClusterState, IncarnationEnd, NodeRecord, NodeStatus};
 use holdfast_cluster::version;
@@ -28,6 +29,15 @@ impl pb::Node {
     /// The address of the node's host, as the other nodes know it. None if the status has none.
     pub fn host(&self) -> Option<IpAddr> {
         self.peer_address.parse::<SocketAddr>().ok().map(|address| address.ip())
+    }
+
+    /// `address` after the node's DNS name, if it has one: `host1.example.org (192.0.2.1)`.
+    pub fn with_dns_name(&self, address: &str) -> String {
+        match (self.dns_name.as_str(), self.host()) {
+            ("", _) => address.to_owned(),
+            (name, None) => name.to_owned(),
+            (name, Some(_)) => format!("{name} ({address})"),
+        }
     }
 
     /// An address at which clients can connect. For a node that listens on all addresses, this is that of its host.
@@ -78,6 +88,12 @@ pub(super) fn build_status(
     let info = state.cluster();
     let members = cluster.members();
     let mut nodes = list_nodes(&state, &members, reports);
+    // Only a join records an IP address in the log, and an arbiter never joins.
+    for node in nodes.iter_mut().filter(|node| node.host().is_none()) {
+        if let Some(address) = view.connected_address(NodeId(node.id)) {
+            node.peer_address = address.to_string();
+        }
+    }
     if !cluster.node_lease().is_connected() {
         let is_responsive = |node: NodeId| node == incarnation.node || reports.contains_key(&node);
         mark_unresponsive_unknown(&mut nodes, is_responsive);
@@ -196,6 +212,10 @@ fn list_nodes(
             false => "it has not joined yet".to_owned(),
         },
         peer_address: member.address.clone(),
+        dns_name: match member.address.parse() {
+            Ok(PeerAddress::Name { name, .. }) => name.to_string(),
+            _ => String::new(),
+        },
         ..pb::Node::default()
     }));
     nodes.sort_by_key(|node| node.id);
@@ -234,6 +254,7 @@ fn node_to_proto(state: &ClusterState, id: NodeId, record: &NodeRecord) -> pb::N
         detail,
         smb_address: record.identity.smb_address.clone(),
         peer_address: record.identity.peer_address.clone(),
+        dns_name: record.identity.dns_name.clone(),
         pid: record.identity.pid,
         machine_version: record.identity.supported_version(),
         opens: state.node_open_count(incarnation) as u64,

@@ -1,9 +1,10 @@
 //! Parsers for the values of arguments, in the forms that people write: `90s`, `node2`, `yes`.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
 use anyhow::anyhow;
+use holdfast_cluster::peer_address::PeerAddress;
 
 /// Valid range of the time for which a persistent handle waits for its client, in seconds.
 const CA_TIMEOUT_SECONDS: RangeInclusive<u64> = 1..=300;
@@ -48,11 +49,11 @@ pub fn parse_new_node_id(text: &str) -> anyhow::Result<u64> {
 }
 
 /// Parses the address at which other nodes reach a node.
-pub fn parse_node_address(text: &str) -> anyhow::Result<SocketAddr> {
+pub fn parse_node_address(text: &str) -> anyhow::Result<PeerAddress> {
     text.parse().map_err(|_| {
         anyhow!(
-            "write an IP address with its port, such as 192.0.2.4:14451: cluster.listen in the \
-         configuration file of the node"
+            "write an IP address or DNS name with its port, such as 192.0.2.4:14451: cluster.listen \
+             in the configuration file of the node"
         )
     })
 }

@@ -2,9 +2,9 @@
 //! could send them requests.
 
 use std::io;
-use std::net::SocketAddr;
 use std::time::Duration;
 
+use holdfast_cluster::peer_address::PeerAddress;
 use holdfast_proto::types::NodeId;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
@@ -17,15 +17,15 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub struct ConnectResult {
     pub node: NodeId,
-    pub address: SocketAddr,
+    pub address: PeerAddress,
     /// How long connecting took, or the error of the operating system.
     pub connected: io::Result<Duration>,
 }
 
 /// Connects without sending anything.
-pub async fn probe(node: NodeId, address: SocketAddr) -> ConnectResult {
+pub async fn probe(node: NodeId, address: &PeerAddress) -> ConnectResult {
     let started_at = Instant::now();
-    let connected = match timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
+    let connected = match timeout(CONNECT_TIMEOUT, TcpStream::connect(address.to_string())).await {
         Ok(Ok(_)) => Ok(started_at.elapsed()),
         Ok(Err(error)) => Err(error),
         Err(_) => {
@@ -33,7 +33,7 @@ pub async fn probe(node: NodeId, address: SocketAddr) -> ConnectResult {
             Err(io::Error::new(io::ErrorKind::TimedOut, message))
         }
     };
-    ConnectResult { node, address, connected }
+    ConnectResult { node, address: address.clone(), connected }
 }
 
 /// Evaluates the connection. A node that does not listen may just not have been started yet.
@@ -59,7 +59,7 @@ mod tests {
     #[tokio::test]
     async fn an_address_without_a_listener_is_a_warning() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap();
+        let address = &PeerAddress::Ip(listener.local_addr().unwrap());
         assert_eq!(evaluate(&probe(NodeId(2), address).await).level, Severity::Ok);
         drop(listener);
         assert_eq!(evaluate(&probe(NodeId(2), address).await).level, Severity::Warn);

@@ -15,6 +15,8 @@ pub mod fence;
 #[cfg(not(madsim))]
 pub mod mounts;
 #[cfg(not(madsim))]
+pub mod own_address;
+#[cfg(not(madsim))]
 pub mod process;
 #[cfg(not(madsim))]
 mod program;

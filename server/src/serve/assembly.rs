@@ -403,7 +403,7 @@ impl JoinedProcess<'_> {
 /// Starts the coherence tests of the volumes. A node whose peer address is loopback has no other
 /// hosts to test against.
 fn start_coherence_tests(config: &NodeConfig, node: &Arc<Node>) {
-    if !config.peer_listen.ip().is_loopback() {
+    if !config.peer_listen.is_loopback() {
         // The task runs until the process exits.
         coherence_keeper::start(node);
     }
@@ -561,6 +561,10 @@ impl NodeView for LocalNodeView {
         }
     }
 
+    fn connected_address(&self, node: NodeId) -> Option<SocketAddr> {
+        self.raft_node.connected_address(node)
+    }
+
     fn certificate_validity(&self) -> Option<CertificateExpiry> {
         CertificateExpiry::of(self.credentials.as_ref()?)
     }
@@ -601,7 +605,7 @@ fn start_fencer(
 ) -> Arc<NodeFencer> {
     let context = FenceContext {
         own_node: config.id,
-        own_address: config.peer_listen.ip(),
+        own_host: config.peer_listen.host(),
         process: resources.stamp.clone(),
         cluster_id,
         volume: None,

@@ -6,6 +6,7 @@
 
 mod assembly;
 mod faults;
+mod listen_address;
 mod ownership;
 mod process;
 mod readmission;
@@ -13,6 +14,7 @@ mod storage;
 mod systemd;
 mod watchdog_device;
 
+use std::net::SocketAddr;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -121,15 +123,19 @@ struct ProcessResources {
     _data_directory_lock: DataDirectoryLock,
     incarnation_lock: IncarnationLock,
     stamp: ProcessStamp,
+    /// Where this process listens for the other nodes.
+    peer_address: SocketAddr,
 }
 
 async fn serve(config: NodeConfig, snapshots: SnapshotConfig) -> anyhow::Result<ShutdownReason> {
     // `systemctl reload` sends SIGHUP, which would end a node that has no certificates to reload.
     let _hangup = signal(SignalKind::hangup())?;
+    let peer_address = listen_address::find(&config).await?;
     // Other nodes take the released locks as proof that this process has exited. A storage call
     // that hangs may outlive everything else here, so the locks are leaked and only the exit
     // releases them.
-    let resources: &'static ProcessResources = Box::leak(Box::new(acquire_resources(&config)?));
+    let resources: &'static ProcessResources =
+        Box::leak(Box::new(acquire_resources(&config, peer_address)?));
     tracing::info!(
         node = config.id.0,
         folder = %config.data_directory.display(),
@@ -139,14 +145,26 @@ async fn serve(config: NodeConfig, snapshots: SnapshotConfig) -> anyhow::Result<
     );
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
-    let shutdown_requested = async move {
+    let mut new_address = None;
+    let shutdown_requested = async {
         tokio::select! {
             biased;
             _ = terminate.recv() => {}
             _ = interrupt.recv() => {}
+            address = listen_address::wait_for_change(&config, peer_address) => new_address = Some(address),
         }
     };
     let result = assembly::run(&config, snapshots, resources, shutdown_requested).await;
+    // The supervisor starts the node again. It has been told that this process stops, so a re-execution would be killed.
+    let result = match (result, new_address) {
+        (Ok(_), Some(address)) => Err(anyhow!(
+            "{} has moved from {} to {}. The node must be restarted to use that address, which systemd does automatically",
+            config.peer_listen.host(),
+            peer_address.ip(),
+            address.ip()
+        )),
+        (result, _) => result,
+    };
     match &result {
         Ok(ShutdownReason::Requested) => tracing::info!("ended in order"),
         Ok(ShutdownReason::StorageLost) => tracing::info!("restarts to wait for its storage"),
@@ -156,7 +174,10 @@ async fn serve(config: NodeConfig, snapshots: SnapshotConfig) -> anyhow::Result<
 }
 
 /// Locks the data directory, and takes the lock of a new incarnation.
-fn acquire_resources(config: &NodeConfig) -> anyhow::Result<ProcessResources> {
+fn acquire_resources(
+    config: &NodeConfig,
+    peer_address: SocketAddr,
+) -> anyhow::Result<ProcessResources> {
     let data_directory = DataDirectory::at(&config.data_directory);
     data_directory.check_initialized()?;
     ownership::check(&data_directory)?;
@@ -172,6 +193,7 @@ fn acquire_resources(config: &NodeConfig) -> anyhow::Result<ProcessResources> {
         _data_directory_lock: directory_lock,
         incarnation_lock,
         stamp,
+        peer_address,
     })
 }
 
@@ -189,7 +211,8 @@ fn node_identity(config: &NodeConfig, resources: &ProcessResources) -> NodeIdent
     NodeIdentity {
         name: config.name.clone(),
         smb_address: address,
-        peer_address: config.peer_listen.to_string(),
+        peer_address: resources.peer_address.to_string(),
+        dns_name: config.peer_listen.dns_name().map(ToString::to_string).unwrap_or_default(),
         boot_id: resources.stamp.boot_id.clone(),
         pid: resources.stamp.pid,
         process_start: resources.stamp.process_start,
@@ -246,7 +269,8 @@ mod tests {
         // pipe.
         let volume_record = config.data_directory.join("volume-1");
         rustix::fs::mkfifoat(rustix::fs::CWD, &volume_record, Mode::RUSR | Mode::WUSR).unwrap();
-        let resources = acquire_resources(&config).unwrap();
+        let peer_address = listen_address::find(&config).await.unwrap();
+        let resources = acquire_resources(&config, peer_address).unwrap();
         let mut status = None;
         let shutdown_requested = async {
             while status.is_none() {

@@ -389,8 +389,7 @@ impl VolumeManager {
     /// True if the path is on the disk where an unmounted volume would be, and other hosts may have
     /// the storage.
     async fn may_be_unmounted(&self, path: &Path) -> bool {
-        let is_remote = |at: &std::net::SocketAddr| !at.ip().is_loopback();
-        if !self.config.peers.values().any(is_remote) {
+        if self.config.peers.values().all(|address| address.is_loopback()) {
             return false;
         }
         let path = path.to_owned();

@@ -1,23 +1,23 @@
 //! The options of `holdfast setup`, and the questions for those that are missing.
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, ToSocketAddrs, UdpSocket};
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, anyhow, bail};
+use anyhow::{Context, bail};
 use clap::Args;
 use holdfast_cli::confirmation::ask;
+use holdfast_cluster::peer_address::{DnsName, PeerHost};
 use holdfast_host::cluster_identity::{DEFAULT_NAME, new_cluster_id};
 use holdfast_host::config::NODES_MAX;
 use holdfast_host::mounts::MountTable;
+use holdfast_host::own_address::{is_address_of_this_host, source_address_towards};
 use holdfast_host::random::HostRandom;
 use serde::{Deserialize, Serialize};
 
 use super::fence_choice::FenceOptions;
-use super::plan::{ClusterPlan, PlannedHost};
+use super::plan::{ClusterPlan, PlannedHost, host_name};
 use super::storage::{self, DEFAULT_VOLUME, StorageKind};
 use crate::cluster::parse_cluster_name;
-use crate::config::is_address_of_this_host;
 
 const DEFAULT_AUTHORITY: &str = "/root/authority";
 /// With fewer nodes, the loss of one ends the quorum.
@@ -25,15 +25,16 @@ const NODES_MIN: usize = 3;
 
 #[derive(Args, Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct SetupChoices {
-    /// Address or DNS name of another host that serves clients. A name is resolved once. Give one for each host
+    /// Address or DNS name of another host that serves clients. With a name, its address may change later. Give one for each host
     #[arg(long, value_name = "HOST", value_delimiter = ',')]
     peer: Vec<String>,
     /// Address or DNS name of a host that only votes, and needs no storage
     #[arg(long, value_name = "HOST")]
     arbiter: Option<String>,
-    /// Address at which the other hosts reach this one [default: that of the route to them]
-    #[arg(long, value_name = "IP")]
-    address: Option<IpAddr>,
+    /// Address or DNS name by which the other hosts reach this one [default: the address of the route to them, or this
+    /// host's name if they have names and it resolves to that address]
+    #[arg(long, value_name = "HOST")]
+    address: Option<PeerHost>,
     /// Where every host mounts the shared storage [default: /srv/holdfast]
     #[arg(long, value_name = "DIR", value_parser = parse_absolute_path)]
     volume: Option<String>,
@@ -65,12 +66,11 @@ impl SetupChoices {
     /// Plans a new cluster. What is missing is found out, or asked for.
     pub fn complete(&self) -> anyhow::Result<ClusterPlan> {
         let other_hosts = self.other_hosts()?;
-        let first_host =
-            PlannedHost { node: 1, address: self.own_address(&other_hosts)?, is_arbiter: false };
+        let first_host = self.first_host(&other_hosts)?;
         let volume = self.volume()?;
         let hosts = [&first_host].into_iter().chain(&other_hosts);
         let storage_hosts =
-            hosts.filter(|host| !host.is_arbiter).map(|host| host.address).collect();
+            hosts.filter(|host| !host.is_arbiter).map(|host| host.address.clone()).collect();
         let fence = self.fence.choose(&StorageKind::at(Path::new(&volume))?, storage_hosts)?;
         Ok(ClusterPlan {
             id: new_cluster_id(&HostRandom).0,
@@ -96,20 +96,23 @@ impl SetupChoices {
             arbiter = ask("Address or name of a third host, which only votes", None)?;
         }
         let arbiter = arbiter.filter(|name| !name.is_empty());
-        let peers = peers.iter().map(|name| resolve(name)).collect::<anyhow::Result<_>>()?;
-        number_hosts(peers, arbiter.as_deref().map(resolve).transpose()?)
+        let peers = peers.iter().map(|name| name.parse()).collect::<Result<_, _>>()?;
+        number_hosts(peers, arbiter.as_deref().map(str::parse).transpose()?)
     }
 
-    fn own_address(&self, other_hosts: &[PlannedHost]) -> anyhow::Result<IpAddr> {
-        if let Some(own) = other_hosts.iter().find(|host| is_address_of_this_host(host.address)) {
-            bail!("{} is an address of this host: name only the other hosts", own.address);
+    fn first_host(&self, other_hosts: &[PlannedHost]) -> anyhow::Result<PlannedHost> {
+        for host in other_hosts {
+            if is_address_of_this_host(host.resolve()?.ip()) {
+                bail!("{} is an address of this host: name only the other hosts", host.address);
+            }
         }
-        match self.address {
-            Some(address) if is_address_of_this_host(address) => Ok(address),
-            Some(address) => {
+        match &self.address {
+            Some(PeerHost::Ip(address)) if !is_address_of_this_host(*address) => {
                 bail!("--address: this host has no address {address}. `ip address` lists them")
             }
-            None => source_address_towards(other_hosts.first().context("there is no other host")?),
+            // `Installation::prepare` checks that a name leads to this host.
+            Some(address) => Ok(first_host_at(address.clone())),
+            None => default_first_host(other_hosts.first().context("there is no other host")?),
         }
     }
 
@@ -142,43 +145,55 @@ impl SetupChoices {
     }
 }
 
-fn resolve(host: &str) -> anyhow::Result<IpAddr> {
-    let found = (host, 0).to_socket_addrs().map(|mut addresses| addresses.next());
-    let found = found.map_err(|error| {
-        anyhow!("\"{host}\" is neither an IP address nor a known name: {error}")
-    })?;
-    Ok(found.with_context(|| format!("\"{host}\" has no address"))?.ip())
-}
-
 /// Makes nodes 2 and higher of the other hosts.
-fn number_hosts(peers: Vec<IpAddr>, arbiter: Option<IpAddr>) -> anyhow::Result<Vec<PlannedHost>> {
-    let addresses: Vec<IpAddr> = peers.into_iter().chain(arbiter).collect();
-    if !(NODES_MIN..=NODES_MAX).contains(&(addresses.len() + 1)) {
+fn number_hosts(
+    peers: Vec<PeerHost>,
+    arbiter: Option<PeerHost>,
+) -> anyhow::Result<Vec<PlannedHost>> {
+    let peers = peers.into_iter().map(|address| (address, false));
+    let hosts: Vec<PlannedHost> = (peers.chain(arbiter.map(|address| (address, true))).zip(2..))
+        .map(|((address, is_arbiter), node)| PlannedHost { node, address, is_arbiter })
+        .collect();
+    if !(NODES_MIN..=NODES_MAX).contains(&(hosts.len() + 1)) {
         bail!(
             "a cluster needs {NODES_MIN} to {NODES_MAX} hosts to survive the loss of one. Name the others with --peer; \
              a host without storage can be the --arbiter"
         );
     }
     let mut seen = BTreeSet::new();
-    if let Some(repeated) = addresses.iter().find(|address| !seen.insert(*address)) {
-        bail!("{repeated} is named twice: each node needs a host of its own");
+    for host in &hosts {
+        let address = host.resolve()?.ip();
+        if !seen.insert(address) {
+            bail!("{address} is named twice: each node needs a host of its own");
+        }
     }
-    let host =
-        |(address, node)| PlannedHost { node, address, is_arbiter: Some(address) == arbiter };
-    Ok(addresses.into_iter().zip(2..).map(host).collect())
+    Ok(hosts)
 }
 
-/// Asks the routing table. Connecting a UDP socket sends nothing.
-fn source_address_towards(host: &PlannedHost) -> anyhow::Result<IpAddr> {
-    let any = if host.address.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
-    let socket = UdpSocket::bind(any)?;
-    socket.connect(host.peer_address()).map_err(|error| {
-        anyhow!(
-            "this host has no route to {}: {error}. Check the address and the network",
-            host.address
-        )
-    })?;
-    Ok(socket.local_addr()?.ip())
+/// The address of the route to `peer`. If `peer` has a name, this host's name in the same domain is preferred, provided
+/// that it resolves to that address. Otherwise nothing shows that other hosts know the name.
+fn default_first_host(peer: &PlannedHost) -> anyhow::Result<PlannedHost> {
+    let source = source_address_towards(peer.resolve()?)?;
+    if let PeerHost::Name(peer_name) = &peer.address
+        && let Ok(name) = name_in_domain_of(&host_name()?, peer_name).parse()
+    {
+        let named = first_host_at(PeerHost::Name(name));
+        if named.resolve().is_ok_and(|found| found.ip() == source) {
+            return Ok(named);
+        }
+    }
+    Ok(first_host_at(PeerHost::Ip(source)))
+}
+
+fn name_in_domain_of(host_name: &str, peer: &DnsName) -> String {
+    match peer.as_str().split_once('.') {
+        Some((_, domain)) if !host_name.contains('.') => format!("{host_name}.{domain}"),
+        _ => host_name.to_owned(),
+    }
+}
+
+fn first_host_at(address: PeerHost) -> PlannedHost {
+    PlannedHost { node: 1, address, is_arbiter: false }
 }
 
 #[cfg(test)]
@@ -186,7 +201,7 @@ mod tests {
     use super::*;
 
     fn numbered(peers: &[u8], arbiter: Option<u8>) -> anyhow::Result<Vec<PlannedHost>> {
-        let address = |last: u8| IpAddr::from([192, 0, 2, last]);
+        let address = |last: u8| PeerHost::Ip([192, 0, 2, last].into());
         number_hosts(peers.iter().copied().map(address).collect(), arbiter.map(address))
     }
 
@@ -195,6 +210,14 @@ mod tests {
         let hosts = numbered(&[7], Some(5)).unwrap();
         let roles: Vec<_> = hosts.iter().map(|host| (host.node, host.is_arbiter)).collect();
         assert_eq!(roles, [(2, false), (3, true)]);
+    }
+
+    #[test]
+    fn the_name_of_this_host_is_completed_by_the_domain_of_its_peer() {
+        let name = |own, peer: &str| name_in_domain_of(own, &peer.parse().unwrap());
+        assert_eq!(name("host1", "host2.example.org"), "host1.example.org");
+        assert_eq!(name("host1", "host2"), "host1");
+        assert_eq!(name("host1.example.net", "host2.example.org"), "host1.example.net");
     }
 
     #[test]

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::net::IpAddr;
 use std::path::Path;
 
 use anyhow::{Context, anyhow, bail};
 use clap::Args;
 use holdfast_cli::confirmation::ask;
+use holdfast_cluster::peer_address::PeerHost;
 use holdfast_host::config::quoted;
 use serde::{Deserialize, Serialize};
 
@@ -26,11 +26,11 @@ pub struct FenceOptions {
     /// Turn lost hosts off with this agent of Pacemaker, such as fence_redfish
     #[arg(long, value_name = "NAME", group = "fence")]
     fence_agent: Option<String>,
-    /// A parameter of the agent. With @ADDRESS, it applies to the host with that address. Can be given several times
-    #[arg(long, value_name = "KEY[@ADDRESS]=VALUE", requires = "fence_agent", value_parser = parse_agent_setting)]
+    /// A parameter of the agent. With @HOST, it applies to the host with that address or name. Can be given several times
+    #[arg(long, value_name = "KEY[@HOST]=VALUE", requires = "fence_agent", value_parser = parse_agent_setting)]
     agent_parameter: Vec<AgentSetting>,
     /// A parameter of the agent whose value is in a file, which every host must have
-    #[arg(long, value_name = "KEY[@ADDRESS]=FILE", requires = "fence_agent", value_parser = parse_agent_setting)]
+    #[arg(long, value_name = "KEY[@HOST]=FILE", requires = "fence_agent", value_parser = parse_agent_setting)]
     agent_secret: Vec<AgentSetting>,
     /// Let a lost host reset itself with this watchdog device
     #[arg(long, value_name = "DEVICE", group = "fence")]
@@ -47,7 +47,7 @@ pub struct FenceOptions {
 pub struct AgentSetting {
     key: String,
     /// None: all hosts.
-    host: Option<IpAddr>,
+    host: Option<PeerHost>,
     value: String,
 }
 
@@ -59,7 +59,7 @@ pub enum FenceChoice {
         name: String,
         parameters: Vec<AgentSetting>,
         secrets: Vec<AgentSetting>,
-        hosts: Vec<IpAddr>,
+        hosts: Vec<PeerHost>,
     },
     Watchdog(String),
     Command(String),
@@ -67,9 +67,11 @@ pub enum FenceChoice {
 }
 
 fn parse_agent_setting(text: &str) -> anyhow::Result<AgentSetting> {
-    let (name, value) = text.split_once('=').context("write KEY=VALUE, or KEY@ADDRESS=VALUE")?;
+    let (name, value) = text.split_once('=').context("write KEY=VALUE, or KEY@HOST=VALUE")?;
     let (key, host) = match name.split_once('@') {
-        Some((key, host)) => (key, Some(host.parse().context("an IP address must follow the @")?)),
+        Some((key, host)) => {
+            (key, Some(host.parse().context("an IP address or DNS name must follow the @")?))
+        }
         None => (name, None),
     };
     Ok(AgentSetting { key: key.to_owned(), host, value: value.to_owned() })
@@ -77,8 +79,12 @@ fn parse_agent_setting(text: &str) -> anyhow::Result<AgentSetting> {
 
 impl FenceOptions {
     /// The fence that the options name, or that the storage has built in, or else that the administrator enters. `hosts` are
-    /// the addresses of the nodes with storage.
-    pub fn choose(&self, storage: &StorageKind, hosts: Vec<IpAddr>) -> anyhow::Result<FenceChoice> {
+    /// those of the nodes with storage.
+    pub fn choose(
+        &self,
+        storage: &StorageKind,
+        hosts: Vec<PeerHost>,
+    ) -> anyhow::Result<FenceChoice> {
         if let Some(name) = &self.fence_agent {
             return self.agent(name, hosts);
         }
@@ -102,12 +108,13 @@ impl FenceOptions {
         }
     }
 
-    fn agent(&self, name: &str, hosts: Vec<IpAddr>) -> anyhow::Result<FenceChoice> {
+    fn agent(&self, name: &str, hosts: Vec<PeerHost>) -> anyhow::Result<FenceChoice> {
         let mut named_hosts =
-            self.agent_parameter.iter().chain(&self.agent_secret).flat_map(|it| it.host);
+            self.agent_parameter.iter().chain(&self.agent_secret).flat_map(|it| &it.host);
         if let Some(unknown) = named_hosts.find(|host| !hosts.contains(host)) {
             bail!(
-                "a parameter of the agent is for {unknown}, which is not the address of a node with storage"
+                "a parameter of the agent is for {unknown}, which is not among the hosts with storage: {}",
+                hosts.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
             );
         }
         Ok(FenceChoice::Agent {
@@ -149,7 +156,7 @@ impl FenceChoice {
                 for host in hosts {
                     text += &format!(
                         "\n[[fence.agent.host]]\naddress = \"{host}\"\n{}",
-                        settings(Some(*host))
+                        settings(Some(host))
                     );
                 }
                 text
@@ -166,8 +173,8 @@ impl FenceChoice {
 }
 
 /// A line with those of `settings` that apply to exactly `host`. Empty if there are none.
-fn inline_table(name: &str, settings: &[AgentSetting], host: Option<IpAddr>) -> String {
-    let own = settings.iter().filter(|setting| setting.host == host);
+fn inline_table(name: &str, settings: &[AgentSetting], host: Option<&PeerHost>) -> String {
+    let own = settings.iter().filter(|setting| setting.host.as_ref() == host);
     let table: BTreeMap<&str, &str> = own.map(|it| (it.key.as_str(), it.value.as_str())).collect();
     if table.is_empty() {
         return String::new();
@@ -198,8 +205,8 @@ mod tests {
     use super::super::plan::tests::{example_plan, parsed_configuration};
     use super::*;
 
-    fn hosts() -> Vec<IpAddr> {
-        vec![[192, 0, 2, 1].into(), [192, 0, 2, 2].into()]
+    fn hosts() -> Vec<PeerHost> {
+        ["192.0.2.1", "192.0.2.2"].map(|host| host.parse().unwrap()).into()
     }
 
     fn agent_options(parameters: &[&str]) -> FenceOptions {

@@ -25,7 +25,7 @@ use holdfast_vfs::local::VolumeIdFile;
 use holdfast_vfs::name_rules::STAGING_DIRECTORY;
 use rustix::net::netdevice;
 
-use super::plan::{CERTIFICATE_DIRECTORY, DATA_DIRECTORY, HostFacts, VOLUME};
+use super::plan::{CERTIFICATE_DIRECTORY, DATA_DIRECTORY, HostFacts, VOLUME, host_name};
 use super::record::{NodeOrigin, SetupLock, SetupRecord};
 use super::storage::StorageKind;
 use crate::cluster::make_certificate_directory;
@@ -93,9 +93,11 @@ impl Installation<'_> {
     pub fn prepare(record: &SetupRecord) -> anyhow::Result<Installation<'_>> {
         let plan = &record.plan;
         let host = record.host()?;
-        let interface =
-            find_interface(host.address, plan.interface.as_deref().filter(|_| !host.is_arbiter))?;
-        let host_name = fs::read_to_string("/proc/sys/kernel/hostname")?.trim().to_owned();
+        let interface = find_interface(
+            plan.listen_address(host)?.ip(),
+            plan.interface.as_deref().filter(|_| !host.is_arbiter),
+        )?;
+        let host_name = host_name()?;
         let config_text = plan.configuration(host, &HostFacts { host_name, interface });
         let config = parse_planned(&config_text)?;
         ensure_configuration_is_replaceable(Some(&config_text))?;

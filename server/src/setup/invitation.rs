@@ -7,12 +7,12 @@ use holdfast_cluster::clock::HostClock;
 use holdfast_host::certificates::{CertificateAuthority, JoinToken, NODE_VALIDITY_DAYS};
 use holdfast_host::config::NodeConfig;
 use holdfast_host::data_directory::DataDirectory;
+use holdfast_host::own_address::{self, is_address_of_this_host};
 use holdfast_host::random::HostRandom;
 use serde::{Deserialize, Serialize};
 
 use super::plan::{ClusterPlan, PlannedHost};
 use super::record::{NodeOrigin, SetupRecord};
-use crate::config::is_address_of_this_host;
 use crate::token::{self, TOKEN_HOURS};
 
 const FIRST_USE: &str = "  holdfast user add NAME\n  \
@@ -95,12 +95,13 @@ fn invite(
     let mut text = format!(
         "Each of these commands works once, within {TOKEN_HOURS} hours. Keep them secret.\n"
     );
+    let own_address = own_address::of_node(config, None)?;
     for host in hosts {
         let certificate = authority.issue_parcel(host.id(), NODE_VALIDITY_DAYS, &HostClock)?;
         let certificate = certificate.to_bytes().to_vec();
         let invitation = Invitation { plan: plan.clone(), node: host.node, certificate };
-        let mut token = JoinToken::new(config.peer_listen, &HostRandom);
-        token.invited_host = Some(host.address);
+        let mut token = JoinToken::new(own_address, &HostRandom);
+        token.invited_host = Some(host.resolve()?.ip());
         token::store_parcel(&directory, &token, &serde_json::to_vec(&invitation)?, TOKEN_HOURS)?;
         // A shell would take the brackets of an IPv6 address for a pattern.
         let quote = if token.address.is_ipv6() { "'" } else { "" };

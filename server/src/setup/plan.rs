@@ -1,9 +1,12 @@
 //! The settings that all nodes of a new cluster share, and the configuration file that follows from them for each.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::Path;
+use std::{fs, io};
 
+use holdfast_cluster::peer_address::{PeerAddress, PeerHost};
 use holdfast_host::config::quoted;
+use holdfast_host::own_address::{self, HostAddressError};
 use holdfast_proto::types::{Guid, NodeId, VolumeId};
 use serde::{Deserialize, Serialize};
 
@@ -18,7 +21,7 @@ const PEER_PORT: u16 = 14_451;
 #[serde(deny_unknown_fields)]
 pub struct PlannedHost {
     pub node: u64,
-    pub address: IpAddr,
+    pub address: PeerHost,
     pub is_arbiter: bool,
 }
 
@@ -27,8 +30,13 @@ impl PlannedHost {
         NodeId(self.node)
     }
 
-    pub fn peer_address(&self) -> SocketAddr {
-        SocketAddr::new(self.address, PEER_PORT)
+    pub fn peer_address(&self) -> PeerAddress {
+        self.address.with_port(PEER_PORT)
+    }
+
+    /// The IP address that this process's host finds for this one now.
+    pub fn resolve(&self) -> Result<SocketAddr, HostAddressError> {
+        own_address::resolve(&self.peer_address()).map(|found| found[0])
     }
 }
 
@@ -52,6 +60,10 @@ pub struct HostFacts {
     pub interface: String,
 }
 
+pub fn host_name() -> io::Result<String> {
+    Ok(fs::read_to_string("/proc/sys/kernel/hostname")?.trim().to_owned())
+}
+
 impl ClusterPlan {
     pub fn cluster_id(&self) -> Guid {
         Guid(self.id)
@@ -59,6 +71,12 @@ impl ClusterPlan {
 
     pub fn hosts(&self) -> impl Iterator<Item = &PlannedHost> + Clone {
         [&self.first_host].into_iter().chain(&self.other_hosts)
+    }
+
+    /// Where `host` will listen for the other nodes. This process must run on it.
+    pub fn listen_address(&self, host: &PlannedHost) -> Result<SocketAddr, HostAddressError> {
+        let members: Vec<PeerAddress> = self.hosts().map(PlannedHost::peer_address).collect();
+        own_address::among(&host.peer_address(), &members)
     }
 
     pub fn volume_path(&self) -> &Path {
@@ -95,11 +113,13 @@ pub mod tests {
 
     use super::*;
 
-    /// Two storage nodes and an arbiter.
+    /// Two storage nodes, and an arbiter with a name.
     pub fn example_plan(fence: FenceChoice) -> ClusterPlan {
         let host = |node: u8| PlannedHost {
             node: node.into(),
-            address: [192, 0, 2, node].into(),
+            address: if node == 3 { "third".to_owned() } else { format!("192.0.2.{node}") }
+                .parse()
+                .unwrap(),
             is_arbiter: node == 3,
         };
         ClusterPlan {
@@ -127,6 +147,7 @@ pub mod tests {
         assert_eq!(configs[1].volumes[&VOLUME], plan.volume_path());
         assert_eq!(configs[1].name, "files\"1");
         assert!(configs[1].fence.cephfs(VOLUME).is_some());
+        assert_eq!(configs[2].peer_listen.to_string(), "third:14451");
         assert!(configs[2].is_arbiter() && configs[2].volumes.is_empty());
     }
 }

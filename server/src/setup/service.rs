@@ -10,11 +10,13 @@ use holdfast_admin::health::{self, HealthState};
 use holdfast_admin::{AdminClient, AdminError, pb};
 use holdfast_cli::CommandResult;
 use holdfast_cluster::clock::HostClock;
+use holdfast_cluster::peer_address::PeerAddress;
 use holdfast_cluster::ports::Clock;
 use holdfast_doctor::reachability;
 use holdfast_host::config::NodeConfig;
 use holdfast_host::data_directory::{DataDirectory, with_path, write_atomically};
 use holdfast_host::mounts::MountTable;
+use holdfast_host::own_address;
 
 use super::plan::{ClusterPlan, PlannedHost};
 use super::storage::DEFAULT_VOLUME;
@@ -40,7 +42,7 @@ pub async fn ensure_no_node_listens(plan: &ClusterPlan) -> CommandResult {
 }
 
 async fn listens(host: &PlannedHost) -> bool {
-    reachability::probe(host.id(), host.peer_address()).await.connected.is_ok()
+    reachability::probe(host.id(), &host.peer_address()).await.connected.is_ok()
 }
 
 pub fn start(config: &NodeConfig) -> CommandResult {
@@ -109,10 +111,11 @@ async fn wait_until_running(
     config: &NodeConfig,
     directory: &DataDirectory,
 ) -> anyhow::Result<pb::StatusReply> {
+    let address = PeerAddress::Ip(own_address::of_node(config, None)?);
     let mut progress = ProgressPoller::start(START_TIMEOUT_SECONDS);
     loop {
         // The node hands out certificates at this port.
-        let listening = reachability::probe(config.id, config.peer_listen).await.connected;
+        let listening = reachability::probe(config.id, &address).await.connected;
         let obstacle = match (read_status(directory).await, listening) {
             (Ok(status), Ok(_)) => return Ok(status),
             (Ok(status), Err(_)) => health::assess(&status, HostClock.wall()).headline,

@@ -227,6 +227,7 @@ fn config(world: &SimWorld, number: u64, boot: u64) -> MemberConfig {
             fence_command_volumes: Vec::new(),
             storage_clients: Vec::new(),
             watchdog_seconds: 0,
+            dns_name: String::new(),
         },
         security: PeerSecurity::Simulated,
         timing: world.plan.elections.into(),

@@ -48,7 +48,7 @@ pub struct NodeIdentity {
     pub name: String,
     /// `address:port` of its SMB listener.
     pub smb_address: String,
-    /// `address:port` for the other nodes.
+    /// `ip:port` at which it listens for the other nodes.
     pub peer_address: String,
     /// The kernel's boot id of its host: nodes with the same one share a host.
     pub boot_id: String,
@@ -73,6 +73,9 @@ pub struct NodeIdentity {
     pub storage_clients: Vec<StorageClient>,
     /// Timeout of the watchdog device that resets the host if this incarnation stops. 0: none.
     pub watchdog_seconds: u32,
+    /// The name by which other nodes find this one, and which led to `peer_address` when it started. Empty if they use
+    /// the IP address. No decision depends on it, because replicas before [`version::DNS_NAMES`] drop it.
+    pub dns_name: String,
 }
 
 /// One instance of a file system's client, such as a mount of CephFS. A new mount is another instance.

@@ -29,7 +29,7 @@ record!(NodeIdentity => pb::NodeIdentity {
     name: bare, smb_address: bare, peer_address: bare, boot_id: bare, pid: bare,
     process_start: bare, lock_path: bare, machine_version: bare, data_directory_id: opt,
     requires_fence_command: bare, fence_command_volumes: many, storage_clients: many,
-    watchdog_seconds: bare
+    watchdog_seconds: bare, dns_name: bare
 });
 record!(StorageClient => pb::StorageClient {
     volume: bare, file_system: bare, id: bare, address: bare

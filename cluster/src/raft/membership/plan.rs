@@ -8,9 +8,11 @@ use holdfast_proto::types::NodeId;
 
 use crate::command::NodeIncarnation;
 use crate::members::{MEMBERS_MAX, MemberChange, MemberChangeStatus, MemberInfo};
+use crate::peer_address::PeerAddress;
 use crate::raft::incarnations;
 use crate::raft::incarnations::IncarnationStatus;
 use crate::state::{ClusterState, NodeStatus};
+use crate::version;
 
 /// A new node votes once it lacks no more entries than this: fewer than arrive in a moment.
 const PROMOTION_LAG_MAX: u64 = 256;
@@ -68,6 +70,11 @@ pub enum MemberChangeError {
          cancel that with `holdfast node remove {0}`"
     )]
     OtherNodeBeingAdded(u64),
+    #[error(
+        "{0} is a DNS name, which nodes before Holdfast 0.4 cannot resolve: update all nodes first, \
+         or use an IP address"
+    )]
+    NamesUnsupported(String),
     #[error("a cluster has at most {max} nodes: remove one first", max = MEMBERS_MAX)]
     TooManyMembers,
     #[error("there is no node {node}: the members are {members}")]
@@ -223,6 +230,10 @@ impl MembershipView {
         }
         if self.state.is_removed(node) {
             return Err(MemberChangeError::IdWasRemoved(node.0));
+        }
+        let is_name = matches!(address.parse(), Ok(PeerAddress::Name { .. }));
+        if is_name && self.state.version() < version::DNS_NAMES {
+            return Err(MemberChangeError::NamesUnsupported(address.to_owned()));
         }
         if let Some(other) = self.members.iter().find(|member| member.address == address) {
             return Err(MemberChangeError::AddressInUse {

@@ -1,21 +1,19 @@
 //! Which addresses nodes may use for each other.
 
-use std::net::SocketAddr;
-
 use super::transport::PeerSecurity;
+use crate::peer_address::{AddressSyntaxError, PeerAddress};
 
 /// Why an address is not used.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum PeerAddressError {
-    /// Not `ip:port`.
-    #[error("the peer address {0:?} is not of the form ip:port")]
-    Malformed(String),
+    #[error("the peer address {0}")]
+    Malformed(#[from] AddressSyntaxError),
     /// The address belongs to another host, or can be reached from other hosts.
     #[error(
         "the peer address {0} is not a loopback address, and the configuration file names no \
          certificates: without certificates, nodes only connect over loopback"
     )]
-    NotLoopback(SocketAddr),
+    NotLoopback(PeerAddress),
 }
 
 /// Reads a peer's address and checks that it may be used.
@@ -25,13 +23,12 @@ pub enum PeerAddressError {
 pub fn parse_peer_address(
     address: &str,
     security: &PeerSecurity,
-) -> Result<SocketAddr, PeerAddressError> {
-    let socket: SocketAddr =
-        address.parse().map_err(|_| PeerAddressError::Malformed(address.to_owned()))?;
-    if !security.reaches_other_hosts() && !socket.ip().is_loopback() {
-        return Err(PeerAddressError::NotLoopback(socket));
+) -> Result<PeerAddress, PeerAddressError> {
+    let address: PeerAddress = address.parse()?;
+    if !security.reaches_other_hosts() && !address.is_loopback() {
+        return Err(PeerAddressError::NotLoopback(address));
     }
-    Ok(socket)
+    Ok(address)
 }
 
 #[cfg(test)]
@@ -45,6 +42,7 @@ mod tests {
         assert!(plain("[::1]:7000").is_ok());
         assert!(matches!(plain("10.0.0.1:7000"), Err(PeerAddressError::NotLoopback(_))));
         assert!(matches!(plain("0.0.0.0:7000"), Err(PeerAddressError::NotLoopback(_))));
+        assert!(matches!(plain("localhost:7000"), Err(PeerAddressError::NotLoopback(_))));
         assert!(matches!(plain("localhost"), Err(PeerAddressError::Malformed(_))));
     }
 }

@@ -6,6 +6,7 @@
 //! reply send a new one.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -145,6 +146,12 @@ impl PeerLink {
             LinkPhase::Up { machine_version, .. } => Some(machine_version),
             LinkPhase::Down | LinkPhase::BackingOff(_) => None,
         }
+    }
+
+    /// The IP address and port of the peer. None: there is no stream.
+    pub fn connected_address(&self) -> Option<SocketAddr> {
+        let is_up = matches!(self.state.lock().phase, LinkPhase::Up { .. });
+        self.dialer.last_connected_address().filter(|_| is_up)
     }
 
     /// A number that no other session of this link has.

@@ -15,6 +15,7 @@ use super::{
     HandshakeIdentity, LinkEvent, PeerDialer, PeerLink, PeerSecurity, parse_peer_address, pb,
 };
 use crate::members::MemberInfo;
+use crate::peer_address::PeerAddress;
 use crate::raft::peers::identities::PeerIdentities;
 use crate::raft::task_scope::TaskScope;
 
@@ -73,11 +74,13 @@ impl PeerLinks {
         {
             return Some(entry.link.clone());
         }
-        if let Err(error) = parse_peer_address(address, &self.security) {
-            tracing::error!(node, %error, "cannot connect to a member of the cluster");
-            return None;
-        }
-        let link = self.new_link(node, address);
+        let link = match parse_peer_address(address, &self.security) {
+            Ok(address) => self.new_link(node, address),
+            Err(error) => {
+                tracing::error!(node, %error, "cannot connect to a member of the cluster");
+                return None;
+            }
+        };
         let entry = LinkEntry {
             address: address.to_owned(),
             link: link.clone(),
@@ -113,13 +116,20 @@ impl PeerLinks {
         });
     }
 
-    /// Returns what a node that is not a member reports about itself.
+    /// Returns what a node reports about itself. It need not be a member.
     ///
     /// # Errors
     /// The node does not reply, is of another cluster, or is another node. The text is for administrators.
     pub async fn probe(&self, node: u64, address: &str) -> Result<pb::Welcome, ConnectError> {
-        parse_peer_address(address, &self.security).map_err(ConnectError::new)?;
-        self.new_link(node, address).probe().await
+        let parsed = parse_peer_address(address, &self.security).map_err(ConnectError::new)?;
+        // A member's link knows the addresses of its name even while the name servers fail.
+        let existing = self
+            .links
+            .lock()
+            .get(&node)
+            .filter(|entry| entry.address == address)
+            .map(|entry| entry.link.clone());
+        existing.unwrap_or_else(|| self.new_link(node, parsed)).probe().await
     }
 
     /// The members that do not reply to this node now, and why, for administrators.
@@ -134,8 +144,8 @@ impl PeerLinks {
         join_all(probes).await.into_iter().flatten().collect()
     }
 
-    fn new_link(&self, node: u64, address: &str) -> Arc<PeerLink> {
-        let dialer = PeerDialer::new(node, address.to_owned(), self.security.clone());
+    fn new_link(&self, node: u64, address: PeerAddress) -> Arc<PeerLink> {
+        let dialer = PeerDialer::new(node, address, self.security.clone());
         let events = self.events.clone();
         let identities = self.identities.clone();
         PeerLink::new(self.identity.clone(), node, dialer, events, identities)

@@ -31,7 +31,7 @@ pub struct BootstrapConfig {
     pub server_guid: Guid,
     pub name: String,
     pub timers: ClusterTimers,
-    /// Every member and the `ip:port` at which the others reach it. For a node that joins: the members that it knows
+    /// Every member and the address at which the others reach it. For a node that joins: the members that it knows
     /// of.
     pub members: BTreeMap<NodeId, String>,
     /// The members that are arbiters.

@@ -58,7 +58,7 @@ impl MemberStartup {
             return Ok(());
         }
         let node = self.config.node.0;
-        let address = &self.config.identity.peer_address;
+        let address = self.config.member_address();
         tracing::info!(
             "waiting to be added to the cluster: run `holdfast node add {node} --address \
              {address}` on one of its nodes"

@@ -21,6 +21,7 @@ use super::view::StartupView;
 use crate::command::NodeIncarnation;
 use crate::delegation::maintenance::{run_maintenance, submit_requests};
 use crate::handle::NodeLease;
+use crate::peer_address::AddressSyntaxError;
 use crate::planted::{self, PlantedBug};
 use crate::raft::config::MemberConfig;
 use crate::raft::leadership_transfer::resign_for_predecessor;
@@ -30,8 +31,8 @@ use crate::raft::member::{ClusterMember, MemberServices};
 use crate::raft::membership::{MemberChangeExecutor, finish_unfinished_changes, track_membership};
 use crate::raft::network::acceptor::{PeerAcceptor, serve};
 use crate::raft::network::{
-    HandshakeIdentity, PeerLinks, PeerListener, RaftClientFactory, format_error_chain,
-    parse_peer_address,
+    HandshakeIdentity, PeerAddressError, PeerLinks, PeerListener, RaftClientFactory,
+    format_error_chain, parse_peer_address,
 };
 use crate::raft::node_lease::expiry::GrantedLeases;
 use crate::raft::node_lease::fencing::FencingService;
@@ -85,7 +86,9 @@ fn check_addresses(
     if !data_directory.members().contains_key(&config.node) {
         return Err(StartError::NotAMember(config.node));
     }
-    Ok(parse_peer_address(&config.identity.peer_address, &config.security)?)
+    parse_peer_address(&config.member_address(), &config.security)?;
+    let own = &config.identity.peer_address;
+    own.parse().map_err(|_| PeerAddressError::from(AddressSyntaxError::Address(own.clone())).into())
 }
 
 /// A node that has joined.
@@ -312,10 +315,9 @@ impl MemberStartup {
         let initialized = raft.is_initialized().await;
         initialized.map_err(|fatal| StartError::Raft(fatal.to_string()))?;
         roster.update(&raft.server_metrics().borrow_watched().membership_config);
-        let configured = &self.config.identity.peer_address;
-        if let Some(logged) = roster.own_address().filter(|logged| logged != configured) {
+        let configured = self.config.member_address();
+        if let Some(logged) = roster.own_address().filter(|logged| *logged != configured) {
             let node = self.config.node;
-            let configured = configured.clone();
             return Err(StartError::OtherAddress { node, logged, configured });
         }
         // A node that waits to be made a member has no members to contact.

@@ -71,7 +71,7 @@ fn node_row(status: &pb::StatusReply, node: &pb::Node) -> TableRow {
     let cells = vec![
         format!("{} ({})", node.id, node.name),
         format!("{state}{leader}"),
-        node.client_address(),
+        node.with_dns_name(&node.client_address()),
         program_version(status, node).to_owned(),
         node.sessions.to_string(),
         node.opens.to_string(),

@@ -1,6 +1,7 @@
 //! The traits through which the admin service sees its own node and that node's volumes.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use async_trait::async_trait;
@@ -27,6 +28,8 @@ pub trait NodeView: Send + Sync {
     fn is_withdrawn(&self) -> bool;
     /// Without a quorum: the unreachable members, each with the reason. Otherwise empty.
     async fn unreachable_members(&self) -> Vec<(MemberInfo, String)>;
+    /// The IP address and port at which this node is connected to another one now.
+    fn connected_address(&self, node: NodeId) -> Option<SocketAddr>;
     /// When the node's certificates expire; none if it has none.
     fn certificate_validity(&self) -> Option<CertificateExpiry>;
 }

@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{anyhow, bail};
 use holdfast_cluster::clock::HostClock;
+use holdfast_cluster::peer_address::PeerAddress;
 use holdfast_cluster::ports::RandomSource;
 use holdfast_host::certificates::{
     CA_VALIDITY_DAYS, CertificateAuthority, CertificateDirectory, NODE_VALIDITY_DAYS,
@@ -191,6 +192,7 @@ impl ClusterLayout {
 
     fn config(&self, node: NodeId) -> NodeConfig {
         let DevState { peer_port, tls, .. } = self.state();
+        let peer_address = |node| PeerAddress::Ip((node_ip(node), peer_port).into());
         NodeConfig {
             id: node,
             name: format!("node{}", node.0),
@@ -205,8 +207,8 @@ impl ClusterLayout {
                 listen: SocketAddr::from((node_ip(node), port)),
                 endpoint_mapper_port: self.ports.endpoint_mapper.then_some(epm::PORT),
             }),
-            peer_listen: SocketAddr::from((node_ip(node), peer_port)),
-            peers: self.nodes().map(|node| (node, (node_ip(node), peer_port).into())).collect(),
+            peer_listen: peer_address(node),
+            peers: self.nodes().map(|node| (node, peer_address(node))).collect(),
             arbiters: BTreeSet::new(),
             certificates: tls.then(|| self.certificates(node)),
             delegation: true,

@@ -64,6 +64,10 @@ impl NodeView for LeaderView {
         Vec::new()
     }
 
+    fn connected_address(&self, _: NodeId) -> Option<std::net::SocketAddr> {
+        None
+    }
+
     fn certificate_validity(&self) -> Option<CertificateExpiry> {
         None
     }

@@ -33,6 +33,7 @@ pub use fence::{
     AgentParameters, CephFsFenceSettings, FenceAgent, FenceCommand, FenceMethod, FencePolicy,
     FenceSettings, VolumeFence, WatchdogSettings,
 };
+use holdfast_cluster::peer_address::PeerAddress;
 use holdfast_cluster::state::limits;
 use holdfast_input::{InputError, SizeLimit};
 use holdfast_proto::types::{NodeId, VolumeId};
@@ -65,9 +66,9 @@ pub struct NodeConfig {
     /// SMB over QUIC. `None`: it is not offered.
     pub quic: Option<QuicSettings>,
     /// Address at which other nodes connect.
-    pub peer_listen: SocketAddr,
+    pub peer_listen: PeerAddress,
     /// Every node of the cluster at its bootstrap, including this one.
-    pub peers: BTreeMap<NodeId, SocketAddr>,
+    pub peers: BTreeMap<NodeId, PeerAddress>,
     /// Peers that vote and store the log, but serve no clients.
     pub arbiters: BTreeSet<NodeId>,
     /// Directory of this node's certificate and of the CAs that it trusts. `None`: the nodes communicate in plain text,
@@ -318,7 +319,7 @@ fn interface_name(name: String) -> Result<String, InvalidSetting> {
 fn read_peers(
     cluster: &ConfigSection<'_>,
     is_plain_text: bool,
-) -> (Option<BTreeMap<NodeId, SocketAddr>>, BTreeSet<NodeId>) {
+) -> (Option<BTreeMap<NodeId, PeerAddress>>, BTreeSet<NodeId>) {
     let mut peers = BTreeMap::new();
     let mut arbiters = BTreeSet::new();
     let entries = cluster.sections("peer");
@@ -344,7 +345,7 @@ fn read_peers(
             ),
         }
         if let (Some(id), Some(address)) = (id, address) {
-            if is_plain_text && !address.ip().is_loopback() {
+            if is_plain_text && !address.is_loopback() {
                 entry.reject(
                     "address",
                     "without certificates nodes talk in plain text, and only over loopback: add \
@@ -353,7 +354,7 @@ fn read_peers(
                      127.0.0.1:14451",
                 );
             }
-            if !addresses.insert(address) {
+            if !addresses.insert(address.clone()) {
                 entry.reject(
                     "address",
                     &format!("{address} is used by two nodes; each has its own"),

@@ -8,6 +8,7 @@ use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
+use holdfast_cluster::peer_address::PeerAddress;
 use holdfast_input::LineIndex;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
@@ -308,8 +309,13 @@ impl ConfigValue<'_> {
         }
     }
 
-    /// An address with its port, at which other nodes reach a node.
-    pub fn node_address(&self) -> Result<SocketAddr, InvalidSetting> {
+    /// An IP address or DNS name with its port, at which other nodes reach a node.
+    pub fn node_address(&self) -> Result<PeerAddress, InvalidSetting> {
+        let parsed: PeerAddress =
+            self.text()?.parse().map_err(|error| invalid_setting!("{error}"))?;
+        if parsed.dns_name().is_some() {
+            return Ok(parsed);
+        }
         let address = self.address()?;
         if address.ip().to_canonical().is_unspecified() {
             return Err(invalid_setting!(
@@ -317,7 +323,7 @@ impl ConfigValue<'_> {
                  address at which the other nodes reach this node, such as \"192.0.2.1:14451\""
             ));
         }
-        Ok(address)
+        Ok(parsed)
     }
 
     /// One or more addresses.
@@ -386,7 +392,7 @@ fn invalid_address(text: &str) -> InvalidSetting {
     let host = text.rsplit_once(':').map_or(text, |(host, _)| host);
     let is_name = !host.contains(':') && host.contains(|c: char| c.is_ascii_alphabetic());
     let message = match is_name {
-        true => "is a host name, which nodes do not look up: write an IP address with a port",
+        true => "is a host name, which this setting does not take: write an IP address with a port",
         false => "is not an address with a port",
     };
     invalid_setting!("\"{text}\" {message}, such as \"192.0.2.1:445\" or \"[2001:db8::1]:445\"")

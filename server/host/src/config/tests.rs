@@ -142,6 +142,25 @@ fn the_peer_address_must_be_specific_and_the_client_address_need_not() {
 }
 
 #[test]
+fn nodes_with_certificates_may_have_names() {
+    let text = VALID_CONFIG
+        .replace("127.0.0.1:14451", "Host1.example.org:14451")
+        .replace("[cluster]\n", "[cluster]\ncertificates = \"tls\"\n");
+    let parse = |text: &str| NodeConfig::parse(Path::new("/etc/n.toml"), text).unwrap();
+    let config = parse(&text);
+    assert_eq!(config.peer_listen.to_string(), "host1.example.org:14451");
+    assert_eq!(parse(&config.to_toml()), config);
+    assert_refused(
+        &text.replace("127.0.0.2", "HOST1.example.org"),
+        "19: cluster.peer.address: host1.example.org:14451 is used by two nodes",
+    );
+    assert_refused(
+        &text.replace("127.0.0.2", "192.0.2.300"),
+        "19: cluster.peer.address: \"192.0.2.300:14451\" is not an address with a port",
+    );
+}
+
+#[test]
 fn nodes_with_certificates_may_be_on_other_hosts() {
     let text = VALID_CONFIG
         .replace("127.0.0.2:14451", "10.0.0.2:14451")
@@ -271,7 +290,7 @@ const MISTAKES: &[(&str, &str, &str)] = &[
     (
         "\"127.0.0.2:14451\"",
         "\"localhost:14451\"",
-        "18: cluster.peer.address: \"localhost:14451\" is a host name",
+        "18: cluster.peer.address: without certificates",
     ),
     (
         "[[cluster.peer]]",

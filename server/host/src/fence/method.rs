@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use async_trait::async_trait;
 use holdfast_cluster::command::{NodeIdentity, NodeIncarnation};
+use holdfast_cluster::peer_address::PeerHost;
 use holdfast_cluster::ports::{Clock, FenceError};
 use holdfast_proto::types::{Guid, NodeId, VolumeId};
 
@@ -51,8 +51,8 @@ pub trait MethodFencer: Send + Sync {
 #[derive(Clone)]
 pub struct FenceContext {
     pub own_node: NodeId,
-    /// The address at which other nodes reach this host.
-    pub own_address: IpAddr,
+    /// The address or name by which other nodes reach this host.
+    pub own_host: PeerHost,
     /// Identifies this process by its host's boot id, its pid and its start time.
     pub process: ProcessStamp,
     pub cluster_id: Guid,
@@ -74,7 +74,7 @@ impl FenceContext {
     pub fn for_checks(config: &NodeConfig) -> io::Result<FenceContext> {
         Ok(FenceContext {
             own_node: config.id,
-            own_address: config.peer_listen.ip(),
+            own_host: config.peer_listen.host(),
             process: ProcessStamp::of_this_process()?,
             cluster_id: Guid::ZERO,
             volume: None,
@@ -90,7 +90,7 @@ impl FenceContext {
     pub(super) fn for_tests() -> FenceContext {
         FenceContext {
             own_node: NodeId(1),
-            own_address: [127, 0, 0, 1].into(),
+            own_host: PeerHost::Ip([127, 0, 0, 1].into()),
             process: ProcessStamp::of_this_process().unwrap(),
             cluster_id: Guid([5; 16]),
             volume: None,

@@ -13,10 +13,10 @@ pub const WARNING_PREFIX: &str = "no fence is configured";
 
 /// Warns if the configuration lists storage nodes on other hosts, and nothing to fence them with.
 pub fn warning_for_config(config: &NodeConfig) -> Option<String> {
-    let own_host = config.peer_listen.ip();
+    let own_host = config.peer_listen.host();
     let has_other_host = config.peers.iter().any(|(node, address)| {
         let is_other_node = *node != config.id && !config.arbiters.contains(node);
-        is_other_node && address.ip() != own_host && !address.ip().is_loopback()
+        is_other_node && address.host() != own_host && !address.is_loopback()
     });
     // A watchdog on this host suggests that the others have one, too.
     let is_unprotected = has_other_host && config.fence.watchdog.is_none();

@@ -23,6 +23,12 @@ impl StateTransition<'_> {
         {
             return Err(CommandRefusal::InvalidParameter);
         }
+        // Replicas of older versions drop the name, too.
+        if self.state.version() >= version::DNS_NAMES
+            && identity.dns_name.len() > limits::TEXT_BYTES
+        {
+            return Err(CommandRefusal::InvalidParameter);
+        }
         if identity.supported_version() < self.state.version() {
             return Err(CommandRefusal::OldVersion);
         }

@@ -3,7 +3,7 @@
 use holdfast_proto::types::{Guid, Incarnation, SessionId};
 
 use super::*;
-use crate::command::{Command, FenceProof, NodeIdentity, SubmitId, UserSettings};
+use crate::command::{ClusterTimers, Command, FenceProof, NodeIdentity, SubmitId, UserSettings};
 use crate::state::CommandEntry;
 
 fn address(node: u64) -> String {
@@ -30,6 +30,7 @@ fn apply(state: &mut ClusterState, node: u64, command: Command) {
     let incarnation = match command {
         Command::LeaveNode { incarnation: node_incarnation }
         | Command::LogOn { incarnation: node_incarnation, .. } => node_incarnation.number,
+        Command::ActivateVersion { .. } => incarnation_of(state, node).number,
         _ => Incarnation(0),
     };
     let submit = SubmitId { node: NodeId(node), incarnation, sequence: index };
@@ -266,4 +267,29 @@ fn an_arbiter_counts_while_it_answers_and_never_joins() {
     assert_eq!(view.plan(&remove(2)), MembershipAction::Retire { old: NodeId(2), new: None });
     assert_reports(&view, &add(3), "an arbiter");
     assert_eq!(view.plan(&remove(3)), MembershipAction::Retire { old: NodeId(3), new: None });
+}
+
+#[test]
+fn a_node_with_a_name_is_added_only_once_all_nodes_resolve_names() {
+    let address = "host4:7000".to_owned();
+    let change = MemberChange::Add { node: NodeId(4), address: address.clone() };
+    assert_refused(&view(), &change, "update all nodes first");
+
+    let mut state = ClusterState::default();
+    let identity = NodeIdentity { machine_version: version::DNS_NAMES, ..NodeIdentity::default() };
+    apply(
+        &mut state,
+        1,
+        Command::JoinNode { node: NodeId(1), identity, proof: FenceProof::Rejoined },
+    );
+    let bootstrap = Command::BootstrapCluster {
+        cluster_id: Guid([1; 16]),
+        server_guid: Guid([2; 16]),
+        name: "FILES".to_owned(),
+        timers: ClusterTimers::default(),
+    };
+    apply(&mut state, 2, bootstrap);
+    apply(&mut state, 1, Command::ActivateVersion { version: version::DNS_NAMES });
+    let updated = MembershipView { state: Arc::new(state), ..view() };
+    assert_eq!(updated.plan(&change), MembershipAction::AddLearner { node: NodeId(4), address });
 }

@@ -2,11 +2,14 @@
 
 use std::future::{Ready, ready};
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use futures::future::select_ok;
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsConnector, TlsStream};
 use tonic::Status;
@@ -18,21 +21,48 @@ use super::ConnectError;
 use super::connection::PeerConnection;
 use super::credentials::PeerCredentials;
 use super::log_throttle::LogThrottle;
+use super::name_cache::{NameCache, SystemResolver};
 use super::remote::RemotePeer;
 use super::{PeerSecurity, format_error_chain, peer_uid, tls_error};
+use crate::peer_address::PeerAddress;
 
 /// Opens the connections to one other node.
 pub struct PeerDialer {
     peer: u64,
-    address: String,
+    address: PeerAddress,
+    target: DialTarget,
+    last_connected_address: Mutex<Option<SocketAddr>>,
     security: PeerSecurity,
     log_throttle: LogThrottle<()>,
 }
 
+enum DialTarget {
+    Ip(SocketAddr),
+    Name(NameCache),
+}
+
 impl PeerDialer {
     /// Dials node `peer` at that address.
-    pub fn new(peer: u64, address: String, security: PeerSecurity) -> PeerDialer {
-        PeerDialer { peer, address, security, log_throttle: LogThrottle::default() }
+    pub fn new(peer: u64, address: PeerAddress, security: PeerSecurity) -> PeerDialer {
+        let target = match &address {
+            PeerAddress::Ip(socket) => DialTarget::Ip(*socket),
+            PeerAddress::Name { name, port } => {
+                DialTarget::Name(NameCache::new(name.clone(), *port, Arc::new(SystemResolver)))
+            }
+        };
+        PeerDialer {
+            peer,
+            address,
+            target,
+            last_connected_address: Mutex::default(),
+            security,
+            log_throttle: LogThrottle::default(),
+        }
+    }
+
+    /// Where the latest successful [`dial`](Self::dial) has found the node.
+    pub fn last_connected_address(&self) -> Option<SocketAddr> {
+        *self.last_connected_address.lock()
     }
 
     /// Opens a new connection. With certificates, the other end has proved that it is the node meant. Whether it
@@ -41,7 +71,8 @@ impl PeerDialer {
     /// # Errors
     /// Why there is none. The caller bounds the time.
     pub async fn dial(&self) -> Result<(Channel, RemotePeer), ConnectError> {
-        let stream = TcpStream::connect(&self.address).await.map_err(ConnectError::new)?;
+        let stream = self.connect_tcp().await?;
+        let socket = stream.peer_addr().map_err(ConnectError::new)?;
         stream.set_nodelay(true).map_err(ConnectError::new)?;
         let connection = match &self.security {
             PeerSecurity::Loopback => {
@@ -56,11 +87,31 @@ impl PeerDialer {
                 .inspect_err(|error| self.log_failure(&error.message))?,
         };
         let remote = connection.remote().clone();
-        let channel = endpoint(&self.address)?
+        let channel = endpoint(&self.address.to_string())?
             .connect_with_connector(SingleUseConnector(Some(connection)))
             .await
             .map_err(|error| ConnectError::new(format_error_chain(&error)))?;
+        *self.last_connected_address.lock() = Some(socket);
         Ok((channel, remote))
+    }
+
+    async fn connect_tcp(&self) -> Result<TcpStream, ConnectError> {
+        let cache = match &self.target {
+            DialTarget::Ip(socket) => {
+                return TcpStream::connect(socket).await.map_err(ConnectError::new);
+            }
+            DialTarget::Name(cache) => cache,
+        };
+        let sockets =
+            cache.addresses().await.inspect_err(|error| self.log_failure(&error.message))?;
+        // All at once: the node listens at only one of them, and another one may not reply at all.
+        let attempts = sockets.into_iter().map(|socket| {
+            Box::pin(async move {
+                let connected = TcpStream::connect(socket).await;
+                connected.map_err(|error| ConnectError::new(format!("{}: {error}", socket.ip())))
+            })
+        });
+        select_ok(attempts).await.map(|(stream, _)| stream)
     }
 
     async fn connect_tls(
@@ -97,7 +148,7 @@ impl PeerDialer {
         if self.log_throttle.is_due((), reason) {
             tracing::warn!(
                 peer = self.peer,
-                address = self.address,
+                address = %self.address,
                 why = reason,
                 "cannot connect to a node"
             );

@@ -5,7 +5,8 @@
 //! means. The accepting node demands the name of the node that the handshake's first frame claims. Certificates are
 //! checked again when a node's own are replaced: a peer that is not trusted any more loses its streams.
 //!
-//! The simulator's transport hands over objects and needs no protection. There, this module does almost nothing.
+//! The simulator's transport hands over objects and needs no protection. There, this module does almost nothing, and
+//! never asks the host's resolver.
 
 #[cfg(not(madsim))]
 mod certificate_parcel;
@@ -19,6 +20,8 @@ mod dial;
 mod listen;
 #[cfg(not(madsim))]
 mod log_throttle;
+#[cfg(not(madsim))]
+mod name_cache;
 #[cfg(not(madsim))]
 mod peer_uid;
 #[cfg(not(madsim))]

@@ -10,17 +10,18 @@ use tonic::{Request, Status};
 
 use super::ConnectError;
 use super::PeerSecurity;
+use crate::peer_address::PeerAddress;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Opens the streams to one other node.
 pub struct PeerDialer {
-    address: String,
+    address: PeerAddress,
 }
 
 impl PeerDialer {
     /// Dials the node at that address.
-    pub fn new(_peer: u64, address: String, _security: PeerSecurity) -> PeerDialer {
+    pub fn new(_peer: u64, address: PeerAddress, _security: PeerSecurity) -> PeerDialer {
         PeerDialer { address }
     }
 
@@ -34,6 +35,11 @@ impl PeerDialer {
             .connect_timeout(CONNECT_TIMEOUT);
         let channel = endpoint.connect().await.map_err(ConnectError::new)?;
         Ok((channel, RemotePeer))
+    }
+
+    /// None: the simulated network resolves names by itself.
+    pub fn last_connected_address(&self) -> Option<SocketAddr> {
+        None
     }
 
     /// Explains the failure of a call on a new connection.

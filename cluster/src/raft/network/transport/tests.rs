@@ -115,7 +115,7 @@ impl TestPort {
     }
 
     fn dialer(&self, node: u64, security: PeerSecurity) -> PeerDialer {
-        PeerDialer::new(node, self.address.to_string(), security)
+        PeerDialer::new(node, crate::peer_address::PeerAddress::Ip(self.address), security)
     }
 
     /// Checks that a node with valid credentials is accepted.

@@ -1,9 +1,10 @@
 //! The section `[fence.agent]`: a fence agent of Pacemaker, and its parameters for each host.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+
+use holdfast_cluster::peer_address::PeerHost;
 
 use super::FenceCommand;
 use super::command::check_program;
@@ -32,9 +33,9 @@ pub struct FenceAgent {
     pub command: FenceCommand,
     /// A fenced host is turned on again.
     pub power_on: bool,
-    /// The parameters for each host, including those that all hosts share. The key is the address at which nodes reach
-    /// the host, because a replaced node has a new number.
-    pub hosts: BTreeMap<IpAddr, AgentParameters>,
+    /// The parameters for each host, including those that all hosts share. The key is the address or name by which
+    /// nodes reach the host, because a replaced node has a new number.
+    pub hosts: BTreeMap<PeerHost, AgentParameters>,
 }
 
 /// The parameters of an agent for one host. No name is in both maps.
@@ -132,12 +133,12 @@ fn agent_path(name: &str) -> Result<PathBuf, InvalidSetting> {
     check_program(&program).map(|()| program)
 }
 
-fn host_address(value: &ConfigValue<'_>) -> Result<IpAddr, InvalidSetting> {
+fn host_address(value: &ConfigValue<'_>) -> Result<PeerHost, InvalidSetting> {
     let text = value.text()?;
-    text.parse().map(|address: IpAddr| address.to_canonical()).map_err(|_| {
+    text.parse().map_err(|_| {
         invalid_setting!(
-            "\"{text}\" is not an IP address; write that of the host's cluster.listen without the \
-             port, such as \"192.0.2.1\""
+            "\"{text}\" is not an IP address or DNS name; write that of the host's cluster.listen \
+             without the port, such as \"192.0.2.1\""
         )
     })
 }
@@ -224,7 +225,7 @@ mod tests {
              {HOST}parameters = {{ ipport = 6_230 }}\nsecret_files = {{ username = \"/one\" }}\n"
         ));
         let Some(FenceMethod::Agent(agent)) = &config.fence.method else { panic!("{config:?}") };
-        let host = &agent.hosts[&"192.0.2.1".parse::<IpAddr>().unwrap()];
+        let host = &agent.hosts[&"192.0.2.1".parse::<PeerHost>().unwrap()];
         assert_eq!(host.names().collect::<Vec<_>>(), ["ipport", "lanplus", "password", "username"]);
         assert_eq!(host.values.values().collect::<Vec<_>>(), ["6230", "1"]);
         assert_eq!(host.secret_files["username"], Path::new("/one"));

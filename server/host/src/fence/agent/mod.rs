@@ -10,12 +10,12 @@ mod program;
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use async_trait::async_trait;
 use futures::future::join_all;
 use holdfast_cluster::command::{NodeIdentity, NodeIncarnation};
+use holdfast_cluster::peer_address::{PeerAddress, PeerHost};
 use holdfast_cluster::ports::FenceError;
 use holdfast_proto::types::NodeId;
 use parking_lot::Mutex;
@@ -31,8 +31,8 @@ use program::{AgentProgram, read_metadata};
 /// Fences nodes by turning their hosts off.
 pub(super) struct AgentFencer {
     command: FenceCommand,
-    /// The power switch of each configured host, by the address at which other nodes reach the host.
-    switches: BTreeMap<IpAddr, Arc<PowerSwitch>>,
+    /// The power switch of each configured host, by the address or name by which other nodes reach the host.
+    switches: BTreeMap<PeerHost, Arc<PowerSwitch>>,
     /// Set once the agent's metadata have shown that it is a power switch.
     switches_power: OnceCell<()>,
     context: FenceContext,
@@ -43,8 +43,8 @@ pub(super) struct AgentFencer {
 /// Progress of fencing one incarnation, in this process.
 struct PeerFenceState {
     incarnation: NodeIncarnation,
-    /// The address of the incarnation's host. `None` if the address that it declared cannot be parsed.
-    address: Option<IpAddr>,
+    /// `None` if the address that the incarnation declared cannot be parsed.
+    host: Option<PeerHost>,
     /// Number of calls of `fence` for the incarnation.
     attempts: u32,
     /// The host was confirmed to be off. It must not be turned off again, which would hit the node's next incarnation.
@@ -60,7 +60,7 @@ impl AgentFencer {
         let switches = agent.hosts.iter().map(|(address, parameters)| {
             let program =
                 AgentProgram { command: agent.command.clone(), parameters: parameters.clone() };
-            (*address, Arc::new(PowerSwitch::new(program, agent.power_on.then_some(delays))))
+            (address.clone(), Arc::new(PowerSwitch::new(program, agent.power_on.then_some(delays))))
         });
         let switches = switches.collect();
         AgentFencer {
@@ -85,7 +85,7 @@ impl AgentFencer {
     ) -> T {
         let new = || PeerFenceState {
             incarnation,
-            address: host_address(identity),
+            host: host_of(identity),
             attempts: 0,
             is_fenced: false,
         };
@@ -99,24 +99,22 @@ impl AgentFencer {
 
     /// Turns the incarnation's host off, and succeeds once the agent has confirmed that.
     async fn turn_off(&self, identity: &NodeIdentity) -> Result<(), FenceMethodError> {
-        let address = host_address(identity);
+        let Some(host) = host_of(identity) else {
+            return Err(FenceMethodError(missing_host_message(&identity.peer_address)));
+        };
         // This process could neither confirm that its own host is off nor turn it on again.
-        if identity.boot_id == self.context.process.boot_id || address == Some(self.own_address()) {
+        if identity.boot_id == self.context.process.boot_id || host == self.context.own_host {
             return Err(method_error!("a node does not turn its own host off"));
         }
-        match address.and_then(|address| self.switches.get(&address)) {
+        match self.switches.get(&host) {
             Some(switch) => {
                 // A node also runs with an agent that has failed the check.
                 let check = async || read_metadata(&self.command).await?.check_switches_power();
                 self.switches_power.get_or_try_init(check).await?;
                 switch.turn_off().await
             }
-            None => Err(FenceMethodError(missing_host_message(&identity.peer_address))),
+            None => Err(FenceMethodError(missing_host_message(&host))),
         }
-    }
-
-    fn own_address(&self) -> IpAddr {
-        self.context.own_address.to_canonical()
     }
 
     /// The problems of the settings that can be found without a request to a power controller.
@@ -125,9 +123,9 @@ impl AgentFencer {
         let metadata = read_metadata(&self.command).await?;
         metadata.check_switches_power()?;
         self.switches_power.get_or_init(async || ()).await;
-        let mut hosts: BTreeSet<IpAddr> =
-            self.peers.lock().values().filter_map(|peer| peer.address).collect();
-        hosts.insert(self.own_address());
+        let mut hosts: BTreeSet<PeerHost> =
+            self.peers.lock().values().filter_map(|peer| peer.host.clone()).collect();
+        hosts.insert(self.context.own_host.clone());
         hosts.retain(|host| !self.switches.contains_key(host));
         let mut problems: Vec<String> = hosts.iter().map(missing_host_message).collect();
         for (address, switch) in &self.switches {
@@ -141,7 +139,7 @@ impl AgentFencer {
 
     /// Queries the power state of every other host. A host often cannot reach its own controller, and never needs to.
     async fn controller_problems(&self) -> Vec<String> {
-        let others = self.switches.iter().filter(|(address, _)| **address != self.own_address());
+        let others = self.switches.iter().filter(|(address, _)| **address != self.context.own_host);
         let checks = others.map(|(address, switch)| async move {
             let problem = switch.program.power_state().await.err()?;
             Some(format!("host {address}: {problem}; check its parameters and its controller"))
@@ -201,9 +199,9 @@ impl MethodFencer for AgentFencer {
     }
 }
 
-fn host_address(identity: &NodeIdentity) -> Option<IpAddr> {
-    let address: SocketAddr = identity.peer_address.parse().ok()?;
-    Some(address.ip().to_canonical())
+/// A host with a name is never looked for by its IP address, which may have been another host's before.
+fn host_of(identity: &NodeIdentity) -> Option<PeerHost> {
+    PeerAddress::of(identity).map(|address| address.host())
 }
 
 fn missing_host_message(host: &impl std::fmt::Display) -> String {

@@ -64,7 +64,7 @@ impl TestSite {
         let host = |number: u8| {
             let values = BTreeMap::from([("plug".to_owned(), number.to_string())]);
             let secret_files = BTreeMap::from([("password".to_owned(), path("secret"))]);
-            (IpAddr::from([192, 0, 2, number]), AgentParameters { values, secret_files })
+            (PeerHost::Ip([192, 0, 2, number].into()), AgentParameters { values, secret_files })
         };
         let timeout = Duration::from_secs(60);
         let command = FenceCommand { program: path("agent"), arguments: Vec::new(), timeout };
@@ -73,8 +73,10 @@ impl TestSite {
     }
 
     fn fencer(&self) -> AgentFencer {
-        let context =
-            FenceContext { own_address: IpAddr::from([192, 0, 2, 1]), ..FenceContext::for_tests() };
+        let context = FenceContext {
+            own_host: PeerHost::Ip([192, 0, 2, 1].into()),
+            ..FenceContext::for_tests()
+        };
         let pause = Duration::ZERO;
         let delays =
             PowerOnDelays { after_proof: pause, after_failure: pause, between_attempts: pause };
@@ -108,6 +110,21 @@ impl TestSite {
 fn identity(host: u8) -> NodeIdentity {
     let peer_address = format!("192.0.2.{host}:14451");
     NodeIdentity { peer_address, boot_id: "elsewhere".to_owned(), ..NodeIdentity::default() }
+}
+
+#[tokio::test]
+async fn a_host_with_a_name_is_found_by_that_name_and_not_by_its_address() {
+    let mut site = TestSite::new();
+    let named = |host| NodeIdentity { dns_name: "host2".to_owned(), ..identity(host) };
+    let refused = site.fencer().fence(INCARNATION, &named(2)).await.unwrap_err();
+    assert!(refused.to_string().contains("no parameters for the host of host2"), "{refused}");
+    assert_eq!(site.actions(), "");
+
+    let parameters = site.agent.hosts.remove(&"192.0.2.2".parse().unwrap()).unwrap();
+    site.agent.hosts.insert("host2".parse().unwrap(), parameters);
+    let fencer = site.fencer();
+    fencer.fence(INCARNATION, &named(9)).await.unwrap();
+    site.await_actions("status off status on").await;
 }
 
 #[tokio::test]

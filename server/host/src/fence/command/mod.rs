@@ -157,6 +157,9 @@ impl CommandFencer {
         ];
         variables
             .extend(self.context.volume.map(|volume| ("HOLDFAST_VOLUME", volume.0.to_string())));
+        if !identity.dns_name.is_empty() {
+            variables.push(("HOLDFAST_DNS_NAME", identity.dns_name.clone()));
+        }
         variables
     }
 

@@ -4,6 +4,7 @@ use holdfast_proto::types::VolumeId;
 
 use crate::config::{FenceCommand, NodeConfig};
 use crate::fence::error::{FenceMethodError, method_error};
+use crate::own_address;
 use crate::program::{Termination, run};
 
 /// Runs the command for the node of `config`, on its own host.
@@ -16,13 +17,16 @@ pub async fn unfence(
     volume: VolumeId,
 ) -> Result<(), FenceMethodError> {
     command.check_program_for_root()?;
-    let environment = [
+    let address = own_address::of_node(config, None).map_err(|error| method_error!("{error}"))?;
+    let mut environment = vec![
         ("HOLDFAST_NODE", config.id.0.to_string()),
         ("HOLDFAST_NODE_NAME", config.name.clone()),
-        ("HOLDFAST_PEER_ADDRESS", config.peer_listen.to_string()),
+        ("HOLDFAST_PEER_ADDRESS", address.to_string()),
         ("HOLDFAST_VOLUME", volume.0.to_string()),
         ("HOLDFAST_TIMEOUT_SECONDS", command.timeout.as_secs().to_string()),
     ];
+    let name = config.peer_listen.dns_name();
+    environment.extend(name.map(|name| ("HOLDFAST_DNS_NAME", name.to_string())));
     match run(command, &environment).await {
         (Termination::Exited(0), _) => Ok(()),
         (termination, output) => {
