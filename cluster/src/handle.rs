@@ -29,7 +29,7 @@ pub enum SubmitError {
     #[error("the cluster did not reply in time: whether the command was carried out is unknown")]
     Unknown,
     /// This node is fenced, leaving or shutting down: its commands are refused.
-    #[error("this node's incarnation has ended")]
+    #[error("this node has left the cluster or was fenced, and must restart")]
     Ended,
 }
 

@@ -3,6 +3,8 @@
 //! The membership in the log decides which nodes are members, what their addresses are, and which of them vote. The
 //! settings name only the members with which a cluster begins.
 
+use std::fmt;
+
 use holdfast_proto::types::NodeId;
 
 /// The most members of a cluster.
@@ -31,6 +33,18 @@ pub enum MemberChange {
     Remove { node: NodeId },
     /// Replaces `old` by `new` in one step, once `new` has the log.
     Replace { old: NodeId, new: NodeId, address: String },
+}
+
+impl fmt::Display for MemberChange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            MemberChange::Add { node, address } => write!(f, "adding node {} at {address}", node.0),
+            MemberChange::Remove { node } => write!(f, "removing node {}", node.0),
+            MemberChange::Replace { old, new, address } => {
+                write!(f, "replacing node {} with node {} at {address}", old.0, new.0)
+            }
+        }
+    }
 }
 
 /// The progress of a change. The texts are for administrators.

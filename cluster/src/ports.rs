@@ -62,10 +62,10 @@ impl StorageCheck for NoStorage {
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum FenceError {
     /// The fencer has no way to reach that incarnation (another host, no command configured).
-    #[error("this node cannot fence {0:?}: {1}")]
+    #[error("this node cannot fence node {node}: {1}", node = .0.node.0)]
     Unsupported(NodeIncarnation, String),
     /// The fencer has tried, and cannot tell whether the incarnation has ended.
-    #[error("fencing of {0:?} brought no proof: {1}")]
+    #[error("fencing node {node} has failed: {1}", node = .0.node.0)]
     NoProof(NodeIncarnation, String),
 }
 

@@ -140,7 +140,7 @@ def live(container, package):
     said("an update restarts the mount helper, and ends although the node cannot serve")
 
     container.run("systemctl stop holdfast")
-    if container.property("Result") != "success" or "ended in order" not in container.run("journalctl -u holdfast").stdout:
+    if container.property("Result") != "success" or "stopped cleanly" not in container.run("journalctl -u holdfast").stdout:
         raise AssertionError(container.run("systemctl status holdfast", check=False).stdout)
     container.run("dpkg --purge holdfast")
     if container.run("systemctl cat holdfast", check=False).returncode == 0:

@@ -128,7 +128,7 @@ class StorageHost:
 
 def check_orderly_stop(host):
     host.send_signal(signal.SIGTERM)
-    until("the node has ended", lambda: host.has_logged("ended in order"), LIMIT)
+    until("the node has ended", lambda: host.has_logged("stopped cleanly"), LIMIT)
     time.sleep(TIMEOUT_SECONDS + 2)
     if host.was_reset() or not host.has_logged("device is disarmed"):
         raise AssertionError("an orderly stop has not disarmed the device")

@@ -45,7 +45,7 @@ impl LogHealth {
                     .to_owned(),
             ),
             None if self.stalled.load(Ordering::Acquire) => Some(
-                "this process stands still more than half of the time: this node leads only if no \
+                "this process is stalled more than half of the time: this node leads only if no \
                  other can"
                     .to_owned(),
             ),

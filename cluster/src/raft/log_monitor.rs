@@ -110,7 +110,7 @@ impl LogMonitor {
             if round.is_multiple_of(SPACE_CHECKS_PER_SAVE)
                 && let Err(error) = self.identities.save_log_ends().await
             {
-                tracing::warn!(%error, "cannot save how far the logs of the other nodes reach");
+                tracing::warn!(%error, "cannot record the replication progress of the other nodes: check the disk of the data directory");
             }
             shared_ticks::sleep(SPACE_CHECK_INTERVAL).await;
         }

@@ -212,7 +212,7 @@ impl ClusterMember {
     /// Closes the node if Raft stops by itself.
     pub(super) async fn watch_raft(self: Arc<Self>) {
         let reason = self.halted().await;
-        tracing::error!(why = reason, "the Raft log or Raft itself has failed: this node stops");
+        tracing::error!(why = reason, "replication has failed: this node stops");
         self.submitter.lease.set_connected(false);
         self.fencing.close();
         self.tasks.close();

@@ -65,7 +65,7 @@ pub(super) fn start(
 
 fn log_opened(index: &LogIndex) {
     let state = index.state();
-    tracing::info!(
+    tracing::debug!(
         ?state.vote, ?state.purged, ?state.last, ?state.committed,
         "opened the Raft log"
     );
@@ -165,7 +165,7 @@ impl WalFlusher {
         let mut guard = FlusherGuard { shared: shared.clone(), exited_cleanly: false };
         let mut end = WalError::Closed;
         if let Err(failure) = self.write_until_closed(&shared).await {
-            tracing::error!(%failure, "the Raft log has failed: this process has to end");
+            tracing::error!(%failure, "the Raft log has failed: this process must exit");
             shared.fail(failure.clone());
             end = failure;
         }

@@ -103,7 +103,7 @@ fn set_and_log(state: &mut Option<String>, reason: Option<String>, what: &str) {
             why = reason,
             "{what}: new opens, locks and settings are refused until there is free space"
         ),
-        (Some(_), None) => tracing::info!("solved: {what}"),
+        (Some(_), None) => tracing::info!("no longer the case: {what}"),
         _ => {}
     }
     *state = reason;

@@ -94,7 +94,7 @@ pub(super) async fn confirm_fenced(cluster: &dyn Cluster, node: NodeId) -> Resul
     let incarnation = record.node_incarnation(node);
     let proof = FenceProof::Command { exit_status: 0 };
     tracing::warn!(
-        ?incarnation,
+        node = incarnation.node.0,
         "an administrator confirms that this node can no longer write to the storage"
     );
     match cluster.submit(Command::FenceNode { incarnation, proof, volumes: Vec::new() }).await {

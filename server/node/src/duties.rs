@@ -262,7 +262,7 @@ async fn remove_by_path(node: Arc<Node>, volume: VolumeId, location: FileLocatio
 async fn record_end(node: &Node, duty: DutyId, done: bool) {
     let command = Command::EndDuty { duty, done };
     if submit_until_decided(node, command, "the end of a storage operation").await.is_none() {
-        warn!(?duty, "this incarnation has ended: another node has to finish a storage operation");
+        warn!(?duty, "this node is stopping: another node has to finish a storage operation");
     }
 }
 

@@ -67,7 +67,7 @@ impl ServingIncarnation {
         } else {
             sometimes!("node_ends_before_it_has_drained");
             tracing::warn!(
-                "not everything has drained; the others will have to see this process end"
+                "some operations have not finished: the other nodes will fence this one"
             );
         }
         member.shutdown().await;

@@ -113,7 +113,7 @@ pub async fn run(
         ended = &mut admin => return Err(admin_exit_error(ended)),
         started = cluster_thread.start_node(cluster_config, ports, view) => started?,
     };
-    tracing::info!(incarnation = started.node.incarnation().number.0, "joined");
+    tracing::debug!(incarnation = started.node.incarnation().number.0, "joined");
     // The join has proven that this node's earlier incarnations have ended, so no other node needs
     // their lock files.
     resources.incarnation_lock.remove_earlier_locks(&resources.data_directory)?;
@@ -197,7 +197,7 @@ fn cluster_config(
     snapshots: raft::SnapshotConfig,
 ) -> raft::MemberConfig {
     if !config.delegation {
-        tracing::info!("cluster.delegation is off: every open of this node takes a log entry");
+        tracing::info!("cluster.delegation is off: every open on this node waits for a quorum");
     }
     raft::MemberConfig {
         node: config.id,
@@ -279,7 +279,9 @@ impl JoinedProcess<'_> {
         node.audit.set_directory(self.config.data_directory.join(audit::DIRECTORY));
         node.set_host_users(Arc::new(NameService::default()));
         if self.config.allow_faults {
-            tracing::warn!("administrators may let this node fail (testing.allow_faults)");
+            tracing::warn!(
+                "administrators may inject faults into this node (testing.allow_faults)"
+            );
             let fence_log = self.fence_log.clone();
             node.allow_faults(Arc::new(ProcessFaultInjector { fence_log }));
         }

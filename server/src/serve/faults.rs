@@ -74,7 +74,7 @@ fn freeze(duration: Duration) -> std::io::Result<()> {
         .spawn()?;
     std::thread::Builder::new().name("thaw".to_owned()).spawn(move || match child.wait() {
         Ok(status) if status.success() => tracing::warn!("this process continues"),
-        ended => tracing::error!(?ended, "this process was not frozen as it should be"),
+        ended => tracing::error!(?ended, "cannot freeze this process"),
     })?;
     Ok(())
 }

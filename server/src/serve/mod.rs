@@ -166,9 +166,9 @@ async fn serve(config: NodeConfig, snapshots: SnapshotConfig) -> anyhow::Result<
         (result, _) => result,
     };
     match &result {
-        Ok(ShutdownReason::Requested) => tracing::info!("ended in order"),
-        Ok(ShutdownReason::StorageLost) => tracing::info!("restarts to wait for its storage"),
-        Err(error) => tracing::error!(%error, "ended"),
+        Ok(ShutdownReason::Requested) => tracing::info!("stopped cleanly"),
+        Ok(ShutdownReason::StorageLost) => tracing::info!("restarting to wait for the storage"),
+        Err(error) => tracing::error!(%error, "stopped with an error"),
     }
     result
 }

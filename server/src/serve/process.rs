@@ -54,12 +54,12 @@ pub fn raise_descriptor_limit() -> DescriptorLimits {
     let limit = getrlimit(Resource::Nofile);
     let raised = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
     if let Err(error) = raised {
-        tracing::warn!(%error, "the limit of descriptors cannot be raised");
+        tracing::warn!(%error, "cannot raise the limit of file descriptors");
     }
     let all = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     let all = usize::try_from(all).unwrap_or(usize::MAX);
     let opens = all / 2;
-    tracing::info!(all, opens, "descriptors");
+    tracing::info!(total = all, for_open_files = opens, "limit of file descriptors");
     DescriptorLimits { opens, opens_and_connections: all - all / 8 }
 }
 

@@ -91,11 +91,12 @@ impl MemberChangeExecutor {
     async fn execute_step(&self, change: MemberChange) -> StepResult {
         // A leader's reply must consider everything that was committed before it led.
         if self.submitter.read_index(CHANGE_TIMEOUT).await.is_err() {
-            return Ok(in_progress("no quorum follows the leader at the moment"));
+            return Ok(in_progress("the cluster has no quorum at the moment"));
         }
         let plan = self.view(added_node(&change)).plan(&change);
         if !matches!(plan, MembershipAction::Report(_)) {
-            tracing::info!(?change, ?plan, "changing the members of the cluster");
+            tracing::info!("changing the members of the cluster: {change}");
+            tracing::debug!(?plan, "the next step of the change");
         }
         match plan {
             MembershipAction::Report(step) => Ok(step),
@@ -312,8 +313,8 @@ fn in_progress(text: &str) -> MemberChangeStatus {
 /// The refusal to remove a node that is not known to have ended.
 fn not_proven_ended(node: NodeId) -> MemberChangeStatus {
     MemberChangeStatus::Refused(format!(
-        "node {0} does not answer, and nothing proves that it has ended: stop it, or have it \
-         fenced (`holdfast node fence {0} --yes`)",
+        "node {0} does not respond, and may still be running: stop it, or fence it \
+         (`holdfast node fence {0} --yes`)",
         node.0
     ))
 }

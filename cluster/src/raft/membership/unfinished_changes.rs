@@ -43,9 +43,12 @@ pub async fn finish_unfinished_changes(executor: Arc<MemberChangeExecutor>) {
             None => continue,
         };
         match finished {
-            Ok(()) => tracing::info!(?removed, "finished an interrupted membership change"),
+            Ok(()) => tracing::info!(
+                removed = removed.map(|node| node.0),
+                "finished an interrupted membership change"
+            ),
             Err(status) => {
-                tracing::warn!(?status, "cannot finish an interrupted membership change yet")
+                tracing::warn!(why = ?status, "cannot finish an interrupted membership change yet")
             }
         }
     }

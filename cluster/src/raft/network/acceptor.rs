@@ -171,7 +171,9 @@ impl IncomingStream {
         };
         let peer = hello.from;
         if let Err(refusal) = self.check_hello(&hello) {
-            tracing::warn!(from = peer, ?refusal, "refused the connection of a node");
+            if let FrameBody::Failed(why) | FrameBody::TurnedAway(why) = &refusal {
+                tracing::warn!(from = peer, why, "refused the connection of a node");
+            }
             return self.replies.reply(0, refusal);
         }
         if let Err(error) = self.identities.check(peer, &hello.folder, hello.log.as_ref()).await {

@@ -291,7 +291,7 @@ impl PeerLink {
     async fn connect(&self) -> Result<EstablishedStream, ConnectError> {
         timeout(CONNECT_TIMEOUT, self.handshake())
             .await
-            .unwrap_or_else(|_| Err(ConnectError::new("no connection in time")))
+            .unwrap_or_else(|_| Err(ConnectError::new("the connection timed out")))
     }
 
     /// Returns what the node at the other end reports about itself, and closes the stream.
@@ -349,7 +349,7 @@ impl PeerLink {
                 tracing::error!(
                     peer = self.peer,
                     why = reason,
-                    "another node refuses this node for good"
+                    "another node refuses this node permanently"
                 );
                 self.identities.record_rejection(reason.clone());
                 Err(ConnectError::new(reason))
@@ -412,7 +412,7 @@ impl PeerLink {
                 packet = inbound.message() => packet,
                 () = self.reset.notified() => {
                     if self.state.lock().reset_requested {
-                        return "no message in time".to_owned();
+                        return "the node has stopped responding".to_owned();
                     }
                     continue;
                 }

@@ -110,7 +110,7 @@ async fn call(
     body: FrameBody,
     limit: Duration,
 ) -> Result<pb::Answer, LinkError> {
-    let link = links.get(to).ok_or(LinkError::Unreachable(to, "it is no member".to_owned()))?;
+    let link = links.get(to).ok_or(LinkError::Unreachable(to, "it is not a member".to_owned()))?;
     match link.call(body, limit).await? {
         FrameBody::Answer(reply) => Ok(reply),
         _ => Err(LinkError::UnexpectedReply(to)),

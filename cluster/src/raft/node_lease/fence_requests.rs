@@ -69,8 +69,8 @@ impl FenceRequests {
                     accepted.insert(*incarnation);
                 } else {
                     tracing::warn!(
-                        ?incarnation,
-                        "not fencing a node that holds up others: no majority would be left"
+                        node = incarnation.node.0,
+                        "a node blocks others, but is not fenced because the cluster would lose its quorum"
                     );
                 }
                 leaves_majority

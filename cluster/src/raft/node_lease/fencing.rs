@@ -162,7 +162,7 @@ impl FencingService {
         identity: NodeIdentity,
     ) {
         self.fencer.wait_for_exit(incarnation, &identity).await;
-        tracing::warn!(?incarnation, "the process of a node has ended");
+        tracing::warn!(node = incarnation.node.0, "the process of a node has exited");
         self.fence_all_groups(incarnation, identity, FenceTrigger::ProcessExited).await;
     }
 
@@ -330,12 +330,13 @@ impl FencingService {
             let command = Command::FenceNode { incarnation, proof, volumes };
             match self.submitter.submit(command, SUBMIT_TIMEOUT).await {
                 Ok(outcome) => {
-                    tracing::warn!(
-                        ?incarnation,
-                        ?outcome,
-                        "submitted the proof that a node is fenced"
-                    );
-                    return outcome == Outcome::Done;
+                    let node = incarnation.node.0;
+                    if outcome == Outcome::Done {
+                        tracing::warn!(node, "the cluster has recorded that a node is fenced");
+                        return true;
+                    }
+                    tracing::warn!(node, why = ?outcome, "the cluster has not accepted the fencing of a node");
+                    return false;
                 }
                 Err(SubmitError::Unknown) => {}
                 Err(SubmitError::Ended) => return true,

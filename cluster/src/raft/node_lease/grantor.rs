@@ -18,6 +18,7 @@ use super::progress::ApplyRequirement;
 use super::timing::{RENEWAL_INTERVAL, SUSPECT_AFTER};
 use crate::command::{Command, NodeIncarnation};
 use crate::handle::NODE_LEASE_LENGTH;
+use crate::outcome::Outcome;
 use crate::planted::{self, PlantedBug};
 use crate::ports::Clock;
 use crate::raft::incarnations;
@@ -137,9 +138,8 @@ impl LeaseGrantor {
                 match all_fencers_gone {
                     true => {
                         tracing::warn!(
-                            ?incarnation,
-                            "the nodes that were fencing a node are gone: the fenced node has to \
-                             restart"
+                            node = incarnation.node.0,
+                            "a node must restart: it may be partly fenced, and the nodes that were fencing it are gone"
                         );
                         RenewalVerdict::Ended
                     }
@@ -165,13 +165,12 @@ impl LeaseGrantor {
             true if term_state.lagging.insert(incarnation) => {
                 sometimes!("renews_but_does_not_follow_the_log");
                 tracing::warn!(
-                    ?incarnation,
-                    applied,
-                    "a node renews its lease but does not apply the log"
+                    node = incarnation.node.0,
+                    "a node is running but does not keep up with the cluster, and will be fenced unless it recovers. Check its disk and its network"
                 );
             }
             false if term_state.lagging.remove(&incarnation) => {
-                tracing::info!(?incarnation, "a node applies the log again");
+                tracing::info!(node = incarnation.node.0, "a node keeps up with the cluster again");
             }
             _ => {}
         }
@@ -280,9 +279,8 @@ impl LeaseGrantor {
         for incarnation in accepted {
             sometimes!("renews_and_is_to_be_fenced_all_the_same");
             tracing::warn!(
-                ?incarnation,
-                "fencing a node although it renews its lease: it holds up other nodes, or an \
-                 administrator asked for it"
+                node = incarnation.node.0,
+                "fencing a running node: it blocks other nodes, or an administrator has requested it"
             );
         }
     }
@@ -317,7 +315,13 @@ impl LeaseGrantor {
         task::spawn(async move {
             let command = Command::ClearSuspicion { incarnation };
             let outcome = grantor.submitter.submit(command, SUBMIT_TIMEOUT).await;
-            tracing::info!(?incarnation, ?outcome, "a suspected node renews its lease again");
+            tracing::debug!(?incarnation, ?outcome, "submitted the end of a suspicion");
+            if matches!(outcome, Ok(Outcome::Done)) {
+                tracing::info!(
+                    node = incarnation.node.0,
+                    "a node responds again, and need not be fenced"
+                );
+            }
             grantor.term_state.lock().clearing_suspicion.remove(&incarnation);
         });
     }
@@ -352,7 +356,6 @@ mod tests {
 
     use super::*;
     use crate::command::{FenceProof, NodeIdentity, SubmitId};
-    use crate::outcome::Outcome;
     use crate::state::CommandEntry;
 
     /// The incarnation of a node that joined at the index that is its number.

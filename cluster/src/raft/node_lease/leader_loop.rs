@@ -162,7 +162,7 @@ impl LeaderLoop {
             return self.grantor.postpone_suspicions_by(without_quorum);
         }
         sometimes!("leader_is_followed_again");
-        tracing::info!(?without_quorum, "a quorum follows this leader again");
+        tracing::info!(?without_quorum, "the cluster has a quorum again");
         self.grantor.postpone_suspicions_until(now + SUSPECT_AFTER);
     }
 
@@ -177,8 +177,11 @@ impl LeaderLoop {
         let in_flight = self.in_flight.clone();
         let command = self.bootstrap_command.clone();
         task::spawn(async move {
-            let outcome = submitter.submit(command, SUBMIT_TIMEOUT).await;
-            tracing::info!(?outcome, "bootstrapped the cluster");
+            let submitted = submitter.submit(command, SUBMIT_TIMEOUT).await;
+            match submitted {
+                Ok(Outcome::Done) => tracing::info!("created the cluster"),
+                outcome => tracing::debug!(?outcome, "the cluster is not bootstrapped yet"),
+            }
             in_flight.bootstrap.store(false, Ordering::Release);
         });
     }
@@ -211,11 +214,12 @@ impl LeaderLoop {
             let outcome =
                 submitter.submit(Command::ActivateVersion { version }, SUBMIT_TIMEOUT).await;
             sometimes!("another_version_begins", matches!(outcome, Ok(Outcome::Done)));
-            tracing::info!(
-                version,
-                ?outcome,
-                "submitted the switch to a version of the state machine that all members support"
-            );
+            match outcome {
+                Ok(Outcome::Done) => {
+                    tracing::info!(version, "enabled the features that all nodes now support")
+                }
+                outcome => tracing::debug!(version, ?outcome, "the version is not active yet"),
+            }
             in_flight.version_upgrade.store(false, Ordering::Release);
         });
     }
@@ -318,7 +322,12 @@ impl LeaderLoop {
         task::spawn(async move {
             let command = Command::SuspectNode { incarnation, fencer };
             let outcome = submitter.submit(command, FENCER_TIMEOUT).await;
-            tracing::warn!(?incarnation, %fencer, ?outcome, "suspecting a node: it has to be fenced");
+            tracing::debug!(?incarnation, %fencer, ?outcome, "submitted a suspicion");
+            tracing::warn!(
+                node = incarnation.node.0,
+                fenced_by = fencer.0,
+                "a node is considered lost: requesting its fencing"
+            );
         });
     }
 }

@@ -78,8 +78,7 @@ impl LeaseRenewer {
             }
             RenewalVerdict::Ended => {
                 tracing::error!(
-                    incarnation = ?self.incarnation,
-                    "this incarnation was fenced, or its fencer is gone: the node has to restart"
+                    "the cluster has fenced this node, or has begun to: it must restart"
                 );
                 lease.set_fenced();
                 lease.set_connected(false);

@@ -11,6 +11,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use crate::command::{Command, FenceProof, NodeIncarnation};
+use crate::outcome::Outcome;
 use crate::raft::submit::submitter::CommandSubmitter;
 use crate::state::ClusterState;
 use crate::task;
@@ -43,11 +44,10 @@ impl TimedFencing {
             let proof = FenceProof::LeaseExpired;
             let volumes = Vec::new();
             let command = Command::FenceNode { incarnation, proof, volumes };
-            if let Ok(outcome) = submitter.submit(command, SUBMIT_TIMEOUT).await {
+            if let Ok(Outcome::Done) = submitter.submit(command, SUBMIT_TIMEOUT).await {
                 tracing::warn!(
-                    ?incarnation,
-                    ?outcome,
-                    "fenced a node by time alone: its lease is over"
+                    node = incarnation.node.0,
+                    "a node counts as fenced because its lease has expired (timed fencing)"
                 );
             }
             this.in_flight.lock().remove(&incarnation);

@@ -23,9 +23,8 @@ pub enum StartError {
     )]
     LogMissing(Guid),
     #[error(
-        "the log begins after entry {purged}, but the saved snapshot ends with entry {covered}: \
-         the entries between them are lost. Check the disk and replace this node: it comes back \
-         with an empty data directory and under a new id"
+        "the data directory is damaged: the {} log entries between its snapshot and its log are \
+         lost. Check the disk, and replace this node (`holdfast node replace`)", purged.saturating_sub(*covered)
     )]
     SnapshotMissing { purged: u64, covered: u64 },
     #[error(transparent)]
@@ -49,7 +48,7 @@ pub enum StartError {
          already, or a copy of it runs: never copy a data directory"
     )]
     Serve(SocketAddr, String),
-    #[error("Raft does not run: {0}")]
+    #[error("the replication of the cluster's state has stopped: {0}")]
     Raft(String),
     #[error("the cluster refuses this node: {0}")]
     Rejected(String),

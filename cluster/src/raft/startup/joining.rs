@@ -82,7 +82,7 @@ impl MemberStartup {
         }
         let node = self.config.node;
         if self.is_arbiter() {
-            tracing::info!(%node, "this node votes as an arbiter");
+            tracing::info!(node = node.0, "this node votes as an arbiter");
             return Ok((NodeIncarnation { node, number: Incarnation(0) }, 0));
         }
         if replica.state().is_removed(node) {
@@ -99,7 +99,7 @@ impl MemberStartup {
         loop {
             match services.submitter.submit_as(id, command.clone(), JOIN_TIMEOUT).await {
                 Ok(Outcome::Joined { incarnation: number, session_prefix }) => {
-                    tracing::info!(%node, incarnation = %number, "this node has joined the cluster");
+                    tracing::info!(node = node.0, "this node has joined the cluster");
                     return Ok((NodeIncarnation { node, number }, session_prefix));
                 }
                 // This process holds the data directory. That does not show what the storage still has to carry out for
@@ -125,10 +125,9 @@ impl MemberStartup {
                         "unexpected outcome of the join: {other:?}"
                     )));
                 }
-                Err(SubmitError::Unknown) => tracing::info!(
-                    %node,
-                    "no quorum yet: this node continues to join"
-                ),
+                Err(SubmitError::Unknown) => {
+                    tracing::info!("waiting for a quorum to join the cluster")
+                }
                 Err(SubmitError::Ended) => return Err(StartError::Closed),
             }
         }
@@ -175,14 +174,10 @@ impl MemberStartup {
                 Ok(()) if started_at.elapsed() < CAUGHT_UP_READ_TIME_MAX => return Ok(()),
                 Ok(()) => tracing::info!(
                     took = ?started_at.elapsed(),
-                    "this node has caught up with the log"
+                    "this node has caught up with the cluster"
                 ),
                 Err(SubmitError::Unknown) => {
-                    let applied = services.submitter.replica.applied_index();
-                    tracing::info!(
-                        applied,
-                        "no quorum yet, or this node is still far behind the log"
-                    );
+                    tracing::info!("waiting for a quorum, or still catching up with the cluster")
                 }
                 Err(SubmitError::Ended) => return Err(StartError::Closed),
             }
@@ -229,7 +224,7 @@ impl MemberStartup {
     ) -> FenceProof {
         let node = self.config.node;
         let replica = &services.submitter.replica;
-        tracing::info!(%node, "waiting until this node's earlier incarnation is fenced");
+        tracing::info!(node = node.0, "waiting until this node's previous process is fenced");
         let peers_timeout = match services.member_changes.roster.members().len() {
             0 | 1 => Duration::ZERO,
             _ => FENCE_BY_PEERS_TIMEOUT,
@@ -328,8 +323,7 @@ impl MemberStartup {
                 Err(error) => {
                     tracing::warn!(
                         %error,
-                        "cannot fence this node's earlier incarnation yet: the node joins after \
-                         that"
+                        "cannot fence this node's previous process yet: the node joins once that succeeds"
                     );
                 }
             }
@@ -346,7 +340,7 @@ impl MemberStartup {
     ) {
         let command = Command::FenceNode { incarnation, proof, volumes };
         let outcome = services.submitter.submit_as(self.join_id(), command, JOIN_TIMEOUT).await;
-        tracing::info!(
+        tracing::debug!(
             ?incarnation,
             ?outcome,
             "submitted a proof that this node's earlier incarnation has ended"
@@ -357,7 +351,6 @@ impl MemberStartup {
 /// The message about a node whose program is older than the others'.
 fn version_too_old_message(node: NodeId) -> String {
     format!(
-        "the other nodes run a newer Holdfast, and use functions that node {node} does not have: \
-         update its program, too"
+        "the other nodes run a newer Holdfast, and use features that node {node} does not have: update Holdfast on its host"
     )
 }

@@ -37,7 +37,7 @@ impl MemberStartup {
         // A state that is current once is enough. Clients wait for what follows.
         while let Err(error) = services.submitter.read_index(READ_TIMEOUT).await {
             match error {
-                SubmitError::Unknown => tracing::info!("no quorum yet"),
+                SubmitError::Unknown => tracing::info!("waiting for a quorum to join the cluster"),
                 SubmitError::Ended => return Err(StartError::Closed),
             }
         }

@@ -40,11 +40,11 @@ pub enum RecoveryError {
     State(#[from] EncodingError),
     #[error("entries of the log are missing before entry {0}: the data directory is damaged")]
     MissingEntries(u64),
-    #[error("node {0} has no part in the files of its cluster: it is an arbiter, or never joined")]
+    #[error("node {0} cannot recover the cluster: it is an arbiter, or has never joined")]
     NoServer(NodeId),
     #[error("node {0} is the only member already: there is nothing to recover. Start it")]
     OnlyMember(NodeId),
-    #[error("the state refuses to go on without the other nodes: {0}")]
+    #[error("the other nodes cannot be removed: {0}")]
     Refused(String),
 }
 

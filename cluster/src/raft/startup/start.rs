@@ -167,7 +167,7 @@ impl MemberStartup {
                 {
                     tracing::warn!(
                         address = %self.own_address,
-                        "waiting until this host has the address of this node"
+                        "waiting until this host has the address in cluster.listen"
                     );
                     sleep(ADDRESS_POLL_INTERVAL).await;
                 }

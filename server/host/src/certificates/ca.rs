@@ -322,7 +322,7 @@ mod tests {
         good(1).unwrap();
         // A node that did not get a new certificate gets an error.
         second.install_trust_bundle(&certificates(2)).unwrap();
-        assert!(good(2).unwrap_err().to_string().contains("no authority that is trusted"));
+        assert!(good(2).unwrap_err().to_string().contains("not from a trusted authority"));
     }
 
     #[test]

@@ -94,7 +94,7 @@ impl FenceHistory {
     pub(super) fn record_check_result(&self, problems: Vec<String>) {
         let previous = std::mem::replace(&mut *self.problems.lock(), problems.clone());
         for problem in problems.iter().filter(|problem| !previous.contains(problem)) {
-            tracing::error!("this node could not fence another one: {problem}");
+            tracing::error!("this node would be unable to fence another one: {problem}");
         }
         if problems.is_empty() && !previous.is_empty() {
             tracing::info!("this node can fence other nodes again");

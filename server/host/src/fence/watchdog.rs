@@ -31,7 +31,7 @@ const _: () = assert!(
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum TerminationReason {
     /// The cluster has a proof that this incarnation ended, or will have one soon.
-    #[error("this incarnation was fenced")]
+    #[error("this node was fenced")]
     Fenced,
     /// Storage operations are still in flight 1 s after the lease ended, in a cluster with timed volumes.
     #[error("storage operations have not drained since the node lease ended")]

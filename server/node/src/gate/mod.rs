@@ -70,7 +70,7 @@ pub enum GateError {
     #[error("the open is closed")]
     Closed,
     /// This node's incarnation has ended.
-    #[error("this node's incarnation has ended")]
+    #[error("this node is stopping, or was fenced")]
     Ended,
     /// A byte-range lock of another open covers the bytes.
     #[error("the bytes are locked by another open")]

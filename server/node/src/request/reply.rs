@@ -134,7 +134,7 @@ impl From<SubmitError> for RequestFailure {
         match error {
             SubmitError::Unknown => RequestFailure::NotReady,
             SubmitError::Ended => {
-                RequestFailure::Disconnect("this incarnation of the node has ended")
+                RequestFailure::Disconnect("this node is stopping, or was fenced")
             }
         }
     }
@@ -147,9 +147,7 @@ impl From<GateError> for RequestFailure {
             GateError::Closed => NtStatus::FILE_CLOSED.into(),
             // The open was taken over during the request. The node that owns it now responds.
             GateError::Lost => RequestFailure::Disconnect("another node serves the open now"),
-            GateError::Ended => {
-                RequestFailure::Disconnect("this incarnation of the node has ended")
-            }
+            GateError::Ended => RequestFailure::Disconnect("this node is stopping, or was fenced"),
             // Operations that enter through `begin_io` break the leases and try again. Here nothing
             // has broken them.
             GateError::MustBreak => NtStatus::FILE_NOT_AVAILABLE.into(),

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use holdfast_cluster::effect::{Effect, EffectId};
 use holdfast_cluster::task;
-use tracing::info;
+use tracing::debug;
 
 use crate::{Node, duties, lost_names};
 
@@ -20,7 +20,7 @@ pub fn start(node: &Arc<Node>, id: EffectId, effect: Effect) {
             task::spawn(async move { node.break_sender.deliver(&node, notification).await });
         }
         Effect::RunDuty { to, duty } if to == incarnation.node => {
-            info!(
+            debug!(
                 index = id.index, duty = ?duty.id,
                 "taking over a storage operation of another node"
             );

@@ -507,7 +507,7 @@ impl CompoundRunner {
             }
             RequestFailure::Fenced => {
                 self.node.mark_fenced_by_storage();
-                self.connection.close("the storage refuses this incarnation of the node");
+                self.connection.close("the storage refuses this node, because it was fenced");
                 None
             }
             // No status makes every client try again: many take it for an error of the file.

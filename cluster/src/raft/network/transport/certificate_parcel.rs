@@ -67,7 +67,10 @@ pub async fn fetch_parcel(address: SocketAddr, id: &ParcelId) -> io::Result<Opti
         stream.write_all(id).await?;
         let length = stream.read_u32().await?;
         if length > PARCEL_MAX {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "this is no parcel"));
+            return Err(io::Error::new(
+                io::ErrorKind::InvalidData,
+                "the reply is not that of a Holdfast node",
+            ));
         }
         let mut content = vec![0; length as usize];
         stream.read_exact(&mut content).await?;

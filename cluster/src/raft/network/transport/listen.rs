@@ -111,7 +111,7 @@ impl ConnectionAcceptor {
                         Ok(connection) => return connection,
                         Err(HandshakeAbort::ClosedByPeer) => {}
                         Err(HandshakeAbort::ParcelServed) => {
-                            tracing::info!(%address, "handed out a certificate for a token");
+                            tracing::info!(%address, "a new node has fetched its certificate with a token");
                         }
                         Err(HandshakeAbort::Refused(reason)) => self.log_refusal(address, &reason),
                     }
@@ -155,7 +155,7 @@ impl ConnectionAcceptor {
 
     fn log_refusal(&self, address: IpAddr, reason: &str) {
         if self.log_throttle.is_due(address, reason) {
-            tracing::warn!(%address, why = reason, "refused a connection to the nodes' port");
+            tracing::warn!(%address, why = reason, "refused a connection to cluster.listen");
         }
     }
 }

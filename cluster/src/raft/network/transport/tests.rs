@@ -204,12 +204,12 @@ async fn a_foreign_authority_is_refused_by_both_ends() {
         .await
         .expect_err("a foreign server")
         .message;
-    assert!(reason.contains("no authority that is trusted here"), "{reason}");
+    assert!(reason.contains("not from a trusted authority"), "{reason}");
     // A client that trusts the port, but shows a certificate that the port does not trust.
     let received = refused_by(&port, raw_client(&ca, Some(&foreign.issue(2)))).await;
     assert!(received.contains("alert") || received.contains("closed"), "{received}");
-    log.wait_for_warning("no authority that is trusted here").await;
-    log.wait_for_warning("refused a connection to the nodes' port").await;
+    log.wait_for_warning("not from a trusted authority").await;
+    log.wait_for_warning("refused a connection to cluster.listen").await;
     port.assert_accepted_none();
     port.assert_accepts(1, with_certificates(&ca, 2)).await;
 }
@@ -317,7 +317,7 @@ async fn authorities_change_without_a_restart() {
     mine.replace(new.issue(1).as_bytes(), new.pem().as_bytes()).expect("the new one alone");
     let reason =
         timeout(RENEWAL_GRACE + TIMEOUT, distrusted).await.expect("in time").expect("no panic");
-    assert!(reason.contains("no authority that is trusted here"), "{reason}");
+    assert!(reason.contains("not from a trusted authority"), "{reason}");
     let still = timeout(Duration::from_millis(50), second.remote().wait_untrusted()).await;
     assert!(still.is_err(), "{still:?}");
     port.assert_accepts(1, with_certificates(&new, 2)).await;
@@ -346,7 +346,7 @@ async fn a_parcel_is_sent_once_and_only_for_its_id() {
     let fetched = fetch_parcel(port.address, &[4; 16]).await.expect("an answer");
     assert_eq!(fetched.as_deref(), Some(&b"sealed"[..]));
     assert_eq!(fetch_parcel(port.address, &[4; 16]).await.expect("an answer"), None);
-    assert!(log.text().contains("handed out a certificate for a token"));
+    assert!(log.text().contains("has fetched its certificate with a token"));
 
     let mut other = port.connect().await;
     other.write_all(b"HEAD / HTTP/1.1\r\n\r\n").await.expect("sent");

@@ -35,8 +35,8 @@ fn explain_certificate_error(cause: &CertificateError) -> String {
     match cause {
         // All CAs of a cluster have one name, so that a foreign key shows only in the signature.
         CertificateError::UnknownIssuer | CertificateError::BadSignature => {
-            "its certificate is of no authority that is trusted here; issue it with this cluster's \
-             authority, or, if the authority is new, trust it here first"
+            "its certificate is not from a trusted authority; issue it with this cluster's CA, or, if \
+             the CA is new, trust it here first"
                 .to_owned()
         }
         CertificateError::Expired | CertificateError::ExpiredContext { .. } => {

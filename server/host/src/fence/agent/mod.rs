@@ -166,11 +166,16 @@ impl MethodFencer for AgentFencer {
         let Some(attempt) = attempt else { return Ok(()) };
         let program = self.program_name();
         let started_at = self.context.clock.wall();
-        tracing::warn!(?incarnation, agent = program, attempt, "turning the host of a node off");
+        tracing::warn!(
+            node = incarnation.node.0,
+            agent = program,
+            attempt,
+            "turning the host of a node off"
+        );
         self.turn_off(identity)
             .await
             .map_err(|reason| FenceError::NoProof(incarnation, format!("{program}: {reason}")))?;
-        tracing::warn!(?incarnation, "the host of the node is off");
+        tracing::warn!(node = incarnation.node.0, "the host of the node is off");
         self.update_peer(incarnation, identity, |peer| peer.is_fenced = true);
         let ended_at = self.context.clock.wall();
         let volume = self.context.volume;

@@ -283,14 +283,14 @@ impl MethodFencer for CephFsFencer {
             .map_err(|reason| FenceError::Unsupported(incarnation, reason.to_string()))?;
         let started_at = self.context.clock.wall();
         let addresses: Vec<&str> = clients.iter().map(|client| client.address.as_str()).collect();
-        tracing::warn!(?incarnation, ?addresses, "evicting a node from CephFS");
+        tracing::warn!(node = incarnation.node.0, ?addresses, "evicting a node from CephFS");
         let evictions = clients.iter().map(|client| self.evict(incarnation, identity, client));
         let evicted = timeout(self.timeout, futures::future::try_join_all(evictions)).await;
         evicted
             .unwrap_or_else(|_| Err(self.timeout_error()))
             .map_err(|reason| FenceError::NoProof(incarnation, reason.to_string()))?;
         let ended_at = self.context.clock.wall();
-        tracing::warn!(?incarnation, took = ?ended_at.saturating_sub(started_at), "evicted a node from CephFS");
+        tracing::warn!(node = incarnation.node.0, took = ?ended_at.saturating_sub(started_at), "evicted a node from CephFS");
         let program = format!("cephfs (evicted {})", addresses.join(", "));
         let volume = self.context.volume;
         let proof =

@@ -97,7 +97,6 @@ impl CommandFencer {
         let environment = self.environment(incarnation, identity, attempt);
         tracing::warn!(
             node = incarnation.node.0,
-            incarnation = incarnation.number.0,
             program = %self.command.program.display(),
             volume = self.context.volume.map(|volume| volume.0),
             attempt,
@@ -107,7 +106,6 @@ impl CommandFencer {
         let ended_at = self.context.clock.wall();
         tracing::warn!(
             node = incarnation.node.0,
-            incarnation = incarnation.number.0,
             attempt,
             took_ms = u64::try_from(ended_at.saturating_sub(started_at).as_millis()).unwrap_or(u64::MAX),
             %termination,

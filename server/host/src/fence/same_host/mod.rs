@@ -181,13 +181,12 @@ fn log_proof(
 ) {
     tracing::warn!(
         node = incarnation.node.0,
-        incarnation = incarnation.number.0,
         pid,
         requested_ms = unix_millis(Some(requested_at)),
         killed_ms = unix_millis(times.killed_at),
         exited_ms = unix_millis(times.exited_at),
         lock_dropped_ms = unix_millis(times.lock_released_at),
-        "fence proof: the process has ended and its lock has dropped"
+        "fenced a node: its process has exited and released its lock"
     );
 }
 
@@ -205,7 +204,6 @@ impl SameHostFencer {
         let evidence = self.evidence(incarnation, identity);
         tracing::debug!(
             node = incarnation.node.0,
-            incarnation = incarnation.number.0,
             pid = identity.pid,
             is_complete = evidence.is_complete(),
             "watching the node's process and its lock"
@@ -229,7 +227,6 @@ impl SameHostFencer {
         }
         tracing::info!(
             node = incarnation.node.0,
-            incarnation = incarnation.number.0,
             pid = identity.pid,
             "the node's process has ended"
         );
@@ -260,7 +257,7 @@ impl SameHostFencer {
                 });
                 tracing::warn!(
                     node = incarnation.node.0,
-                    "fence proof: this host has rebooted since the node ran"
+                    "fenced a node: it ran on this host, which has rebooted since"
                 );
                 Ok(FenceProof::HostRebooted)
             }

@@ -64,7 +64,7 @@ impl WatchdogFencer {
         let wait = timeout * TIMEOUTS_UNTIL_RESET + RESET_MARGIN;
         let requested_at = self.context.clock.wall().saturating_sub(lease_revoked_at.elapsed());
         tracing::warn!(
-            ?incarnation,
+            node = incarnation.node.0,
             ?wait,
             "waiting until the watchdog device has reset a node's host"
         );
