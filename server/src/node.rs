@@ -1,10 +1,13 @@
 //! `holdfast node`: commands for single nodes of a running cluster.
 
+use std::time::Duration;
+
 use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
 use holdfast_admin::{AdminClient, pb};
 use holdfast_cli::argument_values::{parse_node_id, parse_seconds};
 use holdfast_cli::confirmation::confirm;
+use holdfast_cli::fence_wait::{OnUnknownOutcome, fence_and_wait};
 use holdfast_cli::node_selector::{NodeSelector, print_success};
 use holdfast_cli::plural::pluralize;
 use holdfast_cli::{CommandResult, block_on};
@@ -150,33 +153,14 @@ async fn fence(arguments: FenceArguments) -> CommandResult {
         return print_success(format_args!("Node {number} is not running: {}", first.detail));
     }
     request.incarnation = first.incarnation;
-    // The first request has checked that a quorum remains. Its repetitions must not be refused for
-    // that reason.
+    // The request above has checked that a quorum remains.
     request.force = true;
-    println!("Fencing node {number}");
     let mut progress = ProgressPoller::start(wait);
-    loop {
-        let reply = client.fence_node(request).await?;
-        if reply.ended {
-            return print_success(format_args!(
-                "Node {number} is fenced after {:.2} s: {}",
-                progress.elapsed().as_secs_f64(),
-                reply.detail
-            ));
-        }
-        let attempts = |failure: &pb::FencingFailure| {
-            format!("; tried {} times here: {}", failure.attempts, failure.why)
-        };
-        let attempts: String = reply.failures.iter().map(attempts).collect();
-        let state_text = format!("{}{attempts}", reply.detail);
-        if progress.has_timed_out() {
-            bail!(
-                "node {number} is not fenced after {wait} s ({state_text}), so its open files stay \
-                 blocked. `holdfast status` on the other nodes shows what they have tried"
-            );
-        }
-        progress.pause(&state_text).await;
-    }
+    let time_limit = Duration::from_secs(wait);
+    let report = |obstacle: &str| progress.report(obstacle);
+    let result =
+        fence_and_wait(&mut client, request, time_limit, OnUnknownOutcome::Fail, report).await?;
+    print_success(format_args!("{result}"))
 }
 
 async fn drain(arguments: DrainArguments) -> CommandResult {

@@ -40,10 +40,15 @@ impl ProgressPoller {
 
     /// Pauses until the next request. Prints `state_text` now and then.
     pub async fn pause(&mut self, state_text: &str) {
+        self.report(state_text);
+        sleep(STATUS_POLL_INTERVAL).await;
+    }
+
+    /// Prints `state_text`, unless progress was printed a moment ago.
+    pub fn report(&mut self, state_text: &str) {
         if self.elapsed() >= self.last_printed + PROGRESS_INTERVAL {
             self.last_printed = self.elapsed();
             println!("{:.0} s: {state_text}", self.elapsed().as_secs_f64());
         }
-        sleep(STATUS_POLL_INTERVAL).await;
     }
 }

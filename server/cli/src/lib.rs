@@ -2,6 +2,7 @@
 
 pub mod argument_values;
 pub mod confirmation;
+pub mod fence_wait;
 pub mod json;
 pub mod node_selector;
 pub mod password;

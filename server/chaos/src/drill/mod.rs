@@ -9,11 +9,12 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
 use clap::Args;
-use holdfast_admin::{AdminClient, AdminError, pb};
+use holdfast_admin::{AdminClient, pb};
 use holdfast_bench::persistent_writer::{PersistentWriter, ReclaimError, WriterLosses};
 use holdfast_cli::argument_values::{parse_node_id, parse_seconds};
 use holdfast_cli::block_on;
 use holdfast_cli::confirmation::confirm;
+use holdfast_cli::fence_wait::{OnUnknownOutcome, fence_and_wait};
 use holdfast_cli::node_selector::NodeSelector;
 use holdfast_proto::types::NodeId;
 use tokio::sync::Notify;
@@ -30,7 +31,6 @@ const PREPARATION_TIMEOUT: Duration = Duration::from_secs(60);
 const WARM_UP: Duration = Duration::from_secs(1);
 /// The pause between two writes or reconnects, and so the resolution of the blackout.
 const CLIENT_PAUSE: Duration = Duration::from_millis(10);
-const FENCE_POLL_INTERVAL: Duration = Duration::from_millis(20);
 const EXIT_NOT_RUN: u8 = 2;
 
 pub const LONG_ABOUT: &str = "Test a failover of this cluster with its real fence.\n\n\
@@ -155,7 +155,7 @@ impl Drill {
         let deadline = Instant::now() + self.time_limit;
         let fenced = Notify::new();
         let fencing = async {
-            fence(&mut self.admin, &self.target, deadline).await?;
+            fence(&mut self.admin, &self.target, self.time_limit).await?;
             fenced.notify_one();
             anyhow::Ok(())
         };
@@ -205,41 +205,21 @@ async fn unless_stopped<T>(
     }
 }
 
-/// Has `target` fenced, and waits for the proof.
 async fn fence(
     admin: &mut AdminClient,
     target: &pb::Node,
-    deadline: Instant,
+    time_limit: Duration,
 ) -> anyhow::Result<()> {
-    let node = target.id;
-    println!("Fencing node {node}");
-    let started_at = Instant::now();
-    let mut request =
-        pb::FenceNodeRequest { node, incarnation: target.incarnation, ..Default::default() };
-    loop {
-        let obstacle = match admin.fence_node(request).await {
-            Ok(reply) if reply.ended => {
-                let seconds = started_at.elapsed().as_secs_f64();
-                println!("Node {node} is fenced after {seconds:.2} s: {}", reply.detail);
-                return Ok(());
-            }
-            Ok(mut reply) => {
-                // The first request has checked that a quorum remains, which counts the node itself.
-                request.force = true;
-                reply.failures.pop().map_or(reply.detail, |failure| failure.why)
-            }
-            // The fenced node may have been the leader.
-            Err(error @ AdminError::OutcomeUnknown(_)) => error.to_string(),
-            Err(error) => return Err(error.into()),
-        };
-        if Instant::now() >= deadline {
-            bail!(
-                "node {node} is not fenced in time: {obstacle}\n`holdfast status` on the other nodes shows what they \
-                 have tried"
-            );
-        }
-        sleep(FENCE_POLL_INTERVAL).await;
-    }
+    let request = pb::FenceNodeRequest {
+        node: target.id,
+        incarnation: target.incarnation,
+        ..Default::default()
+    };
+    println!(
+        "{}",
+        fence_and_wait(admin, request, time_limit, OnUnknownOutcome::Retry, |_| ()).await?
+    );
+    Ok(())
 }
 
 async fn write_until_failure(writer: &mut PersistentWriter) -> anyhow::Result<Infallible> {
