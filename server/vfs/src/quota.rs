@@ -30,3 +30,14 @@ pub enum QuotaError {
     #[error(transparent)]
     Storage(#[from] VfsError),
 }
+
+impl DirectoryQuota {
+    /// The bytes in use according to a query. 0 without a quota, because only a walk of the whole tree could count them.
+    pub fn usage(queried: Result<DirectoryQuota, QuotaError>) -> Result<u64, VfsError> {
+        match queried {
+            Ok(quota) => Ok(quota.used),
+            Err(QuotaError::Storage(error)) => Err(error),
+            Err(_) => Ok(0),
+        }
+    }
+}

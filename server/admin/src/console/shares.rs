@@ -5,7 +5,7 @@ use std::time::Duration;
 use holdfast_cluster::command::ShareSettings;
 use holdfast_doctor::format_bytes;
 use holdfast_node::Node;
-use holdfast_vfs::{QuotaError, VfsError, VolumePath, VolumeStatistics};
+use holdfast_vfs::{DirectoryQuota, VfsError, VolumePath, VolumeStatistics};
 use serde_json::Value;
 use tokio::time::{Instant, timeout_at};
 
@@ -42,12 +42,8 @@ async fn measure(node: &Node, share: &ShareSettings) -> Result<VolumeStatistics,
     let path = VolumePath::parse(&share.path)?;
     let sizes = namespace.statistics_at(node.issuer(), &path).await?;
     let Some(limit) = share.policy.size_limit else { return Ok(sizes) };
-    match namespace.quota(node.issuer(), &path).await {
-        Ok(quota) => Ok(sizes.within_limit(limit, quota.used)),
-        Err(QuotaError::Storage(error)) => Err(error),
-        // Without a quota, only a walk of the whole tree could measure the use.
-        Err(_) => Ok(sizes.within_limit(limit, 0)),
-    }
+    let used = DirectoryQuota::usage(namespace.quota(node.issuer(), &path).await)?;
+    Ok(sizes.within_limit(limit, used))
 }
 
 fn row(share: &ShareSettings, space: Result<VolumeStatistics, VfsError>) -> TableRow {

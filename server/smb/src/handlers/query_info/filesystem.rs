@@ -8,8 +8,7 @@ use holdfast_proto::info::FileSystemInformationClass as Class;
 use holdfast_proto::info::filesystem::*;
 use holdfast_proto::msg::query_info::QueryInfoRequest;
 use holdfast_proto::types::{FileTime, Guid, VolumeId};
-use holdfast_vfs::QuotaError;
-use holdfast_vfs::{VfsError, VolumePath, VolumeStatistics, name_rules};
+use holdfast_vfs::{DirectoryQuota, VfsError, VolumePath, VolumeStatistics, name_rules};
 
 use super::{QueryOutput, encode_within_buffer};
 use crate::handlers::object_id;
@@ -70,12 +69,7 @@ async fn limited_statistics(
 /// Bytes that the share uses, as the storage's quota counts them.
 async fn quota_usage(ctx: &RequestContext) -> Result<u64, RequestFailure> {
     let path = VolumePath::parse(&ctx.tree.settings.path)?;
-    match ctx.namespace().await?.quota(ctx.node.issuer(), &path).await {
-        Ok(quota) => Ok(quota.used),
-        Err(QuotaError::Storage(error)) => Err(error.into()),
-        // Without a quota, only a walk of the whole tree could measure it.
-        Err(_) => Ok(0),
-    }
+    Ok(DirectoryQuota::usage(ctx.namespace().await?.quota(ctx.node.issuer(), &path).await)?)
 }
 
 /// Sizes of the file system that contains the open file. Other file systems may be mounted below a
