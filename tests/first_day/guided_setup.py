@@ -184,7 +184,8 @@ def check_linked_volume(site):
     """systemd must stop the node before the mount that the link leads to."""
     for host in site.hosts.values():
         host.run("ln -s /srv/holdfast /srv/link")
-    set_up_at_once(site, f"{SETUP} --volume /srv/link")
+    output = set_up_at_once(site, f"{SETUP} --volume /srv/link")
+    assert output.count("- write /etc/systemd/system/holdfast.service.d/volume.conf") == len(site.hosts), output
     for host in site.hosts.values():
         order = host.run("cat /etc/systemd/system/holdfast.service.d/volume.conf").stdout
         assert order == "[Unit]\nAfter=srv-holdfast.mount\n", order

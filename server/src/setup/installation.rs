@@ -27,6 +27,7 @@ use rustix::net::netdevice;
 
 use super::plan::{CERTIFICATE_DIRECTORY, DATA_DIRECTORY, HostFacts, VOLUME, host_name};
 use super::record::{NodeOrigin, SetupLock, SetupRecord};
+use super::service::{MOUNT_ORDER_FILE, needs_mount_order};
 use super::storage::StorageKind;
 use crate::cluster::make_certificate_directory;
 use crate::config::check_fence;
@@ -210,11 +211,16 @@ impl Installation<'_> {
             text += "  - mark the storage as this cluster's\n";
             text += &format!("  - create the cluster's CA in {}\n", authority.display());
         }
-        text + &format!(
+        text += &format!(
             "  - write {DEFAULT_CONFIG_FILE} and the node's certificate\n  \
-             - create the data directory {DATA_DIRECTORY}\n  \
-             - enable and start holdfast.service\n"
-        )
+             - create the data directory {DATA_DIRECTORY}\n"
+        );
+        if needs_mount_order(&self.config) {
+            text += &format!(
+                "  - write {MOUNT_ORDER_FILE}, so that the node stops before its storage is unmounted\n"
+            );
+        }
+        text + "  - enable and start holdfast.service\n"
     }
 
     /// The record must have been saved, so that a repetition uses the same cluster id.

@@ -1,7 +1,7 @@
 //! Starts the node's systemd unit, and waits for the node and its peers.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::{anyhow, bail};
@@ -25,7 +25,7 @@ use crate::progress_poller::ProgressPoller;
 const START_TIMEOUT_SECONDS: u64 = 60;
 /// How long a complete cluster may take to elect a leader and to test its storage. `doctor` then reports what is wrong.
 const SETTLE_TIMEOUT_SECONDS: u64 = 120;
-const MOUNT_ORDER_FILE: &str = "/etc/systemd/system/holdfast.service.d/volume.conf";
+pub const MOUNT_ORDER_FILE: &str = "/etc/systemd/system/holdfast.service.d/volume.conf";
 
 /// Refuses to create a cluster with a host that is a node already.
 pub async fn ensure_no_node_listens(plan: &ClusterPlan) -> CommandResult {
@@ -51,11 +51,24 @@ pub fn start(config: &NodeConfig) -> CommandResult {
     run_program("systemctl", &["enable", "--now", "--no-block", "holdfast"]).map(drop)
 }
 
-/// Has systemd unmount the storage only after the node has exited. The unit itself names only the default volume.
+/// The unit itself names only the default volume.
+fn volumes_unknown_to_unit(config: &NodeConfig) -> impl Iterator<Item = &PathBuf> {
+    config.volumes.values().filter(|path| *path != Path::new(DEFAULT_VOLUME))
+}
+
+/// True if [`start`] writes [`MOUNT_ORDER_FILE`].
+pub fn needs_mount_order(config: &NodeConfig) -> bool {
+    volumes_unknown_to_unit(config).next().is_some() && !Path::new(MOUNT_ORDER_FILE).exists()
+}
+
+/// Has systemd unmount the storage only after the node has exited.
 fn order_after_mounts(config: &NodeConfig) -> CommandResult {
+    if !needs_mount_order(config) {
+        return Ok(());
+    }
     let mounted = MountTable::mounted()?;
     let mut units = String::new();
-    for volume in config.volumes.values().filter(|path| *path != Path::new(DEFAULT_VOLUME)) {
+    for volume in volumes_unknown_to_unit(config) {
         let path = volume.canonicalize().map_err(|error| with_path(volume, &error))?;
         let Some(mount) = mounted.entry_containing(&path) else { continue };
         let mount_point = mount.mount_point.to_string_lossy();
@@ -65,7 +78,7 @@ fn order_after_mounts(config: &NodeConfig) -> CommandResult {
         );
     }
     let file = Path::new(MOUNT_ORDER_FILE);
-    if units.is_empty() || file.exists() {
+    if units.is_empty() {
         return Ok(());
     }
     file.parent()
