@@ -3,8 +3,8 @@
 use anyhow::anyhow;
 use clap::Args;
 use holdfast_admin::health::{self, describe_volume_trouble, volume_troubles};
-use holdfast_admin::pb;
 use holdfast_admin::pb::node::Standing;
+use holdfast_admin::{AdminError, pb};
 use holdfast_cli::json;
 use holdfast_cli::node_selector::NodeSelector;
 use holdfast_cli::plural::pluralize;
@@ -45,8 +45,12 @@ enum Verbosity {
 pub fn run(arguments: StatusArguments) -> CommandResult {
     block_on(async {
         let connected = arguments.node.connect().await;
-        let mut client =
-            connected.map_err(|error| startup_error(&arguments.node).unwrap_or(error))?;
+        let mut client = connected.map_err(|error| match error.downcast_ref() {
+            Some(AdminError::NodeUnreachable { .. }) => {
+                startup_error(&arguments.node).unwrap_or(error)
+            }
+            _ => error,
+        })?;
         let status = client.status().await?;
         if arguments.json {
             json::print(&status_json(&status));

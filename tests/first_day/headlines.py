@@ -97,6 +97,11 @@ def check_certificate(first):
     first.stop()
     shorten_certificate(first, -60)
     expect(first, "node 1 cannot start, because its certificate expired on .* `holdfast cluster certificates issue`")
+    as_stranger = "setpriv --reuid=nobody --regid=holdfast --clear-groups holdfast status"
+    first.run("chmod -R g+rX /etc/holdfast")
+    refusal = first.run(as_stranger, check=False).stderr
+    assert "only that user and root" in refusal, refusal
+    first.run("chmod -R g-rwx /etc/holdfast/certificates")
     first.run(renew)
     first.start()
     expect(first, HEALTHY)
