@@ -566,8 +566,8 @@ fn a_deviation_is_tolerated_only_if_it_is_named() {
 }
 
 #[test]
-fn the_guarantees_list_each_deviation_of_holdfast() {
-    let page = include_str!("../../../docs/guarantees.md");
+fn the_manual_lists_each_deviation_of_holdfast() {
+    let page = include_str!("../../../docs/defects.md");
     for deviation in Deviation::ALL {
         let is_listed = page.contains(&format!("| `{deviation}` | {} |", deviation.section()))
             || page.contains(&format!("\n- `{deviation}`: "));
