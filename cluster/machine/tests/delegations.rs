@@ -7,6 +7,7 @@ use std::sync::Arc;
 use holdfast_machine::command::*;
 use holdfast_machine::outcome::{CommandRefusal, Outcome};
 use holdfast_machine::state::{ClusterState, CommandEntry};
+use holdfast_machine::version::RELEASE_0_3;
 
 use holdfast_proto::types::*;
 
@@ -246,4 +247,54 @@ fn shared_delegations_exclude_only_exclusive_ones_and_nodes_that_join_later() {
     cluster
         .submit(2, Command::RecordFiles { files: Vec::new(), returned_directory: Some(key(DIR)) });
     cluster.expect_grant(3, open);
+}
+
+fn delegate_volume() -> Command {
+    let LocatedDirectory { dir, location } = dir().volume_root();
+    Command::DelegateTree { dir, location }
+}
+
+#[test]
+fn a_volume_absorbs_the_directories_of_its_holder_and_excludes_other_nodes() {
+    let mut old = TestCluster::in_version(RELEASE_0_3);
+    assert_eq!(old.submit(1, delegate_volume()), Outcome::Refused(CommandRefusal::OldVersion));
+
+    let mut cluster = TestCluster::new();
+    assert_eq!(cluster.submit(1, delegate()), Outcome::Done);
+    assert_eq!(cluster.submit(2, delegate_volume()), Outcome::Refused(CommandRefusal::InUse));
+    assert_eq!(cluster.submit(1, delegate_volume()), Outcome::Done);
+    assert_eq!(Vec::from_iter(cluster.state.delegations().map(|(dir, _)| dir)), [key(ROOT)]);
+    assert_eq!(cluster.submit(2, cluster.open(2, 10, in_dir("a"))), DELEGATED);
+    let directories = vec![key(ROOT), key(DIR)];
+    assert_eq!(cluster.submit(1, Command::ReturnDelegations { directories }), Outcome::Done);
+    cluster.expect_grant(2, cluster.open(2, 10, in_dir("a")));
+}
+
+#[test]
+fn the_deletion_that_a_lost_holder_has_promised_passes_to_another_node() {
+    let mut cluster = TestCluster::new();
+    let mut deleting = cluster.open(1, 10, in_dir("a"));
+    if let Command::OpenFile { terms, .. } = &mut deleting {
+        terms.access = AccessMask::DELETE;
+        terms.create_options = CreateOptions::DELETE_ON_CLOSE;
+    }
+    // A copy of the log stands in for the holder's delegated state.
+    let mut holder = TestCluster { state: cluster.state.clone(), index: cluster.index };
+    holder.expect_grant(1, deleting);
+    let state = Arc::new(holder.state.file(key(10)).unwrap().to_promised_deletion().unwrap());
+    let files = vec![RecordedFile { file: key(10), state }];
+    let promise = Command::PromiseDeletions { files, withdrawn: Vec::new() };
+    assert_eq!(
+        cluster.submit(1, promise.clone()),
+        Outcome::Refused(CommandRefusal::InvalidParameter)
+    );
+
+    assert_eq!(cluster.submit(1, delegate_volume()), Outcome::Done);
+    assert_eq!(cluster.submit(1, promise), Outcome::Done);
+    assert!(cluster.state.file(key(10)).is_none());
+    cluster.fence_first_node();
+    let duties = cluster.state.duties().map(|record| (record.file(), record.owner));
+    assert_eq!(Vec::from_iter(duties), [(key(10), cluster.incarnation_of(2))]);
+    assert_eq!(cluster.state.promised_deletion_count(), 0);
+    assert_eq!(cluster.state.last_holder_loss(), cluster.index);
 }

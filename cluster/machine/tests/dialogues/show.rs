@@ -212,7 +212,7 @@ pub fn change(change: &DirectoryChange) -> String {
         DirectoryChange::Modified { location, filter } => {
             format!("{} changed: {filter:?}", location.path)
         }
-        DirectoryChange::DelegationReturned { dir } => format!("f{} is returned", { dir.file }),
+        DirectoryChange::DelegationReturned { dir, .. } => format!("f{} is returned", { dir.file }),
         DirectoryChange::DeletePending { dir } => format!("f{} is to go", { dir.file }),
         DirectoryChange::Unknown { parents, ancestors, filter } => {
             let files = |files: &BTreeSet<FileKey>| {

@@ -85,6 +85,10 @@ impl DirectoryUsage {
         now < self.sharing_paused_until
     }
 
+    pub fn was_used(&self, dir: FileKey) -> bool {
+        self.last_used_at.contains_key(&dir)
+    }
+
     /// Records a use of `dir`. Returns whether it was also used recently before.
     pub fn record_use(&mut self, dir: FileKey, now: Duration) -> bool {
         self.last_used_at.insert(dir, now).is_some()
@@ -216,7 +220,7 @@ impl DelegatedMachine {
         if self.directory_usage.expire_if_due(now) || is_exhausted {
             self.requests.expire(now);
             let is_due = |(dir, delegation): &(FileKey, &Delegation)| {
-                !self.directory_usage.last_used_at.contains_key(dir)
+                !self.directory_usage.was_used(*dir)
                     || is_exhausted && delegation.shared_since.is_some()
             };
             due.extend(self.own_delegations().filter(is_due).map(|(dir, _)| dir));
@@ -274,7 +278,7 @@ impl DelegatedMachine {
     pub fn finish_return(&mut self, dir: FileKey, now: Duration) {
         let usage = &mut self.directory_usage;
         if let Some(scope) = usage.returning.remove(&dir)
-            && usage.last_used_at.contains_key(&dir)
+            && usage.was_used(dir)
         {
             usage.back_off(dir, scope, now);
         }

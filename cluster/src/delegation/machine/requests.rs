@@ -1,7 +1,8 @@
 //! When a node requests delegations.
 //!
 //! A CREATE waits for a delegation that is likely to serve many: of a volume that no other node uses, of a tree that is being
-//! created, and of the directories that a walk reaches next. Any other directory is requested after its second CREATE.
+//! created, of the directories that a walk reaches next, and of a directory that was used just before. Other requests follow
+//! their CREATE: those for shared delegations, for transient opens and deletions, and all before version 23.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -16,7 +17,7 @@ use crate::outcome::Outcome;
 use crate::state::{DelegationScope, limits};
 use crate::version::SHARED_DELEGATION;
 
-/// Minimum interval between two requests for directories that were used twice.
+/// Minimum interval between two requests or checks for directories that were used twice.
 const REQUEST_INTERVAL_MIN: Duration = Duration::from_millis(5);
 /// With so many requests queued, commands go to the log instead of waiting for further ones.
 const QUEUED_REQUESTS_MAX: usize = 16;
@@ -29,6 +30,8 @@ pub(super) struct DelegationRequests {
     /// The exclusive delegations that are queued or in flight.
     pending: BTreeMap<FileKey, DelegationScope>,
     last_request_at: Duration,
+    /// When a directory that a CREATE needs was last found to be unavailable.
+    last_refusal_at: Duration,
     /// When this node has created each directory through the log. Entries older than [`IDLE_MAX`] are removed.
     created_at: BTreeMap<FileKey, Duration>,
     listings: RecentListings,
@@ -109,7 +112,7 @@ impl DelegatedMachine {
             && !self.request_volume(create.location, now)
             && !is_covered
         {
-            self.request_new_tree_or_walk(create.needed_directory(), now);
+            self.request_if_predicted(create.needed_directory(), now);
         }
         !is_covered && self.is_awaiting_delegation(create)
     }
@@ -162,19 +165,26 @@ impl DelegatedMachine {
         is_available
     }
 
-    fn request_new_tree_or_walk(&mut self, needed: LocatedDirectory, now: Duration) {
+    /// Requests the directory that a CREATE needs if it is new, lies on a walk, or was used just before.
+    fn request_if_predicted(&mut self, needed: LocatedDirectory, now: Duration) {
         let dir = needed.dir;
         if self.requests.created_at.remove(&dir).is_some() && self.request_tree(needed.clone(), now)
         {
             return;
         }
-        let mut following = self.requests.listings.record_use(dir, now);
-        // The listing may have an older path of this directory.
-        if let Some(first) =
-            following.first_mut().filter(|_| self.may_request_directory(&needed, now))
-        {
-            *first = needed;
-            self.request_directories(following, now);
+        let following = self.requests.listings.record_use(dir, now);
+        // In a directory that several nodes use, each CREATE would repeat a check that reads all opens there.
+        let is_repeated = self.directory_usage.was_used(dir)
+            && now >= self.requests.last_refusal_at + REQUEST_INTERVAL_MIN;
+        if following.is_empty() && !is_repeated {
+            return;
+        }
+        if !self.may_request_directory(&needed, now) {
+            self.requests.last_refusal_at = now;
+        } else {
+            // The listing may have an older path of this directory.
+            let siblings = following.into_iter().skip(1);
+            self.request_directories([needed].into_iter().chain(siblings).collect(), now);
         }
     }
 

@@ -13,9 +13,9 @@ use observers::{DELETER, OBSERVERS, Observer, REFUSED_OBSERVERS};
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum PairSetup {
     WithoutDelegation,
-    /// On the continuously available share, where the log still decides about names.
+    /// On the continuously available share, where deletions are promised in the log.
     Delegation,
-    /// On the other share, where the holder of an exclusive delegation also decides about names.
+    /// On the other share, where the holder of an exclusive delegation needs no entry for them.
     DelegatedNames,
 }
 
