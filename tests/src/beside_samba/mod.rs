@@ -39,7 +39,8 @@ with real clients on trees of files, then with \"holdfast bench\". Prints the ta
 which takes about an hour; --row chooses some of their rows, and --row tree those of the first.
 --only, --clients, --spread and --continuously-available choose other rows instead.
 Needs root and the packages \"samba\", \"samba-vfs-modules\", \"smbclient\" and \"rclone\". Rows with persistent
-handles need Samba 4.25, and rows with CTDB the package \"ctdb\".
+handles need Samba 4.25, and rows with CTDB the package \"ctdb\". The kernel's client runs in user-mode Linux:
+its rows need the source tree, and \"user-mode-linux\", \"cifs-utils\", \"kmod\", \"iproute2\" and \"python3\".
 
 Exit status: 0 everything was measured, 2 something could not be measured.";
 

@@ -5,9 +5,12 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{anyhow, ensure};
+use tokio::time::Instant;
 
+use super::kernel_client;
 use super::shape::{FILE_SUFFIX, TreeDirectory};
 use super::windows_copy::WindowsCopyClient;
 use crate::client::TestAccount;
@@ -17,6 +20,7 @@ use crate::random::SeededRandom;
 pub enum TreeClient {
     Smbclient,
     Rclone,
+    Kernel,
     WindowsCopy,
 }
 
@@ -69,14 +73,18 @@ pub struct TreeJob {
 }
 
 impl TreeJob {
-    pub async fn run(self, step: TreeStep, random: SeededRandom) -> anyhow::Result<()> {
+    /// Returns the time that the client took.
+    pub async fn run(self, step: TreeStep, random: SeededRandom) -> anyhow::Result<Duration> {
+        let started_at = Instant::now();
         let command = match self.client {
             TreeClient::Smbclient => self.smbclient(step)?,
             TreeClient::Rclone => self.rclone(step),
+            TreeClient::Kernel => kernel_client::command(&self, step),
             TreeClient::WindowsCopy => {
                 let mut client = WindowsCopyClient::log_on(&self.share, random).await?;
                 client.work_on(step, None, &self.name, &self.tree).await?;
-                return client.log_off().await;
+                client.log_off().await?;
+                return Ok(started_at.elapsed());
             }
         };
         let output = tokio::task::spawn_blocking(|| output_of(command)).await??;
@@ -87,7 +95,10 @@ impl TreeJob {
             let listed = output.matches(FILE_SUFFIX).count();
             ensure!(listed == self.tree.file_count(), "the walk lists {listed} files");
         }
-        Ok(())
+        match self.client {
+            TreeClient::Kernel => kernel_client::reported_time(&output),
+            _ => Ok(started_at.elapsed()),
+        }
     }
 
     /// Checks what a step has left on disk. That is not part of its time.

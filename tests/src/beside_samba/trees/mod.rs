@@ -2,6 +2,7 @@
 
 mod clients;
 mod colleague;
+mod kernel_client;
 mod shape;
 mod table;
 mod windows_copy;
@@ -14,7 +15,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use super::SHARES;
 use super::samba::{SambaServer, SambaShare};
@@ -49,15 +50,17 @@ pub struct TreeCase {
 
 pub fn all_cases() -> Vec<TreeCase> {
     use Company::{Alone, ClientOnEachNode, Colleague};
-    use TreeClient::{Rclone, Smbclient, WindowsCopy};
+    use TreeClient::{Kernel, Rclone, Smbclient, WindowsCopy};
     use TreeShape::{Deep, Flat, Project};
     let case = |title, client, shape, company| TreeCase { title, client, shape, company };
     vec![
         case("tree, smbclient, alone", Smbclient, Project, Alone),
         case("tree, rclone, alone", Rclone, Project, Alone),
+        case("tree, kernel, alone", Kernel, Project, Alone),
         case("tree, leases, alone", WindowsCopy, Project, Alone),
         case("tree, smbclient, colleague", Smbclient, Project, Colleague),
         case("tree, rclone, colleague", Rclone, Project, Colleague),
+        case("tree, kernel, colleague", Kernel, Project, Colleague),
         case("tree, leases, colleague", WindowsCopy, Project, Colleague),
         case("deep tree, smbclient", Smbclient, Deep, Alone),
         case("flat tree, smbclient", Smbclient, Flat, Alone),
@@ -229,11 +232,10 @@ impl<'c> CaseRun<'c> {
         rustix::fs::syncfs(fs::File::open(&self.scratch)?)?;
         let first_index = contestant.log_index().await?;
         let first_flushes = count_flushes(&self.scratch);
-        let started_at = Instant::now();
         let running: JoinSet<_> =
             jobs.iter().map(|job| job.clone().run(step, self.random.fork())).collect();
-        running.join_all().await.into_iter().collect::<anyhow::Result<()>>()?;
-        let time = started_at.elapsed();
+        let times = running.join_all().await.into_iter().collect::<anyhow::Result<Vec<_>>>()?;
+        let time = times.into_iter().max().context("the case has no client")?;
         jobs.iter().try_for_each(|job| job.check(step))?;
         if contestant.cluster.is_some() {
             sleep(DELEGATION_LIFETIME).await;
