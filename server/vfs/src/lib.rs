@@ -459,7 +459,7 @@ pub trait Vfs: Send + Sync + fmt::Debug {
         staged: &StagedObject,
         dir: &DirRef,
         name: &str,
-    ) -> VfsResult<FileKey>;
+    ) -> VfsResult<CreatedFile>;
 
     /// The marker of the object that `name`, in exactly this spelling, denotes in `dir`. `None` if there is no object,
     /// or one without a marker.

@@ -236,7 +236,7 @@ impl SideState {
         if placed.is_err() {
             self.volume.discard_staged(self.issuer, marker).await?;
         }
-        creation_result(placed)
+        creation_result(placed.map(|file| file.key))
     }
 
     async fn watch(&self, watch: &pb::Watch) -> VfsResult<Kind> {

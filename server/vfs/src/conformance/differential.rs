@@ -179,7 +179,7 @@ impl VolumeUnderTest {
         self.keys.push(staged.key);
         let placed = self.fixture.vfs.publish_staged(ISSUER, &staged, &dir, name).await;
         let still_staged = self.fixture.vfs.staged_markers(ISSUER, 10).await;
-        self.describe(placed.map(|key| self.index(key))) + &self.describe(still_staged)
+        self.describe(placed.map(|file| self.index(file.key))) + &self.describe(still_staged)
     }
 
     async fn rename(&self, dir: usize, name: &str, to: usize, new: &str, replace: bool) -> String {

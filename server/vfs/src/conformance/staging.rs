@@ -23,21 +23,21 @@ pub(crate) async fn a_staged_file_is_put_in_place_once(vfs: Arc<dyn Vfs>) {
     assert_eq!(fixture.names(root).await, Vec::<String>::new());
     let other = fixture.create_file(root, "taken", "kept").await;
     let refused = fixture.vfs.publish_staged(ISSUER, &staged, root, "taken").await;
-    assert_eq!(refused, Err(VfsError::AlreadyExists));
+    assert_eq!(refused.unwrap_err(), VfsError::AlreadyExists);
     assert_eq!(fixture.content(&root.child("taken", other)).await, "kept");
-    let key = fixture.vfs.publish_staged(ISSUER, &staged, root, "mine").await.unwrap();
+    let key = fixture.vfs.publish_staged(ISSUER, &staged, root, "mine").await.unwrap().key;
     assert_eq!(key, staged.key);
     assert_eq!(fixture.key(root, "MINE").await, Some(key));
     let again = fixture.vfs.publish_staged(ISSUER, &staged, root, "mine").await;
-    assert_eq!(again, Err(VfsError::NotFound));
+    assert_eq!(again.unwrap_err(), VfsError::NotFound);
     assert_eq!(fixture.vfs.staged_markers(ISSUER, 10).await, Ok(vec![]));
     fixture.vfs.sync_dir(ISSUER, root).await.unwrap();
 
     let unmarked = fixture.vfs.stage_unmarked(ISSUER, MARKER, &new_file()).await.unwrap();
     fixture.vfs.sync_staged(ISSUER, &unmarked).await.unwrap();
     assert_eq!(
-        fixture.vfs.publish_staged(ISSUER, &unmarked, root, "unmarked").await,
-        Ok(unmarked.key)
+        fixture.vfs.publish_staged(ISSUER, &unmarked, root, "unmarked").await.unwrap().key,
+        unmarked.key
     );
     assert_eq!(fixture.vfs.find_marker(ISSUER, root, "unmarked").await, Ok(None));
 }
@@ -49,9 +49,9 @@ pub(crate) async fn directories_are_staged_too(vfs: Arc<dyn Vfs>) {
     let staged = fixture.vfs.stage(ISSUER, MARKER, &new).await.unwrap();
     let taken = fixture.create_dir(root, "taken").await;
     let refused = fixture.vfs.publish_staged(ISSUER, &staged, root, "taken").await;
-    assert_eq!(refused, Err(VfsError::AlreadyExists));
+    assert_eq!(refused.unwrap_err(), VfsError::AlreadyExists);
     assert_eq!(fixture.key(root, "taken").await, Some(taken.key));
-    let key = fixture.vfs.publish_staged(ISSUER, &staged, root, "d").await.unwrap();
+    let key = fixture.vfs.publish_staged(ISSUER, &staged, root, "d").await.unwrap().key;
     let entry = fixture.vfs.lookup(ISSUER, root, "d").await.unwrap().unwrap();
     let expected = FileAttributes::HIDDEN | FileAttributes::DIRECTORY;
     assert_eq!((entry.stat.key, entry.stat.attributes), (key, expected));
@@ -66,7 +66,7 @@ pub(crate) async fn marks_tell_who_made_a_file(vfs: Arc<dyn Vfs>) {
     assert_eq!(fixture.vfs.find_marker(ISSUER, root, "plain").await, Ok(None));
     assert_eq!(fixture.vfs.find_marker(ISSUER, root, "none").await, Ok(None));
     let staged = fixture.vfs.stage(ISSUER, MARKER, &new_file()).await.unwrap();
-    let key = fixture.vfs.publish_staged(ISSUER, &staged, root, "a").await.unwrap();
+    let key = fixture.vfs.publish_staged(ISSUER, &staged, root, "a").await.unwrap().key;
     let marked = MarkedObject { marker: MARKER, key, kind: FileKind::File };
     assert_eq!(fixture.vfs.find_marker(ISSUER, root, "a").await, Ok(Some(marked)));
     let from = entry_ref(root, "a", key);
@@ -82,7 +82,7 @@ pub(crate) async fn marks_are_cleared_once(vfs: Arc<dyn Vfs>) {
     let fixture = TestVolume::new(vfs).await;
     let root = &fixture.root;
     let staged = fixture.vfs.stage(ISSUER, MARKER, &new_file()).await.unwrap();
-    let key = fixture.vfs.publish_staged(ISSUER, &staged, root, "a").await.unwrap();
+    let key = fixture.vfs.publish_staged(ISSUER, &staged, root, "a").await.unwrap().key;
     let location = root.child("a", key);
     fixture.vfs.clear_marker(ISSUER, &location, IntentMarker(2)).await.unwrap();
     assert_eq!(fixture.vfs.find_marker_by_key(ISSUER, &location).await, Ok(Some(MARKER)));
@@ -103,7 +103,7 @@ pub(crate) async fn leftovers_are_found_and_discarded(vfs: Arc<dyn Vfs>) {
     assert_ne!(first.key, second.key);
     let old = fixture.vfs.publish_staged(ISSUER, &first, &fixture.root, "a").await;
     let found = Some(second.key);
-    assert_eq!(old, Err(VfsError::Replaced { expected: first.key, found }));
+    assert_eq!(old.unwrap_err(), VfsError::Replaced { expected: first.key, found });
     let all = [1, 2, 3, u128::MAX].map(IntentMarker);
     assert_eq!(fixture.vfs.staged_markers(ISSUER, 10).await.unwrap(), all);
     assert_eq!(fixture.vfs.staged_markers(ISSUER, 2).await.unwrap(), all[..2]);
@@ -131,7 +131,7 @@ pub(crate) async fn a_staged_file_is_complete(vfs: Arc<dyn Vfs>) {
         in_own_directory: false,
     };
     let staged = fixture.vfs.stage(ISSUER, MARKER, &new).await.unwrap();
-    let key = fixture.vfs.publish_staged(ISSUER, &staged, root, "a").await.unwrap();
+    let key = fixture.vfs.publish_staged(ISSUER, &staged, root, "a").await.unwrap().key;
     let location = root.child("a", key);
     let file = fixture.vfs.open(ISSUER, &location, OpenAccess::METADATA).await.unwrap();
     let stat = file.stat().await.unwrap();

@@ -13,6 +13,7 @@ use rustix::io::Errno;
 use super::errno::os_error;
 use super::fs_object::FsObject;
 use super::inheritance::{CreationSite, NewObject, ParentDirectory};
+use super::journal::device_of;
 use super::name_cache::MissPolicy;
 use super::node_staging::FlushTiming;
 use super::security::replace_descriptor;
@@ -65,6 +66,9 @@ impl VolumeState {
             // Another program may have created the name. The next search must not rely on names that were read before.
             self.name_cache.invalidate(Some(&[dir.key]));
         }
+        if created.is_ok() && params.stable {
+            self.keep_parent_for_sync(dir.key, fd);
+        }
         created
     }
 
@@ -76,7 +80,9 @@ impl VolumeState {
         params: &CreateParams,
     ) -> VfsResult<(FileKey, Option<OwnedFd>)> {
         // On btrfs, syncing an unlinked file may do nothing.
-        if params.kind == FileKind::File && self.supports_tmpfile && !params.stable {
+        let needs_own_sync =
+            params.stable && self.journaled_device != Some(device_of(parent.statx));
+        if params.kind == FileKind::File && self.supports_tmpfile && !needs_own_sync {
             match create_tmpfile(parent.fd) {
                 // Another file system without `O_TMPFILE` may be mounted there.
                 Err(Errno::OPNOTSUPP | Errno::ISDIR | Errno::INVAL) => {}
@@ -110,8 +116,7 @@ impl VolumeState {
         let temporary_name = new_temporary_name().map_err(os_error("name a new file"))?;
         let (staging, fd) = self.create_in_staging(node, &temporary_name, params.kind)?;
         let created = self.initialize_object(&fd, params, parent, CreationSite::Staging(&staging));
-        // NFS and most FUSE file systems give an open file another name when its name is removed.
-        let fd = Some(fd).filter(|_| self.profile.is_cephfs() && params.kind == FileKind::File);
+        let fd = Some(fd).filter(|_| self.stays_open_when_moved(params.kind));
         let created = created.and_then(|key| {
             staging.move_out(&temporary_name, params.kind, parent.fd, name).map(|()| key)
         });
@@ -124,6 +129,12 @@ impl VolumeState {
             staging.flush_journal_later(timing);
         }
         Ok((key, fd))
+    }
+
+    /// True if the descriptor of a staged object can serve its first open, which saves a lookup and an open. NFS and most
+    /// FUSE file systems give an open file another name when its staged name is removed.
+    pub(super) fn stays_open_when_moved(&self, kind: FileKind) -> bool {
+        kind == FileKind::File && (self.profile.is_cephfs() || self.has_metadata_in_memory)
     }
 
     /// Creates an object directly in its final directory. On failure, the incomplete object is removed.

@@ -56,12 +56,13 @@ mod sync_group;
 #[cfg(test)]
 mod tests;
 mod thread_role;
+mod unsynced_parent;
 mod volume;
 mod volume_id_file;
 mod walk;
 
 use std::ops::Range;
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
 use std::sync::{Arc, Weak};
 
@@ -233,6 +234,18 @@ impl LocalVolume {
         groups.insert(key, Arc::downgrade(&group));
         group
     }
+}
+
+/// A new object. `fd` is the descriptor for reading and writing that creating a file has left.
+fn created_file(
+    volume: &Arc<VolumeState>,
+    key: FileKey,
+    fd: Option<OwnedFd>,
+) -> VfsResult<CreatedFile> {
+    let Some(fd) = fd else { return Ok(CreatedFile::closed(key)) };
+    volume.profile.avoid_stale_data(fd.as_fd()).map_err(os_error("open"))?;
+    let file = LocalFile::adopt(volume, fd, key, FileKind::File, FdAccess::ReadWrite)?;
+    Ok(CreatedFile { key, opened: Some(Arc::new(file)) })
 }
 
 /// Runs read-only `work` on this thread. `None` if not all that it needs is in memory.
@@ -431,13 +444,7 @@ impl Vfs for LocalVolume {
         run_on(self.volume_of(&dir.path), move |volume| {
             let (key, fd) =
                 volume.within(&dir, || volume.create_new(issuer.node, &dir, &name, &params))?;
-            if let Some(fd) = &fd {
-                volume.profile.avoid_stale_data(fd.as_fd()).map_err(os_error("open"))?;
-            }
-            let opened =
-                fd.map(|fd| LocalFile::adopt(volume, fd, key, FileKind::File, FdAccess::ReadWrite));
-            let opened = opened.transpose()?.map(|file| Arc::new(file) as Arc<dyn VfsFile>);
-            Ok(CreatedFile { key, opened })
+            created_file(volume, key, fd)
         })
         .await
     }
@@ -493,12 +500,14 @@ impl Vfs for LocalVolume {
         staged: &StagedObject,
         dir: &DirRef,
         name: &str,
-    ) -> VfsResult<FileKey> {
+    ) -> VfsResult<CreatedFile> {
         let staged = staged.clone();
         let dir = dir.clone();
         let name = name.to_owned();
         run_on(self.common_view(&VolumePath::root(), &dir.path)?, move |volume| {
-            volume.within(&dir, || volume.publish_staged(issuer.node, &staged, &dir, &name))
+            let fd =
+                volume.within(&dir, || volume.publish_staged(issuer.node, &staged, &dir, &name))?;
+            created_file(volume, staged.key, fd)
         })
         .await
     }
@@ -600,11 +609,18 @@ impl Vfs for LocalVolume {
         let group = self.directory_sync_group(dir.key);
         let volume = Arc::clone(self.volume_of(&dir.path));
         let location = dir.file_ref();
+        let kept = volume.take_parent_for_sync(dir.key);
         // The directory is opened by the job, so that callers who share another's sync make no call at all.
         let sync = move || {
-            let (handle, statx) = volume.open_handle_with(&location, StatFields::Identity)?;
-            // A file can have names, too: those of its streams.
-            let kind = volume::kind_of(&statx).ok_or(VfsError::NotADirectory)?;
+            let (handle, kind) = match kept {
+                Some(handle) => (handle, FileKind::Directory),
+                None => {
+                    let (handle, statx) =
+                        volume.open_handle_with(&location, StatFields::Identity)?;
+                    // A file can have names, too: those of its streams.
+                    (handle, volume::kind_of(&statx).ok_or(VfsError::NotADirectory)?)
+                }
+            };
             let fd = open_fd::reopen(handle.as_fd(), kind, FdAccess::ReadOnly)
                 .map_err(os_error("open"))?;
             rustix::fs::fsync(&fd).map_err(sync_failed)

@@ -7,6 +7,7 @@
 //! therefore searched in both places, and what an older release has overlooked is removed when a volume is opened.
 
 mod journal_flush;
+mod renewal;
 
 use std::collections::BTreeMap;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -32,6 +33,7 @@ use super::walk::for_each_name;
 use crate::byte_names::encode_name;
 use crate::{FileKind, VfsError, VfsResult};
 use journal_flush::JournalFlushers;
+pub(super) use renewal::StagingRenewal;
 
 /// Prefix of a node's directory. The id of the node follows.
 const NODE_STAGING_PREFIX: &str = "staging-";
@@ -114,7 +116,7 @@ impl VolumeState {
         if let Some(staging) = self.node_stagings.lock().get(&node) {
             return Ok(Arc::clone(staging));
         }
-        let name = format!("{NODE_STAGING_PREFIX}{}", node.0);
+        let name = staging_name(node);
         match rustix::fs::mkdirat(self.staging(), &name, DIRECTORY_MODE) {
             Ok(()) => chown_to_volume_owner(self.staging(), &name).map_err(os_error(OPERATION))?,
             Err(Errno::EXIST) => {}
@@ -141,6 +143,7 @@ impl VolumeState {
         name: &str,
         kind: FileKind,
     ) -> VfsResult<(Arc<NodeStaging>, OwnedFd)> {
+        let _no_renewal = self.renew_staging_if_due(node);
         let attempt = || {
             let staging = self.staging_of(node)?;
             create_empty(staging.fd(), name, kind).map(|fd| (staging, fd))
@@ -148,12 +151,17 @@ impl VolumeState {
         match attempt() {
             // The directory is empty most of the time, and a program of a host may have removed it.
             Err(VfsError::NotFound) => {
-                let removed = self.node_stagings.lock().remove(&node);
-                drop(removed);
+                self.forget_staging(node);
                 attempt()
             }
             result => result,
         }
+    }
+
+    fn forget_staging(&self, node: NodeId) {
+        // The descriptor is dropped after the lock is released.
+        let removed = self.node_stagings.lock().remove(&node);
+        drop(removed);
     }
 
     /// Calls `visit` with the staging directory, and then with the directory of each node.
@@ -195,6 +203,10 @@ impl VolumeState {
             tracing::warn!(%error, "cannot search for the remains of interrupted creates");
         }
     }
+}
+
+fn staging_name(node: NodeId) -> String {
+    format!("{NODE_STAGING_PREFIX}{}", node.0)
 }
 
 /// Removes a staged file or directory. Returns false if there is none.

@@ -52,7 +52,8 @@ impl VolumeState {
     }
 
     pub(super) fn sync_staged(&self, node: NodeId, name: IntentMarker) -> VfsResult<()> {
-        rustix::fs::fsync(open_staged(&*self.staging_of(node)?, name)?).map_err(sync_failed)
+        let fd = open_staged(&*self.staging_of(node)?, name, OFlags::RDONLY)?;
+        rustix::fs::fsync(fd).map_err(sync_failed)
     }
 
     /// Creates an object that is named after `marker`. Only the marker in `params` is stored with it.
@@ -94,24 +95,31 @@ impl VolumeState {
         staged
     }
 
-    /// Moves an object that `node` has staged to its final name.
+    /// Moves an object that `node` has staged to its final name. Returns a descriptor for reading and writing, if the
+    /// object could stay open.
     pub(super) fn publish_staged(
         &self,
         node: NodeId,
         staged: &StagedObject,
         dir: &DirRef,
         name: &str,
-    ) -> VfsResult<FileKey> {
+    ) -> VfsResult<Option<OwnedFd>> {
         self.check_new_name(dir, name)?;
         let (fd, statx) = self.open_dir_with_stat(dir)?;
         let parent = ParentDirectory { fd: fd.as_fd(), statx: &statx };
         let staging = self.staging_of(node)?;
-        self.inherit_staged(&staging, staged, parent)?;
+        let stays_open = self.stays_open_when_moved(staged.kind);
+        let access = if stays_open { OFlags::RDWR } else { OFlags::RDONLY };
+        let object = open_staged(&staging, staged.marker, access)?;
+        self.inherit_staged(&staging, staged, &object, parent)?;
+        let object = stays_open.then_some(object);
         staging.move_out(&staged_name(staged.marker), staged.kind, parent.fd, name)?;
-        if !staged.stable {
+        if staged.stable {
+            self.keep_parent_for_sync(dir.key, fd);
+        } else {
             staging.flush_journal_later(FlushTiming::Immediate);
         }
-        Ok(staged.key)
+        Ok(object)
     }
 
     /// Sets group, mode and ACLs of a staged object that is about to be moved to `parent`. Fails if another attempt has
@@ -120,9 +128,9 @@ impl VolumeState {
         &self,
         staging: &NodeStaging,
         staged: &StagedObject,
+        fd: &OwnedFd,
         parent: ParentDirectory<'_>,
     ) -> VfsResult<()> {
-        let fd = open_staged(staging, staged.marker)?;
         let target = FsObject::Open(fd.as_fd());
         let statx = &target.statx().map_err(os_error("statx"))?;
         let found = self.key_of(&target, statx)?;
@@ -143,7 +151,7 @@ impl VolumeState {
             && staged.stable
             && self.journaled_device != Some(device_of(statx))
         {
-            rustix::fs::fsync(&fd).map_err(sync_failed)?;
+            rustix::fs::fsync(fd).map_err(sync_failed)?;
         }
         Ok(())
     }
@@ -228,8 +236,8 @@ impl VolumeState {
     }
 }
 
-fn open_staged(staging: &NodeStaging, name: IntentMarker) -> VfsResult<OwnedFd> {
-    open_beneath(staging.fd(), &staged_name(name), OFlags::RDONLY, Mode::empty())
+fn open_staged(staging: &NodeStaging, name: IntentMarker, access: OFlags) -> VfsResult<OwnedFd> {
+    open_beneath(staging.fd(), &staged_name(name), access, Mode::empty())
         .map_err(os_error("open a staged file"))
 }
 

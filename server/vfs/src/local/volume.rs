@@ -30,7 +30,7 @@ use super::journal::{DeviceNumber, device_of, journaled_device};
 use super::listing::WindowBudget;
 use super::metadata::read_ea_size;
 use super::name_cache::NameCache;
-use super::node_staging::OpenStagings;
+use super::node_staging::{OpenStagings, StagingRenewal};
 use super::open_error::VolumeOpenError;
 use super::pool::BlockingPool;
 use super::posix_acl;
@@ -40,6 +40,7 @@ use super::security::{ObjectSecurity, has_stored_descriptor};
 use super::sparse;
 use super::sync_group::{SyncFailure, SyncGroup};
 use super::thread_role::debug_assert_may_call_storage;
+use super::unsynced_parent::UnsyncedParent;
 use super::volume_id_file::VolumeIdFile;
 use crate::byte_names::{decode_name, encode_name};
 use crate::{
@@ -96,6 +97,8 @@ pub(super) struct VolumeState {
     pub(super) root_key: FileKey,
     staging: StorageFd,
     pub(super) node_stagings: OpenStagings,
+    pub(super) staging_renewal: StagingRenewal,
+    pub(super) unsynced_parent: UnsyncedParent,
     pub(super) id_scheme: FileIdScheme,
     /// The subvolume that contains the root.
     pub(super) subvolume: RootSubvolume,
@@ -214,6 +217,8 @@ impl VolumeState {
             pool: BlockingPool::default(),
             close_queues,
             node_stagings: Mutex::default(),
+            staging_renewal: StagingRenewal::default(),
+            unsynced_parent: Mutex::default(),
             window_budget: WindowBudget::default(),
             name_cache: NameCache::default(),
             host_watches: Mutex::default(),

@@ -181,6 +181,15 @@ impl VolumeState {
         }
         check_name(name)?;
         let fd = self.open_dir(dir)?;
+        // Confirming that a name is missing reads a small directory. A mount of CephFS then knows all its names, so the
+        // exact name costs no request if it is looked up afterwards.
+        if self.profile.is_cephfs()
+            && self.name_cache.is_known_absent(fd.as_fd(), dir.key, name)?
+            && self.name_cache.find(fd.as_fd(), dir.key, name, MissPolicy::NameReserved)?.is_none()
+            && self.entry(fd.as_fd(), name)?.is_none()
+        {
+            return Ok(None);
+        }
         let found =
             self.find(fd.as_fd(), dir.key, name, MissPolicy::NameReserved, VolumeState::entry)?;
         if found.is_some() && self.name_cache.is_known_absent(fd.as_fd(), dir.key, name)? {

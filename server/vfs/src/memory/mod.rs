@@ -30,10 +30,10 @@ use holdfast_proto::types::{FileKey, FileTime, VolumeId};
 use parking_lot::Mutex;
 
 use super::{
-    CreateParams, DirEntry, DirRef, EntryRef, FileRef, FileStat, IntentMarker, IoIssuer,
-    LinkTarget, MarkedObject, OpenAccess, ProbeDepth, RemoveResult, RenameMode, RenameResult,
-    ResolvedPath, SnapshotError, SnapshotProvider, StagedObject, StorageLock, Vfs, VfsError,
-    VfsFile, VfsResult, VolumePath, VolumeStatistics,
+    CreateParams, CreatedFile, DirEntry, DirRef, EntryRef, FileRef, FileStat, IntentMarker,
+    IoIssuer, LinkTarget, MarkedObject, OpenAccess, ProbeDepth, RemoveResult, RenameMode,
+    RenameResult, ResolvedPath, SnapshotError, SnapshotProvider, StagedObject, StorageLock, Vfs,
+    VfsError, VfsFile, VfsResult, VolumePath, VolumeStatistics,
 };
 pub use environment::{
     ApplyFn, DropReason, ImmediateEnvironment, StorageEnvironment, StorageObserver,
@@ -248,7 +248,7 @@ impl Vfs for MemoryVolume {
         staged: &StagedObject,
         dir: &DirRef,
         name: &str,
-    ) -> VfsResult<FileKey> {
+    ) -> VfsResult<CreatedFile> {
         let operation = StorageOperation::PublishStaged {
             marker: staged.marker,
             key: staged.key,
@@ -260,7 +260,7 @@ impl Vfs for MemoryVolume {
         let name = name.to_owned();
         let step =
             move |state: &mut StorageState, now| state.publish_staged(&staged, &dir, &name, now);
-        self.submit(issuer, operation, step).await
+        self.submit(issuer, operation, step).await.map(CreatedFile::closed)
     }
 
     async fn find_marker(

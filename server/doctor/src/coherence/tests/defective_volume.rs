@@ -10,7 +10,7 @@ use bytes::Bytes;
 use holdfast_proto::fsctl::ReparsePoint;
 use holdfast_proto::types::{FileAttributes, FileKey, VolumeId};
 use holdfast_vfs::{
-    CreateParams, DirEntry, DirListing, DirRef, EntryRef, FileKind, FileRef, FileStat,
+    CreateParams, CreatedFile, DirEntry, DirListing, DirRef, EntryRef, FileKind, FileRef, FileStat,
     IntentMarker, IoIssuer, MarkedObject, OpenAccess, OverwriteParams, RemoveResult, RenameMode,
     RenameResult, ResolvedPath, SetTimes, StagedObject, StorageLock, StreamInfo, Vfs, VfsError,
     VfsFile, VfsResult, VolumePath, VolumeStatistics,
@@ -195,7 +195,7 @@ impl Vfs for DefectiveVolume {
         staged: &StagedObject,
         dir: &DirRef,
         name: &str,
-    ) -> VfsResult<FileKey> {
+    ) -> VfsResult<CreatedFile> {
         self.inner.publish_staged(issuer, staged, dir, name).await
     }
 

@@ -16,11 +16,12 @@ use holdfast_node::request::{RequestContext, RequestFailure};
 use holdfast_node::{duties, locations};
 use holdfast_proto::NtStatus;
 use holdfast_proto::types::Guid;
-use holdfast_vfs::{IntentMarker, ResolvedPath, StagedObject, VfsError};
+use holdfast_vfs::{CreatedFile, IntentMarker, ResolvedPath, StagedObject, VfsError};
 
 use super::create_or_overwrite::{fail_intent, resolve_intent_in_background, withdraw_intent};
 use super::open_path::{CreateAttempt, refuse_unless_stale};
 use super::plan::OpenPlan;
+use super::register_open::KnownFile;
 use super::storage_step::{
     CreateStep, CreateStepResult, discard_staged_file, new_file_params, run_storage_step,
 };
@@ -123,25 +124,27 @@ impl StagedCreate<'_> {
         let intent_claim = node.active_work.claim(WorkItem::Intent(intent)).await;
         let open_claim = node.active_work.claim(WorkItem::Open(grant.open)).await;
         let published = self.publish(intent, &grant, synced).await;
-        if !published.inspect_err(|failure| resolve_intent_in_background(ctx, intent, failure))? {
-            return Ok(CreateAttempt::RetryLookup);
-        }
+        let published =
+            published.inspect_err(|failure| resolve_intent_in_background(ctx, intent, failure));
+        let Some(file) = published? else { return Ok(CreateAttempt::RetryLookup) };
         sometimes!("file_is_created_with_one_commit");
         duties::record_end_later(node, NameHolder::Intent(intent), intent_claim);
         drop(open_claim);
         if ctx.session.is_closing() {
             return Err(NtStatus::USER_SESSION_DELETED.into());
         }
-        Box::pin(register_open::register_and_respond(ctx, grant, self.plan.response_options)).await
+        let known = file.opened.map(KnownFile::Opened);
+        let options = self.plan.response_options;
+        Box::pin(register_open::register_and_respond_with(ctx, grant, options, known)).await
     }
 
-    /// Gives the file its name. False if the intent was withdrawn instead, and the request can start again.
+    /// Gives the file its name. None if the intent was withdrawn instead, and the request can start again.
     async fn publish(
         &self,
         intent: IntentId,
         grant: &OpenGrant,
         synced: Result<(), RequestFailure>,
-    ) -> Result<bool, RequestFailure> {
+    ) -> Result<Option<CreatedFile>, RequestFailure> {
         let ctx = self.ctx;
         let has_open = ctx.node.cluster.state().open_by_ref(grant.open).is_some()
             && !ctx.node.gate.is_sealed(grant.open);
@@ -155,7 +158,7 @@ impl StagedCreate<'_> {
             )
             .await?
             {
-                Ok(CreateStepResult::Done { .. }) => {
+                Ok(CreateStepResult::Done { file, .. }) => {
                     // A watch must report the file before any change that follows the response.
                     let is_watched = ctx.node.watches.is_watched(self.resolved.parent.key);
                     if planted::suppress(PlantedBug::StagedDespiteLocalWatch, is_watched) {
@@ -164,7 +167,7 @@ impl StagedCreate<'_> {
                             .submit(Command::EndCreate { intent, file: grant.file })
                             .await?;
                     }
-                    return Ok(true);
+                    return Ok(Some(file));
                 }
                 Ok(CreateStepResult::NameChanged) => {}
                 Err(VfsError::LeavesVolume) => {
@@ -179,6 +182,6 @@ impl StagedCreate<'_> {
         }
         self.discard().await?;
         withdraw_intent(ctx, intent).await?;
-        synced.map(|()| false)
+        synced.map(|()| None)
     }
 }

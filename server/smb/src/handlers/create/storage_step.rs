@@ -15,7 +15,7 @@ use holdfast_node::request::{RequestContext, RequestFailure};
 use holdfast_node::session::owner_of_new_files;
 use holdfast_proto::NtStatus;
 use holdfast_proto::types::security_descriptor::SecurityDescriptor;
-use holdfast_proto::types::{CreateAction, CreateDisposition, FileAttributes, FileKey};
+use holdfast_proto::types::{CreateAction, CreateDisposition, FileAttributes};
 use holdfast_vfs::unix_rights::rights_of_everyone;
 use holdfast_vfs::{
     CreateParams, CreatedFile, DirRef, FileKind, IntentMarker, OpenAccess, OverwriteParams,
@@ -175,7 +175,7 @@ async fn create_file(
         }
         let staged = vfs.stage(issuer, intent_marker(intent), params).await?;
         match vfs.publish_staged(issuer, &staged, &resolved.parent, &resolved.name).await {
-            Ok(key) => CreatedFile::closed(key),
+            Ok(file) => file,
             Err(error) => {
                 discard_staged_file(ctx, vfs, intent_marker(intent)).await;
                 if error != VfsError::LeavesVolume {
@@ -227,10 +227,10 @@ async fn finish_new_name(
     ctx: &RequestContext,
     vfs: &dyn Vfs,
     resolved: &ResolvedPath,
-    result: Result<FileKey, VfsError>,
+    result: Result<CreatedFile, VfsError>,
 ) -> Result<CreateStepResult, VfsError> {
     let file = match result {
-        Ok(key) => CreatedFile::closed(key),
+        Ok(file) => file,
         Err(error) => return name_changed_or_error(error),
     };
     sync_new_name(ctx, vfs, &resolved.parent).await?;
@@ -253,7 +253,7 @@ async fn create_stream(
         Ok(Some(_)) => return Ok(CreateStepResult::NameChanged),
         Err(error) => Err(error),
     };
-    finish_new_name(ctx, vfs, resolved, result).await
+    finish_new_name(ctx, vfs, resolved, result.map(CreatedFile::closed)).await
 }
 
 fn name_changed_or_error(error: VfsError) -> Result<CreateStepResult, VfsError> {

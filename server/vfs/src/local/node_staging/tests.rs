@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use holdfast_proto::types::FileAttributes;
 
+use super::super::profile::FileSystemProfile;
 use super::super::tests::{ScratchDirectory, backdate, long_ago};
 use super::*;
 use crate::name_rules::STAGING_DIRECTORY;
@@ -124,4 +125,24 @@ fn a_move_by_links_replaces_nothing() {
         assert_eq!(volume.lookup(&root, &name).unwrap().unwrap().stat.key, key);
     }
     assert_eq!(fs::read_dir(in_staging(&scratch, "staging-1")).unwrap().count(), 0);
+}
+
+#[test]
+fn on_cephfs_the_staging_directory_is_renewed_unless_it_has_an_object() {
+    let scratch = ScratchDirectory::new();
+    let (mut volume, root) = scratch.volume_state_with_root();
+    volume.profile = FileSystemProfile::CephKernel;
+    let staged = volume.stage(SURVIVOR, MARKER, &new(FileKind::File)).unwrap();
+    let first = fs::File::open(in_staging(&scratch, "staging-2")).unwrap();
+    let create_until_renewal = |prefix: &str| {
+        let params = CreateParams::new(FileKind::Directory, FileAttributes::NONE);
+        for number in 0..renewal::CREATES_PER_RENEWAL {
+            volume.create_new(SURVIVOR, &root, &format!("{prefix}{number}"), &params).unwrap();
+        }
+    };
+    create_until_renewal("a");
+    volume.publish_staged(SURVIVOR, &staged, &root, "staged").unwrap();
+    assert_ne!(first.metadata().unwrap().nlink(), 0);
+    create_until_renewal("b");
+    assert_eq!(first.metadata().unwrap().nlink(), 0);
 }
