@@ -2,8 +2,8 @@
 
 A client writes through a persistent handle, and gives a silent connection up after 2 s. The exit status is 1 if a
 handle or an acknowledged write is lost, if a write arrives late, if a host does not serve again, if a stall gets a node
-fenced, or if `holdfast verify` finds a wrong answer. The only time that is judged is that of mds-loss, and
-not with --loaded or --short. Takes root.
+fenced, if `holdfast verify` finds a wrong answer, or if a new file takes too many requests. The only time that is
+judged is that of mds-loss, and not with --loaded or --short. Takes root.
 """
 
 import argparse
@@ -26,6 +26,7 @@ from first_day import by, manual, said
 from hosts import until
 from linux_client import LINK
 from mds_loss import lose_hosts_with_mds
+from mds_requests import measure_requests
 from remote_vss import SHARE as VSS_SHARE
 from remote_vss import check_failover, check_samba_clients, write
 from size_limit import LIMIT, check_size_limit, check_size_on_mount
@@ -58,6 +59,7 @@ HOST_FAULTS = {
 }
 STALLED_DAEMONS = {"osd-stall": "ceph-osd", "mds-stall": "ceph-mds"}
 EXPERIMENTS = [
+    "requests",
     "manual",
     "size-limit",
     "snapshots",
@@ -273,7 +275,9 @@ def verify(lab, seconds):
 
 
 def run_experiment(lab, name, arguments):
-    if name == "manual":
+    if name == "requests":
+        yield from (Result(*figures) for figures in measure_requests(lab))
+    elif name == "manual":
         yield from follow_manual(lab)
     elif name == "size-limit":
         yield fill_limited_share(lab)
