@@ -88,7 +88,7 @@ def check_questions(host):
     host.file("/etc/hosts").write_text("192.0.2.3 third\n")
     answers = "192.0.2.2\nthird\n/usr/local/sbin/holdfast-fence\nFILES\nno\n"
     shown = host.run("script --quiet --command 'holdfast setup' /dev/null", answers, check=False).stdout
-    for text in ("node 1 of the cluster FILES", "192.0.2.3, arbiter", "nothing was done"):
+    for text in ("node 1 of the cluster FILES", "third, arbiter", "nothing was done"):
         assert text in shown, shown
     said("setup asks on a terminal")
 
