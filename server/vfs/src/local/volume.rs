@@ -58,6 +58,7 @@ pub(super) const EXT4_MAGIC: u64 = 0xef53;
 pub(super) const XFS_MAGIC: u64 = 0x5846_5342;
 pub(super) const BTRFS_MAGIC: u64 = 0x9123_683e;
 pub(super) const TMPFS_MAGIC: u64 = 0x0102_1994;
+const LOCAL_TYPES: [u64; 4] = [EXT4_MAGIC, XFS_MAGIC, BTRFS_MAGIC, TMPFS_MAGIC];
 
 /// An attribute of the staging directory that tests what the file system can do.
 const PROBE_ATTRIBUTE: &str = "user.holdfast.probe";
@@ -181,8 +182,6 @@ impl VolumeState {
             id_scheme.for_profile(profile).file_id(&target, &statx).map_err(no_attributes)?;
         id_scheme.check_supported(has_birth_time(&statx))?;
         let root_id = root_id | if view == VolumeView::Snapshots { SNAPSHOT_BIT } else { 0 };
-        let has_metadata_in_memory =
-            has_file_system_type(root.as_fd(), &[EXT4_MAGIC, XFS_MAGIC, BTRFS_MAGIC, TMPFS_MAGIC]);
         let has_exact_change_time =
             has_file_system_type(root.as_fd(), &[EXT4_MAGIC, XFS_MAGIC, BTRFS_MAGIC]);
         let is_multigrain = has_exact_change_time
@@ -193,7 +192,7 @@ impl VolumeState {
             path: absolute_path(path),
             view,
             snapshot_depth: 0,
-            has_metadata_in_memory,
+            has_metadata_in_memory: has_file_system_type(root.as_fd(), &LOCAL_TYPES),
             profile,
             watch_scope: watch_scope(root.as_fd()),
             journaled_device: journaled_device(root.as_fd()),
