@@ -97,7 +97,9 @@ def check_certificate(first):
     first.stop()
     shorten_certificate(first, -60)
     expect(first, "node 1 cannot start, because its certificate expired on .* `holdfast cluster certificates issue`")
-    as_stranger = "setpriv --reuid=nobody --regid=holdfast --clear-groups holdfast status"
+    # Another user would refuse the configuration, because the fence command is not theirs.
+    first.run(f"sed '/^.fence.$/d; /^command/d' {CONFIGURATION} >/run/other.toml && chmod 644 /run/other.toml")
+    as_stranger = "setpriv --reuid=nobody --regid=holdfast --clear-groups holdfast status --config /run/other.toml"
     first.run("chmod -R g+rX /etc/holdfast")
     refusal = first.run(as_stranger, check=False).stderr
     assert "only that user and root" in refusal, refusal
