@@ -56,7 +56,8 @@ impl VolumeState {
         let (fd, statx) = self.open_dir_with_stat(dir)?;
         let parent = ParentDirectory { fd: fd.as_fd(), statx: &statx };
         let names = &self.name_cache;
-        let exists = !names.is_known_absent(parent.fd, dir.key, name)?
+        // Beside its sync, a stable create hardly notices the read of a small directory. That finds what the host has just created.
+        let exists = (params.stable || !names.is_known_absent(parent.fd, dir.key, name)?)
             && names.find(parent.fd, dir.key, name, MissPolicy::NameReserved)?.is_some();
         let created = match exists {
             true => Err(VfsError::AlreadyExists),
