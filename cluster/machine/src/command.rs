@@ -15,6 +15,7 @@ mod recorded_file;
 mod settings;
 mod share_host;
 mod share_policy;
+mod share_settings;
 mod volume_snapshots;
 mod volume_trouble;
 
@@ -43,6 +44,7 @@ pub use settings::{
 };
 pub use share_host::{DirectoryLeases, InvalidMode};
 pub use share_policy::{InvalidPolicy, SharePolicy};
+pub use share_settings::ShareSettings;
 pub use volume_snapshots::{
     ShadowCopyStep, SnapshotId, SnapshotOrigin, SnapshotSchedule, SnapshotStep,
 };
@@ -215,39 +217,6 @@ pub enum SessionEndReason {
     LogOff,
     /// An administrator closed the session, or a re-authentication failed: all of its opens are closed.
     Closed,
-}
-
-/// A share, as administrators see it.
-#[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
-pub struct ShareSettings {
-    pub name: String,
-    pub comment: String,
-    pub volume: VolumeId,
-    /// Path within the volume; empty for its root.
-    pub path: String,
-    pub continuously_available: bool,
-    pub encrypt: bool,
-    pub read_only: bool,
-    /// CATimeout: how long a persistent open waits for its client, in milliseconds.
-    pub ca_timeout_millis: u64,
-    /// Other nodes take over the opens of a failed node as soon as its node lease has expired, without a fence proof.
-    /// All shares of a volume have the same value.
-    pub timed: bool,
-    /// Clients that do not sign their requests may use the share, unless it is encrypted.
-    pub accept_unsigned: bool,
-    /// The server follows symbolic links whose target lies in the share. Otherwise it reports each link to the client,
-    /// which follows the link itself.
-    pub follow_links: bool,
-    /// Durable opens are in the log before their clients get the response. Otherwise they are recorded soon after.
-    pub record_durable_first: bool,
-    /// Listings leave out what the user may not read.
-    pub hide_unreadable: bool,
-    /// Mode of new files on the host. `None`: what the directory's default ACL gives, and 0600 without one.
-    pub file_mode: Option<u32>,
-    /// Mode of new directories on the host. `None`: what the parent's default ACL gives, and 0700 without one.
-    pub directory_mode: Option<u32>,
-    pub directory_leases: DirectoryLeases,
-    pub policy: SharePolicy,
 }
 
 /// What a node asks the cluster to decide.
