@@ -165,10 +165,7 @@ impl VolumeState {
         let target = FsObject::Open(root.as_fd());
         let statx = target.statx().map_err(unusable)?;
         let profile = profile_of(root.as_fd(), &statx).map_err(unusable)?;
-        let stored_id_file = VolumeIdFile::read_in(root.as_fd()).map_err(|error| {
-            VolumeOpenError::IdFile { path: root_path(), reason: error.to_string() }
-        })?;
-        let id_scheme = match stored_id_file {
+        let id_scheme = match read_id_file(root.as_fd(), path)? {
             Some(id_file) => id_file.id_scheme,
             None => FileIdScheme::choose_initial(root.as_fd(), profile).map_err(no_attributes)?,
         };
@@ -186,6 +183,7 @@ impl VolumeState {
             has_file_system_type(root.as_fd(), &[EXT4_MAGIC, XFS_MAGIC, BTRFS_MAGIC]);
         let is_multigrain = has_exact_change_time
             && has_multigrain_timestamps(&FsObject::Open(staging.as_fd()), PROBE_ATTRIBUTE);
+        let has_acls = posix_acl::is_supported(staging.as_fd());
         let close_queues = CloseQueues::default();
         Ok(VolumeState {
             id,
@@ -196,8 +194,7 @@ impl VolumeState {
             profile,
             watch_scope: watch_scope(root.as_fd()),
             journaled_device: journaled_device(root.as_fd()),
-            device_without_acls: (!posix_acl::is_supported(staging.as_fd()))
-                .then(|| device_of(&statx)),
+            device_without_acls: (!has_acls).then(|| device_of(&statx)),
             has_exact_change_time,
             dos_attribute_cache: AttributeCache::new(is_multigrain),
             security_cache: AttributeCache::new(is_multigrain),
@@ -570,6 +567,16 @@ impl VolumeState {
     pub(super) fn open_dir_with_stat(&self, dir: &DirRef) -> VfsResult<(OwnedFd, Statx)> {
         require_directory(self.open_handle_with(&dir.file_ref(), StatFields::Permissions)?)
     }
+}
+
+fn read_id_file(
+    root: BorrowedFd<'_>,
+    path: &Path,
+) -> Result<Option<VolumeIdFile>, VolumeOpenError> {
+    VolumeIdFile::read_in(root).map_err(|error| VolumeOpenError::IdFile {
+        path: path.to_path_buf(),
+        reason: error.to_string(),
+    })
 }
 
 /// Opens the root of a volume, and checks that `openat2` and `/proc` are available.
