@@ -62,20 +62,18 @@ impl RecentListings {
         first.filter(|_| is_walk).cloned().collect()
     }
 
-    /// Records that a client needs `dir`. If it is walking a tree, returns `dir` and the siblings that follow it.
-    pub fn record_use(&mut self, dir: FileKey, now: Duration) -> Vec<LocatedDirectory> {
-        let Some(group) = self.group_of.get(&dir).and_then(|number| self.groups.get_mut(number))
-        else {
-            return Vec::new();
-        };
+    /// Records that a client needs `dir`. If it is walking a tree, returns the siblings of `dir`. Some clients go
+    /// through them backwards.
+    pub fn record_use(&mut self, dir: FileKey, now: Duration) -> Option<Vec<LocatedDirectory>> {
+        let group = self.groups.get_mut(self.group_of.get(&dir)?)?;
         group.last_used_at = now;
         group.progress = match group.progress {
             WalkProgress::Listed => WalkProgress::Entered(dir),
             WalkProgress::Entered(first) if first == dir => group.progress,
             WalkProgress::Entered(_) | WalkProgress::Walking => WalkProgress::Walking,
         };
-        let following = group.directories.iter().skip_while(|it| it.dir != dir);
-        following.filter(|_| group.progress == WalkProgress::Walking).cloned().collect()
+        let siblings = group.directories.iter().filter(|it| it.dir != dir);
+        (group.progress == WalkProgress::Walking).then(|| siblings.cloned().collect())
     }
 
     pub fn expire(&mut self, now: Duration) {
@@ -125,17 +123,17 @@ mod tests {
     }
 
     #[test]
-    fn browsing_requests_nothing_and_a_walk_requests_what_follows() {
+    fn browsing_requests_nothing_and_a_walk_requests_the_siblings() {
         let mut listings = RecentListings::default();
         assert_eq!(listings.record(key(0), &directories(1..5), NOW), []);
-        assert_eq!(listings.record_use(key(1), NOW), []);
-        assert_eq!(listings.record_use(key(1), NOW), []);
+        assert_eq!(listings.record_use(key(1), NOW), None);
+        assert_eq!(listings.record_use(key(1), NOW), None);
         assert_eq!(listings.record(key(1), &directories(10..12), NOW), []);
-        assert_eq!(listings.record_use(key(2), NOW), directories(2..5));
+        assert_eq!(listings.record_use(key(4), NOW), Some(directories(1..4)));
         assert_eq!(listings.record(key(2), &directories(100..300), NOW), directories(100..164));
-        assert_eq!(listings.record_use(key(164), NOW), directories(164..228));
+        assert_eq!(listings.record_use(key(164), NOW), Some(directories(165..228)));
         listings.expire(NOW + LIFETIME);
-        assert_eq!(listings.record_use(key(3), NOW + LIFETIME), []);
+        assert_eq!(listings.record_use(key(3), NOW + LIFETIME), None);
         assert!(listings.group_of.is_empty() && listings.directory_count == 0);
     }
 

@@ -14,7 +14,7 @@ use super::listings::RecentListings;
 use super::{DelegatedMachine, TreePolicy};
 use crate::command::{Command, FileLocation, LocatedDirectory, OpenTerms};
 use crate::outcome::Outcome;
-use crate::state::{DelegationScope, limits};
+use crate::state::{DelegationScope, is_read_only, limits};
 use crate::version::SHARED_DELEGATION;
 
 /// Minimum interval between two requests or checks for directories that were used twice.
@@ -71,6 +71,11 @@ impl<'c> CreateTarget<'c> {
         }
     }
 
+    /// False for an open of a directory that the delegation of that directory covers alone.
+    fn needs_name(self) -> bool {
+        self.directory.is_none() || !is_read_only(self.terms.access)
+    }
+
     /// The directory whose delegation the CREATE needs most.
     fn needed_directory(self) -> LocatedDirectory {
         match self.directory {
@@ -99,28 +104,34 @@ impl DelegatedMachine {
     /// Queues the request that should precede a CREATE, if there is one. True if the CREATE should wait until
     /// [`Self::is_awaiting_delegation`] is false.
     pub fn request_before(&mut self, create: CreateTarget<'_>, now: Duration) -> bool {
-        let covering = match create.directory {
-            Some(dir) => self.delegation_of_directory(dir, create.location),
-            None => self.delegation_of_name(create.location),
-        };
-        let is_in_volume = covering.is_some_and(|(_, delegation)| delegation.is_whole_volume());
-        let is_covered = covering.is_some();
+        let of_name = self.delegation_of_name(create.location);
+        let is_in_volume = of_name.is_some_and(|(_, delegation)| delegation.is_whole_volume());
         if is_in_volume || !self.is_wide() || !self.may_bypass_log(create) {
             return false;
         }
-        if !self.is_awaiting_delegation(create)
-            && !self.request_volume(create.location, now)
-            && !is_covered
-        {
-            self.request_if_predicted(create.needed_directory(), now);
+        let lacks_name = create.needs_name() && of_name.is_none();
+        let lacks_content = create
+            .directory
+            .is_some_and(|dir| self.delegation_of_directory(dir, create.location).is_none());
+        if !self.is_awaiting_delegation(create) && !self.request_volume(create.location, now) {
+            if lacks_content {
+                self.request_if_predicted(create.needed_directory(), now);
+            }
+            if lacks_name {
+                self.request_if_predicted(
+                    CreateTarget { directory: None, ..create }.needed_directory(),
+                    now,
+                );
+            }
         }
-        !is_covered && self.is_awaiting_delegation(create)
+        (lacks_name || lacks_content) && self.is_awaiting_delegation(create)
     }
 
     /// True while the outcome of a request is unknown that would cover the CREATE.
     pub fn is_awaiting_delegation(&self, create: CreateTarget<'_>) -> bool {
         let pending = &self.requests.pending;
-        pending.contains_key(&create.directory.unwrap_or(create.location.parent))
+        create.directory.is_some_and(|dir| pending.contains_key(&dir))
+            || create.needs_name() && pending.contains_key(&create.location.parent)
             || create
                 .location
                 .enclosing_directories()
@@ -172,19 +183,17 @@ impl DelegatedMachine {
         {
             return;
         }
-        let following = self.requests.listings.record_use(dir, now);
+        let siblings = self.requests.listings.record_use(dir, now);
         // In a directory that several nodes use, each CREATE would repeat a check that reads all opens there.
         let is_repeated = self.directory_usage.was_used(dir)
             && now >= self.requests.last_refusal_at + REQUEST_INTERVAL_MIN;
-        if following.is_empty() && !is_repeated {
+        if siblings.is_none() && !is_repeated {
             return;
         }
         if !self.may_request_directory(&needed, now) {
             self.requests.last_refusal_at = now;
         } else {
-            // The listing may have an older path of this directory.
-            let siblings = following.into_iter().skip(1);
-            self.request_directories([needed].into_iter().chain(siblings).collect(), now);
+            self.request_directories(siblings.into_iter().flatten().chain([needed]).collect(), now);
         }
     }
 
