@@ -263,6 +263,8 @@ impl Plan {
             CHOICES[self.stream(RandomStream::DelegatedTrees).below(CHOICES.len() as u64) as usize];
         let default = match self.shortcut() {
             Some(Shortcut::Trees) => DelegatedTrees::Default,
+            // A create under a delegation is not staged.
+            Some(Shortcut::StagedCreates) => return None,
             // Trees would take the requests away that the other shortcuts and their planted bugs need.
             Some(_) => DelegatedTrees::None,
             None if self.planted.is_some() => DelegatedTrees::None,
