@@ -65,7 +65,11 @@ impl CommandSource<'_> {
         self.any_of(opens)?.lease_key
     }
 
-    fn terms(&mut self, location: &FileLocation, file: Option<FileKey>) -> Option<OpenTerms> {
+    pub(super) fn terms(
+        &mut self,
+        location: &FileLocation,
+        file: Option<FileKey>,
+    ) -> Option<OpenTerms> {
         let (session, client) = self.session()?;
         let share = self.any_of(
             self.view.shares().filter(|share| share.settings.volume == location.parent.volume),

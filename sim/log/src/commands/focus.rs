@@ -3,11 +3,11 @@
 use holdfast_cluster::command::{Command, OpenDurability, StagedFile};
 use holdfast_cluster::delegated_machine::TreePolicy;
 use holdfast_cluster::version;
-use holdfast_proto::types::{AccessMask, CreateOptions};
+use holdfast_proto::types::{AccessMask, CreateDisposition, CreateOptions};
 
 use super::{CommandGenerator, CommandSource, DrawFn, creates, nodes, opens, storage_steps};
 use crate::random::RandomChoice;
-use crate::samples;
+use crate::{samples, tree};
 
 /// The shortcuts that entries of the log take part in.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -72,6 +72,7 @@ const TREE_KINDS: &[(usize, DrawFn)] = &[
     (8, storage_steps::end),
     (8, nodes::change_delegation),
     (4, opens::set_delete_pending),
+    (2, open_directory_stream),
     (2, rename_directory),
     (1, opens::rename),
     (1, watch_tree),
@@ -142,6 +143,24 @@ impl CommandGenerator {
         };
         profile.kinds = kinds.iter().flat_map(|(weight, draw)| [*draw].repeat(*weight)).collect();
     }
+}
+
+/// Opens or creates a stream of a directory that another node holds, perhaps without its parent.
+fn open_directory_stream(source: &mut CommandSource<'_>) -> Option<Command> {
+    let volume = source.volume();
+    let (dir, location) = source.directory(volume);
+    source
+        .view
+        .delegation(dir)
+        .filter(|it| it.shared_since.is_none() && it.holder != source.node)?;
+    let location = tree::child(dir, &location, ":s");
+    let target = source.tree.file_at(&location);
+    let mut terms = source.terms(&location, target)?;
+    if let Some(file) = target {
+        return Some(Command::OpenFile { terms, file, location, directory: false });
+    }
+    terms.disposition = CreateDisposition::CREATE;
+    Some(Command::BeginCreate { terms, location, target, directory: false, staged: None })
 }
 
 /// Stages each new file, also where no node would.
