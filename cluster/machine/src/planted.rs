@@ -436,8 +436,6 @@ planted_bugs! {
     DirectoryApartFromEntries = "directory-apart-from-entries",
     /// A directory is created without the log although no delegation covers its content.
     DirectoryBornUndelegated = "directory-born-undelegated",
-    /// A command goes to the log while a delegated step creates or deletes its directory.
-    SubmittedBeneathDelegatedStep = "submitted-beneath-delegated-step",
     /// A deletion on a continuously available share is confirmed without a promise in the log.
     DeletionNotPromised = "deletion-not-promised",
     /// The promise of a deletion stays after the deletion was cancelled or has failed.

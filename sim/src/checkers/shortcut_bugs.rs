@@ -126,7 +126,6 @@ pub const SHORTCUT_BUGS: &[(Shortcut, &[Bug])] = &[
             Bug::DirectoryChangedWithoutName,
             Bug::DirectoryApartFromEntries,
             Bug::DirectoryBornUndelegated,
-            Bug::SubmittedBeneathDelegatedStep,
             Bug::DeletionNotPromised,
             Bug::PromiseNotWithdrawn,
             Bug::PromisedDeletionLost,

@@ -315,10 +315,7 @@ impl DelegatedMachine {
 
     /// Whether a delegated step is creating or deleting the directory of `location`.
     fn is_beneath_storage_step(&self, location: &FileLocation) -> bool {
-        planted::suppress(
-            PlantedBug::SubmittedBeneathDelegatedStep,
-            self.delegated.is_guarded(location, location.parent),
-        )
+        self.delegated.is_guarded(location, location.parent)
     }
 
     /// Whether the terms, the limit of opens and the state of the session allow one more delegated open.
