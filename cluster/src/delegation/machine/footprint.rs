@@ -28,7 +28,7 @@ pub(super) struct FootprintName {
     pub source: NameSource,
     /// The directory that has this name, if the command opens it or is about an open of it.
     pub directory: Option<FileKey>,
-    /// That open of the directory can change nothing.
+    /// True if the open of `directory` has no access right that could change the directory.
     pub is_read_only: bool,
 }
 

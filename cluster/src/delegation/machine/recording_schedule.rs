@@ -4,8 +4,8 @@
 //! Most such opens are closed sooner and never reach the log. If the node fails within the delay, the effect is that of
 //! any other server failure: the client has to open the file again, and a delete-on-close is not carried out.
 //!
-//! So is an open file beneath the top of a new tree. The log does not know its directory, which a program on the host could move out
-//! of the tree.
+//! An open file beneath the top of a new tree is recorded after the same delay. Until then, the log does not know its
+//! directory, which a program on the host could move out of the tree.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
