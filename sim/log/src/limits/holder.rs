@@ -136,10 +136,15 @@ pub fn volume_backoffs(case: &mut LimitCase) -> Result<()> {
         request.into_iter().try_for_each(|request| holder.perform(request))?;
         holder.recall()?;
         holder.now += BACKOFF * 2u32.pow(recalls.min(BACKOFF_DOUBLINGS)) - MOMENT;
-        ensure!(
-            !holder.machine.request_before(create, holder.now),
-            "a volume is requested during its backoff"
-        );
+        holder.machine.request_before(create, holder.now);
+        // The directory at the top of the volume has a backoff of its own.
+        while let Some(request) = holder.machine.next_request() {
+            ensure!(
+                !matches!(request, Command::DelegateTree { .. }),
+                "a volume is requested during its backoff"
+            );
+            holder.machine.finish_request(&request, holder.now);
+        }
     }
     Ok(())
 }
