@@ -98,3 +98,30 @@ fn older_versions_count_no_creates() {
     cluster.submit(1, Command::ActivateVersion { version: 22 });
     assert_eq!(cluster.state.directory_version(key(DIR)), empty_at);
 }
+
+#[test]
+fn a_deletion_that_has_waited_for_a_stream_also_waits_for_a_step_in_its_directory() {
+    let mut cluster = TestCluster::new();
+    let terms = OpenTerms {
+        access: AccessMask::DELETE,
+        share_access: ShareAccess::READ | ShareAccess::DELETE,
+        ..read_terms(cluster.session(1), client(1))
+    };
+    let [stream, file] = [(10, ":s"), (11, "made by the host")].map(|(file, name)| {
+        let (terms, file, location) = (terms.clone(), key(file), in_dir(name));
+        cluster.expect_grant(1, Command::OpenFile { terms, file, location, directory: false }).open
+    });
+    let directory = open_directory(&mut cluster, CreateOptions::NONE);
+    cluster.submit(1, delete(&cluster, directory));
+    cluster.close(1, directory);
+    cluster.submit(1, Command::SetDeletePending { open: file, pending: true, empty_at: None });
+    cluster.close(1, file);
+    let duty = cluster.state.duties().next().unwrap().duty.id;
+    let files_in_steps =
+        |cluster: &TestCluster| Vec::from_iter(cluster.state.duties().map(|duty| duty.file()));
+
+    cluster.close(1, stream);
+    assert_eq!(files_in_steps(&cluster), [key(11)]);
+    cluster.submit(1, Command::EndDuty { duty, done: true });
+    assert_eq!(files_in_steps(&cluster), [key(DIR)]);
+}

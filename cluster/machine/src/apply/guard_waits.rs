@@ -74,10 +74,27 @@ impl StateTransition<'_> {
         Some(WaitTarget::Guards(guards))
     }
 
-    /// Removes a user from its guards. Those that have waited for it are decided again at the end of the entry.
+    /// Removes a storage step from its guards. What has waited for it is decided again at the end of the entry.
     pub(super) fn release_guards(&mut self, user: GuardUser, guards: &[GuardAccess]) {
         self.state.indexes.guards.remove(user, guards);
         self.wake_waiters_of(guards);
+        if !self.state.indexes.queued_deletions.is_empty()
+            && !self.state.has_legacy_rule(LegacyRule::WaitsWithoutGuards)
+        {
+            self.wake_deletions_waiting_for(guards);
+        }
+    }
+
+    /// Queued deletions have no rows in the table of guards, because no request waits behind them.
+    fn wake_deletions_waiting_for(&mut self, guards: &[GuardAccess]) {
+        for access in guards {
+            let Guard::Tree(dir) = access.guard else { continue };
+            if access.mode == GuardMode::Exclusive {
+                self.retry_queued_deletions();
+            } else if self.state.file(dir).is_some_and(|dir| !dir.queued_deletions.is_empty()) {
+                self.mark_dirty(dir);
+            }
+        }
     }
 
     pub(super) fn wake_waiters_of(&mut self, guards: &[GuardAccess]) {

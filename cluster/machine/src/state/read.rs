@@ -443,6 +443,7 @@ impl ClusterState {
                 || self.reservation(&NameKey::of(location)).is_some()
                 || self.is_reserved_for_lookup(location)
                 || self.moving_directory_above(location).is_some()
+                || self.is_tree_guarded_by_step(file, location)
                 || self.streams_in_use(file).any(|item| matches!(item, SubtreeItem::Duty(_)))
         })
     }

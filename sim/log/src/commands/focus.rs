@@ -145,14 +145,16 @@ impl CommandGenerator {
     }
 }
 
-/// Opens or creates a stream of a directory that another node holds, perhaps without its parent.
+/// Opens or creates a stream of a directory. Most are held by another node, perhaps without their parent.
 fn open_directory_stream(source: &mut CommandSource<'_>) -> Option<Command> {
     let volume = source.volume();
     let (dir, location) = source.directory(volume);
-    source
-        .view
-        .delegation(dir)
-        .filter(|it| it.shared_since.is_none() && it.holder != source.node)?;
+    let delegation = source.view.delegation(dir);
+    let is_held =
+        delegation.is_some_and(|it| it.shared_since.is_none() && it.holder != source.node);
+    if !is_held && source.percent(50) {
+        return None;
+    }
     let location = tree::child(dir, &location, ":s");
     let target = source.tree.file_at(&location);
     let mut terms = source.terms(&location, target)?;

@@ -1,4 +1,4 @@
-//! Removes a user. The user's sessions continue until they end.
+//! Removes a user. Each node then ends that user's sessions.
 
 use holdfast_proto::types::FoldedName;
 

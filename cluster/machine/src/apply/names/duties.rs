@@ -49,6 +49,10 @@ impl StateTransition<'_> {
             // The storage would not find the name, and the file would stay.
             return None;
         }
+        // A deletion that has waited for a stream has not checked its guards since its close.
+        if self.state.is_tree_guarded_by_step(key, &location) {
+            return None;
+        }
         let directory = file.is_directory();
         let recycle = file.recycle_request_at(&location).cloned();
         self.dequeue_deletion(key, &name);

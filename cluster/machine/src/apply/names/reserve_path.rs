@@ -44,7 +44,7 @@ impl StateTransition<'_> {
         (Cow::Owned(command), Some(number))
     }
 
-    /// Lets the deletions begin that have waited for a reservation. They are rare, so all are tried.
+    /// Lets the deletions begin that have waited for a reservation or a directory. They are rare, so all are tried.
     pub(in crate::apply) fn retry_queued_deletions(&mut self) {
         self.dirty_files.extend(self.state.indexes.queued_deletions.iter().map(|(_, file)| *file));
     }

@@ -15,6 +15,7 @@ use imbl::OrdSet;
 
 use super::{ClusterState, NameHolder, WaitNumber};
 use crate::command::{FileLocation, IntentId};
+use crate::legacy::LegacyRule;
 use crate::planted::{self, PlantedBug};
 
 pub(crate) use footprint::{
@@ -109,6 +110,8 @@ pub(crate) enum GuardUser {
 
 impl GuardUser {
     const FIRST: GuardUser = GuardUser::Step(NameHolder::Intent(IntentId(0)));
+    /// A user that waits only for storage steps.
+    const AFTER_STEPS: GuardUser = GuardUser::Lookup(WaitNumber(0));
     /// A request that has not waited yet, and so comes after all others.
     pub const NEW_REQUEST: GuardUser = GuardUser::Request(WaitNumber(u64::MAX));
     /// A request that has had its turn, and so comes before all other requests.
@@ -174,6 +177,16 @@ impl ClusterState {
             && self
                 .blocking_guard(&guards_of_open(location, file), GuardUser::FIRST_REQUEST)
                 .is_some()
+    }
+
+    /// True if a storage step works beneath the file, or moves, deletes or checks a directory above it.
+    pub(crate) fn is_tree_guarded_by_step(&self, file: FileKey, location: &FileLocation) -> bool {
+        if !self.has_guards() || self.has_legacy_rule(LegacyRule::WaitsWithoutGuards) {
+            return false;
+        }
+        let above = location.enclosing_directories().map(|dir| Guard::Tree(dir).shared());
+        let guards = Vec::from_iter(above.chain([Guard::Tree(file).exclusive()]));
+        self.blocking_guard(&guards, GuardUser::AFTER_STEPS).is_some()
     }
 
     /// True while a node looks up a reserved path that has this name.
