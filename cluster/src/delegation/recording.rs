@@ -78,9 +78,7 @@ async fn return_unused(submitter: &CommandSubmitter, dirs: &[FileKey]) -> Result
     wait_for_deferred_ends(submitter).await;
     for batch in dirs.chunks(limits::RETURNED_BATCH) {
         let command = Command::ReturnDelegations { directories: batch.to_vec() };
-        while submit_until_known(submitter, &command).await? != Outcome::Done {
-            sleep(CONFLICT_RETRY_INTERVAL).await;
-        }
+        submit_until_done(submitter, &command).await?;
         let now = submitter.clock.boot();
         submitter.replica.with_delegated(|machine| {
             batch.iter().for_each(|dir| machine.finish_return(*dir, now))
@@ -107,16 +105,26 @@ pub async fn update_promises(
     sometimes!("deletion_is_promised_or_withdrawn");
     let is_new =
         matches!(&update.command, Command::PromiseDeletions { files, .. } if !files.is_empty());
-    let mut outcome = submit_until_known(submitter, &update.command).await?;
-    while outcome != Outcome::Done && !is_new {
-        sleep(CONFLICT_RETRY_INTERVAL).await;
-        outcome = submit_until_known(submitter, &update.command).await?;
-    }
+    let is_promised = if is_new {
+        submit_until_known(submitter, &update.command).await? == Outcome::Done
+    } else {
+        submit_until_done(submitter, &update.command).await?;
+        true
+    };
     submitter.replica.finish_delegated_work(|machine| machine.finish_promise_update(&update));
-    match outcome {
-        Outcome::Done => Ok(()),
-        _ => record_files(submitter, update.files).await,
+    if is_promised { Ok(()) } else { record_files(submitter, update.files).await }
+}
+
+/// Submits an idempotent command that no rule refuses. The log refuses it only if its id has dropped out of the history of
+/// submits, and a new id cures that.
+async fn submit_until_done(
+    submitter: &CommandSubmitter,
+    command: &Command,
+) -> Result<(), SubmitError> {
+    while submit_until_known(submitter, command).await? != Outcome::Done {
+        sleep(CONFLICT_RETRY_INTERVAL).await;
     }
+    Ok(())
 }
 
 /// Submits a command under one id until its outcome is known, so that it is applied once at most.

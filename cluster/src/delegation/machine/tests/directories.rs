@@ -68,3 +68,26 @@ fn only_creates_keep_a_new_tree_delegated() {
     decide_delegated(&mut machine, create(terms));
     assert_eq!(machine.start_returning_idle(millis(1001)), []);
 }
+
+#[test]
+fn a_command_for_the_log_waits_until_its_directory_has_been_created() {
+    let mut machine = holder_of_tree();
+    let terms = plain_terms(&machine, AccessMask::READ_DATA);
+    let location = in_dir("sub");
+    let mkdir = Command::BeginCreate {
+        terms: OpenTerms { disposition: CreateDisposition::CREATE, ..terms.clone() },
+        location: location.clone(),
+        target: None,
+        directory: true,
+        staged: None,
+    };
+    let Outcome::Intent { intent, .. } = decide_delegated(&mut machine, mkdir) else { panic!() };
+    let durability = OpenDurability::Persistent { timeout_millis: 60_000 };
+    let open = open_beneath(OpenTerms { durability, create_guid: Some(GUID), ..terms });
+    let mut route_of = |command: Command| machine.decide(command, millis(1000)).0;
+    assert!(matches!(route_of(open.clone()), CommandRoute::AwaitStorageStep(_)));
+
+    let action = CreateAction::Created;
+    route_of(Command::GrantCreate { intent, file: SUBDIRECTORY, action, location });
+    assert!(matches!(route_of(open), CommandRoute::RecordFirst(..)));
+}
