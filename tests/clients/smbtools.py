@@ -23,3 +23,11 @@ class Smbclient:
 
     def do(self, *commands, cwd=None):
         return run(*self.call, "-c", ";".join(commands), cwd=cwd)
+
+
+def copy_with_rclone(cluster, source, target, transfers):
+    """Copies a directory through node 1, without retries. The target begins with the name of a share."""
+    password = run("rclone", "obscure", cluster.password).strip()
+    remote = f":smb,host={cluster.address(1)},port={cluster.port},user={cluster.user},pass={password}:{target}"
+    options = ["--config=/dev/null", "--retries=1", "--low-level-retries=1"]
+    run("rclone", "copy", *options, f"--transfers={transfers}", f"--checkers={transfers}", source, remote)

@@ -1,22 +1,26 @@
-"""The log entries that smbclient's work on a tree takes, alone and with a colleague on another node."""
+"""The log entries that work on a tree takes, alone and with a colleague on another node."""
 
 import filecmp
 import json
 import pathlib
 import shutil
 import sys
+from functools import partial
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "clients"))
 from administration import holdfast, volume_of, wait_until
 from devcluster import DevCluster
 from runner import new_client
-from smbtools import Smbclient
+from smbprotocol.file_info import FileInformationClass
+from smbprotocol.open import CreateDisposition, CreateOptions
+from smbtools import Smbclient, copy_with_rclone
 
 SUBDIRECTORIES = 5
 FILES = 8
 ITEMS = (1 + SUBDIRECTORIES + SUBDIRECTORIES**2) * (1 + FILES)
 ALONE_MAX = 0.02
 WITH_COLLEAGUE_MAX = 0.2
+PLAIN = {"persistent": False, "durable": False, "lease": 0}
 
 
 def write_tree(directory, depth):
@@ -40,7 +44,15 @@ def settled_log_index(cluster):
     return status()["applied"]
 
 
-def check_share(cluster, share, source, names, colleague):
+def check_step(cluster, title, budget, work):
+    before = settled_log_index(cluster)
+    work()
+    each = (settled_log_index(cluster) - before) / ITEMS
+    print(f"  {title}: {each:.3f} entries", flush=True)
+    assert each <= budget
+
+
+def check_smbclient(cluster, share, source, names, colleague):
     client = Smbclient(cluster.address(1), cluster.port, cluster.user, cluster.password, share)
     download = cluster.dir / "download"
     download.mkdir()
@@ -49,20 +61,44 @@ def check_share(cluster, share, source, names, colleague):
         ("walk and read", "cd tree; recurse; prompt; mget *", download),
         ("delete", "deltree tree", None),
     ]
-    before = settled_log_index(cluster)
-    for step, script, directory in steps:
+
+    def work(script, directory):
         if colleague:
             colleague.open("colleague.txt").close()
         client.do(script, cwd=directory)
-        after = settled_log_index(cluster)
-        each = (after - before) / ITEMS
+
+    company, budget = ("with a colleague", WITH_COLLEAGUE_MAX) if colleague else ("alone", ALONE_MAX)
+    for step, script, directory in steps:
         promise = step == "delete" and share == cluster.share
-        print(f"  {'with a colleague' if colleague else 'alone'}, {share}, {step}: {each:.3f} entries", flush=True)
-        assert each <= (WITH_COLLEAGUE_MAX if colleague else ALONE_MAX) + promise
-        before = after
+        check_step(cluster, f"{company}, {share}, {step}", budget + promise, partial(work, script, directory))
     assert filecmp.cmpfiles(source, download, names, shallow=False)[0] == names
     assert not list(volume_of(cluster).rglob("tree"))
     shutil.rmtree(download)
+
+
+def delete_beneath_open_directories(cluster, client, path):
+    """Keeps each directory open with DELETE access while it empties it, as Rust's remove_dir_all does on Windows."""
+    entry = volume_of(cluster) / path
+    kind = CreateOptions.FILE_DIRECTORY_FILE if entry.is_dir() else CreateOptions.FILE_NON_DIRECTORY_FILE
+    options = kind | CreateOptions.FILE_DELETE_ON_CLOSE
+    handle = client.open(path.replace("/", "\\"), disposition=CreateDisposition.FILE_OPEN, options=options, **PLAIN)
+    if entry.is_dir():
+        for listed in handle.open.query_directory("*", FileInformationClass.FILE_NAMES_INFORMATION):
+            name = listed["file_name"].get_value().decode("utf-16-le")
+            if name not in (".", ".."):
+                delete_beneath_open_directories(cluster, client, f"{path}/{name}")
+    handle.close()
+
+
+def check_other_clients(cluster, source, colleague):
+    """rclone opens the share's root before each operation. The colleague's open keeps its node from holding that."""
+    kept = colleague.open("colleague.txt")
+    copy = partial(copy_with_rclone, cluster, source, f"{cluster.share}/tree", transfers=2)
+    check_step(cluster, "with a colleague, rclone", WITH_COLLEAGUE_MAX, copy)
+    delete = partial(delete_beneath_open_directories, cluster, new_client(cluster, 1), "tree")
+    check_step(cluster, "with a colleague, deletion beneath open directories", WITH_COLLEAGUE_MAX + 1, delete)
+    assert not (volume_of(cluster) / "tree").exists()
+    kept.close()
 
 
 def main():
@@ -72,10 +108,11 @@ def main():
         (volume_of(cluster) / "plain").mkdir()
         holdfast(cluster, "share", "add", "plain", "--path", "plain", "--not-continuously-available")
         for share in (cluster.share, "plain"):
-            check_share(cluster, share, source, names, None)
+            check_smbclient(cluster, share, source, names, None)
         colleague = new_client(cluster, 2)
         for share in (cluster.share, "plain"):
-            check_share(cluster, share, source, names, colleague)
+            check_smbclient(cluster, share, source, names, colleague)
+        check_other_clients(cluster, source, colleague)
 
 
 if __name__ == "__main__":

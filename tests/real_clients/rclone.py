@@ -10,15 +10,12 @@ import time
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "clients"))
 from administration import holdfast, restart, volume_of, wait_until
 from devcluster import DevCluster
-from smbtools import run
+from smbtools import copy_with_rclone
 
 
 def copy(cluster, source, share, directory):
-    password = run("rclone", "obscure", cluster.password).strip()
-    remote = f":smb,host={cluster.address(1)},port={cluster.port},user={cluster.user},pass={password}:"
-    options = ["--config=/dev/null", "--transfers=8", "--retries=1", "--low-level-retries=1"]
     started = time.monotonic()
-    run("rclone", "copy", *options, source, f"{remote}{share}/{directory}")
+    copy_with_rclone(cluster, source, f"{share}/{directory}", transfers=8)
     seconds = time.monotonic() - started
     names = sorted(file.name for file in source.iterdir())
     target = volume_of(cluster) / ("" if share == cluster.share else share) / directory

@@ -436,6 +436,8 @@ planted_bugs! {
     DirectoryApartFromEntries = "directory-apart-from-entries",
     /// A directory is created without the log although no delegation covers its content.
     DirectoryBornUndelegated = "directory-born-undelegated",
+    /// The root of a share is opened without a record although another share can delete it.
+    NestedRootUnrecorded = "nested-root-unrecorded",
     /// A deletion on a continuously available share is confirmed without a promise in the log.
     DeletionNotPromised = "deletion-not-promised",
     /// The promise of a deletion stays after the deletion was cancelled or has failed.

@@ -153,6 +153,7 @@ pub const DETECTED_BUGS: &[(&str, &[Bug])] = &[
             Bug::TakenNameAccepted,
             Bug::RefusalBeforeBarrier,
             Bug::ReplacedNameMissing,
+            Bug::NestedRootUnrecorded,
             Bug::PathNeverReserved,
             Bug::ReturnedDuringStep,
             Bug::EpochBeforeAcknowledgement,

@@ -81,7 +81,8 @@ const SEGMENT_BUGS: [PlantedBug; 2] =
     [PlantedBug::SegmentNamedBeforeSync, PlantedBug::SegmentRemovedBeforePurge];
 
 /// Bugs that the cases of one topic of rules show.
-const RULE_BUGS: [(PlantedBug, RuleTopic); 6] = [
+const RULE_BUGS: [(PlantedBug, RuleTopic); 7] = [
+    (PlantedBug::NestedRootUnrecorded, RuleTopic::LogBudget),
     (PlantedBug::ReturnedDuringStep, RuleTopic::LogEntries),
     (PlantedBug::EpochBeforeAcknowledgement, RuleTopic::LogEntries),
     (PlantedBug::ListingBrokenAtBegin, RuleTopic::LogEntries),

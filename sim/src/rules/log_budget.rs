@@ -26,6 +26,7 @@ const SHARED_CASES: usize = 8;
 const IDLE_MIN: Duration = Duration::from_secs(2);
 const IDLE_MAX: Duration = Duration::from_secs(3);
 const STRICT_SHARE: &str = "strict";
+const NESTED_SHARE: &str = "nested";
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum ClientWork {
@@ -57,6 +58,7 @@ pub async fn check(run: &mut RuleRun) -> RuleResult {
     if run.world.plan.delegation_policy().is_some_and(|policy| policy.trees != TreePolicy::Never) {
         return Ok(());
     }
+    check_share_roots(run).await?;
     check_persistent_opens(run).await?;
     let is_available = run.percent(40);
     let share = RuleRun::share_name(is_available);
@@ -311,6 +313,38 @@ async fn check_claims(
     first.close(claimed).await?;
     sleep(IDLE_MAX).await;
     expect_holders(run, directory, &[]).await
+}
+
+/// An open of a share's root for its attributes needs the log only if another share can delete that directory.
+async fn check_share_roots(run: &mut RuleRun) -> RuleResult {
+    run.begin_case(&"an open of the root of a share");
+    let outer = run.new_client(&RuleRun::share_name(true)).await?;
+    let open_root = requests::open("", AccessMask::READ_ATTRIBUTES);
+    let before = log_length(run).await?;
+    let root = outer.open(open_root.clone()).await?.file_id;
+    outer.query_all(root).await?;
+    outer.close(root).await?;
+    expect("the number of new log entries", log_length(run).await? - before, 0)?;
+
+    run.begin_case(&"an open of the root of a nested share delays its deletion");
+    let path = run.new_name();
+    outer.open_briefly(requests::create_directory(&path)).await?;
+    let settings = ShareSettings { path: path.clone(), ..run.share_settings(NESTED_SHARE) };
+    run.administer(Command::PutShare { settings, replace: false }).await?;
+    let inner = run.new_client(NESTED_SHARE).await?;
+    let root = inner.open(open_root).await?.file_id;
+    let open_to_delete = requests::open(&path, AccessMask::DELETE);
+    let deleted = outer.open(open_to_delete.clone()).await?.file_id;
+    outer.perform(requests::delete(deleted)).await?;
+    outer.close(deleted).await?;
+    let refusal = outer.refusal(open_to_delete).await?;
+    expect("the refusal of another open", refusal, Some(NtStatus::DELETE_PENDING))?;
+    inner.close(root).await?;
+    expect("that the directory exists", outer.exists(&path).await?, false)?;
+    run.administer(Command::RemoveShare { name: NESTED_SHARE.to_owned() }).await?;
+    // The returns of delegations would count in the next case.
+    sleep(IDLE_MAX + SETTLE_TIME).await;
+    Ok(())
 }
 
 /// The CREATE of a new file waits for one entry (`docs/design/files.md`). Persistent opens ask for no delegation.

@@ -238,6 +238,8 @@ async fn start_cluster(program: PathBuf) -> anyhow::Result<TestCluster> {
     let settings = ClusterSettings { program, nodes: 3, account: TestAccount::standard() };
     let cluster = TestCluster::start(settings, ClusterKind::Plain).await?;
     cluster.wait_until_all_listen(START_TIMEOUT).await?;
+    // As in most installations, no share contains another one.
+    cluster.run_admin_command(1, &["share", "remove", &TestAccount::standard().share]).await?;
     for (share, options) in SHARES.into_iter().zip([&["--not-continuously-available"][..], &[]]) {
         let directory = cluster.volume().join(share);
         std::fs::create_dir(&directory)

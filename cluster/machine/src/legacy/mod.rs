@@ -64,6 +64,8 @@ pub(crate) enum LegacyRule {
     PartialValidation,
     /// A deletion spares the directory lease of its client although it has waited for another client's open of a stream.
     ExemptionOutlastsStreams,
+    /// No delegation is granted beneath a directory that is open with DELETE access.
+    DeleteAccessBlocksDelegation,
 }
 
 impl LegacyRule {
@@ -96,7 +98,8 @@ impl LegacyRule {
             EpochWithoutCaching
             | WaitsWithoutGuards
             | PartialValidation
-            | ExemptionOutlastsStreams => RELEASE_0_4,
+            | ExemptionOutlastsStreams
+            | DeleteAccessBlocksDelegation => RELEASE_0_4,
         }
     }
 }

@@ -325,13 +325,27 @@ impl ClusterState {
             && !self.may_have_pending_rename(dir, location)
     }
 
-    /// True if a rename of the directory, or of one above it, may be waiting. A rename recalls delegations only when it
-    /// is submitted.
+    /// True if a rename of the directory, or of one above it, runs or waits. A rename recalls delegations only when it is
+    /// submitted.
     fn may_have_pending_rename(&self, dir: FileKey, location: &FileLocation) -> bool {
-        let may_move = |dir| self.file(dir).is_some_and(FileState::may_be_renamed);
+        let may_move = |dir| {
+            self.file(dir).is_some_and(|state| {
+                state.duty().is_some()
+                    || state.may_be_deleted() && self.may_have_waiting_rename(dir)
+            })
+        };
         self.delegates_by_directory()
             && location.enclosing_directories().chain([dir]).any(may_move)
             && !planted::is(PlantedBug::OpenedAloneBeneathRename)
+    }
+
+    /// True if a rename of `dir` waits, or if there are too many waiting requests to check.
+    fn may_have_waiting_rename(&self, dir: FileKey) -> bool {
+        let is_rename = |command: &Command| matches!(command, Command::BeginRename { open, .. } if self.file_of_open(open.open) == Some(dir));
+        let mut commands = self.waits().map(|(_, wait)| &wait.command);
+        self.has_legacy_rule(LegacyRule::DeleteAccessBlocksDelegation)
+            || commands.by_ref().take(limits::DELEGATION_SCAN_ITEMS).any(is_rename)
+            || commands.next().is_some()
     }
 
     /// True if a delegation of `dir` would cover `item`, which is at any depth beneath `dir`.

@@ -2,13 +2,18 @@
 //!
 //! A transient open excludes no other one, and its client holds no handle between two requests. No state records it. It
 //! counts as opened and closed at the moment at which a current state shows that it has no conflict.
+//!
+//! An open that outlives its compound would have to delay the deletion of its file, and to prevent renames above it. Only for the
+//! root of a share that no other share contains can neither happen, so such an open is transient for as long as it lasts.
 
-use holdfast_proto::types::{AccessMask, CreateAction, CreateOptions, FileKey, OpenId};
+use holdfast_proto::types::{AccessMask, CreateAction, CreateOptions, FileKey, FoldedName, OpenId};
 
 use super::{
     ClusterState, ConflictResolution, Contender, DelegationScope, FileState, ShareMode, limits,
 };
-use crate::command::{Command, FileLocation, NodeIncarnation, OpenDurability, OpenRef, OpenTerms};
+use crate::command::{
+    Command, FileLocation, NodeIncarnation, OpenDurability, OpenRef, OpenTerms, ShareSettings,
+};
 use crate::outcome::{GrantBarrier, OpenGrant};
 use crate::planted::{self, PlantedBug};
 
@@ -117,6 +122,24 @@ impl ClusterState {
             && !self.is_guarded(location, file)
             && self.takeover_of(file).is_none()
             && self.file(file).is_none_or(has_no_conflict)
+    }
+
+    /// True if no share has the directory at `location` below its root, so that no client can delete or move it.
+    pub fn is_outside_other_shares(&self, location: &FileLocation) -> bool {
+        let names = |path: &str| {
+            Vec::from_iter(path.split('/').filter(|name| !name.is_empty()).map(FoldedName::new))
+        };
+        let directory = names(&location.path);
+        let contains_directory = |share: &ShareSettings| {
+            let root = names(&share.root_of(&location.path));
+            directory.len() > root.len() && directory.starts_with(&names(&share.path))
+        };
+        let shares = self.shares().map(|share| &share.settings);
+        let is_nested = !directory.is_empty()
+            && shares
+                .filter(|share| share.volume == location.parent.volume)
+                .any(contains_directory);
+        !planted::suppress(PlantedBug::NestedRootUnrecorded, is_nested)
     }
 
     /// True if another incarnation may be creating or deleting the directory without the log. For that it has to hold both the

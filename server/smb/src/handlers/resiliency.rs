@@ -30,6 +30,10 @@ pub(super) async fn handle(
         return Err(NtStatus::INVALID_DEVICE_REQUEST.into());
     }
     let timeout_millis = u64::from(timeout(&request.input)?);
+    if open.open_ref.is_transient() {
+        // No other node knows this open of a share's root.
+        return Err(NtStatus::NOT_SUPPORTED.into());
+    }
     let command = Command::MakeResilient { open: open.open_ref, timeout_millis };
     if let Outcome::Refused(refusal) = ctx.node.cluster.submit(command).await? {
         return Err(refusal.into());

@@ -167,8 +167,11 @@ fn is_unavailable(
 ) -> bool {
     let state = step.before;
     let node = step.submitter();
+    let is_rename_of = |command: &Command, dir| matches!(command, Command::BeginRename { open, .. } if state.file_of_open(open.open) == Some(dir));
     let may_move = |dir| {
-        opens_of(state, dir).any(|open| open.access.contains(AccessMask::DELETE))
+        let may_wait = !step.has_version(since::WIDE_DELEGATION)
+            || state.waits().any(|(_, wait)| is_rename_of(&wait.command, dir));
+        may_wait && opens_of(state, dir).any(|open| open.access.contains(AccessMask::DELETE))
             || state.duties().any(|record| record.file() == dir)
     };
     let is_by_directory = step.has_version(since::DELEGATION_BY_DIRECTORY);

@@ -9,7 +9,7 @@ use holdfast_cluster::outcome::{BrokenLease, DutyKind};
 use holdfast_cluster::state::{
     ClusterState, FileState, Lease, LeaseId, NodeRecord, NodeStatus, Open,
 };
-use holdfast_proto::types::{AccessMask, FileKey, Incarnation, LeaseState};
+use holdfast_proto::types::{FileKey, Incarnation, LeaseState};
 
 use super::breaks::{ended_by_write, final_state, is_exclusive, timer_of};
 use super::delegations::lies_beneath;
@@ -116,11 +116,6 @@ fn check_file(state: &ClusterState, key: FileKey, file: &FileState) -> Result<()
         .find(|record| record.file() == key || record.replaced_open_file() == Some(key));
     ensure!(file.duty() == duty.map(|record| record.duty.id));
     ensure!(file.open_count() == file.opens().count());
-    ensure!(
-        file.may_be_renamed()
-            == (duty.is_some()
-                || file.opens().any(|open| open.access.contains(AccessMask::DELETE)))
-    );
     ensure!(
         file.is_being_overwritten()
             == state.intents().any(|(_, intent)| intent.target == Some(key))

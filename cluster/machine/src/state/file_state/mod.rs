@@ -84,11 +84,6 @@ impl FileState {
         self.directory
     }
 
-    /// True if the file is being renamed, or is open with the access that a rename needs.
-    pub fn may_be_renamed(&self) -> bool {
-        self.duty.is_some() || self.may_be_deleted()
-    }
-
     /// True if the file is open with DELETE access.
     pub(crate) fn may_be_deleted(&self) -> bool {
         self.opens.any_may_delete()

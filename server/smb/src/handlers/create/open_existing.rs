@@ -81,6 +81,13 @@ pub(super) fn terms_for(ctx: &RequestContext, plan: &OpenPlan, is_directory: boo
     terms
 }
 
+/// True for an open of the share's root that no other client can notice. One with a CreateGuid must be found by its replay.
+fn is_of_permanent_root(ctx: &RequestContext, open: &TransientOpen<'_>) -> bool {
+    open.file == ctx.tree.root.key
+        && open.terms.create_guid.is_none()
+        && ctx.node.cluster.state().is_outside_other_shares(open.location)
+}
+
 /// Makes one attempt to open the file that the lookup has found.
 pub(super) async fn run(
     ctx: &RequestContext,
@@ -93,9 +100,9 @@ pub(super) async fn run(
         location: existing.location.clone(),
         directory: existing.stat.kind == FileKind::Directory,
     };
-    if let Some(open) = TransientOpen::from_command(&command)
-        .filter(|_| ctx.info.open_use != CompoundOpenUse::Other)
-        && ctx.node.cluster.allows_transient_open(&command).await?
+    if let Some(open) = TransientOpen::from_command(&command).filter(|open| {
+        ctx.info.open_use != CompoundOpenUse::Other || is_of_permanent_root(ctx, open)
+    }) && ctx.node.cluster.allows_transient_open(&command).await?
     {
         let known = existing.observed.as_ref().and_then(|observed| observed.if_current(ctx));
         // Only a recorded open shows later which of several names it was opened by.
