@@ -42,8 +42,8 @@ pub enum ShareCommand {
     #[command(
         aliases = ["change", "modify"],
         long_about = "Change settings of a share. Settings that you do not name stay as they are.\n\n\
-        A change applies to clients that connect to the share from now on; --fencing, --size-limit and the recycle \
-            bin apply at once. To make all \
+        A change applies to clients that connect to the share from now on; --fencing, --size-limit, DFS links and \
+        the recycle bin apply at once. To make all \
         clients reconnect, drain and resume the nodes one after the other (`holdfast node drain`, `holdfast node \
         resume`).\n\n\
         The name, volume and path of a share cannot be changed. Add another share instead.",
@@ -251,9 +251,8 @@ enum FencingMode {
     Proof,
     /// The lost node's lease has been over for 1.2 s, so that others continue within 4 s. DANGER: a
     /// node that was only paused, such as a virtual machine that is migrated, can write when it
-    /// continues, over newer data of others. So can storage that carries out a write late. Of 1,500
-    /// simulated runs with such pauses, 62 went wrong; with a proof, none did. Use this only for
-    /// files that may be lost, if nothing can cut nodes off
+    /// continues, over newer data of others. So can storage that carries out a write late. Use this
+    /// only for files that may be lost, if nothing can cut nodes off
     Timed,
 }
 

@@ -60,7 +60,7 @@ pub enum UserCommand {
         #[command(flatten)]
         node: NodeSelector,
     },
-    /// Remove a user. Open sessions end at their next request
+    /// Remove a user, and end their sessions
     #[command(aliases = ["delete", "rm"])]
     Remove {
         /// Name of the user
