@@ -10,6 +10,7 @@ from functools import partial
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "clients"))
 from administration import holdfast, volume_of, wait_until
 from devcluster import DevCluster
+from file_controls import set_info
 from runner import new_client
 from smbprotocol.file_info import FileInformationClass
 from smbprotocol.open import CreateDisposition, CreateOptions
@@ -80,13 +81,13 @@ def delete_beneath_open_directories(cluster, client, path):
     """Keeps each directory open with DELETE access while it empties it, as Rust's remove_dir_all does on Windows."""
     entry = volume_of(cluster) / path
     kind = CreateOptions.FILE_DIRECTORY_FILE if entry.is_dir() else CreateOptions.FILE_NON_DIRECTORY_FILE
-    options = kind | CreateOptions.FILE_DELETE_ON_CLOSE
-    handle = client.open(path.replace("/", "\\"), disposition=CreateDisposition.FILE_OPEN, options=options, **PLAIN)
+    handle = client.open(path.replace("/", "\\"), disposition=CreateDisposition.FILE_OPEN, options=kind, **PLAIN)
     if entry.is_dir():
         for listed in handle.open.query_directory("*", FileInformationClass.FILE_NAMES_INFORMATION):
             name = listed["file_name"].get_value().decode("utf-16-le")
             if name not in (".", ".."):
                 delete_beneath_open_directories(cluster, client, f"{path}/{name}")
+    set_info(handle, FileInformationClass.FILE_DISPOSITION_INFORMATION, b"\1")
     handle.close()
 
 
