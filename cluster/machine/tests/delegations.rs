@@ -209,8 +209,9 @@ fn the_rename_of_a_directory_recalls_the_delegations_beneath_it_and_admits_no_ne
     };
     assert_eq!(cluster.submit(1, rename.clone()), DELEGATED);
     cluster.submit(1, Command::RecordFiles { files: Vec::new(), returned_directory: Some(key(3)) });
-    assert_eq!(cluster.submit(1, inner()), Outcome::Refused(CommandRefusal::InUse));
+    assert_eq!(cluster.submit(2, inner()), Outcome::Refused(CommandRefusal::InUse));
     assert!(matches!(cluster.submit(1, rename), Outcome::DutyStarted { .. }));
+    assert_eq!(cluster.submit(1, inner()), Outcome::Refused(CommandRefusal::InUse));
 }
 
 #[test]

@@ -108,8 +108,13 @@ fn a_deletion_that_has_waited_for_a_stream_also_waits_for_a_step_in_its_director
         ..read_terms(cluster.session(1), client(1))
     };
     let [stream, file] = [(10, ":s"), (11, "made by the host")].map(|(file, name)| {
-        let (terms, file, location) = (terms.clone(), key(file), in_dir(name));
-        cluster.expect_grant(1, Command::OpenFile { terms, file, location, directory: false }).open
+        let open = Command::OpenFile {
+            terms: terms.clone(),
+            file: key(file),
+            location: in_dir(name),
+            directory: false,
+        };
+        cluster.expect_grant(1, open).open
     });
     let directory = open_directory(&mut cluster, CreateOptions::NONE);
     cluster.submit(1, delete(&cluster, directory));

@@ -64,7 +64,7 @@ pub(crate) enum LegacyRule {
     PartialValidation,
     /// A deletion spares the directory lease of its client although it has waited for another client's open of a stream.
     ExemptionOutlastsStreams,
-    /// No delegation is granted beneath a directory that is open with DELETE access.
+    /// No delegation is granted beneath a directory that the requesting node itself has open with DELETE access.
     DeleteAccessBlocksDelegation,
 }
 

@@ -278,7 +278,7 @@ impl ClusterState {
                 PlantedBug::DelegatedWhileShared,
                 self.is_shared_with_others(dir, candidate),
             )
-            && self.is_location_stable(dir, location)
+            && self.is_location_stable(candidate, dir, location)
             && !self.is_watched_from_above(location, candidate)
             && (is_only_user() || planted::is(PlantedBug::DelegatedWhileUsed))
             && !self.has_foreign_waiters(candidate, dir)
@@ -320,28 +320,38 @@ impl ClusterState {
     }
 
     /// False if another node may be about to open the directory that it has just created, or to move it.
-    pub(super) fn is_location_stable(&self, dir: FileKey, location: &FileLocation) -> bool {
+    pub(super) fn is_location_stable(
+        &self,
+        candidate: NodeIncarnation,
+        dir: FileKey,
+        location: &FileLocation,
+    ) -> bool {
+        let mut directories = location.enclosing_directories().chain([dir]);
+        let may_move = self.delegates_by_directory()
+            && directories.any(|dir| self.may_have_pending_rename(candidate, dir));
         self.reservation(&NameKey::of(location)).is_none()
-            && !self.may_have_pending_rename(dir, location)
+            && !planted::suppress(PlantedBug::OpenedAloneBeneathRename, may_move)
     }
 
-    /// True if a rename of the directory, or of one above it, runs or waits. A rename recalls delegations only when it is
-    /// submitted.
-    fn may_have_pending_rename(&self, dir: FileKey, location: &FileLocation) -> bool {
-        let may_move = |dir| {
-            self.file(dir).is_some_and(|state| {
-                state.duty().is_some()
-                    || state.may_be_deleted() && self.may_have_waiting_rename(dir)
-            })
+    /// True if a rename of `dir` runs or waits: it recalls delegations only when it is submitted. Also true if another node than
+    /// `candidate` may be recalling them for a rename, which new ones would starve. A node knows its own renames.
+    fn may_have_pending_rename(&self, candidate: NodeIncarnation, dir: FileKey) -> bool {
+        let Some(state) = self.file(dir) else { return false };
+        let is_foreign_mover = |open: &Open| {
+            open.access.contains(AccessMask::DELETE)
+                && open.bound_to().is_none_or(|(server, _)| server != candidate)
         };
-        self.delegates_by_directory()
-            && location.enclosing_directories().chain([dir]).any(may_move)
-            && !planted::is(PlantedBug::OpenedAloneBeneathRename)
+        state.duty().is_some()
+            || state.may_be_deleted()
+                && (state.opens().any(is_foreign_mover) || self.may_have_waiting_rename(dir))
     }
 
     /// True if a rename of `dir` waits, or if there are too many waiting requests to check.
     fn may_have_waiting_rename(&self, dir: FileKey) -> bool {
-        let is_rename = |command: &Command| matches!(command, Command::BeginRename { open, .. } if self.file_of_open(open.open) == Some(dir));
+        let is_rename = |command: &Command| match command {
+            Command::BeginRename { open, .. } => self.file_of_open(open.open) == Some(dir),
+            _ => false,
+        };
         let mut commands = self.waits().map(|(_, wait)| &wait.command);
         self.has_legacy_rule(LegacyRule::DeleteAccessBlocksDelegation)
             || commands.by_ref().take(limits::DELEGATION_SCAN_ITEMS).any(is_rename)

@@ -56,7 +56,7 @@ impl ClusterState {
             && self.shared_delegations.len() < limits::SHARED_DELEGATIONS
             && planted::assume(
                 PlantedBug::SharedWhileMovable,
-                self.is_location_stable(dir, location),
+                self.is_location_stable(candidate, dir, location),
             )
     }
 

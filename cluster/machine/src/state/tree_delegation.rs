@@ -68,7 +68,7 @@ impl ClusterState {
             && self.is_active(candidate)
             && (self.has_room_for_delegation() || self.delegation(top).is_some())
             && self.delegated_trees_above(location).all(|tree| tree == top)
-            && self.is_location_stable(top, location)
+            && self.is_location_stable(candidate, top, location)
             && !self.is_watched_from_above(location, candidate)
             && planted::assume(PlantedBug::TreeOverForeignDelegation, holds_all_within())
             && planted::assume(PlantedBug::TreeDelegatedWhileUsed, is_only_user())

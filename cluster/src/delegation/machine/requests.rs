@@ -4,17 +4,18 @@
 //! created, of the directories that a walk reaches next, and of a directory that was used just before. Other requests follow
 //! their CREATE: those for shared delegations, for transient opens and deletions, and all before version 23.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use holdfast_proto::types::{CreateAction, CreateOptions, FileKey};
+use holdfast_proto::types::{CreateAction, CreateOptions, FileKey, OpenId};
 
 use super::directories::IDLE_MAX;
 use super::listings::RecentListings;
 use super::{DelegatedMachine, TreePolicy};
 use crate::command::{Command, FileLocation, LocatedDirectory, OpenTerms};
 use crate::outcome::Outcome;
-use crate::state::{DelegationScope, is_read_only, limits};
+use crate::planted::{self, PlantedBug};
+use crate::state::{DelegationScope, is_beneath, is_read_only, limits};
 use crate::version::SHARED_DELEGATION;
 
 /// Minimum interval between two requests or checks for directories that were used twice.
@@ -35,6 +36,8 @@ pub(super) struct DelegationRequests {
     /// When this node has created each directory through the log. Entries older than [`IDLE_MAX`] are removed.
     created_at: BTreeMap<FileKey, Duration>,
     listings: RecentListings,
+    /// The opens through which clients of this node have tried to rename a directory. Some may have been closed since.
+    renaming_opens: BTreeSet<OpenId>,
 }
 
 impl DelegationRequests {
@@ -169,6 +172,7 @@ impl DelegatedMachine {
         let is_available = self.requests.queue.len() < QUEUED_REQUESTS_MAX
             && !self.directory_usage.is_returning(dir)
             && !self.requests.is_pending(dir)
+            && !self.is_within_own_rename(dir, &location)
             && self.replicated.can_delegate_tree(self.incarnation, dir, &location);
         if is_available {
             self.queue_request(Command::DelegateTree { dir, location }, now);
@@ -228,6 +232,7 @@ impl DelegatedMachine {
             && !self.requests.is_pending(*dir)
             && !self.directory_usage.is_returning(*dir)
             && !self.directory_usage.is_backing_off(*dir, DelegationScope::Directory, now)
+            && !self.is_within_own_rename(*dir, location)
             && self.replicated.can_delegate(self.incarnation, *dir, location)
     }
 
@@ -245,6 +250,21 @@ impl DelegatedMachine {
             self.requests.queue.pop_back();
         }
         self.queue_request(Command::DelegateDirectories { directories }, now);
+    }
+
+    /// Records that the rename of a directory goes to the log. It recalls the delegations beneath it one by one, so new ones
+    /// could starve it. None is requested there until `open` is closed.
+    pub(super) fn record_directory_rename(&mut self, open: OpenId) {
+        let opens = &mut self.requests.renaming_opens;
+        opens.retain(|open| self.replicated.open(*open).is_some());
+        opens.insert(open);
+    }
+
+    fn is_within_own_rename(&self, dir: FileKey, location: &FileLocation) -> bool {
+        let opens = self.requests.renaming_opens.iter();
+        let mut renamed = opens.filter_map(|open| self.replicated.file_of_open(*open));
+        let is_within = renamed.any(|top| top == dir || is_beneath(location, top));
+        planted::suppress(PlantedBug::OpenedAloneBeneathRename, is_within)
     }
 
     /// Records a directory that the log has created for this node.
@@ -291,6 +311,7 @@ impl DelegatedMachine {
             && !deletes
             && self.replicated.version() >= SHARED_DELEGATION
             && !self.directory_usage.is_sharing_paused(now)
+            && !self.is_within_own_rename(dir, &location)
             && !self.requests.is_pending(dir);
         if is_exclusive {
             self.queue_request(Command::Delegate { dir, location }, now);

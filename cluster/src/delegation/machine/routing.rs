@@ -108,6 +108,11 @@ impl DelegatedMachine {
         } else if !delegated_files.is_empty() {
             CommandRoute::RecordFirst(command, delegated_files)
         } else {
+            if let Command::BeginRename { open, .. } = &command
+                && footprint.names.iter().any(|name| name.directory.is_some())
+            {
+                self.record_directory_rename(open.open);
+            }
             self.submitted_pins.add(&footprint);
             CommandRoute::SubmitToLog(command, footprint)
         }

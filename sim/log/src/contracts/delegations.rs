@@ -167,11 +167,16 @@ fn is_unavailable(
 ) -> bool {
     let state = step.before;
     let node = step.submitter();
-    let is_rename_of = |command: &Command, dir| matches!(command, Command::BeginRename { open, .. } if state.file_of_open(open.open) == Some(dir));
+    let renamed_file = |command: &Command| match command {
+        Command::BeginRename { open, .. } => state.file_of_open(open.open),
+        _ => None,
+    };
     let may_move = |dir| {
-        let may_wait = !step.has_version(since::WIDE_DELEGATION)
-            || state.waits().any(|(_, wait)| is_rename_of(&wait.command, dir));
-        may_wait && opens_of(state, dir).any(|open| open.access.contains(AccessMask::DELETE))
+        let own_opens_count = !step.has_version(since::WIDE_DELEGATION)
+            || state.waits().any(|(_, wait)| renamed_file(&wait.command) == Some(dir));
+        let mut movers =
+            opens_of(state, dir).filter(|open| open.access.contains(AccessMask::DELETE));
+        movers.any(|open| own_opens_count || server_of(open) != Some(node))
             || state.duties().any(|record| record.file() == dir)
     };
     let is_by_directory = step.has_version(since::DELEGATION_BY_DIRECTORY);

@@ -91,3 +91,35 @@ fn a_command_for_the_log_waits_until_its_directory_has_been_created() {
     route_of(Command::GrantCreate { intent, file: SUBDIRECTORY, action, location });
     assert!(matches!(route_of(open), CommandRoute::RecordFirst(..)));
 }
+
+#[test]
+fn a_node_requests_no_directory_beneath_one_that_it_is_renaming() {
+    let mut machine = machine(false);
+    let reading = plain_terms(&machine, AccessMask::READ_DATA);
+    let deleting = open_directory(plain_terms(&machine, AccessMask::DELETE));
+    let mut state = ClusterState::clone(&machine.replicated);
+    let submit = SubmitId { node: NODE, incarnation: machine.incarnation.number, sequence: 100 };
+    let entry = CommandEntry { elapsed_nanos: 0, submit, command: deleting };
+    let open = granted(state.apply(100, &entry).outcome);
+    machine.update_replicated(Arc::new(state), 100);
+    let requests_beneath = |machine: &mut DelegatedMachine, now| {
+        let command = open_beneath(reading.clone());
+        machine.request_after(&command, now);
+        let request = request_after(machine, &command, now);
+        request.inspect(|request| machine.finish_request(request, now)).is_some()
+    };
+    assert!(requests_beneath(&mut machine, millis(1000)));
+
+    let rename = Command::BeginRename {
+        open,
+        to: FileLocation { path: "moved".to_owned(), ..in_dir("sub").parent_location() },
+        replace: None,
+        replace_if_exists: false,
+        hidden_location: None,
+        link: false,
+        moves_own_opens: false,
+        looked_up_at: None,
+    };
+    assert!(is_routed_to_log(&mut machine, rename));
+    assert!(!requests_beneath(&mut machine, millis(10_000)));
+}
