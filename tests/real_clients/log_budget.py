@@ -1,6 +1,5 @@
 """The log entries that work on a tree takes, alone and with a colleague on another node."""
 
-import argparse
 import filecmp
 import json
 import pathlib
@@ -22,8 +21,6 @@ FILES = 8
 ITEMS = (1 + SUBDIRECTORIES + SUBDIRECTORIES**2) * (1 + FILES)
 ALONE_MAX = 0.02
 WITH_COLLEAGUE_MAX = 0.2
-# A busy machine works so slowly that delegations end for lack of use. Without any, each item takes two entries or more.
-LOADED_ALLOWANCE = 0.2
 PLAIN = {"persistent": False, "durable": False, "lease": 0}
 
 
@@ -56,7 +53,7 @@ def check_step(cluster, title, budget, work):
     assert each <= budget
 
 
-def check_smbclient(cluster, share, source, names, colleague, budget):
+def check_smbclient(cluster, share, source, names, colleague):
     client = Smbclient(cluster.address(1), cluster.port, cluster.user, cluster.password, share)
     download = cluster.dir / "download"
     download.mkdir()
@@ -71,7 +68,7 @@ def check_smbclient(cluster, share, source, names, colleague, budget):
             colleague.open("colleague.txt").close()
         client.do(script, cwd=directory)
 
-    company = "with a colleague" if colleague else "alone"
+    company, budget = ("with a colleague", WITH_COLLEAGUE_MAX) if colleague else ("alone", ALONE_MAX)
     for step, script, directory in steps:
         promise = step == "delete" and share == cluster.share
         check_step(cluster, f"{company}, {share}, {step}", budget + promise, partial(work, script, directory))
@@ -94,32 +91,29 @@ def delete_beneath_open_directories(cluster, client, path):
     handle.close()
 
 
-def check_other_clients(cluster, source, colleague, budget):
+def check_other_clients(cluster, source, colleague):
     """rclone opens the share's root before each operation. The colleague's open keeps its node from holding that."""
     kept = colleague.open("colleague.txt")
     copy = partial(copy_with_rclone, cluster, source, f"{cluster.share}/tree", transfers=2)
-    check_step(cluster, "with a colleague, rclone", budget, copy)
+    check_step(cluster, "with a colleague, rclone", WITH_COLLEAGUE_MAX, copy)
     delete = partial(delete_beneath_open_directories, cluster, new_client(cluster, 1), "tree")
-    check_step(cluster, "with a colleague, deletion beneath open directories", budget + 1, delete)
+    check_step(cluster, "with a colleague, deletion beneath open directories", WITH_COLLEAGUE_MAX + 1, delete)
     assert not (volume_of(cluster) / "tree").exists()
     kept.close()
 
 
 def main():
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--loaded", action="store_true", help="allow for a machine that is busy with other work")
-    allowance = LOADED_ALLOWANCE if parser.parse_args().loaded else 0
     with DevCluster() as cluster:
         source = cluster.dir / "source"
         names = [file.relative_to(source) for file in write_tree(source, 2)]
         (volume_of(cluster) / "plain").mkdir()
         holdfast(cluster, "share", "add", "plain", "--path", "plain", "--not-continuously-available")
         for share in (cluster.share, "plain"):
-            check_smbclient(cluster, share, source, names, None, ALONE_MAX + allowance)
+            check_smbclient(cluster, share, source, names, None)
         colleague = new_client(cluster, 2)
         for share in (cluster.share, "plain"):
-            check_smbclient(cluster, share, source, names, colleague, WITH_COLLEAGUE_MAX + allowance)
-        check_other_clients(cluster, source, colleague, WITH_COLLEAGUE_MAX + allowance)
+            check_smbclient(cluster, share, source, names, colleague)
+        check_other_clients(cluster, source, colleague)
 
 
 if __name__ == "__main__":
