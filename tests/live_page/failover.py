@@ -48,15 +48,13 @@ class Writer(threading.Thread):
 
 
 def see_failover(page, fault):
-    """Presses the button of a fault, and waits until the page shows the first write after it."""
+    """Presses the button of a fault, and waits until the page shows every step after it."""
     page.click(f"button[value='faults/{fault}']")
     # On a busy machine, a node may be lost by itself.
     latest = page.locator("#latest article", has_text=f"{fault} of node")
-    latest.locator(".steps b", has_text="First write").wait_for(timeout=30_000)
-    latest.locator(".steps b", has_text="Fenced").wait_for(timeout=30_000)
+    for step in STEPS:
+        latest.locator(".steps b", has_text=step).wait_for(timeout=30_000)
     names = latest.locator(".steps b").all_text_contents()
-    missing = [step for step in STEPS if step not in names]
-    assert not missing, f"{missing} of {names}"
     assert names[0] == "Fault", names
     assert names.index("Fenced") < names.index("Taken over"), names
     return latest.locator(".steps li").all_text_contents()

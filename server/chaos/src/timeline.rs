@@ -39,14 +39,20 @@ pub struct TimelineEntry {
     pub event: TimelineEvent,
 }
 
+/// When the connection of a response was made, and when its request was passed on to the node.
+#[derive(Clone, Copy, Debug)]
+pub struct RequestTimes {
+    pub connected_at: Instant,
+    pub forwarded_at: Instant,
+}
+
 /// Records the events of the current round.
 pub struct RoundTimeline(Mutex<TimelineState>);
 
 struct TimelineState {
     started_at: Instant,
     entries: Vec<TimelineEntry>,
-    /// Only responses on connections made after this time count as service.
-    outage_started_at: Option<Instant>,
+    latest_fault: Option<(Fault, Instant)>,
     /// No request has succeeded since the last fault.
     waits_for_service: bool,
     /// No WRITE has succeeded since the last fault.
@@ -61,9 +67,20 @@ impl TimelineState {
         TimelineState {
             started_at: Instant::now(),
             entries: Vec::new(),
-            outage_started_at: None,
+            latest_fault: None,
             waits_for_service: false,
             waits_for_write: false,
+        }
+    }
+
+    /// True if the node may have sent the response to this request before the latest fault took effect.
+    fn may_precede_fault(&self, request: RequestTimes) -> bool {
+        match self.latest_fault {
+            Some((Fault::Freeze, injected_at)) => request.forwarded_at < injected_at,
+            Some((fault, injected_at)) => {
+                fault.ends_connections() && request.connected_at < injected_at
+            }
+            None => false,
         }
     }
 }
@@ -96,7 +113,7 @@ impl RoundTimeline {
             state.waits_for_write = true;
         }
         if let TimelineEvent::FaultInjected { fault, .. } = event {
-            state.outage_started_at = fault.ends_connections().then(Instant::now);
+            state.latest_fault = Some((fault, Instant::now()));
         }
         if state.entries.len() >= ENTRIES_MAX {
             // Connection events are dropped first: all others describe a fault.
@@ -109,12 +126,10 @@ impl RoundTimeline {
         state.entries.push(TimelineEntry { at, event });
     }
 
-    /// Records a successful response on a connection made at `connected_at`. Only the first
-    /// response and the first WRITE after a fault become events.
-    pub fn record_response(&self, connected_at: Instant, is_write: bool) {
+    /// Records a successful response. Only the first response and the first WRITE after a fault become events.
+    pub fn record_response(&self, request: RequestTimes, is_write: bool) {
         let mut state = self.0.lock();
-        if state.outage_started_at.is_some_and(|started_at| connected_at < started_at) {
-            // The response was in flight when the fault was injected.
+        if state.may_precede_fault(request) {
             return;
         }
         let is_first = std::mem::take(&mut state.waits_for_service);
@@ -142,4 +157,26 @@ pub fn outage(entries: &[TimelineEntry]) -> Option<Duration> {
         entries.iter().find(|entry| matches!(entry.event, TimelineEvent::FaultInjected { .. }))?;
     let served = entries.iter().find(|entry| entry.event == TimelineEvent::Served)?;
     Some(served.at.saturating_sub(injected.at))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_response_in_flight_at_a_fault_does_not_end_the_outage() {
+        for (fault, may_keep_connection) in [(Fault::Freeze, true), (Fault::Crash, false)] {
+            let timeline = RoundTimeline::new();
+            let before = Instant::now() - Duration::from_millis(1);
+            timeline.record(TimelineEvent::FaultInjected { fault, point: None, node: NodeId(1) });
+            let after = Instant::now();
+            let ends_outage = |connected_at, forwarded_at| {
+                timeline.record_response(RequestTimes { connected_at, forwarded_at }, true);
+                outage(&timeline.entries()).is_some()
+            };
+            assert!(!ends_outage(before, before), "{fault}");
+            assert_eq!(ends_outage(before, after), may_keep_connection, "{fault}");
+            assert!(ends_outage(after, after), "{fault}");
+        }
+    }
 }

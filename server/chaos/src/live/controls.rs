@@ -42,8 +42,7 @@ impl FaultControls {
         let node = found.unwrap_or(serving);
         scheduled.target = FaultTarget::Node(node);
         if fault == Fault::Freeze {
-            // Freeze before the event is recorded: responses in flight must not count as service
-            // after the fault.
+            // Freeze before the event is recorded: the response to any later request counts as service.
             self.cluster.inject(&scheduled, node).await;
         }
         self.timeline.record(TimelineEvent::FaultInjected { fault, point: None, node });

@@ -289,6 +289,7 @@ mod tests {
 
     use super::*;
     use crate::fault::Fault;
+    use crate::timeline::RequestTimes;
 
     #[test]
     fn names_stay_text() {
@@ -329,7 +330,8 @@ mod tests {
         assert!(board.html().0.contains("data-busy"));
         timeline.record(TimelineEvent::Fenced { node: one, by: two });
         timeline.record(TimelineEvent::Connected { node: two });
-        timeline.record_response(Instant::now(), true);
+        let now = Instant::now();
+        timeline.record_response(RequestTimes { connected_at: now, forwarded_at: now }, true);
         let (page, _) = board.html();
         let steps = ["Fault", "Fenced", "Taken over", "Served", "First write"];
         let positions: Vec<_> = steps.map(|step| page.find(&format!("<b>{step}</b>"))).to_vec();

@@ -24,7 +24,7 @@ use super::credits::CreditThrottle;
 use super::{ProxyState, frames};
 use crate::fault::{Fault, FaultLayer};
 use crate::scheduled_fault::{FaultTarget, ScheduledFault};
-use crate::timeline::TimelineEvent;
+use crate::timeline::{RequestTimes, TimelineEvent};
 use crate::trigger_point::MessageKind;
 
 /// How late each message is on a slow connection.
@@ -83,6 +83,8 @@ struct ConnectionState {
     credits: CreditThrottle,
     /// By message id.
     response_actions: BTreeMap<u64, ResponseAction>,
+    /// When each request without a final response was passed on, by message id.
+    forwarded_at: BTreeMap<u64, Instant>,
     /// The session that needs a new logon.
     expired_session: Option<SessionId>,
     silent_until: Option<Instant>,
@@ -105,6 +107,7 @@ impl ProxyConnection {
             crypto: ConnectionCrypto::new(shared.nt_hash.clone()),
             credits: CreditThrottle::new(),
             response_actions: BTreeMap::new(),
+            forwarded_at: BTreeMap::new(),
             expired_session: None,
             silent_until: None,
             slow_until: None,
@@ -208,6 +211,9 @@ impl ProxyConnection {
         for part in &decoded.messages {
             self.count_and_trigger(MessageKind::Request(part.header.command), part).await?;
         }
+        let answered = decoded.messages.iter().filter(|part| part.header.command != Opcode::CANCEL);
+        let times = answered.map(|part| (part.header.message_id, Instant::now()));
+        self.state.lock().forwarded_at.extend(times);
         Ok(self.replace_refused_requests(&decoded).unwrap_or(frame))
     }
 
@@ -359,7 +365,6 @@ impl ProxyConnection {
         };
         let mut delivery = FrameDelivery::Once;
         let mut is_changed = false;
-        let mut served = Vec::new();
         let mut messages = Vec::with_capacity(decoded.messages.len());
         for part in &decoded.messages {
             state.crypto.observe_response(part);
@@ -367,6 +372,8 @@ impl ProxyConnection {
             let is_final = header.status != NtStatus::PENDING;
             let action =
                 is_final.then(|| state.response_actions.remove(&header.message_id)).flatten();
+            let forwarded_at =
+                is_final.then(|| state.forwarded_at.remove(&header.message_id)).flatten();
             header.credits = state.credits.grant(header.credits, Instant::now());
             is_changed |= header.credits != part.header.credits;
             match action {
@@ -389,7 +396,14 @@ impl ProxyConnection {
                 }
                 None => {
                     self.shared.observer.lock().on_response(self.id, part);
-                    served.extend(counts_as_service(&header).then_some(header.command));
+                    if let Some(forwarded_at) = forwarded_at.filter(|_| counts_as_service(&header))
+                    {
+                        let request =
+                            RequestTimes { connected_at: self.connected_at, forwarded_at };
+                        self.shared
+                            .timeline
+                            .record_response(request, header.command == Opcode::WRITE);
+                    }
                 }
             }
             if header.command == Opcode::SESSION_SETUP && header.status == NtStatus::SUCCESS {
@@ -398,11 +412,6 @@ impl ProxyConnection {
             let mut message = part.message.to_vec();
             message[..holdfast_proto::header::HEADER_SIZE].copy_from_slice(&header.to_bytes());
             messages.push(message);
-        }
-        if !served.is_empty() {
-            self.shared
-                .timeline
-                .record_response(self.connected_at, served.contains(&Opcode::WRITE));
         }
         let changed = match is_changed {
             true => state.crypto.encode(&decoded, messages, Sender::Server),
