@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator
 
 from cephfs_lab import CephFsLab
 from holdclient import Client
-from smbprotocol.open import CreateOptions
+from smbprotocol.open import CreateDisposition, CreateOptions, FilePipePrinterAccessMask
 from smbtools import Smbclient
 from writer import PASSWORD, USER
 
@@ -22,6 +22,9 @@ SMB_PORT = 445
 DIRECTORIES = [f"directory-{number}" for number in range(16)]
 FILES = [f"file-{number}" for number in range(8)]
 CONTENT = bytes(4096)
+# Requests for each new file or directory.
+BUDGET = 11
+SEARCHED_NAMES = 100
 DEFAULT_SHARE = "counted"
 OTHER_SHARE = "counted-plain"
 LOG = "/run/mds.log"
@@ -60,14 +63,12 @@ class TreeCopy:
     title: str
     share: str
     copy: Callable[[str, str, str], None]
-    # Requests for each new file or directory.
-    budget: float
 
 
 COPIES = [
-    TreeCopy("smbclient, other share", OTHER_SHARE, copy_with_smbclient, 11),
-    TreeCopy("smbclient, default share", DEFAULT_SHARE, copy_with_smbclient, 12),
-    TreeCopy("persistent handles", DEFAULT_SHARE, copy_with_persistent_handles, 12),
+    TreeCopy("smbclient, other share", OTHER_SHARE, copy_with_smbclient),
+    TreeCopy("smbclient, default share", DEFAULT_SHARE, copy_with_smbclient),
+    TreeCopy("persistent handles", DEFAULT_SHARE, copy_with_persistent_handles),
 ]
 
 
@@ -90,6 +91,17 @@ def count_requests(lab: CephFsLab, copy: TreeCopy, name: str) -> collections.Cou
     return collections.Counter(operations.values())
 
 
+def check_search_sees_all_names(lab: CephFsLab) -> None:
+    """A search saves requests by skipping `.` and `..`. It must skip no name that another host has created."""
+    directory = f"/srv/holdfast/{DEFAULT_SHARE}/searched"
+    lab.hosts[1].run(f"mkdir {directory} && cd {directory} && seq -f name-%g {SEARCHED_NAMES} | xargs touch")
+    client = Client(USER, PASSWORD, DEFAULT_SHARE, SMB_PORT).connect(lab.hosts[0].address, timeout=30)
+    existing = {"disposition": CreateDisposition.FILE_OPEN, "access": FilePipePrinterAccessMask.FILE_READ_ATTRIBUTES}
+    for number in range(1, SEARCHED_NAMES + 1):
+        client.open(rf"searched\NAME-{number}", persistent=False, durable=False, lease=None, **existing).close()
+    client.drop()
+
+
 def measure_requests(lab: CephFsLab) -> Iterator[tuple[str, str, bool]]:
     """The title and the figures of each copy, and whether it has kept its budget."""
     host = lab.hosts[0]
@@ -105,5 +117,6 @@ def measure_requests(lab: CephFsLab) -> Iterator[tuple[str, str, bool]]:
         assert requests["create"] >= files, f"the log of the metadata server lacks requests: {requests}"
         each = requests.total() / objects
         details = ", ".join(f"{operation} {count / objects:.1f}" for operation, count in requests.most_common())
-        figures = f"{each:.1f} of {copy.budget} requests for each new file or directory: {details}"
-        yield copy.title, figures, each <= copy.budget
+        figures = f"{each:.1f} of {BUDGET} requests for each new file or directory: {details}"
+        yield copy.title, figures, each <= BUDGET
+    check_search_sees_all_names(lab)

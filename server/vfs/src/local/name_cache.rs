@@ -8,6 +8,7 @@
 //! If the cache does not have a name, only a caller that has reserved the name can rely on that: all earlier changes by
 //! the cluster were applied before. For other callers the directory is read, unless its ctime shows no change.
 
+mod reader;
 #[cfg(test)]
 mod tests;
 
@@ -23,9 +24,9 @@ use tokio::time::Instant;
 use super::errno::os_error;
 use super::fs_object::FsObject;
 use super::in_memory;
-use super::walk::for_each_name;
 use crate::search::NameSearch;
 use crate::{NameChange, VfsError, VfsResult};
+pub(super) use reader::NameReader;
 
 /// A directory with at least this many names is not read to confirm that a reserved name is missing. Reading fewer
 /// names takes less than half a millisecond.
@@ -54,6 +55,7 @@ pub(super) struct NameCache {
     cached: Mutex<CachedDirectories>,
     /// Shortest interval at which a directory is read again.
     reread_interval: Duration,
+    reader: NameReader,
 }
 
 /// Cached directories with LRU eviction.
@@ -114,13 +116,11 @@ impl CachedDirectories {
     }
 }
 
-impl Default for NameCache {
-    fn default() -> NameCache {
-        NameCache { cached: Mutex::default(), reread_interval: REREAD_INTERVAL_MIN }
-    }
-}
-
 impl NameCache {
+    pub(super) fn new(reader: NameReader) -> NameCache {
+        NameCache { cached: Mutex::default(), reread_interval: REREAD_INTERVAL_MIN, reader }
+    }
+
     /// Finds the stored name in `dir` that matches `requested`.
     pub(super) fn find(
         &self,
@@ -131,9 +131,11 @@ impl NameCache {
     ) -> VfsResult<Option<String>> {
         let cached = self.cached.lock().get(key);
         match cached {
-            Some(directory) => directory.find(dir, requested, miss_policy, self.reread_interval),
+            Some(directory) => {
+                directory.find(dir, requested, miss_policy, self.reread_interval, self.reader)
+            }
             None => {
-                let (found, count) = find_by_folded_name(dir, requested)?;
+                let (found, count) = self.reader.search(dir, requested)?;
                 if count <= NAMES_MAX {
                     // From now on, changes of the directory are recorded. Its names are read at the next search.
                     self.cached.lock().insert(key, count);
@@ -172,20 +174,6 @@ impl NameCache {
             None => *cached = CachedDirectories::default(),
         }
     }
-}
-
-/// Reads `dir` to find the stored name that matches `requested`. Also returns the number of names.
-pub(super) fn find_by_folded_name(
-    dir: BorrowedFd<'_>,
-    requested: &str,
-) -> VfsResult<(Option<String>, usize)> {
-    let mut search = NameSearch::new(requested);
-    let mut count = 0;
-    for_each_name(dir, |name| {
-        count += 1;
-        search.consider(name);
-    })?;
-    Ok((search.into_match(), count))
 }
 
 /// Maximum number of changes that are recorded until the next search.
@@ -257,6 +245,7 @@ impl DirectoryCache {
         requested: &str,
         miss_policy: MissPolicy,
         reread_interval: Duration,
+        reader: NameReader,
     ) -> VfsResult<Option<String>> {
         let mut names = self.lock_names()?;
         let mut current = match names.take() {
@@ -268,11 +257,11 @@ impl DirectoryCache {
             let was_just_read = current.is_none();
             let cached_entry = match current.take() {
                 Some(cached_entry) => cached_entry,
-                None => self.read(dir, previous_change_time)?,
+                None => self.read(dir, previous_change_time, reader)?,
             };
             let cached_entry = names.insert(cached_entry);
             if cached_entry.has_case_collision {
-                return find_by_folded_name(dir, requested).map(|(found, _)| found);
+                return reader.search(dir, requested).map(|(found, _)| found);
             }
             let must_confirm = miss_policy == MissPolicy::Confirm
                 || cached_entry.by_folded_name.len() < LARGE_DIRECTORY_NAMES;
@@ -286,7 +275,7 @@ impl DirectoryCache {
                     }
                     if !is_unchanged || cached_entry.read_at.elapsed() < CLOCK_TICK_MAX {
                         drop(names);
-                        return find_by_folded_name(dir, requested).map(|(found, _)| found);
+                        return reader.search(dir, requested).map(|(found, _)| found);
                     }
                     // The directory is read once more. It is settled if its ctime stays the same.
                     previous_change_time = Some(cached_entry.change_time);
@@ -336,6 +325,7 @@ impl DirectoryCache {
         &self,
         dir: BorrowedFd<'_>,
         previous_change_time: Option<(i64, u32)>,
+        reader: NameReader,
     ) -> VfsResult<CachedNames> {
         // Changes that were recorded before are on the storage. Those recorded during the read may or may not be.
         *self.pending.lock() = PendingChanges::default();
@@ -343,7 +333,7 @@ impl DirectoryCache {
         let change_time = directory_change_time(dir)?;
         let mut by_folded_name = BTreeMap::new();
         let mut has_case_collision = false;
-        for_each_name(dir, |name| {
+        reader.for_each_name(dir, |name| {
             has_case_collision |=
                 by_folded_name.insert(FoldedName::new(name), name.to_owned()).is_some();
         })?;

@@ -29,7 +29,7 @@ use super::in_memory;
 use super::journal::{DeviceNumber, device_of, journaled_device};
 use super::listing::WindowBudget;
 use super::metadata::read_ea_size;
-use super::name_cache::NameCache;
+use super::name_cache::{NameCache, NameReader};
 use super::node_staging::{OpenStagings, StagingRenewal};
 use super::open_error::VolumeOpenError;
 use super::pool::BlockingPool;
@@ -216,7 +216,7 @@ impl VolumeState {
             staging_renewal: StagingRenewal::default(),
             unsynced_parent: Mutex::default(),
             window_budget: WindowBudget::default(),
-            name_cache: NameCache::default(),
+            name_cache: NameCache::new(NameReader::new(profile, &statx)),
             host_watches: Mutex::default(),
             dir_syncs: Mutex::default(),
             dir_sync_failure: SyncFailure::new(),

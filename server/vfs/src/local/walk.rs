@@ -8,7 +8,7 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use bytes::Bytes;
 use holdfast_proto::fsctl::{ReparsePoint, ReparseTag};
 use holdfast_proto::types::FileKey;
-use rustix::fs::{Mode, OFlags, RawDir, Statx};
+use rustix::fs::{Mode, OFlags, RawDir, SeekFrom, Statx};
 use rustix::io::Errno;
 
 use super::errno::os_error;
@@ -439,8 +439,17 @@ struct ResolvedLeaf {
 
 /// Calls `visit` with every name in a directory as text ([`byte_names`](crate::byte_names)),
 /// including `.` and `..`.
-pub(super) fn for_each_name(dir: BorrowedFd<'_>, mut visit: impl FnMut(&str)) -> VfsResult<()> {
-    for_each_entry(dir, |name| {
+pub(super) fn for_each_name(dir: BorrowedFd<'_>, visit: impl FnMut(&str)) -> VfsResult<()> {
+    for_each_name_from(dir, 0, visit)
+}
+
+/// Like [`for_each_name`], from a directory offset on. Each file system has offsets of its own.
+pub(super) fn for_each_name_from(
+    dir: BorrowedFd<'_>,
+    offset: u64,
+    mut visit: impl FnMut(&str),
+) -> VfsResult<()> {
+    for_each_entry(dir, offset, |name| {
         visit(&decode_name(name.to_bytes()));
         true
     })
@@ -449,7 +458,7 @@ pub(super) fn for_each_name(dir: BorrowedFd<'_>, mut visit: impl FnMut(&str)) ->
 /// True if a directory has no entries and can be removed.
 pub(super) fn is_empty(dir: BorrowedFd<'_>) -> VfsResult<bool> {
     let mut is_empty = true;
-    for_each_entry(dir, |name| {
+    for_each_entry(dir, 0, |name| {
         is_empty = matches!(name.to_bytes(), b"." | b"..");
         is_empty
     })?;
@@ -457,14 +466,21 @@ pub(super) fn is_empty(dir: BorrowedFd<'_>) -> VfsResult<bool> {
 }
 
 /// Calls `visit` for each entry of a directory until it returns false. The directory is read from
-/// its beginning, through a descriptor of its own.
-fn for_each_entry(dir: BorrowedFd<'_>, mut visit: impl FnMut(&CStr) -> bool) -> VfsResult<()> {
+/// `offset` on, through a descriptor of its own.
+fn for_each_entry(
+    dir: BorrowedFd<'_>,
+    offset: u64,
+    mut visit: impl FnMut(&CStr) -> bool,
+) -> VfsResult<()> {
     const OPERATION: &str = "read a directory";
     if in_memory::miss_if_attempting() {
         return Err(VfsError::Unavailable);
     }
     let flags = OFlags::RDONLY | OFlags::DIRECTORY;
     let fd = open_beneath(dir, ".", flags, Mode::empty()).map_err(os_error(OPERATION))?;
+    if offset > 0 {
+        rustix::fs::seek(&fd, SeekFrom::Start(offset)).map_err(os_error(OPERATION))?;
+    }
     let mut buffer = vec![MaybeUninit::uninit(); 64 << 10];
     let mut entries = RawDir::new(fd, &mut buffer);
     while let Some(entry) = entries.next() {

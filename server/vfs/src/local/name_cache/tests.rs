@@ -27,7 +27,7 @@ impl LargeDirectory {
         LargeDirectory {
             scratch,
             dir,
-            name_cache: NameCache { reread_interval, ..NameCache::default() },
+            name_cache: NameCache { reread_interval, ..NameCache::new(NameReader::default()) },
         }
     }
 
