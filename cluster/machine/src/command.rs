@@ -740,7 +740,8 @@ pub enum Command {
         dir: FileKey,
         location: FileLocation,
     },
-    /// Like [`Command::Delegate`], for several directories. Those that cannot be delegated are skipped.
+    /// Like [`Command::Delegate`], for several directories. Those in a new tree of the submitting node become its members.
+    /// Those that cannot be delegated are skipped.
     DelegateDirectories {
         directories: Vec<LocatedDirectory>,
     },

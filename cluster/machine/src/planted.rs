@@ -420,6 +420,8 @@ planted_bugs! {
     TreeDelegatedDuringMove = "tree-delegated-during-move",
     /// A directory is delegated although it lies in a delegated tree.
     DirectoryDelegatedInTree = "directory-delegated-in-tree",
+    /// The holder of a new tree decides about the names in a directory whose key the log does not know.
+    TreeMemberUnrecorded = "tree-member-unrecorded",
     /// The rename of a directory does not recall the tree that contains it.
     DirectoryMovesInTree = "directory-moves-in-tree",
     /// The open of a directory's stream does not recall the directory.

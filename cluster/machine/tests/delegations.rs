@@ -5,6 +5,7 @@ mod common;
 use std::sync::Arc;
 
 use holdfast_machine::command::*;
+use holdfast_machine::encoding::{decode_snapshot, encode_snapshot};
 use holdfast_machine::outcome::{CommandRefusal, Outcome};
 use holdfast_machine::state::{ClusterState, CommandEntry};
 use holdfast_machine::version::RELEASE_0_3;
@@ -269,6 +270,64 @@ fn a_volume_absorbs_the_directories_of_its_holder_and_excludes_other_nodes() {
     let directories = vec![key(ROOT), key(DIR)];
     assert_eq!(cluster.submit(1, Command::ReturnDelegations { directories }), Outcome::Done);
     cluster.expect_grant(2, cluster.open(2, 10, in_dir("a")));
+}
+
+#[test]
+fn a_member_belongs_to_its_tree_by_any_path_until_the_tree_ends() {
+    let member = LocatedDirectory { dir: key(20), location: in_dir("member") };
+    let moved = LocatedDirectory {
+        dir: key(20),
+        location: FileLocation { path: "moved".to_owned(), ..dir() },
+    };
+    let ends: [fn(&mut TestCluster); 3] = [
+        |cluster| {
+            drop(cluster.submit(1, Command::ReturnDelegations { directories: vec![key(DIR)] }))
+        },
+        |cluster| drop(cluster.submit(1, delegate_volume())),
+        |cluster| cluster.fence_first_node(),
+    ];
+    for end in ends {
+        let mut cluster = TestCluster::new();
+        let tree = Command::DelegateTree { dir: key(DIR), location: dir() };
+        let join = Command::DelegateDirectories { directories: vec![member.clone()] };
+        // The second request for the tree renews it.
+        for command in [tree.clone(), join, tree] {
+            assert_eq!(cluster.submit(1, command), Outcome::Done);
+        }
+        assert_eq!(
+            decode_snapshot(&encode_snapshot(&cluster.state)).unwrap().tree_of_member(key(20)),
+            Some(key(DIR))
+        );
+        for open in
+            [cluster.open(2, 10, moved.child("a")), cluster.open(2, 20, moved.location.clone())]
+        {
+            assert_eq!(cluster.submit(2, open), DELEGATED);
+        }
+        let LocatedDirectory { dir, location } = moved.clone();
+        for request in [
+            Command::Delegate { dir, location: location.clone() },
+            Command::DelegateShared { dir, location: location.clone() },
+            Command::DelegateTree { dir, location },
+        ] {
+            assert_eq!(cluster.submit(2, request), Outcome::Refused(CommandRefusal::InUse));
+        }
+        end(&mut cluster);
+        assert_eq!(cluster.state.tree_of_member(key(20)), None);
+    }
+}
+
+#[test]
+fn a_directory_that_another_node_holds_by_its_old_path_joins_no_tree() {
+    let mut cluster = TestCluster::new();
+    let location = FileLocation { path: "old".to_owned(), ..dir() };
+    assert_eq!(cluster.submit(2, Command::Delegate { dir: key(20), location }), Outcome::Done);
+    assert_eq!(
+        cluster.submit(1, Command::DelegateTree { dir: key(DIR), location: dir() }),
+        Outcome::Done
+    );
+    let directories = vec![LocatedDirectory { dir: key(20), location: in_dir("moved") }];
+    assert_eq!(cluster.submit(1, Command::DelegateDirectories { directories }), Outcome::Done);
+    assert_eq!(cluster.state.tree_of_member(key(20)), None);
 }
 
 #[test]

@@ -118,6 +118,7 @@ pub const SHORTCUT_BUGS: &[(Shortcut, &[Bug])] = &[
             Bug::TreeOverForeignDelegation,
             Bug::TreeDelegatedDuringMove,
             Bug::DirectoryDelegatedInTree,
+            Bug::TreeMemberUnrecorded,
             Bug::DirectoryMovesInTree,
             Bug::StreamIgnoresDirectoryHolder,
             Bug::DelegatedDirectoryLooksIdle,

@@ -262,6 +262,17 @@ impl ProtobufCodec for (FileKey, Delegation) {
     }
 }
 
+/// A member of a delegated tree, and the top of that tree.
+impl ProtobufCodec for (FileKey, FileKey) {
+    type Pb = pb::TreeMember;
+    fn to_pb(&self) -> pb::TreeMember {
+        pb::TreeMember { dir: Some(self.0.to_pb()), top: Some(self.1.to_pb()) }
+    }
+    fn from_pb(pb: pb::TreeMember) -> Result<(FileKey, FileKey), EncodingError> {
+        Ok((required(pb.dir, "directory")?, required(pb.top, "top")?))
+    }
+}
+
 fn submit_history_to_pb(
     incarnation: NodeIncarnation,
     history: &SubmitHistory,
@@ -403,6 +414,7 @@ pub fn encode_snapshot(state: &ClusterState) -> Bytes {
             .map(|(key, file)| file_to_pb(*key, file))
             .collect(),
         last_holder_loss: state.last_holder_loss,
+        tree_members: state.tree_members.iter().map(|(dir, top)| (*dir, *top).to_pb()).collect(),
         ..pb::Snapshot::default()
     };
     bytes.extend(after_files.encode_to_vec());
@@ -442,6 +454,7 @@ fn state_from_pb(message: pb::Snapshot) -> Result<ClusterState, EncodingError> {
         sessions: table(message.sessions, identity)?,
         intents: table(message.intents, identity)?,
         delegations: table(message.delegations, identity)?,
+        tree_members: table(message.tree_members, identity)?,
         shared_delegations: table(
             message.shared_delegations,
             |(dir, row): (FileKey, Delegation)| ((dir, row.holder), row),

@@ -109,9 +109,11 @@ impl ClusterState {
             false => (Some(location.enclosing_directories()), None),
         };
         let covering = tree.into_iter().flatten().chain(directory).chain(file);
+        let members = directory.into_iter().chain(file);
         covering
             .filter(|dir| self.delegations.contains_key(dir))
             .chain(self.delegated_trees_above(location))
+            .chain(members.filter_map(|dir| self.tree_of_member(dir)))
             .take(self.delegation_search_limit())
     }
 
@@ -268,7 +270,7 @@ impl ClusterState {
             && !self.is_delegated_tree(dir)
             && !planted::suppress(
                 PlantedBug::DirectoryDelegatedInTree,
-                self.is_in_delegated_tree(location),
+                self.is_in_delegated_tree(dir, location),
             );
         let is_covered = |item| self.is_covered_by_delegation(item, dir);
         let is_only_user = || self.is_used_only_by(candidate, dir, is_covered);

@@ -47,6 +47,7 @@ impl ClusterState {
         self.check_addresses()?;
         self.check_partial_fences()?;
         self.check_delegations()?;
+        self.check_tree_members()?;
         self.check_promised_deletions()?;
         self.check_provisional_opens()?;
         for (incarnation, _) in &self.submit_histories {

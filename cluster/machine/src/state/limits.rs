@@ -30,6 +30,8 @@ pub const STALE_CONNECTIONS: usize = 16_384;
 pub const DELEGATIONS: usize = 16_384;
 /// Shared delegations, and exclusive ones before version 23.
 pub const SHARED_DELEGATIONS: usize = 4_096;
+/// Members of all delegated trees.
+pub const TREE_MEMBERS: usize = 65_536;
 /// Directories that one entry delegates. With their longest locations, they fit into an entry.
 pub const DELEGATED_BATCH: usize = 64;
 /// Delegations that one entry returns. Each counts as a change of names, of which 1,024 are remembered.

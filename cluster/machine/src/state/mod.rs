@@ -34,6 +34,7 @@ mod submit_history;
 mod takeover;
 mod transient_open;
 mod tree_delegation;
+mod tree_members;
 mod volume_health;
 mod volume_snapshots;
 mod wait;
@@ -137,6 +138,8 @@ pub struct ClusterState {
     /// The delegated directories, by key.
     pub(crate) delegations: OrdMap<FileKey, Delegation>,
     pub(crate) shared_delegations: OrdMap<(FileKey, NodeIncarnation), Delegation>,
+    /// The top of the delegated tree to which each of these directories belongs.
+    pub(crate) tree_members: OrdMap<FileKey, FileKey>,
     /// Delegated files that are to be deleted, each with the open whose close does that. They are not among `files`.
     pub(crate) promised_deletions: OrdMap<FileKey, Arc<FileState>>,
     /// The log index at which a holder of an exclusive delegation was last lost, or 0.

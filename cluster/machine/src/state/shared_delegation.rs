@@ -52,7 +52,7 @@ impl ClusterState {
         self.version() >= SHARED_DELEGATION
             && planted::assume(PlantedBug::SharedWhileDelegated, self.delegation(dir).is_none())
             && self.shared_delegation(dir, candidate).is_none()
-            && !self.is_in_delegated_tree(location)
+            && !self.is_in_delegated_tree(dir, location)
             && self.shared_delegations.len() < limits::SHARED_DELEGATIONS
             && planted::assume(
                 PlantedBug::SharedWhileMovable,

@@ -1,7 +1,8 @@
 //! Delegations of trees: a whole volume, or a directory that its holder has just created.
 //!
 //! The holder creates directories there whose keys the log does not know. Other nodes recognise the tree by the key of its
-//! top among the ancestors of their paths. Invariant: a tree contains no other delegation, and no directory in it is renamed.
+//! top among the ancestors of their paths, or by that of a [member](super::tree_members). Invariant: a tree contains no other
+//! delegation, and no client renames a directory in it.
 
 use holdfast_proto::types::{FileKey, OpenId};
 
@@ -24,8 +25,8 @@ impl ClusterState {
         location.enclosing_directories().filter(|dir| self.is_delegated_tree(*dir))
     }
 
-    pub(super) fn is_in_delegated_tree(&self, location: &FileLocation) -> bool {
-        self.delegated_trees_above(location).next().is_some()
+    pub(super) fn is_in_delegated_tree(&self, dir: FileKey, location: &FileLocation) -> bool {
+        self.delegated_trees_above(location).next().is_some() || self.tree_of_member(dir).is_some()
     }
 
     /// The delegations of `top` and of the directories beneath it.
@@ -68,6 +69,7 @@ impl ClusterState {
             && self.is_active(candidate)
             && (self.has_room_for_delegation() || self.delegation(top).is_some())
             && self.delegated_trees_above(location).all(|tree| tree == top)
+            && self.tree_of_member(top).is_none()
             && self.is_location_stable(candidate, top, location)
             && !self.is_watched_from_above(location, candidate)
             && planted::assume(PlantedBug::TreeOverForeignDelegation, holds_all_within())

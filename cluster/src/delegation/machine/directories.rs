@@ -125,14 +125,18 @@ impl DelegatedMachine {
     }
 
     /// The active delegation that covers the name at `location`. None for streams, for locations that are too large to be
-    /// recorded, and for those that were reached by another path than the delegation's.
+    /// recorded, for those that were reached by another path than the delegation's, and in a directory that has yet to join its tree.
     pub(super) fn delegation_of_name(
         &self,
         location: &FileLocation,
     ) -> Option<(FileKey, &Delegation)> {
         let (top, _) = self.replicated.delegation_at(location)?;
         let delegation = self.active_delegation(top)?;
+        let is_parent_known = location.parent == top
+            || delegation.is_whole_volume()
+            || self.replicated.tree_of_member(location.parent) == Some(top);
         let is_covered = !location.is_stream()
+            && planted::assume(PlantedBug::TreeMemberUnrecorded, is_parent_known)
             && location.approximate_size() <= limits::DELEGATED_LOCATION_BYTES
             && delegation.covers_name(top, location);
         is_covered.then_some((top, delegation))

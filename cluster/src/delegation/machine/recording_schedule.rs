@@ -4,8 +4,8 @@
 //! Most such opens are closed sooner and never reach the log. If the node fails within the delay, the effect is that of
 //! any other server failure: the client has to open the file again, and a delete-on-close is not carried out.
 //!
-//! An open file beneath the top of a new tree is recorded after the same delay. Until then, the log does not know its
-//! directory, which a program on the host could move out of the tree.
+//! An open directory in a new tree is recorded after the same delay, unless it is a member. Until then, the log does not know
+//! its key, and a program on the host could move it out of the tree.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -47,7 +47,7 @@ impl DelegatedMachine {
             // log.
             Some(state) if state.must_be_in_log() => self.recording_schedule.schedule_now(file),
             Some(state)
-                if must_survive_node_failure(state) || self.is_in_unrecorded_directory(state) =>
+                if must_survive_node_failure(state) || self.is_unknown_directory(file, state) =>
             {
                 self.recording_schedule.due_at.entry(file).or_insert(now + RECORDING_DELAY);
             }
@@ -55,17 +55,18 @@ impl DelegatedMachine {
         }
     }
 
-    fn is_in_unrecorded_directory(&self, file: &FileState) -> bool {
+    /// True for a directory whose opens exclude others, and which other nodes can recognise only by its path.
+    fn is_unknown_directory(&self, key: FileKey, file: &FileState) -> bool {
         let shares_all = ShareAccess::READ | ShareAccess::WRITE | ShareAccess::DELETE;
         // Clients hold directories open during all their work beneath. The lease of one that moves is broken anyway.
-        let mut exclusive =
-            file.opens().filter(|open| !file.is_directory() || open.share_access != shares_all);
-        exclusive.any(|open| {
-            let covering = self.replicated.delegation_at(&open.location);
-            covering.is_some_and(|(top, delegation)| {
-                top != open.location.parent && !delegation.is_whole_volume()
+        let mut exclusive = file.opens().filter(|open| open.share_access != shares_all);
+        file.is_directory()
+            && self.replicated.tree_of_member(key).is_none()
+            && exclusive.any(|open| {
+                let covering = self.delegation_of_directory(key, &open.location);
+                covering
+                    .is_some_and(|(top, delegation)| top != key && !delegation.is_whole_volume())
             })
-        })
     }
 
     /// Files that have to be recorded by now.

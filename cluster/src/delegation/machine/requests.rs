@@ -1,7 +1,7 @@
 //! When a node requests delegations.
 //!
 //! A CREATE waits for a delegation that is likely to serve many: of a volume that no other node uses, of a tree that is being
-//! created, of the directories that a walk reaches next, and of a directory that was used just before. Other requests follow
+//! created and of each directory in it, of the directories that a walk reaches next, and of a directory that was used just before. Other requests follow
 //! their CREATE: those for shared delegations, for transient opens and deletions, and all before version 23.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -121,10 +121,11 @@ impl DelegatedMachine {
                 self.request_if_predicted(create.needed_directory(), now);
             }
             if lacks_name {
-                self.request_if_predicted(
-                    CreateTarget { directory: None, ..create }.needed_directory(),
-                    now,
-                );
+                let parent = CreateTarget { directory: None, ..create }.needed_directory();
+                match self.may_request_membership(&parent, now) {
+                    true => self.queue_directories(vec![parent], now),
+                    false => self.request_if_predicted(parent, now),
+                }
             }
         }
         (lacks_name || lacks_content) && self.is_awaiting_delegation(create)
@@ -236,9 +237,25 @@ impl DelegatedMachine {
             && self.replicated.can_delegate(self.incarnation, *dir, location)
     }
 
-    /// Requests those of one group of directories that are available. They join the last queued batch if that has room.
+    /// True if the directory can join a new tree that this node holds.
+    fn may_request_membership(&self, directory: &LocatedDirectory, now: Duration) -> bool {
+        let LocatedDirectory { dir, location } = directory;
+        location.approximate_size() <= limits::DELEGATED_LOCATION_BYTES
+            && !self.directory_usage.is_backing_off(*dir, DelegationScope::Directory, now)
+            && self
+                .replicated
+                .tree_to_join(self.incarnation, *dir, location)
+                .is_some_and(|top| self.active_delegation(top).is_some())
+    }
+
+    /// Requests those of one group of directories that are available.
     fn request_directories(&mut self, mut directories: Vec<LocatedDirectory>, now: Duration) {
         directories.retain(|directory| self.may_request_directory(directory, now));
+        self.queue_directories(directories, now);
+    }
+
+    /// The directories join the last queued batch if that has room.
+    fn queue_directories(&mut self, mut directories: Vec<LocatedDirectory>, now: Duration) {
         if directories.is_empty() || self.requests.queue.len() >= QUEUED_REQUESTS_MAX {
             return;
         }
@@ -360,11 +377,10 @@ impl DelegatedMachine {
         for (dir, scope) in requested_by(command) {
             self.requests.pending.remove(&dir);
             // The log may refuse what the replica allows, for example while its disk is nearly full.
-            if self
-                .replicated
-                .delegation(dir)
-                .is_none_or(|it| it.holder != self.incarnation || it.scope != scope)
-            {
+            let delegation = self.replicated.delegation(dir);
+            let is_granted =
+                delegation.is_some_and(|it| it.holder == self.incarnation && it.scope == scope);
+            if !is_granted && self.replicated.tree_of_member(dir).is_none() {
                 self.directory_usage.postpone(dir, scope, now);
             }
         }

@@ -132,6 +132,24 @@ impl StorageState {
         Ok(())
     }
 
+    /// Moves the entry `name` of the directory `from` to the directory `to`.
+    pub(super) fn move_entry(
+        &mut self,
+        from: &VolumePath,
+        name: &str,
+        to: &VolumePath,
+    ) -> VfsResult<()> {
+        let old = self.require_directory(self.at_path(from))?;
+        let new = self.require_directory(self.at_path(to))?;
+        let id = self.trees.current.find_exact(old, name).ok_or(VfsError::NotFound)?;
+        if self.trees.current.find_exact(new, name).is_some() {
+            return Err(VfsError::AlreadyExists);
+        }
+        self.current_tree().unlink(old, name);
+        self.current_tree().link(id, new, name);
+        Ok(())
+    }
+
     /// Creates an empty stream.
     pub(super) fn create_stream(
         &mut self,

@@ -236,6 +236,14 @@ impl StorageControl {
         self.0.with_state(|state| state.create_symlink(dir, name, target))
     }
 
+    /// Moves the entry `name` of the directory `from` to the directory `to`, as a program on the host does.
+    ///
+    /// # Errors
+    /// The entry or a directory is missing, or the name is taken.
+    pub fn move_entry(&self, from: &VolumePath, name: &str, to: &VolumePath) -> VfsResult<()> {
+        self.0.with_state(|state| state.move_entry(from, name, to))
+    }
+
     /// The whole content of a file: the current one, or the one that a power cut would leave.
     pub fn content(&self, key: FileKey, stable: bool) -> Option<Vec<u8>> {
         self.0.with_state(|state| {

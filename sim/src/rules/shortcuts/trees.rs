@@ -6,11 +6,13 @@ use std::time::Duration;
 use futures::future::{Either, select};
 use holdfast_cluster::state::DelegationScope;
 use holdfast_log_sim::RandomChoice;
+use holdfast_proto::NtStatus;
 use holdfast_proto::info::FileInformationClass;
 use holdfast_proto::info::file::FileDispositionInformation;
 use holdfast_proto::msg::CreateRequest;
 use holdfast_proto::msg::query_directory::QueryDirectoryFlags;
-use holdfast_proto::types::{AccessMask, CreateOptions, FileId};
+use holdfast_proto::types::{AccessMask, CreateOptions, FileId, ShareAccess};
+use holdfast_vfs::VolumePath;
 use tokio::time::sleep;
 
 use crate::rules::client::{LogonRequest, RuleClient, SETTLE_TIME};
@@ -50,6 +52,7 @@ pub async fn check(run: &mut RuleRun) -> RuleResult {
     check_budget(run, &client, is_available, 2).await?;
     let colleague = check_return_of_volume(run, &client).await?;
     check_budget(run, &client, is_available, ITEMS / 5).await?;
+    check_directory_moved_by_host(run, &client, &colleague).await?;
     drop((client, colleague));
     for _ in 0..LOSS_CASES {
         check_deletion_by_lost_node(run).await?;
@@ -137,6 +140,28 @@ async fn check_return_of_volume(run: &mut RuleRun, client: &RuleClient) -> RuleR
     let colleague = run.log_on(logon).await?;
     expect("that the node still holds its volume", holds_tree(run).await?, false)?;
     Ok(colleague)
+}
+
+/// A program on the host moves a directory out of a new tree, just after a file in it was opened.
+async fn check_directory_moved_by_host(
+    run: &mut RuleRun,
+    client: &RuleClient,
+    colleague: &RuleClient,
+) -> RuleResult {
+    run.begin_case(&"the host moves a directory out of a new tree");
+    let top = run.new_directory(client).await?;
+    let moved = run.new_name();
+    client.open_briefly(requests::create_directory(&format!("{top}\\{moved}"))).await?;
+    let create = requests::create(&format!("{top}\\{moved}\\file"), requests::READ_WRITE);
+    let exclusive =
+        client.open(CreateRequest { share_access: ShareAccess::NONE, ..create }).await?.file_id;
+    let root = VolumePath::root();
+    let result = run.world.storages[0].control.move_entry(&root.join(&top), &moved, &root);
+    expect("the move on the host", result, Ok(()))?;
+    let refusal =
+        colleague.refusal(requests::open(&format!("{moved}\\file"), requests::READ_WRITE)).await?;
+    expect("the refusal of another open", refusal, Some(NtStatus::SHARING_VIOLATION))?;
+    client.close(exclusive).await
 }
 
 /// A client of a node that holds a directory which has the file `a`, and that directory.

@@ -32,6 +32,8 @@ impl StateTransition<'_> {
         for LocatedDirectory { dir, location } in directories {
             if self.state.can_delegate(self.submitter(), *dir, location) {
                 self.grant_directory(*dir, location, first_id);
+            } else if let Some(top) = self.state.tree_to_join(self.submitter(), *dir, location) {
+                self.state.tree_members.insert(*dir, top);
             }
         }
         Ok(Outcome::Done)
@@ -49,12 +51,20 @@ impl StateTransition<'_> {
         }
         let first_id = self.allocate_delegated_ids()?;
         let within = self.state.delegations_within(top).filter(|(_, it)| it.holder == holder);
-        for dir in Vec::from_iter(within.map(|(dir, _)| dir)) {
+        let mut absorbed = Vec::new();
+        for (dir, scope) in Vec::from_iter(within.map(|(dir, it)| (dir, it.scope))) {
             self.state.delegations.remove(&dir);
             self.state.shared_delegations.remove(&(dir, holder));
+            absorbed.extend((dir != top).then_some(dir));
+            if scope == DelegationScope::Tree {
+                absorbed.extend(self.state.take_tree_members(dir));
+            }
         }
         let delegation =
             Delegation { scope: DelegationScope::Tree, ..self.new_delegation(location, first_id) };
+        if !delegation.is_whole_volume() {
+            self.state.tree_members.extend(absorbed.into_iter().map(|dir| (dir, top)));
+        }
         self.state.delegations.insert(top, delegation);
         self.drop_uncovered_promises();
         Ok(Outcome::Done)

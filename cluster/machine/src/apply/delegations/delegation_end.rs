@@ -22,8 +22,7 @@ impl StateTransition<'_> {
                 continue;
             };
             let scope = delegation.scope;
-            self.state.delegations.remove(&dir);
-            self.state.record_name_change(dir);
+            self.remove_exclusive_delegation(dir, scope);
             self.report_change(DirectoryChange::DelegationReturned { dir, scope });
         }
         self.drop_uncovered_promises();
@@ -46,8 +45,7 @@ impl StateTransition<'_> {
                 // Files may have been written through the lost opens, whose close would have broken these leases.
                 self.break_listing_leases(dir, None);
             } else {
-                self.state.delegations.remove(&dir);
-                self.state.record_name_change(dir);
+                self.remove_exclusive_delegation(dir, scope);
                 if self.state.version() >= WIDE_DELEGATION {
                     self.state.last_holder_loss = self.index;
                 }
@@ -58,5 +56,13 @@ impl StateTransition<'_> {
             }
         }
         self.keep_promises_of(incarnation);
+    }
+
+    fn remove_exclusive_delegation(&mut self, dir: FileKey, scope: DelegationScope) {
+        self.state.delegations.remove(&dir);
+        if scope == DelegationScope::Tree {
+            self.state.take_tree_members(dir);
+        }
+        self.state.record_name_change(dir);
     }
 }

@@ -4,8 +4,20 @@ use super::*;
 
 const SUBDIRECTORY: FileKey = FileKey { file: 20, ..DIR };
 
-fn holder_of_tree() -> DelegatedMachine {
+fn holder_of_empty_tree() -> DelegatedMachine {
     machine_after(false, |dir, location| Command::DelegateTree { dir, location })
+}
+
+/// The holder of a tree of which [`SUBDIRECTORY`] is a member.
+fn holder_of_tree() -> DelegatedMachine {
+    let mut machine = holder_of_empty_tree();
+    apply_in_log(&mut machine, request_of_membership());
+    machine
+}
+
+fn request_of_membership() -> Command {
+    let directories = vec![LocatedDirectory { dir: SUBDIRECTORY, location: in_dir("sub") }];
+    Command::DelegateDirectories { directories }
 }
 
 fn open_subdirectory(terms: OpenTerms) -> Command {
@@ -49,12 +61,24 @@ fn a_directory_is_left_to_the_log_while_a_file_in_it_is_on_its_way_there() {
 }
 
 #[test]
-fn an_open_beneath_the_top_of_a_new_tree_is_recorded_soon() {
-    let mut machine = holder_of_tree();
-    let terms = plain_terms(&machine, AccessMask::READ_DATA);
-    granted(decide_delegated(&mut machine, open_file(terms.clone(), OTHER_FILE)));
-    granted(decide_delegated(&mut machine, open_beneath(terms)));
-    assert_eq!(machine.due_for_recording(millis(1050)), BTreeSet::from([FILE]));
+fn a_directory_joins_its_tree_before_a_name_in_it_is_decided() {
+    let mut machine = holder_of_empty_tree();
+    let open = open_beneath(plain_terms(&machine, AccessMask::READ_DATA));
+    assert!(machine.request_before(CreateTarget::of(&open).unwrap(), millis(1000)));
+    assert_eq!(machine.next_request(), Some(request_of_membership()));
+    assert!(is_routed_to_log(&mut machine, open));
+}
+
+#[test]
+fn an_exclusive_open_of_a_directory_in_a_new_tree_is_recorded_soon_unless_it_is_a_member() {
+    for (mut machine, due) in
+        [(holder_of_empty_tree(), Some(SUBDIRECTORY)), (holder_of_tree(), None)]
+    {
+        let terms = plain_terms(&machine, AccessMask::READ_DATA);
+        let exclusive = OpenTerms { share_access: ShareAccess::READ, ..terms };
+        granted(decide_delegated(&mut machine, open_subdirectory(exclusive)));
+        assert_eq!(machine.due_for_recording(millis(1050)), BTreeSet::from_iter(due));
+    }
 }
 
 #[test]
