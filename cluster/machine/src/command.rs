@@ -740,8 +740,8 @@ pub enum Command {
         dir: FileKey,
         location: FileLocation,
     },
-    /// Like [`Command::Delegate`], for several directories. Those in a new tree of the submitting node become its members.
-    /// Those that cannot be delegated are skipped.
+    /// Like [`Command::Delegate`], for several directories. A directory in a new tree of the submitting node becomes a
+    /// member of that tree instead. The command skips each directory that can neither be delegated nor become a member.
     DelegateDirectories {
         directories: Vec<LocatedDirectory>,
     },

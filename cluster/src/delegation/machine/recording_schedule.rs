@@ -4,8 +4,8 @@
 //! Most such opens are closed sooner and never reach the log. If the node fails within the delay, the effect is that of
 //! any other server failure: the client has to open the file again, and a delete-on-close is not carried out.
 //!
-//! An open directory in a new tree is recorded after the same delay, unless it is a member. Until then, the log does not know
-//! its key, and a program on the host could move it out of the tree.
+//! An open directory in a new tree is recorded after the same delay, if it excludes other opens and is not a member of the
+//! tree. Until then, the log does not know its key, and a program on the host could move it out of the tree.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

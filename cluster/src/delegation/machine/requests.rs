@@ -1,8 +1,8 @@
 //! When a node requests delegations.
 //!
 //! A CREATE waits for a delegation that is likely to serve many: of a volume that no other node uses, of a tree that is being
-//! created and of each directory in it, of the directories that a walk reaches next, and of a directory that was used just before. Other requests follow
-//! their CREATE: those for shared delegations, for transient opens and deletions, and all before version 23.
+//! created and of each directory in it, of the directories that a walk reaches next, and of a directory that was used just before.
+//! Other requests follow their CREATE: those for shared delegations, for transient opens and deletions, and all before version 23.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -254,7 +254,7 @@ impl DelegatedMachine {
         self.queue_directories(directories, now);
     }
 
-    /// The directories join the last queued batch if that has room.
+    /// Queues a request for directories. It is merged with the last queued batch if that has room.
     fn queue_directories(&mut self, mut directories: Vec<LocatedDirectory>, now: Duration) {
         if directories.is_empty() || self.requests.queue.len() >= QUEUED_REQUESTS_MAX {
             return;
