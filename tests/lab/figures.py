@@ -229,8 +229,7 @@ def fill_limited_share(lab):
     first.run("install -d -o holdfast -g holdfast /srv/holdfast/limited")
     first.run(f"holdfast share add limited --path limited --size-limit {LIMIT}")
     check_size_limit([Smbclient(host.address, 445, USER, PASSWORD, "limited") for host in lab.hosts])
-    # The kernel client reaches the host through the lab's own address. It looks for stale links in /sys.
-    run("mount", "-t", "sysfs", "sysfs", "/sys")
+    # The kernel client reaches the host through the lab's own address.
     run("sysctl", "-w", "net.ipv4.ip_forward=1")
     first.run(f"ip route add {LINK}.0/24 via {own_address_towards(first)}")
     check_size_on_mount(first.address, f"username={USER},password={PASSWORD}")

@@ -3,6 +3,7 @@
 import contextlib
 import pathlib
 import shlex
+import signal
 import socket
 import sys
 
@@ -14,12 +15,12 @@ import remote_command
 from hosts import ROOT, run, unit, until
 from linux_client import LinuxClient
 
-# The data directory is in memory, too: a sync on hostfs would stop the whole kernel until the disk has answered.
 MEMORY = "1536M"
 BOOT_LIMIT = 240
 SMB_PORT = 445
-REMOTE_COMMAND = [sys.executable, remote_command.__file__]
+REMOTE_COMMAND = [sys.executable, "-S", remote_command.__file__]
 GUEST_LOG_DIRECTORY = pathlib.Path("/run/logs")
+NODE_PID_FILE = "/run/node.pid"
 
 # Runs in the kernel. The root file system is that of the host's namespaces, so that `Host.file` still works.
 BOOT_SCRIPT = """
@@ -30,38 +31,48 @@ mount -t hostfs none $root -o /proc/{init}/root/.
 mount -t hostfs none {guest_logs} -o {logs}
 for directory in /proc /sys /dev /run; do mount --rbind $directory $root$directory; done
 for directory in /tmp /mnt; do mount -t tmpfs tmpfs $root$directory; done
-mount -t tmpfs -o mode=700 tmpfs $root/var/lib/holdfast
 mkdir -p $root{repository}
 mount --bind {repository} $root{repository}
+{storage_script}
+echo {name} >/proc/sys/kernel/hostname
+ip -batch - <<END
+address flush dev vec0
+link set vec0 down
+link set vec0 name eth0 address 02:00:00:00:00:{number:02x}
+link set eth0 up
+address add {address}/24 dev eth0
+address add 127.0.0.1/8 dev lo
+END
+touch /run/share/booted
+PYTHONDONTWRITEBYTECODE=1 exec chroot $root {remote_command} --listen {address}
+"""
+
+MEMORY_STORAGE_SCRIPT = """
+# A sync on hostfs would stop the whole kernel until the disk has answered.
+mount -t tmpfs -o mode=700 tmpfs $root/var/lib/holdfast
 # A copy, so that the program can be rebuilt while the lab runs.
 cp $root/usr/bin/holdfast /tmp/holdfast
 mount --bind /tmp/holdfast $root/usr/bin/holdfast
-hostname {name}
-ip address flush dev vec0
-ip link set vec0 down
-ip link set vec0 name eth0
-ip link set eth0 up
-ip address add {address}/24 dev eth0
-ip address add 127.0.0.1/8 dev lo
-touch /run/share/booted
-PYTHONDONTWRITEBYTECODE=1 exec chroot $root {remote_command} --listen {address}
 """
 
 SUPERVISOR_SCRIPT = """
 ulimit -e {nice_limit}
 while true; do
     setpriv --reuid={user} --regid={user} --init-groups --no-new-privs \
-        --inh-caps={capabilities} --ambient-caps={capabilities} {command}
+        --inh-caps={capabilities} --ambient-caps={capabilities} {command} &
+    echo $! >{pid_file}
+    wait $!
     status=$?
-    echo "$(date --utc +%FT%T.%3NZ) lab: the node has exited with $status"
+    now=$EPOCHREALTIME
+    TZ=UTC printf '%(%FT%T)T.%sZ lab: the node has exited with %s\\n' ${{now%.*}} ${{now#*.}} $status
     [ $status != {final_status} ] || break
     sleep {restart_delay}
 done
 """
 
 
-def accepts_connections(address: str, port: int) -> bool:
-    with contextlib.suppress(OSError), socket.create_connection((address, port), timeout=5):
+def accepts_connections(address: str, port: int, timeout: float = 5) -> bool:
+    with contextlib.suppress(OSError), socket.create_connection((address, port), timeout=timeout):
         return True
     return False
 
@@ -80,10 +91,19 @@ class KernelService:
             user=settings["User"],
             capabilities=",".join(name.replace("cap_", "+") for name in capabilities),
             command=settings["ExecStart"],
+            pid_file=NODE_PID_FILE,
             final_status=settings["RestartPreventExitStatus"],
             restart_delay=settings["RestartSec"],
         )
         self.host.start_daemon("log", "bash", "-c", script)
+
+    def signal(self, number: signal.Signals) -> None:
+        self.host.signal_process(NODE_PID_FILE, number)
+
+    def kill(self) -> None:
+        """Ends the node without a drain, and does not restart it."""
+        self.host.signal_daemon("log", signal.SIGKILL)
+        self.signal(signal.SIGKILL)
 
     def wait(self, limit: float) -> None:
         until(f"{self.host.name} listens", lambda: accepts_connections(self.host.address, SMB_PORT), limit)
@@ -92,27 +112,40 @@ class KernelService:
 class KernelHost(LabHost):
     """Writes its logs straight to the directory `logs`, if there is one. The faults of `LabHost` do not apply."""
 
+    # Provides the data directory and the program, as a part of `BOOT_SCRIPT`.
+    storage_script = MEMORY_STORAGE_SCRIPT
+    disks: tuple[pathlib.Path, ...] = ()
+    boots_on_creation = True
+
     def __init__(self, site: LabSite, number: int, logs: pathlib.Path | None) -> None:
         self.logs = logs
+        self.created_logs: set[pathlib.Path] = set()
         self.cleanup = contextlib.ExitStack()
         super().__init__(site, number)
         site.hosts[number] = self
-        self.boot_kernel()
+        if self.boots_on_creation:
+            self.start_kernel()
+            self.await_kernel()
 
-    def boot_kernel(self) -> None:
+    def start_kernel(self) -> None:
         console = self.create_log("console")
         script = BOOT_SCRIPT.format(
             init=self.init,
             logs=shlex.quote(str(console.parent)),
             guest_logs=GUEST_LOG_DIRECTORY,
             repository=shlex.quote(str(ROOT)),
+            storage_script=self.storage_script,
             name=self.name,
+            number=self.number,
             address=self.address,
             remote_command=shlex.join(REMOTE_COMMAND),
         )
-        kernel = LinuxClient("bash", "-c", script, memory=MEMORY)
-        (kernel.dir / "console").symlink_to(console)
-        self.cleanup.enter_context(kernel)
+        self.kernel = LinuxClient("bash", "-c", script, memory=MEMORY, disks=self.disks)
+        (self.kernel.dir / "console").symlink_to(console)
+        self.cleanup.enter_context(self.kernel)
+
+    def await_kernel(self) -> None:
+        kernel = self.kernel
 
         def has_booted() -> bool:
             if kernel.process.poll() is not None:
@@ -131,10 +164,16 @@ class KernelHost(LabHost):
         kernel.tap = None
         run("ip", "-n", "switch", "link", "set", self.name, "master", "lan", "up")
 
+    def log_path(self, name: str) -> pathlib.Path:
+        """Named as `LabSite.save_logs` or `LabHost.log_files` expects."""
+        return self.logs / f"{self.name}-{name}.txt" if self.logs else self.folder / f"{name}.log"
+
     def create_log(self, name: str) -> pathlib.Path:
-        """An empty file, named as `LabSite.save_logs` or `LabHost.log_files` expects."""
-        path = self.logs / f"{self.name}-{name}.txt" if self.logs else self.folder / f"{name}.log"
-        path.write_text("")
+        """Empties what an earlier run has left, but keeps what this host has logged before a restart."""
+        path = self.log_path(name)
+        if path not in self.created_logs:
+            path.write_text("")
+            self.created_logs.add(path)
         return path
 
     def inside(self, *words: object) -> list[str]:
@@ -142,7 +181,13 @@ class KernelHost(LabHost):
 
     def start_daemon(self, name: str, *command: str) -> None:
         log = GUEST_LOG_DIRECTORY / self.create_log(pathlib.Path(name).stem).name
-        self.run(f"setsid --fork {shlex.join(command)} </dev/null >>{log} 2>&1")
+        self.run(f"setsid {shlex.join(command)} </dev/null >>{log} 2>&1 & echo $! >/run/{name}.pid")
+
+    def signal_daemon(self, name: str, number: signal.Signals) -> None:
+        self.signal_process(f"/run/{name}.pid", number)
+
+    def signal_process(self, pid_file: str, number: signal.Signals) -> None:
+        self.run(f"read pid <{pid_file} && kill -{number.value} $pid")
 
     def start(self) -> None:
         self.service = KernelService(self)

@@ -24,7 +24,6 @@ import remote_command
 from cephfs_lab import KEY_DIRECTORY, PAGE, start_services
 from cluster_setup import NODES, bootstrap_cluster, manual_block, write_configuration
 from first_day import by, said
-from hosts import run
 from linux_client import lacks
 
 NFS_SERVER_NUMBER = 20
@@ -121,8 +120,6 @@ def main() -> int:
     if arguments.logs:
         arguments.logs.mkdir(parents=True, exist_ok=True)
     with open_site(arguments.logs) as site:
-        # `LinuxClient` looks for stale links in /sys, which still shows the network outside the lab.
-        run("mount", "-t", "sysfs", "sysfs", "/sys")
         storage = storage_class(site, arguments.logs)
         hosts = start_cluster(site, storage, arguments.logs)
         environment = {f"ON_HOST{host.number}": " ".join(host.inside()) for host in (*hosts, storage.host)}

@@ -147,6 +147,8 @@ class LabSite(Site):
         self.disks = scratch / "disks"
         for name in ("disks", "storage", "hosts"):
             (scratch / name).mkdir()
+        # `LinuxClient` looks for stale links in /sys, which still shows the network outside the lab.
+        run("mount", "-t", "sysfs", "sysfs", "/sys")
         os.makedirs("/run/netns", exist_ok=True)
         for directory in ("/run/netns", scratch / "hosts"):
             run("mount", "-t", "tmpfs", "tmpfs", directory)

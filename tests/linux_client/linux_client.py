@@ -105,8 +105,9 @@ def remove_leftovers():
 class LinuxClient:
     """A kernel that runs one program, as long as the block lasts."""
 
-    def __init__(self, *job, memory="512M"):
-        self.job, self.memory = job, memory
+    def __init__(self, *job, memory="512M", disks=()):
+        """`disks` are image files, which become /dev/ubda, /dev/ubdb and so on."""
+        self.job, self.memory, self.disks = job, memory, disks
         self.dir = pathlib.Path(tempfile.mkdtemp(prefix="holdfast-linux-client-", dir="/tmp"))
         self.printed = 0
         self.process = None
@@ -144,8 +145,11 @@ class LinuxClient:
             kernel(), f"mem={self.memory}", f"umid={tap}", f"uml_dir={self.dir}",
             "root=/dev/root", "rootfstype=hostfs", "rootflags=/", "ro", f"init={init}",
             f"vec0:transport=tap,ifname={tap},depth=128,gro=1", "con=null", "con0=null,fd:1",
+            # That benchmark takes half of the kernel's boot.
+            "initcall_blacklist=raid6_select_algo",
+            *(f"ubd{number}={disk}" for number, disk in enumerate(self.disks)),
         ]
-        with (self.dir / "console").open("wb") as console:
+        with (self.dir / "console").open("ab") as console:
             self.process = subprocess.Popen(
                 command, stdin=subprocess.DEVNULL, stdout=console, stderr=subprocess.STDOUT, start_new_session=True,
                 env=kernel_environment(self.dir),
