@@ -30,8 +30,13 @@ def write_configuration(host, fence_section):
 
 def bootstrap_cluster(hosts, start_services):
     """docs/setup.md, First start"""
+    by("setup.md", hosts[0], "chown holdfast: /srv/holdfast")
+    initialize_nodes(hosts, start_services)
+    add_user_and_share(hosts)
+
+
+def initialize_nodes(hosts, start_services):
     first, *others = hosts
-    by("setup.md", first, "chown holdfast: /srv/holdfast")
     for host in hosts:
         by("setup.md", host, "holdfast config check")
     by("setup.md", first, "holdfast cluster init --authority /root/authority")
@@ -40,7 +45,6 @@ def bootstrap_cluster(hosts, start_services):
     for host in others:
         begin_with_token(host, token_for("setup.md", first, host.number, host.number))
         start_services(host)
-    add_user_and_share(hosts)
 
 
 def run_guided_setup(hosts, start_services):

@@ -91,6 +91,7 @@ class Writer(threading.Thread):
     """
 
     lease = RWH
+    interval = WRITE_INTERVAL
 
     def __init__(self, name, addresses, silence_limit=2):
         super().__init__(daemon=True)
@@ -108,6 +109,7 @@ class Writer(threading.Thread):
         # Statuses of failed requests, which an application would have seen as errors.
         self.error_statuses = set()
         self.longest_wait = 0.0
+        self.last_answer = time.monotonic()
         self.reconnects = 0
         # Wall-clock time, for comparison with the times in Ceph's maps.
         self.first_reconnect_at = None
@@ -120,9 +122,14 @@ class Writer(threading.Thread):
     def write_block(self, offset, content):
         self.handle.write(offset, content)
 
+    def record_answer(self):
+        now = time.monotonic()
+        self.longest_wait = max(self.longest_wait, now - self.last_answer)
+        self.last_answer = now
+
     def run(self):
-        last_answer = time.monotonic()
-        while not self.has_lost_handle and not self.stopping.wait(WRITE_INTERVAL):
+        self.last_answer = time.monotonic()
+        while not self.has_lost_handle and not self.stopping.wait(self.interval):
             serial = next(self.serials)
             try:
                 with patience(self.client, self.silence_limit):
@@ -133,18 +140,19 @@ class Writer(threading.Thread):
                     self.error_statuses.add(status)
                 self.reconnect()
                 continue
-            now = time.monotonic()
-            self.longest_wait = max(self.longest_wait, now - last_answer)
-            last_answer = now
+            self.record_answer()
             self.acknowledged.append(serial)
+
+    def reclaim_handles(self, address):
+        self.client.connect(address, timeout=2)
+        self.handle.reconnect()
 
     def reconnect(self):
         while not self.stopping.is_set():
             self.client.drop()
             try:
                 with patience(self.client, RECONNECT_PATIENCE):
-                    self.client.connect(next(self.next_addresses), timeout=2)
-                    self.handle.reconnect()
+                    self.reclaim_handles(next(self.next_addresses))
             except CLIENT_ERRORS as error:
                 if status_of(error) == STATUS_OBJECT_NAME_NOT_FOUND:
                     self.has_lost_handle = True
