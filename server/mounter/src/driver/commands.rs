@@ -1,0 +1,144 @@
+//! Any other device, through the administrator's programs.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use holdfast_device::{DetachMode, DeviceCommands, DeviceError, VolumeGrant};
+
+use super::{AttachContext, Driver, Observation, Survey};
+use crate::host::program::{self, Program};
+use crate::host::{block_device, is_root, retry_briefly};
+use crate::{FenceTest, MovingVolume};
+
+/// For `fence`, `attach` and `detach`. A cloud can take a minute to move a disk.
+const TIME_LIMIT: Duration = Duration::from_secs(300);
+
+pub struct CommandDriver {
+    volume: u64,
+    mount_point: PathBuf,
+    commands: DeviceCommands,
+}
+
+impl CommandDriver {
+    pub fn new(volume: &MovingVolume, commands: &DeviceCommands) -> CommandDriver {
+        let mount_point = volume.mount_point.clone();
+        CommandDriver { volume: volume.id, mount_point, commands: commands.clone() }
+    }
+
+    fn program(&self, words: &[String], epoch: Option<u64>) -> Result<Program, DeviceError> {
+        Ok(Program::new(trusted_program(words)?, &words[1..])
+            .env("HOLDFAST_VOLUME", self.volume.to_string())
+            .env("HOLDFAST_EPOCH", epoch.unwrap_or(0).to_string())
+            .env("HOLDFAST_MOUNT_POINT", &self.mount_point))
+    }
+
+    fn untrusted_programs(&self) -> Vec<String> {
+        let DeviceCommands { fence, attach, detach, check, .. } = &self.commands;
+        let all = [fence, attach, detach].into_iter().chain(check);
+        let mut problems: Vec<String> =
+            all.filter_map(|words| Some(trusted_program(words).err()?.0)).collect();
+        problems.dedup();
+        problems
+    }
+
+    fn run_check(&self, check: &[String], epoch: Option<u64>) -> Result<(), DeviceError> {
+        let outcome = self.program(check, epoch)?.run().map(drop);
+        outcome.map_err(|error| {
+            DeviceError(format!(
+                "{error} This host cannot attach the volume until that check succeeds."
+            ))
+        })
+    }
+
+    fn is_device_missing(&self) -> bool {
+        self.commands.path.as_deref().is_some_and(|path| block_device::number(path).is_none())
+    }
+}
+
+fn trusted_program(words: &[String]) -> Result<&Path, DeviceError> {
+    let empty = || DeviceError("A command of the device is empty. Name a program.".to_owned());
+    let path = Path::new(words.first().ok_or_else(empty)?);
+    program::check_trusted(path)?;
+    Ok(path)
+}
+
+impl Driver for CommandDriver {
+    /// A fence by another host shows only when the file system fails.
+    fn observe(&self, _: Option<u64>) -> Result<Observation, DeviceError> {
+        let device = self.commands.path.clone();
+        Ok(Observation { device, is_held: !self.is_device_missing(), ..Observation::default() })
+    }
+
+    fn review(&self, epoch: Option<u64>) -> Vec<String> {
+        let mut problems = self.untrusted_programs();
+        // `check` says whether this host could attach, which has no meaning while it is attached.
+        if let Some(check) = &self.commands.check
+            && problems.is_empty()
+            && epoch.is_none()
+            && let Err(error) = self.run_check(check, None)
+        {
+            problems.push(error.0);
+        }
+        problems
+    }
+
+    /// Runs no command, because the configuration that is checked need not be root's.
+    fn survey(&self) -> Survey {
+        let device = self.commands.path.clone();
+        let is_readable = is_root() && !self.is_device_missing();
+        Survey { problems: self.untrusted_programs(), device, is_readable }
+    }
+
+    fn acquire(&self, grant: VolumeGrant, context: &dyn AttachContext) -> Result<(), DeviceError> {
+        let run =
+            |words| self.program(words, Some(grant.epoch))?.time_limit(Some(TIME_LIMIT)).run();
+        context.confirm_ownership()?;
+        run(&self.commands.fence)?;
+        context.record_start()?;
+        run(&self.commands.attach)?;
+        // A newer owner may have run its fence before this host was attached, and so have missed it. One that is granted
+        // after this confirmation will find it.
+        context.confirm_ownership()?;
+        let Some(path) = &self.commands.path else { return Ok(()) };
+        retry_briefly(|| block_device::number(path).ok_or(())).map(drop).map_err(|()| {
+            DeviceError(format!(
+                "The attach command succeeded, but {} is not a block device. Correct the path, or make the command \
+                 wait for the device.",
+                path.display()
+            ))
+        })
+    }
+
+    fn release(&self, epoch: Option<u64>, mode: DetachMode) -> Result<(), DeviceError> {
+        let mode = match mode {
+            DetachMode::Orderly => "orderly",
+            DetachMode::Abandon => "abandon",
+        };
+        let detach = self.program(&self.commands.detach, epoch)?.env("HOLDFAST_DETACH", mode);
+        match detach.time_limit(Some(TIME_LIMIT)).run() {
+            // Most tools fail if there is nothing to detach, as after a failed attach.
+            Err(error) if self.is_device_missing() => {
+                tracing::warn!(volume = self.volume, %error, "the detach command failed, but the device is gone");
+                Ok(())
+            }
+            outcome => outcome.map(drop),
+        }
+    }
+
+    fn test_fence(&self, epoch: Option<u64>) -> Result<FenceTest, DeviceError> {
+        if let Some(problem) = self.untrusted_programs().into_iter().next() {
+            return Err(DeviceError(problem));
+        }
+        let Some(check) = &self.commands.check else {
+            let reason = "The fence command cannot be tried without harm, and the device has no check command.";
+            return Ok(FenceTest::NotTestable(reason.to_owned()));
+        };
+        if epoch.is_some() {
+            let reason = "This host has the volume. The check command runs on the standby hosts.";
+            return Ok(FenceTest::NotTestable(reason.to_owned()));
+        }
+        self.run_check(check, epoch)?;
+        let result = "The check command succeeds. The fence command itself was not run.";
+        Ok(FenceTest::Proven(result.to_owned()))
+    }
+}

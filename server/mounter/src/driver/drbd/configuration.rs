@@ -1,0 +1,304 @@
+//! Parses the output of `drbdadm dump` and `drbdsetup show`, and finds the settings that would endanger the data.
+
+use super::Version;
+
+/// The subcommand that the fence-peer handler must run.
+const HANDLER_SUBCOMMAND: &str = "drbd-fence-peer";
+const NESTING_MAX: usize = 16;
+
+/// An option that must have one value.
+struct Rule {
+    option: &'static str,
+    required: &'static str,
+    default: &'static str,
+    section: &'static str,
+    reason: &'static str,
+}
+
+const SPLIT_BRAIN_REASON: &str = "DRBD could discard the copy that the cluster knows to be current";
+
+/// In DRBD 8.4, `fencing` belongs to the section `disk`, and `auto-promote` and `quorum` do not exist.
+const RULES: [Rule; 9] = [
+    Rule {
+        option: "protocol",
+        required: "C",
+        default: "C",
+        section: "net",
+        reason: "A failover would lose acknowledged writes",
+    },
+    Rule {
+        option: "fencing",
+        required: "resource-and-stonith",
+        default: "dont-care",
+        section: "net",
+        reason: "A host would write without its peer before the cluster has agreed",
+    },
+    Rule {
+        option: "allow-two-primaries",
+        required: "no",
+        default: "no",
+        section: "net",
+        reason: "Two hosts could mount the file system at once",
+    },
+    Rule {
+        option: "auto-promote",
+        required: "no",
+        default: "yes",
+        section: "options",
+        reason: "Any program that opens the device would promote it",
+    },
+    Rule {
+        option: "quorum",
+        required: "off",
+        default: "off",
+        section: "options",
+        reason: "The surviving host could not go on alone",
+    },
+    Rule {
+        option: "on-no-data-accessible",
+        required: "io-error",
+        default: "io-error",
+        section: "options",
+        reason: "A host that has lost the volume could not unmount it",
+    },
+    Rule::split_brain("after-sb-0pri"),
+    Rule::split_brain("after-sb-1pri"),
+    Rule::split_brain("after-sb-2pri"),
+];
+
+impl Rule {
+    const fn split_brain(option: &'static str) -> Rule {
+        let reason = SPLIT_BRAIN_REASON;
+        Rule { option, required: "disconnect", default: "disconnect", section: "net", reason }
+    }
+
+    fn remedy(&self, version: Option<Version>) -> String {
+        let section = match (self.option, version) {
+            ("fencing", Some(Version::V8)) => "disk",
+            ("fencing", None) => "disk (DRBD 8.4) or net (DRBD 9)",
+            _ => self.section,
+        };
+        format!("Set `{} {};` in its section {section}", self.option, self.required)
+    }
+}
+
+/// `words;` or `words { children }`.
+#[derive(Clone, Default, Debug)]
+struct Statement {
+    words: Vec<String>,
+    children: Vec<Statement>,
+}
+
+impl Statement {
+    fn keyword(&self) -> &str {
+        self.words.first().map_or("", String::as_str)
+    }
+
+    /// An option without a value is switched on.
+    fn value(&self) -> &str {
+        self.words.get(1).map_or("yes", String::as_str)
+    }
+
+    /// The statements with that keyword, at any depth.
+    fn find_all(&self, keyword: &str) -> Vec<&Statement> {
+        let own = self.children.iter().filter(|child| child.keyword() == keyword);
+        own.chain(self.children.iter().flat_map(|child| child.find_all(keyword))).collect()
+    }
+}
+
+/// Parses up to the brace that closes the block, or to the end of the text.
+fn parse_block(text: &mut std::str::Chars, depth: usize) -> Vec<Statement> {
+    let mut statements = Vec::new();
+    let mut words = Vec::new();
+    let mut word = String::new();
+    while let Some(character) = text.next() {
+        let ends_word = character.is_whitespace() || "#;{}".contains(character);
+        if ends_word && !word.is_empty() {
+            words.push(std::mem::take(&mut word));
+        }
+        match character {
+            '"' => read_quoted(text, &mut word),
+            '#' => drop(text.find(|character| *character == '\n')),
+            ';' => statements
+                .push(Statement { words: std::mem::take(&mut words), children: Vec::new() }),
+            '{' if depth < NESTING_MAX => {
+                let children = parse_block(text, depth + 1);
+                statements.push(Statement { words: std::mem::take(&mut words), children });
+            }
+            '}' => break,
+            _ if ends_word => {}
+            _ => word.push(character),
+        }
+    }
+    statements
+}
+
+fn read_quoted(text: &mut std::str::Chars, word: &mut String) {
+    while let Some(character) = text.next() {
+        match character {
+            '"' => return,
+            '\\' => word.extend(text.next()),
+            _ => word.push(character),
+        }
+    }
+}
+
+/// The settings of one resource, with those that it inherits.
+pub struct Configuration {
+    name: String,
+    resource: Statement,
+    common: Statement,
+}
+
+impl Configuration {
+    /// Returns `None` if the text lacks the resource.
+    pub fn parse(text: &str, name: &str) -> Option<Configuration> {
+        let sections = parse_block(&mut text.chars(), 0);
+        let resource = sections.iter().find(|section| section.words == ["resource", name])?.clone();
+        let common = sections.into_iter().find(|section| section.keyword() == "common");
+        Some(Configuration { name: name.to_owned(), resource, common: common.unwrap_or_default() })
+    }
+
+    /// An option can stand in several places, such as the section of each host.
+    fn values(&self, option: &str) -> Vec<&str> {
+        let mut statements = self.resource.find_all(option);
+        if statements.is_empty() {
+            statements = self.common.find_all(option);
+        }
+        statements.into_iter().map(Statement::value).collect()
+    }
+
+    /// The shell command of the fence-peer handler. Only the configuration files have one.
+    pub fn handler(&self) -> Option<&str> {
+        self.values("fence-peer").first().copied()
+    }
+
+    /// The device of the resource, if the files give all hosts the same one.
+    pub fn minor(&self) -> Option<u32> {
+        let minor_of = |device: &Statement| {
+            let last = device.words.last()?;
+            last.strip_prefix("/dev/drbd").unwrap_or(last).parse().ok()
+        };
+        let minors: Vec<u32> =
+            self.resource.find_all("device").into_iter().filter_map(minor_of).collect();
+        minors.first().copied().filter(|first| minors.iter().all(|minor| minor == first))
+    }
+
+    /// The problems of the configuration files. `version` is `None` while the kernel module is not loaded.
+    pub fn problems_in_files(&self, version: Option<Version>) -> Vec<String> {
+        let name = &self.name;
+        let mut problems = self.problems(version, "is configured with");
+        let runs_holdfast = |handler: &str| handler.contains(HANDLER_SUBCOMMAND);
+        if !self.handler().is_some_and(runs_holdfast) {
+            problems.push(format!(
+                "The DRBD resource {name} does not ask Holdfast before it writes without its peer. Set `fence-peer \
+                 \"/usr/bin/holdfast {HANDLER_SUBCOMMAND}\";` in its section handlers, on both hosts."
+            ));
+        }
+        let is_host =
+            |child: &&Statement| matches!(child.keyword(), "on" | "floating" | "stacked-on-top-of");
+        let hosts = self.resource.children.iter().filter(is_host).count();
+        if hosts != 2 {
+            problems.push(format!(
+                "The DRBD resource {name} has {hosts} host sections. Give it exactly two: the arbiter needs no DRBD."
+            ));
+        }
+        problems
+    }
+
+    pub fn problems_in_kernel(&self, version: Version) -> Vec<String> {
+        let mut problems = self.problems(Some(version), "runs with");
+        if self.resource.find_all("connection").len() > 1 {
+            let name = &self.name;
+            problems.push(format!(
+                "The DRBD resource {name} runs with more than one peer. Run `drbdadm adjust {name}`."
+            ));
+        }
+        problems
+    }
+
+    fn problems(&self, version: Option<Version>, verb: &str) -> Vec<String> {
+        let name = &self.name;
+        let violation = |rule: &Rule| {
+            let mut values = self.values(rule.option);
+            if values.is_empty() && (rule.option != "auto-promote" || version == Some(Version::V9))
+            {
+                values.push(rule.default);
+            }
+            let value =
+                values.into_iter().find(|value| !value.eq_ignore_ascii_case(rule.required))?;
+            Some(format!(
+                "The DRBD resource {name} {verb} `{} {value}`. {}. {}, and run `drbdadm adjust {name}`, on both hosts.",
+                rule.option,
+                rule.reason,
+                rule.remedy(version)
+            ))
+        };
+        let mut problems: Vec<String> = RULES.iter().filter_map(violation).collect();
+        let volumes = self.resource.find_all("volume");
+        if volumes.iter().any(|volume| volume.value() != volumes[0].value()) {
+            problems.push(format!(
+                "The DRBD resource {name} {verb} more than one volume. Give each volume a resource of its own."
+            ));
+        }
+        problems
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FILES: &str = r#"# /etc/drbd.conf
+        common { net { protocol A; } handlers { fence-peer "/usr/bin/holdfast drbd-fence-peer"; } }
+        resource other { net { allow-two-primaries; } }
+        # resource r0 on a: not ignored, not stacked
+        resource r0 {
+            on a { device /dev/drbd4 minor 4; disk /dev/sdb; address ipv4 192.0.2.1:7789; }
+            on b { device /dev/drbd4 minor 4; disk /dev/sdb; address ipv6 [2001:db8::2]:7789; }
+            net { protocol C; shared-secret "a;\"}#"; }
+            disk { fencing resource-and-stonith; }
+        }"#;
+
+    fn problems(text: &str, version: Version) -> Vec<String> {
+        Configuration::parse(text, "r0").unwrap().problems_in_files(Some(version))
+    }
+
+    #[test]
+    fn a_resource_inherits_from_common_and_overrides_it() {
+        assert_eq!(problems(FILES, Version::V8), [""; 0]);
+        let configuration = Configuration::parse(FILES, "r0").unwrap();
+        assert_eq!(configuration.handler(), Some("/usr/bin/holdfast drbd-fence-peer"));
+        assert_eq!(configuration.minor(), Some(4));
+        assert!(Configuration::parse(FILES, "r1").is_none());
+    }
+
+    #[test]
+    fn each_dangerous_setting_is_one_problem() {
+        for (from, to, expected) in [
+            ("protocol C;", "", "`protocol A`"),
+            ("resource-and-stonith", "resource-only", "`fencing resource-only`"),
+            ("fencing resource-and-stonith;", "", "in its section disk"),
+            ("protocol C;", "protocol C; allow-two-primaries;", "`allow-two-primaries yes`"),
+            ("protocol C;", "protocol C; after-sb-0pri discard-least-changes;", "after-sb-0pri"),
+            ("holdfast drbd-fence-peer", "true", "section handlers"),
+            ("on b {", "on c { } on b {", "3 host sections"),
+            ("on b {", "on b { volume 0 { } volume 1 { }", "more than one volume"),
+        ] {
+            let problems = problems(&FILES.replace(from, to), Version::V8);
+            assert!(problems.len() == 1 && problems[0].contains(expected), "{to}: {problems:?}");
+        }
+    }
+
+    #[test]
+    fn drbd_9_must_not_promote_by_itself() {
+        assert!(problems(FILES, Version::V9)[0].contains("`auto-promote yes`"));
+        let shown = r#"resource "r0" { options { auto-promote no; }
+            _this_host { node-id 0; volume 0 { device minor 1; } }
+            connection { _peer_node_id 1; net { fencing resource-and-stonith; _name "b"; } volume 0 { } } }"#;
+        assert_eq!(
+            Configuration::parse(shown, "r0").unwrap().problems_in_kernel(Version::V9),
+            [""; 0]
+        );
+    }
+}

@@ -1,0 +1,346 @@
+//! DRBD 8.4 and 9, with two hosts and the log as the tie-breaker.
+//!
+//! The fence is the loss of the connection: under `resource-and-stonith`, a primary then suspends its I/O until its
+//! fence-peer handler reports the peer as outdated. The handler does that only when the log has confirmed the owner.
+
+mod configuration;
+mod status;
+
+use std::fs;
+use std::io::ErrorKind;
+use std::path::Path;
+
+use holdfast_device::{CopyState, DetachMode, DeviceError, LocalChanges, VolumeGrant};
+use parking_lot::Mutex;
+
+use self::configuration::Configuration;
+use self::status::{Connection, Disk, Promotion, Status};
+use super::{AttachContext, Driver, Observation, Survey};
+use crate::FenceTest;
+use crate::host::program::{self, Program};
+use crate::host::{Context, is_root, retry_briefly};
+
+/// If this variable is set, the handler only checks that it reaches the helper.
+pub const HANDLER_TEST_VARIABLE: &str = "HOLDFAST_FENCE_TEST";
+/// The handler's exit code after a successful test. DRBD gives it no meaning.
+pub const HANDLER_TEST_PASSED: u8 = 42;
+
+const VERSION_FILE: &str = "/proc/drbd";
+/// The program through which the kernel runs handlers.
+const USERMODE_HELPER_FILE: &str = "/sys/module/drbd/parameters/usermode_helper";
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Version {
+    V8,
+    V9,
+}
+
+/// Returns `None` if the kernel module is not loaded.
+fn loaded_version() -> Result<Option<Version>, DeviceError> {
+    let text = match fs::read_to_string(VERSION_FILE) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+        text => text.cannot("read", VERSION_FILE)?,
+    };
+    Ok(Some(if text.starts_with("version: 8.") { Version::V8 } else { Version::V9 }))
+}
+
+fn drbdsetup(arguments: &[&str]) -> Result<Program, DeviceError> {
+    Program::system("drbdsetup", "drbd-utils", arguments)
+}
+
+fn drbdadm(arguments: &[&str]) -> Result<String, DeviceError> {
+    Program::system("drbdadm", "drbd-utils", arguments)?.run()
+}
+
+pub struct DrbdDriver {
+    resource: String,
+    /// Held while the disk is cut off or the resource is demoted, so that neither acts on a state that the other changes.
+    teardown: Mutex<()>,
+}
+
+impl DrbdDriver {
+    pub fn new(resource: &str) -> DrbdDriver {
+        DrbdDriver { resource: resource.to_owned(), teardown: Mutex::new(()) }
+    }
+
+    /// Returns `None` if the resource is down.
+    fn status(&self) -> Result<Option<Status>, DeviceError> {
+        if loaded_version()?.is_none() {
+            return Ok(None);
+        }
+        let events = drbdsetup(&["events2", "--now", &self.resource])?.run()?;
+        Ok(Status::parse(&events, &self.resource))
+    }
+
+    fn down_message(&self) -> String {
+        let resource = &self.resource;
+        format!(
+            "The DRBD resource {resource} is down. The node starts it automatically. If it stays down, run `drbdadm up \
+             {resource}` to see why."
+        )
+    }
+
+    fn minor(&self, status: &Status) -> Result<String, DeviceError> {
+        Ok(status.minor.ok_or_else(|| DeviceError(self.down_message()))?.to_string())
+    }
+
+    /// What `drbdsetup primary` and `secondary` take: a device in DRBD 8.4, and a resource in DRBD 9.
+    fn role_target(&self, status: &Status) -> Result<String, DeviceError> {
+        match loaded_version()? {
+            Some(Version::V8) => self.minor(status),
+            Some(Version::V9) | None => Ok(self.resource.clone()),
+        }
+    }
+
+    fn files(&self) -> Result<Configuration, DeviceError> {
+        let resource = &self.resource;
+        // The dump of a single resource lacks the section `common`.
+        Configuration::parse(&drbdadm(&["dump", "all"])?, resource).ok_or_else(|| {
+            DeviceError(format!(
+                "DRBD has no resource {resource}. Define it in /etc/drbd.d/{resource}.res, or correct the name."
+            ))
+        })
+    }
+
+    fn configuration_problems(&self, files: &Configuration) -> Result<Vec<String>, DeviceError> {
+        let version = loaded_version()?;
+        let mut problems = files.problems_in_files(version);
+        if !problems.is_empty() {
+            return Ok(problems);
+        }
+        // Without its handler, a host could neither take over nor outlive its peer.
+        if let Some(program) = handler_program(files)
+            && program.is_absolute()
+            && !program.is_file()
+        {
+            let program = program.display();
+            problems.push(format!(
+                "DRBD's fence-peer handler {program} does not exist. Correct its path."
+            ));
+        }
+        let Some(version) = version.filter(|_| is_root()) else { return Ok(problems) };
+        let helper =
+            fs::read_to_string(USERMODE_HELPER_FILE).cannot("read", USERMODE_HELPER_FILE)?;
+        if !helper.trim_end().ends_with("drbdadm") {
+            problems.push(format!(
+                "The DRBD module does not run handlers through drbdadm. Write /sbin/drbdadm to {USERMODE_HELPER_FILE}, \
+                 and remove the option usermode_helper from /etc/modprobe.d."
+            ));
+        }
+        // Without a disk, DRBD 8.4 shows no fencing policy.
+        if self.status()?.is_some_and(|status| status.disk != Disk::Missing) {
+            let shown = drbdsetup(&["show", &self.resource])?.run()?;
+            let running = Configuration::parse(&shown, &self.resource);
+            problems.extend(running.iter().flat_map(|running| running.problems_in_kernel(version)));
+        }
+        Ok(problems)
+    }
+
+    /// A graceful disconnect would need the peer, and would mark the secondary's disk as outdated.
+    fn force_disconnect(&self) -> Result<(), DeviceError> {
+        drbdadm(&["disconnect", "--force", &self.resource]).map(drop)
+    }
+
+    fn plan_promotion(&self, grant: VolumeGrant) -> Result<(Status, Promotion), DeviceError> {
+        let status = self.status()?.ok_or_else(|| DeviceError(self.down_message()))?;
+        let promotion = status.plan_promotion(&self.resource, grant)?;
+        Ok((status, promotion))
+    }
+
+    fn promote(
+        &self,
+        status: &Status,
+        promotion: Promotion,
+        context: &dyn AttachContext,
+    ) -> Result<(), DeviceError> {
+        if promotion.needs_confirmation {
+            context.confirm_ownership()?;
+        }
+        context.record_start()?;
+        if promotion.needs_disconnect {
+            self.force_disconnect()?;
+        }
+        let target = self.role_target(status)?;
+        let mut arguments = vec!["primary", &target];
+        arguments.extend(promotion.needs_force.then_some("--force"));
+        // Without its peer, DRBD now runs the handler, which waits for the log. The confirmation above does not answer
+        // that query: the copies may have been reported as in sync since.
+        drbdsetup(&arguments)?.time_limit(None).run().map(drop)
+    }
+
+    /// The order matters: resumed I/O would otherwise reach the peer, or this host's stale copy.
+    fn cut_off(&self, status: &Status) -> Result<(), DeviceError> {
+        let minor = self.minor(status)?;
+        if status.connection != Connection::StandAlone {
+            self.force_disconnect()?;
+        }
+        if status.disk != Disk::Missing {
+            drbdsetup(&["detach", &minor, "--force"])?.run()?;
+        }
+        drbdsetup(&["resume-io", &minor])?.run().map(drop)
+    }
+
+    fn take_down(&self) -> Result<(), DeviceError> {
+        retry_briefly(|| drbdsetup(&["down", &self.resource])?.run()).map(drop)
+    }
+
+    fn bring_up(&self) -> Result<(), DeviceError> {
+        if loaded_version()?.is_none() {
+            Program::system("modprobe", "kmod", &["drbd"])?.run()?;
+        }
+        let Err(error) = drbdadm(&["up", &self.resource]) else { return Ok(()) };
+        // A resource that is left without its disk would not be started again.
+        if self.status()?.is_some_and(|status| status.disk == Disk::Missing && !status.is_primary) {
+            self.take_down()?;
+        }
+        Err(error)
+    }
+
+    fn test_handler(&self, handler: &str) -> Result<(), DeviceError> {
+        let finished = Program::new(Path::new("/bin/sh"), &["-c", handler])
+            .env("DRBD_RESOURCE", &self.resource)
+            .env(HANDLER_TEST_VARIABLE, "1")
+            .finish()?;
+        if finished.status.code() == Some(HANDLER_TEST_PASSED.into()) {
+            return Ok(());
+        }
+        Err(DeviceError(format!(
+            "DRBD's fence-peer handler `{handler}` did not reach the mount helper ({}; output: \"{}\"). It must run \
+             `holdfast drbd-fence-peer`, and exit with its status.",
+            finished.status,
+            finished.message()
+        )))
+    }
+}
+
+fn handler_program(files: &Configuration) -> Option<&Path> {
+    files.handler()?.split_whitespace().next().map(Path::new)
+}
+
+impl Driver for DrbdDriver {
+    fn observe(&self, epoch: Option<u64>) -> Result<Observation, DeviceError> {
+        let resource = &self.resource;
+        let Some(status) = self.status()? else {
+            let obstacle = Some(self.down_message());
+            return Ok(Observation {
+                obstacle,
+                copies: Some(CopyState::Unknown),
+                ..Observation::default()
+            });
+        };
+        // An administrator who formats or repairs the device is left alone.
+        let promoted_by_hand = (status.is_primary && epoch.is_none()).then(|| {
+            format!(
+                "The DRBD resource {resource} was promoted outside Holdfast. Run `drbdadm secondary {resource}` when \
+                 you have finished."
+            )
+        });
+        Ok(Observation {
+            device: status.device(),
+            is_held: status.is_primary_with_data(),
+            is_suspended: status.is_suspended,
+            obstacle: status.obstacle(resource).or(promoted_by_hand),
+            copies: Some(status.copies()),
+        })
+    }
+
+    fn review(&self, _: Option<u64>) -> Vec<String> {
+        let problems = self.files().and_then(|files| self.configuration_problems(&files));
+        problems.unwrap_or_else(|error| vec![error.0])
+    }
+
+    fn survey(&self) -> Survey {
+        let survey = || {
+            let files = self.files()?;
+            let mut problems = self.configuration_problems(&files)?;
+            if let Some(program) = handler_program(&files).filter(|_| problems.is_empty()) {
+                problems.extend(program::check_trusted(program).err().map(|error| error.0));
+            }
+            let status = if is_root() { self.status()? } else { None };
+            let configured = files.minor().map(|minor| format!("/dev/drbd{minor}").into());
+            Ok(Survey {
+                problems,
+                device: status.as_ref().and_then(Status::device).or(configured),
+                is_readable: status.is_some_and(|it| it.is_primary_with_data() && !it.is_suspended),
+            })
+        };
+        survey().unwrap_or_else(|DeviceError(problem)| Survey {
+            problems: vec![problem],
+            ..Survey::default()
+        })
+    }
+
+    fn acquire(&self, grant: VolumeGrant, context: &dyn AttachContext) -> Result<(), DeviceError> {
+        let (status, promotion) = self.plan_promotion(grant)?;
+        let Err(error) = self.promote(&status, promotion, context) else { return Ok(()) };
+        // The old primary may have connected, or the peer may have been lost, since the status was read.
+        let (status, revised) = self.plan_promotion(grant)?;
+        if revised == promotion {
+            return Err(error);
+        }
+        tracing::info!(resource = self.resource, %error, "DRBD's state has changed, promoting again");
+        self.promote(&status, revised, context)
+    }
+
+    fn fail_suspended_io(&self) -> Result<(), DeviceError> {
+        let _teardown = self.teardown.lock();
+        match self.status()? {
+            Some(status) if status.is_suspended => self.cut_off(&status),
+            _ => Ok(()),
+        }
+    }
+
+    /// A resource that was cut off is left down. `reconnect` starts it again.
+    fn release(&self, _: Option<u64>, _: DetachMode) -> Result<(), DeviceError> {
+        let _teardown = self.teardown.lock();
+        let Some(status) = self.status()? else { return Ok(()) };
+        if status.is_suspended {
+            self.cut_off(&status)?;
+            return self.take_down();
+        }
+        if status.disk == Disk::Missing && status.connection == Connection::StandAlone {
+            return self.take_down();
+        }
+        if status.is_primary {
+            let target = self.role_target(&status)?;
+            retry_briefly(|| drbdsetup(&["secondary", &target])?.run())?;
+        }
+        Ok(())
+    }
+
+    fn reconnect(&self, local_changes: LocalChanges) -> Result<(), DeviceError> {
+        let Some(status) = self.status()? else { return self.bring_up() };
+        // A resource that is cut off stays so until it has been taken down.
+        if status.connection != Connection::StandAlone || status.disk == Disk::Missing {
+            return Ok(());
+        }
+        let discards = local_changes == LocalChanges::Discard && !status.is_primary;
+        let mut arguments = vec!["connect"];
+        arguments.extend(discards.then_some("--discard-my-data"));
+        arguments.push(&self.resource);
+        drbdadm(&arguments).map(drop)
+    }
+
+    fn could_write_alone(&self) -> Result<bool, DeviceError> {
+        Ok(self.status()?.is_some_and(|status| status.could_write_alone()))
+    }
+
+    fn test_fence(&self, _: Option<u64>) -> Result<FenceTest, DeviceError> {
+        let files = self.files()?;
+        let problems = self.configuration_problems(&files)?;
+        let Some(handler) = files.handler().filter(|_| problems.is_empty()) else {
+            return Err(DeviceError(problems.join(" ")));
+        };
+        self.test_handler(handler)?;
+        let resource = &self.resource;
+        if self.status()?.is_none_or(|status| status.disk == Disk::Missing) {
+            return Ok(FenceTest::NotTestable(format!(
+                "The DRBD resource {resource} is down or has no disk, so its running settings cannot be checked."
+            )));
+        }
+        Ok(FenceTest::Proven(format!(
+            "The DRBD resource {resource} runs with protocol C, one primary and resource-and-stonith, and its \
+             fence-peer handler reaches the mount helper."
+        )))
+    }
+}

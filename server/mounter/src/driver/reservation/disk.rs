@@ -1,0 +1,90 @@
+//! Persistent reservations, in the terms that SCSI and NVMe share.
+
+use holdfast_device::DeviceError;
+
+/// The upper 16 bits of every key of Holdfast: "HF".
+const KEY_TAG: u64 = 0x4846;
+const EPOCH_BITS: u32 = 48;
+
+/// A reservation key. Those of Holdfast carry the epoch of a grant.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Key(pub u64);
+
+impl Key {
+    pub fn of_epoch(epoch: u64) -> Result<Key, DeviceError> {
+        if epoch >> EPOCH_BITS != 0 {
+            return Err(DeviceError(format!(
+                "The epoch {epoch} does not fit into a reservation key."
+            )));
+        }
+        Ok(Key(KEY_TAG << EPOCH_BITS | epoch))
+    }
+
+    /// Returns `None` for the key of other software.
+    pub fn epoch(self) -> Option<u64> {
+        (self.0 >> EPOCH_BITS == KEY_TAG).then_some(self.0 & ((1 << EPOCH_BITS) - 1))
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ReservationType {
+    /// Only the holder writes. In SCSI, that is a single path.
+    WriteExclusive,
+    /// Every registered path writes.
+    RegistrantsOnly,
+    /// A type that Holdfast never asks for.
+    Other,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Reservation {
+    pub key: Key,
+    pub kind: ReservationType,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct DiskState {
+    pub keys: Vec<Key>,
+    pub reservation: Option<Reservation>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum CommandError {
+    #[error("reservation conflict")]
+    Conflict,
+    /// The disk does not know the command, or one of its parameters.
+    #[error("the disk does not support the command")]
+    Unsupported,
+    #[error("{0}")]
+    Failed(String),
+}
+
+/// A disk as this host reaches it, through all of its paths.
+pub trait Disk {
+    /// The strictest type that lets all paths of this host write.
+    fn reservation_type(&self) -> ReservationType;
+
+    fn read_state(&self) -> Result<DiskState, CommandError>;
+
+    /// Replaces any key that this host has. The key survives a power loss if the disk supports that.
+    fn register(&self, key: Key) -> Result<(), CommandError>;
+
+    fn unregister(&self, key: Key) -> Result<(), CommandError>;
+
+    fn reserve(&self, key: Key) -> Result<(), CommandError>;
+
+    /// Removes the registrations of `victim`, and takes the reservation if that key holds it. Fails with a conflict if
+    /// `victim` is not registered.
+    fn preempt(&self, key: Key, victim: Key) -> Result<(), CommandError>;
+
+    /// Sends a command that counts as a write but changes no data. Fails with a conflict if any path is refused.
+    fn probe_write(&self) -> Result<(), CommandError>;
+
+    /// Fails with a conflict if a path of this host lacks the access that the key of the reservation suggests.
+    fn check_paths(&self) -> Result<(), CommandError> {
+        Ok(())
+    }
+
+    /// The command with which an administrator removes all keys.
+    fn clear_command(&self) -> String;
+}

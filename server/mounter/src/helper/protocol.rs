@@ -1,0 +1,90 @@
+//! The messages on the helper's socket. A connection carries one request and one reply, each a line of JSON.
+//!
+//! A reply is a `Result`. Its types are those of the operation in `VolumeDevice`.
+
+use std::io;
+use std::path::Path;
+
+use holdfast_device::{
+    DetachMode, DeviceError, LocalChanges, OwnershipAnswer, OwnershipQuery, VolumeGrant,
+};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::net::UnixStream;
+
+const MESSAGE_BYTES_MAX: u64 = 64 << 10;
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Request {
+    Volume {
+        id: u64,
+        operation: Operation,
+    },
+    /// From DRBD's handler, which knows only the resource. The reply is an `OwnershipAnswer`.
+    FencePeer {
+        resource: String,
+    },
+    /// Succeeds if the resource belongs to a volume.
+    TestFencePeer {
+        resource: String,
+    },
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Operation {
+    Inspect,
+    Attach(VolumeGrant),
+    Detach(DetachMode),
+    Reconnect(LocalChanges),
+    NextQuery,
+    Answer(OwnershipQuery, OwnershipAnswer),
+    TestFence,
+}
+
+pub async fn send(stream: &mut UnixStream, message: &impl Serialize) -> io::Result<()> {
+    let mut line = serde_json::to_vec(message)?;
+    line.push(b'\n');
+    stream.write_all(&line).await
+}
+
+pub async fn receive<T: DeserializeOwned>(stream: impl AsyncRead + Unpin) -> io::Result<T> {
+    let mut line = Vec::new();
+    BufReader::new(stream.take(MESSAGE_BYTES_MAX)).read_until(b'\n', &mut line).await?;
+    if !line.ends_with(b"\n") {
+        let problem = "the connection was closed, or the message is too long";
+        return Err(io::Error::new(io::ErrorKind::UnexpectedEof, problem));
+    }
+    Ok(serde_json::from_slice(&line)?)
+}
+
+/// Sends a request, and waits for its reply without a time limit.
+pub async fn call<T, E>(socket: &Path, request: &Request) -> Result<T, E>
+where
+    T: DeserializeOwned,
+    E: DeserializeOwned + From<DeviceError>,
+{
+    let exchange = async {
+        let mut stream = UnixStream::connect(socket).await?;
+        send(&mut stream, request).await?;
+        receive(&mut stream).await
+    };
+    exchange.await.map_err(|error| {
+        DeviceError(format!(
+            "No reply from the mount helper at {}: {error}. Check `systemctl status holdfast-mount`.",
+            socket.display()
+        ))
+    })?
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn an_endless_or_incomplete_message_is_refused() {
+        receive::<Request>(tokio::io::repeat(b' ')).await.unwrap_err();
+        receive::<u8>(&b"1"[..]).await.unwrap_err();
+        assert_eq!(receive::<u8>(&b"1\n"[..]).await.unwrap(), 1);
+    }
+}

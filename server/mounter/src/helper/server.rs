@@ -1,0 +1,276 @@
+//! The root helper. It acts on the volumes of its own configuration, for root and for the node's user.
+
+use std::convert::Infallible;
+use std::fs::{self, DirBuilder, File, Permissions, TryLockError};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_device::{AttachError, DeviceError, DeviceKind, DeviceStatus, OwnershipAnswer};
+use serde::Serialize;
+use tokio::io::AsyncReadExt;
+use tokio::net::{UnixListener, UnixStream};
+use tokio::sync::{Mutex, Semaphore};
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use super::protocol::{self, Operation, Request};
+use crate::MovingVolume;
+use crate::host::{Context, in_thread};
+use crate::volume::Volume;
+
+/// Of the node's user. Root is not counted, so that DRBD's handler always gets through.
+const CONNECTIONS_MAX: usize = 512;
+const REQUEST_TIME_LIMIT: Duration = Duration::from_secs(30);
+const SUPERVISION_INTERVAL: Duration = Duration::from_secs(1);
+const ACCEPT_RETRY_INTERVAL: Duration = Duration::from_millis(100);
+
+struct Helper {
+    node_user: u32,
+    volumes: Vec<ServedVolume>,
+    connections: Semaphore,
+}
+
+struct ServedVolume {
+    volume: Arc<Volume>,
+    /// Held by the thread of an inspection, so that storage that hangs holds up one thread, however often the node asks.
+    inspection: Arc<Mutex<()>>,
+}
+
+/// Runs the helper. Its start and its end change no mount. Emulated devices are left to the node.
+pub async fn serve(
+    socket: &Path,
+    node_user: u32,
+    volumes: Vec<MovingVolume>,
+) -> io::Result<Infallible> {
+    let directory = socket.parent().ok_or(ErrorKind::InvalidInput)?;
+    let _lock = claim_directory(directory).map_err(io::Error::other)?;
+    let mut tasks = JoinSet::new();
+    let mut served = Vec::new();
+    for settings in volumes.into_iter().filter(|volume| volume.device.kind != DeviceKind::Emulated)
+    {
+        let volume = Arc::new(Volume::open(settings, directory).map_err(io::Error::other)?);
+        tasks.spawn(repeat(volume.clone(), Volume::end_stuck_suspension));
+        tasks.spawn(repeat(volume.clone(), |volume| {
+            volume.review_if_due();
+            Ok(())
+        }));
+        served.push(ServedVolume { volume, inspection: Arc::default() });
+    }
+    let listener =
+        listen(socket, node_user).cannot("listen on", socket).map_err(io::Error::other)?;
+    let connections = Semaphore::new(CONNECTIONS_MAX);
+    let helper = Arc::new(Helper { node_user, volumes: served, connections });
+    loop {
+        tokio::select! {
+            accepted = listener.accept() => match accepted {
+                Ok((stream, _)) => drop(tasks.spawn(helper.clone().serve_connection(stream))),
+                Err(error) => {
+                    tracing::warn!(%error, "the mount helper cannot accept a connection");
+                    sleep(ACCEPT_RETRY_INTERVAL).await;
+                }
+            },
+            Some(ended) = tasks.join_next() => ended?,
+        }
+    }
+}
+
+/// Creates the directory if necessary, and returns the lock that keeps a second helper out.
+fn claim_directory(directory: &Path) -> Result<File, DeviceError> {
+    let name = directory.display();
+    DirBuilder::new().recursive(true).mode(0o755).create(directory).cannot("create", directory)?;
+    let metadata = fs::symlink_metadata(directory).cannot("examine", directory)?;
+    if metadata.uid() != rustix::process::geteuid().as_raw() || metadata.mode() & 0o022 != 0 {
+        return Err(DeviceError(format!(
+            "Other users can change {name}. It must be a directory that belongs to root, with mode 755."
+        )));
+    }
+    // The umask may have kept the node out.
+    fs::set_permissions(directory, Permissions::from_mode(0o755))
+        .cannot("set the mode of", directory)?;
+    let path = directory.join("lock");
+    let lock = File::options()
+        .create(true)
+        .append(true)
+        .mode(0o600)
+        .open(&path)
+        .cannot("create", &path)?;
+    match lock.try_lock() {
+        Err(TryLockError::WouldBlock) => {
+            Err(DeviceError(format!("Another mount helper is using {name}. Stop it first.")))
+        }
+        locked => locked.cannot("lock", &path).map(|()| lock),
+    }
+}
+
+fn listen(socket: &Path, node_user: u32) -> io::Result<UnixListener> {
+    if fs::exists(socket)? {
+        fs::remove_file(socket)?;
+    }
+    let listener = UnixListener::bind(socket)?;
+    fs::set_permissions(socket, Permissions::from_mode(0o600))?;
+    std::os::unix::fs::chown(socket, Some(node_user), None)?;
+    Ok(listener)
+}
+
+/// Runs a duty of the supervision for ever, and logs each new failure.
+async fn repeat(volume: Arc<Volume>, duty: fn(&Volume) -> Result<(), DeviceError>) {
+    let mut last_error = None;
+    loop {
+        sleep(SUPERVISION_INTERVAL).await;
+        let error = run(&volume, duty).await.err();
+        if let Some(error) = error.as_ref().filter(|_| error != last_error) {
+            tracing::warn!(volume = volume.id(), %error, "cannot supervise the device");
+        }
+        last_error = error;
+    }
+}
+
+async fn run<T, E>(
+    volume: &Arc<Volume>,
+    work: impl FnOnce(&Volume) -> Result<T, E> + Send + 'static,
+) -> Result<T, E>
+where
+    T: Send + 'static,
+    E: From<DeviceError> + Send + 'static,
+{
+    let volume = volume.clone();
+    in_thread(move || work(&volume)).await?
+}
+
+async fn reply(stream: &mut UnixStream, outcome: impl Future<Output: Serialize>) -> io::Result<()> {
+    let outcome = outcome.await;
+    protocol::send(stream, &outcome).await
+}
+
+/// For requests that change nothing: drops `outcome` when the client hangs up.
+async fn reply_unless_closed(
+    stream: &mut UnixStream,
+    outcome: impl Future<Output: Serialize>,
+) -> io::Result<()> {
+    let mut byte = [0];
+    let outcome = tokio::select! {
+        outcome = outcome => outcome,
+        closed = stream.read(&mut byte) => return closed.map(drop),
+    };
+    protocol::send(stream, &outcome).await
+}
+
+impl Helper {
+    async fn serve_connection(self: Arc<Helper>, mut stream: UnixStream) {
+        match self.serve_request(&mut stream).await {
+            Ok(()) => {}
+            Err(error) if error.kind() == ErrorKind::BrokenPipe => {
+                tracing::debug!("a client of the mount helper has not waited for its reply");
+            }
+            Err(error) => tracing::warn!(%error, "the mount helper has dropped a connection"),
+        }
+    }
+
+    async fn serve_request(&self, stream: &mut UnixStream) -> io::Result<()> {
+        let user = stream.peer_cred()?.uid();
+        let _permit = match user {
+            0 => None,
+            _ if user == self.node_user => {
+                Some(self.connections.try_acquire().map_err(io::Error::other)?)
+            }
+            _ => {
+                return Err(io::Error::other(format!(
+                    "user {user} is neither root nor the node's user"
+                )));
+            }
+        };
+        match timeout(REQUEST_TIME_LIMIT, protocol::receive(&mut *stream)).await?? {
+            Request::Volume { id, operation } => self.operate(stream, id, operation).await,
+            _ if user != 0 => Err(io::Error::other("only root may act as DRBD's handler")),
+            Request::FencePeer { resource } => {
+                reply_unless_closed(stream, self.fence_peer(&resource)).await
+            }
+            Request::TestFencePeer { resource } => {
+                protocol::send(stream, &self.volume_of_resource(&resource).map(drop)).await
+            }
+        }
+    }
+
+    async fn operate(
+        &self,
+        stream: &mut UnixStream,
+        id: u64,
+        operation: Operation,
+    ) -> io::Result<()> {
+        let Some(served) = self.volumes.iter().find(|served| served.volume.id() == id) else {
+            let error = DeviceError(format!(
+                "The mount helper has no device for volume {id}. After a change of the configuration, run `systemctl \
+                 restart holdfast-mount`."
+            ));
+            return match operation {
+                Operation::Attach(_) => {
+                    protocol::send(stream, &Err::<(), _>(AttachError::Device(error))).await
+                }
+                _ => protocol::send(stream, &Err::<(), _>(error)).await,
+            };
+        };
+        let volume = &served.volume;
+        // `holdfast doctor` tests the fence without a node.
+        if operation != Operation::TestFence {
+            volume.note_request();
+        }
+        match operation {
+            Operation::Inspect => reply_unless_closed(stream, served.inspect()).await,
+            Operation::Attach(grant) => {
+                reply(stream, run(volume, move |it| it.attach(grant))).await
+            }
+            Operation::Detach(mode) => reply(stream, run(volume, move |it| it.detach(mode))).await,
+            Operation::Reconnect(changes) => {
+                reply(stream, run(volume, move |it| it.reconnect(changes))).await
+            }
+            Operation::NextQuery => {
+                let query = async { Ok::<_, DeviceError>(volume.queries.next().await) };
+                reply_unless_closed(stream, query).await
+            }
+            Operation::Answer(query, answer) => {
+                volume.queries.answer(query, answer);
+                protocol::send(stream, &Ok::<(), DeviceError>(())).await
+            }
+            Operation::TestFence => reply(stream, run(volume, Volume::test_fence)).await,
+        }
+    }
+
+    fn volume_of_resource(&self, resource: &str) -> Result<&Arc<Volume>, DeviceError> {
+        let mut volumes = self.volumes.iter().map(|served| &served.volume);
+        volumes.find(|volume| volume.is_drbd_resource(resource)).ok_or_else(|| {
+            DeviceError(format!("No volume in the configuration has the DRBD resource {resource}."))
+        })
+    }
+
+    /// After an error, the handler asks again.
+    async fn fence_peer(&self, resource: &str) -> Result<OwnershipAnswer, DeviceError> {
+        let volume = match self.volume_of_resource(resource) {
+            Ok(volume) => volume,
+            Err(error) => {
+                tracing::warn!(%error, "refusing DRBD's fence-peer handler");
+                return Ok(OwnershipAnswer::Denied);
+            }
+        };
+        let mut answer = OwnershipAnswer::Denied;
+        if run(volume, Volume::may_ask_to_write_alone).await? {
+            // A query that has become obsolete is a refusal.
+            answer = volume.queries.raise().await.unwrap_or(OwnershipAnswer::Denied);
+        }
+        tracing::info!(volume = volume.id(), ?answer, "DRBD has asked to write without its peer");
+        Ok(answer)
+    }
+}
+
+impl ServedVolume {
+    async fn inspect(&self) -> Result<DeviceStatus, DeviceError> {
+        let turn = self.inspection.clone().lock_owned().await;
+        let inspect = move |volume: &Volume| {
+            let _turn = turn;
+            volume.status()
+        };
+        run(&self.volume, inspect).await
+    }
+}

@@ -1,0 +1,216 @@
+//! Mounts, syncs, shuts down and unmounts a file system, with system calls only.
+
+use std::ffi::CString;
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Read, Seek, SeekFrom};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+
+use holdfast_device::{AttachError, DeviceError};
+use rustix::fs::OFlags;
+use rustix::io::Errno;
+use rustix::mount::{MountFlags, UnmountFlags};
+
+use super::mount_table::Mount;
+use super::{Context, block_device, ioctl, retry_briefly};
+
+/// The options of mount(8) that are flags of the system call: the flag, the option that sets it, and the one that clears it.
+const FLAG_OPTIONS: [(MountFlags, &str, &str); 12] = [
+    (MountFlags::RDONLY, "ro", "rw"),
+    (MountFlags::NOATIME, "noatime", "atime"),
+    (MountFlags::NODIRATIME, "nodiratime", "diratime"),
+    (MountFlags::RELATIME, "relatime", "norelatime"),
+    (MountFlags::STRICTATIME, "strictatime", "nostrictatime"),
+    (MountFlags::LAZYTIME, "lazytime", "nolazytime"),
+    (MountFlags::NODEV, "nodev", "dev"),
+    (MountFlags::NOEXEC, "noexec", "exec"),
+    (MountFlags::NOSUID, "nosuid", "suid"),
+    (MountFlags::NOSYMFOLLOW, "nosymfollow", "symfollow"),
+    (MountFlags::SYNCHRONOUS, "sync", "async"),
+    (MountFlags::DIRSYNC, "dirsync", "nodirsync"),
+];
+/// The options that mount(8) does not pass to the kernel.
+const FSTAB_OPTIONS: [&str; 7] = ["", "defaults", "auto", "noauto", "nofail", "nouser", "_netdev"];
+const KERNEL_LOG: &str = "/dev/kmsg";
+const KERNEL_MESSAGES_MAX: usize = 4;
+
+/// Removes symbolic links, as the mount table does. A path that does not exist is returned as it is.
+pub fn resolve(mount_point: &Path) -> PathBuf {
+    fs::canonicalize(mount_point).unwrap_or_else(|_| mount_point.to_owned())
+}
+
+/// Splits options as for `mount -o` into flags and the file system's own options.
+fn split_options(options: Option<&str>) -> (MountFlags, String) {
+    let mut flags = MountFlags::empty();
+    let mut others = Vec::new();
+    for option in options.unwrap_or_default().split(',') {
+        match FLAG_OPTIONS.iter().find(|(_, sets, clears)| option == *sets || option == *clears) {
+            Some((flag, sets, _)) => flags.set(*flag, option == *sets),
+            None if FSTAB_OPTIONS.contains(&option) || option.starts_with("x-") => {}
+            None => others.push(option),
+        }
+    }
+    (flags, others.join(","))
+}
+
+/// A read-only mount would be taken for a file system that has stopped after an error.
+pub fn check_options(options: Option<&str>) -> Option<String> {
+    let problem = "The volume must be writable. Remove `ro` from its mount options.";
+    split_options(options).0.contains(MountFlags::RDONLY).then(|| problem.to_owned())
+}
+
+/// [`AttachError::FileSystem`] is provisional: the caller checks whether the device was lost meanwhile.
+pub fn mount(
+    device: &Path,
+    mount_point: &Path,
+    fs_type: &str,
+    options: Option<&str>,
+) -> Result<(), AttachError> {
+    let (flags, data) = split_options(options);
+    let data = CString::new(data).cannot("use the mount options of", mount_point)?;
+    let kernel_log = open_kernel_log();
+    let Err(error) = rustix::mount::mount(device, mount_point, fs_type, flags, data.as_c_str())
+    else {
+        return Ok(());
+    };
+    let failure = format!(
+        "Cannot mount {} ({fs_type}) at {}: {error}.",
+        device.display(),
+        mount_point.display()
+    );
+    let is_of_this_host = matches!(
+        error,
+        Errno::NODEV
+            | Errno::NOENT
+            | Errno::NOTDIR
+            | Errno::BUSY
+            | Errno::PERM
+            | Errno::ACCESS
+            | Errno::NOMEM
+    );
+    if is_of_this_host {
+        let remedy = format!("Check the mount point, and that this host's kernel has {fs_type}.");
+        return Err(DeviceError(format!("{failure} {remedy}")).into());
+    }
+    let name = block_device::number(device).map(block_device::kernel_name).transpose()?;
+    let messages = match kernel_log.and_then(read_kernel_log) {
+        Ok(records) => messages_about(&records, &name.unwrap_or_default(), fs_type),
+        Err(error) => format!("(cannot read {KERNEL_LOG}: {error})"),
+    };
+    Err(AttachError::FileSystem(format!(
+        "{failure} Check the mount options, and check the file system with xfs_repair or e2fsck: Holdfast never \
+         repairs one. Kernel messages: {messages}"
+    )))
+}
+
+fn open_kernel_log() -> io::Result<File> {
+    let nonblocking = OFlags::NONBLOCK.bits().cast_signed();
+    let mut log = File::options().read(true).custom_flags(nonblocking).open(KERNEL_LOG)?;
+    log.seek(SeekFrom::End(0))?;
+    Ok(log)
+}
+
+/// Returns the records that were added since the log was opened.
+fn read_kernel_log(mut log: File) -> io::Result<String> {
+    let mut records = String::new();
+    let mut record = [0; 8192];
+    loop {
+        match log.read(&mut record) {
+            Ok(0) => return Ok(records),
+            Ok(length) => records += &String::from_utf8_lossy(&record[..length]),
+            Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(records),
+            Err(error) => return Err(error),
+        }
+    }
+}
+
+fn messages_about(records: &str, device_name: &str, fs_type: &str) -> String {
+    let of_device = format!("{device_name})");
+    let of_options = format!("{fs_type}:");
+    let messages = records.lines().filter_map(|record| Some(record.split_once(';')?.1));
+    let relevant =
+        messages.filter(|text| text.contains(&of_device) || text.starts_with(&of_options));
+    let quoted: Vec<&str> = relevant.take(KERNEL_MESSAGES_MAX).collect();
+    if quoted.is_empty() { "none".to_owned() } else { quoted.join("; ") }
+}
+
+/// Asks a mount that is not hidden whether its file system still works.
+pub fn is_alive(mount: &Mount) -> Result<bool, DeviceError> {
+    // After a shutdown, XFS fails `stat`. ext4 does not, but fails to read an attribute.
+    let probe = match mount.fs_type.as_str() {
+        "ext4" => rustix::fs::getxattr(&mount.mount_point, "user.holdfast.probe", &mut [0_u8; 0])
+            .map(drop),
+        _ => rustix::fs::stat(&mount.mount_point).map(drop),
+    };
+    match probe {
+        Ok(()) | Err(Errno::NODATA | Errno::OPNOTSUPP) => Ok(true),
+        Err(Errno::IO | Errno::NOTCONN | Errno::STALE | Errno::SHUTDOWN | Errno::UCLEAN) => {
+            Ok(false)
+        }
+        Err(error) => Err(error).cannot("examine", &mount.mount_point),
+    }
+}
+
+pub fn sync(mount_point: &Path) -> Result<(), DeviceError> {
+    let directory = File::open(mount_point).cannot("open", mount_point)?;
+    rustix::fs::syncfs(directory).cannot("write back", mount_point)
+}
+
+/// Makes the file system drop its unwritten changes, and fail all further calls.
+pub fn shut_down(mount: &Mount) -> Result<(), DeviceError> {
+    let attempt = || {
+        let directory = File::open(&mount.mount_point)?;
+        // After a concurrent unmount, the path leads to the host's own file system, which must not be stopped.
+        if directory.metadata()?.dev() == mount.device {
+            ioctl::shut_down(&directory)?;
+        }
+        io::Result::Ok(())
+    };
+    match attempt() {
+        // EIO: it has shut down already. ENOTTY: it has no such call, and only the device's fence stops its writes.
+        Err(error) if matches!(Errno::from_io_error(&error), Some(Errno::IO | Errno::NOTTY)) => {
+            Ok(())
+        }
+        result => result.cannot("shut down the file system at", &mount.mount_point),
+    }
+}
+
+pub fn unmount(mount_point: &Path) -> Result<(), DeviceError> {
+    match retry_briefly(|| rustix::mount::unmount(mount_point, UnmountFlags::NOFOLLOW)) {
+        Err(Errno::BUSY) => Err(DeviceError(format!(
+            "Cannot unmount {0}, because it is in use. `fuser -vm {0}` lists the programs to end.",
+            mount_point.display()
+        ))),
+        result => result.cannot("unmount", mount_point),
+    }
+}
+
+/// Removes the mount from the table. The file system lives on until its last file is closed.
+pub fn unmount_lazily(mount_point: &Path) -> Result<(), DeviceError> {
+    let flags = UnmountFlags::DETACH | UnmountFlags::NOFOLLOW;
+    rustix::mount::unmount(mount_point, flags).cannot("unmount", mount_point)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn options_are_split_as_mount_does() {
+        let (flags, data) =
+            split_options(Some("defaults,noatime,nodev,dev,logbsize=256k,x-a,discard"));
+        assert_eq!((flags, data.as_str()), (MountFlags::NOATIME, "logbsize=256k,discard"));
+        assert_eq!(split_options(None), (MountFlags::empty(), String::new()));
+        assert!(check_options(Some("noatime,ro")).is_some());
+        assert_eq!(check_options(Some("errors=remount-ro")), None);
+    }
+
+    #[test]
+    fn only_kernel_messages_about_the_mount_are_quoted() {
+        let records = "4,1,2,-;XFS (sda): bad; very\n SUBSYSTEM=x\n6,2,3,-;XFS (sdab): fine\n\
+                       3,3,4,-;xfs: Unknown parameter 'a'\n";
+        let expected = "XFS (sda): bad; very; xfs: Unknown parameter 'a'";
+        assert_eq!(messages_about(records, "sda", "xfs"), expected);
+        assert_eq!(messages_about(records, "sdc", "ext4"), "none");
+    }
+}

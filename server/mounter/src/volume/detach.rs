@@ -1,0 +1,149 @@
+//! Unmounts and releases the device: in order, or as a power cut would.
+
+use holdfast_device::{DetachMode, DeviceError, MountState};
+
+use super::Volume;
+use super::record::{Phase, Record};
+use crate::host::conflicts::{MountSource, Placement};
+use crate::host::mount_table::{Mount, MountTable};
+use crate::host::{block_device, file_system, retry_briefly};
+
+impl Volume {
+    pub fn detach(&self, mode: DetachMode) -> Result<(), DeviceError> {
+        match mode {
+            DetachMode::Orderly => self.detach_in_order(),
+            DetachMode::Abandon => self.abandon(),
+        }
+    }
+
+    fn detach_in_order(&self) -> Result<(), DeviceError> {
+        let _change = self.lock_change()?;
+        let Some(record) = self.record().filter(|record| record.phase == Phase::Mounted) else {
+            // Success means that nothing is left, which an abandon does not promise.
+            self.abandon_exclusively()?;
+            return self
+                .detach_failure
+                .lock()
+                .clone()
+                .map_or(Ok(()), |failure| Err(DeviceError(failure)));
+        };
+        let placement = self.placement(&record);
+        if visible_mount(&placement)?.is_some() {
+            // An unmount does not report write errors.
+            file_system::sync(&placement.mount_point)?;
+            if placement.source != MountSource::Command {
+                file_system::unmount(&placement.mount_point)?;
+            }
+        }
+        check_device_unused(&record)?;
+        self.release(&record, DetachMode::Orderly)
+    }
+
+    pub(super) fn abandon(&self) -> Result<(), DeviceError> {
+        let _change = match self.change.try_lock() {
+            Some(change) => change,
+            None => {
+                // The holder of the lock may be waiting for a query or for suspended I/O.
+                self.stop_writes()?;
+                self.lock_change()?
+            }
+        };
+        self.abandon_exclusively()
+    }
+
+    /// The caller holds the lock for changes.
+    pub(super) fn abandon_exclusively(&self) -> Result<(), DeviceError> {
+        self.adopt_unrecorded_mount()?;
+        let Some(record) = self.stop_writes()? else { return Ok(()) };
+        let placement = self.placement(&record);
+        if placement.source != MountSource::Command {
+            while visible_mount(&placement)?.is_some() {
+                file_system::unmount_lazily(&placement.mount_point)?;
+            }
+        }
+        // Nothing is written any more. The record keeps the state unusable, so that the node asks again.
+        if let Err(in_use) = check_device_unused(&record) {
+            *self.detach_failure.lock() = Some(in_use.0);
+            return Ok(());
+        }
+        let released = self.release(&record, DetachMode::Abandon);
+        released.inspect_err(|error| *self.detach_failure.lock() = Some(error.0.clone()))
+    }
+
+    /// Gives a record to what somebody else has left at the mount point, so that it is followed until it is gone.
+    fn adopt_unrecorded_mount(&self) -> Result<(), DeviceError> {
+        if self.record().is_some() {
+            return Ok(());
+        }
+        let inspection = self.inspect(None)?;
+        if inspection.status.mount == MountState::Detached {
+            return Ok(());
+        }
+        tracing::warn!(volume = self.id(), "detaching a device that Holdfast has not attached");
+        let device = inspection.observation.device;
+        self.record.lock().set(Record {
+            epoch: None,
+            phase: Phase::Abandoned,
+            device,
+            mount_device: None,
+        })
+    }
+
+    /// May run beside an attach or detach. Returns the record, unless nothing is attached.
+    fn stop_writes(&self) -> Result<Option<Record>, DeviceError> {
+        let record = {
+            let mut file = self.record.lock();
+            self.queries.set_epoch(None);
+            let Some(record) = file.get() else { return Ok(None) };
+            let record = Record { phase: Phase::Abandoned, ..record };
+            file.set(record.clone())?;
+            record
+        };
+        // The shutdown waits for I/O, so that comes first.
+        self.driver.fail_suspended_io()?;
+        // An administrator's own mount keeps its changes. What a command has mounted may be part of another file system.
+        let placement = self.placement(&record);
+        if record.epoch.is_some()
+            && placement.source != MountSource::Command
+            && let Some(mount) = placement.own_mount(&MountTable::read()?)
+        {
+            file_system::shut_down(mount)?;
+        }
+        Ok(Some(record))
+    }
+
+    fn release(&self, record: &Record, mode: DetachMode) -> Result<(), DeviceError> {
+        self.driver.release(record.epoch, mode)?;
+        let placement = self.placement(record);
+        if placement.own_mount(&MountTable::read()?).is_some() {
+            return Err(DeviceError(format!(
+                "{} is still mounted after the detach. The detach command must unmount it, unless the device has a path.",
+                placement.mount_point.display()
+            )));
+        }
+        let mut file = self.record.lock();
+        self.queries.set_epoch(None);
+        file.remove()?;
+        *self.detach_failure.lock() = None;
+        tracing::info!(volume = self.id(), epoch = record.epoch, ?mode, "detached the volume");
+        Ok(())
+    }
+}
+
+/// The volume's mount, if there is one. Fails if another mount hides it, which an unmount would hit instead.
+fn visible_mount(placement: &Placement) -> Result<Option<Mount>, DeviceError> {
+    let table = MountTable::read()?;
+    let own = placement.own_mount(&table);
+    if own.is_some() && own != table.top_at(&placement.mount_point) {
+        return Err(DeviceError(format!(
+            "Another file system is mounted over the volume. Run `umount {}` once.",
+            placement.mount_point.display()
+        )));
+    }
+    Ok(own.cloned())
+}
+
+fn check_device_unused(record: &Record) -> Result<(), DeviceError> {
+    let Some(device) = &record.device else { return Ok(()) };
+    retry_briefly(|| block_device::check_unused(device))
+}

@@ -1,0 +1,188 @@
+//! One volume on this host, inside the helper: its driver, its mount, and the record that ties the mount to an epoch.
+
+mod attach;
+mod detach;
+mod queries;
+mod record;
+mod supervision;
+
+use std::path::Path;
+use std::time::Duration;
+
+use holdfast_device::{DeviceError, DeviceKind, DeviceStatus, LocalChanges, MountState};
+use parking_lot::{Mutex, MutexGuard};
+
+use self::queries::Queries;
+use self::record::{Record, RecordFile};
+use self::supervision::{Activity, Review};
+use crate::driver::{self, Driver, Observation};
+use crate::host::conflicts::{self, MountSource, Placement};
+use crate::host::file_system;
+use crate::host::mount_table::MountTable;
+use crate::host::superblock::Superblock;
+use crate::{FenceTest, MovingVolume};
+
+/// How long an attach or detach waits for another one, which may hang with the storage.
+const CHANGE_WAIT_LIMIT: Duration = Duration::from_secs(30);
+
+pub struct Volume {
+    settings: MovingVolume,
+    driver: Box<dyn Driver>,
+    pub queries: Queries,
+    /// Held throughout an attach, a detach or a reconnect. The other locks are held only briefly.
+    change: Mutex<()>,
+    /// Also held while the epoch of `queries` is withdrawn or checked, so that an abandoned attach cannot complete.
+    record: Mutex<RecordFile>,
+    /// From the last attach. An inspection does not read the device, whose I/O may be suspended.
+    superblock: Mutex<Option<Superblock>>,
+    /// Why the last detach has left the device attached.
+    detach_failure: Mutex<Option<String>>,
+    review: Mutex<Option<Review>>,
+    activity: Mutex<Activity>,
+}
+
+/// The result of an inspection, with what an attach or detach needs beyond the status.
+struct Inspection {
+    status: DeviceStatus,
+    observation: Observation,
+}
+
+impl Volume {
+    /// Touches neither the device nor the mount.
+    pub fn open(settings: MovingVolume, directory: &Path) -> Result<Volume, DeviceError> {
+        let driver = driver::for_volume(&settings)?;
+        Volume::with_driver(settings, driver, directory)
+    }
+
+    fn with_driver(
+        settings: MovingVolume,
+        driver: Box<dyn Driver>,
+        directory: &Path,
+    ) -> Result<Volume, DeviceError> {
+        let record = RecordFile::open(directory, settings.id)?;
+        Ok(Volume {
+            settings,
+            driver,
+            queries: Queries::new(record.get().and_then(|record| record.mounted_epoch()))?,
+            change: Mutex::new(()),
+            record: Mutex::new(record),
+            superblock: Mutex::new(None),
+            detach_failure: Mutex::new(None),
+            review: Mutex::new(None),
+            activity: Mutex::new(Activity::new()),
+        })
+    }
+
+    pub fn id(&self) -> u64 {
+        self.settings.id
+    }
+
+    pub fn is_drbd_resource(&self, name: &str) -> bool {
+        matches!(&self.settings.device.kind, DeviceKind::Drbd { resource } if resource == name)
+    }
+
+    pub fn status(&self) -> Result<DeviceStatus, DeviceError> {
+        loop {
+            // An attach or detach that has advanced meanwhile makes the parts of an inspection disagree.
+            let record = self.record();
+            let inspection = self.inspect(record.as_ref());
+            if self.record() == record {
+                return Ok(inspection?.status);
+            }
+        }
+    }
+
+    /// Does nothing during an attach or detach, which may have disconnected on purpose. The node asks again.
+    pub fn reconnect(&self, local_changes: LocalChanges) -> Result<(), DeviceError> {
+        let Some(_change) = self.change.try_lock() else { return Ok(()) };
+        self.driver.reconnect(local_changes)
+    }
+
+    pub fn test_fence(&self) -> Result<FenceTest, DeviceError> {
+        match self.record() {
+            Some(record) if record.mounted_epoch().is_none() => {
+                let reason = "This host is attaching or detaching the volume. Try again later.";
+                Ok(FenceTest::NotTestable(reason.to_owned()))
+            }
+            record => self.driver.test_fence(record.and_then(|record| record.epoch)),
+        }
+    }
+
+    /// True if it is for the log to decide whether the device writes without its peer.
+    pub fn may_ask_to_write_alone(&self) -> Result<bool, DeviceError> {
+        Ok(self.queries.epoch().is_some() && self.driver.could_write_alone()?)
+    }
+
+    fn record(&self) -> Option<Record> {
+        self.record.lock().get()
+    }
+
+    fn lock_change(&self) -> Result<MutexGuard<'_, ()>, DeviceError> {
+        self.change.try_lock_for(CHANGE_WAIT_LIMIT).ok_or_else(|| {
+            let problem = "An earlier attach or detach has not finished. Check the storage and the kernel log.";
+            DeviceError(problem.to_owned())
+        })
+    }
+
+    fn placement(&self, record: &Record) -> Placement {
+        Placement {
+            mount_point: file_system::resolve(&self.settings.mount_point),
+            source: MountSource::of(&self.settings.device.kind, record.device.clone()),
+            mount_device: record.mount_device,
+        }
+    }
+
+    fn observe(&self, record: Option<&Record>) -> Result<Observation, DeviceError> {
+        let observation = self.driver.observe(record.and_then(|record| record.epoch))?;
+        self.activity.lock().note_suspension(observation.is_suspended);
+        Ok(observation)
+    }
+
+    fn inspect(&self, record: Option<&Record>) -> Result<Inspection, DeviceError> {
+        let observation = self.observe(record)?;
+        let placement = Placement {
+            mount_point: file_system::resolve(&self.settings.mount_point),
+            source: MountSource::of(&self.settings.device.kind, observation.device.clone()),
+            mount_device: record.and_then(|record| record.mount_device),
+        };
+        let table = MountTable::read()?;
+        let superblock = self.superblock.lock().clone();
+        let mut obstacles = self.reviewed_problems();
+        obstacles.extend(conflicts::find(&placement, &table, superblock.as_ref())?);
+        obstacles.extend(observation.obstacle.clone());
+        obstacles.extend(self.detach_failure.lock().clone());
+        let status = DeviceStatus {
+            mount: mount_state(record, &observation, &placement, &table)?,
+            obstacle: obstacles.into_iter().next(),
+            copies: observation.copies,
+        };
+        Ok(Inspection { status, observation })
+    }
+}
+
+fn mount_state(
+    record: Option<&Record>,
+    observation: &Observation,
+    placement: &Placement,
+    table: &MountTable,
+) -> Result<MountState, DeviceError> {
+    let mount = placement.own_mount(table);
+    if record.is_none() && mount.is_none() && !observation.is_suspended {
+        return Ok(MountState::Detached);
+    }
+    let (Some(epoch), Some(mount)) = (record.and_then(Record::mounted_epoch), mount) else {
+        return Ok(MountState::Unusable);
+    };
+    let is_visible = table.top_at(&placement.mount_point) == Some(mount);
+    if !observation.is_held || !mount.is_writable || !is_visible {
+        return Ok(MountState::Unusable);
+    }
+    // The probe could wait for suspended I/O.
+    if observation.is_suspended || file_system::is_alive(mount)? {
+        return Ok(MountState::Mounted { epoch });
+    }
+    Ok(MountState::Unusable)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,64 @@
+//! What the helper has attached, in a file that outlives the helper but not a boot.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use holdfast_device::DeviceError;
+use serde::{Deserialize, Serialize};
+
+use crate::host::{Context, json_file};
+
+/// Exists from before the first change of an attach until the device has been released.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Record {
+    /// `None` for a mount that somebody else has made, and that is being removed.
+    pub epoch: Option<u64>,
+    pub phase: Phase,
+    pub device: Option<PathBuf>,
+    /// The device number that the mount table shows for the mount.
+    pub mount_device: Option<u64>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Phase {
+    Attaching,
+    Mounted,
+    /// The mount is never used again, but the device has not been released yet.
+    Abandoned,
+}
+
+impl Record {
+    pub fn mounted_epoch(&self) -> Option<u64> {
+        self.epoch.filter(|_| self.phase == Phase::Mounted)
+    }
+}
+
+pub struct RecordFile {
+    path: PathBuf,
+    record: Option<Record>,
+}
+
+impl RecordFile {
+    pub fn open(directory: &Path, volume: u64) -> Result<RecordFile, DeviceError> {
+        let path = directory.join(format!("volume-{volume}.json"));
+        Ok(RecordFile { record: json_file::read(&path)?, path })
+    }
+
+    pub fn get(&self) -> Option<Record> {
+        self.record.clone()
+    }
+
+    pub fn set(&mut self, record: Record) -> Result<(), DeviceError> {
+        json_file::write(&self.path, &record)?;
+        self.record = Some(record);
+        Ok(())
+    }
+
+    pub fn remove(&mut self) -> Result<(), DeviceError> {
+        if self.record.is_some() && self.path.exists() {
+            fs::remove_file(&self.path).cannot("remove", &self.path)?;
+        }
+        self.record = None;
+        Ok(())
+    }
+}

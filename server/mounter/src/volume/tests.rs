@@ -1,0 +1,136 @@
+//! Attaches and detaches with a driver that only records its calls. Nothing is mounted.
+
+use std::sync::Arc;
+
+use holdfast_device::{DetachMode, DeviceSettings, OwnershipAnswer, VolumeGrant};
+use tempfile::TempDir;
+
+use super::record::Phase;
+use super::*;
+use crate::driver::{AttachContext, Survey};
+use crate::host::in_thread;
+
+#[derive(Clone, Default)]
+struct FakeDriver {
+    calls: Arc<Mutex<Vec<&'static str>>>,
+    release_failure: Arc<Mutex<Option<DeviceError>>>,
+}
+
+impl Driver for FakeDriver {
+    fn observe(&self, _: Option<u64>) -> Result<Observation, DeviceError> {
+        Ok(Observation::default())
+    }
+
+    fn survey(&self) -> Survey {
+        Survey::default()
+    }
+
+    fn acquire(&self, _: VolumeGrant, context: &dyn AttachContext) -> Result<(), DeviceError> {
+        context.confirm_ownership()?;
+        context.record_start()?;
+        self.calls.lock().push("acquire");
+        Err(DeviceError("half way".to_owned()))
+    }
+
+    fn release(&self, _: Option<u64>, _: DetachMode) -> Result<(), DeviceError> {
+        self.calls.lock().push("release");
+        self.release_failure.lock().clone().map_or(Ok(()), Err)
+    }
+
+    fn test_fence(&self, _: Option<u64>) -> Result<FenceTest, DeviceError> {
+        Ok(FenceTest::NotTestable(String::new()))
+    }
+}
+
+fn open(directory: &TempDir, driver: &FakeDriver) -> Arc<Volume> {
+    let kind = DeviceKind::Drbd { resource: "r0".to_owned() };
+    let device = DeviceSettings { kind, mount_options: None };
+    let settings = MovingVolume { id: 1, mount_point: directory.path().to_owned(), device };
+    Arc::new(Volume::with_driver(settings, Box::new(driver.clone()), directory.path()).unwrap())
+}
+
+/// Returns the error of an attach, during whose query `meanwhile` has run.
+async fn failed_attach(volume: &Arc<Volume>, meanwhile: impl AsyncFnOnce()) -> String {
+    let attaching = volume.clone();
+    let attach = in_thread(move || attaching.attach(VolumeGrant { epoch: 3, is_forced: false }));
+    let (outcome, ()) = tokio::join!(attach, meanwhile());
+    outcome.unwrap().unwrap_err().to_string()
+}
+
+async fn answer(volume: &Volume, answer: OwnershipAnswer) {
+    volume.queries.answer(volume.queries.next().await, answer);
+}
+
+#[tokio::test]
+async fn a_denied_attach_touches_nothing() {
+    let directory = tempfile::tempdir().unwrap();
+    let driver = FakeDriver::default();
+    let volume = open(&directory, &driver);
+    let error =
+        failed_attach(&volume, async || answer(&volume, OwnershipAnswer::Denied).await).await;
+    assert!(error.contains("obsolete"), "{error}");
+    assert!(driver.calls.lock().is_empty());
+    assert_eq!(volume.status().unwrap().mount, MountState::Detached);
+    assert_eq!(volume.queries.epoch(), None);
+}
+
+#[tokio::test]
+async fn an_abandon_ends_an_attach_that_waits_for_the_log() {
+    let directory = tempfile::tempdir().unwrap();
+    let volume = open(&directory, &FakeDriver::default());
+    let abandon = async || {
+        volume.queries.next().await;
+        volume.detach(DetachMode::Abandon).unwrap();
+    };
+    assert!(failed_attach(&volume, abandon).await.contains("abandoned"));
+    assert_eq!(volume.queries.oldest(), None);
+}
+
+#[tokio::test]
+async fn an_attach_that_cannot_be_undone_stays_unusable_through_a_restart() {
+    let directory = tempfile::tempdir().unwrap();
+    let driver = FakeDriver::default();
+    *driver.release_failure.lock() = Some(DeviceError("stuck".to_owned()));
+    let volume = open(&directory, &driver);
+    failed_attach(&volume, async || answer(&volume, OwnershipAnswer::Confirmed).await).await;
+    assert_eq!(*driver.calls.lock(), ["acquire", "release"]);
+    assert_eq!(volume.status().unwrap().obstacle.as_deref(), Some("stuck"));
+
+    let restarted = open(&directory, &driver);
+    assert_eq!(restarted.status().unwrap().mount, MountState::Unusable);
+    assert!(failed_attach(&restarted, async || {}).await.contains("detached first"));
+    *driver.release_failure.lock() = None;
+    restarted.detach(DetachMode::Orderly).unwrap();
+    assert_eq!(open(&directory, &driver).status().unwrap().mount, MountState::Detached);
+}
+
+#[test]
+fn a_mount_is_usable_only_with_its_record_its_device_and_a_writable_file_system() {
+    let placement =
+        Placement { mount_point: "/".into(), source: MountSource::Absent, mount_device: Some(1) };
+    let state = |phase: Option<Phase>, is_held, mounts: &str| {
+        let record = phase.map(|phase| Record {
+            epoch: Some(3),
+            phase,
+            device: None,
+            mount_device: Some(1),
+        });
+        let observation = Observation { is_held, ..Observation::default() };
+        mount_state(record.as_ref(), &observation, &placement, &MountTable::parse(mounts)).unwrap()
+    };
+    let mounted = "1 0 0:1 / / rw - xfs /dev/a rw\n";
+    let hidden = format!("{mounted}2 1 0:2 / / rw - tmpfs other rw\n");
+    assert_eq!(state(None, false, ""), MountState::Detached);
+    assert_eq!(state(Some(Phase::Mounted), true, mounted), MountState::Mounted { epoch: 3 });
+    for unusable in [
+        state(None, true, mounted),
+        state(Some(Phase::Attaching), true, mounted),
+        state(Some(Phase::Abandoned), true, ""),
+        state(Some(Phase::Mounted), false, mounted),
+        state(Some(Phase::Mounted), true, ""),
+        state(Some(Phase::Mounted), true, &mounted.replace("a rw", "a ro")),
+        state(Some(Phase::Mounted), true, &hidden),
+    ] {
+        assert_eq!(unusable, MountState::Unusable);
+    }
+}
