@@ -26,7 +26,7 @@ NODE_PID_FILE = "/run/node.pid"
 BOOT_SCRIPT = """
 set -e
 root=/mnt/root
-mkdir $root {guest_logs}
+mkdir $root {guest_logs} /run/first-root
 mount -t hostfs none $root -o /proc/{init}/root/.
 mount -t hostfs none {guest_logs} -o {logs}
 for directory in /proc /sys /dev /run; do mount --rbind $directory $root$directory; done
@@ -43,8 +43,11 @@ link set eth0 up
 address add {address}/24 dev eth0
 address add 127.0.0.1/8 dev lo
 END
-touch /run/share/booted
-PYTHONDONTWRITEBYTECODE=1 exec chroot $root {remote_command} --listen {address}
+# Unlike chroot, this also applies to the programs that the kernel starts, such as DRBD's handlers.
+pivot_root $root $root/run/first-root
+cd /
+: >/run/share/booted
+PYTHONDONTWRITEBYTECODE=1 exec {remote_command} --listen {address}
 """
 
 MEMORY_STORAGE_SCRIPT = """
