@@ -80,7 +80,8 @@ pub trait Disk {
     /// Sends a command that counts as a write but changes no data. Fails with a conflict if any path is refused.
     fn probe_write(&self) -> Result<(), CommandError>;
 
-    /// Fails with a conflict if a path of this host lacks the access that the key of the reservation suggests.
+    /// Fails with a conflict if a path of this host lacks the access that the key of the reservation suggests. Unlike
+    /// `probe_write`, it is cheap enough for each inspection, but some disks do not reveal such a path to it.
     fn check_paths(&self) -> Result<(), CommandError> {
         Ok(())
     }

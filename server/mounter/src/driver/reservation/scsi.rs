@@ -10,6 +10,7 @@ use super::disk::{CommandError, Disk, DiskState, Key, Reservation, ReservationTy
 use crate::host::ioctl::{self, ScsiCompletion, Transfer};
 
 const WRITE_10: u8 = 0x2a;
+const MODE_SELECT_10: u8 = 0x55;
 const PERSISTENT_RESERVE_IN: u8 = 0x5e;
 const PERSISTENT_RESERVE_OUT: u8 = 0x5f;
 
@@ -23,6 +24,7 @@ const REGISTER_AND_IGNORE_EXISTING_KEY: u8 = 6;
 
 const WRITE_EXCLUSIVE: u8 = 1;
 const WRITE_EXCLUSIVE_REGISTRANTS_ONLY: u8 = 5;
+const PAGE_FORMAT: u8 = 0x10;
 /// The flag APTPL.
 const PERSIST_THROUGH_POWER_LOSS: u8 = 1;
 
@@ -31,8 +33,11 @@ const STATUS_CHECK_CONDITION: u8 = 2;
 const STATUS_BUSY: u8 = 8;
 const STATUS_RESERVATION_CONFLICT: u8 = 0x18;
 const SENSE_RECOVERED_ERROR: u8 = 1;
+const SENSE_NOT_READY: u8 = 2;
 const SENSE_ILLEGAL_REQUEST: u8 = 5;
 const SENSE_UNIT_ATTENTION: u8 = 6;
+/// An additional sense code.
+const COMMUNICATION_FAILURE: u8 = 8;
 /// `DID_TRANSPORT_DISRUPTED`: the session is being recovered, and the next command waits for that.
 const HOST_TRANSPORT_DISRUPTED: u16 = 0x0e;
 
@@ -156,17 +161,23 @@ impl Disk for ScsiDisk {
         })
     }
 
+    /// Linux's target lets every command without data pass. It does refuse a MODE SELECT, as the standard demands.
     fn probe_write(&self) -> Result<(), CommandError> {
-        // In WRITE (10), a length of 0 means no blocks.
         self.on_all_paths(|path| {
-            execute(path, &[WRITE_10, 0, 0, 0, 0, 0, 0, 0, 0, 0], Transfer::None)
+            let written = write_no_blocks(path);
+            if written != Err(CommandError::Conflict)
+                && select_no_mode_pages(path) == Err(CommandError::Conflict)
+            {
+                return Err(CommandError::Conflict);
+            }
+            written
         })
     }
 
     /// A registration belongs to a path. One that was down during the attach has none, and some targets forget it at a
     /// new login. Registering now could undo a preemption, so the volume has to be mounted again.
     fn check_paths(&self) -> Result<(), CommandError> {
-        match self.probe_write() {
+        match self.on_all_paths(write_no_blocks) {
             Err(CommandError::Unsupported) => Ok(()),
             outcome => outcome,
         }
@@ -183,15 +194,21 @@ impl Disk for ScsiDisk {
     }
 }
 
+fn write_no_blocks(path: &File) -> Result<(), CommandError> {
+    execute(path, &[WRITE_10, 0, 0, 0, 0, 0, 0, 0, 0, 0], Transfer::None)
+}
+
+fn select_no_mode_pages(path: &File) -> Result<(), CommandError> {
+    let header = [0; 8];
+    let command = [MODE_SELECT_10, PAGE_FORMAT, 0, 0, 0, 0, 0, 0, header.len() as u8, 0];
+    execute(path, &command, Transfer::ToDevice(&header))
+}
+
 /// Asks for persistence even when it removes a key, because the flag of the last such command applies to all keys.
 fn change_key(path: &File, action: u8, old: Key, new: Key) -> Result<(), CommandError> {
     let send = |flags| reserve_out(path, action, 0, parameters(old, new, flags));
     match send(PERSIST_THROUGH_POWER_LOSS) {
-        // tgt lacks the feature, and Linux's target fails without a directory for the keys.
-        Err(error @ (CommandError::Unsupported | CommandError::Failed(_))) => {
-            tracing::info!(%error, "the disk cannot keep reservations through a power loss");
-            send(0)
-        }
+        Err(CommandError::Unsupported) => send(0),
         outcome => outcome,
     }
 }
@@ -249,6 +266,11 @@ fn final_outcome(completion: &ScsiCompletion) -> Option<Result<(), CommandError>
         (STATUS_CHECK_CONDITION, SENSE_UNIT_ATTENTION, _) | (STATUS_BUSY, _, _) => return None,
         (_, _, HOST_TRANSPORT_DISRUPTED) => return None,
         (STATUS_GOOD, _, 0) | (STATUS_CHECK_CONDITION, SENSE_RECOVERED_ERROR, 0) => Ok(()),
+        (STATUS_CHECK_CONDITION, SENSE_NOT_READY, _) if code == COMMUNICATION_FAILURE => {
+            let problem = "logical unit communication failure. A Linux target reports this if the directory `pr` is \
+                           missing below the path in its /sys/kernel/config/target/dbroot";
+            Err(CommandError::Failed(problem.to_owned()))
+        }
         _ => Err(CommandError::Failed(format!(
             "SCSI status {status:#x}, host status {host_status:#x}, sense {sense_key:x}/{code:02x}/{qualifier:02x}"
         ))),

@@ -66,8 +66,9 @@ fn failure(action: &str, error: &CommandError) -> DeviceError {
 pub fn take(disk: &dyn Disk, key: Key) -> Result<(), DeviceError> {
     let read = || disk.read_state().map_err(|error| failure("read the reservation", &error));
     check_entitled(disk, &read()?, key)?;
-    disk.register(key).map_err(|error| failure("register with the disk", &error))?;
-    let outcome = converge(disk, key);
+    // A registration that reports a failure may still have taken effect.
+    let registered = disk.register(key).map_err(|error| failure("register with the disk", &error));
+    let outcome = registered.and_then(|()| converge(disk, key));
     if outcome.is_err()
         && let Err(error) = withdraw(disk, key)
     {
@@ -87,8 +88,8 @@ fn converge(disk: &dyn Disk, key: Key) -> Result<(), DeviceError> {
             Step::Reserve => disk.reserve(key),
             Step::Preempt(victim) if victim == key => retake(),
             Step::Preempt(victim) => disk.preempt(key, victim),
-            Step::Verify => match disk.check_paths() {
-                Ok(()) => return Ok(()),
+            Step::Verify => match disk.probe_write() {
+                Ok(()) | Err(CommandError::Unsupported) => return Ok(()),
                 // An earlier attempt with this epoch has reserved through a session that no longer exists.
                 Err(CommandError::Conflict) => retake(),
                 Err(error) => Err(error),

@@ -91,10 +91,6 @@ impl Disk for Session<'_> {
         })
     }
 
-    fn check_paths(&self) -> Result<(), CommandError> {
-        self.probe_write()
-    }
-
     fn clear_command(&self) -> String {
         "clear".to_owned()
     }
