@@ -31,6 +31,7 @@ const FLAG_OPTIONS: [(MountFlags, &str, &str); 12] = [
 ];
 /// The options that mount(8) does not pass to the kernel.
 const FSTAB_OPTIONS: [&str; 7] = ["", "defaults", "auto", "noauto", "nofail", "nouser", "_netdev"];
+const ABSENT_ATTRIBUTE: &str = "user.holdfast.probe";
 const KERNEL_LOG: &str = "/dev/kmsg";
 const KERNEL_MESSAGES_MAX: usize = 4;
 
@@ -136,19 +137,35 @@ fn messages_about(records: &str, device_name: &str, fs_type: &str) -> String {
 
 /// Asks a mount that is not hidden whether its file system still works.
 pub fn is_alive(mount: &Mount) -> Result<bool, DeviceError> {
-    // After a shutdown, XFS fails `stat`. ext4 does not, but fails to read an attribute.
+    let path = &mount.mount_point;
     let probe = match mount.fs_type.as_str() {
-        "ext4" => rustix::fs::getxattr(&mount.mount_point, "user.holdfast.probe", &mut [0_u8; 0])
-            .map(drop),
-        _ => rustix::fs::stat(&mount.mount_point).map(drop),
+        // Some kernels do not show an aborted journal in the mount table. Only a transaction reveals it, which can wait
+        // for other writers, and so is not tried without cause.
+        "ext4" if has_ext4_errors(mount.device) => rustix::fs::removexattr(path, ABSENT_ATTRIBUTE),
+        "ext4" => rustix::fs::getxattr(path, ABSENT_ATTRIBUTE, &mut [0_u8; 0]).map(drop),
+        // XFS fails even this after a shutdown.
+        _ => rustix::fs::stat(path).map(drop),
     };
     match probe {
         Ok(()) | Err(Errno::NODATA | Errno::OPNOTSUPP) => Ok(true),
-        Err(Errno::IO | Errno::NOTCONN | Errno::STALE | Errno::SHUTDOWN | Errno::UCLEAN) => {
-            Ok(false)
-        }
-        Err(error) => Err(error).cannot("examine", &mount.mount_point),
+        Err(
+            Errno::IO
+            | Errno::ROFS
+            | Errno::NOTCONN
+            | Errno::STALE
+            | Errno::SHUTDOWN
+            | Errno::UCLEAN,
+        ) => Ok(false),
+        Err(error) => Err(error).cannot("examine", path),
     }
+}
+
+/// Also true if the counter cannot be read.
+fn has_ext4_errors(device: u64) -> bool {
+    let is_clean = |name| {
+        fs::read(format!("/sys/fs/ext4/{name}/errors_count")).is_ok_and(|count| count == b"0\n")
+    };
+    !block_device::kernel_name(device).is_ok_and(is_clean)
 }
 
 pub fn sync(mount_point: &Path) -> Result<(), DeviceError> {

@@ -28,9 +28,15 @@ impl Volume {
                 .map_or(Ok(()), |failure| Err(DeviceError(failure)));
         };
         let placement = self.placement(&record);
-        if visible_mount(&placement)?.is_some() {
-            // An unmount does not report write errors.
+        if let Some(mount) = visible_mount(&placement)? {
+            // An unmount does not report write errors, and ext4 reports a successful sync after a shutdown.
             file_system::sync(&placement.mount_point)?;
+            if !mount.is_writable || !file_system::is_alive(&mount)? {
+                return Err(DeviceError(format!(
+                    "The file system at {} has stopped, and cannot write its changes back. Check the kernel log.",
+                    placement.mount_point.display()
+                )));
+            }
             if placement.source != MountSource::Command {
                 file_system::unmount(&placement.mount_point)?;
             }
