@@ -49,7 +49,12 @@ def initialize_nodes(hosts, start_services):
 
 def run_guided_setup(hosts, start_services):
     """docs/first-cluster.md, for storage that has a built-in fence"""
+    peers = "".join(f" --peer {host.address}" for host in hosts[1:])
+    set_up_and_join(hosts, f"holdfast setup{peers}", start_services)
+    add_user_and_share(hosts)
 
+
+def set_up_and_join(hosts, setup_line, start_services):
     def start_enabled_units():
         for host in filter(is_start_due, hosts):
             start_services(host)
@@ -57,11 +62,9 @@ def run_guided_setup(hosts, start_services):
     first, *others = hosts
     for host in hosts:
         install_systemctl(host)
-    peers = "".join(f" --peer {host.address}" for host in others)
-    lines = join_lines(run_setup_command(first, f"holdfast setup{peers}", start_enabled_units))
+    lines = join_lines(run_setup_command(first, setup_line, start_enabled_units))
     for host in others:
         run_setup_command(host, lines[host.address], start_enabled_units)
-    add_user_and_share(hosts)
 
 
 def add_user_and_share(hosts):

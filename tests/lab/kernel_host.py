@@ -137,7 +137,7 @@ class KernelHost(LabHost):
             logs=shlex.quote(str(console.parent)),
             guest_logs=GUEST_LOG_DIRECTORY,
             repository=shlex.quote(str(ROOT)),
-            storage_script=self.storage_script,
+            storage_script=self.storage_script.format(init=self.init),
             name=self.name,
             number=self.number,
             address=self.address,
