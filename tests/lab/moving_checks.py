@@ -53,7 +53,7 @@ def refuse_bad_devices(cluster: MovingCluster) -> str:
     return f"{1 + len(edits)} bad devices are refused"
 
 
-def follow_failover_test(cluster: MovingCluster) -> str:
+def run_doctor_and_move(cluster: MovingCluster) -> str:
     page = cluster.device.page
     owner, standby = cluster.roles()
     with verified_writer() as writer:
@@ -68,9 +68,13 @@ def follow_failover_test(cluster: MovingCluster) -> str:
         log.info("volume list says:\n%s", by(page, owner, "holdfast volume list"))
         if not cluster.status().is_served_by(standby):
             raise AssertionError(f"the move has returned before {standby.name} serves")
+    return "doctor passes on the owner and the standby"
+
+
+def run_drill(cluster: MovingCluster) -> str:
     _, standby = cluster.roles()
-    report = by(page, standby, "holdfast drill --yes")
+    report = by(cluster.device.page, standby, "holdfast drill --yes")
     log.info("drill says:\n%s", report)
     if not cluster.await_standby().is_served_by(standby):
         raise AssertionError(f"the drill has not moved the volume:\n{report}")
-    return "doctor passes on the owner and the standby, and so does the drill"
+    return re.search(r"^PASSED: (.*)", report, re.MULTILINE)[1]

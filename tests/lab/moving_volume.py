@@ -25,7 +25,7 @@ from lab_site import open_site, require
 # isort: split
 from first_day import FLOATING, said
 from linux_client import lacks
-from moving_checks import follow_failover_test, refuse_bad_devices
+from moving_checks import refuse_bad_devices, run_doctor_and_move, run_drill
 from moving_cluster import CHECK_COMMANDS, MovingCluster, log
 from moving_devices import DEVICES
 from moving_faults import FAULTS, NeedlessMove, measure_fault
@@ -47,7 +47,8 @@ def once(play: Callable[..., str], **options: bool) -> Callable[[MovingCluster, 
 
 
 SCENARIOS = {
-    "doctor": Scenario(once(follow_failover_test)),
+    "doctor": Scenario(once(run_doctor_and_move)),
+    "drill": Scenario(once(run_drill)),
     "config-check": Scenario(once(refuse_bad_devices)),
     **{name: Scenario(functools.partial(measure_fault, name), fault.devices) for name, fault in FAULTS.items()},
     "force": Scenario(once(force_outdated_copy), ("drbd",)),
