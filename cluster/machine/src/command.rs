@@ -10,6 +10,7 @@ mod dfs_link;
 mod domain;
 mod lease_name;
 mod location;
+mod moving_volume;
 mod nodes;
 mod recorded_file;
 mod settings;
@@ -37,6 +38,7 @@ pub use domain::{
 pub use holdfast_proto::types::Privileges;
 pub use lease_name::{LeaseInstance, LeaseName};
 pub use location::{DirectoryVersion, FileLocation, LocatedDirectory, NameVersion};
+pub use moving_volume::{DeviceReport, VolumeStep};
 pub use nodes::{FenceProof, NodeIdentity, StorageClient};
 pub use recorded_file::RecordedFile;
 pub use settings::{
@@ -417,6 +419,12 @@ pub enum Command {
     ReportVolumes {
         troubles: Vec<VolumeTrouble>,
     },
+    /// Changes the ownership of a moving volume, or what is known about its devices.
+    ChangeVolume {
+        volume: VolumeId,
+        epoch: u64,
+        step: VolumeStep,
+    },
     /// Sets the domain in which the cluster is a member; none: the cluster is in no domain.
     SetDomain {
         settings: Option<DomainSettings>,
@@ -430,6 +438,8 @@ pub enum Command {
     /// Adds a floating address, which the cluster assigns to an eligible node.
     AddAddress {
         address: IpAddr,
+        /// The moving volume that the address follows.
+        volume: Option<VolumeId>,
     },
     /// Removes a floating address, once its holder has released it.
     RemoveAddress {

@@ -448,6 +448,16 @@ planted_bugs! {
     PromisedDeletionLost = "promised-deletion-lost",
     /// Nobody syncs the names that a lost holder of a delegation has changed.
     LostHoldersNamesUnsynced = "lost-holders-names-unsynced",
+    /// A moving volume is granted to a host whose copy the log calls outdated.
+    OutdatedCopyGranted = "outdated-copy-granted",
+    /// A host that has lost a moving volume may go on writing to its own copy.
+    FormerOwnerConfirmed = "former-owner-confirmed",
+    /// A report that both copies are in sync counts although the owner has written on alone since.
+    LateSyncReportCounts = "late-sync-report-counts",
+    /// A storage step on a moving volume passes to a node that does not have the volume.
+    StepGivenToStandby = "step-given-to-standby",
+    /// Opens keep their handles although their unsynced writes were in a mount that is lost.
+    UnsyncedOpensSurviveMove = "unsynced-opens-survive-move",
 }
 
 impl PlantedBug {

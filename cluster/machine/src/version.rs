@@ -99,6 +99,9 @@ pub const DNS_NAMES: u32 = RELEASE_0_4;
 /// available shares.
 pub const WIDE_DELEGATION: u32 = RELEASE_0_4;
 
+/// The version since which a volume can be mounted by one host at a time.
+pub const MOVING_VOLUMES: u32 = RELEASE_0_4;
+
 impl ShareSettings {
     /// The version that introduced the newest of the settings that are in use.
     fn required_version(&self) -> u32 {
@@ -167,6 +170,7 @@ impl Command {
             {
                 DELEGATION
             }
+            Command::AddAddress { volume: Some(_), .. } => MOVING_VOLUMES,
             Command::FailCreate { untouched: true, .. } => UNTOUCHED_CREATES,
             Command::LogOn { domain_sid: Some(_), .. } => DOMAIN,
             Command::SetDomain { settings: Some(settings) }
@@ -195,6 +199,7 @@ impl Command {
             | Command::BeginTakeover { .. }
             | Command::EndTakeover { .. } => TAKEOVER_BY_CLIENT,
             Command::ReservePath { .. } => GUARDS,
+            Command::ChangeVolume { .. } => MOVING_VOLUMES,
             Command::BreakHandles { .. } => SECURITY_BREAKS,
             Command::AfterSteps { .. } => STAGED_CREATES,
             Command::DelegateShared { .. } => SHARED_DELEGATION,

@@ -84,7 +84,7 @@ impl TestCluster {
 
     fn add(&mut self, last: u8) {
         assert_eq!(
-            self.administer(Command::AddAddress { address: test_address(last) }),
+            self.administer(Command::AddAddress { address: test_address(last), volume: None }),
             Outcome::Done
         );
     }
@@ -171,11 +171,15 @@ fn an_address_goes_to_the_node_with_the_fewest() {
         cluster.add(last);
     }
     assert_eq!(cluster.holders(), [1, 2, 3, 1, 2]);
-    let exists = cluster.administer(Command::AddAddress { address: test_address(3) });
+    let exists = cluster.administer(Command::AddAddress { address: test_address(3), volume: None });
     assert_eq!(exists, Outcome::Refused(CommandRefusal::Exists));
     for unfit in ["0.0.0.0", "127.0.0.1", "224.0.0.1", "::", "::1", "ff02::1", "::ffff:10.0.0.1"] {
         let address = unfit.parse().unwrap();
-        assert_eq!(cluster.administer(Command::AddAddress { address }), REFUSED, "{unfit}");
+        assert_eq!(
+            cluster.administer(Command::AddAddress { address, volume: None }),
+            REFUSED,
+            "{unfit}"
+        );
     }
 }
 
@@ -305,9 +309,12 @@ fn the_number_of_addresses_is_limited() {
     for number in 0..limits::ADDRESSES as u16 {
         let [high, low] = number.to_be_bytes();
         let address = IpAddr::from([10, 1, high, low]);
-        assert_eq!(cluster.administer(Command::AddAddress { address }), Outcome::Done);
+        assert_eq!(
+            cluster.administer(Command::AddAddress { address, volume: None }),
+            Outcome::Done
+        );
     }
-    let full = cluster.administer(Command::AddAddress { address: test_address(1) });
+    let full = cluster.administer(Command::AddAddress { address: test_address(1), volume: None });
     assert_eq!(full, Outcome::Refused(CommandRefusal::InsufficientResources));
 }
 
@@ -319,7 +326,7 @@ fn a_removed_address_is_not_added_again_while_a_fenced_host_may_have_it() {
     let address = test_address(1);
     assert_eq!(cluster.administer(Command::RemoveAddress { address }), Outcome::Done);
     cluster.fence(1, FENCE_COMMAND_SUCCEEDED);
-    let added = cluster.administer(Command::AddAddress { address });
+    let added = cluster.administer(Command::AddAddress { address, volume: None });
     assert_eq!(added, Outcome::Refused(CommandRefusal::Exists));
     for _ in 0..400 {
         cluster.apply(cluster.incarnation_of(2), 10_000_000, Command::Tick);

@@ -9,6 +9,7 @@ mod addresses;
 mod admission;
 mod guard_waits;
 mod tables;
+mod volumes;
 mod wait_resolution;
 mod waiting;
 
@@ -102,6 +103,9 @@ impl<'a> StateTransition<'a> {
             EntryAdmission::Refuse(refusal) => Outcome::Refused(refusal),
             EntryAdmission::Execute => {
                 let outcome = self.execute(command);
+                if command.is_administrative() || command.is_internal() {
+                    self.settle_volumes();
+                }
                 self.record_outcome(command, &outcome);
                 self.resolve_waits();
                 outcome
@@ -246,7 +250,10 @@ impl<'a> StateTransition<'a> {
             Command::RecordVolumeGuid { volume, guid, replace } => {
                 self.record_volume_guid(*volume, *guid, *replace)
             }
-            Command::AddAddress { address } => self.add_address(*address),
+            Command::ChangeVolume { volume, epoch, step } => {
+                self.change_volume(*volume, *epoch, step)
+            }
+            Command::AddAddress { address, volume } => self.add_address(*address, *volume),
             Command::RemoveAddress { address } => self.remove_address(*address),
             Command::MoveAddress { address, to } => self.move_address(*address, *to),
             Command::SpreadAddresses => self.spread_addresses(),

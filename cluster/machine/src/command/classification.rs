@@ -66,6 +66,7 @@ impl Command {
             | Command::RecordFencing { .. }
             | Command::ClearSuspicion { .. }
             | Command::ReportVolumes { .. }
+            | Command::ChangeVolume { .. }
             | Command::EndLostSessions { .. }
             | Command::FenceNode { .. } => WINDS_DOWN | INTERNAL | ADMINISTRATIVE,
             Command::RemoveShare { .. }

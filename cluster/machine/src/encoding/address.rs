@@ -61,10 +61,12 @@ impl ProtobufCodec for (IpAddr, FloatingAddress) {
             holder_suspected_at: record.holder_suspected_at.as_ref().map(ProtobufCodec::to_pb),
             assignable_at: record.assignable_at.as_ref().map(ProtobufCodec::to_pb),
             stale_connections: record.stale_connections.iter().map(ProtobufCodec::to_pb).collect(),
+            volume: record.volume.as_ref().map(ProtobufCodec::to_pb),
         }
     }
     fn from_pb(pb: pb::Address) -> Result<(IpAddr, FloatingAddress), EncodingError> {
         let record = FloatingAddress {
+            volume: pb.volume.map(ProtobufCodec::from_pb).transpose()?,
             holder: pb.holder.map(ProtobufCodec::from_pb).transpose()?,
             moving_to: pb.moving_to.map(ProtobufCodec::from_pb).transpose()?,
             holder_suspected_at: pb.holder_suspected_at.map(ProtobufCodec::from_pb).transpose()?,

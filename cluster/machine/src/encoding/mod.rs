@@ -6,6 +6,7 @@
 mod address;
 mod entry;
 mod file;
+mod moving_volume;
 mod outcome;
 mod planted_omissions;
 mod record;

@@ -24,7 +24,7 @@ use crate::state::{
     SubmitHistoryParts, UnfitVolume, UserRecord, VolumeGuidRecord, WaitNumber, WaitTarget,
     WaitingRequest,
 };
-use crate::state::{NameChangeHistory, NameDigest, PrivilegeGrant, StagedSettings};
+use crate::state::{MovingVolume, NameChangeHistory, NameDigest, PrivilegeGrant, StagedSettings};
 
 record!(ClusterInfo => pb::ClusterInfo {
     cluster_id: bare, server_guid: bare, name: bare, timers: msg, encrypt_data: bare,
@@ -415,6 +415,7 @@ pub fn encode_snapshot(state: &ClusterState) -> Bytes {
             .collect(),
         last_holder_loss: state.last_holder_loss,
         tree_members: state.tree_members.iter().map(|(dir, top)| (*dir, *top).to_pb()).collect(),
+        moving_volumes: state.moving_volumes().map(ProtobufCodec::to_pb).collect(),
         ..pb::Snapshot::default()
     };
     bytes.extend(after_files.encode_to_vec());
@@ -455,6 +456,7 @@ fn state_from_pb(message: pb::Snapshot) -> Result<ClusterState, EncodingError> {
         intents: table(message.intents, identity)?,
         delegations: table(message.delegations, identity)?,
         tree_members: table(message.tree_members, identity)?,
+        moving_volumes: table(message.moving_volumes, |row: MovingVolume| (row.id, row))?,
         shared_delegations: table(
             message.shared_delegations,
             |(dir, row): (FileKey, Delegation)| ((dir, row.holder), row),

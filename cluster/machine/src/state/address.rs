@@ -3,20 +3,24 @@
 //! Invariants: an address has at most one holder, which has neither ended nor is partially fenced. Another incarnation
 //! becomes the holder only after the holder has released the address, or has ended. In the second case, the old host
 //! must be certain not to answer for the address any more.
+//!
+//! An address that follows a moving volume goes to that volume's server alone, and does not wait for the old host.
 
 use core::net::IpAddr;
 
-use holdfast_proto::types::NodeId;
+use holdfast_proto::types::{NodeId, VolumeId};
 use imbl::{OrdMap, OrdSet};
 
 use super::invariants::{InvariantViolation, violation};
-use super::{ClusterState, NodeStatus};
+use super::{ClusterState, NodeStatus, OwnerPhase};
 use crate::command::{ClientPath, NodeIncarnation};
 use crate::log_time::LogTime;
 
 /// A floating address, with the client connections of its failed holders.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct FloatingAddress {
+    /// The moving volume that an administrator has named. See [`ClusterState::followed_volume`].
+    pub volume: Option<VolumeId>,
     /// The incarnation that has the address on its interface, or may have it.
     pub holder: Option<NodeIncarnation>,
     /// Set while the holder must release the address: where the address goes then. A removal also outlasts a holder
@@ -122,6 +126,24 @@ impl ClusterState {
         })
     }
 
+    /// The moving volume that an address follows. In a cluster without shared volumes, that is the first one by default.
+    pub fn followed_volume(&self, address: &FloatingAddress) -> Option<VolumeId> {
+        let is_moving = |volume: &VolumeId| self.moving_volume(*volume).is_some();
+        if address.volume.is_some() {
+            return address.volume.filter(is_moving);
+        }
+        let first = self.moving_volumes().next()?.id;
+        let mut known = self.cluster.iter().flat_map(|cluster| &cluster.volume_marks);
+        known.all(|record| is_moving(&record.volume)).then_some(first)
+    }
+
+    /// The incarnation that should hold the addresses of a moving volume now.
+    pub(crate) fn holder_for_volume(&self, volume: VolumeId) -> Option<NodeIncarnation> {
+        let owner = self.moving_volume(volume)?.owner?;
+        let is_serving = owner.phase == OwnerPhase::Serving;
+        Some(owner.incarnation).filter(|holder| is_serving && self.addresses.is_eligible(*holder))
+    }
+
     /// Connections through a floating address to sessions that an incarnation serves.
     pub fn connections_through(
         &self,
@@ -134,13 +156,16 @@ impl ClusterState {
     }
 
     pub(crate) fn check_addresses(&self) -> Result<(), InvariantViolation> {
-        let has_eligible_node = self.live_eligible_holders().next().is_some();
         if let Some(incarnation) =
             self.addresses.eligible_holders().find(|incarnation| !self.is_active(*incarnation))
         {
             return Err(violation!("{incarnation:?} has ended and takes addresses"));
         }
         for (address, record) in self.addresses.iter() {
+            let has_eligible_node = match self.followed_volume(record) {
+                Some(volume) => self.holder_for_volume(volume).is_some(),
+                None => self.live_eligible_holders().next().is_some(),
+            };
             let description = match record.holder {
                 Some(incarnation) if !self.is_active(incarnation) => "its holder has ended",
                 Some(_) if record.assignable_at.is_some() => {

@@ -3,13 +3,60 @@
 //! Each reserves the names that it touches, and has an owner that finishes it. When the owner is fenced or leaves,
 //! another incarnation becomes the owner.
 
-use holdfast_proto::types::{FileKey, SessionId, VolumeId};
+use holdfast_proto::types::{FileKey, Incarnation, NodeId, SessionId, VolumeId};
 use imbl::OrdSet;
 
 use super::path_quota::excess_path_bytes;
 use super::wait::WaitNumber;
-use crate::command::{FileLocation, IntentId, NodeIncarnation, OpenTerms, StagedFile};
+use super::{ClusterState, NodeStatus};
+use crate::command::{
+    FileLocation, IntentId, NodeIncarnation, OpenTerms, StagedFile, VolumeTrouble,
+};
 use crate::outcome::{Duty, DutyKind};
+use crate::planted::{self, PlantedBug};
+
+/// The owner of a duty that begins while no node serves its moving volume.
+const NO_OWNER: NodeIncarnation = NodeIncarnation { node: NodeId(0), number: Incarnation(0) };
+
+impl ClusterState {
+    /// The owner of a duty that no client's request begins: `submitter` if it can use the volume, or else its successor.
+    pub(crate) fn default_duty_owner(
+        &self,
+        submitter: NodeIncarnation,
+        volume: VolumeId,
+    ) -> NodeIncarnation {
+        match self.moving_volume(volume) {
+            Some(_) => self.step_successor(volume).unwrap_or(NO_OWNER),
+            None if self.is_active(submitter) => submitter,
+            None => self.step_successor(volume).unwrap_or(submitter),
+        }
+    }
+
+    /// The incarnation that must take a storage step over from `owner` now, if any.
+    pub(crate) fn next_step_owner(
+        &self,
+        owner: NodeIncarnation,
+        volume: VolumeId,
+    ) -> Option<NodeIncarnation> {
+        let is_orphaned = owner == NO_OWNER || self.is_fenced_on(owner, volume);
+        is_orphaned.then(|| self.step_successor(volume))?
+    }
+
+    /// The incarnation that takes over storage steps. On a moving volume that is its server. Otherwise it is the live node
+    /// with the lowest id, else a suspected one. Among those, nodes that reach all of their storage come first.
+    fn step_successor(&self, volume: VolumeId) -> Option<NodeIncarnation> {
+        if planted::suppress(PlantedBug::StepGivenToStandby, self.moving_volume(volume).is_some()) {
+            return self.volume_server(volume);
+        }
+        let candidates =
+            self.nodes().filter(|(_, record)| !record.has_ended() && !record.is_partially_fenced());
+        let best = candidates.min_by_key(|(_, record)| {
+            let has_outage = record.volume_troubles.iter().any(VolumeTrouble::is_outage);
+            (record.status != NodeStatus::Live, has_outage)
+        });
+        best.map(|(node, record)| record.node_incarnation(node))
+    }
+}
 
 /// A CREATE between its decision and the record of its storage step.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]

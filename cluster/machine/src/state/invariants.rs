@@ -46,6 +46,7 @@ impl ClusterState {
         self.check_waits()?;
         self.check_addresses()?;
         self.check_partial_fences()?;
+        self.check_moving_volumes()?;
         self.check_delegations()?;
         self.check_tree_members()?;
         self.check_promised_deletions()?;
@@ -222,12 +223,10 @@ impl ClusterState {
     }
 
     fn check_owners(&self) -> Result<(), InvariantViolation> {
-        let no_active_node =
-            self.nodes().all(|(_, record)| record.has_ended() || record.is_partially_fenced());
         let intents = self.intents().map(|(_, intent)| (intent.owner, intent.volume()));
         let duties = self.duties().map(|record| (record.owner, record.file().volume));
-        let is_fenced = |(owner, volume): &(NodeIncarnation, _)| self.is_fenced_on(*owner, *volume);
-        match intents.chain(duties).find(|step| !no_active_node && is_fenced(step)) {
+        let mut steps = intents.chain(duties);
+        match steps.find(|(owner, volume)| self.next_step_owner(*owner, *volume).is_some()) {
             Some((owner, _)) => Err(violation!("{owner:?} is fenced and owns a storage step")),
             None => Ok(()),
         }

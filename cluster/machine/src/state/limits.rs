@@ -145,6 +145,11 @@ pub const OPEN_ID_END: u64 = 1 << 56;
 pub fn truncate_volume_troubles(troubles: &mut Vec<crate::command::VolumeTrouble>) {
     troubles.truncate(VOLUME_TROUBLES);
     for trouble in troubles {
-        trouble.reason.truncate(trouble.reason.floor_char_boundary(TROUBLE_REASON_BYTES));
+        truncate_reason(&mut trouble.reason);
     }
+}
+
+/// Shortens a text for administrators to what the log accepts.
+pub fn truncate_reason(reason: &mut String) {
+    reason.truncate(reason.floor_char_boundary(TROUBLE_REASON_BYTES));
 }

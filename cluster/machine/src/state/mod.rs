@@ -18,6 +18,7 @@ mod indexes;
 mod intent;
 mod invariants;
 pub mod limits;
+mod moving_volume;
 mod name_changes;
 mod node;
 mod partial_fence;
@@ -41,7 +42,7 @@ mod wait;
 
 use std::sync::Arc;
 
-use holdfast_proto::types::{FileKey, FoldedName, NodeId, OpenId, SessionId, Sid};
+use holdfast_proto::types::{FileKey, FoldedName, NodeId, OpenId, SessionId, Sid, VolumeId};
 use imbl::{OrdMap, OrdSet};
 
 use crate::apply::StateTransition;
@@ -70,6 +71,7 @@ pub(crate) use guards::{
 pub use indexes::{GuidUse, SubtreeItem};
 pub use intent::{DutyRecord, Intent, NameHolder};
 pub use invariants::InvariantViolation;
+pub use moving_volume::{MovingVolume, OwnerPhase, VolumeHost, VolumeOwner};
 pub(crate) use name_changes::NameChangeHistory;
 pub use name_changes::PathLookup;
 pub use node::{IncarnationEnd, LostIncarnation, NodeRecord, NodeStatus};
@@ -134,6 +136,7 @@ pub struct ClusterState {
     /// The recent outcomes of each active incarnation, by which repeated submits are recognized.
     pub(crate) submit_histories: OrdMap<NodeIncarnation, SubmitHistory>,
     pub(crate) addresses: FloatingAddresses,
+    pub(crate) moving_volumes: OrdMap<VolumeId, MovingVolume>,
     pub(crate) indexes: StateIndexes,
     /// The delegated directories, by key.
     pub(crate) delegations: OrdMap<FileKey, Delegation>,

@@ -12,8 +12,13 @@ impl NodeRecord {
 }
 
 impl ClusterState {
-    /// True if a node reports an outage of the volume, and no live node reaches it. Clients cannot reconnect then.
+    /// True if a node reports an outage of the volume and no live node reaches it, or if no node serves a moving volume.
+    /// Clients cannot reconnect then.
     pub fn is_volume_unreachable(&self, volume: VolumeId) -> bool {
+        if self.moving_volume(volume).is_some() {
+            let server = self.volume_server(volume).and_then(|server| self.node(server.node));
+            return server.is_none_or(|record| record.has_outage_of(volume));
+        }
         let reaches = |record: &NodeRecord| {
             record.status == NodeStatus::Live && !record.has_outage_of(volume)
         };

@@ -30,7 +30,7 @@ impl RandomWorkload {
         let to = NodeId(1 + self.rng.below(3));
         let (holder, own) = self.rng.pick(&held).unwrap_or((incarnation, address));
         match self.rng.below(9) {
-            0..=1 => (incarnation, Command::AddAddress { address }),
+            0..=1 => (incarnation, Command::AddAddress { address, volume: None }),
             2 => (incarnation, Command::RemoveAddress { address }),
             3 => (incarnation, Command::MoveAddress { address, to }),
             4 => (incarnation, Command::SpreadAddresses),

@@ -194,6 +194,7 @@ impl FootprintBuilder<'_> {
             | Command::RecordVolumeGuid { .. }
             | Command::RecordCoherence { .. }
             | Command::ReportVolumes { .. }
+            | Command::ChangeVolume { .. }
             | Command::AddAddress { .. }
             | Command::RemoveAddress { .. }
             | Command::MoveAddress { .. }

@@ -24,7 +24,7 @@ pub fn change_address(source: &mut CommandSource<'_>) -> Option<Command> {
     let address = source.vary(usable.into(), 8, &unusable);
     let incarnation = source.own_incarnation();
     Some(match source.random.u8(..16) {
-        0..3 => Command::AddAddress { address },
+        0..3 => Command::AddAddress { address, volume: None },
         3 => Command::RemoveAddress { address },
         4 => Command::MoveAddress { address, to: source.pick(&NODES) },
         5 => Command::SpreadAddresses,

@@ -18,7 +18,7 @@ const EXPIRY_MILLIS: u64 = 4_000;
 pub fn add_obstacles(step: &LogTransition<'_>, obstacles: &mut Obstacles) {
     let state = step.before;
     let (incarnation, address) = match step.command() {
-        Command::AddAddress { address } => {
+        Command::AddAddress { address, .. } => {
             obstacles.add_if(
                 !matches!(address, IpAddr::V4(address) if address.is_documentation()),
                 InvalidParameter,
@@ -87,7 +87,7 @@ pub fn check(step: &LogTransition<'_>) -> Result<()> {
         Some(Command::SetAddressEligibility { incarnation, eligible }) => {
             ensure!(after.is_eligible(*incarnation) == *eligible)
         }
-        Some(Command::AddAddress { address }) => {
+        Some(Command::AddAddress { address, .. }) => {
             let least_loaded =
                 candidates(step.before).min_by_key(|node| load_of(step.before, *node));
             ensure!(after.get(*address).map(|record| record.holder) == Some(least_loaded));

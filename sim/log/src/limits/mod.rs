@@ -151,6 +151,7 @@ fn small_tables(case: &mut LimitCase) -> Result<()> {
     })?;
     case.fill(limits::ADDRESSES, |number| Command::AddAddress {
         address: [0x2001, 0xdb8, 0, 0, 0, 0, 0, number as u16].into(),
+        volume: None,
     })?;
     case.fill(limits::COHERENCE_RECORDS, |number| Command::RecordCoherence {
         volume: VolumeId(number as u64),

@@ -6,6 +6,7 @@
 
 pub mod add_address;
 pub mod connections_reset;
+mod follow_volumes;
 pub mod move_address;
 pub mod release_address;
 pub mod remove_address;
@@ -67,8 +68,12 @@ impl StateTransition<'_> {
     /// Assigns each free address to the live eligible node that has the fewest. An address that a failed node may still
     /// have is not free.
     pub(in crate::apply) fn assign_addresses(&mut self) {
-        let is_free =
-            |record: &FloatingAddress| record.holder.is_none() && record.assignable_at.is_none();
+        self.follow_volumes();
+        let is_free = |record: &FloatingAddress| {
+            record.holder.is_none()
+                && record.assignable_at.is_none()
+                && self.state.followed_volume(record).is_none()
+        };
         let free = self.state.addresses.iter().filter(|(_, record)| is_free(record));
         let free: Vec<IpAddr> = free.map(|(address, _)| address).collect();
         for address in free {
@@ -89,7 +94,9 @@ impl StateTransition<'_> {
             let Some(to) = self.least_loaded_holder() else { return };
             let fewest = self.state.addresses.assigned_count(to);
             let movable = self.state.addresses.iter().filter_map(|(address, record)| {
-                let holder = record.holder.filter(|_| record.moving_to.is_none())?;
+                let may_move =
+                    record.moving_to.is_none() && self.state.followed_volume(record).is_none();
+                let holder = record.holder.filter(|_| may_move)?;
                 let load = self.state.addresses.assigned_count(holder);
                 let used = || self.state.connections_through(address, holder).next().is_some();
                 let should_move = load > fewest + 1 && !(scope == RebalanceScope::Unused && used());
@@ -160,22 +167,23 @@ impl StateTransition<'_> {
         }
         for address in held {
             let clients = clients.remove(&address).unwrap_or_default();
-            self.update_address(address, |record| {
-                let room = limits::STALE_CONNECTIONS.saturating_sub(record.stale_connections.len());
-                record.stale_connections.extend(clients.into_iter().take(room));
-            });
+            self.record_stale_connections(address, clients);
             let record = self.state.addresses.get(address).cloned().unwrap_or_default();
             let assignable_at: LogTime =
                 record.holder_suspected_at.unwrap_or(now).plus_millis(ADDRESS_EXPIRY_MILLIS);
             // An address that is being removed waits, too, because it could be added again.
             let removal = record.moving_to.filter(|to| *to == AddressDestination::Nowhere);
+            // Without its node lease the old holder answers no request, and no other node could serve the volume's clients.
+            let follows_volume = self.state.followed_volume(&record).is_some();
             let may_be_on_host = process == HolderProcess::MayBeRunning
+                && !follows_volume
                 && assignable_at > now
                 && (removal.is_none()
                     || !self.state.has_legacy_rule(LegacyRule::ImmediateAddressRemoval));
             if may_be_on_host && !planted::is(PlantedBug::AddressMovesAtOnce) {
                 self.update_address(address, |record| {
                     *record = FloatingAddress {
+                        volume: record.volume,
                         assignable_at: Some(assignable_at),
                         moving_to: removal,
                         stale_connections: std::mem::take(&mut record.stale_connections),
@@ -187,6 +195,14 @@ impl StateTransition<'_> {
             }
         }
         self.assign_addresses();
+    }
+
+    /// Has the next holder of an address reset these connections.
+    fn record_stale_connections(&mut self, address: IpAddr, clients: Vec<ClientPath>) {
+        self.update_address(address, |record| {
+            let room = limits::STALE_CONNECTIONS.saturating_sub(record.stale_connections.len());
+            record.stale_connections.extend(clients.into_iter().take(room));
+        });
     }
 
     /// Carries out a deadline: the last holder certainly does not have the address any more.

@@ -13,7 +13,8 @@ impl StateTransition<'_> {
         if record.moving_to == Some(AddressDestination::Nowhere) {
             return Err(CommandRefusal::NotFound);
         }
-        if !self.state.live_eligible_holders().any(|incarnation| incarnation.node == to) {
+        let is_eligible = self.state.live_eligible_holders().any(|holder| holder.node == to);
+        if !is_eligible || self.state.followed_volume(record).is_some() {
             return Err(CommandRefusal::InvalidParameter);
         }
         let holder = record.holder.ok_or(CommandRefusal::InUse)?;

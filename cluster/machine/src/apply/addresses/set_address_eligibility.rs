@@ -18,6 +18,7 @@ impl StateTransition<'_> {
             return Err(CommandRefusal::InvalidParameter);
         }
         self.state.addresses.set_eligible(incarnation, eligible);
+        self.follow_volumes();
         if eligible {
             self.assign_addresses();
             self.rebalance_addresses(RebalanceScope::Unused);

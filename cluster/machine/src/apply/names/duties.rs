@@ -5,11 +5,11 @@ use std::sync::Arc;
 use holdfast_proto::types::{SessionId, ShareId};
 
 use crate::apply::*;
-use crate::command::{DutyId, FileLocation, IntentId, VolumeTrouble};
+use crate::command::{DutyId, FileLocation, IntentId};
 use crate::legacy::LegacyRule;
 use crate::outcome::{Duty, DutyKind};
 use crate::planted::{self, PlantedBug};
-use crate::state::{DutyRecord, NodeStatus};
+use crate::state::DutyRecord;
 
 impl StateTransition<'_> {
     /// Begins the deletion of a file whose last open is closed, as soon as nothing else holds
@@ -56,8 +56,7 @@ impl StateTransition<'_> {
         let directory = file.is_directory();
         let recycle = file.recycle_request_at(&location).cloned();
         self.dequeue_deletion(key, &name);
-        let owner =
-            self.state.delegation_holder_at(&location).unwrap_or_else(|| self.default_duty_owner());
+        let owner = self.duty_owner_at(&location);
         let kind = DutyKind::Delete { file: key, location, directory };
         Some(self.begin_duty(owner, key, |id| Duty { id, share, kind, recycle }))
     }
@@ -145,44 +144,29 @@ impl StateTransition<'_> {
         }
     }
 
-    /// The owner of a duty that this entry begins: the submitter, or its successor if the submitter is not active.
-    pub(in crate::apply) fn default_duty_owner(&self) -> NodeIncarnation {
-        let submitter = self.submitter();
-        if self.state.is_active(submitter) {
-            return submitter;
-        }
-        self.successor().unwrap_or(submitter)
-    }
-
-    /// The incarnation that takes over storage steps: the live node with the lowest id, else a suspected one. Among
-    /// those, nodes that reach all of their storage come first.
-    fn successor(&self) -> Option<NodeIncarnation> {
-        let candidates = self
-            .state
-            .nodes()
-            .filter(|(_, record)| !record.has_ended() && !record.is_partially_fenced());
-        let best = candidates.min_by_key(|(_, record)| {
-            let has_outage = record.volume_troubles.iter().any(VolumeTrouble::is_outage);
-            (record.status != NodeStatus::Live, has_outage)
-        });
-        best.map(|(node, record)| record.node_incarnation(node))
+    /// The owner of a duty at `location` that this entry begins without a client's request.
+    pub(in crate::apply) fn duty_owner_at(&self, location: &FileLocation) -> NodeIncarnation {
+        let holder = self.state.delegation_holder_at(location);
+        holder.unwrap_or_else(|| {
+            self.state.default_duty_owner(self.submitter(), location.parent.volume)
+        })
     }
 
     /// Gives intents and duties to another incarnation if their owner has ended or is fenced on the volume. If there is
-    /// no other incarnation, they keep their owner until a node joins.
+    /// no other incarnation, they keep their owner until a node joins, or serves the moving volume.
     pub(in crate::apply) fn reassign_orphaned_steps(&mut self) {
         if planted::is(PlantedBug::BegunStepsDie) {
             return;
         }
-        let Some(successor) = self.successor() else { return };
-        let intents: Vec<IntentId> = self
+        let intents: Vec<(IntentId, NodeIncarnation)> = self
             .state
             .intents()
-            .filter(|(_, intent)| self.state.is_fenced_on(intent.owner, intent.volume()))
-            .map(|(id, _)| id)
+            .filter_map(|(id, intent)| {
+                Some((id, self.state.next_step_owner(intent.owner, intent.volume())?))
+            })
             .collect();
         sometimes!("create_passes_to_another_node", !intents.is_empty());
-        for id in intents {
+        for (id, successor) in intents {
             if let Some(intent) = self.state.intents.get_mut(&id) {
                 let intent = Arc::make_mut(intent);
                 intent.owner = successor;
@@ -190,14 +174,18 @@ impl StateTransition<'_> {
             }
             self.emit(Effect::ResolveIntent { to: successor.node, intent: id });
         }
-        let duties: Vec<DutyId> = self
+        let duties: Vec<(DutyId, NodeIncarnation)> = self
             .state
             .duties()
-            .filter(|record| self.state.is_fenced_on(record.owner, record.file().volume))
-            .map(|record| record.duty.id)
+            .filter_map(|record| {
+                Some((
+                    record.duty.id,
+                    self.state.next_step_owner(record.owner, record.file().volume)?,
+                ))
+            })
             .collect();
         sometimes!("storage_step_passes_to_another_node", !duties.is_empty());
-        for id in duties {
+        for (id, successor) in duties {
             if let Some(record) = self.state.duties.get_mut(&id) {
                 let record = Arc::make_mut(record);
                 record.owner = successor;

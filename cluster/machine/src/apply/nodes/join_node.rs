@@ -55,8 +55,15 @@ impl StateTransition<'_> {
                 true => HostBoot::Same,
                 false => HostBoot::OtherOrUnknown,
             };
+            let earlier = record.node_incarnation(node);
             let end = IncarnationEnd::Fenced(proof.clone());
-            self.end_incarnation(record.node_incarnation(node), end, survival_rule(proof, boot));
+            self.end_incarnation(earlier, end, survival_rule(proof, boot));
+            if boot == HostBoot::Same {
+                self.inherit_volumes(
+                    earlier,
+                    NodeIncarnation { node, number: Incarnation(self.index) },
+                );
+            }
         }
         // If no other node ended the earlier incarnation, all nodes may have been down.
         let all_ended = self.state.nodes().all(|(_, record)| record.has_ended());

@@ -85,10 +85,7 @@ impl StateTransition<'_> {
         sometimes!("close_by_the_server_checks_its_directory");
         let share = open.share;
         let kind = DutyKind::CheckEmpty { file: key, location: open.location.clone() };
-        let owner = self
-            .state
-            .delegation_holder_at(&open.location)
-            .unwrap_or_else(|| self.default_duty_owner());
+        let owner = self.duty_owner_at(&open.location);
         let duty = self.begin_duty(owner, key, |id| Duty { id, share, kind, recycle: None });
         self.dispatch_duty(duty);
     }

@@ -249,6 +249,7 @@ impl ClusterState {
             | Command::RecordVolumeGuid { .. }
             | Command::RecordCoherence { .. }
             | Command::ReportVolumes { .. }
+            | Command::ChangeVolume { .. }
             | Command::AddAddress { .. }
             | Command::RemoveAddress { .. }
             | Command::MoveAddress { .. }

@@ -1,0 +1,4 @@
+//! The ownership of [moving volumes](crate::state::MovingVolume).
+
+mod change_volume;
+mod grants;
