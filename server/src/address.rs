@@ -2,7 +2,7 @@
 
 use clap::Subcommand;
 use holdfast_admin::pb;
-use holdfast_cli::argument_values::{parse_floating_address, parse_node_id};
+use holdfast_cli::argument_values::{parse_floating_address, parse_node_id, parse_volume_id};
 use holdfast_cli::json;
 use holdfast_cli::node_selector::{NodeSelector, print_success};
 use holdfast_cli::{CommandResult, block_on};
@@ -34,6 +34,9 @@ pub enum AddressCommand {
         /// interface, or the network cannot be asked
         #[arg(long)]
         force: bool,
+        /// The moving volume that the address follows. Default: the first one, unless the cluster has shared volumes
+        #[arg(long, value_name = "VOLUME", value_parser = parse_volume_id)]
+        volume: Option<u64>,
         #[command(flatten)]
         node: NodeSelector,
     },
@@ -76,8 +79,10 @@ pub enum AddressCommand {
 pub fn run(command: AddressCommand) -> CommandResult {
     block_on(async {
         match command {
-            AddressCommand::Add { address, force, node } => {
-                node.connect().await?.add_address(&address, force).await?;
+            AddressCommand::Add { address, force, volume, node } => {
+                let volume = volume.unwrap_or_default();
+                let request = pb::AddressRequest { address: address.clone(), force, volume };
+                node.connect().await?.add_address(request).await?;
                 print_success(format_args!("The cluster holds {address}."))
             }
             AddressCommand::List { format, node } => {
@@ -117,6 +122,7 @@ pub fn address_json(address: &pb::Address) -> Value {
         "node": json::nonzero(address.node),
         "sessions": address.clients,
         "detail": address.detail,
+        "volume": json::nonzero(address.volume),
     })
 }
 
@@ -135,6 +141,10 @@ fn format_address(address: &pb::Address) -> String {
         1 => ", 1 session".to_owned(),
         count => format!(", {count} sessions"),
     };
+    let volume = match address.volume {
+        0 => String::new(),
+        volume => format!("; follows volume {volume}"),
+    };
     let detail = if address.detail.is_empty() { "" } else { "; " };
-    format!("address {}  {holder}{clients}{detail}{}\n", address.address, address.detail)
+    format!("address {}  {holder}{clients}{volume}{detail}{}\n", address.address, address.detail)
 }

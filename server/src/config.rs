@@ -84,6 +84,16 @@ pub(crate) const EXAMPLE_CONFIG: &str = r#"A configuration file:
                                    # optional: creates and deletes snapshots on
                                    # storage other than CephFS and btrfs
 
+  [volume.device]                  # optional: one host mounts the volume at a
+  type = "drbd"                    # time, and needs no other fence; see
+  resource = "r0"                  # docs/moving-volumes.md. Other types:
+  mount_options = "noatime"        # "reservation" with path, and "commands"
+                                   # with fence, attach, detach, check and path
+
+  [[volume]]
+  id = 2
+  path = "/srv/nfs"
+
   [volume.fence]                   # optional: used for this volume instead of
   command = ["/usr/local/sbin/cut-off-nfs"]      # [fence]; same settings
 
@@ -211,6 +221,7 @@ pub fn run(command: ConfigCommand) -> CommandResult {
                 true => anyhow!("{error}\nThis was checked as the node's user, {account}."),
                 false => error,
             })?;
+            check_devices(&config).map_err(|error| anyhow!("{}: {error}", file.display()))?;
             "good"
         }
         // Scripts check the files of all hosts in one place. The file that this host's commands use must be its own.
@@ -233,9 +244,9 @@ fn check_host(file: &Path, config: &NodeConfig, account: &NodeAccount) -> Comman
     if is_denied(file, Access::READ_OK) {
         eprintln!("warning: the node's user {account} may not read {}", file.display());
     }
-    for (id, path) in
-        config.volumes.iter().filter(|(_, path)| is_denied(path, FULL_DIRECTORY_ACCESS))
-    {
+    // The path of a moving volume is only its mount point.
+    let shared_volumes = config.volumes.iter().filter(|(id, _)| !config.devices.contains_key(id));
+    for (id, path) in shared_volumes.filter(|(_, path)| is_denied(path, FULL_DIRECTORY_ACCESS)) {
         let remedy = account.write_remedy(path);
         eprintln!(
             "warning: volume {}: the node's user {account} may not write to it: {remedy}",
@@ -267,6 +278,16 @@ pub(super) fn check_fence(config: &NodeConfig) -> CommandResult {
     })?;
     if !problems.is_empty() {
         bail!("the fence cannot work: {}", problems.join("\n"));
+    }
+    Ok(())
+}
+
+pub(super) fn check_devices(config: &NodeConfig) -> CommandResult {
+    for volume in crate::mount_helper::moving_volumes(config) {
+        let problems = block_on(async { Ok(holdfast_mounter::check(&volume).await) })?;
+        if !problems.is_empty() {
+            bail!("the device of volume {} cannot be used: {}", volume.id, problems.join("\n"));
+        }
     }
     Ok(())
 }

@@ -1,6 +1,7 @@
 //! `holdfast doctor`: checks that this host and the cluster can meet the guarantees given to
 //! clients.
 
+mod devices;
 mod permissions;
 mod progress;
 mod quorum;
@@ -124,6 +125,7 @@ fn examine(
     let mut findings =
         account.run(|| block_on(async { Ok(examine_host(config, &account, trials).await) }))?;
     findings.extend(block_on(async { Ok(crate::fence_findings::examine(config).await) })?);
+    findings.extend(block_on(async { Ok(devices::examine(config).await) })?);
     if scope == ExaminationScope::Cluster {
         findings
             .extend(block_on(async { Ok(examine_cluster(config, &account, &progress).await) })?);
@@ -137,7 +139,7 @@ async fn examine_host(
     trials: bool,
 ) -> Vec<DoctorFinding> {
     // The tests of a volume that is closed to the node would name wrong causes.
-    let mut accessible = config.clone();
+    let mut accessible = devices::with_mounted_volumes(config);
     let mut closed = Vec::new();
     accessible.volumes.retain(|id, path| {
         permissions::examine_volume(account, *id, path)
@@ -195,7 +197,9 @@ async fn examine_through_node(
     }
     progress.set("domain");
     let mut findings: Vec<DoctorFinding> = findings.into_iter().map(finding_from_wire).collect();
-    findings.extend(permissions::examine_shares(account, config, &client.shares().await?));
+    let mounted = devices::with_mounted_volumes(config);
+    findings.extend(permissions::examine_shares(account, &mounted, &client.shares().await?));
+    findings.extend(client.status().await?.moving_volumes.iter().map(devices::evaluate_ownership));
     // An older node does not support the request.
     if let Ok(domain) = client.domain_status().await
         && !domain.realm.is_empty()

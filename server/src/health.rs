@@ -57,7 +57,11 @@ fn format_check_line(health: HealthState, findings: &[String]) -> String {
 /// Whether the node is up, and a one-line summary. `now` is the time since the Unix epoch.
 pub fn summarize(status: &pb::StatusReply, now: Duration) -> (bool, String) {
     let node = status.node;
-    let activity = if status.arbiter { "Votes" } else { "Serves clients" };
+    let activity = match status {
+        pb::StatusReply { arbiter: true, .. } => "Votes",
+        pb::StatusReply { standby: true, .. } => "Stands by",
+        _ => "Serves clients",
+    };
     let Health { state, findings, .. } = assess(status, now);
     match state {
         HealthState::Down => (false, findings.join("; ")),

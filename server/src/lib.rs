@@ -50,6 +50,7 @@ mod usage_hints;
 mod user;
 mod user_import;
 mod verify;
+mod volume;
 mod why;
 
 use std::ffi::OsString;
@@ -115,9 +116,11 @@ enum TopLevelCommand {
         The log goes to standard error. The environment variable HOLDFAST_LOG sets its level, for example info, \
         debug or holdfast_server=trace.")]
     Serve(serve::ServeArguments),
-    /// Remount volumes after this host was fenced
+    /// Mount and unmount volumes for this host's node
     #[command(long_about = mount_helper::LONG_ABOUT)]
     MountHelper(mount_helper::MountHelperArguments),
+    /// DRBD's fence-peer handler: waits until the cluster lets this host write without its peer
+    DrbdFencePeer,
     /// Create a cluster, and change its settings
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
@@ -169,6 +172,9 @@ enum TopLevelCommand {
     /// Choose what the nodes write to their audit logs
     #[command(subcommand, long_about = audit::LONG_ABOUT)]
     Audit(audit::AuditCommand),
+    /// Show and move volumes that one host mounts at a time
+    #[command(subcommand, long_about = volume::LONG_ABOUT)]
+    Volume(volume::VolumeCommand),
     /// Manage addresses that move between nodes
     #[command(subcommand, long_about = address::LONG_ABOUT)]
     Address(address::AddressCommand),
@@ -259,6 +265,7 @@ fn run_command(command: TopLevelCommand) -> ExitCode {
         TopLevelCommand::Why(arguments) => why::run(&arguments),
         TopLevelCommand::Audit(command) => audit::run(command),
         TopLevelCommand::Address(command) => address::run(command),
+        TopLevelCommand::Volume(command) => volume::run(command),
         TopLevelCommand::Node(command) => node::run(command),
         TopLevelCommand::Bench(arguments) => holdfast_bench::run(arguments),
         TopLevelCommand::Completions(arguments) => {
@@ -272,6 +279,7 @@ fn run_command(command: TopLevelCommand) -> ExitCode {
             return health::run(&arguments.node);
         }
         TopLevelCommand::Status(arguments) => status::run(arguments),
+        TopLevelCommand::DrbdFencePeer => return mount_helper::run_drbd_fence_peer(),
         TopLevelCommand::Drill(arguments) => return drill::run(&arguments),
         TopLevelCommand::Serve(arguments) => return serve::run(arguments),
         TopLevelCommand::Doctor(arguments) => return doctor::run(&arguments),

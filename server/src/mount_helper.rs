@@ -1,26 +1,33 @@
-//! `holdfast mount-helper`: remounts a volume on request of this host's node. The only part of
+//! `holdfast mount-helper`: mounts and unmounts volumes on request of this host's node. The only part of
 //! Holdfast that needs root.
 
 use std::path::Path;
+use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::bail;
+use anyhow::{anyhow, bail};
 use clap::Args;
 use futures::future::join_all;
 use holdfast_cli::node_selector::{ConfigFileArgument, print_success};
 use holdfast_cli::{CommandResult, block_on};
+use holdfast_device::DeviceKind;
 use holdfast_host::config::NodeConfig;
+use holdfast_host::data_directory::DataDirectory;
 use holdfast_host::fence::unfence;
 use holdfast_host::mounts::{self, MountTable, RemountRequest, UnmountMode};
+use holdfast_mounter::{MovingVolume, SOCKET};
 use holdfast_proto::types::VolumeId;
 use tokio::time::sleep;
 
+use super::node_account::NodeAccount;
 use super::serve::log_to_stderr;
 
-pub const LONG_ABOUT: &str = "Remount volumes after this host was fenced.\n\n\
+pub const LONG_ABOUT: &str = "Mount and unmount volumes for this host's node.\n\n\
     Runs as root beside `holdfast serve`; the package starts it as holdfast-mount.service. It serves the volumes with \
-    [fence.cephfs] or an unfence_command, and exits at once if there are none.\n\n\
-    When the node asks for it, the helper unmounts the volume, runs the unfence_command if there is one, and \
+    [volume.device], [fence.cephfs] or an unfence_command, and exits at once if there are none.\n\n\
+    It attaches and detaches the devices of moving volumes, as the configuration file said when the helper started. The \
+    node can name neither a path nor a command, so only root may be able to change that file.\n\n\
+    After a fence on shared storage, the helper unmounts the volume, runs the unfence_command if there is one, and \
     mounts the volume as /etc/fstab says. The volume's path must be the mount point there. What other programs have not \
     yet written through the old mount is lost.";
 
@@ -39,9 +46,10 @@ pub fn run(arguments: &MountHelperArguments) -> CommandResult {
     let config = NodeConfig::load(&config_path)?;
     let volumes: Vec<VolumeId> =
         config.volumes.keys().copied().filter(|id| needs_remount_helper(&config, *id)).collect();
-    if volumes.is_empty() {
+    let moving_volumes = moving_volumes(&config);
+    if volumes.is_empty() && moving_volumes.is_empty() {
         return print_success(format_args!(
-            "no volume has [fence.cephfs] or an unfence_command: nothing to do"
+            "no volume has [volume.device], [fence.cephfs] or an unfence_command: nothing to do"
         ));
     }
     if !rustix::process::geteuid().is_root() {
@@ -49,14 +57,44 @@ pub fn run(arguments: &MountHelperArguments) -> CommandResult {
     }
     log_to_stderr();
     block_on(async {
-        join_all(
-            volumes
-                .iter()
-                .map(|volume| serve_requests(&config_path, &config.data_directory, *volume)),
-        )
-        .await;
-        Ok(())
+        let remounts = volumes
+            .iter()
+            .map(|volume| serve_requests(&config_path, &config.data_directory, *volume));
+        tokio::select! {
+            biased;
+            _ = join_all(remounts), if !volumes.is_empty() => Ok(()),
+            error = serve_devices(&config, &moving_volumes), if !moving_volumes.is_empty() => Err(error),
+        }
     })
+}
+
+/// The volumes whose devices need root.
+pub fn moving_volumes(config: &NodeConfig) -> Vec<MovingVolume> {
+    let devices = config.devices.iter().filter(|(_, device)| device.kind != DeviceKind::Emulated);
+    devices
+        .map(|(id, device)| MovingVolume {
+            id: id.0,
+            mount_point: config.volumes[id].clone(),
+            device: device.clone(),
+        })
+        .collect()
+}
+
+async fn serve_devices(config: &NodeConfig, volumes: &[MovingVolume]) -> anyhow::Error {
+    let node_user = NodeAccount::of(&DataDirectory::at(&config.data_directory)).user_id();
+    let Err(error) = holdfast_mounter::serve(Path::new(SOCKET), node_user, volumes.to_vec()).await;
+    anyhow!("{SOCKET}: {error}")
+}
+
+/// DRBD takes the exit status for the state of the peer.
+pub fn run_drbd_fence_peer() -> ExitCode {
+    match block_on(async { Ok(holdfast_mounter::drbd_fence_peer(Path::new(SOCKET)).await) }) {
+        Ok(status) => ExitCode::from(status),
+        Err(error) => {
+            eprintln!("holdfast: {error}");
+            ExitCode::FAILURE
+        }
+    }
 }
 
 fn needs_remount_helper(config: &NodeConfig, volume: VolumeId) -> bool {

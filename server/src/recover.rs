@@ -96,14 +96,14 @@ async fn recover(
     Ok(survivor.take_over(&new_ids, &HostRandom).await?)
 }
 
-/// Reads the id files of all volumes, which must be mounted.
+/// Reads the id files of all shared volumes, which must be mounted.
 fn read_volume_id_files(
     config: &NodeConfig,
     survivor: &SurvivingNode,
 ) -> anyhow::Result<BTreeMap<VolumeId, VolumeIdFile>> {
     let cluster_id = survivor.state().cluster().map(|cluster| cluster.cluster_id);
     let mut id_files = BTreeMap::new();
-    for (volume, path) in &config.volumes {
+    for (volume, path) in config.volumes.iter().filter(|(id, _)| !config.devices.contains_key(id)) {
         let Some(recorded) = survivor.state().volume_guid(*volume) else { continue };
         let found =
             VolumeIdFile::read(path).map_err(|error| anyhow!("{}: {error}", path.display()))?;

@@ -316,6 +316,9 @@ async fn add(arguments: AddShareArguments) -> CommandResult {
     }
     verify_options(&mut client, &share).await?;
     println!("Share \"{}\" is added.", arguments.name);
+    let status = client.status().await?;
+    let is_elsewhere = |it: &pb::MovingVolume| it.volume == share.volume && it.owner != status.node;
+    let volume = volume.filter(|_| !status.moving_volumes.iter().any(is_elsewhere));
     // Opening the volume may create directories in it, which must be the node's. That needs a runtime whose threads
     // have the node's ids.
     tokio::task::spawn_blocking(move || {

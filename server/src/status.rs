@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 
 use super::listing::{Headings, TableColumns, format_table};
 use super::share::TIMED_FENCING_WARNING;
-use super::{address, fencing, status_warnings};
+use super::{address, fencing, status_warnings, volume};
 
 /// What to show.
 #[derive(Args)]
@@ -113,7 +113,8 @@ fn format_status(status: &pb::StatusReply, verbosity: Verbosity) -> String {
         }
         Verbosity::Verbose => format_nodes(status, NodeFilter(None)),
     };
-    text + "\n" + &nodes + &address::format_addresses(&status.addresses)
+    let volumes = volume::format_volumes(&status.moving_volumes);
+    text + "\n" + &nodes + &volumes + &address::format_addresses(&status.addresses)
 }
 
 fn format_cluster(status: &pb::StatusReply, verbosity: Verbosity) -> String {
@@ -185,6 +186,7 @@ fn service_state(status: &pb::StatusReply) -> &'static str {
     }
     match (status.serving, status.withdrawn) {
         (true, _) => "serving",
+        (false, false) if status.standby => "a standby",
         (false, true) => "DRAINED: it accepts no clients until `holdfast node resume`",
         (false, false) if !status.listen_trouble.is_empty() => "NOT SERVING: it cannot listen",
         (false, false) if lacks_storage(status) => "NOT SERVING: it lacks its storage",
@@ -317,6 +319,7 @@ fn status_json(status: &pb::StatusReply) -> Value {
         "node": status.node,
         "incarnation": status.incarnation,
         "serving": status.serving,
+        "standby": status.standby,
         "arbiter": status.arbiter,
         "withdrawn": status.withdrawn,
         "leader": json::nonzero(status.leader),
@@ -330,6 +333,7 @@ fn status_json(status: &pb::StatusReply) -> Value {
         "unreached": json::array(&status.unreached, status_warnings::unreachable_json),
         "outdated_nodes": status.outdated_nodes,
         "unfit_volumes": json::array(&status.unfit_volumes, unfit),
+        "moving_volumes": json::array(&status.moving_volumes, volume::volume_json),
         "timed_volumes": status.timed_volumes,
         "opens": status.opens,
         "sessions": status.sessions,

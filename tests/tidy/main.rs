@@ -35,6 +35,7 @@ const PRODUCT_CRATES: &[&str] = &[
     "holdfast_chaos",
     "holdfast_bench",
     "holdfast_cli",
+    "holdfast_mounter",
     "holdfast_admin",
     "holdfast_smb",
     "holdfast_doctor",
@@ -42,13 +43,14 @@ const PRODUCT_CRATES: &[&str] = &[
     "holdfast_node",
     "holdfast_auth",
     "holdfast_host",
+    "holdfast_device",
     "holdfast_vfs",
     "holdfast_input",
     "holdfast_cluster",
     "holdfast_machine",
 ];
-const COMMAND_LINE_CRATES: &[&str] = PRODUCT_CRATES.split_at(5).0;
-const SERVER_CRATES: &[&str] = PRODUCT_CRATES.split_at(13).0;
+const COMMAND_LINE_CRATES: &[&str] = PRODUCT_CRATES.split_at(6).0;
+const SERVER_CRATES: &[&str] = PRODUCT_CRATES.split_at(15).0;
 
 /// The top-level modules of a crate, from the lowest layer to the highest. A module imports from no higher layer.
 /// [`OTHER_MODULES`] stands for the root of the crate and all modules that are not named. Cargo keeps the order of the crates
@@ -104,6 +106,7 @@ const NODE_LAYERS: &[&str] = &[
     "lost_names",
     "duties",
     "opens",
+    "moving_volumes",
     "tasks",
     "testing",
     "lib",

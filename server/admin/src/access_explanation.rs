@@ -130,10 +130,8 @@ async fn read_file_security(
     relative_path: &str,
     token: AccessToken<'_>,
 ) -> Result<FileSecurityInfo, Status> {
-    let volume = node.volume(settings.volume).ok_or_else(|| {
-        Status::failed_precondition("this node does not serve the volume of the share")
-    })?;
-    let volume = volume_for_share(volume, settings);
+    let volume = crate::volumes::mounted_volume(node, settings.volume)?;
+    let volume = volume_for_share(&volume, settings);
     let to_status = |error: VfsError| match error {
         VfsError::PathNotFound | VfsError::NotFound | VfsError::NotADirectory => Status::not_found(
             format!("there is no \"{relative_path}\" in the share \"{}\"", settings.name),

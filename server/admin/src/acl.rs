@@ -47,10 +47,8 @@ impl AclTarget {
         let share = share.ok_or_else(|| {
             refusal_status(CommandRefusal::NotFound, &format!("share \"{name}\""))
         })?;
-        let volume = node.volume(share.volume).ok_or_else(|| {
-            Status::failed_precondition("this node does not serve the volume of the share")
-        })?;
-        let volume = volume_for_share(volume, &share);
+        let volume = crate::volumes::mounted_volume(node, share.volume)?;
+        let volume = volume_for_share(&volume, &share);
         let opened = async {
             let vfs = volume.with(permit);
             let root = vfs.share_root(node.issuer(), &VolumePath::parse(&share.path)?).await?;

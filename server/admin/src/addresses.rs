@@ -9,7 +9,7 @@ use holdfast_cluster::handle::Cluster;
 use holdfast_cluster::peer::{PeerReply, PeerRequest};
 use holdfast_cluster::state::{AddressDestination, ClusterState, FloatingAddress};
 use holdfast_doctor::peer_requests::{self, AddressCheck};
-use holdfast_proto::types::NodeId;
+use holdfast_proto::types::{NodeId, VolumeId};
 use tonic::Status;
 
 use super::pb;
@@ -36,7 +36,11 @@ pub(super) fn parse_address(text: &str) -> Result<IpAddr, Status> {
 }
 
 /// The command that adds an address. Refused if no node could take it.
-pub(super) fn add_command(state: &ClusterState, text: &str) -> Result<Command, Status> {
+pub(super) fn add_command(
+    state: &ClusterState,
+    text: &str,
+    volume: Option<VolumeId>,
+) -> Result<Command, Status> {
     let address = parse_address(text)?;
     if state.addresses().eligible_holders().next().is_none() {
         return Err(Status::failed_precondition(
@@ -55,7 +59,7 @@ pub(super) fn add_command(state: &ClusterState, text: &str) -> Result<Command, S
             node.0
         )));
     }
-    Ok(Command::AddAddress { address })
+    Ok(Command::AddAddress { address, volume })
 }
 
 /// Has every eligible node check that a new address is unused and belongs to its network.
@@ -116,6 +120,13 @@ pub(super) fn move_command(state: &ClusterState, text: &str, node: u64) -> Resul
     let address = parse_address(text)?;
     let to = NodeId(node);
     ensure_not_in_transit(state, address)?;
+    if let Some(VolumeId(volume)) =
+        state.addresses().get(address).and_then(|it| state.followed_volume(it))
+    {
+        return Err(Status::failed_precondition(format!(
+            "address {address} follows volume {volume}: move both with `holdfast volume move {volume}`"
+        )));
+    }
     if !state.live_eligible_holders().any(|incarnation| incarnation.node == to) {
         let eligible: Vec<String> = state
             .live_eligible_holders()
@@ -154,6 +165,7 @@ pub(super) fn list(state: &ClusterState) -> Vec<pb::Address> {
             state.connections_through(address, incarnation).count() as u64
         }),
         detail: describe_state(record),
+        volume: state.followed_volume(record).map_or(0, |volume| volume.0),
     };
     state.addresses().iter().map(to_proto).collect()
 }
@@ -284,7 +296,7 @@ mod tests {
 
     #[test]
     fn an_address_needs_a_node_that_can_hold_it() {
-        let probe = add_command(&ClusterState::default(), "192.0.2.10").unwrap_err();
+        let probe = add_command(&ClusterState::default(), "192.0.2.10", None).unwrap_err();
         assert!(probe.message().contains("[addresses] interface"), "{probe:?}");
         assert!(move_command(&ClusterState::default(), "192.0.2.10", 1).is_err());
     }

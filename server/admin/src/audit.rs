@@ -3,7 +3,7 @@
 mod action;
 mod actor;
 
-use holdfast_cluster::command::Command;
+use holdfast_cluster::command::{Command, VolumeStep};
 use holdfast_cluster::state::ClusterState;
 use holdfast_host::audit::AuditKind;
 use tonic::Status;
@@ -85,9 +85,17 @@ fn event_and_detail(command: &Command) -> (&'static str, String) {
         Command::ChangeShareAccess { share, .. } => ("change access to share", share.clone()),
         Command::SetAudit { share, .. } => ("change audit", share.clone().unwrap_or_default()),
         Command::SetEncryption { .. } => ("change encryption", String::new()),
-        Command::AddAddress { address } => ("add address", address.to_string()),
+        Command::AddAddress { address, .. } => ("add address", address.to_string()),
         Command::RemoveAddress { address } => ("remove address", address.to_string()),
         Command::MoveAddress { address, .. } => ("move address", address.to_string()),
+        Command::ChangeVolume { volume, step, .. } => {
+            let event = match step {
+                VolumeStep::Force { .. } => "force volume",
+                VolumeStep::Forget => "forget volume",
+                _ => "move volume",
+            };
+            (event, volume.0.to_string())
+        }
         Command::AddConsoleToken { token } => ("add console token", token.name.clone()),
         Command::RemoveConsoleToken { name } => ("remove console token", name.clone()),
         Command::ChangePrivileges { sid, .. } => ("change privileges", sid.to_string()),

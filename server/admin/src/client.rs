@@ -304,15 +304,33 @@ impl AdminClient {
         Ok(self.stub.show_domain(pb::ShowDomainRequest {}).await?.into_inner())
     }
 
-    /// Adds a floating address. `force` skips the probe for conflicts.
-    pub async fn add_address(&mut self, address: &str, force: bool) -> Result<(), AdminError> {
-        self.stub.add_address(pb::AddressRequest { address: address.to_owned(), force }).await?;
+    /// The volumes that one host mounts at a time.
+    pub async fn moving_volumes(&mut self) -> Result<Vec<pb::MovingVolume>, AdminError> {
+        Ok(self.stub.list_volumes(pb::ListVolumesRequest {}).await?.into_inner().volumes)
+    }
+
+    /// Changes the ownership of a volume, unless it was granted again since it was listed.
+    pub async fn change_volume(
+        &mut self,
+        listed: &pb::MovingVolume,
+        action: pb::change_volume_request::Action,
+        node: u64,
+    ) -> Result<(), AdminError> {
+        let pb::MovingVolume { volume, epoch, .. } = *listed;
+        let request = pb::ChangeVolumeRequest { volume, epoch, action: action.into(), node };
+        self.stub.change_volume(request).await?;
+        Ok(())
+    }
+
+    /// Adds a floating address.
+    pub async fn add_address(&mut self, request: pb::AddressRequest) -> Result<(), AdminError> {
+        self.stub.add_address(request).await?;
         Ok(())
     }
 
     /// Removes a floating address.
     pub async fn remove_address(&mut self, address: &str) -> Result<(), AdminError> {
-        let request = pb::AddressRequest { address: address.to_owned(), force: false };
+        let request = pb::AddressRequest { address: address.to_owned(), ..Default::default() };
         self.stub.remove_address(request).await?;
         Ok(())
     }

@@ -95,6 +95,10 @@ pub(super) async fn examine_volume(
     node: &Arc<Node>,
     volume: VolumeId,
 ) -> Result<pb::Findings, Status> {
+    // No two hosts have a moving volume at once.
+    if node.storage_health.moving_volumes().contains(&volume) {
+        return Ok(pb::Findings::default());
+    }
     let examination = coherence::examine_detached(Arc::clone(node), volume).await;
     let examination =
         examination.map_err(|error| Status::failed_precondition(error.to_string()))?;

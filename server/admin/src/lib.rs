@@ -21,6 +21,7 @@ pub mod health;
 mod http;
 mod members;
 pub mod monitoring;
+pub mod moving_volumes;
 mod names;
 mod nodes;
 pub mod policy_values;

@@ -48,7 +48,7 @@ pub(super) fn fence(
     let incarnation = record.node_incarnation(node);
     let (ended, detail) = match &record.status {
         NodeStatus::Ended(IncarnationEnd::Fenced(proof)) => {
-            (true, describe_proof(proof, &record.identity))
+            (true, describe_proof(&state, node, proof))
         }
         NodeStatus::Ended(IncarnationEnd::Left) => (true, "it left in order".to_owned()),
         NodeStatus::Suspected { fencer } => (false, describe_pending_fence(record, *fencer)),
@@ -115,7 +115,7 @@ pub(super) async fn drain(
     let node = NodeId(request.node);
     let state = cluster.state();
     let incarnation = current_incarnation(&state, node)?;
-    if !request.force {
+    if !request.force && !crate::moving_volumes::ensure_standbys_for(&state, node)? {
         ensure_another_node_serves(node, &query_all_serving(cluster).await)?;
     }
     let reply = cluster.request_peer(node, PeerRequest::Withdraw, REPLY_TIMEOUT).await;

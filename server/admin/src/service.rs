@@ -7,6 +7,7 @@ mod shares;
 mod snapshots;
 mod submitting;
 mod views;
+mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -35,12 +36,12 @@ use super::names::check_group_name;
 use super::pb::admin_server::Admin;
 use super::refusals::{refusal_status, share_removal_status, submit_error_status};
 use super::status::{
-    build_status, refresh_local_volume_troubles, status_before_join, unreachable_to_proto,
+    build_status, refresh_local_volumes, status_before_join, unreachable_to_proto,
 };
 use super::{acl, console, privileges};
 use super::{
-    addresses, audit, doctor, domain, faults, file_use, files, members, nodes, pb, sessions,
-    share_access, users,
+    addresses, audit, doctor, domain, faults, file_use, files, members, moving_volumes, nodes, pb,
+    sessions, share_access, users,
 };
 use crate::access_explanation;
 use crate::state_view::{self, PreJoinState, StateView};
@@ -176,7 +177,7 @@ impl Admin for AdminService {
             nodes::serving_reports(&**cluster)
         );
         let mut status = build_status(&**cluster, leader, &reports, &**view, &self.fence_log);
-        refresh_local_volume_troubles(&mut status, node);
+        refresh_local_volumes(&mut status, node);
         let unreached = unreached.into_iter().map(unreachable_to_proto).collect();
         Ok(Response::new(pb::StatusReply { unreached, ..status }))
     }
@@ -414,9 +415,11 @@ impl Admin for AdminService {
         &self,
         request: Request<pb::AddressRequest>,
     ) -> Result<Response<pb::Done>, Status> {
-        let pb::AddressRequest { address, force } = request.get_ref();
+        let pb::AddressRequest { address, force, volume } = request.get_ref();
         self.catch_up().await?;
-        let command = addresses::add_command(&self.cluster()?.state(), address)?;
+        let state = self.cluster()?.state();
+        let volume = moving_volumes::volume_for_address(&state, *volume)?;
+        let command = addresses::add_command(&state, address, volume)?;
         if !force {
             addresses::probe_for_conflicts(self.cluster()?, addresses::parse_address(address)?)
                 .await?;
@@ -600,25 +603,23 @@ impl Admin for AdminService {
         &self,
         request: Request<pb::AdoptVolumeRequest>,
     ) -> Result<Response<pb::Done>, Status> {
-        let volume = VolumeId(request.get_ref().volume);
-        let previous_state = self.storage.troubles().into_iter().find(|(id, _)| *id == volume);
-        let has_other_storage = self.cluster().is_ok_and(|cluster| {
-            cluster.state().has_other_storage(volume, cluster.incarnation().node)
-        });
-        let previous_state = match previous_state {
-            Some((_, reason)) => reason,
-            None if has_other_storage => "other storage than the cluster has served".to_owned(),
-            None => String::new(),
-        };
-        let action = AdminAction::new("adopt volume", volume.0.to_string());
-        let adopted = async {
-            self.storage
-                .adopt(volume, has_other_storage)
-                .await
-                .map_err(|error| Status::failed_precondition(error.to_string()))
-        };
-        self.audited(action.change(format!("new mark; before: {previous_state}")), adopted).await?;
-        Ok(Response::new(pb::Done {}))
+        self.adopt(VolumeId(request.get_ref().volume)).await.map(Response::new)
+    }
+
+    async fn list_volumes(
+        &self,
+        _: Request<pb::ListVolumesRequest>,
+    ) -> Result<Response<pb::VolumeList>, Status> {
+        self.catch_up().await?;
+        let volumes = moving_volumes::list_with_opens(&self.cluster()?.state());
+        Ok(Response::new(pb::VolumeList { volumes }))
+    }
+
+    async fn change_volume(
+        &self,
+        request: Request<pb::ChangeVolumeRequest>,
+    ) -> Result<Response<pb::Done>, Status> {
+        self.change_moving_volume(request.get_ref()).await
     }
 
     async fn export_settings(

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use holdfast_cluster::command::{FenceProof, NodeIdentity, VolumeTrouble};
+use holdfast_cluster::command::{FenceProof, VolumeTrouble};
 use holdfast_cluster::handle::Cluster;
 use holdfast_cluster::members::MemberInfo;
 use holdfast_cluster::peer_address::PeerAddress;
@@ -20,7 +20,7 @@ use holdfast_proto::types::{NodeId, VolumeId};
 use super::pb::fencing::Means;
 use super::pb::node::Standing;
 use super::service::{NodeView, VolumesView};
-use super::{addresses, pb};
+use super::{addresses, moving_volumes, pb};
 
 /// Maximum number of one node's delegated directories that the status lists.
 const DELEGATED_PATHS_MAX: usize = 10;
@@ -128,6 +128,8 @@ pub(super) fn build_status(
             .map(failure_to_proto)
             .collect(),
         addresses: addresses::list(&state),
+        moving_volumes: moving_volumes::list(&state),
+        standby: false,
         certificate_until_micros: to_micros(view.certificate_validity().map(|until| until.node)),
         authority_until_micros: to_micros(view.certificate_validity().map(|until| until.ca)),
         unreached: Vec::new(),
@@ -240,7 +242,7 @@ fn node_to_proto(state: &ClusterState, id: NodeId, record: &NodeRecord) -> pb::N
             (Standing::Suspected, describe_pending_fence(record, *fencer))
         }
         NodeStatus::Ended(IncarnationEnd::Fenced(proof)) => {
-            (Standing::Fenced, describe_proof(proof, &record.identity))
+            (Standing::Fenced, describe_proof(state, id, proof))
         }
         NodeStatus::Ended(IncarnationEnd::Left) => (Standing::Left, String::new()),
     };
@@ -279,9 +281,9 @@ fn volume_trouble_to_proto(trouble: &VolumeTrouble) -> pb::VolumeTrouble {
     pb::VolumeTrouble { volume: trouble.volume.0, state, why: trouble.reason.clone() }
 }
 
-/// Replaces the local node's volume troubles by its current ones. The log lags, and records nothing
-/// without a quorum.
-pub(super) fn refresh_local_volume_troubles(status: &mut pb::StatusReply, node: &Node) {
+/// Adds the current state of the local node's volumes. The log lags, and records nothing without a quorum.
+pub(super) fn refresh_local_volumes(status: &mut pb::StatusReply, node: &Node) {
+    status.standby = node.is_standby() && node.cluster.node_lease().is_valid_at(node.clock.boot());
     let troubles = node.storage_health.troubles(node.clock.boot());
     if let Some(local) = status.nodes.iter_mut().find(|local| local.id == status.node) {
         local.volume_troubles = troubles.iter().map(volume_trouble_to_proto).collect();
@@ -301,7 +303,12 @@ pub(super) fn describe_pending_fence(record: &NodeRecord, fencer: NodeId) -> Str
     }
 }
 
-pub(super) fn describe_proof(proof: &FenceProof, identity: &NodeIdentity) -> String {
+/// Describes the proof that has ended the latest incarnation of `node`.
+pub(super) fn describe_proof(state: &ClusterState, node: NodeId, proof: &FenceProof) -> String {
+    let identity = state.node(node).map(|record| record.identity.clone()).unwrap_or_default();
+    let needs_command =
+        identity.requires_fence_command || !identity.fence_command_volumes.is_empty();
+    let has_device = state.moving_volumes().any(|volume| volume.host(node).is_some());
     match proof {
         FenceProof::ProcessEnded { pid, lock_dropped: true } => {
             format!("process {pid} has exited and released its lock")
@@ -314,6 +321,9 @@ pub(super) fn describe_proof(proof: &FenceProof, identity: &NodeIdentity) -> Str
         }
         FenceProof::Command { .. } if !identity.storage_clients.is_empty() => {
             "its storage clients were evicted, or are gone".to_owned()
+        }
+        FenceProof::Command { .. } if has_device && !needs_command => {
+            "the device keeps it out of its moving volumes".to_owned()
         }
         FenceProof::Command { exit_status } => format!("fence command, exit status {exit_status}"),
         FenceProof::LeaseExpired => "without a proof: its node lease has expired".to_owned(),

@@ -1,9 +1,31 @@
-//! Checks that a share leads to an existing directory.
+//! Finds a volume for a request of an administrator, and checks that a share leads to an existing directory.
 
 use holdfast_cluster::command::ShareSettings;
 use holdfast_node::Node;
+use holdfast_node::volume::Volume;
+use holdfast_proto::types::VolumeId;
 use holdfast_vfs::{VfsError, VolumePath};
 use tonic::Status;
+
+/// The volume, or else where to run a command that needs it.
+pub(super) fn mounted_volume(node: &Node, id: VolumeId) -> Result<Volume, Status> {
+    node.volume(id).ok_or_else(|| {
+        let state = node.cluster.state();
+        let VolumeId(number) = id;
+        Status::failed_precondition(match (state.moving_volume(id), state.volume_server(id)) {
+            (_, Some(server)) => {
+                format!(
+                    "node {} has volume {number} now: run the command on its host",
+                    server.node.0
+                )
+            }
+            (Some(_), None) => format!("no node serves volume {number} now: see `holdfast status`"),
+            (None, None) => {
+                format!("this node has no volume {number}: run the command on a host that has it")
+            }
+        })
+    })
+}
 
 /// Refuses a share whose directory this node does not find: clients would not find it either.
 pub(super) async fn ensure_share_directory_exists(
@@ -12,11 +34,11 @@ pub(super) async fn ensure_share_directory_exists(
 ) -> Result<(), Status> {
     let id = settings.volume.0;
     let path = &settings.path;
-    let Some(volume) = node.volume(settings.volume) else {
-        return Err(Status::failed_precondition(format!(
-            "this node has no volume {id}: run the command on a host that has it"
-        )));
-    };
+    // A standby knows that the root exists.
+    if path.is_empty() && node.storage_health.moving_volumes().contains(&settings.volume) {
+        return Ok(());
+    }
+    let volume = mounted_volume(node, settings.volume)?;
     let directory =
         VolumePath::parse(path).map_err(|error| Status::invalid_argument(error.to_string()))?;
     let namespace = volume.enter(&node.gate).await.map_err(|_| {
@@ -45,7 +67,6 @@ mod tests {
     use std::sync::Arc;
 
     use holdfast_node::testing;
-    use holdfast_proto::types::VolumeId;
     use holdfast_vfs::Vfs;
     use holdfast_vfs::local::LocalVolume;
     use tempfile::TempDir;

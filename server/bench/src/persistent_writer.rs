@@ -10,7 +10,7 @@ use holdfast_cli::share_address::ServerAddress;
 use holdfast_proto::msg::create::DurableHandleFlags;
 use holdfast_proto::msg::lock::{LockElement, LockFlags};
 use holdfast_proto::msg::{LockRequest, ReadRequest, Response, WriteRequest};
-use holdfast_proto::types::SessionId;
+use holdfast_proto::types::{AccessMask, CreateOptions, SessionId};
 use holdfast_proto::{NtStatus, Opcode};
 use tokio::time::Instant;
 
@@ -48,7 +48,7 @@ pub struct PersistentWriter {
 }
 
 impl PersistentWriter {
-    /// Creates a file on `share`, and locks a range of it.
+    /// Creates a file on `share` that is deleted when it is closed, and locks a range of it.
     ///
     /// # Errors
     /// The server refuses a request, or grants no persistent handle.
@@ -68,7 +68,9 @@ impl PersistentWriter {
         let client =
             BenchClient::log_on(&server_address(server), &settings, new_guid(), SessionId(0))
                 .await?;
-        let request = create_request("blocks".to_owned());
+        let mut request = create_request(format!("holdfast-{share}"));
+        request.desired_access |= AccessMask::DELETE;
+        request.create_options |= CreateOptions::DELETE_ON_CLOSE;
         let holder = DurableOpenHolder::open(client, request, DEFAULT_HANDLE_TIMEOUT).await?;
         let holder = holder.context("the server grants no durable handle")?;
         if !holder.flags.contains(DurableHandleFlags::PERSISTENT) {

@@ -130,6 +130,9 @@ pub struct ChaosArguments {
     /// Number of nodes; 3 unless given
     #[arg(long, value_name = "N", conflicts_with_all = ["node_dir", "config"], value_parser = clap::value_parser!(u8).range(1..=NODES_MAX as i64))]
     nodes: Option<u8>,
+    /// Let one node serve the volume at a time, as with DRBD or a shared disk. Faults then move it
+    #[arg(long, conflicts_with_all = ["node_dir", "config"])]
+    moving_volume: bool,
     #[command(flatten)]
     running: ExplicitNodeSelector,
     /// Take faults and settings from this file; options of the command line replace its settings
@@ -165,6 +168,7 @@ struct RunSettings {
     seed: u64,
     timeout: Duration,
     nodes: u8,
+    moving_volume: bool,
     /// A node of the cluster to use. None: a scratch cluster.
     running_node: Option<DataDirectory>,
 }
@@ -202,6 +206,7 @@ impl RunSettings {
                 .unwrap_or_else(|| HostRandom.next_u64() % 1_000_000),
             timeout: limit.or(planned.timeout).unwrap_or(TIMEOUT_DEFAULT),
             nodes: arguments.nodes.or(planned.nodes).unwrap_or(NODES_DEFAULT),
+            moving_volume: arguments.moving_volume,
             plan,
             running_node,
         })
@@ -274,7 +279,8 @@ fn repeat_options(settings: &RunSettings, arguments: &ChaosArguments) -> String 
         .check
         .as_ref()
         .map(|check| format!(" --check {}", shell_quote(&check.to_string_lossy())));
-    [node_option, nodes, limit, mount, mount_options, check].into_iter().flatten().collect()
+    let moving = arguments.moving_volume.then(|| " --moving-volume".to_owned());
+    [node_option, nodes, moving, limit, mount, mount_options, check].into_iter().flatten().collect()
 }
 
 /// Starts or finds the cluster, runs all rounds, and always cleans up.
@@ -287,14 +293,16 @@ async fn with_cluster(settings: &RunSettings, arguments: ChaosArguments) -> Comm
     };
     if let Some(running) = &running {
         settings.choices(running)?;
-        running.ensure_reachable().await?;
+        running.ensure_reachable(None).await?;
     }
     let options = repeat_options(settings, &arguments);
     let mut report = ChaosReport::new(arguments.forms, arguments.command, options, arguments.plan)?;
     let mut stop_signals = StopSignals::listen()?;
     let cluster: Arc<dyn TestCluster> = match running {
         Some(running) => Arc::new(running),
-        None => Arc::new(ScratchCluster::start(settings.nodes, &timeline).await?),
+        None => Arc::new(
+            ScratchCluster::start(settings.nodes, settings.moving_volume, &timeline).await?,
+        ),
     };
     report.print_title(&cluster.title())?;
     let board = Arc::new(FailoverBoard::with_rounds(timeline));

@@ -92,9 +92,11 @@ impl RemoteNodes {
         Ok(AdminClient::connect(&self.data_directory).await?.fault_targets().await?.nodes)
     }
 
-    /// Refuses nodes to which this host cannot connect as a client does.
-    pub async fn ensure_reachable(&self) -> anyhow::Result<()> {
-        for (node, address) in &self.addresses {
+    /// Refuses nodes to which this host cannot connect as a client does: `only` that one, or any.
+    pub async fn ensure_reachable(&self, only: Option<NodeId>) -> anyhow::Result<()> {
+        for (node, address) in
+            self.addresses.iter().filter(|(node, _)| only.is_none_or(|only| only == **node))
+        {
             let reason = match timeout(FIRST_CONNECT_TIMEOUT, TcpStream::connect(address)).await {
                 Ok(Ok(_)) => continue,
                 Ok(Err(error)) => error.to_string(),

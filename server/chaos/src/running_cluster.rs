@@ -44,15 +44,15 @@ const ALLOW_FAULTS_HINT: &str = "If this cluster is for tests, add these lines t
 pub enum ClusterUse {
     /// Injects faults, which every node must allow.
     Chaos,
-    /// Only fences a node, which every administrator may do.
-    Drill,
+    /// Only fences a node, which every administrator may do. Works in the root of `moving_volume`, if there is one.
+    Drill { moving_volume: Option<u64> },
 }
 
 impl ClusterUse {
     fn command(self) -> &'static str {
         match self {
             ClusterUse::Chaos => "chaos",
-            ClusterUse::Drill => "drill",
+            ClusterUse::Drill { .. } => "drill",
         }
     }
 }
@@ -91,17 +91,11 @@ impl RunningCluster {
         if addresses.is_empty() {
             bail!("no node of the cluster serves clients");
         }
-        let unfit = |volume: u64| status.unfit_volumes.iter().any(|unfit| unfit.volume == volume);
-        let volume = targets.volumes.iter().find(|volume| !unfit(volume.volume));
-        let volume = volume.ok_or_else(|| {
-            anyhow!(
-                "node {} has no volume to test on: name another node of the cluster",
-                status.node
-            )
-        })?;
+        let volume = choose_volume(&status, &targets.volumes, purpose)?;
         let root = PathBuf::from(&volume.path);
         let name = unused_name(&mut client, &root, purpose).await?;
         let directory = format!("holdfast-{name}");
+        let uses_root = matches!(purpose, ClusterUse::Drill { moving_volume: Some(_) });
         let title = format_title(&status, &addresses, &name, &root.join(&directory));
         let login = ShareLogin {
             share: name.clone(),
@@ -116,7 +110,7 @@ impl RunningCluster {
         let location = ShareLocation {
             volume: volume.volume,
             root: root.clone(),
-            directory: directory.clone(),
+            directory: if uses_root { String::new() } else { directory.clone() },
             owner_template: data_directory.path().to_owned(),
         };
         let share = TestShare::new(Arc::clone(&cluster), location, timed, purpose.command());
@@ -129,9 +123,9 @@ impl RunningCluster {
         })
     }
 
-    /// Refuses nodes to which this host cannot connect.
-    pub async fn ensure_reachable(&self) -> anyhow::Result<()> {
-        self.nodes.ensure_reachable().await
+    /// Refuses nodes to which this host cannot connect: `only` that one, or any.
+    pub async fn ensure_reachable(&self, only: Option<NodeId>) -> anyhow::Result<()> {
+        self.nodes.ensure_reachable(only).await
     }
 
     /// Removes everything, and waits until the nodes serve as before.
@@ -231,6 +225,33 @@ impl TestCluster for RunningCluster {
 
     async fn clean_up(&self, stop_signals: &mut StopSignals) -> anyhow::Result<()> {
         self.run_cleanup(self.restore(), stop_signals).await
+    }
+}
+
+fn choose_volume<'v>(
+    status: &pb::StatusReply,
+    volumes: &'v [pb::VolumePath],
+    purpose: ClusterUse,
+) -> anyhow::Result<&'v pb::VolumePath> {
+    let is_unfit = |volume: u64| status.unfit_volumes.iter().any(|it| it.volume == volume);
+    let moves = |volume: u64| status.moving_volumes.iter().any(|it| it.volume == volume);
+    let is_suitable = |volume: u64| match purpose {
+        ClusterUse::Drill { moving_volume: Some(drilled) } => volume == drilled,
+        // The test makes and compares its files through this host's mount.
+        _ => !is_unfit(volume) && !moves(volume),
+    };
+    match (volumes.iter().find(|it| is_suitable(it.volume)), purpose) {
+        (Some(volume), _) => Ok(volume),
+        (None, _) if !volumes.iter().any(|it| moves(it.volume)) => {
+            bail!("node {} has no volume to test on: name another node of the cluster", status.node)
+        }
+        (None, ClusterUse::Chaos) => bail!(
+            "faults in a running cluster need a volume that every host mounts. Use --moving-volume instead of --node-dir"
+        ),
+        (None, ClusterUse::Drill { .. }) => bail!(
+            "a drill fences the owner of a moving volume, and runs on the host of a standby. `holdfast volume list` \
+             names both"
+        ),
     }
 }
 

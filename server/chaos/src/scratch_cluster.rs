@@ -18,7 +18,7 @@ use super::test_cluster::TestCluster;
 use super::test_share::{ShareLocation, TestShare};
 use super::timeline::{RoundTimeline, TimelineEvent};
 use crate::fault_injector::FaultInjector;
-use crate::local_cluster::layout::{ClientPorts, ClusterLayout, RequestedLogin};
+use crate::local_cluster::layout::{ClientPorts, ClusterLayout, ClusterShape, RequestedLogin};
 use crate::local_cluster::readiness::{self, ShareLogin};
 use crate::local_cluster::stop_signals::StopSignals;
 use crate::local_cluster::supervisor::{self, ClusterSupervisor, RestartPolicy};
@@ -47,8 +47,12 @@ pub struct ScratchCluster {
 impl ScratchCluster {
     /// Starts the nodes in a scratch directory. [`TestCluster::clean_up`] must be called in any
     /// case.
-    pub async fn start(nodes: u8, timeline: &Arc<RoundTimeline>) -> anyhow::Result<ScratchCluster> {
-        let layout = Arc::new(open_layout(nodes).await?);
+    pub async fn start(
+        nodes: u8,
+        moving_volume: bool,
+        timeline: &Arc<RoundTimeline>,
+    ) -> anyhow::Result<ScratchCluster> {
+        let layout = Arc::new(open_layout(nodes, moving_volume).await?);
         let (stop, stopped) = watch::channel(false);
         let (events_tx, events) = mpsc::unbounded_channel();
         let supervisor =
@@ -135,7 +139,7 @@ impl TestCluster for ScratchCluster {
     }
 }
 
-async fn open_layout(nodes: u8) -> anyhow::Result<ClusterLayout> {
+async fn open_layout(nodes: u8, moving_volume: bool) -> anyhow::Result<ClusterLayout> {
     let mut last_error = None;
     for _ in 0..ATTEMPTS_MAX {
         let port = FIRST_PORT + (HostRandom.next_u64() % u64::from(PORT_COUNT)) as u16;
@@ -143,11 +147,9 @@ async fn open_layout(nodes: u8) -> anyhow::Result<ClusterLayout> {
             continue;
         }
         let client_ports = ClientPorts { smb: port, witness: None, endpoint_mapper: false };
-        let tls = false;
+        let shape = ClusterShape { nodes: Some(nodes), tls: false, moving_volume };
         // Another cluster may take the port at the same time.
-        match ClusterLayout::open(None, Some(nodes), client_ports, tls, FenceSettings::default())
-            .await
-        {
+        match ClusterLayout::open(None, shape, client_ports, FenceSettings::default()).await {
             Ok(layout) => return Ok(layout),
             Err(error) => last_error = Some(error),
         }

@@ -113,6 +113,14 @@ impl TestShare {
         }
     }
 
+    /// Shares the root of the volume, for a volume that this host has not mounted.
+    pub async fn share_volume_root(&self) -> anyhow::Result<()> {
+        self.try_recreate("").await?;
+        let applied = self.restrict_to_test_user().await?;
+        self.cluster.nodes.wait_until_applied(applied).await;
+        Ok(())
+    }
+
     async fn try_recreate(&self, path: &str) -> anyhow::Result<()> {
         let mut client = self.cluster.admin().await;
         let name = &self.settings.name;
@@ -158,7 +166,7 @@ impl TestShare {
             }
         }
         if self.location.directory.is_empty() {
-            // The volume belongs to a scratch cluster, and is removed with it.
+            // The volume of a scratch cluster is removed with it, and a drill's file when it is closed.
             return Ok(());
         }
         let directory = self.location.root.join(&self.location.directory);

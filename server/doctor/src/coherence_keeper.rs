@@ -42,7 +42,11 @@ pub fn start(node: &Arc<Node>) -> JoinHandle<()> {
 
 fn start_with(node: &Arc<Node>, test: Arc<dyn CoherenceTest>) -> JoinHandle<()> {
     let mut tasks = Vec::new();
-    for volume in node.volumes.keys().copied() {
+    // No two hosts have a moving volume at once.
+    let moving_volumes = node.storage_health.moving_volumes();
+    for volume in
+        node.storage_health.volumes().into_iter().filter(|id| !moving_volumes.contains(id))
+    {
         let keeper = VolumeKeeper {
             node: Arc::clone(node),
             volume,

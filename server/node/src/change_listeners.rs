@@ -1,23 +1,22 @@
 //! Receivers of the directory changes that the log reports: watches of clients, the volumes' caches
 //! of names, and the tunnel cache.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use holdfast_cluster::change::{ChangeListener, DirectoryChange};
 use holdfast_cluster::command::FileLocation;
 use holdfast_cluster::state::DelegationScope;
-use holdfast_proto::types::{CompletionFilter, FileKey, VolumeId};
+use holdfast_proto::types::{CompletionFilter, FileKey};
 use holdfast_vfs::NameChange;
 
 use crate::change_notify::DirectoryWatches;
 use crate::tunnel_cache::TunnelCache;
-use crate::volume::Volume;
+use crate::volume::VolumeTable;
 
 /// All receivers of directory changes on one node.
 pub struct ChangeListeners {
     pub watches: Arc<DirectoryWatches>,
-    pub volumes: BTreeMap<VolumeId, Volume>,
+    pub volumes: Arc<VolumeTable>,
     pub tunnel_cache: Arc<TunnelCache>,
 }
 
@@ -28,13 +27,13 @@ impl ChangeListener for ChangeListeners {
             if let DirectoryChange::Unknown { parents, filter, .. } = change
                 && filter.intersects(CompletionFilter::NAMES)
             {
-                for (id, volume) in &self.volumes {
-                    let of_volume = parents.iter().filter(|parent| parent.volume == *id);
+                for volume in self.volumes.all() {
+                    let of_volume = parents.iter().filter(|parent| parent.volume == volume.id());
                     volume.invalidate_names(Some(&of_volume.copied().collect::<Vec<FileKey>>()));
                 }
             }
             if let DirectoryChange::DelegationReturned { dir, scope } = change
-                && let Some(volume) = self.volumes.get(&dir.volume)
+                && let Some(volume) = self.volumes.get(dir.volume)
             {
                 // The cache does not know which of its directories lie in a tree.
                 let directories = [*dir];
@@ -44,7 +43,7 @@ impl ChangeListener for ChangeListeners {
             }
             for name in name_changes(change).into_iter().flatten() {
                 self.tunnel_cache.record_change(&name);
-                if let Some(volume) = self.volumes.get(&name.dir.volume) {
+                if let Some(volume) = self.volumes.get(name.dir.volume) {
                     volume.notify_name_change(&name);
                 }
             }
@@ -53,7 +52,7 @@ impl ChangeListener for ChangeListeners {
 
     fn on_changes_missed(&self) {
         self.watches.on_changes_missed();
-        self.volumes.values().for_each(|volume| volume.invalidate_names(None));
+        self.volumes.all().iter().for_each(|volume| volume.invalidate_names(None));
     }
 }
 

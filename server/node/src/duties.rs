@@ -286,7 +286,7 @@ pub async fn change_names(
             let vfs = node.volume_with(file.volume, permit)?;
             let dir = locations::parent_dir(location)?;
             let target = EntryRef { dir: &dir, name: location.name(), key: *file };
-            let bin_directory = match recycle_or_remove(node, vfs, target, duty).await {
+            let bin_directory = match recycle_or_remove(node, &*vfs, target, duty).await {
                 // The parent directory was removed after an earlier attempt had deleted the file.
                 Err(VfsError::Replaced { expected, .. }) if expected == dir.key => {
                     return Ok(Vec::new());
@@ -317,12 +317,12 @@ pub async fn change_names(
             let replaced = replace.zip(hidden_location.as_ref());
             match (*replace, hidden_location) {
                 (Some(replaced), Some(hidden_location)) => {
-                    link_into_hidden_directory(node, vfs, replaced, to, hidden_location).await?
+                    link_into_hidden_directory(node, &*vfs, replaced, to, hidden_location).await?
                 }
                 // A directory replaces a file in two steps. The name is free if a node has failed
                 // between them.
                 (Some(replaced), None) if !to.is_stream() && !directory => {
-                    check_name_taken(node, vfs, replaced, to).await?
+                    check_name_taken(node, &*vfs, replaced, to).await?
                 }
                 _ => {}
             }
@@ -336,7 +336,7 @@ pub async fn change_names(
             if let Some((replaced, hidden_location)) = replaced
                 && has_failed_for_good(&moved)
             {
-                restore_from_hidden_directory(node, vfs, replaced, to, hidden_location).await;
+                restore_from_hidden_directory(node, &*vfs, replaced, to, hidden_location).await;
             }
             moved?;
             let changes_both = from_dir.key != to_dir.key && !link;
@@ -369,8 +369,8 @@ async fn sync_directories(
 ) -> Result<(), VfsError> {
     for dir in directories {
         let vfs = node.volume_with(dir.key.volume, permit)?;
-        lost_names::sync_if_due(node, vfs).await?;
-        sync_unless_gone(node, vfs, dir).await?;
+        lost_names::sync_if_due(node, &*vfs).await?;
+        sync_unless_gone(node, &*vfs, dir).await?;
     }
     Ok(())
 }
@@ -465,7 +465,7 @@ async fn avoid_silly_rename(node: &Node, kind: &DutyKind) {
     let Some(volume) = node.volume(file.volume).filter(|volume| volume.has_silly_rename()) else {
         return;
     };
-    let Some(file) = open_file_losing_name(node, volume, kind).await else { return };
+    let Some(file) = open_file_losing_name(node, &volume, kind).await else { return };
     let state = node.cluster.state();
     let opens = state.file(file).into_iter().flat_map(|file| file.opens());
     let local_opens: Vec<_> = opens
@@ -615,7 +615,7 @@ pub async fn resolution_of_intent(
     let vfs = node.volume_with(record.location.parent.volume, permit)?;
     let dir = locations::parent_dir(&record.location)?;
     if let Some(staged) = record.staged {
-        return Ok(Some(match has_got_its_name(node, vfs, staged, &record.location).await? {
+        return Ok(Some(match has_got_its_name(node, &*vfs, staged, &record.location).await? {
             true => Command::EndCreate { intent, file: staged.file },
             false => Command::FailCreate { intent, untouched: false },
         }));
@@ -645,7 +645,7 @@ pub async fn resolution_of_intent(
             sometimes!("file_of_a_lost_create_was_never_made");
             // A CREATE that cannot be sent again leaves no intent marker. Its file may exist, and
             // the next client that opens it relies on its name.
-            sync_unless_gone(node, vfs, &dir).await?;
+            sync_unless_gone(node, &*vfs, &dir).await?;
             Ok(Some(Command::FailCreate { intent, untouched: false }))
         }
     }

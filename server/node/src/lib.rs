@@ -20,6 +20,7 @@ pub mod logon;
 pub mod lost_names;
 mod managed_directories;
 pub mod metrics;
+pub mod moving_volumes;
 pub mod offload_tokens;
 pub mod open_files;
 pub mod opens;
@@ -84,14 +85,13 @@ use crate::session::SessionTable;
 use crate::storage_health::StorageHealth;
 use crate::time_machine::BackupUsageCache;
 use crate::tunnel_cache::TunnelCache;
-use crate::volume::Volume;
+use crate::volume::{PermittedVolume, Volume, VolumeTable};
 use crate::witness::WitnessRegistry;
 
 /// The shared services of a node. There is one value for each incarnation.
 pub struct Node {
     pub cluster: Arc<dyn Cluster>,
-    /// The volumes, the same on every node of the cluster.
-    pub volumes: BTreeMap<VolumeId, Volume>,
+    pub volumes: Arc<VolumeTable>,
     pub clock: Arc<dyn Clock>,
     pub random: Arc<dyn RandomSource>,
     /// The sessions of this node.
@@ -167,22 +167,16 @@ impl Node {
         random: Arc<dyn RandomSource>,
         descriptors_max: usize,
     ) -> Node {
-        let lock_holders =
-            Arc::new(ClusterLockHolders { cluster: cluster.clone(), clock: clock.clone() });
-        for volume in volumes.values() {
-            volume.set_lock_holder_source(lock_holders.clone());
-        }
-        let volumes: BTreeMap<_, _> =
-            volumes.into_iter().map(|(id, vfs)| (id, Volume::new(vfs))).collect();
+        let table = Arc::<VolumeTable>::default();
         let watches = Arc::<DirectoryWatches>::default();
         let tunnel_cache = Arc::new(TunnelCache::new(Arc::clone(&clock)));
         let listeners = ChangeListeners {
             watches: watches.clone(),
-            volumes: volumes.clone(),
+            volumes: Arc::clone(&table),
             tunnel_cache: Arc::clone(&tunnel_cache),
         };
         cluster.changes().set_listener(Arc::new(listeners));
-        Node {
+        let node = Node {
             gate: IoGate::new(Arc::clone(&cluster), Arc::clone(&clock)),
             descriptors: Arc::new(DescriptorPool::new(descriptors_max)),
             break_sender: BreakSender::default(),
@@ -193,7 +187,7 @@ impl Node {
             syncs: Arc::default(),
             service: ServiceState::default(),
             coherence_status: CoherenceStatus::default(),
-            name_syncs: lost_names::NameSyncs::new(volumes.keys().copied()),
+            name_syncs: lost_names::NameSyncs::default(),
             storage_health: StorageHealth::new(volumes.keys().copied()),
             metrics: NodeMetrics::default(),
             addresses: NodeAddresses::default(),
@@ -202,7 +196,7 @@ impl Node {
             witness: WitnessRegistry::default(),
             password_attempts: Default::default(),
             cluster,
-            volumes,
+            volumes: table,
             clock,
             random,
             sessions: SessionTable::default(),
@@ -221,7 +215,16 @@ impl Node {
             kerberos: OnceLock::new(),
             local_replay_cache: LocalReplayCache::default(),
             domain_passwords: OnceLock::new(),
-        }
+        };
+        volumes.into_values().for_each(|vfs| node.volumes.insert(node.new_volume(vfs)));
+        node
+    }
+
+    fn new_volume(&self, vfs: Arc<dyn Vfs>) -> Volume {
+        let holders =
+            ClusterLockHolders { cluster: self.cluster.clone(), clock: self.clock.clone() };
+        vfs.set_lock_holder_source(Arc::new(holders));
+        Volume::new(vfs)
     }
 
     /// Sets the service that finds clients' users among the users of the host. May be called once;
@@ -359,13 +362,35 @@ impl Node {
         &'p self,
         id: VolumeId,
         permit: &'p impl StoragePermit,
-    ) -> VfsResult<&'p dyn Vfs> {
-        Ok(self.volume(id).ok_or(VfsError::NotSupported)?.with(permit))
+    ) -> VfsResult<PermittedVolume<'p>> {
+        Ok(self.volume(id).ok_or(VfsError::NotSupported)?.into_permitted(permit))
     }
 
-    /// The volume of that id.
-    pub fn volume(&self, id: VolumeId) -> Option<&Volume> {
-        self.volumes.get(&id)
+    /// The volume of that id, if it is mounted. A moving volume cannot be unmounted while the result is kept.
+    pub fn volume(&self, id: VolumeId) -> Option<Volume> {
+        self.volumes.get(id)
+    }
+
+    /// True if the node works, and takes no clients only because it owns none of its volumes.
+    pub fn is_standby(&self) -> bool {
+        !self.service.hands_volumes_over() && self.storage_health.has_only_detached_volumes()
+    }
+
+    /// True if the log gives this incarnation a floating address that follows the volume.
+    fn holds_address_of(&self, volume: VolumeId) -> bool {
+        let state = self.cluster.state();
+        let own = Some(self.cluster.incarnation());
+        let mut addresses = state.addresses().iter();
+        addresses.any(|(_, it)| it.holder == own && state.followed_volume(it) == Some(volume))
+    }
+
+    /// Closes the connections of sessions that use a volume, so that their clients reclaim their opens on another node.
+    fn disconnect_clients_of(&self, volume: VolumeId, reason: &'static str) {
+        for session in self.sessions.all().iter().filter(|session| session.uses_volume(volume)) {
+            for connection in session.connections() {
+                connection.close(reason);
+            }
+        }
     }
 
     /// Registers a new connection. If there are too many, the oldest one without a logon is closed,

@@ -18,7 +18,8 @@ use crate::Node;
 use crate::ports::Vfs;
 
 /// For each volume of this node, how far its names are synced.
-pub struct NameSyncs(BTreeMap<VolumeId, VolumeNameSync>);
+#[derive(Default)]
+pub struct NameSyncs(parking_lot::Mutex<BTreeMap<VolumeId, Arc<VolumeNameSync>>>);
 
 #[derive(Default)]
 struct VolumeNameSync {
@@ -29,28 +30,26 @@ struct VolumeNameSync {
 }
 
 impl NameSyncs {
-    pub fn new(volumes: impl Iterator<Item = VolumeId>) -> NameSyncs {
-        NameSyncs(volumes.map(|id| (id, VolumeNameSync::default())).collect())
+    fn of(&self, volume: VolumeId) -> Arc<VolumeNameSync> {
+        Arc::clone(self.0.lock().entry(volume).or_default())
     }
 }
 
 /// True if a holder was lost since this node has last synced the names of the volume.
 pub fn is_sync_due(node: &Node, volume: VolumeId) -> bool {
     let last_loss = node.cluster.state().last_holder_loss();
-    let is_due = node
-        .name_syncs
-        .0
-        .get(&volume)
-        .is_some_and(|sync| sync.covered_loss.load(Ordering::Acquire) < last_loss);
+    let is_due = last_loss > 0
+        && node.name_syncs.of(volume).covered_loss.load(Ordering::Acquire) < last_loss;
     planted::suppress(PlantedBug::LostHoldersNamesUnsynced, is_due)
 }
 
 /// Syncs all names of the volume, if that is due.
 pub async fn sync_if_due(node: &Node, vfs: &dyn Vfs) -> VfsResult<()> {
     let volume = vfs.volume();
-    let Some(sync) = node.name_syncs.0.get(&volume).filter(|_| is_sync_due(node, volume)) else {
+    if !is_sync_due(node, volume) {
         return Ok(());
-    };
+    }
+    let sync = node.name_syncs.of(volume);
     let last_loss = node.cluster.state().last_holder_loss();
     let _turn = sync.turn.lock().await;
     if sync.covered_loss.load(Ordering::Acquire) < last_loss {
@@ -64,7 +63,8 @@ pub async fn sync_if_due(node: &Node, vfs: &dyn Vfs) -> VfsResult<()> {
 /// Begins the syncs that are due, so that they do not wait for the next request.
 pub fn start_due_syncs(node: &Arc<Node>) {
     let state = node.cluster.state();
-    for &id in node.name_syncs.0.keys().filter(|id| is_sync_due(node, **id)) {
+    for volume in node.volumes.all().into_iter().filter(|volume| is_sync_due(node, volume.id())) {
+        let id = volume.id();
         if !state
             .shares()
             .any(|share| share.settings.volume == id && share.settings.continuously_available)
@@ -73,7 +73,6 @@ pub fn start_due_syncs(node: &Arc<Node>) {
         }
         let node = Arc::clone(node);
         task::spawn(async move {
-            let Some(volume) = node.volume(id) else { return };
             // The gate closes only when this incarnation ends.
             let Ok(namespace) = volume.enter(&node.gate).await else { return };
             if let Err(error) = sync_if_due(&node, &*namespace).await {

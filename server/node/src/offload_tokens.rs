@@ -111,16 +111,15 @@ fn now_millis(node: &Node) -> u64 {
 
 /// Removes the clones of expired tokens, including those of lost nodes. Never returns.
 pub async fn run_expiry(node: &Node) {
-    let volumes: Vec<_> =
-        node.volumes.values().filter(|volume| volume.supports_block_cloning()).collect();
-    if volumes.is_empty() {
+    let volumes = || node.volumes.all().into_iter().filter(Volume::supports_block_cloning);
+    if volumes().next().is_none() && node.storage_health.moving_volumes().is_empty() {
         return std::future::pending().await;
     }
     loop {
         tokio::time::sleep(EXPIRY_INTERVAL).await;
         node.offload_budget.release_expired(node.clock.boot());
-        for volume in &volumes {
-            if let Err(error) = remove_expired(node, volume).await {
+        for volume in volumes() {
+            if let Err(error) = remove_expired(node, &volume).await {
                 tracing::warn!(volume = volume.id().0, %error, "cannot remove expired offload tokens from .holdfast/offload");
             }
         }

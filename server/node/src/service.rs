@@ -23,6 +23,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// How long a drained node that is to leave the cluster may take to become idle.
 const RETIRE_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// How long a drain waits for the addresses of moving volumes to leave, before it closes all connections.
+const ADDRESS_RELEASE_TIMEOUT: Duration = Duration::from_millis(500);
+
 /// Start of every problem with QUIC that a node reports: each names a key of the section `[quic]`.
 pub const QUIC_PROBLEM_PREFIX: &str = "quic.";
 
@@ -33,6 +36,8 @@ pub type ProblemReporter = Arc<dyn Fn() -> Vec<String> + Send + Sync>;
 #[derive(Debug, Default)]
 pub struct ServiceState {
     withdrawn: AtomicBool,
+    /// Set a moment before `withdrawn`.
+    hands_volumes_over: AtomicBool,
     listener_count: AtomicUsize,
     /// Addresses at which clients should be able to connect but cannot, and why.
     listen_errors: Mutex<BTreeMap<SocketAddr, String>>,
@@ -46,8 +51,14 @@ impl ServiceState {
         self.withdrawn.load(Ordering::Acquire)
     }
 
+    /// True while the node is to own no moving volume.
+    pub fn hands_volumes_over(&self) -> bool {
+        self.hands_volumes_over.load(Ordering::Acquire)
+    }
+
     /// Serves clients again.
     pub fn resume(&self) {
+        self.hands_volumes_over.store(false, Ordering::Release);
         self.withdrawn.store(false, Ordering::Release);
     }
 
@@ -101,15 +112,48 @@ impl Drop for ListenerGuard<'_> {
 /// the ends of sessions find a stable leader. True once nothing is left. False if that takes longer
 /// than `time_limit`; the withdrawal then goes on.
 pub async fn withdraw(node: &Arc<Node>, time_limit: Duration) -> bool {
+    node.service.hands_volumes_over.store(true, Ordering::Release);
+    // Clients of a moving volume must lose their address before their connection, or they would connect here again.
+    let moving_volumes = node.storage_health.moving_volumes();
+    let released = wait_while(|| moving_volumes.iter().any(|id| node.holds_address_of(*id)));
+    if timeout(ADDRESS_RELEASE_TIMEOUT, released).await.is_err() {
+        tracing::debug!("draining although this node still has the address of a moving volume");
+    }
     if !node.service.withdrawn.swap(true, Ordering::AcqRel) {
         tracing::info!("draining this node");
     }
     node.cluster.transfer_leadership().await;
-    let is_drained = timeout(time_limit, wait_until_idle(node)).await.is_ok();
+    let drained = wait_while(|| !is_idle(node) || owns_moving_volume(node));
+    let is_drained = timeout(time_limit, drained).await.is_ok();
     if is_drained {
         tracing::info!("this node is drained: it serves no clients");
     }
     is_drained
+}
+
+/// Releases the moving volumes of a node that is about to stop. Gives up without a quorum, and after `time_limit`: the next
+/// owner then fences the mounts, or this node's next process continues with them.
+pub async fn hand_volumes_over(node: &Arc<Node>, time_limit: Duration) {
+    if node.storage_health.moving_volumes().is_empty() {
+        return;
+    }
+    let lease = node.cluster.node_lease();
+    tokio::select! {
+        biased;
+        _ = withdraw(node, time_limit) => {}
+        () = wait_while(|| lease.is_connected()) => {}
+    }
+}
+
+fn owns_moving_volume(node: &Node) -> bool {
+    let own = node.cluster.incarnation();
+    node.cluster.state().moving_volumes().any(|volume| volume.phase_of(own).is_some())
+}
+
+async fn wait_while(condition: impl Fn() -> bool) {
+    while condition() {
+        sleep(POLL_INTERVAL).await;
+    }
 }
 
 /// Removes a withdrawn node from the cluster permanently, and ends the node. False, without any
@@ -137,18 +181,14 @@ pub async fn retire(node: &Arc<Node>) -> bool {
     true
 }
 
-/// Waits until clients can connect.
+/// Waits until clients can connect, or the node is a standby.
 pub async fn wait_until_listening(node: &Node) {
-    while !node.service.is_listening() {
-        sleep(POLL_INTERVAL).await;
-    }
+    wait_while(|| !node.service.is_listening() && !node.is_standby()).await;
 }
 
 /// Waits until no client is served and no operation uses the storage.
 pub async fn wait_until_idle(node: &Node) {
-    while !is_idle(node) {
-        sleep(POLL_INTERVAL).await;
-    }
+    wait_while(|| !is_idle(node)).await;
 }
 
 /// The addresses are read last, because an operation in flight may add one.

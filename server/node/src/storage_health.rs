@@ -53,6 +53,10 @@ struct VolumeHealth {
     withheld_reason: Option<String>,
     /// A dead mount is replaced without an administrator, but only when the node restarts.
     is_remounted_at_restart: bool,
+    /// One host mounts the volume at a time.
+    is_moving: bool,
+    /// The volume moves, and this node does not serve it now. That is no trouble.
+    is_detached: bool,
 }
 
 impl VolumeHealth {
@@ -62,7 +66,7 @@ impl VolumeHealth {
     }
 
     fn is_served(&self) -> bool {
-        self.missing_reason.is_none() && self.withheld_reason.is_none()
+        self.missing_reason.is_none() && self.withheld_reason.is_none() && !self.is_detached
     }
 }
 
@@ -72,6 +76,32 @@ impl StorageHealth {
         let volumes = volumes.map(|id| (id, VolumeHealth::default())).collect();
         let table = Mutex::new(HealthTable { volumes, ..HealthTable::default() });
         StorageHealth { table, ..StorageHealth::default() }
+    }
+
+    /// Adds a volume that this node serves only while the log grants it.
+    pub fn add_moving_volume(&self, volume: VolumeId) {
+        let health = VolumeHealth { is_moving: true, is_detached: true, ..VolumeHealth::default() };
+        self.table.lock().volumes.insert(volume, health);
+    }
+
+    /// Records whether clients may use a moving volume.
+    pub fn set_attached(&self, volume: VolumeId, is_attached: bool) {
+        self.update_volume(volume, |health| health.is_detached = !is_attached);
+    }
+
+    /// All volumes of this node's configuration.
+    pub fn volumes(&self) -> Vec<VolumeId> {
+        self.table.lock().volumes.keys().copied().collect()
+    }
+
+    pub fn moving_volumes(&self) -> Vec<VolumeId> {
+        let table = self.table.lock();
+        table.volumes.iter().filter(|(_, health)| health.is_moving).map(|(id, _)| *id).collect()
+    }
+
+    pub fn has_only_detached_volumes(&self) -> bool {
+        let table = self.table.lock();
+        !table.volumes.is_empty() && table.volumes.values().all(|health| health.is_detached)
     }
 
     /// The configured timeouts for stalls, hung calls, failover and silent nodes.
@@ -208,13 +238,17 @@ impl StorageHealth {
     }
 
     /// An incarnation with a dead mount continues only while it serves another volume and no other
-    /// node can replace it.
+    /// node can replace it. A moving volume gets no new owner before this one has ended.
     fn require_restart_if_useless(&self) {
         let table = self.table.lock();
         let has_missing_volume =
             table.volumes.values().any(|health| health.missing_reason.is_some());
         let serves_any = table.volumes.values().any(VolumeHealth::is_served);
-        if has_missing_volume && (table.replaceable || !serves_any) {
+        let blocks_move = table
+            .volumes
+            .values()
+            .any(|health| health.is_moving && health.missing_reason.is_some());
+        if blocks_move || has_missing_volume && (table.replaceable || !serves_any) {
             self.restart_required.raise();
         }
     }

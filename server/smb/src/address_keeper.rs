@@ -379,14 +379,19 @@ impl AddressKeeper {
         }
     }
 
-    /// True if another node takes the address as soon as this one has released it.
+    /// True if another node takes the address as soon as this one has released it, or has mounted its volume.
     fn has_next_holder(&self, state: &ClusterState, address: IpAddr) -> bool {
+        let Some(record) = state.addresses().get(address) else { return false };
+        let followed = state.followed_volume(record).and_then(|volume| state.moving_volume(volume));
         let incarnation = self.node.cluster.incarnation();
         let mut others = state.live_eligible_holders().filter(|holder| *holder != incarnation);
-        match state.addresses().get(address).and_then(|record| record.moving_to) {
-            Some(AddressDestination::Node(node)) => others.any(|holder| holder.node == node),
-            Some(AddressDestination::Anywhere) => others.next().is_some(),
-            Some(AddressDestination::Nowhere) | None => false,
+        match (record.moving_to, followed) {
+            (Some(AddressDestination::Nowhere) | None, _) => false,
+            (_, Some(volume)) => state.standbys(volume).next().is_some(),
+            (Some(AddressDestination::Node(node)), None) => {
+                others.any(|holder| holder.node == node)
+            }
+            (Some(AddressDestination::Anywhere), None) => others.next().is_some(),
         }
     }
 

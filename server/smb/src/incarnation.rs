@@ -23,6 +23,8 @@ use crate::transport::SmbListener;
 /// How long sessions may take to end and storage operations to drain. After that, the other nodes
 /// have to detect this node's end themselves.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long moving volumes may take to be unmounted. The service manager kills a process after 30 s.
+const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long the other nodes may take to commit that this one leaves. When a whole cluster is
 /// stopped, there is no other node left for the last ones.
 pub const LEAVE_TIMEOUT: Duration = Duration::from_millis(800);
@@ -62,6 +64,7 @@ impl ServingIncarnation {
     /// Ends the node in order. If everything has drained, other nodes can continue at once with
     /// what it served.
     pub async fn end(&self, member: &raft::ClusterMember) {
+        service::hand_volumes_over(&self.node, HAND_OVER_TIMEOUT).await;
         if self.drain().await {
             leave(member).await;
         } else {

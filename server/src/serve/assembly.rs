@@ -54,7 +54,7 @@ use super::faults::ProcessFaultInjector;
 use super::readmission::StorageReadmission;
 use super::storage::{VolumeError, VolumeManager, VolumeMap};
 use super::systemd::SystemdNotifier;
-use super::{ProcessResources, node_identity, process, watchdog_device};
+use super::{ProcessResources, moving_volumes, node_identity, process, watchdog_device};
 
 /// Why a node has shut down.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -130,7 +130,7 @@ pub async fn run(
         quic,
     };
     if joined.raft_node.is_arbiter() {
-        joined.build_node(VolumeMap::new());
+        joined.build_node(VolumeMap::new(), &storage);
         run_arbiter(&joined.raft_node, shutdown_requested, admin).await?;
         return Ok(ShutdownReason::Requested);
     }
@@ -139,7 +139,7 @@ pub async fn run(
             Ok(Some(volumes)) => volumes,
             ended => return leave_before_serving(&joined.raft_node, ended).await,
         };
-    let node = joined.build_node(volumes);
+    let node = joined.build_node(volumes, &storage);
     node.storage_health.set_remounted_at_restart(storage.evictable_volumes());
     let feeder = joined.start_watchdogs(&node, watchdog_seconds).await?;
     let _keeper = start_domain_keeper(&node, &resources.data_directory);
@@ -268,7 +268,7 @@ impl JoinedProcess<'_> {
     }
 
     /// Builds the node over these volumes, and publishes it to the admin service.
-    fn build_node(&self, volumes: VolumeMap) -> Arc<Node> {
+    fn build_node(&self, volumes: VolumeMap, storage: &StorageReadmission) -> Arc<Node> {
         let clock = self.clock.clone();
         let random = self.random.clone();
         let node =
@@ -276,6 +276,7 @@ impl JoinedProcess<'_> {
         node.descriptors.set_shared_limit(self.descriptor_limits.opens_and_connections);
         let node = Arc::new(node);
         node.storage_health.set_timers(self.config.timers.storage);
+        moving_volumes::start(self.config, &node, &storage.volumes);
         node.audit.set_directory(self.config.data_directory.join(audit::DIRECTORY));
         node.set_host_users(Arc::new(NameService::default()));
         if self.config.allow_faults {
@@ -346,8 +347,10 @@ impl JoinedProcess<'_> {
         let raft_node = &self.raft_node;
         let shared_node = node.clone();
         let lease = raft_node.node_lease().clone();
-        let may_use_storage = move || {
-            lease.is_valid_at(shared_node.clock.boot()) && !shared_node.service.is_withdrawn()
+        let may_use_storage = move |volume| {
+            lease.is_valid_at(shared_node.clock.boot())
+                && !shared_node.service.is_withdrawn()
+                && shared_node.storage_health.serves(volume)
         };
         let stream_collector =
             tokio::spawn(storage.volumes.clone().collect_streams(may_use_storage));

@@ -7,6 +7,7 @@
 mod assembly;
 mod faults;
 mod listen_address;
+mod moving_volumes;
 mod ownership;
 mod process;
 mod readmission;

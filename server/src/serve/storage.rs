@@ -1,16 +1,16 @@
 //! This node's volumes: finds them before the join, verifies their volume id files, and monitors
 //! them.
 //!
-//! A node joins with all of its volumes or not at all, and only votes until then. Unfinished work
+//! A node joins with all of its shared volumes or not at all, and only votes until then. Unfinished work
 //! of a lost node can pass to any live node, where it must not wait for unmounted storage. An
 //! incarnation keeps the mounts with which it started: a new mount needs a new incarnation.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use anyhow::anyhow;
+use anyhow::{anyhow, bail};
 use async_trait::async_trait;
 use holdfast_admin::{AdoptError, VolumesView};
 use holdfast_cluster::command::{Command, VolumeTrouble, VolumeTroubleKind};
@@ -68,14 +68,16 @@ impl<E: Into<anyhow::Error>> From<E> for VolumeError {
 
 /// What happens to a volume id that the replicated state has already.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum ExistingId {
+pub(super) enum ExistingId {
     Keep,
     Replace,
 }
 
 /// Opens, verifies and monitors the configured volumes.
 pub struct VolumeManager {
+    /// Without the moving volumes, which are opened after each grant.
     config: NodeConfig,
+    all_paths: BTreeMap<VolumeId, PathBuf>,
     cluster_id: Guid,
     /// Why volumes are missing.
     troubles: Mutex<BTreeMap<VolumeId, String>>,
@@ -83,16 +85,45 @@ pub struct VolumeManager {
     all_found: OnceSignal,
     /// Volumes that are open.
     opened: Mutex<BTreeMap<VolumeId, LocalVolume>>,
+    /// The last mount of each moving volume, which this table must not keep busy.
+    moving: Mutex<BTreeMap<VolumeId, Weak<LocalVolume>>>,
 }
 
 impl VolumeManager {
     pub fn new(config: &NodeConfig, cluster_id: Guid) -> VolumeManager {
+        let mut shared = config.clone();
+        shared.volumes.retain(|id, _| !config.devices.contains_key(id));
         VolumeManager {
-            config: config.clone(),
+            config: shared,
+            all_paths: config.volumes.clone(),
             cluster_id,
             troubles: Mutex::default(),
             all_found: OnceSignal::default(),
             opened: Mutex::default(),
+            moving: Mutex::default(),
+        }
+    }
+
+    pub fn cluster_id(&self) -> Guid {
+        self.cluster_id
+    }
+
+    /// Opens a moving volume that has just been mounted.
+    pub async fn open_moving(&self, id: VolumeId, path: &Path) -> anyhow::Result<Arc<dyn Vfs>> {
+        let volume = Arc::new(self.open_at(id, path).await?);
+        self.moving.lock().insert(id, Arc::downgrade(&volume));
+        Ok(volume)
+    }
+
+    /// Fails if this node would serve a volume whose owner the log decides.
+    fn ensure_none_moves(&self, cluster: &dyn Cluster) -> anyhow::Result<()> {
+        let state = cluster.state();
+        match self.config.volumes.keys().find(|id| state.moving_volume(**id).is_some()) {
+            Some(VolumeId(id)) => bail!(
+                "volume {id} moves between hosts, but has no [volume.device] in this node's configuration. Add that \
+                 section, or see `holdfast volume forget --help`"
+            ),
+            None => Ok(()),
         }
     }
 
@@ -163,6 +194,7 @@ impl VolumeManager {
         self: &Arc<Self>,
         cluster: &dyn Cluster,
     ) -> Result<VolumeMap, VolumeError> {
+        self.ensure_none_moves(cluster)?;
         let is_new = |id: &VolumeId| !self.opened.lock().contains_key(id);
         if self.config.volumes.keys().any(is_new)
             && !records_volume_ids(cluster)
@@ -204,6 +236,9 @@ impl VolumeManager {
             // the volumes that it serves.
             let all_verified = verified.len() == self.config.volumes.len();
             sleep(if all_verified { VOLUME_CHECK_INTERVAL } else { STATE_POLL_INTERVAL }).await;
+            if let Err(error) = self.ensure_none_moves(cluster) {
+                return VolumeError::Failed(error);
+            }
             for id in self.config.volumes.keys() {
                 let is_due = check_count.is_multiple_of(CHECKS_PER_READ);
                 if is_due && self.is_mount_dead(*id, ProbeDepth::Read).await {
@@ -235,17 +270,19 @@ impl VolumeManager {
     }
 
     /// Periodically removes the streams of files that were deleted on a host. Never returns.
-    /// `may_use_storage` is true while the node may access the storage.
+    /// `may_use_storage` is true while the node may access a volume.
     pub async fn collect_streams(
         self: Arc<Self>,
-        may_use_storage: impl Fn() -> bool + Send + Sync,
+        may_use_storage: impl Fn(VolumeId) -> bool + Send + Sync,
     ) {
         loop {
             sleep(STREAM_COLLECTION_POLL_INTERVAL).await;
-            let opened: Vec<_> = self.opened.lock().values().cloned().collect();
+            let mut opened: Vec<_> = self.opened.lock().values().cloned().map(Arc::new).collect();
+            opened.extend(self.moving.lock().values().filter_map(Weak::upgrade));
             for volume in opened {
                 let id = volume.volume().0;
-                match volume.collect_streams(STREAM_COLLECTION_INTERVAL, &may_use_storage).await {
+                let should_continue = || may_use_storage(VolumeId(id));
+                match volume.collect_streams(STREAM_COLLECTION_INTERVAL, should_continue).await {
                     Ok(0) => {}
                     Ok(files) => {
                         info!(volume = id, files, "removed the streams of files that are gone")
@@ -283,7 +320,7 @@ impl VolumeManager {
             let own_file = found.as_ref().filter(is_ours);
             match (recorded_id, own_file) {
                 (_, Some(id_file)) if id_file.adopted => {
-                    self.record_volume_id(cluster, id_file, ExistingId::Replace).await?;
+                    record_volume_id(cluster, id_file, ExistingId::Replace).await?;
                     let mut id_file = id_file.clone();
                     let path = path.clone();
                     id_file.adopted = false;
@@ -298,7 +335,7 @@ impl VolumeManager {
                     self.wait_for_peer_id_file(cluster, id, path).await;
                 }
                 (None, Some(id_file)) => {
-                    self.record_volume_id(cluster, id_file, ExistingId::Keep).await?
+                    record_volume_id(cluster, id_file, ExistingId::Keep).await?
                 }
                 (None, None) if found.is_none() => {
                     let create_root = path.clone();
@@ -346,26 +383,6 @@ impl VolumeManager {
         };
         // After the timeout, this node creates the id file.
         let _ = timeout(PEER_ID_FILE_TIMEOUT, recorded).await;
-    }
-
-    /// Submits the id in a volume id file to the log, and retries until the outcome is known.
-    async fn record_volume_id(
-        &self,
-        cluster: &dyn Cluster,
-        id_file: &VolumeIdFile,
-        existing: ExistingId,
-    ) -> Result<(), VolumeError> {
-        let volume = id_file.volume;
-        let guid = id_file.random_id;
-        let replace = existing == ExistingId::Replace;
-        loop {
-            match cluster.submit(Command::RecordVolumeGuid { volume, guid, replace }).await {
-                // If another node was faster, its id in the state is authoritative.
-                Ok(Outcome::Done | Outcome::Refused(CommandRefusal::Exists)) => return Ok(()),
-                Err(SubmitError::Unknown) => sleep(VOLUME_CHECK_INTERVAL).await,
-                other => Err(anyhow!("the cluster did not record the volume's id: {other:?}"))?,
-            }
-        }
     }
 
     /// Refuses a volume that was opened before it had an id file, if it identifies files in another
@@ -468,7 +485,7 @@ impl VolumesView for VolumeManager {
     }
 
     fn paths(&self) -> BTreeMap<VolumeId, PathBuf> {
-        self.config.volumes.clone()
+        self.all_paths.clone()
     }
 
     async fn adopt(&self, id: VolumeId, has_other_storage: bool) -> Result<(), AdoptError> {
@@ -486,6 +503,25 @@ impl VolumesView for VolumeManager {
     }
 }
 
+/// Submits the id in a volume id file to the log, and retries until the outcome is known.
+pub(super) async fn record_volume_id(
+    cluster: &dyn Cluster,
+    id_file: &VolumeIdFile,
+    existing: ExistingId,
+) -> anyhow::Result<()> {
+    let volume = id_file.volume;
+    let guid = id_file.random_id;
+    let replace = existing == ExistingId::Replace;
+    loop {
+        match cluster.submit(Command::RecordVolumeGuid { volume, guid, replace }).await {
+            // If another node was faster, its id in the state is authoritative.
+            Ok(Outcome::Done | Outcome::Refused(CommandRefusal::Exists)) => return Ok(()),
+            Err(SubmitError::Unknown) => sleep(VOLUME_CHECK_INTERVAL).await,
+            other => bail!("the cluster did not record the volume's id: {other:?}"),
+        }
+    }
+}
+
 fn records_volume_ids(cluster: &dyn Cluster) -> bool {
     cluster.state().version() >= VOLUME_IDS
 }
@@ -500,7 +536,7 @@ fn all_support_volume_ids(cluster: &dyn Cluster) -> bool {
     })
 }
 
-fn random_id() -> Guid {
+pub(super) fn random_id() -> Guid {
     let mut id = Guid::ZERO;
     HostRandom.fill(&mut id.0);
     id
@@ -515,7 +551,7 @@ fn mount_id(path: &Path) -> Option<u64> {
 
 /// Runs a blocking call on another thread. If the storage hangs, the node can still report its
 /// status and exit.
-async fn run_blocking<T: Send + 'static, E: Into<anyhow::Error> + Send + 'static>(
+pub(super) async fn run_blocking<T: Send + 'static, E: Into<anyhow::Error> + Send + 'static>(
     work: impl FnOnce() -> Result<T, E> + Send + 'static,
 ) -> anyhow::Result<T> {
     tokio::task::spawn_blocking(work).await?.map_err(Into::into)

@@ -9,15 +9,17 @@ use holdfast_cli::confirmation::ask;
 use holdfast_cluster::peer_address::{DnsName, PeerHost};
 use holdfast_host::cluster_identity::{DEFAULT_NAME, new_cluster_id};
 use holdfast_host::config::NODES_MAX;
+use holdfast_host::data_directory::DataDirectory;
 use holdfast_host::mounts::MountTable;
 use holdfast_host::own_address::{is_address_of_this_host, source_address_towards};
 use holdfast_host::random::HostRandom;
 use serde::{Deserialize, Serialize};
 
-use super::fence_choice::FenceOptions;
-use super::plan::{ClusterPlan, PlannedHost, host_name};
+use super::fence_choice::{FenceChoice, FenceOptions};
+use super::plan::{ClusterPlan, DATA_DIRECTORY, PlannedHost, host_name};
 use super::storage::{self, DEFAULT_VOLUME, StorageKind};
 use crate::cluster::parse_cluster_name;
+use crate::node_account::NodeAccount;
 
 const DEFAULT_AUTHORITY: &str = "/root/authority";
 /// With fewer nodes, the loss of one ends the quorum.
@@ -35,7 +37,7 @@ pub struct SetupChoices {
     /// host's name if they have names and it resolves to that address]
     #[arg(long, value_name = "HOST")]
     address: Option<PeerHost>,
-    /// Where every host mounts the shared storage [default: /srv/holdfast]
+    /// Where every host mounts the shared storage, or Holdfast a moving volume [default: /srv/holdfast]
     #[arg(long, value_name = "DIR", value_parser = parse_absolute_path)]
     volume: Option<String>,
     /// Name of the cluster for clients, such as FILES or files.example.org. It cannot be changed [default: HOLDFAST]
@@ -67,11 +69,12 @@ impl SetupChoices {
     pub fn complete(&self) -> anyhow::Result<ClusterPlan> {
         let other_hosts = self.other_hosts()?;
         let first_host = self.first_host(&other_hosts)?;
-        let volume = self.volume()?;
         let hosts = [&first_host].into_iter().chain(&other_hosts);
         let storage_hosts =
             hosts.filter(|host| !host.is_arbiter).map(|host| host.address.clone()).collect();
-        let fence = self.fence.choose(&StorageKind::at(Path::new(&volume))?, storage_hosts)?;
+        let (volume, fence) = self.volume_and_fence(storage_hosts)?;
+        let account = NodeAccount::of(&DataDirectory::at(DATA_DIRECTORY));
+        let owner_ids = fence.is_device().then(|| (account.user_id(), account.group_id()));
         Ok(ClusterPlan {
             id: new_cluster_id(&HostRandom).0,
             name: self.name()?,
@@ -79,8 +82,29 @@ impl SetupChoices {
             other_hosts,
             volume,
             fence,
+            owner_ids,
             interface: self.interface.clone(),
         })
+    }
+
+    fn volume_and_fence(
+        &self,
+        storage_hosts: Vec<PeerHost>,
+    ) -> anyhow::Result<(String, FenceChoice)> {
+        match self.fence.device() {
+            Some(FenceChoice::Drbd(_)) if storage_hosts.len() != 2 => {
+                bail!("DRBD has two copies: name one --peer, and an --arbiter")
+            }
+            Some(device) => {
+                Ok((self.volume.as_deref().unwrap_or(DEFAULT_VOLUME).to_owned(), device))
+            }
+            None => {
+                let volume = self.volume()?;
+                let fence =
+                    self.fence.choose(&StorageKind::at(Path::new(&volume))?, storage_hosts)?;
+                Ok((volume, fence))
+            }
+        }
     }
 
     fn other_hosts(&self) -> anyhow::Result<Vec<PlannedHost>> {
@@ -128,7 +152,7 @@ impl SetupChoices {
         match ask("Where is the shared storage mounted", found.as_deref())? {
             Some(answer) => parse_absolute_path(&answer),
             None => bail!(
-                "nothing is mounted at {DEFAULT_VOLUME}: mount the shared storage there, or pass --volume"
+                "nothing is mounted at {DEFAULT_VOLUME}: mount the shared storage there, or pass --volume, --drbd or --shared-disk"
             ),
         }
     }

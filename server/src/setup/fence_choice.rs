@@ -20,6 +20,12 @@ const FENCE_OPTIONS: &str =
 #[derive(Args, Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[command(next_help_heading = "Fence")]
 pub struct FenceOptions {
+    /// Move the volume between two hosts on this DRBD resource, which is its own fence
+    #[arg(long, value_name = "RESOURCE", group = "fence")]
+    drbd: Option<String>,
+    /// Move the volume between the hosts on this disk, whose persistent reservations are the fence
+    #[arg(long, value_name = "DEVICE", group = "fence")]
+    shared_disk: Option<String>,
     /// Evict lost nodes from this CephFS file system [default for a volume on CephFS]
     #[arg(long, value_name = "FILE_SYSTEM", group = "fence")]
     fence_cephfs: Option<String>,
@@ -54,6 +60,8 @@ pub struct AgentSetting {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FenceChoice {
+    Drbd(String),
+    SharedDisk(String),
     CephFs(String),
     Agent {
         name: String,
@@ -78,6 +86,14 @@ fn parse_agent_setting(text: &str) -> anyhow::Result<AgentSetting> {
 }
 
 impl FenceOptions {
+    /// The device of a moving volume, if the options name one.
+    pub fn device(&self) -> Option<FenceChoice> {
+        self.drbd
+            .clone()
+            .map(FenceChoice::Drbd)
+            .or(self.shared_disk.clone().map(FenceChoice::SharedDisk))
+    }
+
     /// The fence that the options name, or that the storage has built in, or else that the administrator enters. `hosts` are
     /// those of the nodes with storage.
     pub fn choose(
@@ -141,8 +157,20 @@ fn ask_for_fence(storage: &StorageKind) -> anyhow::Result<FenceChoice> {
 }
 
 impl FenceChoice {
+    /// True if one host mounts the volume at a time.
+    pub fn is_device(&self) -> bool {
+        matches!(self, FenceChoice::Drbd(_) | FenceChoice::SharedDisk(_))
+    }
+
+    /// Must follow the section of the volume.
     pub fn to_toml(&self) -> String {
         match self {
+            FenceChoice::Drbd(resource) => {
+                format!("\n[volume.device]\ntype = \"drbd\"\nresource = {}\n", quoted(resource))
+            }
+            FenceChoice::SharedDisk(path) => {
+                format!("\n[volume.device]\ntype = \"reservation\"\npath = {}\n", quoted(path))
+            }
             FenceChoice::CephFs(name) => {
                 format!("\n[fence.cephfs]\nfile_system = {}\n", quoted(name))
             }
@@ -185,6 +213,8 @@ fn inline_table(name: &str, settings: &[AgentSetting], host: Option<&PeerHost>) 
 impl fmt::Display for FenceChoice {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            FenceChoice::Drbd(resource) => write!(f, "built in: the DRBD resource {resource}"),
+            FenceChoice::SharedDisk(path) => write!(f, "built in: a reservation of {path}"),
             FenceChoice::CephFs(name) => {
                 write!(f, "built in: evicts lost nodes from the CephFS \"{name}\"")
             }

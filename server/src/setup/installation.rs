@@ -30,7 +30,7 @@ use super::record::{NodeOrigin, SetupLock, SetupRecord};
 use super::service::{MOUNT_ORDER_FILE, needs_mount_order};
 use super::storage::StorageKind;
 use crate::cluster::make_certificate_directory;
-use crate::config::check_fence;
+use crate::config::{check_devices, check_fence};
 use crate::node_account::{FULL_DIRECTORY_ACCESS, NodeAccount, is_denied};
 
 /// The example that the package copies to [`DEFAULT_CONFIG_FILE`].
@@ -83,14 +83,14 @@ pub struct Installation<'r> {
     config_text: String,
     config: NodeConfig,
     account: NodeAccount,
-    /// None for an arbiter.
+    /// None for an arbiter, and for a moving volume.
     storage: Option<StorageKind>,
     /// The node's user cannot write to the root of the volume yet.
     needs_volume_owner: bool,
 }
 
 impl Installation<'_> {
-    /// Checks the host. Changes nothing.
+    /// Checks the host. Changes nothing, except that it creates the mount point of a moving volume.
     pub fn prepare(record: &SetupRecord) -> anyhow::Result<Installation<'_>> {
         let plan = &record.plan;
         let host = record.host()?;
@@ -103,8 +103,9 @@ impl Installation<'_> {
         let config = parse_planned(&config_text)?;
         ensure_configuration_is_replaceable(Some(&config_text))?;
         let account = NodeAccount::of(&DataDirectory::at(DATA_DIRECTORY));
-        let storage =
-            (!host.is_arbiter).then(|| StorageKind::at(plan.volume_path())).transpose()?;
+        let storage = (!host.is_arbiter && !plan.fence.is_device())
+            .then(|| StorageKind::at(plan.volume_path()))
+            .transpose()?;
         let needs_volume_owner = storage.is_some()
             && account.run(|| Ok(is_denied(plan.volume_path(), FULL_DIRECTORY_ACCESS)))?;
         let installation =
@@ -112,6 +113,7 @@ impl Installation<'_> {
         installation.check_volume()?;
         installation.check_authority()?;
         let checked = installation.account.run(|| check_fence(&installation.config));
+        let checked = checked.and_then(|()| installation.check_device());
         checked.map_err(|error| {
             anyhow!("{error}\nFix that on this host, and run this command again.")
         })?;
@@ -128,10 +130,14 @@ impl Installation<'_> {
 
     /// The first node takes only a volume of no cluster. The others must find the one that it has taken.
     fn check_volume(&self) -> CommandResult {
-        if self.storage.is_none() {
-            return Ok(());
-        }
         let plan = &self.record.plan;
+        if self.storage.is_none() {
+            let own_ids = (self.account.user_id(), self.account.group_id());
+            return match plan.owner_ids.filter(|_| !self.config.is_arbiter()) {
+                Some(ids) if ids != own_ids => Err(self.user_ids_error(ids)),
+                _ => Ok(()),
+            };
+        }
         let volume = &plan.volume;
         let read =
             || VolumeIdFile::read(plan.volume_path()).map_err(|error| anyhow!("{volume}: {error}"));
@@ -151,23 +157,33 @@ impl Installation<'_> {
         }
     }
 
-    /// The package chooses the ids of its user on each host anew, and the volume has those of the first host.
+    fn check_device(&self) -> CommandResult {
+        let mount_point = self.record.plan.volume_path();
+        if !self.config.devices.is_empty() {
+            fs::create_dir_all(mount_point).map_err(|error| with_path(mount_point, &error))?;
+        }
+        check_devices(&self.config)
+    }
+
     fn check_user_ids(&self) -> CommandResult {
-        let plan = &self.record.plan;
-        let staging = plan.volume_path().join(STAGING_DIRECTORY);
+        let staging = self.record.plan.volume_path().join(STAGING_DIRECTORY);
         if !self.account.run(|| Ok(is_denied(&staging, FULL_DIRECTORY_ACCESS)))? {
             return Ok(());
         }
         let owner = fs::metadata(&staging).map_err(|error| with_path(&staging, &error))?;
-        bail!(
+        Err(self.user_ids_error((owner.uid(), owner.gid())))
+    }
+
+    /// The package chooses the ids of its user on each host anew, and the volume has those of the first host.
+    fn user_ids_error(&self, (user, group): (u32, u32)) -> anyhow::Error {
+        let plan = &self.record.plan;
+        anyhow!(
             "the user {account} cannot write to {}, because it has other ids than on {}. If those are free here, run \
              the following, and then this command again:\n  \
-             groupmod --gid {} {account} && usermod --uid {} {account}\n  \
+             groupmod --gid {group} {account} && usermod --uid {user} {account}\n  \
              chown -R {account}: {DATA_DIRECTORY} {CERTIFICATE_DIRECTORY}",
             plan.volume,
             plan.first_host.address,
-            owner.gid(),
-            owner.uid(),
             account = self.account
         )
     }
@@ -192,12 +208,15 @@ impl Installation<'_> {
             let place = if host.node == self.record.node { " (this host)" } else { "" };
             text += &format!("  node {}     {}{role}{place}\n", host.node, host.address);
         }
-        if let (Some(storage), Some(interface)) = (&self.storage, &self.config.address_interface) {
-            let caution = match storage {
-                StorageKind::Local(_) => ", which hosts with separate kernels cannot share",
-                _ => "",
+        if let Some(interface) = &self.config.address_interface {
+            let storage = match &self.storage {
+                Some(local @ StorageKind::Local(_)) => {
+                    format!("{local}, which hosts with separate kernels cannot share")
+                }
+                Some(shared) => shared.to_string(),
+                None => "mounted by one host at a time".to_owned(),
             };
-            text += &format!("  storage    {} ({storage}{caution})\n", printable(&plan.volume));
+            text += &format!("  storage    {} ({storage})\n", printable(&plan.volume));
             text += &format!("  fence      {}\n", printable(&plan.fence.to_string()));
             text += &format!("  addresses  floating addresses on {}\n", printable(interface));
         }
@@ -225,7 +244,8 @@ impl Installation<'_> {
 
     /// The record must have been saved, so that a repetition uses the same cluster id.
     pub fn carry_out(self, lock: &SetupLock) -> CommandResult {
-        if self.authority().is_some() {
+        // The first owner of a moving volume marks it.
+        if self.authority().is_some() && self.storage.is_some() {
             self.claim_volume(lock)?;
         }
         let file = Path::new(DEFAULT_CONFIG_FILE);

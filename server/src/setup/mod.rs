@@ -30,7 +30,7 @@ use choices::SetupChoices;
 use record::{NodeOrigin, SetupLock, SetupRecord};
 
 pub const SETUP_HELP: &str = "Create a cluster, with this host as its first node.\n\n\
-    Run this as root, after the package is installed and the storage is mounted. The command asks for what it cannot \
+    Run this as root, after the package is installed and shared storage is mounted. The command asks for what it cannot \
     find out, shows what it will do, writes the configuration, creates the CA and the data directory, gives the volume \
     to the node's user, starts the service and runs `holdfast doctor`. It then prints a `holdfast join` command for \
     each other host.\n\n\
@@ -39,7 +39,9 @@ pub const SETUP_HELP: &str = "Create a cluster, with this host as its first node
     needs --yes.\n\n\
     The exit status is 1 if the node was not set up, or if a test of `holdfast doctor` has failed.";
 
-pub const SETUP_EXAMPLES: &str = "Three hosts on CephFS, which is mounted at /srv/holdfast:\n  \
+pub const SETUP_EXAMPLES: &str = "Two servers with DRBD, prepared as in docs/drbd.md, and an arbiter:\n  \
+    holdfast setup --peer 192.0.2.2 --arbiter 192.0.2.3 --drbd r0\n\n\
+    Three hosts on CephFS, which is mounted at /srv/holdfast:\n  \
     holdfast setup --peer 192.0.2.2 --peer 192.0.2.3\n\n\
     Two hosts and an arbiter, with power switches:\n  \
     holdfast setup --peer 192.0.2.2 --arbiter 192.0.2.3 --fence-agent fence_redfish \\\n    \
@@ -47,7 +49,7 @@ pub const SETUP_EXAMPLES: &str = "Three hosts on CephFS, which is mounted at /sr
     --agent-parameter ip@192.0.2.1=bmc1.example.org --agent-parameter ip@192.0.2.2=bmc2.example.org";
 
 pub const JOIN_HELP: &str = "Make this host a node of the cluster that `holdfast setup` has created.\n\n\
-    Run this as root, after the package is installed and the storage is mounted. The token fetches the node's settings \
+    Run this as root, after the package is installed and shared storage is mounted. The token fetches the node's settings \
     and certificate from the first host. It works once, within a day, and only on the host for which it was made. The \
     command shows what it will do, writes the configuration, starts the service and runs `holdfast doctor`.\n\n\
     Run it again to continue after an interruption. To add a host to a cluster later, see \

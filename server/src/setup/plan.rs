@@ -50,6 +50,9 @@ pub struct ClusterPlan {
     pub other_hosts: Vec<PlannedHost>,
     pub volume: String,
     pub fence: FenceChoice,
+    /// With a moving volume: the user and group ids of the first host's node, which will own the files.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owner_ids: Option<(u32, u32)>,
     /// The interface for floating addresses. None: on each host, that of its own address.
     pub interface: Option<String>,
 }
@@ -129,6 +132,7 @@ pub mod tests {
             other_hosts: vec![host(2), host(3)],
             volume: "/srv/\"odd\"\n[testing]".to_owned(),
             fence,
+            owner_ids: None,
             interface: None,
         }
     }
@@ -136,6 +140,16 @@ pub mod tests {
     pub fn parsed_configuration(plan: &ClusterPlan, host: &PlannedHost) -> NodeConfig {
         let facts = HostFacts { host_name: "files\"1".to_owned(), interface: "eth0".to_owned() };
         NodeConfig::parse(Path::new("/etc/n.toml"), &plan.configuration(host, &facts)).unwrap()
+    }
+
+    #[test]
+    fn a_device_makes_the_volume_a_moving_one() {
+        for fence in
+            [FenceChoice::Drbd("r0".to_owned()), FenceChoice::SharedDisk("/dev/sdb".to_owned())]
+        {
+            let plan = example_plan(fence);
+            assert!(parsed_configuration(&plan, &plan.first_host).devices.contains_key(&VOLUME));
+        }
     }
 
     #[test]

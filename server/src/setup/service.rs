@@ -7,6 +7,7 @@ use std::process::{Command, Stdio};
 use anyhow::{anyhow, bail};
 use futures::future::join_all;
 use holdfast_admin::health::{self, HealthState};
+use holdfast_admin::moving_volumes::state;
 use holdfast_admin::{AdminClient, AdminError, pb};
 use holdfast_cli::CommandResult;
 use holdfast_cluster::clock::HostClock;
@@ -70,8 +71,11 @@ fn order_after_mounts(config: &NodeConfig) -> CommandResult {
     let mut units = String::new();
     for volume in volumes_unknown_to_unit(config) {
         let path = volume.canonicalize().map_err(|error| with_path(volume, &error))?;
-        let Some(mount) = mounted.entry_containing(&path) else { continue };
-        let mount_point = mount.mount_point.to_string_lossy();
+        let mount_point = match mounted.entry_containing(&path) {
+            _ if !config.devices.is_empty() => path.to_string_lossy(),
+            Some(mount) => mount.mount_point.to_string_lossy(),
+            None => continue,
+        };
         units += &format!(
             "After={}",
             run_program("systemd-escape", &["--path", "--suffix=mount", &mount_point])?
@@ -115,7 +119,7 @@ pub async fn wait_for_node(
         join_all(others.map(async |host| (!listens(host).await).then(|| host.clone()))).await;
     let absent: Vec<PlannedHost> = absent.into_iter().flatten().collect();
     if absent.is_empty() {
-        wait_until_settled(&directory).await;
+        wait_until_settled(config, &directory).await;
     }
     Ok(absent)
 }
@@ -143,7 +147,7 @@ async fn wait_until_running(
     }
 }
 
-async fn wait_until_settled(directory: &DataDirectory) {
+async fn wait_until_settled(config: &NodeConfig, directory: &DataDirectory) {
     let mut progress = ProgressPoller::start(SETTLE_TIMEOUT_SECONDS);
     while !progress.has_timed_out() {
         let obstacle = match read_status(directory).await {
@@ -151,9 +155,15 @@ async fn wait_until_settled(directory: &DataDirectory) {
                 let verdict = health::assess(&status, HostClock.wall());
                 let is_ready =
                     |node: &pb::Node| !health::is_absent(node) && node.volume_troubles.is_empty();
+                let is_settled = |volume: &pb::MovingVolume| {
+                    volume.state == state::FAILED
+                        || volume.state == state::SERVED && volume.problem.is_empty()
+                };
                 if verdict.state != HealthState::Down
                     && !status.nodes.is_empty()
                     && status.nodes.iter().all(is_ready)
+                    && status.moving_volumes.len() >= config.devices.len()
+                    && status.moving_volumes.iter().all(is_settled)
                 {
                     return;
                 }

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use super::expiry::GrantedLeases;
 use super::fence_requests::{FenceRequests, VoterSummary};
 use super::progress::ApplyRequirement;
-use super::timing::{RENEWAL_INTERVAL, SUSPECT_AFTER};
+use super::timing::{OWNER_RESTART_GRACE, RENEWAL_INTERVAL, SUSPECT_AFTER};
 use crate::command::{Command, NodeIncarnation};
 use crate::handle::NODE_LEASE_LENGTH;
 use crate::outcome::Outcome;
@@ -46,6 +46,8 @@ pub struct LeaseGrantor {
     term_state: Mutex<GrantorState>,
     /// Until when no node is suspected for missed renewals, and no report counts. It outlasts terms.
     grace_until: Mutex<Duration>,
+    /// For each node, an incarnation whose process has ended, and until when its successor is awaited. It outlasts terms.
+    expected_restarts: Mutex<BTreeMap<NodeId, (NodeIncarnation, Duration)>>,
 }
 
 #[derive(Default)]
@@ -79,6 +81,7 @@ impl LeaseGrantor {
             granted_leases,
             term_state: Mutex::default(),
             grace_until: Mutex::default(),
+            expected_restarts: Mutex::default(),
         })
     }
 
@@ -217,8 +220,20 @@ impl LeaseGrantor {
         let mut term_state = self.term_state.lock();
         let suspect_at =
             *term_state.suspect_at.entry(incarnation).or_insert(now + NODE_LEASE_LENGTH);
+        let expected = self.expected_restarts.lock().get(&incarnation.node).copied();
+        let is_restarting =
+            expected.is_some_and(|(ended, until)| ended == incarnation && now < until);
         term_state.fence_requests.is_accepted(incarnation)
-            || suspect_at.max(*self.grace_until.lock()) <= now
+            || !is_restarting && suspect_at.max(*self.grace_until.lock()) <= now
+    }
+
+    /// Postpones the suspicion of an incarnation whose process has ended, but only once.
+    pub fn expect_restart(&self, incarnation: NodeIncarnation) {
+        let mut expected = self.expected_restarts.lock();
+        if expected.get(&incarnation.node).is_none_or(|(ended, _)| *ended != incarnation) {
+            expected
+                .insert(incarnation.node, (incarnation, self.clock.boot() + OWNER_RESTART_GRACE));
+        }
     }
 
     /// Records that this node leads no quorum at `now`. If its own lease has ended, too, the whole network may be down.

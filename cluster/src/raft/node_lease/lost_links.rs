@@ -1,6 +1,6 @@
 //! What a node does when its stream to another node breaks.
 //!
-//! A leader expects that node's next renewal soon. A follower checks whether its leader is gone, and then starts an election
+//! A leader expects that node's next renewal soon, or its restart if it owns a moving volume. A follower checks whether its leader is gone, and then starts an election
 //! without waiting for a timeout. A wrong guess is safe: node leases and reads rest on a read index. It causes no election
 //! either, because a pre-vote succeeds only if a majority has given the leader up.
 
@@ -49,6 +49,14 @@ impl LostLinkWatcher {
                 .filter(|(incarnation, _)| incarnation.node == NodeId(peer))
             {
                 watcher.grantor.require_renewal_within(incarnation, RENEWAL_INTERVAL * 2);
+                if state.moving_volumes().any(|volume| volume.phase_of(incarnation).is_some()) {
+                    let watcher = Arc::clone(&watcher);
+                    task::spawn(async move {
+                        if watcher.is_refused_by(peer).await {
+                            watcher.grantor.expect_restart(incarnation);
+                        }
+                    });
+                }
             }
             let vote = watcher.submitter.raft.metrics().borrow_watched().vote;
             if vote.committed
@@ -68,12 +76,17 @@ impl LostLinkWatcher {
         }
     }
 
+    /// True if the peer's host runs, and its process does not.
+    async fn is_refused_by(&self, peer: u64) -> bool {
+        let Some(link) = self.submitter.links.get(peer) else { return false };
+        matches!(timeout(REFUSAL_TIMEOUT, link.probe()).await, Ok(Err(_)))
+    }
+
     async fn replace_leader_if_gone(&self, vote: Vote) -> Result<(), Fatal<TypeConfig>> {
-        let CommandSubmitter { raft, links, replica, node, .. } = &*self.submitter;
+        let CommandSubmitter { raft, replica, node, .. } = &*self.submitter;
         let leader = vote.leader_id.voted_for;
-        let Some(link) = links.get(leader) else { return Ok(()) };
         // A device in the network can reset the streams of all followers at once, and they would be a majority.
-        let is_refused = matches!(timeout(REFUSAL_TIMEOUT, link.probe()).await, Ok(Err(_)));
+        let is_refused = self.is_refused_by(leader).await;
         if !planted::assume(PlantedBug::LiveLeaderGivenUp, is_refused) {
             return Ok(());
         }

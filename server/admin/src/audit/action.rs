@@ -3,7 +3,7 @@
 use std::fmt::Display;
 use std::time::Duration;
 
-use holdfast_cluster::command::{Command, DomainSettings, ShareEntry, UserSettings};
+use holdfast_cluster::command::{Command, DomainSettings, ShareEntry, UserSettings, VolumeStep};
 use holdfast_cluster::state::ClusterState;
 use holdfast_host::audit::{AuditEvent, AuditKind, AuditRecord};
 use holdfast_node::Node;
@@ -184,9 +184,14 @@ impl AdminAction {
                 action.change(format!("read_only = {}", token.read_only))
             }
             Command::RemoveConsoleToken { .. }
+            | Command::ChangeVolume { step: VolumeStep::Forget, .. }
             | Command::AddAddress { .. }
             | Command::RemoveAddress { .. } => action,
-            Command::MoveAddress { to, .. } => action.target(format!("node {}", to.0)),
+            Command::MoveAddress { to, .. }
+            | Command::ChangeVolume {
+                step: VolumeStep::Move { to } | VolumeStep::Force { node: to },
+                ..
+            } => action.target(format!("node {}", to.0)),
             Command::SpreadAddresses => action.change("spread addresses"),
             // The `Debug` form of a command shows no secrets.
             other => action.change(format!("{other:?}")),

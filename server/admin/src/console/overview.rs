@@ -103,10 +103,16 @@ fn volume_rows(status: &pb::StatusReply, state: &ClusterState) -> Vec<TableRow> 
     for unfit in &status.unfit_volumes {
         report(unfit.volume, format!("not continuously available: {}", unfit.why));
     }
+    for moving in &status.moving_volumes {
+        let problem = Some(printable(&moving.problem)).filter(|problem| !problem.is_empty());
+        problems.entry(moving.volume).or_default().extend(problem);
+    }
     let row = |(volume, problems): (u64, Vec<String>)| {
+        let moving = status.moving_volumes.iter().find(|moving| moving.volume == volume);
         let shares = state.shares().filter(|share| share.settings.volume.0 == volume).count();
         let health = if problems.is_empty() { "healthy" } else { "degraded" };
-        let cells = vec![format!("Volume {volume}"), health.to_owned(), shares.to_string()];
+        let health = moving.map_or_else(|| health.to_owned(), pb::MovingVolume::summary);
+        let cells = vec![format!("Volume {volume}"), health, shares.to_string()];
         TableRow { id: volume.to_string(), cells, problems, action: None }
     };
     problems.into_iter().map(row).collect()

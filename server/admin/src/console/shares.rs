@@ -25,12 +25,16 @@ pub(super) async fn list(node: &Node, query: &TableQuery) -> Value {
         // The page is polled, and each call to storage that hangs would keep a thread.
         let troubles = node.storage_health.troubles(node.clock.boot());
         let is_troubled = troubles.iter().any(|trouble| trouble.volume == share.volume);
+        if state.moving_volume(share.volume).is_some() && node.volume(share.volume).is_none() {
+            rows.push(row(share, None));
+            continue;
+        }
         let space = if is_troubled || Instant::now() >= deadline {
             Err(VfsError::Unavailable)
         } else {
             timeout_at(deadline, measure(node, share)).await.unwrap_or(Err(VfsError::Unavailable))
         };
-        rows.push(row(share, space));
+        rows.push(row(share, Some(space)));
     }
     query.page_json(rows, found.len())
 }
@@ -46,7 +50,8 @@ async fn measure(node: &Node, share: &ShareSettings) -> Result<VolumeStatistics,
     Ok(sizes.within_limit(limit, used))
 }
 
-fn row(share: &ShareSettings, space: Result<VolumeStatistics, VfsError>) -> TableRow {
+/// `space` is `None` if another host has the volume.
+fn row(share: &ShareSettings, space: Option<Result<VolumeStatistics, VfsError>>) -> TableRow {
     let mut cells = vec![
         share.name.clone(),
         format!("volume {}, /{}", share.volume.0, share.path.trim_matches('/')),
@@ -54,8 +59,9 @@ fn row(share: &ShareSettings, space: Result<VolumeStatistics, VfsError>) -> Tabl
     ];
     let mut problems = Vec::new();
     match space {
-        Ok(sizes) => cells.extend([sizes.available, sizes.total].map(format_bytes)),
-        Err(error) => {
+        None => cells.extend([String::new(), String::new()]),
+        Some(Ok(sizes)) => cells.extend([sizes.available, sizes.total].map(format_bytes)),
+        Some(Err(error)) => {
             cells.extend([String::new(), String::new()]);
             problems.push(format!("its free space is unknown: {error}"));
         }

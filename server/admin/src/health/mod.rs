@@ -59,7 +59,11 @@ pub fn assess(status: &pb::StatusReply, now: Duration) -> Health {
 }
 
 fn good_health(status: &pb::StatusReply) -> Health {
-    let activity = if status.arbiter { "votes" } else { "serves clients" };
+    let activity = match status {
+        pb::StatusReply { arbiter: true, .. } => "votes",
+        pb::StatusReply { standby: true, .. } => "is a standby",
+        _ => "serves clients",
+    };
     let finding = format!("node {} {activity}, and no trouble is known", status.node);
     let headline = "All nodes are healthy.".to_owned();
     Health { state: HealthState::Good, findings: vec![finding], headline }
@@ -92,7 +96,7 @@ pub fn has_quorum(status: &pb::StatusReply) -> bool {
         return status.leader != 0 && voters.reached >= voters.quorum();
     }
     // A node that serves holds its lease, which outlasts an election.
-    status.unreached.is_empty() && (status.leader != 0 || status.serving)
+    status.unreached.is_empty() && (status.leader != 0 || status.serving || status.standby)
 }
 
 /// Names the missing quorum. None if there is one, or if the node first waits for something else.

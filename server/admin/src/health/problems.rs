@@ -45,7 +45,8 @@ pub(super) fn outage(status: &pb::StatusReply) -> Option<Problem> {
     if let Some(problem) = startup_obstacle(status).or_else(|| missing_quorum(status)) {
         return Some(problem);
     }
-    if status.serving || status.arbiter {
+    let has_served_volume = status.moving_volumes.iter().any(|volume| !volume.is_down());
+    if status.serving || status.arbiter || status.standby && has_served_volume {
         return None;
     }
     Some(if status.withdrawn {
@@ -134,6 +135,7 @@ pub(super) fn warnings(status: &pb::StatusReply, now: Duration) -> Vec<Problem> 
     let mut problems = local_warnings(status, now);
     let troubled = volume_troubles(status);
     problems.extend(troubled.map(|(node, trouble)| troubled_volume(status, node, trouble)));
+    problems.extend(status.moving_volumes.iter().filter_map(moving_volume));
     problems.extend(status.unfit_volumes.iter().map(unfit_volume));
     let others = status.nodes.iter().filter(|node| node.id != status.node);
     problems.extend(others.filter_map(node_out_of_service));
@@ -242,6 +244,19 @@ fn troubled_volume(
             with_full_stop(&trouble.why)
         ),
     }
+}
+
+fn moving_volume(volume: &pb::MovingVolume) -> Option<Problem> {
+    let (urgency, state) = match volume.is_down() {
+        true => (Urgency::LocalFault, "is not served"),
+        false => (Urgency::Risk, "has no standby"),
+    };
+    let finding = format!("volume {} {state}", volume.volume);
+    (!volume.problem.is_empty()).then(|| Problem {
+        urgency,
+        finding,
+        advice: volume.problem.clone(),
+    })
 }
 
 fn unfit_volume(pb::UnfitVolume { volume, why }: &pb::UnfitVolume) -> Problem {

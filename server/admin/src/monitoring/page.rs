@@ -83,6 +83,7 @@ impl Collector for MetricsPage {
         )?;
         writer.nodes(&self.status)?;
         writer.volume_troubles(&self.status)?;
+        writer.moving_volumes(&self.status)?;
         writer.requests(&self.counts)?;
         writer.counter(
             "internal_errors",
@@ -276,6 +277,30 @@ impl MetricWriter<'_, '_> {
                     ("state", trouble.state.clone()),
                 ];
                 metric.encode_family(&labels)?.encode_gauge(&1_u64)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn moving_volumes(&mut self, status: &pb::StatusReply) -> fmt::Result {
+        type VolumeGauge = (&'static str, &'static str, fn(&pb::MovingVolume) -> u64);
+        const GAUGES: [VolumeGauge; 4] = [
+            ("volume_owner", "The node that has a moving volume; 0: none", |volume| volume.owner),
+            ("volume_epoch", "How often a moving volume was granted", |volume| volume.epoch),
+            ("volume_standbys", "Other nodes that could take a moving volume now", |volume| {
+                volume.standbys().count() as u64
+            }),
+            (
+                "volume_outdated_copies",
+                "Copies of a moving volume that are out of date",
+                |volume| volume.hosts.iter().filter(|host| host.copy_outdated).count() as u64,
+            ),
+        ];
+        for (name, help, value) in GAUGES {
+            let mut metric = self.0.encode_descriptor(name, help, None, MetricType::Gauge)?;
+            for volume in &status.moving_volumes {
+                let labels = [("volume", volume.volume.to_string())];
+                metric.encode_family(&labels)?.encode_gauge(&value(volume))?;
             }
         }
         Ok(())

@@ -146,9 +146,10 @@ impl AdminService {
                     }
                     Err(status) => ("", Err(status)),
                 },
-                Some(Command::AddAddress { address }) => {
-                    ("address", addresses::add_command(&state, &address.to_string()).map(drop))
-                }
+                Some(Command::AddAddress { address, volume }) => (
+                    "address",
+                    addresses::add_command(&state, &address.to_string(), *volume).map(drop),
+                ),
                 Some(Command::SetSnapshotSchedule { schedule }) if schedule.keep > 0 => {
                     let provider =
                         holdfast_node::snapshots::provider(&self.joined()?.node, schedule.volume);

@@ -139,6 +139,9 @@ pub(super) struct GroupSection {
 #[serde(deny_unknown_fields)]
 pub(super) struct AddressSection {
     pub address: IpAddr,
+    /// The moving volume that the address follows.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub volume: Option<u64>,
 }
 
 #[derive(Serialize, Deserialize, PartialEq, Debug)]
@@ -202,7 +205,10 @@ impl SettingsFile {
             addresses: state
                 .addresses()
                 .iter()
-                .map(|(address, _)| AddressSection { address })
+                .map(|(address, record)| AddressSection {
+                    address,
+                    volume: record.volume.map(|it| it.0),
+                })
                 .collect(),
         })
     }
@@ -533,7 +539,7 @@ mod tests {
                 "format time counters nodes sessions files intents duties waits windows carriers removed_nodes \
                  delegations domain_users authenticators authenticators_forgotten_before lost_incarnations \
                  provisional_opens shared_delegations name_changes timeouts_restarted_at promised_deletions \
-                 last_holder_loss tree_members",
+                 last_holder_loss tree_members moving_volumes",
             ),
         ];
         for (file, message, kept, left_out) in exported {

@@ -25,7 +25,7 @@ use tokio::sync::{mpsc, watch};
 
 use crate::child_nodes::ChildNodes;
 use crate::fault_injector::FaultInjector;
-use crate::local_cluster::layout::{ClientPorts, ClusterLayout, RequestedLogin};
+use crate::local_cluster::layout::{ClientPorts, ClusterLayout, ClusterShape, RequestedLogin};
 use crate::local_cluster::stop_signals::StopSignals;
 use crate::local_cluster::supervisor::{
     ClusterSupervisor, NodeProcesses, RestartPolicy, SupervisorEvent,
@@ -85,6 +85,9 @@ pub struct DevArguments {
     /// Use TLS between the nodes, with certificates made for this cluster
     #[arg(long)]
     tls: bool,
+    /// Let one node serve the volume at a time, as with DRBD or a shared disk. The others are standbys
+    #[arg(long)]
+    moving_volume: bool,
     /// Fence nodes by this program and its arguments instead of SIGKILL (see `holdfast config check
     /// --help`)
     #[arg(long, value_name = "WORD", num_args = 1..)]
@@ -145,13 +148,14 @@ async fn run_cluster(arguments: DevArguments) -> CommandResult {
         remove_stale(file)?;
     }
     let dir = arguments.dir.as_deref();
-    let tls = arguments.tls;
+    let DevArguments { nodes, tls, moving_volume, .. } = arguments;
     let ports = ClientPorts {
         smb: arguments.smb_port,
         witness: arguments.witness_port,
         endpoint_mapper: arguments.endpoint_mapper,
     };
-    let layout = ClusterLayout::open(dir, arguments.nodes, ports, tls, fence).await?;
+    let layout =
+        ClusterLayout::open(dir, ClusterShape { nodes, tls, moving_volume }, ports, fence).await?;
     let layout = Arc::new(layout);
     let mut stop_signals = StopSignals::listen()?;
     let (stop_tx, stop) = watch::channel(false);

@@ -25,8 +25,11 @@ pub fn welcome(
     page: &DevPage,
     elapsed: Duration,
 ) -> String {
-    let first = layout.address(NodeId(1));
-    let second = layout.address(NodeId(2));
+    // Only the proxy reaches whichever node has a moving volume.
+    let first = match layout.state().moving_volume {
+        true => page.proxy_address,
+        false => layout.address(NodeId(1)),
+    };
     let root = layout.root().display();
     let share = &login.share;
     let user = &login.user;
@@ -40,11 +43,12 @@ pub fn welcome(
     );
     for (node, status) in statuses {
         text += &format!(
-            "  node {}    {}   pid {}{}\n",
+            "  node {}    {}   pid {}{}{}\n",
             node.0,
             layout.address(*node),
             own_pid(status).unwrap_or_default(),
-            if status.leader == node.0 { "   leads" } else { "" }
+            if status.leader == node.0 { "   leads" } else { "" },
+            if status.standby { "   standby" } else { "" }
         );
     }
     let credentials = match password {
@@ -78,8 +82,23 @@ pub fn welcome(
         // Soft mounts, the default, return errors to programs. Hard mounts wait for the next node.
         shell_quote(&format!("port={},vers=3.1.1,hard,persistenthandles,{options}", first.port()))
     );
-    text += "Try:\n";
-    if statuses.len() >= 3 {
+    text + &suggestions(layout, statuses)
+}
+
+fn suggestions(layout: &ClusterLayout, statuses: &BTreeMap<NodeId, pb::StatusReply>) -> String {
+    let root = layout.root().display();
+    let second = layout.address(NodeId(2));
+    let mut text = "Try:\n".to_owned();
+    if let Some(volume) = statuses.values().find_map(|status| status.moving_volumes.first()) {
+        text += &format!(
+            "  Kill the node that has the volume, and watch a standby take over:\n\
+             \x20   kill -9 $(cat {root}/node{}/pid)\n\
+             \x20 Move the volume in order:\n\
+             \x20   {} volume move 1 --node-dir {root}/node1\n",
+            volume.owner,
+            program_name()
+        );
+    } else if statuses.len() >= 3 {
         text += &format!(
             "  Kill node 1 and watch: the others prove it dead and take over what it served,\n\
              \x20 and clients go on at {}:\n\

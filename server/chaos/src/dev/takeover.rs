@@ -13,6 +13,7 @@ use tokio::time::sleep;
 
 use super::screen;
 use crate::child_nodes::fencing_events;
+use crate::local_cluster::readiness::is_in_service;
 use crate::timeline::{RoundTimeline, TimelineEvent};
 
 const STATUS_POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -43,7 +44,7 @@ pub async fn report(
                 is_proven = true;
             }
             if *other == node
-                && status.serving
+                && is_in_service(&status)
                 && own_pid(&status).is_some_and(|current| current != pid)
             {
                 println!("{}", screen::format_node_back(node, own_pid(&status)));

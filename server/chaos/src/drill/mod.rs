@@ -31,12 +31,14 @@ const PREPARATION_TIMEOUT: Duration = Duration::from_secs(60);
 const WARM_UP: Duration = Duration::from_secs(1);
 /// The pause between two writes or reconnects, and so the resolution of the blackout.
 const CLIENT_PAUSE: Duration = Duration::from_millis(10);
+const RETURN_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const EXIT_NOT_RUN: u8 = 2;
 
 pub const LONG_ABOUT: &str = "Test a failover of this cluster with its real fence.\n\n\
     A client opens a file with a persistent handle, locks a range, and writes through another node than this host's. \
     That node is then fenced, as by `holdfast node fence`: its host may be turned off. The client reclaims its handle \
     on a remaining node, and reads back all that it has written. The command reports the blackout and any loss.\n\n\
+    With a moving volume, run the command on a standby. It then fences the volume's owner.\n\n\
     The command first lists the clients that it will disturb, and asks. It uses a share, a user and a directory of its \
     own, and removes them afterwards.\n\n\
     The blackout of a real failure differs, because the cluster first has to notice it.";
@@ -66,6 +68,8 @@ struct Drill {
     cluster: RunningCluster,
     admin: AdminClient,
     target: pb::Node,
+    /// The volume that the target has to give up, if the client works on one that moves.
+    moving_volume: Option<u64>,
     time_limit: Duration,
 }
 
@@ -82,15 +86,24 @@ impl Drill {
     async fn confirm(arguments: &DrillArguments) -> anyhow::Result<Drill> {
         let mut admin = arguments.node.connect().await?;
         let status = admin.status().await?;
-        let target = target::choose(&status, arguments.number)?.clone();
+        let drilled = target::moving_volume(&status, arguments.number);
+        let (moving_volume, owner) = drilled.map(|it| (it.volume, it.owner)).unzip();
+        let target = target::choose(&status, arguments.number.or(owner))?.clone();
         target::ensure_arbiters_run(&status).await?;
         let timeline = Arc::new(RoundTimeline::new());
         let directory = arguments.node.data_directory()?;
-        let cluster = RunningCluster::find(directory, &timeline, ClusterUse::Drill).await?;
-        cluster.ensure_reachable().await?;
+        let cluster =
+            RunningCluster::find(directory, &timeline, ClusterUse::Drill { moving_volume }).await?;
+        cluster.ensure_reachable(owner.map(NodeId)).await?;
         print!("{}", target::describe_disturbance(&status, &target, &admin.sessions().await?));
         confirm(&format!("Fence node {}?", target.id), arguments.yes)?;
-        Ok(Drill { cluster, admin, target, time_limit: Duration::from_secs(arguments.wait) })
+        Ok(Drill {
+            cluster,
+            admin,
+            target,
+            moving_volume,
+            time_limit: Duration::from_secs(arguments.wait),
+        })
     }
 
     /// Fails only if no fence was requested.
@@ -129,7 +142,10 @@ impl Drill {
 
     async fn start_writer(&self) -> anyhow::Result<PersistentWriter> {
         self.cluster.prepare().await?;
-        self.cluster.share().reset().await?;
+        match self.moving_volume {
+            Some(_) => self.cluster.share().share_volume_root().await?,
+            None => drop(self.cluster.share().reset().await?),
+        }
         let injector = self.cluster.injector();
         let address = injector.nodes.addresses().get(&NodeId(self.target.id)).copied();
         let address = address.context("the node has stopped serving clients meanwhile")?;
@@ -174,17 +190,31 @@ impl Drill {
         judge(losses, writer.acknowledged_blocks(), writer.longest_pause())
     }
 
-    async fn report_return(&self, signals: &mut StopSignals) {
+    /// Returns what the target does now.
+    async fn wait_for_return(&mut self) -> anyhow::Result<&'static str> {
+        let Some(volume) = self.moving_volume else {
+            let injector = self.cluster.injector();
+            injector.nodes.wait_until_all_serve(&injector.login).await?;
+            return Ok("serves clients");
+        };
+        let stands_by = |it: &pb::MovingVolume| {
+            it.volume == volume && it.standbys().any(|node| node == self.target.id)
+        };
+        while !self.admin.status().await?.moving_volumes.iter().any(stands_by) {
+            sleep(RETURN_POLL_INTERVAL).await;
+        }
+        Ok("is a standby")
+    }
+
+    async fn report_return(&mut self, signals: &mut StopSignals) {
         let node = self.target.id;
         println!("Waiting for node {node} to return (Ctrl-C skips this)");
         let started_at = Instant::now();
-        let injector = self.cluster.injector();
-        let returned =
-            timeout(self.time_limit, injector.nodes.wait_until_all_serve(&injector.login));
+        let returned = timeout(self.time_limit, self.wait_for_return());
         match unless_stopped(signals, async { returned.await? }).await {
-            Ok(()) => {
+            Ok(activity) => {
                 let seconds = started_at.elapsed().as_secs_f64();
-                println!("Node {node} serves clients again after {seconds:.1} s");
+                println!("Node {node} {activity} again after {seconds:.1} s");
             }
             Err(_) => println!(
                 "Node {node} has not returned yet. If the fence has turned its host off, or cut it off from the storage, \

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use holdfast_admin::health::{self, HealthState};
+use holdfast_admin::moving_volumes;
 use holdfast_admin::pb::{self, node::Standing};
 use holdfast_cli::plural::pluralize;
 use holdfast_cluster::clock::HostClock;
@@ -15,6 +16,18 @@ use tokio::time::timeout;
 
 const LISTED_SESSIONS_MAX: usize = 20;
 const ARBITER_CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// A moving volume that this node would take over from its owner, which must be the `requested` node if there is one.
+pub fn moving_volume(
+    status: &pb::StatusReply,
+    requested: Option<u64>,
+) -> Option<&pb::MovingVolume> {
+    status.moving_volumes.iter().find(|volume| {
+        volume.state == moving_volumes::state::SERVED
+            && requested.is_none_or(|node| node == volume.owner)
+            && volume.standbys().any(|node| node == status.node)
+    })
+}
 
 /// The node with the number `requested`, or else the one whose loss disturbs the fewest clients. That of the leader disturbs all.
 ///
@@ -94,6 +107,9 @@ pub fn describe_disturbance(
     }
     if target.id == status.leader {
         text += "It is the leader, so the clients of all nodes may wait for an election.\n";
+    }
+    for volume in status.moving_volumes.iter().filter(|volume| volume.owner == target.id) {
+        text += &format!("Volume {} moves to a standby, without an unmount.\n", volume.volume);
     }
     for address in status.addresses.iter().filter(|address| address.node == target.id) {
         text += &format!("The floating address {} moves to another node.\n", address.address);

@@ -171,11 +171,15 @@ fn state_html(status: Option<&pb::StatusReply>) -> String {
         true => format!("{all} nodes serve."),
         false => format!("{serving} of {all} nodes serve."),
     };
+    let serving = match status.moving_volumes.first() {
+        Some(volume) => format!("The volume is {}.", volume.summary()),
+        None => serving,
+    };
     let leader = match status.leader {
         0 => "They elect a leader.".to_owned(),
         leader => format!("Node {leader} leads."),
     };
-    let nodes: String = status.nodes.iter().map(|node| node_html(node, status.leader)).collect();
+    let nodes: String = status.nodes.iter().map(|node| node_html(node, status)).collect();
     format!("<h1>{serving} {leader}</h1>\n<ul class=\"nodes\">\n{nodes}</ul>\n")
 }
 
@@ -183,10 +187,13 @@ fn serves(node: &pb::Node) -> bool {
     node.standing() == Standing::Live && !node.withdrawn
 }
 
-fn node_html(node: &pb::Node, leader: u64) -> String {
+fn node_html(node: &pb::Node, status: &pb::StatusReply) -> String {
+    let leader = status.leader;
+    let is_standby = status.moving_volumes.first().is_some_and(|volume| volume.owner != node.id);
     let standing = match node.standing() {
         Standing::Live if node.withdrawn => "drained",
         Standing::Live if node.id == leader => "leads",
+        Standing::Live if is_standby => "standby",
         Standing::Live => "serves",
         Standing::Suspected => "lost, not fenced yet",
         Standing::Fenced => "fenced",

@@ -13,6 +13,7 @@ use anyhow::{anyhow, bail};
 use holdfast_cluster::clock::HostClock;
 use holdfast_cluster::peer_address::PeerAddress;
 use holdfast_cluster::ports::RandomSource;
+use holdfast_device::{DeviceKind, DeviceSettings};
 use holdfast_host::certificates::{
     CA_VALIDITY_DAYS, CertificateAuthority, CertificateDirectory, NODE_VALIDITY_DAYS,
 };
@@ -44,6 +45,14 @@ pub struct ClientPorts {
     pub endpoint_mapper: bool,
 }
 
+/// What a new cluster is like. An existing one keeps what it has.
+#[derive(Clone, Copy)]
+pub struct ClusterShape {
+    pub nodes: Option<u8>,
+    pub tls: bool,
+    pub moving_volume: bool,
+}
+
 /// The share, user and password that the command line names.
 pub struct RequestedLogin {
     pub share: String,
@@ -60,6 +69,9 @@ pub struct DevState {
     /// The nodes use TLS between each other.
     #[serde(default)]
     tls: bool,
+    /// One node serves the volume at a time.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub moving_volume: bool,
     /// The user that was shown last.
     pub user: Option<String>,
     /// Generated passwords, by user. Passwords from the command line are not kept.
@@ -113,11 +125,11 @@ impl ClusterLayout {
     /// scratch directory.
     pub async fn open(
         dir: Option<&Path>,
-        nodes: Option<u8>,
+        shape: ClusterShape,
         ports: ClientPorts,
-        tls: bool,
         fence: FenceSettings,
     ) -> anyhow::Result<ClusterLayout> {
+        let ClusterShape { nodes, tls, moving_volume } = shape;
         let cluster_root = ClusterRoot::create(dir)?;
         let root = cluster_root.path.as_path();
         let lock = take_lock(root)?;
@@ -128,7 +140,7 @@ impl ClusterLayout {
                 let nodes = nodes.unwrap_or(NODES_DEFAULT);
                 let peer_port = free_ports::find_peer_port(nodes, ports.smb)?;
                 let passwords = BTreeMap::new();
-                (DevState { nodes, peer_port, tls, user: None, passwords }, false)
+                (DevState { nodes, peer_port, tls, moving_volume, user: None, passwords }, false)
             }
         };
         if let Some(nodes) = nodes.filter(|nodes| *nodes != state.nodes) {
@@ -139,9 +151,13 @@ impl ClusterLayout {
                 state.nodes
             );
         }
-        if tls && !state.tls {
+        let new_options = [
+            ("--tls", tls && !state.tls),
+            ("--moving-volume", moving_volume && !state.moving_volume),
+        ];
+        if let Some((option, _)) = new_options.iter().find(|(_, is_new)| *is_new) {
             bail!(
-                "{}: the cluster in this directory was created without --tls; leave it out, or take \
+                "{}: the cluster in this directory was created without {option}; leave it out, or take \
                  another --dir",
                 root.display()
             );
@@ -191,7 +207,8 @@ impl ClusterLayout {
     }
 
     fn config(&self, node: NodeId) -> NodeConfig {
-        let DevState { peer_port, tls, .. } = self.state();
+        let DevState { peer_port, tls, moving_volume, .. } = self.state();
+        let device = DeviceSettings { kind: DeviceKind::Emulated, mount_options: None };
         let peer_address = |node| PeerAddress::Ip((node_ip(node), peer_port).into());
         NodeConfig {
             id: node,
@@ -213,6 +230,7 @@ impl ClusterLayout {
             certificates: tls.then(|| self.certificates(node)),
             delegation: true,
             volumes: [(VOLUME, self.volume())].into(),
+            devices: moving_volume.then_some((VOLUME, device)).into_iter().collect(),
             snapshots: BTreeMap::new(),
             timers: NodeTimers::default(),
             fence: self.fence.clone(),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use holdfast_admin::{AdminClient, AdminError, pb};
+use holdfast_admin::{AdminClient, AdminError, moving_volumes, pb};
 use holdfast_cluster::ports::RandomSource;
 use holdfast_host::data_directory::DataDirectory;
 use holdfast_host::random::HostRandom;
@@ -100,20 +100,35 @@ async fn try_set_up(
     Ok(ShareLogin { share: requested.share.clone(), user, password })
 }
 
-/// Connects to the first node that has a leader.
+/// Connects to the first node that has a leader, and the volume if that moves and there is a choice.
 pub async fn connect_to_node_with_leader(
     directories: &BTreeMap<NodeId, DataDirectory>,
 ) -> AdminClient {
     loop {
         for directory in directories.values() {
             if let Ok(mut client) = AdminClient::connect(directory).await
-                && client.status().await.is_ok_and(|status| status.leader != 0)
+                && client.status().await.is_ok_and(|status| {
+                    status.leader != 0 && (directories.len() == 1 || has_volume(&status))
+                })
             {
                 return client;
             }
         }
         sleep(STATUS_POLL_INTERVAL).await;
     }
+}
+
+fn has_volume(status: &pb::StatusReply) -> bool {
+    status.serving || !status.standby && status.moving_volumes.is_empty()
+}
+
+/// True if the node serves clients, or could take over from the one that does.
+pub fn is_in_service(status: &pb::StatusReply) -> bool {
+    let stands_by = |volume: &pb::MovingVolume| {
+        volume.state == moving_volumes::state::SERVED
+            && volume.standbys().any(|node| node == status.node)
+    };
+    status.serving || status.standby && status.moving_volumes.iter().any(stands_by)
 }
 
 async fn add_share(client: &mut AdminClient, name: &str) -> Result<(), AdminError> {
@@ -132,7 +147,7 @@ async fn add_share(client: &mut AdminClient, name: &str) -> Result<(), AdminErro
     client.put_share(pb::Put::Add, share).await
 }
 
-/// Waits until every node accepts clients and has applied the share and the user. Returns each
+/// Waits until every node is in service and has applied the share and the user. Returns each
 /// node's status.
 pub async fn wait_until_all_serve(
     layout: &ClusterLayout,
@@ -142,7 +157,7 @@ pub async fn wait_until_all_serve(
     for node in layout.nodes() {
         loop {
             if let Some(status) = status_if_ready(&layout.data_directory(node), login).await
-                && TcpStream::connect(layout.address(node)).await.is_ok()
+                && (status.standby || TcpStream::connect(layout.address(node)).await.is_ok())
             {
                 statuses.insert(node, status);
                 break;
@@ -156,7 +171,7 @@ pub async fn wait_until_all_serve(
 /// The status of a node that is ready. Any failure means that it is not ready yet.
 async fn status_if_ready(directory: &DataDirectory, login: &ShareLogin) -> Option<pb::StatusReply> {
     let mut client = AdminClient::connect(directory).await.ok()?;
-    let status = client.status().await.ok().filter(|status| status.serving)?;
+    let status = client.status().await.ok().filter(is_in_service)?;
     let shares = client.shares().await.ok()?;
     let users = client.users().await.ok()?;
     let ready = shares.iter().any(|share| share.name.eq_ignore_ascii_case(&login.share))

@@ -12,6 +12,7 @@
 //! All problems of a file are reported at once, each with its line, the setting and a remedy.
 
 mod console;
+mod device;
 mod fence;
 mod metrics;
 mod problem;
@@ -35,6 +36,7 @@ pub use fence::{
 };
 use holdfast_cluster::peer_address::PeerAddress;
 use holdfast_cluster::state::limits;
+use holdfast_device::{DeviceKind, DeviceSettings};
 use holdfast_input::{InputError, SizeLimit};
 use holdfast_proto::types::{NodeId, VolumeId};
 pub use metrics::MetricsSettings;
@@ -80,6 +82,8 @@ pub struct NodeConfig {
     pub volumes: BTreeMap<VolumeId, PathBuf>,
     /// The settings of those volumes that name their snapshots.
     pub snapshots: BTreeMap<VolumeId, SnapshotSettings>,
+    /// The devices of those volumes that one host mounts at a time.
+    pub devices: BTreeMap<VolumeId, DeviceSettings>,
     /// How fast the node detects failures.
     pub timers: NodeTimers,
     /// How other nodes are fenced.
@@ -173,6 +177,7 @@ impl NodeConfig {
                 quoted(&path.to_string_lossy())
             );
             text += &self.snapshots.get(id).map(SnapshotSettings::to_toml).unwrap_or_default();
+            text += &self.devices.get(id).map(device::to_toml).unwrap_or_default();
             text += &self.fence.volume_to_toml(*id);
         }
         let mut rest = self.timers.to_toml() + &self.fence.to_toml();
@@ -222,8 +227,8 @@ fn read_config(root: &ConfigSection<'_>, base: &Path) -> Option<NodeConfig> {
     smb.reject_unknown_keys();
 
     let mut fence = FenceSettings::read(&root.section("fence"));
-    let mut snapshots = BTreeMap::new();
-    let volumes = read_volumes(root, base, is_arbiter, &mut fence, &mut snapshots);
+    let VolumeSections { paths: volumes, snapshots, devices } =
+        read_volumes(root, base, is_arbiter, &mut fence);
     let timers = NodeTimers::read(&root.section("timers"));
     let addresses = root.section("addresses");
     let has_interface = !addresses.is_absent("interface");
@@ -254,8 +259,9 @@ fn read_config(root: &ConfigSection<'_>, base: &Path) -> Option<NodeConfig> {
         arbiters,
         certificates,
         delegation,
-        volumes: volumes?,
+        volumes,
         snapshots,
+        devices,
         timers: timers?,
         fence: fence?,
         address_interface,
@@ -266,6 +272,7 @@ fn read_config(root: &ConfigSection<'_>, base: &Path) -> Option<NodeConfig> {
     };
     check_membership(&config, &cluster);
     check_paths_disjoint(&config, root);
+    check_emulated_devices(&config, root);
     Some(config)
 }
 
@@ -373,14 +380,32 @@ fn read_peers(
     (Some(peers), arbiters)
 }
 
+/// An emulated device keeps no other host from writing.
+fn check_emulated_devices(config: &NodeConfig, root: &ConfigSection<'_>) {
+    let is_emulated = config.devices.values().any(|device| device.kind == DeviceKind::Emulated);
+    if is_emulated && !config.peers.values().all(PeerAddress::is_loopback) {
+        root.reject(
+            "volume",
+            "an emulated device works only on one host, with loopback addresses for all nodes",
+        );
+    }
+}
+
+/// What the sections `[[volume]]` contain besides their fences.
+#[derive(Default)]
+struct VolumeSections {
+    paths: BTreeMap<VolumeId, PathBuf>,
+    snapshots: BTreeMap<VolumeId, SnapshotSettings>,
+    devices: BTreeMap<VolumeId, DeviceSettings>,
+}
+
 fn read_volumes(
     root: &ConfigSection<'_>,
     base: &Path,
     is_arbiter: bool,
     fence: &mut Option<FenceSettings>,
-    snapshots: &mut BTreeMap<VolumeId, SnapshotSettings>,
-) -> Option<BTreeMap<VolumeId, PathBuf>> {
-    let mut volumes = BTreeMap::new();
+) -> VolumeSections {
+    let mut volumes = VolumeSections::default();
     let entries = root.sections("volume");
     if is_arbiter && !entries.is_empty() {
         root.reject(
@@ -394,7 +419,6 @@ fn read_volumes(
             "say where the shared storage lies on this host: [[volume]] with id = 1 and \
              path = \"/srv/holdfast\"",
         );
-        return None;
     }
     if let Some(entry) = entries.get(limits::VOLUME_GUIDS) {
         let limit = limits::VOLUME_GUIDS;
@@ -409,13 +433,22 @@ fn read_volumes(
         let id = entry.required("id", |value| value.number(1..=u64::from(u32::MAX))).map(VolumeId);
         let path = entry.required("path", |value| value.path(base));
         if let (Some(id), Some(path)) = (id, path)
-            && volumes.insert(id, path).is_some()
+            && volumes.paths.insert(id, path).is_some()
         {
             entry.reject("id", &format!("volume {} is listed twice; each has its own id", id.0));
         }
-        snapshots.extend(id.zip(SnapshotSettings::read(entry)));
+        volumes.snapshots.extend(id.zip(SnapshotSettings::read(entry)));
         let fence_section = entry.section("fence");
-        if !entry.is_absent("fence") {
+        let device_section = entry.section("device");
+        if !entry.is_absent("device") {
+            if !entry.is_absent("fence") {
+                entry.reject(
+                    "fence",
+                    "a volume with [volume.device] has its own fence: leave this section out",
+                );
+            }
+            volumes.devices.extend(id.zip(device::read(&device_section)));
+        } else if !entry.is_absent("fence") {
             // The section is checked even if it cannot be stored, so that all problems are reported at once.
             let mut discarded = FenceSettings::default();
             fence
@@ -425,7 +458,14 @@ fn read_volumes(
         }
         entry.reject_unknown_keys();
     }
-    Some(volumes)
+    let real_devices =
+        volumes.devices.iter().filter(|(_, device)| device.kind != DeviceKind::Emulated);
+    if let Some(fence) = fence {
+        let by_device =
+            VolumeFence { method: FenceMethod::Device, policy: FencePolicy::KillLocalProcess };
+        fence.per_volume.extend(real_devices.map(|(id, _)| (*id, by_device.clone())));
+    }
+    volumes
 }
 
 /// Checks that the node is one of the peers, with the address at which it listens.

@@ -113,5 +113,22 @@ pub(super) fn build_fencer(method: &FenceMethod, context: FenceContext) -> Arc<d
         FenceMethod::Command(command) => Arc::new(CommandFencer::new(command.clone(), context)),
         FenceMethod::Agent(agent) => Arc::new(AgentFencer::new(agent, context)),
         FenceMethod::CephFs(cephfs) => Arc::new(CephFsFencer::new(cephfs, context)),
+        FenceMethod::Device => Arc::new(DeviceFencer),
+    }
+}
+
+/// Has nothing to do: no other node touches a moving volume before its attach has fenced the old mount. For the log it is enough
+/// that the node lease has ended, which it awaits for every method.
+struct DeviceFencer;
+
+#[async_trait]
+impl MethodFencer for DeviceFencer {
+    async fn fence(&self, _: NodeIncarnation, _: &NodeIdentity) -> Result<(), FenceError> {
+        Ok(())
+    }
+
+    /// The node reports the state of its device separately.
+    async fn check(&self) -> Result<(), FenceMethodError> {
+        Ok(())
     }
 }

@@ -203,7 +203,7 @@ impl NodeFencer {
                 // The node runs on another host, or its process hangs in the kernel. The method may still succeed.
                 Err(error) => tracing::info!(
                     %error,
-                    "cannot prove the end of the node's process: running the fence command"
+                    "cannot prove the end of the node's process: fencing it at the storage"
                 ),
             }
         }

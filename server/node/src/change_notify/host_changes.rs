@@ -203,6 +203,13 @@ impl HostChangeMonitor {
     }
 }
 
+impl super::DirectoryWatches {
+    /// Called when a volume is unmounted. The storage's watches end with the mount.
+    pub(crate) fn forget_volume(&self, volume: VolumeId) {
+        self.host_changes.state.lock().dirs.retain(|dir, _| dir.volume != volume);
+    }
+}
+
 /// Lets the watches on a directory also report changes made directly on the host, if the volume
 /// supports that.
 pub fn watch_host_changes(node: &Arc<Node>, volume: &Volume, open: &LocalOpen, recursive: bool) {
@@ -241,7 +248,7 @@ fn start_polling(node: &Arc<Node>, volume: &Volume) {
         node.watches.host_changes.state.lock().echo_filters.entry(volume.id())
     {
         entry.insert(EchoFilter::new(Instant::now()));
-        task::spawn(poll_volume(Arc::downgrade(node), volume.clone()));
+        task::spawn(poll_volume(Arc::downgrade(node), volume.id()));
     }
 }
 
@@ -318,13 +325,13 @@ async fn subdirectories(
 }
 
 /// Passes on changes of a volume, as long as one of its directories is watched.
-async fn poll_volume(node: Weak<Node>, volume: Volume) {
-    let id = volume.id();
+async fn poll_volume(node: Weak<Node>, id: VolumeId) {
     let mut cursor = None;
     loop {
         sleep(POLL_INTERVAL).await;
         let Some(node) = node.upgrade() else { return };
         let monitor = &node.watches.host_changes;
+        let Some(volume) = node.volume(id) else { continue };
         // Without its lease the node must not use the storage, nor send anything to clients.
         let Ok(namespace) = volume.enter(&node.gate).await else { continue };
         let read_at = Instant::now();

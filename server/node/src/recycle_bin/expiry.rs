@@ -49,7 +49,7 @@ pub async fn remove_expired(node: &Node, now: Duration) {
         };
         let pass = ExpiryPass {
             node,
-            volume,
+            volume: &volume,
             first_kept_day: super::day_name(now.saturating_sub(DAY * days)),
         };
         log_failure(&share.path, pass.clean_share(share).await);

@@ -24,7 +24,8 @@ const OBSOLETE_MAX: usize = 16;
 
 /// Runs until the process exits.
 pub async fn run(node: Arc<Node>) {
-    let volumes = node.volumes.keys().map(|volume| maintain_volume(&node, *volume));
+    let volumes =
+        node.storage_health.volumes().into_iter().map(|volume| maintain_volume(&node, volume));
     join(join_all(volumes), maintain_sets(&node)).await;
 }
 

@@ -31,8 +31,8 @@ const REVIEW_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Runs as long as the process.
 pub async fn run(node: Arc<Node>) {
-    let probes =
-        join_all(node.volumes.iter().map(|(id, volume)| probe_periodically(&node, *id, volume)));
+    let volumes = node.storage_health.volumes();
+    let probes = join_all(volumes.into_iter().map(|id| probe_periodically(&node, id)));
     let reviews = async {
         let mut comparison = HealthComparison::default();
         loop {
@@ -50,10 +50,17 @@ pub async fn run(node: Arc<Node>) {
 }
 
 /// Probes a volume until its mount is dead, or this incarnation has ended.
-async fn probe_periodically(node: &Node, id: VolumeId, volume: &Volume) {
+async fn probe_periodically(node: &Node, id: VolumeId) {
     let mut depth = ProbeDepth::Write;
     while node.gate.wait_until_may_send().await.is_ok() && !node.storage_health.is_missing(id) {
-        let succeeded = probe(node, volume, depth).await;
+        let succeeded = match node.volume(id) {
+            Some(volume) => probe(node, &volume, depth).await,
+            // Another host has the moving volume. A failed probe of this host's last mount does not concern its next one.
+            None => {
+                node.storage_health.record_probe_succeeded(id, node.clock.boot());
+                true
+            }
+        };
         tokio::time::sleep(PROBE_PAUSE_MIN).await;
         let is_requested =
             timeout(PROBE_INTERVAL, node.storage_health.probe_requested()).await.is_ok();
@@ -147,14 +154,16 @@ impl HealthComparison {
         update_start_times(
             &mut self.healthier_since,
             peers_matching(&|own, id, other| {
-                can_replace(other, own)
+                can_replace(other, own) && can_take_stalled_volumes(&state, id, own)
                     || (would_remount && id < own_id && serves_as_much(other, own))
             }),
             now,
         );
         update_start_times(
             &mut self.less_healthy_since,
-            peers_matching(&|own, _, other| can_replace(own, other)),
+            peers_matching(&|own, _, other| {
+                can_replace(own, other) && can_take_stalled_volumes(&state, own_id, other)
+            }),
             now,
         );
 
@@ -168,10 +177,13 @@ impl HealthComparison {
             let is_due = *since + timers.failover + timers.peer_silence <= now;
             // On a cluster file system, a host that hangs keeps locks for which calls of other
             // hosts wait.
-            if is_due
+            let blocks_this_node = is_due
                 && (has_blocked_storage_steps(&state, *incarnation)
-                    || storage_health::has_operation_older_than(node, timers.stall))
-            {
+                    || storage_health::has_operation_older_than(node, timers.stall));
+            // A stalled mount cannot be unmounted, so only a fence frees its volume.
+            let blocks_move =
+                *since + timers.failover <= now && serves_stalled_volume(&state, *incarnation);
+            if blocks_this_node || blocks_move {
                 warn!(peer = %incarnation.node, "a node without storage holds this one up: reporting it");
                 node.cluster.report_stuck(*incarnation);
                 *since += timers.peer_silence;
@@ -203,6 +215,20 @@ fn can_replace(other: &NodeRecord, troubled: &NodeRecord) -> bool {
     };
     troubled.volume_troubles.iter().any(VolumeTrouble::is_outage)
         && other.volume_troubles.iter().all(is_withheld_on_both)
+}
+
+/// True if `node` could be granted each moving volume of which `troubled` has an outage.
+fn can_take_stalled_volumes(state: &ClusterState, node: NodeId, troubled: &NodeRecord) -> bool {
+    let mut stalled = state.moving_volumes().filter(|volume| troubled.has_outage_of(volume.id));
+    stalled.all(|volume| state.can_take_volume(volume, node))
+}
+
+/// True if an incarnation is the server of a moving volume whose storage it does not reach.
+fn serves_stalled_volume(state: &ClusterState, incarnation: NodeIncarnation) -> bool {
+    state.moving_volumes().any(|volume| {
+        state.volume_server(volume.id) == Some(incarnation)
+            && state.is_volume_unreachable(volume.id)
+    })
 }
 
 /// True if `other` serves every volume that `troubled` still serves.
@@ -240,11 +266,9 @@ fn has_blocked_storage_steps(state: &ClusterState, incarnation: NodeIncarnation)
 /// reclaim their opens on another node.
 fn disconnect_clients_of_unserved_volumes(node: &Node, troubles: &[VolumeTrouble]) {
     for trouble in troubles.iter().filter(|trouble| !node.storage_health.serves(trouble.volume)) {
-        let sessions = node.sessions.all();
-        for session in sessions.iter().filter(|session| session.uses_volume(trouble.volume)) {
-            for connection in session.connections() {
-                connection.close("this node cannot serve a volume that the client uses");
-            }
-        }
+        node.disconnect_clients_of(
+            trouble.volume,
+            "this node cannot serve a volume that the client uses",
+        );
     }
 }

@@ -14,7 +14,7 @@ pub struct WitnessReport {
     pub incarnation: Incarnation,
     /// Clients can register with the node.
     pub accepts_registrations: bool,
-    /// The node is about to stop serving clients, or an administrator has drained it.
+    /// The node is about to stop serving clients, is drained, or is a standby.
     pub is_leaving: bool,
     /// Addresses at which clients reach the node, without floating ones.
     pub addresses: Vec<IpAddr>,
@@ -26,6 +26,8 @@ pub enum NodeAvailability {
     Serving,
     /// The node has announced that it stops serving clients.
     Leaving,
+    /// The node is a witness, while other nodes have all its volumes.
+    Standby,
     /// The node does not respond, or its incarnation has ended. Floating addresses without a holder
     /// are lost, too.
     Lost,
@@ -57,13 +59,16 @@ pub(super) fn of_cluster(
             .filter(|report| record.is_some_and(|record| record.incarnation == report.incarnation));
         let availability = match record {
             Some(record) if record.status == NodeStatus::Live => match report {
+                Some(report) if report.is_leaving && report.accepts_registrations => {
+                    NodeAvailability::Standby
+                }
                 Some(report) if report.is_leaving => NodeAvailability::Leaving,
                 _ => NodeAvailability::Serving,
             },
             _ => NodeAvailability::Lost,
         };
         let name = record.map(|record| record.identity.name.clone()).unwrap_or_default();
-        let accepts_registrations = availability == NodeAvailability::Serving
+        let accepts_registrations = availability != NodeAvailability::Lost
             && report.is_some_and(|report| report.accepts_registrations);
         WitnessInterface { address, node, name, floating, availability, accepts_registrations }
     };

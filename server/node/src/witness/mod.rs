@@ -73,10 +73,11 @@ impl WitnessRegistry {
     /// What this node reports about itself.
     pub fn own_report(&self, node: &Node) -> WitnessReport {
         let is_leaving = self.is_leaving(node);
+        let is_standby = node.is_standby() && !self.leaving.load(Ordering::Acquire);
         let state = node.cluster.state();
         WitnessReport {
             incarnation: node.cluster.incarnation().number,
-            accepts_registrations: self.is_listening() && !is_leaving,
+            accepts_registrations: self.is_listening() && (!is_leaving || is_standby),
             is_leaving,
             addresses: node
                 .addresses

@@ -121,7 +121,9 @@ impl WitnessRegistration {
         let (node, availability) = interface.map_or((None, NodeAvailability::Lost), |interface| {
             (interface.node, interface.availability)
         });
-        if self.available && availability == NodeAvailability::Leaving && node == self.node {
+        let sends_clients_away =
+            matches!(availability, NodeAvailability::Leaving | NodeAvailability::Standby);
+        if self.available && sends_clients_away && node == self.node {
             let addresses = node.map(destination).unwrap_or_default();
             let is_moved = self.move_to(addresses);
             self.has_pending_share_move = is_moved && self.registrant.wants_share_moves;

@@ -152,20 +152,22 @@ async fn open_root(
     settings: &ShareSettings,
 ) -> Result<(Volume, DirRef), RequestFailure> {
     let node = &context.node;
-    let Some(volume) = node.volume(settings.volume) else {
+    // Taken before the checks: a move waits for this reference, or the checks see the move.
+    let volume = node.volume(settings.volume);
+    if volume.is_none() && !node.storage_health.volumes().contains(&settings.volume) {
         error!(
             share = %settings.name, volume = %settings.volume,
             "this node does not serve the share's volume: see `holdfast status`"
         );
         return Err(NtStatus::BAD_NETWORK_NAME.into());
-    };
+    }
     // Clients give their persistent opens up if they get STATUS_BAD_NETWORK_NAME.
     if node.storage_health.rejects_clients() {
         return Err(RequestFailure::NotReady);
     }
-    if !node.storage_health.serves(settings.volume) {
+    let Some(volume) = volume.filter(|_| node.storage_health.serves(settings.volume)) else {
         return Err(NtStatus::SHARE_UNAVAILABLE.into());
-    }
+    };
     let path = VolumePath::parse(&settings.path)?;
     let namespace = volume.enter(&node.gate).await?;
     let root = match namespace.share_root(node.issuer(), &path).await {
@@ -176,7 +178,7 @@ async fn open_root(
         root => root,
     };
     match root {
-        Ok(root) => Ok((volume_for_share(volume, settings), root)),
+        Ok(root) => Ok((volume_for_share(&volume, settings), root)),
         Err(error @ (VfsError::Unavailable | VfsError::Fenced)) => Err(error.into()),
         Err(error) => {
             error!(share = %settings.name, user = %context.session.user, %error, "cannot open the share's directory");

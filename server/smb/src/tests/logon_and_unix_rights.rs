@@ -136,7 +136,8 @@ async fn create_unix_file(node: &Arc<Node>, name: &str, user: u32, group: u32, m
     let mut client = WireClient::on_share(node, "data").await;
     open_file(&mut client, name).await;
     client.disconnect().await;
-    let volume = node.volumes.values().next().expect("a volume").enter(&node.gate).await.unwrap();
+    let volume = node.volumes.all().remove(0);
+    let volume = volume.enter(&node.gate).await.unwrap();
     let issuer = node.issuer();
     let root = volume.share_root(issuer, &VolumePath::root()).await.unwrap();
     let entry = volume.lookup(issuer, &root, name).await.unwrap().expect("the file");

@@ -93,7 +93,8 @@ impl OutageFixture {
 
     async fn probe(&self, error: Option<VfsError>) {
         *self.storage.error.lock() = error;
-        storage_monitor::probe(&self.node, &self.node.volumes[&VOLUME], ProbeDepth::Write).await;
+        storage_monitor::probe(&self.node, &self.node.volume(VOLUME).unwrap(), ProbeDepth::Write)
+            .await;
     }
 
     async fn kill_mount(&self) {

@@ -122,7 +122,10 @@ fn interfaces(node: &Node) -> Vec<InterfaceInfo> {
     let listed = all.iter().filter(|interface| interface.floating || !floats(interface));
     let info = |interface: &WitnessInterface| InterfaceInfo {
         group: interface.name.clone(),
-        available: interface.availability == NodeAvailability::Serving,
+        available: matches!(
+            interface.availability,
+            NodeAvailability::Serving | NodeAvailability::Standby
+        ),
         address: interface.address,
         // The loss of this node cannot be reported by the node itself.
         witness: interface.accepts_registrations && interface.node != this_node,

@@ -1,6 +1,7 @@
 //! The steps for settings of the whole cluster, its domain and its addresses.
 
 use holdfast_cluster::command::Command;
+use holdfast_proto::types::VolumeId;
 
 use super::{PlanBuilder, PlanStep};
 use crate::audit::names_from_mask;
@@ -63,13 +64,12 @@ impl PlanBuilder<'_> {
     }
 
     pub(super) fn plan_addresses(&mut self) {
-        for (index, address) in
-            self.file.addresses.iter().map(|section| section.address).enumerate()
-        {
+        for (index, section) in self.file.addresses.iter().enumerate() {
+            let (address, volume) = (section.address, section.volume.map(VolumeId));
             self.add_step(PlanStep {
                 item: self.item(format!("address {address}"), "address", index),
-                kind: self.compare(self.before.addresses().get(address), |_| true),
-                commands: vec![Command::AddAddress { address }],
+                kind: self.compare(self.before.addresses().get(address), |it| it.volume == volume),
+                commands: vec![Command::AddAddress { address, volume }],
                 details: Vec::new(),
             });
         }

@@ -33,6 +33,8 @@ pub enum FenceMethod {
     Command(FenceCommand),
     Agent(FenceAgent),
     CephFs(CephFsFenceSettings),
+    /// The volume moves, and its next owner fences the old mount at the device. Implied by `[volume.device]`.
+    Device,
 }
 
 impl FenceMethod {
@@ -42,6 +44,7 @@ impl FenceMethod {
             FenceMethod::Command(command) => command.timeout,
             FenceMethod::Agent(agent) => agent.command.timeout,
             FenceMethod::CephFs(cephfs) => cephfs.timeout,
+            FenceMethod::Device => Duration::ZERO,
         }
     }
 
@@ -73,6 +76,7 @@ impl FenceMethod {
             }
             FenceMethod::Agent(agent) => format!("[{table}]\n{common}{}", agent.to_toml(table)),
             FenceMethod::CephFs(cephfs) => format!("[{table}]\n{common}{}", cephfs.to_toml(table)),
+            FenceMethod::Device => String::new(),
         }
     }
 }
@@ -131,7 +135,7 @@ impl FenceSettings {
             .or(self.method.as_ref())?
         {
             FenceMethod::CephFs(cephfs) => Some(cephfs),
-            FenceMethod::Command(_) | FenceMethod::Agent(_) => None,
+            FenceMethod::Command(_) | FenceMethod::Agent(_) | FenceMethod::Device => None,
         }
     }
 

@@ -1,0 +1,97 @@
+//! Makes this host's mounts agree with the owners of moving volumes in the log.
+//!
+//! Invariants: a volume is among the node's volumes only while its device is attached for the current grant. Clients use it
+//! only while the log names this incarnation as its server.
+
+mod device_monitor;
+mod ownership;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use futures::future::join4;
+use holdfast_cluster::command::{Command, VolumeStep};
+use holdfast_cluster::outcome::Outcome;
+use holdfast_cluster::state::{MovingVolume, VolumeOwner};
+use holdfast_cluster::{shared_ticks, version};
+use holdfast_device::{DeviceError, VolumeDevice, VolumeGrant};
+use holdfast_proto::types::VolumeId;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use crate::Node;
+use crate::ports::Vfs;
+use crate::request::submit::submit_until_decided;
+use device_monitor::DeviceObservations;
+
+/// How often the state is checked. Waiting for its changes would wake these tasks for every request of a client.
+const POLL_INTERVAL: Duration = Duration::from_millis(25);
+
+/// Opens the file system of a volume that has just been mounted.
+#[async_trait]
+pub trait MountOpener: Send + Sync {
+    /// Fails if the file system is not the cluster's volume, unless the grant is forced.
+    async fn open(&self, grant: VolumeGrant) -> Result<Arc<dyn Vfs>, DeviceError>;
+}
+
+/// One moving volume of this node's configuration.
+pub struct VolumePorts {
+    pub id: VolumeId,
+    pub is_replicated: bool,
+    pub device: Arc<dyn VolumeDevice>,
+    pub opener: Arc<dyn MountOpener>,
+}
+
+/// Declares the volume to the node, which then refuses its clients until it is granted. The returned task runs as long as
+/// the incarnation.
+pub fn start(node: &Arc<Node>, ports: VolumePorts) -> impl Future<Output = ()> + Send + use<> {
+    node.storage_health.add_moving_volume(ports.id);
+    let keeper = VolumeKeeper {
+        node: Arc::clone(node),
+        ports,
+        observations: Mutex::default(),
+        inspection_requested: Notify::new(),
+    };
+    Box::pin(async move {
+        // A new cluster keeps the first version until all its founding members run.
+        poll_until(|| keeper.node.cluster.state().version() >= version::MOVING_VOLUMES).await;
+        let monitor = keeper.inspect_periodically();
+        join4(monitor, keeper.report_changes(), keeper.answer_queries(), keeper.follow_grants())
+            .await;
+    })
+}
+
+struct VolumeKeeper {
+    node: Arc<Node>,
+    ports: VolumePorts,
+    observations: Mutex<DeviceObservations>,
+    /// Notified after this node has changed the device.
+    inspection_requested: Notify,
+}
+
+impl VolumeKeeper {
+    fn record(&self) -> Option<MovingVolume> {
+        self.node.cluster.state().moving_volume(self.ports.id).cloned()
+    }
+
+    /// The epoch and the grant, if this incarnation owns the volume.
+    fn own_grant(&self) -> Option<(u64, VolumeOwner)> {
+        let state = self.node.cluster.state();
+        let volume = state.moving_volume(self.ports.id)?;
+        let own = volume.owner.filter(|owner| owner.incarnation == self.node.cluster.incarnation());
+        own.map(|owner| (volume.epoch, owner))
+    }
+
+    /// `None` if this incarnation has ended. A refusal means that the state has moved on, which the next poll finds.
+    async fn submit(&self, epoch: u64, step: VolumeStep) -> Option<Outcome> {
+        let command = Command::ChangeVolume { volume: self.ports.id, epoch, step };
+        submit_until_decided(&self.node, command, "the state of a moving volume").await
+    }
+}
+
+async fn poll_until(condition: impl Fn() -> bool) {
+    while !condition() {
+        shared_ticks::sleep(POLL_INTERVAL).await;
+    }
+}

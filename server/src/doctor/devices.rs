@@ -1,0 +1,59 @@
+//! What `holdfast doctor` says about moving volumes: their devices, their fences and their standbys.
+
+use std::path::Path;
+
+use holdfast_admin::pb;
+use holdfast_doctor::DoctorFinding;
+use holdfast_host::config::NodeConfig;
+use holdfast_mounter::{FenceTest, HelperDevice, MovingVolume};
+use holdfast_vfs::local::VolumeIdFile;
+
+use crate::mount_helper::moving_volumes;
+
+/// The configuration without the moving volumes that this host has not mounted now.
+pub(super) fn with_mounted_volumes(config: &NodeConfig) -> NodeConfig {
+    let mut mounted = config.clone();
+    mounted
+        .volumes
+        .retain(|id, path| !config.devices.contains_key(id) || VolumeIdFile::exists(path));
+    mounted
+}
+
+pub(super) async fn examine(config: &NodeConfig) -> Vec<DoctorFinding> {
+    let mut findings = Vec::new();
+    for volume in moving_volumes(config) {
+        let device = DoctorFinding::ok(format!("volume {}: device", volume.id), "checked");
+        let problems = holdfast_mounter::check(&volume).await;
+        if problems.is_empty() {
+            findings.extend([device, test_fence(&volume).await]);
+        } else {
+            findings.push(device.fail(
+                problems.join(" "),
+                "correct this; until then this host cannot take the volume",
+            ));
+        }
+    }
+    findings
+}
+
+async fn test_fence(volume: &MovingVolume) -> DoctorFinding {
+    let finding = |figure| DoctorFinding::ok(format!("volume {}: fence", volume.id), figure);
+    match HelperDevice::new(Path::new(holdfast_mounter::SOCKET), volume.id).test_fence().await {
+        Ok(FenceTest::Proven(proof)) => finding("proven").note(proof),
+        Ok(FenceTest::NotTestable(reason)) => {
+            finding("not tested").warn(reason, "test a failover before you rely on it")
+        }
+        Err(error) => finding("failed")
+            .fail(error.to_string(), "correct this; until then a failover is not safe"),
+    }
+}
+
+pub(super) fn evaluate_ownership(volume: &pb::MovingVolume) -> DoctorFinding {
+    let finding = DoctorFinding::ok(format!("volume {}: owner", volume.volume), volume.summary());
+    let remedy = "see docs/moving-volumes.md";
+    match volume.problem.as_str() {
+        "" => finding,
+        problem if volume.is_down() => finding.fail(problem, remedy),
+        problem => finding.warn(problem, remedy),
+    }
+}
