@@ -550,6 +550,18 @@ pub enum SimEvent {
         address: IpAddr,
         nodes: Vec<NodeId>,
     },
+    /// The mount of a moving volume begins to complete writes. `lacks_writes`: its copy lacks some that another host completed.
+    VolumeWritable {
+        volume: VolumeId,
+        incarnation: NodeIncarnation,
+        other_writers: Vec<NodeId>,
+        lacks_writes: bool,
+    },
+    /// The log has granted a volume to a node whose copy lacks completed writes, or could.
+    StaleCopyTrusted {
+        volume: VolumeId,
+        node: NodeId,
+    },
     /// A fault began or ended.
     Fault {
         description: String,

@@ -29,6 +29,7 @@ pub enum RandomStream {
     Delegation = 0xde_1e6a,
     Prober = 0x0097_0be5,
     Jitter = 0x0071_77e2,
+    MovingVolumes = 0x0d2b_d150,
 
     // Faults of a plan.
     Updates = 0x04bd_a7e5,

@@ -82,7 +82,10 @@ pub const DETECTED_BUGS: &[(&str, &[Bug])] = &[
         ],
     ),
     ("handles", &[Bug::ScavengerWithoutGeneration]),
-    ("create once", &[Bug::NoCreateGuidDedupe, Bug::MarkRemovedBeforeGrant]),
+    (
+        "create once",
+        &[Bug::NoCreateGuidDedupe, Bug::MarkRemovedBeforeGrant, Bug::StepGivenToStandby],
+    ),
     ("conflicts", &[Bug::ReadIndexNotAwaited, Bug::CancelAnsweredAtOnce, Bug::SilentDuringStall]),
     (
         "locks",
@@ -160,10 +163,15 @@ pub const DETECTED_BUGS: &[(&str, &[Bug])] = &[
             Bug::ListingBrokenAtBegin,
             Bug::PreviousSessionOverlooked,
             Bug::LeaseBreaksBeforeGrant,
+            Bug::UnsyncedOpensSurviveMove,
         ],
     ),
     ("backups", &[Bug::CommittedSnapshotUnused]),
     ("addresses", &[Bug::AddressMovesAtOnce]),
+    (
+        "moving volumes",
+        &[Bug::OutdatedCopyGranted, Bug::FormerOwnerConfirmed, Bug::LateSyncReportCounts],
+    ),
 ];
 
 /// Checkers that report violations only in their unit tests, because every bug that would violate their property

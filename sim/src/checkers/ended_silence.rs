@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 
 use holdfast_proto::types::OpenId;
 
+use super::moving_volumes::LateWriters;
 use super::{CheckResult, Checker, PropertyViolation};
 use crate::event::{RecordedStorageOp, SimEvent, SimTime};
 
@@ -13,6 +14,7 @@ use crate::event::{RecordedStorageOp, SimEvent, SimTime};
 pub struct EndedOpenChecker {
     /// Opens that the log has ended, each with the generation that ended.
     ended_opens: BTreeSet<(OpenId, u64)>,
+    late_writers: LateWriters,
 }
 
 impl Checker for EndedOpenChecker {
@@ -21,10 +23,11 @@ impl Checker for EndedOpenChecker {
     }
 
     fn observe(&mut self, _at: SimTime, event: &SimEvent) -> CheckResult {
+        self.late_writers.observe(event);
         match event {
             SimEvent::OpensEnded { opens } => self.ended_opens.extend(opens),
             SimEvent::StorageApplied { number, issuer, op, .. }
-                if *op != RecordedStorageOp::Lookup =>
+                if *op != RecordedStorageOp::Lookup && !self.late_writers.contains(issuer) =>
             {
                 if let Some(open) = issuer.open.filter(|open| self.ended_opens.contains(open)) {
                     return Err(PropertyViolation(format!(

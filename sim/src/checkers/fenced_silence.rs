@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_cluster::command::NodeIncarnation;
 use holdfast_proto::types::VolumeId;
 
+use super::moving_volumes::LateWriters;
 use super::{CheckResult, Checker, PropertyViolation};
 use crate::event::{RecordedStorageOp, SimEvent, SimTime, StorageIssuer};
 
@@ -16,6 +17,7 @@ pub struct FencedNodeChecker {
     ended: BTreeMap<NodeIncarnation, BTreeSet<VolumeId>>,
     /// Volumes on which an incarnation is fenced although it has not ended yet.
     fenced_volumes: BTreeSet<(NodeIncarnation, VolumeId)>,
+    late_writers: LateWriters,
 }
 
 impl FencedNodeChecker {
@@ -41,7 +43,9 @@ impl Checker for FencedNodeChecker {
     }
 
     fn observe(&mut self, _at: SimTime, event: &SimEvent) -> CheckResult {
+        self.late_writers.observe(event);
         match event {
+            SimEvent::StorageApplied { issuer, .. } if self.late_writers.contains(issuer) => Ok(()),
             SimEvent::IncarnationEnded { incarnation, may_respond, unproven, .. } => {
                 self.ended.insert(*incarnation, unproven.clone());
                 match may_respond {

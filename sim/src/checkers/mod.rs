@@ -25,6 +25,7 @@ mod locks;
 mod log_time;
 mod logons;
 mod model;
+mod moving_volumes;
 mod progress;
 mod readable_log;
 mod recorded_first;
@@ -136,6 +137,7 @@ impl CheckerSet {
             Box::new(model::ReferenceModelChecker),
             Box::new(backups::ShadowCopyChecker::default()),
             Box::new(addresses::FloatingAddressChecker),
+            Box::new(moving_volumes::MovingVolumeChecker),
         ])
     }
 

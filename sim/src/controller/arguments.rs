@@ -41,7 +41,7 @@ pub struct SimArguments {
 
 #[derive(Subcommand)]
 pub enum SimCommand {
-    /// Run many seeds, one process each. Without --plan, some of them are then run with --histories, --races, --rules and --shortcuts
+    /// Run many seeds, one process each. Without --plan, some of them are then run with --histories, --races, --moving, --rules and --shortcuts
     Sweep(SweepArgs),
     /// Run one seed, or one plan
     Run(RunArgs),
@@ -82,6 +82,9 @@ pub struct PlanSourceArgs {
     /// Dwell on one shortcut, which the seed selects: claims, staged creates, deferred ends, takeovers, early elections or node leases
     #[arg(long, conflicts_with_all = ["file", "histories", "rules", "races", "pairs"])]
     pub shortcuts: bool,
+    /// Let one host mount each volume at a time, on a disk with reservations or on a replicated device
+    #[arg(long, conflicts_with_all = ["file", "histories", "rules", "races", "pairs", "shortcuts"])]
+    pub moving: bool,
     /// Plant this bug
     #[arg(long, value_name = "BUG", value_parser = parse_bug)]
     pub planted: Option<PlantedBug>,

@@ -38,6 +38,7 @@ impl PlanSource {
             ("pairs", source.pairs),
             ("rules", source.rules),
             ("shortcuts", source.shortcuts),
+            ("moving", source.moving),
         ];
         for (key, is_set) in kinds {
             if is_set {

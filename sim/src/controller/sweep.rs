@@ -24,6 +24,8 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 const HISTORIES_ONE_IN: u64 = 2;
 /// One in this many seeds of a sweep is run with races, too.
 const RACES_ONE_IN: u64 = 8;
+/// One in this many seeds of a sweep is run with moving volumes, too.
+const MOVING_ONE_IN: u64 = 5;
 /// One in this many seeds of a sweep is run with rules, too.
 const RULES_ONE_IN: u64 = 5;
 /// One in this many seeds of a sweep is run with a shortcut, too.
@@ -95,6 +97,10 @@ pub fn run(arguments: &SweepArgs) -> anyhow::Result<u8> {
     with_races.source.races = true;
     println!("\nHistories of races:");
     let code = code.max(sweep(&with_races)?);
+    let mut with_moving = further_sweep(arguments, "moving", MOVING_ONE_IN);
+    with_moving.source.moving = true;
+    println!("\nMoving volumes:");
+    let code = code.max(sweep(&with_moving)?);
     let mut with_shortcuts = further_sweep(arguments, "shortcuts", SHORTCUTS_ONE_IN);
     with_shortcuts.source.shortcuts = true;
     println!("\nCases of shortcuts:");

@@ -138,6 +138,10 @@ impl EventNarrator {
                 let description = format!("is fenced on {volume}, as entry {index} says");
                 EventDescription::for_all_files(EventActor::Node(incarnation.node.0), description)
             }
+            SimEvent::VolumeWritable { incarnation, volume, .. } => {
+                let description = format!("can write to {volume} through its mount");
+                EventDescription::for_all_files(EventActor::Node(incarnation.node.0), description)
+            }
             SimEvent::ResponseSent { incarnation, lease_held, fenced, .. } => {
                 let lease = if *lease_held { "with" } else { "without" };
                 let fenced_note = if *fenced { ", and knows that it is fenced" } else { "" };

@@ -93,6 +93,11 @@ impl SimFaultInjector {
                     world.kill_mount(node, VolumeId(volume), lasts);
                 }
             }
+            Fault::MoveVolume { volume } => world.move_volume(VolumeId(volume)).await,
+            Fault::ReplicationLost { lasts } => {
+                world.recorder.record_fault(fault.to_string());
+                world.devices.cut_link(world.recorder.now() + lasts);
+            }
             // `inject`, `inject_partition` and `inject_node_fault` handle these faults.
             Fault::PowerCutAtVote { .. }
             | Fault::PowerCutAtRemoval { .. }

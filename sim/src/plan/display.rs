@@ -4,8 +4,8 @@ use std::fmt;
 use std::time::Duration;
 
 use super::{
-    ClientRole, Fault, GapFreeze, Plan, PlanOptions, ReplyFault, ReplyFaultEffect, SimFencingMode,
-    TargetNode,
+    ClientRole, Fault, GapFreeze, Plan, PlanOptions, ReplyFault, ReplyFaultEffect, SimDeviceKind,
+    SimFencingMode, TargetNode,
 };
 
 impl fmt::Display for Plan {
@@ -37,6 +37,15 @@ impl fmt::Display for Plan {
         }
         if let Some(shortcut) = self.shortcut() {
             writeln!(f, "The cases dwell on the shortcut \"{shortcut}\".")?;
+        }
+        match self.device() {
+            Some(SimDeviceKind::Reservation) => {
+                writeln!(f, "Each volume moves between the nodes, on a disk with reservations.")?;
+            }
+            Some(SimDeviceKind::Replicated) => {
+                writeln!(f, "Each volume moves between nodes 1 and 2, which have a copy each.")?;
+            }
+            None => {}
         }
         if let Some(bug) = self.planted {
             writeln!(f, "This mistake is planted: {}.", bug.name())?;
@@ -213,6 +222,10 @@ impl Fault {
             }
             Fault::MountDies { node, volume, lasts } => {
                 write!(f, "{node} loses its mount of volume {volume} for {}", time(*lasts))
+            }
+            Fault::MoveVolume { volume } => write!(f, "volume {volume} is moved to a standby"),
+            Fault::ReplicationLost { lasts } => {
+                write!(f, "the replication link is down for {}", time(*lasts))
             }
             _ => self.fmt_loss(f),
         }

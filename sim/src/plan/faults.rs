@@ -189,6 +189,15 @@ pub enum Fault {
         #[serde(with = "serde_formats::time")]
         lasts: Duration,
     },
+    /// An administrator moves a volume to a standby. Only with moving volumes.
+    MoveVolume {
+        volume: u64,
+    },
+    /// For a while, the two copies of replicated devices do not reach each other. The nodes do.
+    ReplicationLost {
+        #[serde(with = "serde_formats::time")]
+        lasts: Duration,
+    },
     /// The process is killed. With `power`, its host loses power, and the log disk loses unsynced data.
     Crash {
         node: TargetNode,

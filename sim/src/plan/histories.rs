@@ -91,7 +91,9 @@ impl Plan {
 
     /// True if the storage may lose what was not made stable.
     pub fn cuts_storage_power(&self) -> bool {
-        self.faults.iter().any(|(_, fault)| matches!(fault, Fault::PowerCut { .. }))
+        let is_power_cut = |fault: &Fault| matches!(fault, Fault::PowerCut { .. });
+        (self.moving && !self.has_host_caches())
+            || self.faults.iter().any(|(_, fault)| is_power_cut(fault))
     }
 }
 

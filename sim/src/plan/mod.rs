@@ -13,6 +13,7 @@ pub mod file;
 mod focused_runs;
 mod histories;
 mod maintenance;
+mod moving_volumes;
 mod options;
 pub mod pairs;
 mod rules;
@@ -37,6 +38,7 @@ use serde::{Deserialize, Serialize};
 use crate::random_stream::RandomStream;
 
 pub use faults::{Fault, GapFreeze, ReplyFault, ReplyFaultEffect, SINGLE_KIND_MODULUS, TargetNode};
+pub use moving_volumes::{DeviceStep, SimDeviceKind};
 pub use options::{ClientRole, PlanOptions};
 pub use rules::RuleTopic;
 pub use shortcuts::Shortcut;
@@ -165,6 +167,9 @@ pub struct Plan {
     /// The cases of the rules dwell on one shortcut, which the seed selects.
     #[serde(default)]
     pub shortcuts: bool,
+    /// One host mounts each volume at a time.
+    #[serde(default)]
+    pub moving: bool,
     #[serde(with = "serde_formats::TimersInFile")]
     pub timers: ClusterTimers,
     /// Timing of Raft, as an administrator may set it.
@@ -276,6 +281,9 @@ impl Plan {
             plan = plan.for_histories();
             plan.options.backups = true;
         }
+        if planted.is_some_and(|bug| moving_volumes::MOVING_VOLUME_BUGS.contains(&bug)) {
+            plan = plan.for_moving_volumes(None);
+        }
         plan.faults.sort_by_key(|(at, _)| *at);
         plan
     }
@@ -307,6 +315,7 @@ impl Plan {
             pairs: false,
             rules: false,
             shortcuts: false,
+            moving: false,
             timers,
             elections: Elections::default(),
             handle_timeout_millis,

@@ -8,7 +8,7 @@ use holdfast_cluster::planted::PlantedBug;
 use holdfast_cluster::version;
 use serde::{Deserialize, Serialize};
 
-use super::{Plan, RuleTopic, Shortcut, SimFencingMode, serde_formats};
+use super::{Plan, RuleTopic, Shortcut, SimDeviceKind, SimFencingMode, serde_formats};
 use crate::random_stream::RandomStream;
 
 /// The trees whose delegation nodes request.
@@ -143,6 +143,9 @@ pub struct PlanOptions {
     /// If set, a run with shortcuts dwells on this one, whatever its seed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shortcut: Option<Shortcut>,
+    /// The device in a run with moving volumes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub device: Option<SimDeviceKind>,
 }
 
 impl PlanOptions {

@@ -104,6 +104,11 @@ impl Plan {
                 self.shortcuts && (!self.rules || self.nodes != 3),
                 "shortcuts are checked as rules, on three nodes".to_owned(),
             ),
+            (
+                "moving",
+                self.moving && self.conflicts_with_moving_volumes(),
+                "moving volumes need three nodes, fencing = \"storage\", and no setting for shared storage".to_owned(),
+            ),
             ("races", self.races && !self.histories, "races need histories".to_owned()),
             (
                 "pairs",

@@ -24,9 +24,11 @@ pub async fn wait_until_settled(world: &SimWorld) {
     // disk.
     let mut unrecovered: Vec<&SimMachine> =
         world.machines.iter().filter(|machine| machine.number <= world.plan.nodes).collect();
+    unrecovered.retain(|machine| !world.plan.is_arbiter(machine.number));
     // A description of leftover state. Empty before the first check, and none if nothing is left.
     let mut leftover =
-        (releases_state_in_time(&world.plan) || world.plan.options.backups).then(String::new);
+        (releases_state_in_time(&world.plan) || world.plan.options.backups || world.plan.moving)
+            .then(String::new);
     loop {
         unrecovered.retain(|machine| {
             let has_recovered = is_replaced(machine)
@@ -83,7 +85,7 @@ fn releases_state_in_time(plan: &Plan) -> bool {
     !plan.options.half_open && Duration::from_millis(break_timeout_millis) * 3 < SETTLE_TIMEOUT
 }
 
-/// A snapshot that is not cleaned up, or a session or open that is still served although its client is gone.
+/// A snapshot that is not cleaned up, a moving volume that has not settled, or a session or open that is still served although its client is gone.
 fn find_leftover(world: &SimWorld) -> Option<String> {
     let raft_nodes = world.machines.iter().filter_map(SimMachine::raft_node);
     let Some(raft_node) = raft_nodes.max_by_key(|raft_node| raft_node.applied_index()) else {
@@ -92,8 +94,9 @@ fn find_leftover(world: &SimWorld) -> Option<String> {
     let state = raft_node.state();
     // Rules record snapshots and schedules of volumes that no node has, and check those themselves.
     let snapshots = backups::find_leftover(world, &state).filter(|_| !world.plan.rules);
-    if snapshots.is_some() || !releases_state_in_time(&world.plan) {
-        return snapshots;
+    let unsettled = snapshots.or_else(|| world.find_unsettled_volume(&state));
+    if unsettled.is_some() || !releases_state_in_time(&world.plan) {
+        return unsettled;
     }
     if let Some((id, session)) = state.sessions().next() {
         return Some(format!("session {id} at {:?} has outlived its client", session.incarnation));

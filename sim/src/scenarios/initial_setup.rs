@@ -13,7 +13,7 @@ use tokio::time::sleep;
 use super::histories::NESTED_ROOT;
 use crate::clients::{OTHER_USER, PASSWORD, USER, ordinary_share_of, share_of};
 use crate::plan::{ClientRole, SimFencingMode};
-use crate::world::SimWorld;
+use crate::world::{SimWorld, volume_owners};
 
 /// Waits until the shares and users exist.
 pub async fn set_up(world: &Arc<SimWorld>) {
@@ -68,7 +68,11 @@ pub async fn set_up(world: &Arc<SimWorld>) {
     let home_users = (0..=plan.clients)
         .filter(|_| policy.home_directories)
         .map(|host| user(&super::histories::home_user(host.into())));
-    for command in shares.chain([user(USER)]).chain(other_user).chain(home_users) {
+    let addresses = plan.volumes().filter(|_| plan.moving).map(|volume| Command::AddAddress {
+        address: volume_owners::address_of(volume),
+        volume: Some(volume),
+    });
+    for command in shares.chain([user(USER)]).chain(other_user).chain(home_users).chain(addresses) {
         loop {
             let raft_node = world.machines.iter().find_map(|machine| machine.raft_node());
             if let Some(raft_node) = raft_node {

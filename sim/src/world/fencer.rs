@@ -76,6 +76,10 @@ impl Fencer for SimFencer {
         let world = self.world.upgrade().ok_or_else(gone)?;
         world.recorder.count("fences", 1);
         world.record_node_loss(incarnation.node.0, "is fenced");
+        // The next owner of a moving volume fences the old mount at the device.
+        if world.plan.moving {
+            return Ok(FenceProof::Command { exit_status: 0 });
+        }
         let second_volume_duration =
             world.plan.second_fence_duration.filter(|_| volumes == [VolumeId(2)]);
         sleep(second_volume_duration.unwrap_or(world.plan.fence_duration)).await;

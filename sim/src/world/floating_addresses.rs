@@ -45,14 +45,19 @@ struct InterfaceEntry {
 
 impl SimWorld {
     /// The nodes that serve an address, or would if they were not frozen. The host of a process that has ended may still have
-    /// the address, but only resets connections.
-    fn nodes_with_address(&self, address: IpAddr) -> Vec<NodeId> {
+    /// the address, but only resets connections. The address of a moving volume does not wait for a node that has lost its lease.
+    pub(super) fn nodes_with_address(&self, address: IpAddr) -> Vec<NodeId> {
         let now = self.recorder.now();
         let interfaces = self.interfaces.lock();
         let entries = interfaces.addresses.range((address, 0)..=(address, u64::MAX));
         let served = entries.filter(|((_, node), entry)| {
             let machine = self.machine(*node);
-            now < entry.expires_at && machine.is_up() && machine.boot_count() == entry.boot
+            let lease = machine.last_incarnation().and_then(|it| machine.lease_status(it));
+            let counts = !self.plan.moving || lease.is_some_and(|it| it.permits_responses());
+            counts
+                && now < entry.expires_at
+                && machine.is_up()
+                && machine.boot_count() == entry.boot
         });
         served.map(|((_, node), _)| NodeId(*node)).collect()
     }
@@ -145,14 +150,14 @@ pub fn spawn_administrator(world: &Arc<SimWorld>) {
         let world = task_world;
         let mut random = RandomStream::FloatingAddresses.generator(world.plan.seed);
         for number in 0..ADDRESS_COUNT {
-            submit(&world, 1, Command::AddAddress { address: address(number) }).await;
+            submit(&world, 1, Command::AddAddress { address: address(number), volume: None }).await;
         }
         while world.recorder.now() < world.plan.fault_phase {
             let node = 1 + random.below(world.plan.nodes);
             let address = address(random.below(ADDRESS_COUNT.into()) as u8);
             let to = NodeId(1 + random.below(world.plan.nodes));
             match random.below(16) {
-                0..4 => submit(&world, node, Command::AddAddress { address }).await,
+                0..4 => submit(&world, node, Command::AddAddress { address, volume: None }).await,
                 4..7 => submit(&world, node, Command::RemoveAddress { address }).await,
                 7..13 => submit(&world, node, Command::MoveAddress { address, to }).await,
                 13..15 => submit(&world, node, Command::SpreadAddresses).await,
@@ -178,7 +183,7 @@ async fn check_administration(world: &SimWorld) -> Result<(), String> {
     let holders = |number| world.nodes_with_address(address(number));
     let all_holders = || (0..ADDRESS_COUNT).flat_map(holders);
     for number in 0..ADDRESS_COUNT {
-        let add = Command::AddAddress { address: address(number) };
+        let add = Command::AddAddress { address: address(number), volume: None };
         repeat_until(world, add, |state| {
             let record = state.addresses().get(address(number));
             record.is_some_and(|record| record.moving_to.is_none()) && holders(number).len() == 1
@@ -235,7 +240,7 @@ async fn repeat_until(
 async fn add_missing_addresses(world: &SimWorld, leader: u64, state: &ClusterState) {
     for address in (0..ADDRESS_COUNT).map(address) {
         if state.addresses().get(address).is_none() {
-            submit(world, leader, Command::AddAddress { address }).await;
+            submit(world, leader, Command::AddAddress { address, volume: None }).await;
         }
     }
 }

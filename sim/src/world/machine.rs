@@ -31,6 +31,7 @@ pub struct RunningIncarnation {
 struct MachineState {
     up: bool,
     boot_count: u64,
+    power_cycles: u64,
     /// The current incarnation, once its process has joined.
     running: Option<RunningIncarnation>,
     /// The last incarnation that joined.
@@ -196,6 +197,11 @@ impl SimMachine {
         self.state.lock().boot_count
     }
 
+    /// How often the host has lost power.
+    pub fn power_cycles(&self) -> u64 {
+        self.state.lock().power_cycles
+    }
+
     /// Starts a process.
     pub fn start(&self, handle: &Handle) {
         let mut state = self.state.lock();
@@ -235,6 +241,7 @@ impl SimMachine {
         let mut state = self.state.lock();
         let was_up = std::mem::take(&mut state.up);
         state.running = None;
+        state.power_cycles += u64::from(kind == CrashKind::PowerLoss);
         // On a machine without a process, a new data directory may be being created. It must not lose anything,
         // because it is created only once.
         let loses_unsynced_data =

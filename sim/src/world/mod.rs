@@ -6,6 +6,7 @@ pub mod backups;
 pub mod call_faults;
 mod clock;
 mod delays;
+mod devices;
 mod disks;
 mod fencer;
 pub mod floating_addresses;
@@ -27,6 +28,7 @@ mod storage;
 mod storage_paths;
 mod storage_stalls;
 mod supervisor;
+pub mod volume_owners;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -47,6 +49,7 @@ use crate::plan::Plan;
 use crate::random_stream::RandomStream;
 use crate::shared_recorder::SharedRecorder;
 pub use delays::DelayInjector;
+use devices::SimDevices;
 use disks::DiskFaultKind;
 pub use freezer::NodeFreezer;
 pub use machine::{CrashKind, SimMachine};
@@ -71,6 +74,7 @@ pub struct SimWorld {
     pub storages: Vec<SimStorage>,
     storage_stalls: StorageStalls,
     pub mounts: MountTable,
+    pub devices: SimDevices,
     controller_account: Arc<Mutex<machine_password::ControllerAccount>>,
     interfaces: Mutex<floating_addresses::InterfaceTable>,
     /// A power cut that waits for a saved vote: how many votes to skip, and how long it lasts.
@@ -109,6 +113,7 @@ impl SimWorld {
                 machines,
                 storages,
                 mounts: MountTable::default(),
+                devices: SimDevices::new(&plan),
                 controller_account: Arc::default(),
                 interfaces: Mutex::default(),
                 storage_stalls: StorageStalls::default(),
@@ -125,6 +130,9 @@ impl SimWorld {
         delays::install(&world);
         node::create_data_directories(&world).await;
         tokio::spawn(supervisor::run(Arc::downgrade(&world), tasks_rx));
+        if world.plan.moving {
+            tokio::spawn(devices::run(Arc::downgrade(&world)));
+        }
         for machine in &world.machines {
             machine.start(&world.handle);
         }
@@ -149,11 +157,14 @@ impl SimWorld {
     /// Kills a node's process or cuts the power of its host. The node restarts after `down`.
     pub fn crash(&self, number: u64, kind: CrashKind, down: Duration) {
         let machine = self.machine(number);
+        let power = kind == CrashKind::PowerLoss;
+        if power {
+            self.devices.cut_power(number);
+        }
         if !machine.kill(&self.handle, kind) {
             return;
         }
-        let power = kind == CrashKind::PowerLoss;
-        if power {
+        if power && !self.plan.moving {
             self.lose_host_cache(number);
         }
         machine.clock.resume();
@@ -237,6 +248,9 @@ impl SimWorld {
             self.handle.pause(machine.id());
             machine.clock.pause();
             self.make_host_unresponsive(number, lasts);
+            if !self.plan.is_arbiter(number) {
+                self.devices.cut_link(since + lasts);
+            }
             let _ =
                 self.supervisor.send(SupervisorTask::Thaw { node: number, since, after: lasts });
         }
@@ -280,6 +294,7 @@ impl SimWorld {
         self.storages.iter().for_each(SimStorage::heal);
         self.storage_stalls.clear();
         self.mounts.remount_all();
+        self.devices.heal();
         for machine in &self.machines {
             self.thaw(machine.number);
         }

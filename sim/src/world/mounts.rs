@@ -61,6 +61,9 @@ impl SimWorld {
             volume.0
         ));
         self.recorder.count("mounts_lost", 1);
+        if self.plan.moving {
+            return self.devices.remove_device(volume, host, self.recorder.now() + lasts);
+        }
         self.evict_host(host, storage);
         let mut mounts = self.mounts.by_host.lock();
         let mount = mounts.entry((host, volume)).or_default();

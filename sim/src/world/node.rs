@@ -1,6 +1,5 @@
 //! The process of a node: the real server over simulated ports, with a simulated watchdog beside it.
 
-use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -17,9 +16,9 @@ use holdfast_cluster::raft::{
 use holdfast_doctor::ExaminationSides;
 use holdfast_host::addresses::FloatingAddressPort;
 use holdfast_host::fence::watchdog;
-use holdfast_node::Node;
 use holdfast_node::tasks::peer_responder::PeerResponder;
 use holdfast_node::tasks::storage_monitor;
+use holdfast_node::{Node, moving_volumes};
 use holdfast_proto::types::{Guid, NodeId, VolumeId};
 use holdfast_smb::incarnation::ServingIncarnation;
 use holdfast_vfs::Vfs;
@@ -32,7 +31,7 @@ use super::floating_addresses::SimInterface;
 use super::mounts::MountCheck;
 use super::random::NodeRandom;
 use super::supervisor::SupervisorTask;
-use super::{SimStorage, SimWorld};
+use super::{SimMachine, SimStorage, SimWorld, devices};
 use crate::clients::SMB_PORT;
 use crate::plan::{Plan, SimFencingMode};
 
@@ -58,7 +57,10 @@ pub enum MemberOrigin {
 pub async fn create_data_directory(world: &SimWorld, number: u64, origin: MemberOrigin) {
     let member_count = if origin == MemberOrigin::Joining { number } else { world.plan.nodes };
     let bootstrap = BootstrapConfig {
-        arbiters: BTreeSet::new(),
+        arbiters: (1..=member_count)
+            .filter(|node| world.plan.is_arbiter(*node))
+            .map(NodeId)
+            .collect(),
         cluster_id: Guid([0xc1; 16]),
         server_guid: Guid([0x5e; 16]),
         name: "holdfast".to_owned(),
@@ -117,16 +119,23 @@ async fn serve(world: &Arc<SimWorld>, number: u64, boot: u64) -> Result<String, 
     let started = Member::start(config(world, number, boot), ports).await?;
     let raft_node = started.node;
     machine.record_join(raft_node.clone());
+    if raft_node.is_arbiter() {
+        return Ok(run_arbiter(&raft_node, machine).await);
+    }
     world.bind_mounts(raft_node.incarnation());
     let volume = |storage: &SimStorage| -> (VolumeId, Arc<dyn Vfs>) {
         (storage.id, Arc::new(storage.volume.clone()))
     };
-    let volumes = world.storages.iter().map(volume).collect();
+    let volumes = world.storages.iter().filter(|_| !world.plan.moving).map(volume).collect();
     let inner = raft_node.clone();
     let weak_world = Arc::downgrade(world);
     let cluster: Arc<dyn Cluster> =
         Arc::new(DelayedCluster { inner, world: weak_world, node: number });
     let node = Arc::new(Node::new(cluster, volumes, clock.clone(), random, world.plan.descriptors));
+    for storage in world.storages.iter().filter(|_| world.plan.moving) {
+        let ports = devices::volume_ports(world, storage, raft_node.incarnation());
+        tokio::spawn(moving_volumes::start(&node, ports));
+    }
     let operations = node.gate.operation_count();
     let (address, interface) = network_of(world, number);
     let server =
@@ -162,12 +171,22 @@ async fn serve(world: &Arc<SimWorld>, number: u64, boot: u64) -> Result<String, 
     }
 }
 
+/// Votes until the process ends. Returns the reason for that.
+async fn run_arbiter(raft_node: &Member, machine: &SimMachine) -> String {
+    let stop_signal = machine.stop_signal();
+    tokio::select! {
+        biased;
+        halted = raft_node.halted() => halted,
+        () = stop_signal.wait() => "it was asked to".to_owned(),
+    }
+}
+
 /// Where a node listens for clients, and its interface for floating addresses.
 fn network_of(
     world: &Arc<SimWorld>,
     node: u64,
 ) -> (SocketAddr, Option<Arc<dyn FloatingAddressPort>>) {
-    if !world.plan.options.floating_addresses {
+    if !world.plan.options.floating_addresses && !world.plan.moving {
         return (SocketAddr::new(node_ip(node), SMB_PORT), None);
     }
     // A listener of its own for a floating address could not be bound on the simulated network.
@@ -177,7 +196,7 @@ fn network_of(
 
 fn spawn_optional_tasks(world: &Arc<SimWorld>, node: &Arc<Node>) {
     // With a planted bug, storage probes stay off: the recorded seeds are those of runs without them.
-    if world.plan.planted.is_none() {
+    if world.plan.planted.is_none() || world.plan.moving {
         tokio::spawn(storage_monitor::run(node.clone()));
     }
     if world.plan.evicts_mounts() {
@@ -208,6 +227,7 @@ fn snapshots(plan: &Plan) -> SnapshotConfig {
 fn config(world: &SimWorld, number: u64, boot: u64) -> MemberConfig {
     let host = match world.plan.fencing {
         SimFencingMode::Kill => "host".to_owned(),
+        _ if world.plan.moving => format!("host{number}-{}", world.machine(number).power_cycles()),
         SimFencingMode::Storage | SimFencingMode::Time => format!("host{number}"),
     };
     MemberConfig {
@@ -223,7 +243,8 @@ fn config(world: &SimWorld, number: u64, boot: u64) -> MemberConfig {
             machine_version: world.machine(number).supported_version(),
             // The data directory itself has this value.
             data_directory_id: None,
-            requires_fence_command: world.plan.fencing != SimFencingMode::Kill,
+            requires_fence_command: world.plan.fencing != SimFencingMode::Kill
+                && !world.plan.moving,
             fence_command_volumes: Vec::new(),
             storage_clients: Vec::new(),
             watchdog_seconds: 0,
@@ -239,8 +260,8 @@ fn config(world: &SimWorld, number: u64, boot: u64) -> MemberConfig {
         },
         // The recorded seeds of planted bugs are those of runs without pacing.
         replication_delay: match world.plan.planted {
-            Some(_) => Duration::ZERO,
-            None => MemberConfig::DEFAULT_REPLICATION_DELAY,
+            Some(_) if !world.plan.moving => Duration::ZERO,
+            Some(_) | None => MemberConfig::DEFAULT_REPLICATION_DELAY,
         },
         delegation: world.plan.delegation_policy(),
     }

@@ -135,7 +135,8 @@ pub fn install(world: &Arc<SimWorld>) {
                 if is_first_apply {
                     tracing::trace!(index, ?entry, ?applied, "applied an entry for the first time");
                     observer.last_index = *index;
-                    let events = observer.diff.apply_entry(entry, state);
+                    let mut events = observer.diff.apply_entry(entry, state);
+                    events.extend(world.devices.trusted_stale_copies(state));
                     let repeat = observer.check_resubmission(*index, entry, &applied.outcome);
                     events.into_iter().chain(repeat).for_each(|event| world.recorder.record(event));
                     record_renewals_after_fence(&world);
@@ -266,7 +267,7 @@ fn record_incarnation_ends(
         }
         // A node cuts its earlier incarnation off only from volumes on which that had opens.
         Command::FenceNode { .. } | Command::JoinNode { .. }
-            if world.plan.fencing == SimFencingMode::Storage =>
+            if world.plan.fencing == SimFencingMode::Storage && !world.plan.moving =>
         {
             let mut storages = world.storages.iter().filter(|storage| storage.id == *volume);
             storages.any(|storage| storage.control.is_fenced(incarnation.node, incarnation.number))

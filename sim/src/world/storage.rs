@@ -130,7 +130,10 @@ struct RecordingQueue {
 impl RecordingQueue {
     fn is_mount_dead(&self, submitted: &SubmittedOperation) -> bool {
         let incarnation = recorded_issuer(self.id, submitted.issuer).incarnation;
-        self.world.upgrade().is_some_and(|world| world.mounts.is_dead(incarnation, self.id))
+        self.world.upgrade().is_some_and(|world| {
+            world.mounts.is_dead(incarnation, self.id)
+                || world.devices.refuses(self.id, incarnation.node.0)
+        })
     }
 
     /// Passes an operation to the storage, after the end of a stall or delay if there is one.
@@ -140,9 +143,13 @@ impl RecordingQueue {
             Some(CallFault::Delay(delay)) => Some(delay),
             Some(CallFault::Fail(_)) | None => None,
         };
-        let Some(world) =
-            self.world.upgrade().filter(|world| delay.is_some() || world.is_storage_stalled(node))
-        else {
+        let volume = self.id;
+        let is_held_up = |world: &Arc<SimWorld>| {
+            delay.is_some()
+                || world.is_storage_stalled(node)
+                || world.devices.is_suspended(volume, node)
+        };
+        let Some(world) = self.world.upgrade().filter(is_held_up) else {
             return self.inner.submit(submitted, apply);
         };
         let (reply, replied) = oneshot::channel();
@@ -153,6 +160,7 @@ impl RecordingQueue {
                 sleep(delay).await;
             }
             world.wait_for_stall_end(node).await;
+            world.devices.wait_while_suspended(volume, node).await;
             queue.submit(&submitted, apply).await;
             // If the issuer is gone, nothing needs the result.
             let _ = reply.send(());

@@ -81,7 +81,8 @@ async fn start(world: Arc<SimWorld>, node: u64, after: Duration) {
     sleep(after).await;
     let machine = world.machine(node);
     if let Some(last) = machine.last_incarnation() {
-        while world.plan.fencing == SimFencingMode::Kill && !world.is_drained(last) {
+        let is_storage_local = world.plan.fencing == SimFencingMode::Kill || world.plan.moving;
+        while is_storage_local && !world.is_drained(last) {
             sleep(Duration::from_millis(1)).await;
         }
     }
