@@ -88,10 +88,21 @@ pub(crate) const EXAMPLE_CONFIG: &str = r#"A configuration file:
   type = "drbd"                    # time, and needs no other fence; see
   resource = "r0"                  # docs/moving-volumes.md. Other types:
   mount_options = "noatime"        # "reservation" with path, and "commands"
-                                   # with fence, attach, detach, check and path
+                                   # with fence, attach, detach and path
 
   [[volume]]
   id = 2
+  path = "/srv/zfs"
+
+  [volume.device]                  # see docs/other-devices.md
+  type = "commands"
+  fence = ["/usr/local/sbin/volume", "fence"]
+  attach = ["/usr/local/sbin/volume", "attach"]
+  detach = ["/usr/local/sbin/volume", "detach"]
+  check = ["/usr/local/sbin/volume", "check"]
+
+  [[volume]]
+  id = 3
   path = "/srv/nfs"
 
   [volume.fence]                   # optional: used for this volume instead of

@@ -26,7 +26,7 @@ def volume(cluster, node):
 
 def await_owner(cluster):
     """The node that serves, once all others are standbys."""
-    wait_until("all nodes answer", lambda: all(cluster.status(node) for node in NODES))
+    wait_until("all nodes have joined", lambda: all("volume 1 " in cluster.status(node) for node in NODES))
 
     def is_settled():
         now = volume(cluster, 1)

@@ -12,8 +12,8 @@ use holdfast_machine::state::{MovingVolume, OwnerPhase};
 use holdfast_machine::version::{self, NEWEST};
 use holdfast_proto::types::*;
 
-use common::join_command;
 use common::two_nodes::{TestCluster, client, in_dir};
+use common::{join_command, lease_request};
 
 const VOLUME: VolumeId = VolumeId(1);
 
@@ -128,6 +128,28 @@ fn a_restarted_owner_keeps_its_grant_only_on_the_same_kernel() {
 }
 
 #[test]
+fn opens_with_cached_writes_are_closed_if_the_volume_moves_before_its_sync() {
+    for is_synced in [false, true] {
+        let mut cluster = TestCluster::serving(false);
+        let mut open = cluster.open(1, 10, in_dir("file"));
+        if let Command::OpenFile { terms, .. } = &mut open {
+            terms.durability = OpenDurability::Durable { timeout_millis: 60_000 };
+            terms.create_guid = Some(Guid([7; 16]));
+            terms.access = AccessMask::WRITE_DATA;
+            terms.lease = Some(lease_request(Guid([8; 16]), LeaseState::READ | LeaseState::HANDLE));
+        }
+        let open = cluster.expect_grant(1, open).open.open;
+        cluster.submit(1, join_on_kernel(1, "first"));
+        assert!(cluster.state.open(open).is_some());
+        if is_synced {
+            cluster.run(&[(1, VolumeStep::Serve)]);
+        }
+        cluster.fence_first_node();
+        assert_eq!(cluster.state.open(open).is_some(), is_synced);
+    }
+}
+
+#[test]
 fn a_file_system_that_cannot_be_mounted_waits_for_an_administrator() {
     let mut cluster = TestCluster::serving(false);
     cluster.fence_first_node();
@@ -170,7 +192,7 @@ fn a_volume_is_forgotten_only_when_no_running_node_has_its_device() {
     let mut cluster = TestCluster::serving(false);
     assert_eq!(cluster.step(1, VolumeStep::Forget), Outcome::Refused(CommandRefusal::InUse));
     for node in [1, 2] {
-        cluster.submit(node, join_command(node));
+        cluster.submit(node, join_on_kernel(node, "second"));
     }
     cluster.run(&[(1, VolumeStep::Forget)]);
     assert!(cluster.state.moving_volume(VOLUME).is_none());

@@ -96,7 +96,8 @@ async fn clients_of_a_drained_node_are_spread_over_the_others() {
     let (node, cluster) = cluster();
     register(&node, client_of(address(OTHER))).unwrap();
     let incarnation = cluster.state().node(OTHER).unwrap().incarnation;
-    let leaving = WitnessReport { is_leaving: true, ..report(incarnation, &[address(OTHER)]) };
+    let standby = WitnessReport { is_leaving: true, ..report(incarnation, &[address(OTHER)]) };
+    let leaving = WitnessReport { accepts_registrations: false, ..standby.clone() };
     node.witness.record_report(OTHER, leaving);
     assert_eq!(
         next_notification(&node).await,
@@ -109,6 +110,8 @@ async fn clients_of_a_drained_node_are_spread_over_the_others() {
             .map(|at| (at.availability, at.accepts_registrations))
     };
     assert_eq!(availability(OTHER), Some((NodeAvailability::Leaving, false)));
+    node.witness.record_report(OTHER, standby);
+    assert_eq!(availability(OTHER), Some((NodeAvailability::Standby, true)));
     cluster.join(OTHER);
     assert_eq!(
         availability(OTHER),
