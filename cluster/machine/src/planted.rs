@@ -456,8 +456,6 @@ planted_bugs! {
     LateSyncReportCounts = "late-sync-report-counts",
     /// A storage step on a moving volume passes to a node that does not have the volume.
     StepGivenToStandby = "step-given-to-standby",
-    /// Opens keep their handles although their unsynced writes were in a mount that is lost.
-    UnsyncedOpensSurviveMove = "unsynced-opens-survive-move",
 }
 
 impl PlantedBug {

@@ -163,7 +163,6 @@ pub const DETECTED_BUGS: &[(&str, &[Bug])] = &[
             Bug::ListingBrokenAtBegin,
             Bug::PreviousSessionOverlooked,
             Bug::LeaseBreaksBeforeGrant,
-            Bug::UnsyncedOpensSurviveMove,
         ],
     ),
     ("backups", &[Bug::CommittedSnapshotUnused]),

@@ -12,12 +12,11 @@ use super::{ClientRole, Fault, Plan, ReplyFaultEffect, SimFencingMode, TargetNod
 use crate::random_stream::RandomStream;
 
 /// Bugs that need a moving volume.
-pub(super) const MOVING_VOLUME_BUGS: [PlantedBug; 5] = [
+pub(super) const MOVING_VOLUME_BUGS: [PlantedBug; 4] = [
     PlantedBug::OutdatedCopyGranted,
     PlantedBug::FormerOwnerConfirmed,
     PlantedBug::LateSyncReportCounts,
     PlantedBug::StepGivenToStandby,
-    PlantedBug::UnsyncedOpensSurviveMove,
 ];
 
 const NODES: u64 = 3;

@@ -4,7 +4,7 @@ use holdfast_cluster::disk::sim::SimRandom;
 use toml::{Table, Value};
 
 use super::faults::FaultProfile;
-use super::{Fault, Plan, SimFencingMode};
+use super::{ClientWorkload, Fault, Plan, SimFencingMode};
 use crate::random_stream::RandomStream;
 
 /// Number of seeds that together contain every kind of fault.
@@ -26,6 +26,13 @@ impl Fault {
         let nodes = ["node", "a", "b"].into_iter().filter_map(number).max().unwrap_or(0);
         let clients = number("client").map_or(0, |client| client + 1);
         (nodes as u64, u8::try_from(clients).unwrap_or(u8::MAX))
+    }
+}
+
+impl ClientWorkload {
+    fn total_weight(&self) -> u64 {
+        let ClientWorkload { open, write, read, lock, close, create, switch_node, .. } = *self;
+        [open, write, read, lock, close, create, switch_node].into_iter().map(u64::from).sum()
     }
 }
 
@@ -74,20 +81,15 @@ impl Plan {
     /// A setting that makes the plan impossible, and the reason.
     pub(super) fn find_invalid_setting(&self) -> Option<(&'static str, String)> {
         let workload = &self.workload;
-        let weights = [
-            workload.open,
-            workload.write,
-            workload.read,
-            workload.lock,
-            workload.close,
-            workload.create,
-            workload.switch_node,
-        ];
-        let weights: u64 = weights.into_iter().map(u64::from).sum();
+        let weights = workload.total_weight();
         let (node, client) = self.required_nodes_and_clients();
         let lost = self.faults.iter().filter(|(_, fault)| fault.loses_log()).count();
         if let Some((key, description)) = self.elections.conflicts().into_iter().next() {
             return Some(("elections", format!("{key}: {description}")));
+        }
+        if self.moving && self.conflicts_with_moving_volumes() {
+            let needs = "three nodes, fencing = \"storage\", and no setting for shared storage";
+            return Some(("moving", format!("moving volumes need {needs}")));
         }
         let conflicts = [
             ("nodes", !(1..=9).contains(&self.nodes), "a cluster has 1 to 9".to_owned()),
@@ -103,11 +105,6 @@ impl Plan {
                 "shortcuts",
                 self.shortcuts && (!self.rules || self.nodes != 3),
                 "shortcuts are checked as rules, on three nodes".to_owned(),
-            ),
-            (
-                "moving",
-                self.moving && self.conflicts_with_moving_volumes(),
-                "moving volumes need three nodes, fencing = \"storage\", and no setting for shared storage".to_owned(),
             ),
             ("races", self.races && !self.histories, "races need histories".to_owned()),
             (

@@ -3,7 +3,7 @@
 //!
 //! The search is finite because epochs, revisions and incarnations matter only as current or old.
 
-use std::collections::{HashSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 
 use holdfast_machine::command::*;
 use holdfast_machine::outcome::Outcome;
@@ -54,7 +54,7 @@ const ACTIONS: [Action; 15] = [
     Action::Abandon,
 ];
 
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 struct Host {
     /// The epoch of a grant that the process has read, and has not acted on.
     grant: Option<u64>,
@@ -80,11 +80,11 @@ struct World {
 }
 
 /// All that distinguishes a world from others.
-#[derive(PartialEq, Eq, Hash)]
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct WorldKey {
     hosts: [(Host, bool); 2],
     is_connected: bool,
-    owner: Option<(NodeId, OwnerPhase)>,
+    owner: Option<(NodeId, u8)>,
     destination: Option<NodeId>,
     sole_current_copy: Option<NodeId>,
 }
@@ -251,7 +251,7 @@ impl World {
         WorldKey {
             hosts: [0, 1].map(host_key),
             is_connected: self.is_connected,
-            owner: volume.owner.map(|owner| (owner.incarnation.node, owner.phase)),
+            owner: volume.owner.map(|owner| (owner.incarnation.node, owner.phase as u8)),
             destination: volume.destination,
             sole_current_copy: volume.sole_current_copy,
         }
@@ -275,7 +275,7 @@ impl World {
 /// The number of states, or the shortest way to a violation.
 fn search(forgets_revision: bool) -> Result<usize, String> {
     let first = World::new(forgets_revision);
-    let mut seen = HashSet::from([first.key()]);
+    let mut seen = BTreeSet::from([first.key()]);
     let mut queue = VecDeque::from([first]);
     while let Some(world) = queue.pop_front() {
         if let Some(violation) = world.find_violation() {

@@ -3,7 +3,6 @@
 use holdfast_proto::types::{NodeId, OpenId, VolumeId};
 
 use crate::apply::*;
-use crate::planted::{self, PlantedBug};
 use crate::state::{MovingVolume, Open, OwnerPhase, VolumeOwner};
 
 impl StateTransition<'_> {
@@ -63,8 +62,7 @@ impl StateTransition<'_> {
         let id = volume.id;
         self.grant_to_best_host(&mut volume, Some(owner.incarnation.node));
         self.store_volume(volume);
-        let loses_cache = owner.phase == OwnerPhase::Resuming;
-        if planted::suppress(PlantedBug::UnsyncedOpensSurviveMove, loses_cache) {
+        if owner.phase == OwnerPhase::Resuming {
             sometimes!("volume_moves_before_its_restarted_owner_has_synced");
             self.close_opens_with_cached_writes(id, owner.incarnation.node);
         }
