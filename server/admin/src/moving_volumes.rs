@@ -32,7 +32,7 @@ impl pb::MovingVolume {
             .map(|host| host.node)
     }
 
-    /// Who has the volume and who could take it, as a phrase.
+    /// Describes the owner and the standbys of the volume, such as "served by node 1, standby node 2".
     pub fn summary(&self) -> String {
         let ownership = match self.state.as_str() {
             state::SERVED => format!("served by node {}", self.owner),

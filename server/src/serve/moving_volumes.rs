@@ -65,7 +65,8 @@ impl MountOpener for LocalMountOpener {
 impl LocalMountOpener {
     /// Compares the volume id file with the log. Writes both for a new volume, and for a forced grant of another file system.
     async fn verify_id_file(&self, grant: VolumeGrant) -> anyhow::Result<()> {
-        let (id, cluster_id) = (self.id, self.volumes.cluster_id());
+        let id = self.id;
+        let cluster_id = self.volumes.cluster_id();
         let recorded_id = self.cluster.state().volume_guid(id);
         let found = self.on_mount(VolumeIdFile::read).await?;
         let is_ours = |file: &VolumeIdFile| file.cluster == cluster_id && file.volume == id;

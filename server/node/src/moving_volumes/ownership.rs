@@ -131,7 +131,8 @@ impl VolumeKeeper {
 
     /// Ends all use of the volume, and records that.
     async fn drain(&self, epoch: u64) {
-        let (node, id) = (&self.node, self.ports.id);
+        let node = &self.node;
+        let id = self.ports.id;
         info!(volume = id.0, "handing the volume over");
         // A client that is disconnected while the address still responds would connect again, and be refused.
         while node.holds_address_of(id) {

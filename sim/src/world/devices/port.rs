@@ -102,7 +102,8 @@ impl SimDevice {
     where
         F: Future<Output = Result<(), DeviceError>> + Send + 'static,
     {
-        let (world, key) = (self.world()?, (self.volume, self.host()));
+        let world = self.world()?;
+        let key = (self.volume, self.host());
         let change = change(self.clone());
         let (reply, replied) = oneshot::channel();
         Arc::clone(&world).spawn_outside_nodes(async move {
@@ -197,7 +198,8 @@ impl SimDevice {
 
     /// Replays the journal of a lost mount, or syncs the one that this host has kept.
     fn finish_mount(&self) -> Result<(), DeviceError> {
-        let (world, host) = (self.world()?, self.host());
+        let world = self.world()?;
+        let host = self.host();
         let mut state = world.devices.states[&self.volume].lock();
         let Some(mount) = &mut state.host_mut(host).mount else { return Ok(()) };
         let is_resumed = std::mem::replace(&mut mount.user, self.user) != self.user;

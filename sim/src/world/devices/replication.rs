@@ -125,7 +125,8 @@ impl Replication {
     fn connect(&mut self, now: SimTime, has_mount: impl Fn(u64) -> bool) {
         let discards = |host| self.copy(host).connects_with == Some(LocalChanges::Discard);
         let is_older = |host| {
-            let (own, peer) = (self.copy(host), self.copy(peer_of(host)));
+            let own = self.copy(host);
+            let peer = self.copy(peer_of(host));
             let loses_split_brain = discards(host) && !discards(peer_of(host));
             own.is_inconsistent || peer.has_changes && (!own.has_changes || loses_split_brain)
         };

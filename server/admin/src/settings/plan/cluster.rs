@@ -65,7 +65,8 @@ impl PlanBuilder<'_> {
 
     pub(super) fn plan_addresses(&mut self) {
         for (index, section) in self.file.addresses.iter().enumerate() {
-            let (address, volume) = (section.address, section.volume.map(VolumeId));
+            let address = section.address;
+            let volume = section.volume.map(VolumeId);
             self.add_step(PlanStep {
                 item: self.item(format!("address {address}"), "address", index),
                 kind: self.compare(self.before.addresses().get(address), |it| it.volume == volume),
