@@ -14,8 +14,10 @@ import threading
 import time
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "clients"))
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "failover"))
 
 from devcluster import DevCluster, binary, free_port
+from emulated_device import await_owner
 from impacket.dcerpc.v5 import epm, rpcrt, transport
 from impacket.dcerpc.v5.dtypes import LPWSTR, ULONG
 from impacket.dcerpc.v5.ndr import NDRCALL, NDRSTRUCT
@@ -273,6 +275,43 @@ def a_scale_out_share_moves_from_a_drained_node(cluster, port):
     check("WITNESS_NOTIFY_SHARE_MOVE" in dump and "WARNING" not in dump, dump)
 
 
+def move_volume(cluster, owner):
+    """Returns the new owner's address."""
+    successor = owner % cluster.count + 1
+    holdfast(cluster, "volume", "move", "1", "--to", str(successor))
+    return cluster.address(successor)
+
+
+def a_client_follows_a_moving_volume(cluster, port):
+    owner = await_owner(cluster)
+    witness = (owner + 1) % cluster.count + 1
+    waiting = Waiting(Client(cluster, port, witness).register(cluster.address(owner)))
+    begun = time.monotonic()
+    destination = move_volume(cluster, owner)
+    kind, messages = waiting.result()
+    check(kind == CLIENT_MOVE and moved(messages) == [destination], f"{kind}: {messages}")
+    print(f"    told {(waiting.at - begun) * 1000:.0f} ms after the request", flush=True)
+
+
+def rpcclient_follows_a_moving_volume(cluster, _port):
+    """It registers with the standby that then takes the volume, as with two servers."""
+    if "--endpoint-mapper" not in cluster.extra:
+        print("    left out: rpcclient needs port 135")
+        return
+    owner = await_owner(cluster)
+    command = [
+        "timeout", "30", "stdbuf", "-oL", "rpcclient", f"ncacn_ip_tcp:{cluster.address(owner % cluster.count + 1)}[seal]",
+        "-U", f"{cluster.user}%{cluster.password}", "-s", "/dev/null",
+    ]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as rpcclient:
+        print(f"Register --net=files --ip={cluster.address(owner)}", file=rpcclient.stdin, flush=True)
+        handle = next(line for line in rpcclient.stdout if re.search(r"0:[\da-f-]{36}", line)).split()[-1]
+        print(f"AsyncNotify {handle}", file=rpcclient.stdin, flush=True)
+        destination = move_volume(cluster, owner)
+        told, _ = rpcclient.communicate()
+    check("Client move" in told and destination in told, told)
+
+
 def is_free(port):
     """True if this process may listen on a port, and nobody else does."""
     with socket.socket() as probe:
@@ -282,6 +321,14 @@ def is_free(port):
         except OSError:
             return False
         return True
+
+
+def run_tests(tests, extra, port):
+    with DevCluster(extra=extra) as cluster:
+        for test in tests:
+            begun = time.monotonic()
+            test(cluster, port)
+            print(f"  {test.__name__}: ok ({time.monotonic() - begun:.2f} s)", flush=True)
 
 
 def main():
@@ -298,11 +345,8 @@ def main():
     extra = ["--witness-port", str(port)]
     if is_free(135):
         extra.append("--endpoint-mapper")
-    with DevCluster(extra=extra) as cluster:
-        for test in tests:
-            begun = time.monotonic()
-            test(cluster, port)
-            print(f"  {test.__name__}: ok ({time.monotonic() - begun:.2f} s)", flush=True)
+    run_tests(tests, extra, port)
+    run_tests([a_client_follows_a_moving_volume, rpcclient_follows_a_moving_volume], [*extra, "--moving-volume"], port)
 
 
 main()
