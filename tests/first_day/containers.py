@@ -29,6 +29,9 @@ class ContainerHost(Host):
         self.package, self.boots = package, 0
         super().__init__(site, number)
 
+    def bind_options(self):
+        return [f"--bind={self.site.storage}:/srv/holdfast"]
+
     def power_on(self):
         root = self.folder / "root"
         if not self.boots:
@@ -41,7 +44,7 @@ class ContainerHost(Host):
         words = [
             *("unshare", "--mount", "sh", "-c", BOOT, "boot", self.group),
             *("systemd-nspawn", "--boot", "--register=no", "--keep-unit", "--link-journal=no", "--console=read-only"),
-            *(f"--machine={self.name}", f"--directory={root}", f"--bind={self.site.storage}:/srv/holdfast"),
+            *(f"--machine={self.name}", f"--directory={root}", *self.bind_options()),
             *(f"--network-namespace-path=/run/netns/{self.name}", "--capability=CAP_NET_ADMIN"),
         ]
         with (self.folder / "log").open("ab") as screen:
@@ -49,7 +52,8 @@ class ContainerHost(Host):
         self.init = int(until(f"{self.name} boots", self.find_init))
         (self.folder / "init").write_text(str(self.init))
         run("ip", "-n", "switch", "link", "set", self.name, "up")
-        until("it has booted", lambda: not self.run("systemctl is-active multi-user.target", check=False).returncode)
+        # multi-user.target waits for the node, which may wait for the other hosts.
+        until("it has booted", lambda: not self.run("systemctl is-active getty.target", check=False).returncode)
 
     def find_init(self):
         if self.power.poll() is not None:
