@@ -58,18 +58,25 @@ cp $root/usr/bin/holdfast /tmp/holdfast
 mount --bind /tmp/holdfast $root/usr/bin/holdfast
 """
 
-SUPERVISOR_SCRIPT = """
+PRIVILEGES_SCRIPT = """
 ulimit -e {nice_limit}
+install -o {user} -m 644 /dev/null {pid_file}
+[ -p /run/silent.fifo ] || mkfifo -m 666 /run/silent.fifo
+exec setpriv --reuid={user} --regid={user} --init-groups --no-new-privs \
+    --inh-caps={capabilities} --ambient-caps={capabilities} bash -c {supervisor}
+"""
+
+# As with systemd, a restart executes no other program: each would take 0.1 s in these kernels.
+SUPERVISOR_SCRIPT = """
 while true; do
-    setpriv --reuid={user} --regid={user} --init-groups --no-new-privs \
-        --inh-caps={capabilities} --ambient-caps={capabilities} {command} &
+    {command} &
     echo $! >{pid_file}
     wait $!
     status=$?
     now=$EPOCHREALTIME
     TZ=UTC printf '%(%FT%T)T.%sZ lab: the node has exited with %s\\n' ${{now%.*}} ${{now#*.}} $status
     [ $status != {final_status} ] || break
-    sleep {restart_delay}
+    read -t {restart_delay} <>/run/silent.fifo
 done
 """
 
@@ -89,14 +96,18 @@ class KernelService:
     def start(self) -> None:
         settings = unit(self.host)
         capabilities = settings["AmbientCapabilities"].lower().split()
-        script = SUPERVISOR_SCRIPT.format(
-            nice_limit=20 - int(settings["LimitNICE"]),
-            user=settings["User"],
-            capabilities=",".join(name.replace("cap_", "+") for name in capabilities),
+        supervisor = SUPERVISOR_SCRIPT.format(
             command=settings["ExecStart"],
             pid_file=NODE_PID_FILE,
             final_status=settings["RestartPreventExitStatus"],
             restart_delay=settings["RestartSec"],
+        )
+        script = PRIVILEGES_SCRIPT.format(
+            nice_limit=20 - int(settings["LimitNICE"]),
+            user=settings["User"],
+            capabilities=",".join(name.replace("cap_", "+") for name in capabilities),
+            pid_file=NODE_PID_FILE,
+            supervisor=shlex.quote(supervisor),
         )
         self.host.start_daemon("log", "bash", "-c", script)
 

@@ -24,9 +24,9 @@ pub const SUSPECT_AFTER: Duration = Duration::from_millis(
     (RENEWAL_INTERVAL.as_millis() as u64) * (MISSED_RENEWALS_MAX as u64)
         + RENEWAL_INTERVAL.as_millis() as u64 / 2,
 );
-/// How long the owner of a moving volume may take to restart its process on a host that still responds. A move would take
-/// about as long, and would lose the mount's cache.
-pub const OWNER_RESTART_GRACE: Duration = Duration::from_secs(3);
+/// How long the owner of a moving volume may take to restart its process on a host that still responds. A move is faster
+/// than a slow restart, but loses the mount's cache, and so the opens with unflushed writes.
+pub const OWNER_RESTART_GRACE: Duration = Duration::from_secs(5);
 /// How long its lease must have expired before a node counts as cut off from the quorum.
 pub const DISCONNECTED_AFTER: Duration = Duration::from_millis(1500);
 /// How long a fencer has to submit a proof before the leader names another one.
