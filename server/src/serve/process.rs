@@ -1,8 +1,9 @@
 //! Settings of the node's process: its parent, its descriptors, its log, and its restart.
 
+use std::convert::Infallible;
+use std::ffi::{CString, OsString};
 use std::io;
-use std::os::unix::process::CommandExt;
-use std::process::Command;
+use std::os::unix::ffi::OsStringExt;
 
 use rustix::process::{
     Pid, Resource, Rlimit, Signal, getppid, getrlimit, set_parent_process_death_signal, setrlimit,
@@ -31,14 +32,21 @@ pub fn exit_with_parent(parent: u32) -> io::Result<()> {
 /// Re-executes the program with the same arguments. This releases the node's locks and descriptors
 /// like an exit, but its supervisor notices nothing. Returns only on failure.
 pub fn re_exec() -> io::Error {
-    let mut arguments = std::env::args_os();
-    let name = arguments.next().unwrap_or_default();
     let program = match std::env::current_exe() {
         Ok(program) if program.exists() => program,
         // The program's file was replaced by an update, or removed.
         _ => "/proc/self/exe".into(),
     };
-    Command::new(program).arg0(name).args(arguments).exec()
+    let Err(error) = exec(program.into(), std::env::args_os());
+    error
+}
+
+/// Replaces this process, and leaves SIGPIPE ignored. `Command::exec` would first restore its default action, and another
+/// thread's write to a closed connection could then kill the process.
+fn exec(program: OsString, arguments: impl Iterator<Item = OsString>) -> io::Result<Infallible> {
+    let to_c_string = |text: OsString| CString::new(text.into_vec());
+    let arguments = arguments.map(to_c_string).collect::<Result<Vec<_>, _>>()?;
+    Ok(nix::unistd::execv(&to_c_string(program)?, &arguments)?)
 }
 
 /// The part of this process's file descriptors that clients may use. The others are for the log, and for files that are opened
@@ -97,7 +105,20 @@ fn expand_server_targets(filter: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::io::Write;
+
     use super::*;
+
+    #[test]
+    fn a_broken_pipe_stays_an_error_during_an_exec() {
+        let Err(error) = exec("/nonexistent".into(), std::iter::empty());
+        assert_eq!(error.kind(), io::ErrorKind::NotFound);
+        let (reader, mut writer) = io::pipe().unwrap();
+        drop(reader);
+        // A child that another test has just forked may hold the reading end for a moment.
+        let error = std::iter::repeat_with(|| writer.write(b"x")).find_map(Result::err).unwrap();
+        assert_eq!(error.kind(), io::ErrorKind::BrokenPipe);
+    }
 
     #[test]
     fn the_log_target_of_the_server_includes_its_crates() {
