@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use holdfast_device::{AttachError, DeviceError};
 use rustix::fs::OFlags;
 use rustix::io::Errno;
-use rustix::mount::{MountFlags, UnmountFlags};
+use rustix::mount::{FsOpenFlags, MountFlags, UnmountFlags};
 
 use super::mount_table::Mount;
 use super::{Context, block_device, ioctl, retry_briefly};
@@ -38,6 +38,17 @@ const KERNEL_MESSAGES_MAX: usize = 4;
 /// Removes symbolic links, as the mount table does. A path that does not exist is returned as it is.
 pub fn resolve(mount_point: &Path) -> PathBuf {
     fs::canonicalize(mount_point).unwrap_or_else(|_| mount_point.to_owned())
+}
+
+/// Makes the kernel load the modules of the supported file systems, for which the first takeover after a boot would
+/// otherwise wait. A standby cannot know which one it needs, because it may be unable to read its device.
+pub fn load_modules() {
+    for fs_type in ["xfs", "ext4"] {
+        // If the volume needs this module, the mount reports the failure.
+        if let Err(error) = rustix::mount::fsopen(fs_type, FsOpenFlags::FSOPEN_CLOEXEC) {
+            tracing::debug!(fs_type, %error, "cannot load the module of a file system");
+        }
+    }
 }
 
 /// Splits options as for `mount -o` into flags and the file system's own options.

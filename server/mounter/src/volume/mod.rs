@@ -51,6 +51,7 @@ impl Volume {
     /// Touches neither the device nor the mount.
     pub fn open(settings: MovingVolume, directory: &Path) -> Result<Volume, DeviceError> {
         let driver = driver::for_volume(&settings)?;
+        file_system::load_modules();
         Volume::with_driver(settings, driver, directory)
     }
 
