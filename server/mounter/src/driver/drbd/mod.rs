@@ -138,7 +138,12 @@ impl DrbdDriver {
 
     /// A graceful disconnect would need the peer, and would mark the secondary's disk as outdated.
     fn force_disconnect(&self) -> Result<(), DeviceError> {
-        drbdadm(&["disconnect", "--force", &self.resource]).map(drop)
+        let Err(error) = drbdadm(&["disconnect", "--force", &self.resource]) else { return Ok(()) };
+        // The command fails if DRBD has just disconnected by itself.
+        match self.status()? {
+            Some(status) if status.connection == Connection::StandAlone => Ok(()),
+            _ => Err(error),
+        }
     }
 
     fn plan_promotion(&self, grant: VolumeGrant) -> Result<(Status, Promotion), DeviceError> {
