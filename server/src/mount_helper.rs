@@ -17,6 +17,7 @@ use holdfast_host::fence::unfence;
 use holdfast_host::mounts::{self, MountTable, RemountRequest, UnmountMode};
 use holdfast_mounter::{MovingVolume, SOCKET};
 use holdfast_proto::types::VolumeId;
+use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::sleep;
 
 use super::node_account::NodeAccount;
@@ -26,7 +27,8 @@ pub const LONG_ABOUT: &str = "Mount and unmount volumes for this host's node.\n\
     Runs as root beside `holdfast serve`; the package starts it as holdfast-mount.service. It serves the volumes with \
     [volume.device], [fence.cephfs] or an unfence_command, and exits at once if there are none.\n\n\
     It attaches and detaches the devices of moving volumes, as the configuration file said when the helper started. The \
-    node can name neither a path nor a command, so only root may be able to change that file.\n\n\
+    node can name neither a path nor a command, so only root may be able to change that file. If the helper is stopped \
+    while no node runs, it unmounts them.\n\n\
     After a fence on shared storage, the helper unmounts the volume, runs the unfence_command if there is one, and \
     mounts the volume as /etc/fstab says. The volume's path must be the mount point there. What other programs have not \
     yet written through the old mount is lost.";
@@ -63,7 +65,7 @@ pub fn run(arguments: &MountHelperArguments) -> CommandResult {
         tokio::select! {
             biased;
             _ = join_all(remounts), if !volumes.is_empty() => Ok(()),
-            error = serve_devices(&config, &moving_volumes), if !moving_volumes.is_empty() => Err(error),
+            ended = serve_devices(&config, &moving_volumes), if !moving_volumes.is_empty() => ended,
         }
     })
 }
@@ -80,10 +82,15 @@ pub fn moving_volumes(config: &NodeConfig) -> Vec<MovingVolume> {
         .collect()
 }
 
-async fn serve_devices(config: &NodeConfig, volumes: &[MovingVolume]) -> anyhow::Error {
+async fn serve_devices(config: &NodeConfig, volumes: &[MovingVolume]) -> CommandResult {
     let node_user = NodeAccount::of(&DataDirectory::at(&config.data_directory)).user_id();
-    let Err(error) = holdfast_mounter::serve(Path::new(SOCKET), node_user, volumes.to_vec()).await;
-    anyhow!("{SOCKET}: {error}")
+    let mut terminate = signal(SignalKind::terminate())?;
+    let stop_requested = async {
+        terminate.recv().await;
+    };
+    holdfast_mounter::serve(Path::new(SOCKET), node_user, volumes.to_vec(), stop_requested)
+        .await
+        .map_err(|error| anyhow!("{SOCKET}: {error}"))
 }
 
 /// DRBD takes the exit status for the state of the peer.

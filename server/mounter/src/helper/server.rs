@@ -1,6 +1,5 @@
 //! The root helper. It acts on the volumes of its own configuration, for root and for the node's user.
 
-use std::convert::Infallible;
 use std::fs::{self, DirBuilder, File, Permissions, TryLockError};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
@@ -8,11 +7,12 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::join_all;
 use holdfast_device::{AttachError, DeviceError, DeviceKind, DeviceStatus, OwnershipAnswer};
 use serde::Serialize;
 use tokio::io::AsyncReadExt;
 use tokio::net::{UnixListener, UnixStream};
-use tokio::sync::{Mutex, Semaphore};
+use tokio::sync::{Mutex, RwLock, Semaphore};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -26,6 +26,8 @@ const CONNECTIONS_MAX: usize = 512;
 const REQUEST_TIME_LIMIT: Duration = Duration::from_secs(30);
 const SUPERVISION_INTERVAL: Duration = Duration::from_secs(1);
 const ACCEPT_RETRY_INTERVAL: Duration = Duration::from_millis(100);
+/// How long the helper may take to notice the closed connection of a node that has just exited.
+const NODE_EXIT_DELAY: Duration = Duration::from_millis(200);
 
 struct Helper {
     node_user: u32,
@@ -37,14 +39,18 @@ struct ServedVolume {
     volume: Arc<Volume>,
     /// Held by the thread of an inspection, so that storage that hangs holds up one thread, however often the node asks.
     inspection: Arc<Mutex<()>>,
+    /// Read-locked while a node waits for queries, which it does as long as it runs.
+    node_presence: RwLock<()>,
 }
 
-/// Runs the helper. Its start and its end change no mount. Emulated devices are left to the node.
+/// Runs the helper until `stop_requested`. While the node runs, the helper's start and end change no mount. Emulated
+/// devices are left to the node.
 pub async fn serve(
     socket: &Path,
     node_user: u32,
     volumes: Vec<MovingVolume>,
-) -> io::Result<Infallible> {
+    stop_requested: impl Future<Output = ()>,
+) -> io::Result<()> {
     let directory = socket.parent().ok_or(ErrorKind::InvalidInput)?;
     let _lock = claim_directory(directory).map_err(io::Error::other)?;
     let mut tasks = JoinSet::new();
@@ -57,14 +63,22 @@ pub async fn serve(
             volume.review_if_due();
             Ok(())
         }));
-        served.push(ServedVolume { volume, inspection: Arc::default() });
+        let node_presence = RwLock::default();
+        served.push(ServedVolume { volume, inspection: Arc::default(), node_presence });
     }
     let listener =
         listen(socket, node_user).cannot("listen on", socket).map_err(io::Error::other)?;
     let connections = Semaphore::new(CONNECTIONS_MAX);
     let helper = Arc::new(Helper { node_user, volumes: served, connections });
+    // The supervision and DRBD's handler are served meanwhile, because an unmount can wait for suspended I/O.
+    let stopped = async {
+        stop_requested.await;
+        join_all(helper.volumes.iter().map(ServedVolume::detach_if_node_is_gone)).await;
+    };
+    tokio::pin!(stopped);
     loop {
         tokio::select! {
+            () = &mut stopped => return Ok(()),
             accepted = listener.accept() => match accepted {
                 Ok((stream, _)) => drop(tasks.spawn(helper.clone().serve_connection(stream))),
                 Err(error) => {
@@ -227,6 +241,7 @@ impl Helper {
                 reply(stream, run(volume, move |it| it.reconnect(changes))).await
             }
             Operation::NextQuery => {
+                let _presence = served.node_presence.read().await;
                 let query = async { Ok::<_, DeviceError>(volume.queries.next().await) };
                 reply_unless_closed(stream, query).await
             }
@@ -265,6 +280,17 @@ impl Helper {
 }
 
 impl ServedVolume {
+    /// A node that stops without a quorum leaves its mount. The host's shutdown would unmount it only after the network and
+    /// this helper are gone, and could then hang.
+    async fn detach_if_node_is_gone(&self) {
+        if timeout(NODE_EXIT_DELAY, self.node_presence.write()).await.is_err() {
+            return;
+        }
+        if let Err(error) = run(&self.volume, Volume::detach_if_mounted).await {
+            tracing::warn!(volume = self.volume.id(), %error, "the volume stays mounted");
+        }
+    }
+
     async fn inspect(&self) -> Result<DeviceStatus, DeviceError> {
         let turn = self.inspection.clone().lock_owned().await;
         let inspect = move |volume: &Volume| {

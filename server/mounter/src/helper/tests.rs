@@ -1,6 +1,7 @@
 //! The helper and its client over a real socket, with commands that mount nothing.
 
 use std::fs;
+use std::future::pending;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
@@ -44,7 +45,9 @@ async fn with_helper(test: impl AsyncFnOnce(PathBuf)) -> String {
     tokio::select! {
         // The helper listens by the end of its first poll.
         biased;
-        ended = serve(&socket, own_user(), vec![volume(directory.path())]) => panic!("{ended:?}"),
+        ended = serve(&socket, own_user(), vec![volume(directory.path())], pending()) => {
+            panic!("{ended:?}")
+        }
         () = test(socket.clone()) => fs::read_to_string(calls).unwrap(),
     }
 }

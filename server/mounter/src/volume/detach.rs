@@ -16,6 +16,14 @@ impl Volume {
         }
     }
 
+    /// Detaches in order. Unlike [`Volume::detach`], it leaves an administrator's own mount alone.
+    pub fn detach_if_mounted(&self) -> Result<(), DeviceError> {
+        match self.record() {
+            Some(record) if record.phase == Phase::Mounted => self.detach_in_order(),
+            _ => Ok(()),
+        }
+    }
+
     fn detach_in_order(&self) -> Result<(), DeviceError> {
         let _change = self.lock_change()?;
         let Some(record) = self.record().filter(|record| record.phase == Phase::Mounted) else {
