@@ -83,8 +83,8 @@ pub struct AddressKeeper {
     /// Addresses that the interface refuses although it works, and until when they are not tried
     /// again.
     refused_until: BTreeMap<IpAddr, Duration>,
-    /// True once the addresses of earlier incarnations were removed from the interface.
-    has_removed_stale: bool,
+    /// Addresses that earlier incarnations have left on the interface. `None` until it is read.
+    stale: Option<Vec<IpAddr>>,
 }
 
 /// An address on the interface.
@@ -119,7 +119,7 @@ impl AddressKeeper {
             link_checked_at: None,
             failed_until: Duration::ZERO,
             refused_until: BTreeMap::new(),
-            has_removed_stale: false,
+            stale: None,
         }
     }
 
@@ -159,9 +159,7 @@ impl AddressKeeper {
         }
         let state = self.node.cluster.state();
         let incarnation = self.node.cluster.incarnation();
-        if !std::mem::replace(&mut self.has_removed_stale, true) {
-            self.remove_stale(&state);
-        }
+        self.remove_stale(&state);
         self.update_eligibility(&state, now);
         let own = state.addresses().iter().filter(|(_, record)| record.holder == Some(incarnation));
         let own: BTreeMap<IpAddr, bool> =
@@ -196,27 +194,43 @@ impl AddressKeeper {
         self.node.addresses.set_floating(self.held.keys().copied().collect(), leaving);
     }
 
-    /// Removes addresses that an earlier incarnation left on the interface. An address that another
-    /// node of this host holds stays, because that node may use the same interface.
-    fn remove_stale(&self, state: &ClusterState) {
-        let present = match self.port.assigned_addresses() {
-            Ok(present) => present,
-            Err(error) => return warn!(%error, "cannot read the addresses of the interface"),
-        };
+    /// Removes addresses that an earlier incarnation left on the interface, except while this one
+    /// has their moving volume. No other node can get them then, and a client whose SYN fell
+    /// between the removal and the return would repeat it only after a second.
+    fn remove_stale(&mut self, state: &ClusterState) {
+        let mut stale = self.stale.take().unwrap_or_else(|| self.find_stale(state));
+        stale.retain(|address| !self.held.contains_key(address));
         let incarnation = self.node.cluster.incarnation();
-        let host = |node| state.node(node).map(|record| &record.identity.boot_id);
-        for address in present {
-            let Some(record) = state.addresses().get(address) else { continue };
-            let neighbour = record.holder.filter(|holder| *holder != incarnation);
-            if neighbour.is_some_and(|holder| host(holder.node) == host(incarnation.node)) {
-                continue;
-            }
+        let follows_own_volume = |address: &IpAddr| {
+            let volume = state.addresses().get(*address).and_then(|it| state.followed_volume(it));
+            volume.and_then(|id| state.moving_volume(id)?.phase_of(incarnation)).is_some()
+        };
+        for address in stale.extract_if(.., |address| !follows_own_volume(address)) {
             info!(
                 %address,
                 "removing a floating address that an earlier process left on the interface"
             );
             self.remove_from_interface(address);
         }
+        self.stale = Some(stale);
+    }
+
+    /// The floating addresses on the interface. One that another node of this host holds is left
+    /// out, because that node may use the same interface.
+    fn find_stale(&self, state: &ClusterState) -> Vec<IpAddr> {
+        let mut present = self.port.assigned_addresses().unwrap_or_else(|error| {
+            warn!(%error, "cannot read the addresses of the interface");
+            Vec::new()
+        });
+        let incarnation = self.node.cluster.incarnation();
+        let host = |node| state.node(node).map(|record| &record.identity.boot_id);
+        present.retain(|address| {
+            state.addresses().get(*address).is_some_and(|record| {
+                let neighbour = record.holder.filter(|holder| *holder != incarnation);
+                neighbour.is_none_or(|holder| host(holder.node) != host(incarnation.node))
+            })
+        });
+        present
     }
 
     /// Records in the log whether this node is eligible to hold addresses, if that has changed.
