@@ -128,7 +128,10 @@ fn problem_of(state: &ClusterState, volume: &MovingVolume) -> Option<String> {
              its disk is lost for good, see `holdfast volume force --help`."
         )),
         (None, None) => Some(format!("No node can serve volume {id}.{obstacles}")),
-        (Some(_), _) if state.standbys(volume).next().is_some() => None,
+        (Some(owner), _) if state.standbys(volume).next().is_some() => {
+            let obstacle = volume.host(owner)?.report.obstacle.as_ref()?.trim_end_matches('.');
+            Some(format!("Volume {id} is at risk on its owner, node {}: {obstacle}.", owner.0))
+        }
         (Some(_), _) if obstacles.is_empty() => Some(format!(
             "Volume {id} has no standby. Configure it on another node, and start that node."
         )),

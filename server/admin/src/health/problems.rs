@@ -249,6 +249,7 @@ fn troubled_volume(
 fn moving_volume(volume: &pb::MovingVolume) -> Option<Problem> {
     let (urgency, state) = match volume.is_down() {
         true => (Urgency::LocalFault, "is not served"),
+        false if volume.standbys().next().is_some() => (Urgency::Risk, "is at risk on its owner"),
         false => (Urgency::Risk, "has no standby"),
     };
     let finding = format!("volume {} {state}", volume.volume);

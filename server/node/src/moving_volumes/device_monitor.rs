@@ -195,10 +195,10 @@ impl VolumeKeeper {
                 Some(error.to_string())
             }
             (None, None) => return None,
-            (Some(Ok(_)), None) if !is_owner && observations.has_mount() => {
-                Some("its earlier mount is still being removed".to_owned())
-            }
-            (Some(Ok(status)), None) => status.obstacle.clone(),
+            (Some(Ok(status)), None) => status.obstacle.clone().or_else(|| {
+                let has_stale_mount = !is_owner && observations.has_mount();
+                has_stale_mount.then(|| "its earlier mount is still being removed".to_owned())
+            }),
         };
         if let Some(reason) = &mut obstacle {
             limits::truncate_reason(reason);
