@@ -248,10 +248,13 @@ fn choose_volume<'v>(
         (None, ClusterUse::Chaos) => bail!(
             "faults in a running cluster need a volume that every host mounts. Use --moving-volume instead of --node-dir"
         ),
-        (None, ClusterUse::Drill { .. }) => bail!(
-            "a drill fences the owner of a moving volume, and runs on the host of a standby. `holdfast volume list` \
-             names both"
-        ),
+        (None, ClusterUse::Drill { .. }) => {
+            let remedy = match status.moving_volumes.iter().find_map(|it| it.standbys().next()) {
+                Some(standby) => format!("Run it on the host of node {standby}"),
+                None => "There is none: `holdfast volume list` says why".to_owned(),
+            };
+            bail!("a drill fences the owner of a moving volume, and needs a standby. {remedy}")
+        }
     }
 }
 

@@ -18,7 +18,7 @@ use crate::token::{self, TOKEN_HOURS};
 const FIRST_USE: &str = "  holdfast user add NAME\n  \
     holdfast share add NAME\n  \
     holdfast address add ADDRESS    # a free address, at which clients connect\n  \
-    holdfast drill                  # tests a failover\n";
+    holdfast drill                  # tests a failover";
 
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -53,16 +53,20 @@ pub async fn accept(token: &JoinToken) -> anyhow::Result<SetupRecord> {
 }
 
 /// What the administrator does next. On the first host, this makes a token for each of `absent_hosts`.
+/// `standby` is that of the moving volume, if there is one.
 pub fn next_steps(
     record: &SetupRecord,
     config: &NodeConfig,
     absent_hosts: &[PlannedHost],
+    standby: Option<&PlannedHost>,
 ) -> anyhow::Result<String> {
     if absent_hosts.is_empty() {
         // The hosts that were set up earlier were examined by themselves, and an arbiter cannot test the storage.
         let doctor = if config.is_arbiter() { "  holdfast doctor\n" } else { "" };
+        let drill_host = standby.map(|host| format!("; run it on the standby, {}", host.address));
+        let drill_host = drill_host.unwrap_or_default();
         return Ok(format!(
-            "All hosts are set up. Next, on a host with storage:\n{doctor}{FIRST_USE}\n\
+            "All hosts are set up. Next, on a host with storage:\n{doctor}{FIRST_USE}{drill_host}\n\n\
              Move the CA's directory from {} to a safe place: its key can issue node certificates.\n",
             record.plan.first_host.address
         ));

@@ -176,7 +176,8 @@ fn complete(mut record: SetupRecord, lock: &SetupLock, is_confirmed: bool) -> Co
     println!("\nRunning `holdfast doctor`:");
     let severity = doctor::report_after_setup(&config, scope)?;
     println!("\nNode {} is set up and running.", record.node);
-    print!("{}", invitation::next_steps(&record, &config, &absent_hosts)?);
+    let standby = block_on(async { Ok(service::find_standby(&config, &record.plan).await) })?;
+    print!("{}", invitation::next_steps(&record, &config, &absent_hosts, standby)?);
     if severity == Severity::Fail {
         bail!("a test has failed, see FAIL above. Fix that, and run `holdfast doctor` again");
     }

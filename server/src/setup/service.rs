@@ -124,6 +124,16 @@ pub async fn wait_for_node(
     Ok(absent)
 }
 
+/// The server that does not own the moving volume. `None` for a shared volume, and while the owner is unknown.
+pub async fn find_standby<'p>(
+    config: &NodeConfig,
+    plan: &'p ClusterPlan,
+) -> Option<&'p PlannedHost> {
+    let status = read_status(&DataDirectory::at(&config.data_directory)).await.ok()?;
+    let owner = status.moving_volumes.iter().find(|it| !it.is_down())?.owner;
+    plan.hosts().find(|host| !host.is_arbiter && host.node != owner)
+}
+
 async fn wait_until_running(
     config: &NodeConfig,
     directory: &DataDirectory,
