@@ -152,11 +152,11 @@ fn evaluate_path(measurement: &PathMeasurement, limits: &PathLimits) -> DoctorFi
 fn evaluate_wall_clock(node: NodeId, offset: WallOffset) -> DoctorFinding {
     let distance =
         Duration::from_nanos(u64::try_from(offset.ahead_nanos.unsigned_abs()).unwrap_or(u64::MAX));
-    let direction = if offset.ahead_nanos < 0 { "behind" } else { "ahead" };
+    let direction = if offset.ahead_nanos < 0 { "behind" } else { "ahead of" };
     let finding = DoctorFinding::ok(
         format!("node {}: wall clock", node.0),
         format!(
-            "{} {direction} of this node's, within {}",
+            "{} {direction} this node's, within {}",
             format_millis(distance),
             format_millis(offset.uncertainty)
         ),
