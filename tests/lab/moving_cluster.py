@@ -142,13 +142,13 @@ class MovingCluster:
         return self.arbiter.run(f"holdfast {arguments}", check=check)
 
     def status(self) -> VolumeStatus | None:
-        """None while the cluster does not answer, or does not know the volume."""
+        """Of the first volume. None while the cluster does not answer, or does not know the volume."""
         host = self.arbiter if self.arbiter.service else next(host for host in self.servers if host.service)
         result = host.run("holdfast volume list --json", check=False)
         volumes = json.loads(result.stdout) if result.returncode == 0 else []
         status = None
         if volumes:
-            (volume,) = volumes
+            volume = volumes[0]
             hosts = {entry["node"]: entry for entry in volume["hosts"]}
             status = VolumeStatus(volume["epoch"], volume["state"], volume["owner"], volume["problem"], hosts)
         if status != self.last_status:
@@ -195,7 +195,9 @@ class MovingCluster:
         owner, standby = self.roles()
         for host in (standby, owner):
             host.service.kill()
-        until("the volume can be unmounted", lambda: owner.run(f"umount {MOUNT_POINT}", check=False).returncode == 0)
+        unmount = "findmnt --list --noheadings --output TARGET --types xfs,ext4 | grep ^/srv/ | xargs -r umount"
+        for host in self.servers:
+            until("the volumes can be unmounted", lambda host=host: host.run(unmount, check=False).returncode == 0)
         # All hosts have this directory at the mount point.
         if strays := list(self.site.storage.iterdir()):
             raise AssertionError(f"files were created beneath the mount point: {strays}")

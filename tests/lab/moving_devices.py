@@ -38,7 +38,7 @@ class Device(abc.ABC):
 
     @abc.abstractmethod
     def images(self) -> list[pathlib.Path]:
-        """A file with the content of each copy."""
+        """A file with the content of each copy of each volume."""
 
     def setup_line(self) -> str | None:
         """The page's `holdfast setup`. None if the nodes are configured by hand."""
@@ -80,13 +80,19 @@ class Iscsi(Device):
     def __init__(self, site: LabSite, servers: list[DiskHost]) -> None:
         super().__init__(site, servers)
         self.path = self.setup_line().split()[-1]
-        target = site.host(STORAGE_HOST_NUMBER)
-        self.image = create_image(target.file("/run/shared.img"))
+        self.target = target = site.host(STORAGE_HOST_NUMBER)
+        self.disks: list[pathlib.Path] = []
         target.start_daemon("tgtd", "tgtd", "--foreground")
         create = "tgtadm --mode target --op new --tid 1 --targetname iqn.2001-04.org.example:disk"
         until("the iSCSI target runs", lambda: target.run(create, check=False).returncode == 0)
-        target.run("tgtadm --mode logicalunit --op new --tid 1 --lun 1 --backing-store /run/shared.img")
+        self.add_disk()
         target.run("tgtadm --mode target --op bind --tid 1 --initiator-address ALL")
+
+    def add_disk(self) -> None:
+        lun = len(self.disks) + 1
+        path = f"/run/shared-{lun}.img"
+        self.disks.append(create_image(self.target.file(path)))
+        self.target.run(f"tgtadm --mode logicalunit --op new --tid 1 --lun {lun} --backing-store {path}")
 
     def install(self, host: DiskHost) -> None:
         host.file("/etc/iscsi/initiatorname.iscsi").write_text(f"InitiatorName=iqn.2001-04.org.example:{host.name}\n")
@@ -106,7 +112,7 @@ class Iscsi(Device):
             ln -s ../../sda {self.path}""")
 
     def images(self) -> list[pathlib.Path]:
-        return [self.image]
+        return self.disks
 
 
 class Rbd(Device):

@@ -30,7 +30,9 @@ from moving_cluster import CHECK_COMMANDS, MovingCluster, log
 from moving_devices import DEVICES
 from moving_faults import FAULTS, NeedlessMove, measure_fault
 from moving_recovery import damage_file_system, force_outdated_copy, restart_site_in_each_order
+from moving_trees import compare_trees
 from moving_workloads import sqlite_during_moves, verify_during_moves
+from two_volumes import serve_two_volumes
 
 PROGRAMS = {"nft": "nftables", "mkfs.ext4": "e2fsprogs", "mkfs.xfs": "xfsprogs"}
 
@@ -57,6 +59,9 @@ SCENARIOS = {
     "all-off-outdated": Scenario(once(restart_site_in_each_order, has_outdated_copy=True), ("drbd",)),
     "verify": Scenario(verify_during_moves),
     "sqlite": Scenario(sqlite_during_moves),
+    "trees": Scenario(compare_trees),
+    # No other scenario can follow: the lab does not set the second disk up after a boot.
+    "two-volumes": Scenario(once(serve_two_volumes), ("iscsi",)),
 }
 
 
@@ -65,7 +70,11 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--device", choices=DEVICES, required=True)
     parser.add_argument("--file-system", choices=CHECK_COMMANDS, default="xfs")
     parser.add_argument(
-        "--rounds", type=int, default=1, metavar="N", help="of each fault; also the moves of verify and sqlite"
+        "--rounds",
+        type=int,
+        default=1,
+        metavar="N",
+        help="of each fault and of trees; also the moves of verify and sqlite",
     )
     parser.add_argument(
         "--only",
