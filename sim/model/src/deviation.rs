@@ -110,7 +110,7 @@ deviations! {
 }
 
 impl Deviation {
-    /// Holdfast's deviations. docs/guarantees.md has their reasons.
+    /// Holdfast's deviations. docs/defects.md has their reasons.
     pub const OF_HOLDFAST: &[Deviation] = &[
         Deviation::ErrorOrder,
         Deviation::MinimalBreaks,
