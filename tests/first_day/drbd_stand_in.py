@@ -21,6 +21,8 @@ from hosts import CONTROLLER, run
 RESOURCE_FILE = "/etc/drbd.d/r0.res"
 PORT = 7789
 IMAGE_BYTES = 256 << 20
+# All I/O beyond the end of a device fails.
+FENCED_BYTES = 512
 PEER_IS_OUTDATED = 4
 LOOP_SET_STATUS64 = 0x4C04
 LOOP_GET_STATUS64 = 0x4C05
@@ -144,7 +146,6 @@ class DrbdStandIn:
             raise Refused("Device is held open by someone")
         match command:
             case "up":
-                server.disk.resize(IMAGE_BYTES)
                 device = server.host.file("/dev/drbd0")
                 device.unlink(missing_ok=True)
                 os.mknod(device, stat.S_IFBLK | 0o600, os.stat(server.disk.path).st_rdev)
@@ -164,13 +165,13 @@ class DrbdStandIn:
 
     def promote(self, server: Server) -> None:
         peer = self.peer_of(server)
-        if not self.is_connected:
-            if not server.fence_peer():
-                raise Refused("Refusing to be Primary while peer is not outdated")
-            peer.disk.resize(512)
+        if not self.is_connected and not server.fence_peer():
+            raise Refused("Refusing to be Primary while peer is not outdated")
         with self.lock:
             if self.is_connected and peer.resource.is_primary:
                 raise Refused("Multiple primaries not allowed by config")
+            peer.disk.resize(FENCED_BYTES)
+            server.disk.resize(IMAGE_BYTES)
             server.resource.is_primary = True
             server.resource.is_peer_outdated = not self.is_connected
 

@@ -9,6 +9,8 @@ import contextlib
 import ctypes
 import json
 import pathlib
+import re
+import statistics
 import sys
 from collections.abc import Iterator
 
@@ -20,11 +22,13 @@ from containers import ContainerHost
 from drbd_stand_in import RESOURCE_FILE, DrbdStandIn
 from first_day import FLOATING, by, manual, said
 from guided_setup import set_up_at_once, three_hosts
+from headlines import expect
 from hosts import Site, run, until
 from writer import Damage, Writer, serves
 
 PAGE = "drbd.md"
 MOUNT_POINT = "/srv/holdfast"
+KILL = "systemctl kill --kill-whom=main --signal=KILL"
 CLONE_NEWNET = 0x40000000
 
 
@@ -70,13 +74,16 @@ def mount_events(host: ContainerHost) -> list[str]:
     return [line for line in lines if "mounted the volume" in line or "detached the volume" in line]
 
 
-def use_and_drill(site: Site) -> None:
+def use_and_drill(site: Site, setup_output: str) -> None:
     first = site.hosts[1]
     by("first-cluster.md", first, "holdfast user add jane", "secret\n")
     by("first-cluster.md", first, "holdfast share add projects")
     by("first-cluster.md", first, f"holdfast address add {FLOATING}")
     until("a client writes", lambda: serves(FLOATING))
     owner, standby = await_owner_and_standby(site)
+    assert re.search(f"holdfast drill .*the standby, {standby.address}", setup_output), setup_output
+    refusal = owner.run("holdfast drill --yes", check=False).stderr
+    assert f"node {standby.number}" in refusal, refusal
     report = by(PAGE, standby, "holdfast drill --yes")
     print(report)
     assert "PASSED" in report
@@ -99,14 +106,16 @@ def client_writing(event: str) -> Iterator[Writer]:
     said(f"{event}: the client waited {writer.longest_wait:.2f} s, and lost nothing")
 
 
-def check_volume_stays(site: Site, event: str, command: str) -> None:
+def check_volume_stays(site: Site, event: str, command: str) -> float:
+    """Returns how long the client waited."""
     owner, standby = await_owner_and_standby(site)
     before = mount_events(owner)
-    with client_writing(event):
+    with client_writing(event) as writer:
         owner.run(command)
         until("the units run again", lambda: are_units_active(owner))
     assert await_owner_and_standby(site) == (owner, standby)
     assert mount_events(owner) == before, mount_events(owner)
+    return writer.longest_wait
 
 
 def are_units_active(host: ContainerHost) -> bool:
@@ -125,17 +134,20 @@ def expecting_orderly_move(site: Site, event: str) -> Iterator[ContainerHost]:
     assert len(events) == 1 and "Orderly" in events[0], events
 
 
-def reboot(host: ContainerHost) -> None:
+def shut_down(host: ContainerHost) -> None:
+    """The first half of a reboot. `supervise` is the second."""
     host.run("systemctl reboot", check=False)
     host.power.wait(60)
     assert FLOATING not in run("ip", "-n", host.name, "addr").stdout
-    host.supervise()
+
+
+def check_killed_node(site: Site, rounds: int) -> None:
+    waits = [check_volume_stays(site, f"killed node, round {it + 1}", f"{KILL} holdfast") for it in range(rounds)]
+    said(f"killed node: {min(waits):.2f} / {statistics.median(waits):.2f} / {max(waits):.2f} s")
 
 
 def check_units(site: Site, package: pathlib.Path) -> None:
-    kill = "systemctl kill --kill-whom=main --signal=KILL"
-    check_volume_stays(site, "killed node", f"{kill} holdfast")
-    check_volume_stays(site, "killed mount helper", f"{kill} holdfast-mount")
+    check_volume_stays(site, "killed mount helper", f"{KILL} holdfast-mount")
     check_volume_stays(site, "restarted mount helper", "systemctl restart holdfast-mount")
     with expecting_orderly_move(site, "restart") as owner:
         owner.run("systemctl restart holdfast")
@@ -147,7 +159,46 @@ def check_units(site: Site, package: pathlib.Path) -> None:
     with expecting_orderly_move(site, "update") as owner:
         owner.run(f"dpkg --install /root/{package.name}")
     with expecting_orderly_move(site, "reboot") as owner:
-        reboot(owner)
+        shut_down(owner)
+        owner.supervise()
+
+
+def check_warnings(site: Site) -> None:
+    owner, standby = await_owner_and_standby(site)
+    owner.run("systemctl stop holdfast-mount")
+    expect(standby, f"WARNING: Volume 1 is at risk on its owner, node {owner.number}: .*holdfast-mount")
+    owner.run("systemctl start holdfast-mount")
+    assert await_owner_and_standby(site) == (owner, standby)
+
+    owner.run(f"systemd-run --unit=intruder --working-directory={MOUNT_POINT} sleep infinity")
+    with client_writing("restart with a busy mount"):
+        owner.run("systemctl restart holdfast")
+    expect(standby, "WARNING: Volume 1 has no standby")
+    owner.run("systemctl stop intruder")
+    assert await_owner_and_standby(site) == (standby, owner)
+
+
+def check_shutdown_of_cluster(site: Site) -> None:
+    """The owner is last, and has no quorum to hand the volume over."""
+    owner, standby = await_owner_and_standby(site)
+    hosts = (standby, site.hosts[3], owner)
+    with client_writing("stop of all nodes"):
+        for host in hosts:
+            host.run("systemctl stop holdfast")
+        until("the owner is demoted", lambda: "Primary" not in owner.run("drbdsetup events2 --now r0").stdout)
+        assert not is_mounted(owner)
+        for host in hosts:
+            host.run("systemctl start --no-block holdfast")
+
+    owner, standby = await_owner_and_standby(site)
+    before = mount_events(owner)
+    with client_writing("reboot of all hosts"):
+        for host in (standby, site.hosts[3], owner):
+            shut_down(host)
+        for host in hosts:
+            host.supervise()
+    await_owner_and_standby(site)
+    assert "detached" in mount_events(owner)[len(before)], mount_events(owner)
 
 
 def check_power_cut(site: Site) -> None:
@@ -163,15 +214,20 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--package", type=pathlib.Path, required=True, help="file that packaging/build-deb has made")
     parser.add_argument("--debian", type=pathlib.Path, required=True, help="folder with a clean Debian and systemd")
+    parser.add_argument("--rounds", type=int, default=1, help="how often the owner's node is killed")
     arguments = parser.parse_args()
     with three_hosts(arguments.package, arguments.debian, HostWithoutSharedStorage) as site:
         enter_network_of_switch()
         servers = [site.hosts[1], site.hosts[2]]
         DrbdStandIn(servers, site.scratch)
         create_storage(servers)
-        print(set_up_at_once(site, manual(PAGE, "holdfast setup --peer 192.0.2.2 --arbiter 192.0.2.3 --drbd r0")))
-        use_and_drill(site)
+        output = set_up_at_once(site, manual(PAGE, "holdfast setup --peer 192.0.2.2 --arbiter 192.0.2.3 --drbd r0"))
+        print(output)
+        use_and_drill(site, output)
+        check_killed_node(site, arguments.rounds)
         check_units(site, arguments.package)
+        check_warnings(site)
+        check_shutdown_of_cluster(site)
         check_power_cut(site)
 
 
