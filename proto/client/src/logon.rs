@@ -6,22 +6,12 @@ use bytes::Bytes;
 use holdfast_proto::NtStatus;
 use holdfast_proto::auth::ntlmssp::{Negotiate, NegotiateFlags};
 use holdfast_proto::auth::ntlmv2::{ClientLogon, ClientRandom, NtHash};
-use holdfast_proto::crypto::{
-    self, Cipher, CipherKeys, Key128, KeySchedule, PreauthHash, SessionKeys, SigningAlgorithm,
-    SigningKey,
-};
+use holdfast_proto::crypto::{self, CipherKeys, Key128, PreauthHash, SessionKeys, SigningKey};
 use holdfast_proto::header::HeaderFlags;
-use holdfast_proto::msg::negotiate::{
-    Cipher as WireCipher, EncryptionCapabilities, GlobalCapabilities, HashAlgorithm,
-    PreauthIntegrityCapabilities, SecurityMode, SigningAlgorithm as WireAlgorithm,
-    SigningCapabilities,
-};
+use holdfast_proto::msg::negotiate::{GlobalCapabilities, SecurityMode};
 use holdfast_proto::msg::session_setup::{SessionFlags, SessionSetupFlags};
 use holdfast_proto::msg::tree_connect::{ShareFlags, TreeConnectResponse};
-use holdfast_proto::msg::{
-    Envelope, NegotiateContexts, NegotiateRequest, NegotiateResponse, Request, Response,
-    SessionSetupRequest, TreeConnectRequest,
-};
+use holdfast_proto::msg::{Envelope, Request, Response, SessionSetupRequest, TreeConnectRequest};
 use holdfast_proto::types::{ClientGuid, Dialect, FileTime, SessionId};
 
 use super::{
@@ -37,13 +27,6 @@ const NTLM_FLAGS: NegotiateFlags = NegotiateFlags(
         | NegotiateFlags::EXTENDED_SESSION_SECURITY.0
         | NegotiateFlags::KEY_128.0
         | NegotiateFlags::KEY_EXCH.0,
-);
-
-const CAPABILITIES: GlobalCapabilities = GlobalCapabilities(
-    GlobalCapabilities::LEASING.0
-        | GlobalCapabilities::LARGE_MTU.0
-        | GlobalCapabilities::DIRECTORY_LEASING.0
-        | GlobalCapabilities::PERSISTENT_HANDLES.0,
 );
 
 /// A session and a tree connect.
@@ -193,36 +176,7 @@ impl LogonAttempt<'_> {
     ) -> Result<NegotiatedParameters, LogonError> {
         let mut salt = [0; 32];
         random.fill(&mut salt);
-        let signing_algorithms = match self.prefers_gmac {
-            true => vec![WireAlgorithm::AES_GMAC, WireAlgorithm::AES_CMAC],
-            false => vec![WireAlgorithm::AES_CMAC],
-        };
-        let ClientOffer { dialects, ciphers, .. } = self.offer;
-        let encryption = (!ciphers.is_empty()).then(|| EncryptionCapabilities {
-            ciphers: ciphers.iter().map(|cipher| WireCipher(cipher.to_wire())).collect(),
-        });
-        let mut capabilities = match encryption {
-            Some(_) => CAPABILITIES | GlobalCapabilities::ENCRYPTION,
-            None => CAPABILITIES,
-        };
-        if self.offer.multichannel {
-            capabilities |= GlobalCapabilities::MULTI_CHANNEL;
-        }
-        let request = NegotiateRequest {
-            security_mode: SecurityMode::SIGNING_ENABLED,
-            capabilities,
-            client_guid: self.client_guid,
-            dialects: dialects.to_vec(),
-            contexts: NegotiateContexts {
-                preauth: Some(PreauthIntegrityCapabilities {
-                    hash_algorithms: vec![HashAlgorithm::SHA_512],
-                    salt: Bytes::copy_from_slice(&salt),
-                }),
-                signing: Some(SigningCapabilities { signing_algorithms }),
-                encryption,
-                ..NegotiateContexts::default()
-            },
-        };
+        let request = self.offer.negotiate_request(self.client_guid, salt, self.prefers_gmac);
         let timeouts = ResponseTimeouts { response: self.negotiate_timeout, ..self.timeouts() };
         let (raw_response, sent) =
             connection.exchange(&request.into(), Envelope::default(), timeouts).await?;
@@ -234,7 +188,10 @@ impl LogonAttempt<'_> {
                 return Err(refusal_error(connection, LogonStep::Negotiate, &raw_response, &other));
             }
         };
-        let negotiated = negotiated(&response, ciphers);
+        let mut negotiated = NegotiatedParameters::from(&response);
+        if self.offer.ciphers.is_empty() {
+            negotiated.cipher = None;
+        }
         let is_cluster_node = negotiated.dialect == Dialect::SMB_3_1_1
             && negotiated.capabilities.contains(GlobalCapabilities::PERSISTENT_HANDLES);
         if self.offer.expects_cluster && !is_cluster_node {
@@ -296,10 +253,7 @@ impl LogonAttempt<'_> {
             return Err(LogonError::Guest);
         }
         *created_session = id;
-        let schedule = match server.dialect {
-            Dialect::SMB_3_1_1 => KeySchedule::Smb311(preauth),
-            _ => KeySchedule::Smb30,
-        };
+        let schedule = server.key_schedule(preauth);
         let keys = SessionKeys::derive(&authenticate.session_key, schedule, server.cipher);
         let key = SigningKey::new(server.signing, &keys.signing);
         let signed = last.header.flags.contains(HeaderFlags::SIGNED)
@@ -338,31 +292,6 @@ impl LogonAttempt<'_> {
         let (raw_response, sent) = connection.exchange(&request, envelope, self.timeouts()).await?;
         preauth.update(&sent);
         Ok(raw_response)
-    }
-}
-
-/// The parameters that the server has chosen from the offer.
-fn negotiated(response: &NegotiateResponse, ciphers: &[Cipher]) -> NegotiatedParameters {
-    let contexts = &response.contexts;
-    let signing = contexts.signing.as_ref().and_then(|signing| signing.signing_algorithms.first());
-    let encryption = contexts.encryption.as_ref().and_then(|chosen| chosen.ciphers.first());
-    let cipher = match response.dialect_revision {
-        Dialect::SMB_3_1_1 => encryption.and_then(|cipher| Cipher::from_wire(cipher.0)),
-        _ if response.capabilities.contains(GlobalCapabilities::ENCRYPTION) => {
-            Some(Cipher::Aes128Ccm)
-        }
-        _ => None,
-    };
-    NegotiatedParameters {
-        dialect: response.dialect_revision,
-        capabilities: response.capabilities,
-        signing: signing
-            .and_then(|algorithm| SigningAlgorithm::from_wire(algorithm.0))
-            .unwrap_or(SigningAlgorithm::AesCmac),
-        cipher: cipher.filter(|_| !ciphers.is_empty()),
-        max_read: response.max_read_size,
-        max_write: response.max_write_size,
-        server_time: response.system_time,
     }
 }
 

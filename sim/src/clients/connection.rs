@@ -1,5 +1,8 @@
 //! One connection to a server: frames, message ids, credits, and signatures in both directions. Responses are
 //! matched with their requests, and lease breaks are processed in the order in which they arrive.
+//!
+//! `holdfast_client`'s connection cannot replace it: only this one splits frames at random, writes its cache back before it
+//! acknowledges a break, and records acknowledgements for the checkers of caches and breaks.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -31,7 +31,8 @@ use tokio::time::{Instant, timeout};
 use super::{NoResponse, RawResponse, SentRequest, SmbConnection};
 use batches::{BATCHED_BYTES_MIN, QueuedFrame};
 pub use leases::{CachedBlock, LeaseCache};
-use protection::{MessageProtection, SessionEncryption};
+use protection::MessageProtection;
+pub use protection::SessionEncryption;
 
 /// Credits requested with a request that costs one. Each further credit of the charge adds one.
 const CREDITS_REQUESTED: u16 = 64;
@@ -196,8 +197,8 @@ impl SmbConnection for ClientConnection {
     }
 
     fn enable_encryption(&self, session: SessionId, keys: &CipherKeys) {
-        let encryption = SessionEncryption::new(session, keys);
-        self.0.state.lock().protection = MessageProtection::Encrypted(Arc::new(encryption));
+        let encryption = Arc::new(SessionEncryption::new(keys));
+        self.0.state.lock().protection = MessageProtection::Encrypted(session, encryption);
     }
 
     fn set_acknowledgment_tree(&self, tree: u32) {

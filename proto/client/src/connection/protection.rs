@@ -18,12 +18,11 @@ pub(super) enum MessageProtection {
     #[default]
     None,
     Signed(Arc<SigningKey>),
-    Encrypted(Arc<SessionEncryption>),
+    Encrypted(SessionId, Arc<SessionEncryption>),
 }
 
-/// Encryption of a session that has one connection.
-pub(super) struct SessionEncryption {
-    session: SessionId,
+/// The client's side of the encryption of a session. All channels of the session must share one.
+pub struct SessionEncryption {
     outgoing: EncryptionKey,
     incoming: EncryptionKey,
     /// Number of encrypted frames. The nonce is made of it, so that none is used twice.
@@ -31,31 +30,33 @@ pub(super) struct SessionEncryption {
 }
 
 impl SessionEncryption {
-    pub(super) fn new(session: SessionId, keys: &CipherKeys) -> SessionEncryption {
+    pub fn new(keys: &CipherKeys) -> SessionEncryption {
         SessionEncryption {
-            session,
             outgoing: EncryptionKey::new(keys.cipher, &keys.client_to_server),
             incoming: EncryptionKey::new(keys.cipher, &keys.server_to_client),
             frames_sent: AtomicU64::new(0),
         }
     }
 
-    /// The header of the next frame, which contains `length` bytes.
-    fn header(&self, length: usize) -> TransformHeader {
+    /// Encrypts a frame in place. Its messages follow [`TRANSFORM_HEADER_SIZE`] bytes, which become its header.
+    pub fn encrypt(&self, session: SessionId, frame: &mut [u8]) {
+        let (header_bytes, messages) = frame.split_at_mut(TRANSFORM_HEADER_SIZE);
         let mut nonce = [0; 16];
         nonce[..8].copy_from_slice(&self.frames_sent.fetch_add(1, Ordering::Relaxed).to_le_bytes());
-        TransformHeader {
+        let mut header = TransformHeader {
             nonce,
-            original_message_size: length as u32,
+            original_message_size: messages.len() as u32,
             // In 3.0 and 3.0.2 the same value names AES-128-CCM, their only cipher.
             flags: TransformFlags::ENCRYPTED,
-            session_id: self.session,
+            session_id: session,
             ..TransformHeader::default()
-        }
+        };
+        header.signature = self.outgoing.seal(&header.authenticated_data(), messages);
+        header_bytes.copy_from_slice(&header.to_bytes());
     }
 
     /// Decrypts a frame. None if it is damaged, or was not encrypted for this session.
-    fn decrypt(&self, frame: &Bytes) -> Option<Bytes> {
+    pub fn decrypt(&self, frame: &Bytes) -> Option<Bytes> {
         let (header, ciphertext) = TransformHeader::decode(frame).ok()?;
         let mut data = ciphertext.to_vec();
         let associated = header.authenticated_data();
@@ -72,9 +73,9 @@ impl MessageProtection {
 
     /// The frame with these messages, signed or encrypted, and its length prefix. None if it is too long.
     pub(super) fn build_frame(&self, messages: &[EncodedMessage]) -> Option<Bytes> {
-        let length = messages.iter().map(EncodedMessage::len).sum();
+        let length: usize = messages.iter().map(EncodedMessage::len).sum();
         let transform = match self {
-            MessageProtection::Encrypted(_) => TRANSFORM_HEADER_SIZE,
+            MessageProtection::Encrypted(..) => TRANSFORM_HEADER_SIZE,
             _ => 0,
         };
         let messages_offset = PREFIX_SIZE + transform;
@@ -89,11 +90,8 @@ impl MessageProtection {
                 assert!(is_signed, "a message is longer than its header");
             }
         }
-        if let MessageProtection::Encrypted(encryption) = self {
-            let mut header = encryption.header(length);
-            let associated = header.authenticated_data();
-            header.signature = encryption.outgoing.seal(&associated, &mut frame[messages_offset..]);
-            frame[PREFIX_SIZE..messages_offset].copy_from_slice(&header.to_bytes());
+        if let MessageProtection::Encrypted(session, encryption) = self {
+            encryption.encrypt(*session, &mut frame[PREFIX_SIZE..]);
         }
         Some(frame.freeze())
     }
@@ -101,7 +99,7 @@ impl MessageProtection {
     /// The messages of an encrypted frame. None if they cannot be decrypted.
     pub(super) fn decrypt(&self, frame: &Bytes) -> Option<Bytes> {
         match self {
-            MessageProtection::Encrypted(encryption) => encryption.decrypt(frame),
+            MessageProtection::Encrypted(_, encryption) => encryption.decrypt(frame),
             MessageProtection::None | MessageProtection::Signed(_) => None,
         }
     }
@@ -120,8 +118,8 @@ mod tests {
         let key = || Key256::new([7; 32]);
         let keys = |cipher| CipherKeys { cipher, client_to_server: key(), server_to_client: key() };
         for cipher in [Cipher::Aes128Ccm, Cipher::Aes256Gcm] {
-            let encryption = SessionEncryption::new(SessionId(5), &keys(cipher));
-            let protection = MessageProtection::Encrypted(Arc::new(encryption));
+            let encryption = SessionEncryption::new(&keys(cipher));
+            let protection = MessageProtection::Encrypted(SessionId(5), Arc::new(encryption));
             let request: Request = EchoRequest.into();
             let message = request.to_message(&Envelope::default().header(request.opcode(), 3, 1));
             let plain = message.clone().to_bytes();

@@ -78,7 +78,7 @@ impl SharedConnection {
                 header.flags.contains(HeaderFlags::SIGNED)
                     && (is_verified || key.verify_message(Sender::Server, &message))
             }
-            MessageProtection::Encrypted(_) => is_encrypted,
+            MessageProtection::Encrypted(..) => is_encrypted,
         };
         if !is_protected {
             // A server without the session has no key to sign this status with.

@@ -1,21 +1,17 @@
 //! From a connection to a session: negotiation in every dialect, NTLMv2, and keys.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 
 use bytes::Bytes;
+use holdfast_client::ClientOffer;
+use holdfast_client::connection::SessionEncryption;
 use holdfast_proto::NtStatus;
 use holdfast_proto::auth::ntlmssp::{Authenticate, Negotiate, NegotiateFlags};
 use holdfast_proto::auth::ntlmv2::{ClientLogon, ClientRandom, NtHash};
 use holdfast_proto::auth::spnego::{self, Mechanism, NegTokenInit, NegTokenResp, Token};
-use holdfast_proto::crypto::{
-    Cipher, EncryptionKey, Key128, KeySchedule, SessionKeys, SigningAlgorithm, SigningKey,
-};
+use holdfast_proto::crypto::{Cipher, Key128, SessionKeys, SigningKey};
 use holdfast_proto::header::HeaderFlags;
-use holdfast_proto::msg::negotiate::{
-    self, EncryptionCapabilities, GlobalCapabilities, HashAlgorithm, NegotiateContexts,
-    PreauthIntegrityCapabilities, SigningCapabilities,
-};
+use holdfast_proto::msg::negotiate::{GlobalCapabilities, SecurityMode};
 use holdfast_proto::msg::session_setup::SessionSetupFlags;
 use holdfast_proto::msg::{
     NegotiateRequest, NegotiateResponse, Request, Response, SessionSetupRequest,
@@ -23,7 +19,7 @@ use holdfast_proto::msg::{
 use holdfast_proto::opcode::Opcode;
 use holdfast_proto::types::{Dialect, FileTime, Guid, SessionId};
 
-use super::{ClientCiphers, ClientKeys, WireClient};
+use super::{ClientKeys, WireClient};
 
 /// Flags that the client sends in NTLM: UNICODE, NTLM, SIGN, KEY_EXCH, KEY_128 and
 /// EXTENDED_SESSION_SECURITY.
@@ -71,72 +67,19 @@ impl Credentials<'_> {
     }
 }
 
-/// Dialect and algorithms that a server has chosen.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct NegotiatedAlgorithms {
-    dialect: Dialect,
-    signing: SigningAlgorithm,
-    cipher: Option<Cipher>,
-}
-
-impl Default for NegotiatedAlgorithms {
-    fn default() -> NegotiatedAlgorithms {
-        NegotiatedAlgorithms::from(&NegotiateResponse::default())
-    }
-}
-
-impl From<&NegotiateResponse> for NegotiatedAlgorithms {
-    fn from(response: &NegotiateResponse) -> NegotiatedAlgorithms {
-        let dialect = response.dialect_revision;
-        let (signing, cipher) = match dialect {
-            Dialect::SMB_3_1_1 => {
-                let signing = response.contexts.signing.as_ref();
-                let signing = signing.and_then(|list| list.signing_algorithms.first());
-                let cipher = response.contexts.encryption.as_ref();
-                let cipher = cipher.and_then(|list| list.ciphers.first());
-                (
-                    signing.and_then(|chosen| SigningAlgorithm::from_wire(chosen.0)),
-                    cipher.and_then(|chosen| Cipher::from_wire(chosen.0)),
-                )
-            }
-            Dialect::SMB_3_0 | Dialect::SMB_3_0_2 => {
-                let encrypts = response.capabilities.contains(GlobalCapabilities::ENCRYPTION);
-                (None, encrypts.then_some(Cipher::Aes128Ccm))
-            }
-            _ => (Some(SigningAlgorithm::HmacSha256), None),
-        };
-        NegotiatedAlgorithms {
-            dialect,
-            signing: signing.unwrap_or(SigningAlgorithm::AesCmac),
-            cipher,
-        }
-    }
-}
-
 impl WireClient {
     /// The NEGOTIATE of a modern client.
     pub fn negotiate_request() -> NegotiateRequest {
+        let offer = ClientOffer {
+            dialects: &[Dialect::SMB_2_1, Dialect::SMB_3_1_1],
+            ciphers: &[Cipher::Aes128Gcm],
+            ..ClientOffer::FOR_CLUSTER
+        };
+        let prefers_gmac = true;
         NegotiateRequest {
-            dialects: vec![Dialect::SMB_2_1, Dialect::SMB_3_1_1],
+            security_mode: SecurityMode::default(),
             capabilities: GlobalCapabilities(0x7F),
-            client_guid: Guid([0xC1; 16]),
-            contexts: NegotiateContexts {
-                preauth: Some(PreauthIntegrityCapabilities {
-                    hash_algorithms: vec![HashAlgorithm::SHA_512],
-                    salt: Bytes::from_static(&[1; 32]),
-                }),
-                encryption: Some(EncryptionCapabilities {
-                    ciphers: vec![negotiate::Cipher::AES_128_GCM],
-                }),
-                signing: Some(SigningCapabilities {
-                    signing_algorithms: vec![
-                        negotiate::SigningAlgorithm::AES_GMAC,
-                        negotiate::SigningAlgorithm::AES_CMAC,
-                    ],
-                }),
-                ..NegotiateContexts::default()
-            },
-            ..NegotiateRequest::default()
+            ..offer.negotiate_request(Guid([0xC1; 16]), [1; 32], prefers_gmac)
         }
     }
 
@@ -230,8 +173,8 @@ impl WireClient {
         let request = SessionSetupRequest { flags, ..Default::default() };
         let credentials = Credentials::User(user, password);
         let status = self.authenticate(credentials, request, |client, session_key| {
-            let key = client.key_schedule().signing_key(session_key);
-            let signing = SigningKey::new(client.algorithms.signing, &key);
+            let key = client.negotiated.key_schedule(&client.preauth).signing_key(session_key);
+            let signing = SigningKey::new(client.negotiated.signing, &key);
             let session = client.keys.as_ref().expect("a session");
             Arc::new(ClientKeys { signing, ciphers: session.ciphers.clone() })
         });
@@ -282,31 +225,20 @@ impl WireClient {
         Some(header.status)
     }
 
-    fn key_schedule(&self) -> KeySchedule<'_> {
-        match self.algorithms.dialect {
-            Dialect::SMB_3_1_1 => KeySchedule::Smb311(&self.preauth),
-            Dialect::SMB_3_0 | Dialect::SMB_3_0_2 => KeySchedule::Smb30,
-            _ => KeySchedule::Smb2,
-        }
-    }
-
     /// Derives the keys of a session, and stores them in `derived_keys`.
     fn derive_keys(&mut self, session_key: &Key128) -> Arc<ClientKeys> {
-        let keys = SessionKeys::derive(session_key, self.key_schedule(), self.algorithms.cipher);
+        let schedule = self.negotiated.key_schedule(&self.preauth);
+        let keys = SessionKeys::derive(session_key, schedule, self.negotiated.cipher);
         self.derived_keys =
             vec![keys.signing.expose().to_vec(), keys.application.expose().to_vec()];
         let ciphers = keys.ciphers.as_ref().map(|keys| {
             let used = |key: &[u8; 32]| key[..keys.cipher.key_len()].to_vec();
             self.derived_keys.push(used(keys.client_to_server.expose()));
             self.derived_keys.push(used(keys.server_to_client.expose()));
-            Arc::new(ClientCiphers {
-                outbound: EncryptionKey::new(keys.cipher, &keys.client_to_server),
-                inbound: EncryptionKey::new(keys.cipher, &keys.server_to_client),
-                nonces: AtomicU64::new(0),
-            })
+            Arc::new(SessionEncryption::new(keys))
         });
         Arc::new(ClientKeys {
-            signing: SigningKey::new(self.algorithms.signing, &keys.signing),
+            signing: SigningKey::new(self.negotiated.signing, &keys.signing),
             ciphers,
         })
     }

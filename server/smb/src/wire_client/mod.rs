@@ -1,23 +1,26 @@
-//! A client for unit tests, which uses only `proto` and speaks to a node over a pipe in memory.
+//! A client for unit tests, which speaks to a node over a pipe in memory.
+//!
+//! Negotiation and encryption are those of `holdfast_client`. Its connection and logon cannot replace this client, whose
+//! tests check what they never send: wrong message ids, credits, signatures and frames, SPNEGO, Kerberos and
+//! reauthentication.
 
 mod logon;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
+use holdfast_client::NegotiatedParameters;
+use holdfast_client::connection::SessionEncryption;
 use holdfast_proto::NtStatus;
-use holdfast_proto::crypto::{EncryptionKey, PreauthHash, Sender, SigningKey};
-use holdfast_proto::frame::transform::TransformFlags;
-use holdfast_proto::frame::{TransformHeader, compound, direct_tcp};
-use holdfast_proto::header::{Header, HeaderFlags, HeaderForm, UNSOLICITED};
+use holdfast_proto::crypto::{PreauthHash, Sender, SigningKey};
+use holdfast_proto::frame::{FrameKind, TRANSFORM_HEADER_SIZE, compound, direct_tcp};
+use holdfast_proto::header::{Header, HeaderFlags, UNSOLICITED};
 use holdfast_proto::msg::session_setup::SessionFlags;
-use holdfast_proto::msg::{Request, Response, TreeConnectRequest};
+use holdfast_proto::msg::{Envelope, NegotiateResponse, Request, Response, TreeConnectRequest};
 use holdfast_proto::opcode::Opcode;
 use holdfast_proto::types::{Dialect, Guid, SessionId};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 
-use self::logon::NegotiatedAlgorithms;
 pub use self::logon::SESSION_KEY;
 use holdfast_node::Node;
 use holdfast_node::testing::{PASSWORD, USER};
@@ -26,6 +29,8 @@ use crate::transport::serve;
 
 /// Offset of the lowest byte of a header's flags.
 const HEADER_FLAGS_OFFSET: usize = 16;
+/// Credits that each request asks for.
+const CREDITS_REQUESTED: u16 = 32;
 
 /// A connection to a node.
 pub struct WireClient {
@@ -42,7 +47,7 @@ pub struct WireClient {
     pub session_flags: SessionFlags,
     pub tree: u32,
     /// What the last NEGOTIATE agreed on.
-    algorithms: NegotiatedAlgorithms,
+    negotiated: NegotiatedParameters,
     keys: Option<Arc<ClientKeys>>,
     /// Keys that apply after the next successful SESSION_SETUP.
     pending_keys: Option<Arc<ClientKeys>>,
@@ -65,13 +70,7 @@ pub struct WireClient {
 struct ClientKeys {
     signing: SigningKey,
     /// None in dialects without encryption.
-    ciphers: Option<Arc<ClientCiphers>>,
-}
-
-struct ClientCiphers {
-    outbound: EncryptionKey,
-    inbound: EncryptionKey,
-    nonces: AtomicU64,
+    ciphers: Option<Arc<SessionEncryption>>,
 }
 
 impl WireClient {
@@ -91,7 +90,7 @@ impl WireClient {
             session: SessionId(0),
             session_flags: SessionFlags::NONE,
             tree: 0,
-            algorithms: NegotiatedAlgorithms::default(),
+            negotiated: NegotiatedParameters::from(&NegotiateResponse::default()),
             keys: None,
             pending_keys: None,
             derived_keys: Vec::new(),
@@ -140,11 +139,9 @@ impl WireClient {
 
     /// A header with the next message id.
     pub fn header(&mut self, opcode: Opcode) -> Header {
-        let mut header = Header::request(opcode, self.next_id);
+        let envelope = Envelope { session: self.session, tree: self.tree, ..Envelope::default() };
+        let header = envelope.header(opcode, self.next_id, CREDITS_REQUESTED);
         self.next_id += 1;
-        header.credits = 32;
-        header.session_id = self.session;
-        header.form = HeaderForm::Sync { process_id: 0, tree_id: self.tree };
         header
     }
 
@@ -225,21 +222,16 @@ impl WireClient {
     }
 
     /// Encrypts messages into a frame.
-    pub fn seal(&self, mut data: BytesMut) -> BytesMut {
-        let keys = self.keys.as_ref().expect("a session to encrypt with");
-        let ciphers = keys.ciphers.as_ref().expect("a dialect that encrypts");
-        let nonce = ciphers.nonces.fetch_add(1, Ordering::Relaxed);
-        let mut header = TransformHeader {
-            original_message_size: data.len() as u32,
-            flags: TransformFlags::ENCRYPTED,
-            session_id: self.session,
-            ..TransformHeader::default()
-        };
-        header.nonce[..8].copy_from_slice(&nonce.to_le_bytes());
-        header.signature = ciphers.outbound.seal(&header.authenticated_data(), &mut data);
-        let mut frame = BytesMut::from(&header.to_bytes()[..]);
-        frame.extend_from_slice(&data);
+    pub fn seal(&self, messages: BytesMut) -> BytesMut {
+        let mut frame = BytesMut::zeroed(TRANSFORM_HEADER_SIZE);
+        frame.unsplit(messages);
+        self.encryption().encrypt(self.session, &mut frame);
         frame
+    }
+
+    fn encryption(&self) -> &SessionEncryption {
+        let keys = self.keys.as_ref().expect("a session");
+        keys.ciphers.as_ref().expect("a dialect that encrypts")
     }
 
     /// Sends the prefix of a frame with `length` bytes.
@@ -300,7 +292,7 @@ impl WireClient {
         let response = Response::decode(&header, &message).expect("a response");
         let chained = match &response {
             Response::Negotiate(response) => {
-                self.algorithms = NegotiatedAlgorithms::from(response);
+                self.negotiated = NegotiatedParameters::from(response);
                 // The response that asks for another NEGOTIATE is not part of the negotiation that
                 // follows.
                 response.dialect_revision == Dialect::SMB_3_1_1
@@ -331,19 +323,13 @@ impl WireClient {
         let length = direct_tcp::decode_prefix(prefix, 1 << 24).ok()?;
         let mut frame = BytesMut::zeroed(length);
         self.stream.read_exact(&mut frame).await.ok()?;
-        if frame.starts_with(&[0xFD]) {
-            let (header, _) = TransformHeader::decode(&frame.clone().freeze()).expect("a header");
-            frame.advance(52);
-            let keys = self.keys.as_ref().expect("keys");
-            let ciphers = keys.ciphers.as_ref().expect("a dialect that encrypts");
-            let opened =
-                ciphers.inbound.open(&header.authenticated_data(), &mut frame, &header.signature);
-            assert_eq!(opened, Ok(()));
-        } else {
-            // Lease breaks are never encrypted.
-            let unsolicited = Header::decode(&frame).is_ok_and(|h| h.message_id == UNSOLICITED);
-            assert!(!self.encrypt || unsolicited, "a response came in the clear");
+        if FrameKind::of(&frame) == FrameKind::Encrypted {
+            let messages = self.encryption().decrypt(&frame.freeze());
+            return Some(messages.expect("a frame that is encrypted for this session").into());
         }
+        // Lease breaks are never encrypted.
+        let unsolicited = Header::decode(&frame).is_ok_and(|h| h.message_id == UNSOLICITED);
+        assert!(!self.encrypt || unsolicited, "a response came in the clear");
         Some(frame)
     }
 
