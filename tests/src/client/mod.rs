@@ -2,12 +2,14 @@
 
 mod logon;
 
-pub use logon::{LogonAttempt, ShareConnection, TestAccount};
+pub use logon::{ShareConnection, TestAccount};
 
 pub use holdfast_client::connection::{
     CachedBlock, ClientConnection, CloseMode, ConnectionMonitor, LeaseCache,
 };
-pub use holdfast_client::{NoResponse, ResponseTimeouts, SmbConnection};
+pub use holdfast_client::{
+    LogonAttempt, NoResponse, ResponseTimeouts, ShareSession, SmbConnection,
+};
 use holdfast_proto::NtStatus;
 pub use holdfast_proto::msg::Envelope;
 

@@ -36,7 +36,7 @@ use crate::random::SeededRandom;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const LISTING_BYTES: u32 = 64 << 10;
-/// The time of the logon, and the time that copies get.
+/// The time that copies get.
 const ARBITRARY_TIME: FileTime = FileTime(134_000_000_000_000_000);
 
 /// An invalid response closes the connection, which fails the pending request.
@@ -74,18 +74,8 @@ impl WindowsCopyClient {
         let connection =
             ClientConnection::open(share.address, TIMEOUT, true, monitor, leases.clone()).await?;
         let logon = LogonAttempt {
-            user: &share.account.user,
-            password: &share.account.password,
-            share: &share.account.share,
             offer: ClientOffer { expects_cluster: false, ..ClientOffer::FOR_CLUSTER },
-            workstation: "RUNNER",
-            client_guid: random.guid(),
-            previous_session: SessionId(0),
-            bind_to_session: SessionId(0),
-            prefers_gmac: false,
-            time: ARBITRARY_TIME,
-            negotiate_timeout: TIMEOUT,
-            response_timeout: TIMEOUT,
+            ..share.account.logon_attempt(random.guid(), TIMEOUT)
         };
         let session = logon.run(&connection, &mut random, &mut SessionId(0)).await;
         let session = session.map_err(|error| anyhow!("logon at {}: {error:?}", share.address))?;

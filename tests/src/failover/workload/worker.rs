@@ -19,8 +19,8 @@ use super::{
     HistoryRecorder, PENDING_RESPONSE_TIMEOUT, RESPONSE_TIMEOUT, RETRY_DURATION_MAX, WorkloadState,
 };
 use crate::client::{
-    ConnectionMonitor, Envelope, LeaseCache, LogonAttempt, NoResponse, ResponseTimeouts,
-    ShareConnection, SmbConnection,
+    ClientConnection, ConnectionMonitor, Envelope, LeaseCache, LogonAttempt, NoResponse,
+    ResponseTimeouts, ShareConnection, ShareSession, SmbConnection,
 };
 use crate::random::SeededRandom;
 
@@ -28,7 +28,7 @@ use crate::random::SeededRandom;
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// Pause after every node was tried in vain.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(10);
-/// Time limit for a TCP connection.
+/// Time limit for a TCP connection, and for the response to NEGOTIATE.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time limit for each response until the share is connected. A server may hold a request that it cannot decide
 /// for 10 s.
@@ -217,27 +217,32 @@ impl WorkloadClient {
         self.set_step(format!("connecting to node {node}"));
         let Some(address) = self.workload.addresses.get(node as usize - 1).copied() else { return };
         self.record(ClientEvent::Connecting { node });
-        let mut created_session = SessionId(0);
+        let connecting = ClientConnection::open(
+            address,
+            CONNECT_TIMEOUT,
+            self.is_keepalive_disabled,
+            self.watcher.clone(),
+            self.leases.clone(),
+        );
+        let Ok(connection) = connecting.await else { return };
         let logon = LogonAttempt {
-            account: &self.workload.account,
-            client_guid: self.client_guid,
-            watcher: &self.watcher,
-            leases: &self.leases,
             previous_session: self.previous_session,
-            gmac: self.id.0.is_multiple_of(2),
-            connect_timeout: CONNECT_TIMEOUT,
-            response_timeout: LOGON_TIMEOUT,
-            is_keepalive_disabled: self.is_keepalive_disabled,
+            prefers_gmac: self.id.0.is_multiple_of(2),
+            negotiate_timeout: CONNECT_TIMEOUT,
+            ..self.workload.account.logon_attempt(self.client_guid, LOGON_TIMEOUT)
         };
-        let logged_on = logon.run(node, address, &mut self.random, &mut created_session).await;
+        let mut created_session = SessionId(0);
+        let logged_on = logon.run(&connection, &mut self.random, &mut created_session).await;
         if created_session != SessionId(0) {
             self.previous_session = created_session;
         }
-        if let Ok(link) = logged_on {
-            self.workload.connections.lock().insert(self.id, (node, link.connection.clone()));
-            self.record(ClientEvent::Connected { node });
-            self.link = Some(link);
-        }
+        let Ok(ShareSession { session, tree, server, .. }) = logged_on else {
+            return connection.close();
+        };
+        self.workload.connections.lock().insert(self.id, (node, connection.clone()));
+        self.record(ClientEvent::Connected { node });
+        let clock = server.server_time;
+        self.link = Some(ShareConnection { connection, session, tree, node, clock });
     }
 
     /// Sends one request over the current connection, without the replay flag.
