@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use holdfast_cluster::command::{LeaseName, NodeIncarnation, SnapshotId};
+pub use holdfast_model::invariants::WriteOutcome as ClientWriteOutcome;
 use holdfast_proto::types::{
     FileKey, Guid, LeaseKey, LeaseState, NodeId, OpenId, SessionId, VolumeId,
 };
@@ -29,7 +30,7 @@ pub struct SimHandleId(pub u64);
 pub struct OperationId(pub u64);
 
 /// Value that a write repeats in a whole block, unique for each logical write. 0 means never written.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub struct Stamp(pub u64);
 
 impl Stamp {
@@ -125,16 +126,6 @@ impl RecordedStorageOp {
                 | RecordedStorageOp::Overwrite { .. }
         )
     }
-}
-
-/// How a logical write ended for its client.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum ClientWriteOutcome {
-    Acknowledged,
-    /// The server refused the first attempt. The write never took effect.
-    Refused,
-    /// The outcome is unknown, but the write cannot take effect any more: its handle was reclaimed or is gone.
-    Settled,
 }
 
 /// How a lease break ended, if its lease still exists.

@@ -3,7 +3,7 @@
 //! A [`history`] is a script for several clients. The [`player`] sends it to a server, over real or simulated
 //! sockets, and records the [`event`]s. The [`judge`] accepts them if the [`model`] can produce the same events in
 //! some order of the requests that overlap: that is linearizability. A [`campaign`] plays many, and shrinks one that
-//! fails.
+//! fails. Workloads that are too long for the judge are checked against the [`invariants`].
 //!
 //! This crate shares only wire types with the server, because a mistake that both contained would be invisible.
 
@@ -12,6 +12,7 @@ pub mod deviation;
 pub mod event;
 mod failure_time;
 pub mod history;
+pub mod invariants;
 pub mod judge;
 pub mod model;
 pub mod operation;

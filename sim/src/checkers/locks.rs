@@ -1,14 +1,12 @@
 //! Exclusive byte-range locks hold in the whole cluster: while one is held, no other open gets the range, no write
 //! through another open is applied to it, and no other client reads it, not even from its cache.
-//!
-//! A lock is certainly held from its response until the last successful request on its handle. Only the next
-//! response shows whether it was held for longer. Apparent violations are therefore remembered and judged then.
 
 use std::collections::BTreeMap;
 
+use holdfast_model::invariants::HeldLocks;
 use holdfast_proto::types::OpenId;
 
-use super::{CheckResult, Checker, PropertyViolation};
+use super::{CheckResult, Checker};
 use crate::event::{
     BlockAddress, ClientEvent, RecordedStorageOp, SimClientId, SimEvent, SimHandleId, SimTime,
 };
@@ -16,58 +14,22 @@ use crate::event::{
 /// Size of a block in bytes. Locks cover whole blocks.
 pub const BLOCK_SIZE: u64 = 512;
 
-struct GrantedLock {
-    client: SimClientId,
-    handle: SimHandleId,
-    /// When the client received the grant.
-    since: SimTime,
-    /// Conflicting accesses, which become violations if the lock turns out to have been held at their time.
-    possible_violations: Vec<(SimTime, String)>,
-}
-
 #[derive(Default)]
 pub struct LockExclusionChecker {
-    /// The locks that have been granted on each block.
-    locks: BTreeMap<BlockAddress, Vec<GrantedLock>>,
+    locks: HeldLocks<BlockAddress, SimHandleId>,
     /// The client's handle and the file for each open id of the server.
     opens: BTreeMap<OpenId, (SimHandleId, String)>,
 }
 
 impl LockExclusionChecker {
-    fn on_lock_granted(
-        &mut self,
-        at: SimTime,
-        client: SimClientId,
-        block: &BlockAddress,
-        handle: SimHandleId,
-        invoked: SimTime,
-    ) {
-        let locks = self.locks.entry(block.clone()).or_default();
-        for other in locks.iter_mut().filter(|other| other.handle != handle) {
-            // The lock was granted at some moment between request and response. Only a lock that was held all
-            // that time excludes it.
-            if other.since < invoked {
-                other
-                    .possible_violations
-                    .push((at, format!("{handle:?} was given the lock as well")));
-            }
-        }
-        locks.retain(|lock| lock.handle != handle);
-        locks.push(GrantedLock { client, handle, since: at, possible_violations: Vec::new() });
-    }
-
     fn on_write_applied(&mut self, at: SimTime, open: OpenId, offset: u64, length: u64) {
         let Some((handle, file)) = self.opens.get(&open) else { return };
-        for (block, locks) in &mut self.locks {
+        let description = format_args!("a write of {handle:?} was applied");
+        self.locks.record_access(at, description, |block, lock| {
             let start = u64::from(block.index) * BLOCK_SIZE;
-            let is_disjoint = offset >= start + BLOCK_SIZE || offset + length <= start;
-            if block.file != *file || is_disjoint {
-                continue;
-            }
-            for lock in locks.iter_mut().filter(|lock| lock.handle != *handle) {
-                lock.possible_violations.push((at, format!("a write of {handle:?} was applied")));
-            }
-        }
+            let overlaps = offset < start + BLOCK_SIZE && offset + length > start;
+            block.file == *file && overlaps && lock.handle != *handle
+        });
     }
 
     /// The opens of one client may share a cache, so that only other clients are judged.
@@ -78,32 +40,9 @@ impl LockExclusionChecker {
         block: &BlockAddress,
         invoked: SimTime,
     ) {
-        let locks = self.locks.get_mut(block).into_iter().flatten();
-        for lock in locks.filter(|lock| lock.client != reader && lock.since < invoked) {
-            lock.possible_violations.push((at, format!("{reader:?} has read it")));
-        }
-    }
-
-    fn on_handle_confirmed(&mut self, handle: SimHandleId, sent: SimTime) -> CheckResult {
-        for (block, locks) in &mut self.locks {
-            for lock in locks.iter_mut().filter(|lock| lock.handle == handle) {
-                if let Some((at, description)) =
-                    lock.possible_violations.iter().find(|(at, _)| *at < sent)
-                {
-                    return Err(PropertyViolation(format!(
-                        "{handle:?} holds {block:?} since {:?}, and at {at:?} {description}",
-                        lock.since
-                    )));
-                }
-            }
-        }
-        Ok(())
-    }
-
-    fn on_handle_closed(&mut self, handle: SimHandleId) {
-        for locks in self.locks.values_mut() {
-            locks.retain(|lock| lock.handle != handle);
-        }
+        self.locks.record_access(at, format_args!("{reader:?} has read it"), |locked, lock| {
+            locked == block && lock.client != u64::from(reader.0) && lock.since < invoked
+        });
     }
 }
 
@@ -129,20 +68,17 @@ impl Checker for LockExclusionChecker {
                     self.opens.insert(*open, (*handle, file.clone()));
                 }
                 ClientEvent::Locked { handle, block, invoked } => {
-                    self.on_lock_granted(at, *client, block, *handle, *invoked);
+                    self.locks.grant(at, block, client.0.into(), *handle, *invoked);
                 }
                 ClientEvent::ReadReturned { block, invoked, .. } => {
                     self.on_read(at, *client, block, *invoked);
                 }
-                ClientEvent::UnlockInvoked { handle, block } => {
-                    let locks = self.locks.entry(block.clone()).or_default();
-                    locks.retain(|lock| lock.handle != *handle);
-                }
+                ClientEvent::UnlockInvoked { handle, block } => self.locks.unlock(block, *handle),
                 ClientEvent::CloseInvoked { handle } | ClientEvent::HandleLost { handle, .. } => {
-                    self.on_handle_closed(*handle);
+                    self.locks.unlock_all(*handle);
                 }
                 ClientEvent::HandleConfirmed { handle, sent } => {
-                    return self.on_handle_confirmed(*handle, *sent);
+                    self.locks.confirm(*handle, *sent)?;
                 }
                 _ => {}
             },

@@ -48,6 +48,8 @@ mod watches;
 
 use std::fmt;
 
+use holdfast_model::invariants::InvariantViolation;
+
 use crate::event::{SimEvent, SimTime};
 pub use locks::BLOCK_SIZE;
 
@@ -58,6 +60,12 @@ pub struct PropertyViolation(pub String);
 
 /// Whether a property still holds.
 pub type CheckResult = Result<(), PropertyViolation>;
+
+impl From<InvariantViolation> for PropertyViolation {
+    fn from(InvariantViolation(description): InvariantViolation) -> PropertyViolation {
+        PropertyViolation(description)
+    }
+}
 
 /// A violation, together with the checker that found it.
 #[derive(Clone, PartialEq, Eq, Debug)]

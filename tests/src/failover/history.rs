@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
+pub use holdfast_model::invariants::WriteOutcome;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -49,16 +50,6 @@ pub struct TornContents {
     pub stamps: Vec<WriteStamp>,
     /// Description for the report.
     pub what: String,
-}
-
-/// How a WRITE ended.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum WriteOutcome {
-    Acknowledged,
-    /// The write took effect or did not. It cannot take effect any more.
-    Settled,
-    /// The server refused the write each time that it was sent.
-    Refused,
 }
 
 /// Kind of a request that was answered.

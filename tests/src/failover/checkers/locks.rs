@@ -1,102 +1,27 @@
 //! Exclusive byte-range locks hold in the whole cluster: while one is held, no other open gets the range, and
 //! no write through another open is acknowledged.
-//!
-//! A lock is certainly held from its response until the last request of its handle that was answered. Whether
-//! it holds longer, only the next response shows. Apparent violations are therefore remembered and judged then.
 
 use std::collections::BTreeMap;
+
+use holdfast_model::invariants::{HeldLocks, InvariantViolation};
 
 use super::super::history::{
     ClientEvent, ClientId, FileBlock, HandleId, RoundTime, WriteOutcome, WriteStamp,
 };
 use super::{HistoryChecker, Violation, ViolationKind};
 
-/// A lock that was granted, and that its client has not started to release.
-struct HeldLock {
-    handle: HandleId,
-    /// When the client received the grant.
-    since: RoundTime,
-    /// Contradictions, which are violations if the lock was held at their time.
-    suspected_violations: Vec<(RoundTime, String)>,
-}
-
 #[derive(Default)]
 pub struct LockChecker {
-    /// The locks of each block. There are several only while a violation is suspected.
-    held: BTreeMap<FileBlock, Vec<HeldLock>>,
+    locks: HeldLocks<FileBlock, HandleId>,
     /// When each write was first sent.
     writes: BTreeMap<WriteStamp, RoundTime>,
-}
-
-impl LockChecker {
-    fn on_lock_granted(
-        &mut self,
-        at: RoundTime,
-        block: &FileBlock,
-        handle: HandleId,
-        invoked: RoundTime,
-    ) {
-        let held = self.held.entry(block.clone()).or_default();
-        for other in held.iter_mut().filter(|other| other.handle != handle) {
-            // The lock was granted at some moment between request and response. Only a lock that was held all
-            // that time excludes it.
-            if other.since < invoked {
-                other
-                    .suspected_violations
-                    .push((at, format!("{handle:?} was given the lock as well")));
-            }
-        }
-        held.retain(|lock| lock.handle != handle);
-        held.push(HeldLock { handle, since: at, suspected_violations: Vec::new() });
-    }
-
-    fn on_write_acknowledged(
-        &mut self,
-        at: RoundTime,
-        block: &FileBlock,
-        handle: HandleId,
-        stamp: WriteStamp,
-    ) {
-        let Some(invoked) = self.writes.get(&stamp) else { return };
-        for held in self.held.get_mut(block).into_iter().flatten() {
-            if held.handle != handle && held.since < *invoked {
-                held.suspected_violations
-                    .push((at, format!("a write of {handle:?} was acknowledged")));
-            }
-        }
-    }
-
-    /// A response proves that the handle, and so its locks, existed when the request was sent at `sent`. Earlier
-    /// contradictions are therefore violations.
-    fn on_handle_confirmed(&mut self, handle: HandleId, sent: RoundTime) -> Option<Violation> {
-        for (block, held) in &mut self.held {
-            for lock in held.iter_mut().filter(|lock| lock.handle == handle) {
-                if let Some((at, what)) =
-                    lock.suspected_violations.iter().find(|(at, _)| *at < sent)
-                {
-                    let since = lock.since;
-                    let what =
-                        format!("{handle:?} holds {block:?} since {since:?}; at {at:?} {what}");
-                    lock.suspected_violations.clear();
-                    return Some(Violation::new(ViolationKind::BrokenLock, what));
-                }
-            }
-        }
-        None
-    }
-
-    fn release_locks_of(&mut self, handle: HandleId) {
-        for held in self.held.values_mut() {
-            held.retain(|lock| lock.handle != handle);
-        }
-    }
 }
 
 impl HistoryChecker for LockChecker {
     fn observe(
         &mut self,
         at: RoundTime,
-        _client: ClientId,
+        client: ClientId,
         event: &ClientEvent,
     ) -> Option<Violation> {
         match event {
@@ -104,20 +29,22 @@ impl HistoryChecker for LockChecker {
                 self.writes.insert(*stamp, at);
             }
             ClientEvent::WriteEnded { handle, block, stamp, end: WriteOutcome::Acknowledged } => {
-                self.on_write_acknowledged(at, block, *handle, *stamp);
+                let invoked = *self.writes.get(stamp)?;
+                let description = format_args!("a write of {handle:?} was acknowledged");
+                self.locks.record_access(at, description, |locked, lock| {
+                    locked == block && lock.handle != *handle && lock.since < invoked
+                });
             }
             ClientEvent::Locked { handle, block, invoked } => {
-                self.on_lock_granted(at, block, *handle, *invoked)
+                self.locks.grant(at, block, client.0, *handle, *invoked);
             }
-            ClientEvent::UnlockInvoked { handle, block } => {
-                let held = self.held.entry(block.clone()).or_default();
-                held.retain(|lock| lock.handle != *handle);
-            }
+            ClientEvent::UnlockInvoked { handle, block } => self.locks.unlock(block, *handle),
             ClientEvent::CloseInvoked { handle } | ClientEvent::Lost { handle, .. } => {
-                self.release_locks_of(*handle)
+                self.locks.unlock_all(*handle);
             }
             ClientEvent::Answered { handle, sent, .. } => {
-                return self.on_handle_confirmed(*handle, *sent);
+                let InvariantViolation(description) = self.locks.confirm(*handle, *sent).err()?;
+                return Some(Violation::new(ViolationKind::BrokenLock, description));
             }
             _ => {}
         }

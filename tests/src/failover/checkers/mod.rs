@@ -1,5 +1,9 @@
 //! Judges a round's history against what clients were promised. Checkers see what clients saw and
 //! nothing else.
+//!
+//! The reference model cannot replace them: it has no cached data, values of FileId, clock or half-written blocks, so it
+//! cannot check for a stale cache, a FileId that is issued twice, a handle that outlives its timeout, or what a torn block
+//! may hold.
 
 mod creates;
 mod handles;
