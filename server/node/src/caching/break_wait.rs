@@ -7,10 +7,10 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use holdfast_cluster::command::{Command, NodeIncarnation};
-use holdfast_cluster::outcome::BrokenLease;
+use holdfast_cluster::outcome::{BrokenLease, Outcome};
 use holdfast_cluster::planted::{self, PlantedBug};
-use holdfast_cluster::sometimes;
 use holdfast_cluster::state::{ClusterState, LeaseId};
+use holdfast_cluster::{sometimes, version};
 use holdfast_proto::types::FileKey;
 
 use crate::Node;
@@ -49,22 +49,42 @@ pub async fn wait_for_handle_breaks(node: &Node, file: FileKey) {
 pub async fn break_directory_leases(node: &Node, open: &LocalOpen) -> Result<(), RequestFailure> {
     open.descriptor.clear_listing_stale();
     let breaks_sent = async {
+        let earlier_dir = listing_directory(&node.cluster.state(), open)
+            .unwrap_or_else(|| open.state.lock().location.listing_directory());
         if !node.cluster.state().is_exclusively_delegated_open(open.open_ref.open) {
             node.cluster.read_index().await?;
         }
         let state = node.cluster.state();
-        let Some(dir) =
-            state.open_by_ref(open.open_ref).map(|open| open.location.listing_directory())
-        else {
-            return Ok(());
-        };
-        if state.is_listing_cached(open.open_ref.open) {
-            node.cluster.submit(Command::BreakListing { open: open.open_ref }).await?;
+        let current_dir = listing_directory(&state, open);
+        let mut has_open_ended = current_dir.is_none();
+        if !has_open_ended && state.is_listing_cached(open.open_ref.open) {
+            let outcome =
+                node.cluster.submit(Command::BreakListing { open: open.open_ref }).await?;
+            has_open_ended = matches!(outcome, Outcome::Refused(_));
+        }
+        let dir = current_dir.unwrap_or(earlier_dir);
+        if has_open_ended {
+            break_without_open(node, dir).await?;
         }
         wait_for_directory_breaks(node, dir).await;
         Ok(())
     };
     breaks_sent.await.inspect_err(|_| open.descriptor.mark_listing_stale())
+}
+
+fn listing_directory(state: &ClusterState, open: &LocalOpen) -> Option<FileKey> {
+    state.open_by_ref(open.open_ref).map(|record| record.location.listing_directory())
+}
+
+/// Breaks the leases on `dir` for a change whose open has ended meanwhile, such as by an application
+/// instance. That end waits for no request, and has not reported the change.
+async fn break_without_open(node: &Node, dir: FileKey) -> Result<(), RequestFailure> {
+    let state = node.cluster.state();
+    let has_leases = state.file(dir).is_some_and(|dir| dir.leases().next().is_some());
+    if has_leases && state.version() >= version::HOST_ACCESS {
+        node.cluster.submit(Command::BreakDirectoryLeases { dir }).await?;
+    }
+    Ok(())
 }
 
 /// Waits until every node that has to send one of the notifications has sent it. `index` is the

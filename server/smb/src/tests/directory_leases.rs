@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use holdfast_node::opens::end::end_open;
 use holdfast_proto::NtStatus;
 use holdfast_proto::info::FileInformationClass as Class;
 use holdfast_proto::info::file::{
@@ -16,12 +17,14 @@ use holdfast_proto::msg::{
     CloseRequest, CreateContexts, CreateRequest, FileId, Response, SetInfoRequest, WriteRequest,
 };
 use holdfast_proto::types::{
-    AccessMask, CreateDisposition, CreateOptions, FileAttributes, Guid, LeaseState, OplockLevel,
+    AccessMask, CompletionFilter, CreateDisposition, CreateOptions, FileAttributes, Guid,
+    LeaseState, OplockLevel,
 };
 use tokio::time::timeout;
 
 use crate::tests::helpers::{
     SHARE_ALL, client_with_guid, encoded, node, open_request, rename_request, set_info_request,
+    wait_until,
 };
 use crate::wire_client::WireClient;
 
@@ -145,4 +148,28 @@ async fn a_client_keeps_its_cached_listing_after_its_own_changes() {
     let mut other = self::client_with_guid(&node, 2).await;
     open_leased(&mut other, leased(r"d\h", FILE, Some(DIRECTORY))).await;
     assert_eq!(acknowledge_break(&mut client).await.lease_key, DIRECTORY);
+}
+
+#[tokio::test]
+async fn a_change_breaks_a_cached_listing_although_its_open_is_closed_meanwhile() {
+    let (node, cluster) = node();
+    let mut holder = client_with_guid(&node, 1).await;
+    let mut changer = client_with_guid(&node, 2).await;
+    lease_directory(&mut holder).await;
+    let (file_id, _) = open_leased(&mut changer, leased(r"d\f", FILE, None)).await;
+    acknowledge_break(&mut holder).await;
+    lease_directory(&mut holder).await;
+    let session = node.sessions.get(changer.session).expect("a session");
+    let open = session.file_opens()[0].clone();
+    let delayed_break = cluster.delay_next_submit();
+    let force_close = async {
+        let is_resized = || open.descriptor.changes().contains(CompletionFilter::SIZE);
+        wait_until(|| is_resized() && !open.descriptor.is_listing_stale()).await;
+        end_open(&node, Some(&session), open.open_ref).await;
+        delayed_break.raise();
+    };
+    let longer = FileEndOfFileInformation { end_of_file: 10 };
+    let resize = set_info_request(file_id, Class::END_OF_FILE, encoded(&longer));
+    tokio::join!(expect_success(&mut changer, resize), force_close);
+    assert_eq!(acknowledge_break(&mut holder).await.lease_key, DIRECTORY);
 }
