@@ -9,9 +9,11 @@ mod status;
 use std::fs;
 use std::io::ErrorKind;
 use std::path::Path;
+use std::time::Duration;
 
 use holdfast_device::{CopyState, DetachMode, DeviceError, LocalChanges, VolumeGrant};
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use self::configuration::Configuration;
 use self::status::{Connection, Disk, Promotion, Status};
@@ -28,6 +30,8 @@ pub const HANDLER_TEST_PASSED: u8 = 42;
 const VERSION_FILE: &str = "/proc/drbd";
 /// The program through which the kernel runs handlers.
 const USERMODE_HELPER_FILE: &str = "/sys/module/drbd/parameters/usermode_helper";
+/// DRBD 8.4 sometimes stops accepting its peer's connections while it waits for them. It is restarted after this time.
+const CONNECT_TIME_LIMIT: Duration = Duration::from_secs(20);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Version {
@@ -56,11 +60,14 @@ pub struct DrbdDriver {
     resource: String,
     /// Held while the disk is cut off or the resource is demoted, so that neither acts on a state that the other changes.
     teardown: Mutex<()>,
+    /// Since when every status has shown that DRBD tries to connect.
+    connecting_since: Mutex<Option<Instant>>,
 }
 
 impl DrbdDriver {
     pub fn new(resource: &str) -> DrbdDriver {
-        DrbdDriver { resource: resource.to_owned(), teardown: Mutex::new(()) }
+        let resource = resource.to_owned();
+        DrbdDriver { resource, teardown: Mutex::new(()), connecting_since: Mutex::new(None) }
     }
 
     /// Returns `None` if the resource is down.
@@ -69,7 +76,12 @@ impl DrbdDriver {
             return Ok(None);
         }
         let events = drbdsetup(&["events2", "--now", &self.resource])?.run()?;
-        Ok(Status::parse(&events, &self.resource))
+        let status = Status::parse(&events, &self.resource);
+        let is_connecting =
+            status.as_ref().is_some_and(|it| it.connection == Connection::Connecting);
+        let mut since = self.connecting_since.lock();
+        *since = is_connecting.then(|| since.unwrap_or_else(Instant::now));
+        Ok(status)
     }
 
     fn down_message(&self) -> String {
@@ -316,8 +328,15 @@ impl Driver for DrbdDriver {
     fn reconnect(&self, local_changes: LocalChanges) -> Result<(), DeviceError> {
         let Some(status) = self.status()? else { return self.bring_up() };
         // A resource that is cut off stays so until it has been taken down.
-        if status.connection != Connection::StandAlone || status.disk == Disk::Missing {
+        if status.disk == Disk::Missing {
             return Ok(());
+        }
+        if status.connection != Connection::StandAlone {
+            let is_overdue = |since: &mut Instant| since.elapsed() >= CONNECT_TIME_LIMIT;
+            if status.is_suspended || self.connecting_since.lock().take_if(is_overdue).is_none() {
+                return Ok(());
+            }
+            self.force_disconnect()?;
         }
         let discards = local_changes == LocalChanges::Discard && !status.is_primary;
         let mut arguments = vec!["connect"];
