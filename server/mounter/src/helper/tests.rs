@@ -108,7 +108,9 @@ async fn unknown_volumes_and_malformed_requests_are_refused() {
 #[tokio::test]
 async fn a_second_helper_and_a_directory_that_others_can_change_are_refused() {
     with_helper(async |socket| {
-        let start = async || serve(&socket, own_user(), Vec::new()).await.unwrap_err().to_string();
+        let start = async || {
+            serve(&socket, own_user(), Vec::new(), pending()).await.unwrap_err().to_string()
+        };
         assert!(start().await.contains("Another mount helper"));
         fs::set_permissions(socket.parent().unwrap(), fs::Permissions::from_mode(0o777)).unwrap();
         assert!(start().await.contains("Other users"));
