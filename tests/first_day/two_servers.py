@@ -173,7 +173,7 @@ def check_warnings(site: Site) -> None:
     owner.run(f"systemd-run --unit=intruder --working-directory={MOUNT_POINT} sleep infinity")
     with client_writing("restart with a busy mount"):
         owner.run("systemctl restart holdfast")
-    expect(standby, "WARNING: Volume 1 has no standby")
+    expect(standby, "WARNING: Volume 1 has no standby.*still in use")
     owner.run("systemctl stop intruder")
     assert await_owner_and_standby(site) == (standby, owner)
 

@@ -21,6 +21,8 @@ pub(super) enum Urgency {
     ExpiredCertificate,
     /// This node cannot take part in the cluster.
     Isolation,
+    /// No node serves a moving volume.
+    UnservedVolume,
     /// This node cannot serve clients, for a known reason.
     LocalFault,
     NotServing,
@@ -248,7 +250,7 @@ fn troubled_volume(
 
 fn moving_volume(volume: &pb::MovingVolume) -> Option<Problem> {
     let (urgency, state) = match volume.is_down() {
-        true => (Urgency::LocalFault, "is not served"),
+        true => (Urgency::UnservedVolume, "is not served"),
         false if volume.standbys().next().is_some() => (Urgency::Risk, "is at risk on its owner"),
         false => (Urgency::Risk, "has no standby"),
     };

@@ -150,8 +150,9 @@ impl Volume {
         let superblock = self.superblock.lock().clone();
         let mut obstacles = self.reviewed_problems();
         obstacles.extend(conflicts::find(&placement, &table, superblock.as_ref())?);
-        obstacles.extend(observation.obstacle.clone());
+        // A failed detach leaves the device in a state that the driver would take for a fault of its own.
         obstacles.extend(self.detach_failure.lock().clone());
+        obstacles.extend(observation.obstacle.clone());
         let status = DeviceStatus {
             mount: mount_state(record, &observation, &placement, &table)?,
             obstacle: obstacles.into_iter().next(),
