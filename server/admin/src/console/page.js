@@ -144,13 +144,18 @@ function timeline(failover) {
 
 /**
  * Text between backticks is a command.
- * @param {string} health @param {string} text
+ * @param {string} id @param {string} text
  */
+function showAdvice(id, text) {
+  if (sources.get(byId(id)) === text) return;
+  sources.set(byId(id), text);
+  byId(id).replaceChildren(...text.split("`").map((part, index) => (index % 2 ? element("code", "", part) : part)));
+}
+
+/** @param {string} health @param {string} text */
 function showHeadline(health, text) {
   byId("headline").dataset.health = health;
-  if (sources.get(byId("headline")) === text) return;
-  sources.set(byId("headline"), text);
-  byId("headline").replaceChildren(...text.split("`").map((part, index) => (index % 2 ? element("code", "", part) : part)));
+  showAdvice("headline", text);
 }
 
 /** @param {RequestRate[]} rates @param {Failover[]} failovers */
@@ -178,7 +183,7 @@ function showOverview(overview) {
   const notes = `${isReadOnly ? ", read-only" : ""}${overview.is_outdated ? "; this page may be out of date" : ""}`;
   setText("origin", `Cluster ${overview.cluster}, seen from node ${overview.node}${notes}`);
   showHeadline(overview.health, overview.headline);
-  setText("findings", overview.findings);
+  showAdvice("findings", overview.findings);
   showActivity(overview.activity, overview.failovers);
   showTable("nodes", overview.nodes);
   showTable("volumes", overview.volumes);

@@ -59,7 +59,7 @@ fn row(share: &ShareSettings, space: Option<Result<VolumeStatistics, VfsError>>)
     ];
     let mut problems = Vec::new();
     match space {
-        None => cells.extend([String::new(), String::new()]),
+        None => cells.extend(["shown on the owner".to_owned(), String::new()]),
         Some(Ok(sizes)) => cells.extend([sizes.available, sizes.total].map(format_bytes)),
         Some(Err(error)) => {
             cells.extend([String::new(), String::new()]);
