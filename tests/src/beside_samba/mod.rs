@@ -77,6 +77,9 @@ pub struct ComparisonArguments {
     /// Use a continuously available share, and have Samba sync its writes
     #[arg(long)]
     continuously_available: bool,
+    /// Put Holdfast's shares on a moving volume. Only node 1 serves it, which suits --row alone
+    #[arg(long, requires = "rows")]
+    moving_volume: bool,
     /// Also measure a cluster of this older "holdfast" program. It should be a release build too
     #[arg(long, value_name = "PROGRAM")]
     old: Option<PathBuf>,
@@ -157,11 +160,14 @@ async fn compare(arguments: &ComparisonArguments) -> anyhow::Result<()> {
         bail!("no row has such a title: docs/measurements.md lists them");
     }
     let old_cluster = match &arguments.old {
-        Some(program) if program.is_file() => Some(start_cluster(program.canonicalize()?).await?),
+        Some(program) if program.is_file() => {
+            Some(start_cluster(program.canonicalize()?, ClusterKind::Plain).await?)
+        }
         Some(program) => bail!("--old names {}, which is not a file", program.display()),
         None => None,
     };
-    let cluster = start_cluster(program_under_test()?).await?;
+    let kind = if arguments.moving_volume { ClusterKind::MovingVolume } else { ClusterKind::Plain };
+    let cluster = start_cluster(program_under_test()?, kind).await?;
     let [major, minor] = samba::version()?;
     println!("{}. Samba {major}.{minor}.", MachineInfo::measure(cluster.directory())?);
     if chosen.is_none() {
@@ -234,10 +240,15 @@ async fn print_table(
 }
 
 /// Starts three nodes of `program`, with [`SHARES`].
-async fn start_cluster(program: PathBuf) -> anyhow::Result<TestCluster> {
+async fn start_cluster(program: PathBuf, kind: ClusterKind) -> anyhow::Result<TestCluster> {
     let settings = ClusterSettings { program, nodes: 3, account: TestAccount::standard() };
-    let cluster = TestCluster::start(settings, ClusterKind::Plain).await?;
-    cluster.wait_until_all_listen(START_TIMEOUT).await?;
+    let cluster = TestCluster::start(settings, kind).await?;
+    if kind == ClusterKind::MovingVolume {
+        cluster.run_admin_command(1, &["volume", "move", "1", "--to", "1"]).await?;
+        cluster.wait_until_listening(1, START_TIMEOUT).await?;
+    } else {
+        cluster.wait_until_all_listen(START_TIMEOUT).await?;
+    }
     // As in most installations, no share contains another one.
     cluster.run_admin_command(1, &["share", "remove", &TestAccount::standard().share]).await?;
     for (share, options) in SHARES.into_iter().zip([&["--not-continuously-available"][..], &[]]) {

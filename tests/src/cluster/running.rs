@@ -44,6 +44,8 @@ pub struct ClusterSettings {
 pub enum ClusterKind {
     /// `holdfast dev` without anything else.
     Plain,
+    /// `holdfast dev --moving-volume`. Only the owner of the volume accepts clients.
+    MovingVolume,
     /// A recording layer under the share, and a fence command that cuts nodes off there.
     RecordingStorage,
     /// A network of its own, whose paths can be cut.
@@ -116,20 +118,23 @@ impl TestCluster {
             argv.push("--fence-command".to_owned());
             argv.extend(self.fence_command()?);
         }
+        if kind == ClusterKind::MovingVolume {
+            argv.push("--moving-volume".to_owned());
+        }
         if matches!(kind, ClusterKind::OwnNetwork | ClusterKind::FloatingAddresses) {
             // Without TLS, nodes accept only processes of their own network namespace.
             argv.push("--tls".to_owned());
         }
         let mut dev = DevProcess::start(&argv, &self.root)?;
         dev.wait_until_ready().await?;
-        if kind == ClusterKind::Plain {
+        if matches!(kind, ClusterKind::Plain | ClusterKind::MovingVolume) {
             *self.supervision.lock() = Supervision::Dev(dev);
             return Ok(());
         }
         // `holdfast dev` has created the cluster. From here on the runner starts each node itself.
         dev.stop().await?;
         match kind {
-            ClusterKind::Plain => {}
+            ClusterKind::Plain | ClusterKind::MovingVolume => {}
             ClusterKind::RecordingStorage => {
                 self.recording_storage =
                     Some(Arc::new(LayeredStorage::with_fence_socket(&self.volume(), &self.root)?));
