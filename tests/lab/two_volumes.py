@@ -57,6 +57,8 @@ def restart_with_second_volume(host: DiskHost) -> None:
     host.run("holdfast config check")
     host.service.kill()
     host.signal_daemon(MOUNT_HELPER, signal.SIGTERM)
+    # The helper unmounts before it exits, and its lock keeps the next one out meanwhile.
+    host.run(f"flock --wait {RETURN_LIMIT} /run/holdfast-mount/lock true")
     start_services(host)
 
 
