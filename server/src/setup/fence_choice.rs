@@ -241,7 +241,8 @@ mod tests {
 
     fn agent_options(parameters: &[&str]) -> FenceOptions {
         FenceOptions {
-            fence_agent: Some("fence_redfish".to_owned()),
+            // The configuration is parsed, which demands an installed program. None is run.
+            fence_agent: Some("/bin/true".to_owned()),
             agent_parameter: parameters.iter().map(|it| parse_agent_setting(it).unwrap()).collect(),
             agent_secret: vec![parse_agent_setting("password=/etc/holdfast/secret").unwrap()],
             ..FenceOptions::default()
