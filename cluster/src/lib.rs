@@ -5,7 +5,7 @@
 
 pub use holdfast_machine::{
     change, command, coverage, effect, encoding, inconsistency, log_time, outcome, planted,
-    sometimes, state, version,
+    require, sometimes, state, version,
 };
 
 // The simulation of the log runs it without a network.

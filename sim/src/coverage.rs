@@ -62,7 +62,7 @@ impl fmt::Display for CoverageSummary {
         writeln!(
             f,
             "{} of {} coverage points reached in {} runs",
-            self.reached.len(),
+            all.len() - unreached.len(),
             all.len(),
             self.runs
         )?;

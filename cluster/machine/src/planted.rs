@@ -10,7 +10,6 @@ macro_rules! planted_bugs {
     ($($(#[$description:meta])+ $variant:ident = $name:literal,)*) => {
         /// A mistake behind a switch, which the simulator must find.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-        #[repr(u8)]
         pub enum PlantedBug {
             $($(#[$description])+ $variant,)*
         }
@@ -465,6 +464,20 @@ impl PlantedBug {
     }
 }
 
+/// A check that the simulator may skip: returns `Err(reason)` unless the condition holds.
+///
+/// `require!(is_owner, CommandRefusal::NotFound, FormerOwnerConfirmed)` names the [`PlantedBug`] that skips the check. The
+/// simulator counts each refusal as a coverage point with the name of that bug.
+#[macro_export]
+macro_rules! require {
+    ($condition:expr, $reason:expr, $bug:ident $(,)?) => {
+        if !$crate::planted::assume($crate::planted::PlantedBug::$bug, $condition) {
+            $crate::coverage::record_hit($crate::planted::PlantedBug::$bug.name());
+            return Err($reason.into());
+        }
+    };
+}
+
 /// `condition`, or false if `bug` is planted.
 #[inline(always)]
 pub fn suppress(bug: PlantedBug, condition: bool) -> bool {
@@ -487,24 +500,25 @@ pub const fn is(_bug: PlantedBug) -> bool {
 #[cfg(feature = "planted")]
 mod chosen {
     use super::PlantedBug;
-    use std::sync::atomic::{AtomicU64, Ordering};
+    use std::sync::atomic::{AtomicBool, Ordering};
 
-    /// One bit per bug, at the position of its discriminant.
-    static CHOSEN: [AtomicU64; 4] = [const { AtomicU64::new(0) }; 4];
+    /// One switch for each bug, at the position of its discriminant.
+    static CHOSEN: [AtomicBool; PlantedBug::ALL.len()] =
+        [const { AtomicBool::new(false) }; PlantedBug::ALL.len()];
 
     /// Whether `bug` is planted in this process.
     pub fn is(bug: PlantedBug) -> bool {
-        CHOSEN[bug as usize / 64].load(Ordering::Relaxed) & (1 << (bug as u8 % 64)) != 0
+        CHOSEN[bug as usize].load(Ordering::Relaxed)
     }
 
     /// Plants `bug` in this process, from now on.
     pub fn plant(bug: PlantedBug) {
-        CHOSEN[bug as usize / 64].fetch_or(1 << (bug as u8 % 64), Ordering::Relaxed);
+        CHOSEN[bug as usize].store(true, Ordering::Relaxed);
     }
 
     /// Removes all planted bugs.
     pub fn clear() {
-        CHOSEN.iter().for_each(|chosen| chosen.store(0, Ordering::Relaxed));
+        CHOSEN.iter().for_each(|chosen| chosen.store(false, Ordering::Relaxed));
     }
 }
 
