@@ -1,0 +1,1 @@
+"""Tests of the built program, from outside. Run them with `pytest tests/system`."""
