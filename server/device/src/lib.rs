@@ -23,16 +23,21 @@ pub trait VolumeDevice: Send + Sync {
     /// May hang for as long as the storage does.
     async fn inspect(&self) -> Result<DeviceStatus, DeviceError>;
 
-    /// Fences earlier mounts, takes the device and mounts it. If this host has a usable mount of that epoch already,
-    /// syncs it instead. Any other mount on this host is an error: the caller detaches it first.
+    /// Shows that the node still runs, and will answer queries. Waits for neither the storage nor another call. A device may
+    /// abandon a suspended mount after some seconds without this call.
+    async fn heartbeat(&self) -> Result<(), DeviceError>;
+
+    /// Fences earlier mounts, takes the device and mounts it. A usable mount of that epoch is synced instead. So is one of
+    /// the epoch just before it, which becomes the grant's mount: no other host has had a grant in between. Any other mount
+    /// on this host is an error: the caller detaches it first.
     async fn attach(&self, grant: VolumeGrant) -> Result<(), AttachError>;
 
     /// Unmounts, so that another host can attach. Also undoes an incomplete attach. Succeeds if there is nothing to do.
     async fn detach(&self, mode: DetachMode) -> Result<(), DeviceError>;
 
-    /// Starts a replicated device if it is down, and connects it to its peer if it has given that up. Does not wait for
-    /// the connection.
-    async fn reconnect(&self, local_changes: LocalChanges) -> Result<(), DeviceError>;
+    /// Starts a replicated device if it is down, and connects it to its peer as far as `policy` allows. Does not wait for
+    /// the connection. Never connects before the policy is in force.
+    async fn reconnect(&self, policy: CopyPolicy) -> Result<(), DeviceError>;
 
     /// Waits for a query without an answer. The same one is returned until it is answered or obsolete.
     async fn next_query(&self) -> Result<OwnershipQuery, DeviceError>;
@@ -51,9 +56,22 @@ pub struct VolumeGrant {
     pub epoch: u64,
     /// An administrator has accepted the loss of data: this host's copy is used even if the device calls it outdated.
     pub is_forced: bool,
+    /// `None` for a grant from before state machine version 24, whose reservation key names no cluster.
+    #[serde(default)]
+    pub cluster: Option<GrantingCluster>,
 }
 
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+/// Tells a cluster's own reservation keys from those of another cluster.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct GrantingCluster {
+    /// Random bits that never change for a cluster.
+    pub tag: u64,
+    /// The last epoch that this cluster has granted without its tag, or 0. An untagged key with a later epoch is foreign.
+    pub last_untagged_epoch: u64,
+}
+
+/// During an update, a node of the last release reads this from a new helper. Add fields, but no variants.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct DeviceStatus {
     pub mount: MountState,
     /// Why this host could not use the device whatever the log says, with the remedy. An outdated copy is no obstacle,
@@ -61,12 +79,19 @@ pub struct DeviceStatus {
     pub obstacle: Option<String>,
     /// `None` for a device that is not replicated.
     pub copies: Option<CopyState>,
+    /// The hosts are connected, both have a disk, and the device has found that this copy is not older than the peer's.
+    #[serde(default)]
+    pub is_confirmed_by_peer: bool,
+    /// The size of a shared device as this host sees it. A host that has not seen it grow cannot mount it.
+    #[serde(default)]
+    pub size_bytes: Option<u64>,
 }
 
 /// What this host has of the volume.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub enum MountState {
     /// Nothing, so there is nothing to detach.
+    #[default]
     Detached,
     /// The mount of that epoch, which still has the device. Its I/O may be suspended.
     Mounted { epoch: u64 },
@@ -96,12 +121,20 @@ pub enum DetachMode {
     Abandon,
 }
 
-/// What happens to this host's changes if both copies turn out to have some (a split brain).
+/// What the log wants done with this host's copy. A copy that is mounted is always kept.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub enum LocalChanges {
+pub enum CopyPolicy {
+    /// Connect. If both copies have changes (a split brain), they stay apart.
     Keep,
-    /// The log says that only the peer's copy is current.
+    /// As `Keep`, after the copy has been marked as outdated on its own disk. It lacks acknowledged writes, but no better
+    /// copy is being served.
+    Outdate,
+    /// As `Outdate`, but the copy loses a split brain. The peer serves every acknowledged write.
     Discard,
+    /// Do not connect. The copy has other content than the device believes, so it could damage the peer's.
+    Isolate,
+    /// Copy all blocks from the peer, which serves every acknowledged write. The device's record of changes is not trusted.
+    Overwrite,
 }
 
 /// The device waits until the log has confirmed that this host still owns the volume. It asks before it fences a host by
@@ -130,7 +163,7 @@ pub enum AttachError {
     /// This host has not got the device, or has lost it again. Another host may succeed.
     #[error(transparent)]
     Device(#[from] DeviceError),
-    /// The device works, but its file system cannot be mounted. No other host would do better.
+    /// The device works, but this host cannot mount its file system. Trying again would not help.
     #[error("{0}")]
     FileSystem(String),
 }
