@@ -455,6 +455,16 @@ planted_bugs! {
     LateSyncReportCounts = "late-sync-report-counts",
     /// A storage step on a moving volume passes to a node that does not have the volume.
     StepGivenToStandby = "step-given-to-standby",
+    /// A mount is served although its copy lacks the generation that the log records.
+    GenerationNotCompared = "generation-not-compared",
+    /// The generation of a volume stays the same when one of its copies falls behind.
+    GenerationOnlyAtMounts = "generation-only-at-mounts",
+    /// A grantee outdates the other copy before it serves.
+    GranteeOutdatesPeer = "grantee-outdates-peer",
+    /// A copy whose disk has failed is not outdated before the volume's server says so.
+    FailedDiskStaysCurrent = "failed-disk-stays-current",
+    /// A volume without a generation is granted to a copy that was never compared with its peer.
+    UnconfirmedCopyGranted = "unconfirmed-copy-granted",
 }
 
 impl PlantedBug {

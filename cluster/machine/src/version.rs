@@ -8,7 +8,7 @@
 //! rules that a later one has replaced.
 
 use crate::command::Command;
-use crate::command::{LeaseInstance, ShadowCopyStep, SharePolicy, ShareSettings};
+use crate::command::{LeaseInstance, ShadowCopyStep, SharePolicy, ShareSettings, VolumeStep};
 use crate::planted::{self, PlantedBug};
 
 /// The version with which every cluster begins.
@@ -104,6 +104,24 @@ pub const WIDE_DELEGATION: u32 = RELEASE_0_4;
 /// The version since which a volume can be mounted by one host at a time.
 pub const MOVING_VOLUMES: u32 = RELEASE_0_4;
 
+/// The version since which the log records the generation of a moving volume's data, and the status of each copy.
+pub const VOLUME_GENERATIONS: u32 = RELEASE_0_5;
+
+impl VolumeStep {
+    fn required_version(&self) -> u32 {
+        match self {
+            VolumeStep::ReportDevice { report } if *report != report.for_release_0_4() => {
+                VOLUME_GENERATIONS
+            }
+            VolumeStep::Serve { generation: Some(_) }
+            | VolumeStep::AdvanceGeneration { .. }
+            | VolumeStep::RejectCopy { .. }
+            | VolumeStep::DistrustCopies => VOLUME_GENERATIONS,
+            _ => MOVING_VOLUMES,
+        }
+    }
+}
+
 impl ShareSettings {
     /// The version that introduced the newest of the settings that are in use.
     fn required_version(&self) -> u32 {
@@ -173,6 +191,7 @@ impl Command {
                 DELEGATION
             }
             Command::AddAddress { volume: Some(_), .. } => MOVING_VOLUMES,
+            Command::ChangeVolume { step, .. } => step.required_version(),
             Command::FailCreate { untouched: true, .. } => UNTOUCHED_CREATES,
             Command::LogOn { domain_sid: Some(_), .. } => DOMAIN,
             Command::SetDomain { settings: Some(settings) }

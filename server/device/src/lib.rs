@@ -8,11 +8,13 @@
 //! - A host whose grant is older than another host's mount mounts nothing, and leaves that mount alone.
 //! - A replicated device completes no write that its peer lacks before an [`OwnershipQuery`] was confirmed.
 
+mod generation;
 mod settings;
 
 use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 
+pub use generation::{GenerationStamp, StampError};
 pub use settings::{DeviceCommands, DeviceKind, DeviceSettings};
 
 /// The device of one volume, as one host sees it. Calls may run concurrently. A call whose future is dropped, or whose

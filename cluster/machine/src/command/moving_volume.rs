@@ -7,17 +7,17 @@ use holdfast_proto::types::NodeId;
 pub enum VolumeStep {
     /// Replaces the submitter's last report, in any epoch. The first report makes the volume a moving one.
     ReportDevice { report: DeviceReport },
-    /// The owner has attached the volume, and serves it from now on.
-    Serve,
+    /// The owner has attached the volume, and serves it from now on. Since version 24, each mount begins a generation.
+    Serve { generation: Option<GenerationChange> },
     /// The owner is about to unmount the volume. Refused while it has opens, delegations or storage steps there.
     StopServing,
-    /// The owner gives its grant back. With `failure`, the file system cannot be mounted, and no host gets the volume.
+    /// The owner gives its grant back. With `failure`, it cannot mount the file system, and is not granted it again.
     Release { failure: Option<String> },
-    /// Succeeds only for the owner. Of a replicated volume, only its copy is current from now on.
+    /// Succeeds only for the owner. The other copies of a replicated volume are outdated as soon as the owner serves.
     ConfirmOwner,
-    /// The owner has lost its own copy, and works on its peer's.
+    /// The owner has lost its own copy, and works on its peer's. Only before version 24: its report says so since.
     RecordOwnerBehind,
-    /// The host with the only current copy has seen that its peer has caught up, in any epoch. `revision` is the
+    /// A host has seen that both copies are equal, in any epoch. `revision` is the
     /// [`copy_revision`](crate::state::MovingVolume::copy_revision) from before it looked.
     RecordInSync { revision: u64 },
     /// An administrator moves the volume, or has it tried again after a failure.
@@ -27,6 +27,23 @@ pub enum VolumeStep {
     Force { node: NodeId },
     /// An administrator makes the volume an ordinary one again. Refused while a running node has its device.
     Forget,
+    /// The server has written a new generation, because a copy has fallen behind or the volume had none.
+    AdvanceGeneration { generation: GenerationChange },
+    /// The owner gives its grant back, because its copy of a replicated volume lacks the log's generation.
+    RejectCopy { reason: String },
+    /// The log may have lost entries, so nothing that it knows about the data counts any more. Ends the grant.
+    DistrustCopies,
+}
+
+/// A new [`generation`](crate::state::MovingVolume::generation), which is stable on the owner's copy.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub struct GenerationChange {
+    /// The generation that the owner has read in the log.
+    pub previous: Option<u64>,
+    /// `None` if the volume has no space for a generation.
+    pub next: Option<u64>,
+    /// The [`copy_revision`](crate::state::MovingVolume::copy_revision) from before the owner wrote to the volume.
+    pub copy_revision: u64,
 }
 
 /// What a node knows about its device of a volume.
@@ -40,4 +57,25 @@ pub struct DeviceReport {
     pub is_behind: bool,
     /// The node is drained or shuts down.
     pub is_draining: bool,
+    /// The device has compared this copy with the peer's over their present connection, and it is not the older one.
+    pub is_confirmed_by_peer: bool,
+    /// The node attaches or detaches the volume, and makes no progress.
+    pub is_stuck: bool,
+    /// The account of the node's process, which owns the files that it creates.
+    pub user_id: Option<u32>,
+    /// The size of a shared device as this host sees it.
+    pub size_bytes: Option<u64>,
+}
+
+impl DeviceReport {
+    /// The part of the report that a state machine before version 24 knows.
+    pub fn for_release_0_4(&self) -> DeviceReport {
+        DeviceReport {
+            is_replicated: self.is_replicated,
+            obstacle: self.obstacle.clone(),
+            is_behind: self.is_behind,
+            is_draining: self.is_draining,
+            ..DeviceReport::default()
+        }
+    }
 }

@@ -5,13 +5,17 @@ use holdfast_proto::pb::{log, snapshot};
 use super::EncodingError;
 use super::record::{choice, record};
 use super::value::ProtobufCodec;
-use crate::command::{DeviceReport, VolumeStep};
-use crate::state::{MovingVolume, OwnerPhase, VolumeHost, VolumeOwner};
+use crate::command::{DeviceReport, GenerationChange, VolumeStep};
+use crate::state::{CopyStatus, MovingVolume, OwnerPhase, VolumeHost, VolumeOwner};
 
-record!(DeviceReport => log::DeviceReport { is_replicated: bare, obstacle: opt, is_behind: bare, is_draining: bare });
+record!(DeviceReport => log::DeviceReport {
+    is_replicated: bare, obstacle: opt, is_behind: bare, is_draining: bare, is_confirmed_by_peer: bare, is_stuck: bare,
+    user_id: opt, size_bytes: opt
+});
+record!(GenerationChange => log::GenerationChange { previous: opt, next: opt, copy_revision: bare });
 choice!(VolumeStep => log::VolumeStep, log::volume_step::Kind {
     ReportDevice(log::volume_step::ReportDevice) { report: msg },
-    Serve(log::volume_step::Serve) {},
+    Serve(log::volume_step::Serve) { generation: opt },
     StopServing(log::volume_step::StopServing) {},
     Release(log::volume_step::Release) { failure: opt },
     ConfirmOwner(log::volume_step::ConfirmOwner) {},
@@ -20,14 +24,24 @@ choice!(VolumeStep => log::VolumeStep, log::volume_step::Kind {
     Move(log::volume_step::Move) { to: bare },
     Force(log::volume_step::Force) { node: bare },
     Forget(log::volume_step::Forget) {},
+    AdvanceGeneration(log::volume_step::AdvanceGeneration) { generation: msg },
+    RejectCopy(log::volume_step::RejectCopy) { reason: bare },
+    DistrustCopies(log::volume_step::DistrustCopies) {},
 });
 
 record!(MovingVolume => snapshot::MovingVolume {
     id: bare, epoch: bare, owner: opt, destination: opt, failure: opt, hosts: many, sole_current_copy: opt,
-    copy_revision: bare
+    copy_revision: bare, generation: opt, is_generation_due: bare, is_owner_alone: bare, last_server: opt,
+    last_untagged_epoch: bare
 });
 record!(VolumeOwner => snapshot::VolumeOwner { incarnation: msg, phase: msg, is_forced: bare });
-record!(VolumeHost => snapshot::VolumeHost { incarnation: msg, report: msg });
+record!(VolumeHost => snapshot::VolumeHost { incarnation: msg, report: msg, copy: default, failure: opt });
+choice!(CopyStatus => snapshot::CopyStatus, snapshot::copy_status::Kind {
+    Current(snapshot::copy_status::Current) {},
+    Unverified(snapshot::copy_status::Unverified) {},
+    Outdated(snapshot::copy_status::Outdated) {},
+    Rejected(snapshot::copy_status::Rejected) {},
+});
 choice!(OwnerPhase => snapshot::OwnerPhase, snapshot::owner_phase::Kind {
     Attaching(snapshot::owner_phase::Attaching) {},
     Resuming(snapshot::owner_phase::Resuming) {},

@@ -3,10 +3,11 @@
 //! Invariant: an entry does to the state what it did when it was written, and the same on every node of a rolling update.
 //! An old rule therefore applies for as long as a version before its replacement is active.
 
+mod sole_current_copy;
 mod step_waits;
 
 use crate::state::ClusterState;
-use crate::version::{RELEASE_0_2, RELEASE_0_3, RELEASE_0_4};
+use crate::version::{RELEASE_0_2, RELEASE_0_3, RELEASE_0_4, RELEASE_0_5};
 
 /// What the state machine did before a release.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -66,6 +67,12 @@ pub(crate) enum LegacyRule {
     ExemptionOutlastsStreams,
     /// No delegation is granted beneath a directory that the requesting node itself has open with DELETE access.
     DeleteAccessBlocksDelegation,
+    /// The log names the node with the only current copy of a moving volume, and knows nothing of its data.
+    SoleCurrentCopy,
+    /// One host that cannot mount a moving volume keeps all others from trying.
+    MountFailureOfAllHosts,
+    /// Any obstacle of a node that attaches or detaches a moving volume ends its grant.
+    RevocationAtAnyObstacle,
 }
 
 impl LegacyRule {
@@ -100,6 +107,7 @@ impl LegacyRule {
             | PartialValidation
             | ExemptionOutlastsStreams
             | DeleteAccessBlocksDelegation => RELEASE_0_4,
+            SoleCurrentCopy | MountFailureOfAllHosts | RevocationAtAnyObstacle => RELEASE_0_5,
         }
     }
 }

@@ -71,7 +71,9 @@ pub(crate) use guards::{
 pub use indexes::{GuidUse, SubtreeItem};
 pub use intent::{DutyRecord, Intent, NameHolder};
 pub use invariants::InvariantViolation;
-pub use moving_volume::{MovingVolume, OwnerPhase, VolumeHost, VolumeOwner};
+pub use moving_volume::{
+    CopyStatus, HostMismatch, MovingVolume, OwnerPhase, VolumeHost, VolumeOwner,
+};
 pub(crate) use name_changes::NameChangeHistory;
 pub use name_changes::PathLookup;
 pub use node::{IncarnationEnd, LostIncarnation, NodeRecord, NodeStatus};

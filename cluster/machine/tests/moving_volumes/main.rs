@@ -2,6 +2,7 @@
 
 #[path = "../common/mod.rs"]
 mod common;
+mod copies;
 mod search;
 
 use std::net::IpAddr;
@@ -18,7 +19,21 @@ use common::{join_command, lease_request};
 const VOLUME: VolumeId = VolumeId(1);
 
 fn report(is_replicated: bool) -> VolumeStep {
-    VolumeStep::ReportDevice { report: DeviceReport { is_replicated, ..DeviceReport::default() } }
+    let is_confirmed_by_peer = is_replicated;
+    let report = DeviceReport { is_replicated, is_confirmed_by_peer, ..DeviceReport::default() };
+    VolumeStep::ReportDevice { report }
+}
+
+/// A report of a replicated device that is not connected, with some changes.
+fn report_with(change: impl FnOnce(&mut DeviceReport)) -> VolumeStep {
+    let mut report = DeviceReport { is_replicated: true, ..DeviceReport::default() };
+    change(&mut report);
+    VolumeStep::ReportDevice { report }
+}
+
+fn next_generation(volume: &MovingVolume) -> GenerationChange {
+    let MovingVolume { generation: previous, copy_revision, .. } = *volume;
+    GenerationChange { previous, next: Some(previous.map_or(1, |it| it + 1)), copy_revision }
 }
 
 /// A join after which the node's host has the kernel `boot_id`.
@@ -34,12 +49,19 @@ impl TestCluster {
         let mut cluster = TestCluster::new();
         cluster.submit(1, join_on_kernel(1, "first"));
         cluster.log_on(1, 1, client(1));
-        cluster.run(&[
-            (1, report(is_replicated)),
-            (2, report(is_replicated)),
-            (1, VolumeStep::Serve),
-        ]);
+        cluster.run(&[(1, report(is_replicated)), (2, report(is_replicated))]);
+        cluster.serve(1);
+        cluster.record_in_sync(1);
         cluster
+    }
+
+    fn serve(&mut self, node: u64) {
+        let generation = Some(next_generation(self.volume()));
+        self.run(&[(node, VolumeStep::Serve { generation })]);
+    }
+
+    fn record_in_sync(&mut self, node: u64) -> Outcome {
+        self.step(node, VolumeStep::RecordInSync { revision: self.volume().copy_revision })
     }
 
     fn volume(&self) -> &MovingVolume {
@@ -101,7 +123,7 @@ fn the_standby_gets_the_volume_its_address_and_its_opens_when_the_owner_is_fence
     cluster.fence_first_node();
     assert_eq!(cluster.owner(), Some((2, OwnerPhase::Attaching)));
     assert_eq!(cluster.state.address_holder(address), None);
-    cluster.run(&[(2, VolumeStep::Serve)]);
+    cluster.serve(2);
     assert_eq!(cluster.state.address_holder(address), Some(cluster.incarnation_of(2)));
     assert!(cluster.state.open(open.open).is_some());
 }
@@ -142,7 +164,7 @@ fn opens_with_cached_writes_are_closed_if_the_volume_moves_before_its_sync() {
         cluster.submit(1, join_on_kernel(1, "first"));
         assert!(cluster.state.open(open).is_some());
         if is_synced {
-            cluster.run(&[(1, VolumeStep::Serve)]);
+            cluster.serve(1);
         }
         cluster.fence_first_node();
         assert_eq!(cluster.state.open(open).is_some(), is_synced);
@@ -150,12 +172,19 @@ fn opens_with_cached_writes_are_closed_if_the_volume_moves_before_its_sync() {
 }
 
 #[test]
-fn a_file_system_that_cannot_be_mounted_waits_for_an_administrator() {
+fn a_file_system_that_no_host_can_mount_waits_for_an_administrator() {
     let mut cluster = TestCluster::serving(false);
     cluster.fence_first_node();
     cluster.submit(1, join_command(1));
     let failure = Some("bad superblock".to_owned());
-    cluster.run(&[(2, VolumeStep::Release { failure }), (1, report(false))]);
+    cluster.run(&[(2, VolumeStep::Release { failure: failure.clone() }), (1, report(false))]);
+    assert_eq!(
+        (cluster.owner(), &cluster.volume().failure),
+        (Some((1, OwnerPhase::Attaching)), &None)
+    );
+    cluster.run(&[(1, VolumeStep::Release { failure })]);
+    cluster.submit(1, join_command(1));
+    cluster.run(&[(1, report(false))]);
     assert_eq!(cluster.owner(), None);
     cluster.run(&[(1, VolumeStep::Move { to: NodeId(2) })]);
     assert_eq!(cluster.owner(), Some((2, OwnerPhase::Attaching)));
@@ -182,7 +211,7 @@ fn an_outdated_copy_is_served_only_by_force_and_without_the_old_opens() {
 #[test]
 fn an_owner_that_loses_its_disk_hands_over_to_the_current_copy() {
     let mut cluster = TestCluster::serving(true);
-    cluster.run(&[(1, VolumeStep::RecordOwnerBehind)]);
+    cluster.run(&[(1, report_with(|report| report.is_behind = true))]);
     assert_eq!(cluster.owner(), Some((1, OwnerPhase::Draining)));
     assert!(matches!(cluster.step(1, VolumeStep::ConfirmOwner), Outcome::Refused(_)));
 }

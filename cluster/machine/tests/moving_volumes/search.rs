@@ -1,5 +1,5 @@
-//! Visits every state that two hosts with a replicated device can reach with the real state machine. Each step of a host may
-//! come arbitrarily late.
+//! Visits every state that two hosts with a replicated device can reach with the real state machine, in the newest version and
+//! in the one that is active during an update. Each step of a host may come arbitrarily late.
 //!
 //! The search is finite because epochs, revisions and incarnations matter only as current or old.
 
@@ -8,11 +8,12 @@ use std::collections::{BTreeSet, VecDeque};
 use holdfast_machine::command::*;
 use holdfast_machine::outcome::Outcome;
 use holdfast_machine::state::{ClusterState, CommandEntry, MovingVolume, OwnerPhase};
+use holdfast_machine::version::{NEWEST, RELEASE_0_4};
 use holdfast_proto::types::NodeId;
 
 use super::common::incarnation_of;
 use super::common::two_nodes::TestCluster;
-use super::{VOLUME, join_on_kernel, report};
+use super::{VOLUME, join_on_kernel, next_generation, report_with};
 
 #[derive(Clone, Copy, Debug)]
 enum Action {
@@ -63,6 +64,8 @@ struct Host {
     is_confirmation_in_flight: bool,
     /// The revision from before the process saw both copies in sync.
     sync_report: Option<u64>,
+    /// Writes of the mount can be acknowledged. Release 0.4.0 assumes that of every mount.
+    is_served: bool,
     writes_alone: bool,
     lacks_writes: bool,
 }
@@ -86,7 +89,8 @@ struct WorldKey {
     is_connected: bool,
     owner: Option<(NodeId, u8)>,
     destination: Option<NodeId>,
-    sole_current_copy: Option<NodeId>,
+    copies: [u8; 2],
+    is_written_alone: bool,
 }
 
 fn node_of(host: usize) -> u64 {
@@ -94,8 +98,8 @@ fn node_of(host: usize) -> u64 {
 }
 
 impl World {
-    fn new(forgets_revision: bool) -> World {
-        let TestCluster { state, index } = TestCluster::new();
+    fn new(version: u32, forgets_revision: bool) -> World {
+        let TestCluster { state, index } = TestCluster::in_version(version);
         let hosts = [Host::default(); 2];
         let mut world =
             World { state, index, hosts, is_connected: true, forgets_revision, path: Vec::new() };
@@ -107,6 +111,10 @@ impl World {
 
     fn volume(&self) -> &MovingVolume {
         self.state.moving_volume(VOLUME).unwrap()
+    }
+
+    fn has_generations(&self) -> bool {
+        self.state.version() > RELEASE_0_4
     }
 
     fn incarnation(&self, host: usize) -> NodeIncarnation {
@@ -129,12 +137,14 @@ impl World {
         let own = &mut self.hosts[host];
         (own.grant, own.sync_report, own.is_confirmation_in_flight) = (None, None, false);
         self.submit(host, join_on_kernel(node_of(host), boot_id));
-        self.step(host, 0, report(true));
+        let is_confirmed = self.has_generations();
+        self.step(host, 0, report_with(|report| report.is_confirmed_by_peer = is_confirmed));
     }
 
     fn unmount(&mut self, host: usize) {
         let own = &mut self.hosts[host];
         (own.mount, own.writes_alone, own.is_confirmation_in_flight) = (None, false, false);
+        own.is_served = false;
     }
 
     fn can_write(&self, host: usize) -> bool {
@@ -186,6 +196,7 @@ impl World {
                     self.is_connected = false;
                 }
                 self.hosts[host].mount = Some(epoch);
+                self.hosts[host].is_served = !self.has_generations();
             }
             Action::Query if !self.can_write(host) => {
                 let is_confirmed = self.step(host, own.mount?, VolumeStep::ConfirmOwner);
@@ -194,7 +205,7 @@ impl World {
             Action::DeliverAnswer if own.is_confirmation_in_flight => {
                 self.hosts[host].is_confirmation_in_flight = false;
                 self.hosts[host].writes_alone = true;
-                self.hosts[1 - host].lacks_writes = true;
+                self.hosts[1 - host].lacks_writes |= own.is_served;
             }
             other => self.apply_node_step(host, other)?,
         }
@@ -210,7 +221,11 @@ impl World {
                 self.hosts[host].grant = Some(epoch)
             }
             Action::Serve if self.can_write(host) => {
-                _ = self.step(host, own.mount?, VolumeStep::Serve)
+                let generation = self.has_generations().then(|| next_generation(self.volume()));
+                if self.step(host, own.mount?, VolumeStep::Serve { generation }) {
+                    self.hosts[host].is_served = true;
+                    self.hosts[1 - host].lacks_writes |= own.writes_alone;
+                }
             }
             Action::ObserveInSync if self.is_connected => {
                 self.hosts[host].sync_report = Some(copy_revision)
@@ -253,17 +268,22 @@ impl World {
             is_connected: self.is_connected,
             owner: volume.owner.map(|owner| (owner.incarnation.node, owner.phase as u8)),
             destination: volume.destination,
-            sole_current_copy: volume.sole_current_copy,
+            copies: [1, 2].map(|node| volume.copy_status(NodeId(node)) as u8),
+            is_written_alone: volume.is_written_alone(),
         }
     }
 
     fn find_violation(&self) -> Option<String> {
-        if self.can_write(0) && self.can_write(1) {
+        let writes_for_clients = |host: usize| self.can_write(host) && self.hosts[host].is_served;
+        // A mount that is never served may write to a copy of its own.
+        let conflicts =
+            |host| writes_for_clients(host) || self.can_write(host) && self.is_connected;
+        if conflicts(0) && conflicts(1) {
             return Some("both hosts can write".to_owned());
         }
         for host in [0, 1] {
             let is_outdated = self.volume().is_outdated(NodeId(node_of(host)));
-            if self.hosts[host].lacks_writes && (self.can_write(host) || !is_outdated) {
+            if self.hosts[host].lacks_writes && (writes_for_clients(host) || !is_outdated) {
                 return Some(format!("the stale copy of node {} counts as current", node_of(host)));
             }
         }
@@ -273,8 +293,8 @@ impl World {
 }
 
 /// The number of states, or the shortest way to a violation.
-fn search(forgets_revision: bool) -> Result<usize, String> {
-    let first = World::new(forgets_revision);
+fn search(version: u32, forgets_revision: bool) -> Result<usize, String> {
+    let first = World::new(version, forgets_revision);
     let mut seen = BTreeSet::from([first.key()]);
     let mut queue = VecDeque::from([first]);
     while let Some(world) = queue.pop_front() {
@@ -296,11 +316,15 @@ fn search(forgets_revision: bool) -> Result<usize, String> {
 
 #[test]
 fn no_order_of_steps_gives_two_writers_or_a_stale_copy() {
-    let state_count = search(false).unwrap();
-    assert!(state_count > 1_000, "only {state_count} states");
+    for version in [RELEASE_0_4, NEWEST] {
+        let state_count = search(version, false).unwrap();
+        assert!(state_count > 1_000, "only {state_count} states in version {version}");
+    }
 }
 
 #[test]
 fn the_search_finds_a_late_report_that_counts() {
-    assert!(search(true).unwrap_err().contains("stale copy"));
+    for version in [RELEASE_0_4, NEWEST] {
+        assert!(search(version, true).unwrap_err().contains("stale copy"));
+    }
 }

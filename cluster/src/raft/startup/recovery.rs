@@ -13,7 +13,7 @@ use openraft::EntryPayload;
 use openraft::storage::{RaftLogReader, RaftLogStorage, RaftLogStorageExt};
 
 use super::data_directory::{DataDirectoryRecord, DirectoryRecordError};
-use crate::command::{Command, FenceProof, SubmitId};
+use crate::command::{Command, FenceProof, SubmitId, VolumeStep};
 use crate::disk::Disk;
 use crate::encoding::{self, EncodingError};
 use crate::kv::KeyValueStore;
@@ -234,6 +234,12 @@ impl SurvivingNode {
                     guid: *volume_id,
                     replace: true,
                 })?;
+            }
+        }
+        if self.state.version() >= crate::version::VOLUME_GENERATIONS {
+            for volume in self.state.moving_volumes() {
+                let step = VolumeStep::DistrustCopies;
+                submit(Command::ChangeVolume { volume: volume.id, epoch: volume.epoch, step })?;
             }
         }
         // Nobody else is left to run a fence command, and the node must not run it against its own host.

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::apply::*;
-use crate::version::{COHERENCE, FIRST, RELEASE_0_2};
+use crate::version::{COHERENCE, FIRST, RELEASE_0_2, VOLUME_GENERATIONS};
 
 impl StateTransition<'_> {
     pub(in crate::apply) fn activate_version(&mut self, version: u32) -> CommandResult {
@@ -24,7 +24,12 @@ impl StateTransition<'_> {
             let served: BTreeSet<_> = with_id_file.chain(share_volumes).collect();
             cluster.exempt_volumes = served.into_iter().collect();
         }
+        let begins_generations =
+            cluster.version < VOLUME_GENERATIONS && version >= VOLUME_GENERATIONS;
         cluster.version = cluster.version.max(version);
+        if begins_generations {
+            self.convert_moving_volumes();
+        }
         Ok(Outcome::Done)
     }
 }

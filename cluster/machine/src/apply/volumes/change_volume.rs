@@ -3,9 +3,11 @@
 use holdfast_proto::types::{NodeId, VolumeId};
 
 use crate::apply::*;
-use crate::command::{DeviceReport, VolumeStep};
+use crate::command::{DeviceReport, GenerationChange, VolumeStep};
+use crate::legacy::LegacyRule;
 use crate::planted::{self, PlantedBug};
-use crate::state::{MovingVolume, OwnerPhase, VolumeHost, VolumeOwner, limits};
+use crate::require;
+use crate::state::{CopyStatus, MovingVolume, OwnerPhase, VolumeOwner, limits};
 
 impl StateTransition<'_> {
     pub(in crate::apply) fn change_volume(
@@ -22,7 +24,7 @@ impl StateTransition<'_> {
         match step {
             VolumeStep::ReportDevice { report } => self.report_device(id, report),
             VolumeStep::RecordInSync { revision } => self.record_in_sync(record?, *revision),
-            VolumeStep::Serve => self.serve_volume(in_epoch()?),
+            VolumeStep::Serve { generation } => self.serve_volume(in_epoch()?, *generation),
             VolumeStep::StopServing => self.stop_serving_volume(in_epoch()?),
             VolumeStep::Release { failure } => self.release_volume(in_epoch()?, failure.as_deref()),
             VolumeStep::ConfirmOwner if planted::is(PlantedBug::FormerOwnerConfirmed) => {
@@ -33,8 +35,17 @@ impl StateTransition<'_> {
             VolumeStep::Move { to } => self.move_volume(in_epoch()?, *to),
             VolumeStep::Force { node } => self.force_volume(in_epoch()?, *node),
             VolumeStep::Forget => self.forget_volume(&in_epoch()?),
+            VolumeStep::AdvanceGeneration { generation } => {
+                self.advance_generation(in_epoch()?, *generation)
+            }
+            VolumeStep::RejectCopy { reason } => self.reject_copy(in_epoch()?, reason),
+            VolumeStep::DistrustCopies => self.distrust_copies(record?),
         }?;
         Ok(Outcome::Done)
+    }
+
+    fn has_copy_statuses(&self) -> bool {
+        !self.state.has_legacy_rule(LegacyRule::SoleCurrentCopy)
     }
 
     fn report_device(&mut self, id: VolumeId, report: &DeviceReport) -> StepResult {
@@ -52,10 +63,9 @@ impl StateTransition<'_> {
             None if self.is_volume_in_use(id) => return Err(CommandRefusal::InUse),
             None => MovingVolume { id, ..MovingVolume::default() },
         };
-        let host = VolumeHost { incarnation, report: report.clone() };
-        match volume.hosts.binary_search_by_key(&incarnation.node, |host| host.incarnation.node) {
-            Ok(at) => volume.hosts[at] = host,
-            Err(at) => volume.hosts.insert(at, host),
+        let earlier = volume.store_report(incarnation, report);
+        if self.has_copy_statuses() {
+            volume.review_copy(incarnation.node, earlier.as_ref());
         }
         self.store_volume(volume);
         Ok(())
@@ -78,8 +88,19 @@ impl StateTransition<'_> {
         owner.filter(|owner| phases.contains(&owner.phase)).ok_or(CommandRefusal::NotFound)
     }
 
-    fn serve_volume(&mut self, mut volume: MovingVolume) -> StepResult {
+    fn serve_volume(
+        &mut self,
+        mut volume: MovingVolume,
+        generation: Option<GenerationChange>,
+    ) -> StepResult {
         let owner = self.own_grant(&volume, &[OwnerPhase::Attaching, OwnerPhase::Resuming])?;
+        if self.has_copy_statuses() {
+            // A node that has attached before the version was activated has no generation, and neither has the log.
+            let copy_revision = volume.copy_revision;
+            let unchanged = GenerationChange { previous: None, next: None, copy_revision };
+            volume.advance_generation(generation.unwrap_or(unchanged))?;
+            volume.record_server(owner.incarnation.node);
+        }
         volume.owner = Some(VolumeOwner { phase: OwnerPhase::Serving, is_forced: false, ..owner });
         self.store_volume(volume);
         self.extend_reconnect_deadlines();
@@ -100,58 +121,108 @@ impl StateTransition<'_> {
     fn release_volume(&mut self, mut volume: MovingVolume, failure: Option<&str>) -> StepResult {
         check_reason(failure)?;
         let idle_phases = [OwnerPhase::Attaching, OwnerPhase::Resuming, OwnerPhase::Detaching];
-        self.own_grant(&volume, &idle_phases)?;
-        volume.failure = failure.map(str::to_owned);
+        let node = self.own_grant(&volume, &idle_phases)?.incarnation.node;
+        if let Some(reason) = failure {
+            self.record_mount_failure(&mut volume, node, reason);
+        }
+        self.revoke_volume(volume);
+        Ok(())
+    }
+
+    /// The file system is to blame only if no other host with a current copy is left to try it.
+    fn record_mount_failure(&self, volume: &mut MovingVolume, node: NodeId, reason: &str) {
+        let is_untried = |other: NodeId| {
+            other != node && volume.host(other).is_some_and(|host| host.failure.is_none())
+        };
+        let has_untried_host = volume.current_copies().any(is_untried)
+            && !self.state.has_legacy_rule(LegacyRule::MountFailureOfAllHosts);
+        if has_untried_host && let Some(host) = volume.host_mut(node) {
+            host.failure = Some(reason.to_owned());
+            return;
+        }
+        volume.failure = Some(reason.to_owned());
+        let hosts = volume.hosts.iter_mut().filter(|host| host.copy != CopyStatus::Rejected);
+        hosts.for_each(|host| host.failure = None);
+    }
+
+    fn reject_copy(&mut self, mut volume: MovingVolume, reason: &str) -> StepResult {
+        check_reason(Some(reason))?;
+        let owner = self.own_grant(&volume, &[OwnerPhase::Attaching, OwnerPhase::Resuming])?;
+        volume.reject_copy(owner.incarnation.node, reason);
+        self.revoke_volume(volume);
+        Ok(())
+    }
+
+    fn advance_generation(
+        &mut self,
+        mut volume: MovingVolume,
+        generation: GenerationChange,
+    ) -> StepResult {
+        self.own_grant(&volume, &[OwnerPhase::Serving, OwnerPhase::Draining])?;
+        volume.advance_generation(generation)?;
+        self.store_volume(volume);
+        Ok(())
+    }
+
+    fn distrust_copies(&mut self, mut volume: MovingVolume) -> StepResult {
+        volume.distrust_copies();
+        self.store_volume(volume.clone());
         self.revoke_volume(volume);
         Ok(())
     }
 
     fn confirm_owner(&mut self, mut volume: MovingVolume) -> StepResult {
-        let submitter = self.submitter();
-        if volume.phase_of(submitter).is_none() || volume.is_outdated(submitter.node) {
+        let node = self.submit.node;
+        let Some(phase) = volume.phase_of(self.submitter()).filter(|_| !volume.is_outdated(node))
+        else {
             sometimes!("former_owner_is_denied");
             return Err(CommandRefusal::NotFound);
+        };
+        if !volume.is_replicated() {
+            return Ok(());
         }
-        if volume.is_replicated() {
-            volume.set_sole_current_copy(submitter.node);
-            self.store_volume(volume);
+        match self.has_copy_statuses() {
+            true => volume.record_owner_alone(node, phase != OwnerPhase::Attaching),
+            false => volume.set_sole_current_copy(node),
         }
+        self.store_volume(volume);
         Ok(())
     }
 
     fn record_owner_behind(&mut self, mut volume: MovingVolume) -> StepResult {
-        let owner = self.own_grant(&volume, &[OwnerPhase::Serving, OwnerPhase::Draining])?;
-        let nodes = volume.hosts.iter().map(|host| host.incarnation.node);
-        let peers: Vec<NodeId> = nodes.filter(|node| *node != owner.incarnation.node).collect();
-        // A peer that is outdated itself does not become current by that.
-        let (&[peer], None) = (peers.as_slice(), volume.sole_current_copy) else {
+        if self.has_copy_statuses() {
             return Err(CommandRefusal::NotFound);
-        };
-        volume.set_sole_current_copy(peer);
+        }
+        let owner = self.own_grant(&volume, &[OwnerPhase::Serving, OwnerPhase::Draining])?;
+        volume.prefer_peer_of(owner.incarnation.node)?;
         self.store_volume(volume);
         Ok(())
     }
 
     fn record_in_sync(&mut self, mut volume: MovingVolume, revision: u64) -> StepResult {
         // The link may have broken again since the host looked, and the owner may have written on alone.
-        let is_recent =
-            planted::assume(PlantedBug::LateSyncReportCounts, revision == volume.copy_revision);
-        if !is_recent || volume.sole_current_copy != Some(self.submit.node) {
-            sometimes!("sync_report_comes_too_late");
+        require!(revision == volume.copy_revision, CommandRefusal::NotFound, LateSyncReportCounts);
+        let node = self.submit.node;
+        if self.has_copy_statuses() {
+            // Two equal copies can both be stale.
+            if !volume.has_current_data() {
+                return Err(CommandRefusal::NotFound);
+            }
+            volume.record_copies_equal();
+        } else if volume.sole_current_copy.take() != Some(node) {
             return Err(CommandRefusal::NotFound);
         }
-        volume.sole_current_copy = None;
         self.store_volume(volume);
         Ok(())
     }
 
     fn move_volume(&mut self, mut volume: MovingVolume, to: NodeId) -> StepResult {
-        if !self.state.can_take_volume(&volume, to) {
+        if !self.state.may_move_volume(&volume, to) {
             return Err(CommandRefusal::InvalidParameter);
         }
         let is_there = volume.owner.is_some_and(|owner| owner.incarnation.node == to);
         volume.destination = (!is_there).then_some(to);
-        volume.failure = None;
+        volume.forget_failures_of(to);
         self.store_volume(volume);
         Ok(())
     }
@@ -163,10 +234,12 @@ impl StateTransition<'_> {
         if !self.state.has_usable_device(&volume, node) {
             return Err(CommandRefusal::InvalidParameter);
         }
-        if volume.is_replicated() {
+        if self.has_copy_statuses() {
+            volume.accept_copy(node);
+        } else if volume.is_replicated() {
             volume.set_sole_current_copy(node);
         }
-        volume.failure = None;
+        volume.forget_failures_of(node);
         volume.grant_to(node);
         volume.owner = volume.owner.map(|owner| VolumeOwner { is_forced: true, ..owner });
         let id = volume.id;
@@ -195,12 +268,5 @@ fn check_reason(reason: Option<&str>) -> StepResult {
     match reason.is_some_and(|reason| reason.len() > limits::TROUBLE_REASON_BYTES) {
         true => Err(CommandRefusal::InvalidParameter),
         false => Ok(()),
-    }
-}
-
-impl MovingVolume {
-    fn set_sole_current_copy(&mut self, node: NodeId) {
-        self.sole_current_copy = Some(node);
-        self.copy_revision += 1;
     }
 }

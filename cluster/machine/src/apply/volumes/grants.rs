@@ -3,6 +3,7 @@
 use holdfast_proto::types::{NodeId, OpenId, VolumeId};
 
 use crate::apply::*;
+use crate::legacy::LegacyRule;
 use crate::state::{MovingVolume, Open, OwnerPhase, VolumeOwner};
 
 impl StateTransition<'_> {
@@ -38,11 +39,17 @@ impl StateTransition<'_> {
 
     fn must_revoke(&self, volume: &MovingVolume, owner: VolumeOwner) -> bool {
         // A node that does not serve has no clients to protect, and the device keeps it out if it continues later.
-        let has_obstacle = volume.host(owner.incarnation.node).is_some_and(|host| {
-            host.incarnation == owner.incarnation && host.report.obstacle.is_some()
+        let is_any_obstacle_enough =
+            self.state.has_legacy_rule(LegacyRule::RevocationAtAnyObstacle);
+        let lacks_progress = volume.host(owner.incarnation.node).is_some_and(|host| {
+            host.incarnation == owner.incarnation
+                && (host.report.is_stuck
+                    || is_any_obstacle_enough && host.report.obstacle.is_some())
         });
-        let is_stuck =
-            !owner.is_server() && has_obstacle && self.state.standbys(volume).next().is_some();
+        let mut candidates = self.state.grant_candidates(volume);
+        let is_stuck = !owner.is_server()
+            && lacks_progress
+            && candidates.any(|node| node != owner.incarnation.node);
         is_stuck || self.state.is_fenced_on(owner.incarnation, volume.id)
     }
 
@@ -60,6 +67,7 @@ impl StateTransition<'_> {
     pub(super) fn revoke_volume(&mut self, mut volume: MovingVolume) {
         let Some(owner) = volume.owner.take() else { return };
         let id = volume.id;
+        volume.is_owner_alone = false;
         self.grant_to_best_host(&mut volume, Some(owner.incarnation.node));
         self.store_volume(volume);
         if owner.phase == OwnerPhase::Resuming {
@@ -88,16 +96,23 @@ impl StateTransition<'_> {
         self.expire_opens(lost);
     }
 
-    /// Prefers the destination of a planned move, then any host but the last owner, then the host with the fewest volumes.
+    /// Prefers a standby to a host that can only try, then the destination of a planned move, then any host but the last
+    /// owner, then the host with the fewest volumes.
     fn grant_to_best_host(&self, volume: &mut MovingVolume, last_owner: Option<NodeId>) {
         let volume_count = |node: NodeId| {
             let owners = self.state.moving_volumes().filter_map(|other| other.owner);
             owners.filter(|owner| owner.incarnation.node == node).count()
         };
-        let best = self.state.standbys(volume).min_by_key(|node| {
-            (volume.destination != Some(*node), last_owner == Some(*node), volume_count(*node))
+        let best = self.state.grant_candidates(volume).min_by_key(|node| {
+            let is_trial = !self.state.can_take_volume(volume, *node);
+            (
+                is_trial,
+                volume.destination != Some(*node),
+                last_owner == Some(*node),
+                volume_count(*node),
+            )
         });
-        if let Some(node) = best.filter(|_| volume.failure.is_none()) {
+        if let Some(node) = best {
             sometimes!(
                 "volume_is_granted_to_another_host",
                 last_owner.is_some_and(|it| it != node)
@@ -126,6 +141,14 @@ impl StateTransition<'_> {
             };
             sometimes!("restarted_owner_keeps_its_volume");
             owner.incarnation = next;
+            self.store_volume(volume);
+        }
+    }
+
+    pub(in crate::apply) fn convert_moving_volumes(&mut self) {
+        let volumes: Vec<MovingVolume> = self.state.moving_volumes().cloned().collect();
+        for mut volume in volumes {
+            volume.convert_to_copy_statuses();
             self.store_volume(volume);
         }
     }

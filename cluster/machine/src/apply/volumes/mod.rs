@@ -1,4 +1,5 @@
 //! The ownership of [moving volumes](crate::state::MovingVolume).
 
 mod change_volume;
+mod copies;
 mod grants;
