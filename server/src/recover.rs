@@ -14,6 +14,8 @@ use holdfast_cluster::clock::HostClock;
 use holdfast_cluster::ports::{Clock, RandomSource};
 use holdfast_cluster::raft::SurvivingNode;
 use holdfast_cluster::raft::startup::recovery::RecoveryError;
+use holdfast_cluster::state::{ClusterState, MovingVolume};
+use holdfast_cluster::version;
 use holdfast_host::audit::{self, AuditKind};
 use holdfast_host::config::NodeConfig;
 use holdfast_host::data_directory::{DataDirectory, DataDirectoryLock, chown_to_directory_owner};
@@ -141,7 +143,7 @@ fn recovery_prompt(
         "This makes a cluster of node {node} alone.\n\n\
          What it knows: the log up to entry {}, written on {} ({} ago), with {} users, {} shares and {} open files.\n\
          What may be lost: everything that the cluster decided later. That concerns users, shares, settings, locks \
-         and open files. Data in files is kept.\n\
+         and open files. {}\n\
          What ends for good: {}.\n\n\
          Are the hosts of these nodes switched off? If one of them still serves clients, files are destroyed.",
         survivor.last(),
@@ -150,6 +152,23 @@ fn recovery_prompt(
         state.users().count(),
         state.shares().count(),
         state.open_count(),
+        describe_data(state),
         others.join(", ")
     )
+}
+
+fn describe_data(state: &ClusterState) -> &'static str {
+    if !state.moving_volumes().any(MovingVolume::is_replicated) {
+        return "Data in files is kept.";
+    }
+    match state.version() >= version::VOLUME_GENERATIONS {
+        true => {
+            "This log cannot tell whether this host's DRBD copy has the newest files. The copy is served only after DRBD \
+             has compared it with the other one, or after `holdfast volume force`."
+        }
+        false => {
+            "THIS HOST'S DRBD COPY IS SERVED, EVEN IF IT IS OUT OF DATE, and the other one is overwritten when its host \
+             returns. Run this only on the host that had the volume last."
+        }
+    }
 }

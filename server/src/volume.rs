@@ -23,7 +23,8 @@ pub const LONG_ABOUT: &str = "Show and move volumes that one host mounts at a ti
 const FORCE_HELP: &str = "Serve a volume from a copy that is out of date.\n\n\
     Use this only if the host with the current copy is lost for good. Everything that was written since this copy fell \
     behind is lost, and all open files on the volume are closed. If the other host returns, its copy is overwritten.\n\n\
-    This also gives the cluster a file system that it has refused as another one's. Without --accept-data-loss, the \
+    This also gives the cluster a file system that it has refused: another cluster's, one that was restored from a backup, \
+    or a DRBD copy that it cannot compare with the other one. Without --accept-data-loss, the \
     command only says what would be lost.";
 
 /// How long a command waits for the new owner. The move goes on afterwards.
@@ -164,8 +165,8 @@ fn describe_loss(volume: &pb::MovingVolume, node: u64) -> String {
             volume.volume
         ),
         false => format!(
-            "The file system on the device of node {node} becomes volume {}, whatever it contains. Files that are not \
-             there are lost.",
+            "The file system on the device of node {node} becomes volume {}, whatever it contains. Files and changes \
+             that are not there are lost, and a DRBD copy on another host is overwritten.",
             volume.volume
         ),
     };

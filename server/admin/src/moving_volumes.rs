@@ -2,7 +2,9 @@
 
 use holdfast_cluster::command::{Command, VolumeStep};
 use holdfast_cluster::outcome::CommandRefusal;
-use holdfast_cluster::state::{ClusterState, MovingVolume, NodeStatus, OwnerPhase, VolumeHost};
+use holdfast_cluster::state::{
+    ClusterState, CopyStatus, HostMismatch, MovingVolume, NodeStatus, OwnerPhase, VolumeHost,
+};
 use holdfast_proto::types::{NodeId, VolumeId};
 use tonic::Status;
 
@@ -90,7 +92,8 @@ fn to_proto(state: &ClusterState, volume: &MovingVolume) -> pb::MovingVolume {
 }
 
 fn is_copy_outdated(volume: &MovingVolume, host: &VolumeHost) -> bool {
-    volume.is_outdated(host.incarnation.node) || host.report.is_behind
+    let status = volume.copy_status(host.incarnation.node);
+    matches!(status, CopyStatus::Outdated | CopyStatus::Rejected) || host.report.is_behind
 }
 
 fn obstacle_of(state: &ClusterState, volume: &MovingVolume, host: &VolumeHost) -> Option<String> {
@@ -100,11 +103,55 @@ fn obstacle_of(state: &ClusterState, volume: &MovingVolume, host: &VolumeHost) -
         (NodeStatus::Suspected { .. }, _) => "it does not respond",
         _ if node.incarnation != host.incarnation.number => "it is starting",
         (NodeStatus::Live, Some(obstacle)) => obstacle.trim_end_matches('.'),
-        _ if is_copy_outdated(volume, host) => "its copy is out of date",
-        _ if host.report.is_draining => "it is drained",
-        _ => return None,
+        _ if host.report.is_draining && !is_copy_outdated(volume, host) => "it is drained",
+        _ => return data_obstacle_of(volume, host),
     };
     Some(reason.to_owned())
+}
+
+/// Why a running node with a working device is not expected to serve the volume.
+fn data_obstacle_of(volume: &MovingVolume, host: &VolumeHost) -> Option<String> {
+    let node = host.incarnation.node;
+    if is_copy_outdated(volume, host) {
+        return Some(match host.copy {
+            CopyStatus::Rejected => {
+                "its copy is out of date, as its last mount has shown".to_owned()
+            }
+            // A connected copy would be catching up, which is an obstacle of its device.
+            _ if volume.server().is_some_and(|server| server != node) => {
+                "its copy is out of date, and DRBD is not connected. If that lasts, check the replication link".to_owned()
+            }
+            _ => "its copy is out of date".to_owned(),
+        });
+    }
+    if let Some(mismatch) = volume.mismatch_of(node) {
+        return Some(describe_mismatch(mismatch));
+    }
+    if let Some(failure) = &host.failure {
+        return Some(format!(
+            "it could not serve the volume: {}. Correct that, then run `holdfast volume move {} --to {}`",
+            failure.trim_end_matches('.'),
+            volume.id.0,
+            node.0
+        ));
+    }
+    (host.copy == CopyStatus::Unverified).then(|| {
+        "it is unknown whether its copy is current, until DRBD has compared both copies".to_owned()
+    })
+}
+
+fn describe_mismatch(mismatch: HostMismatch) -> String {
+    match mismatch {
+        HostMismatch::UserId { own, expected } => format!(
+            "it runs with the user id {own}, but the files belong to {expected}. On that host, run `systemctl stop \
+             holdfast`, `usermod --uid {expected} holdfast`, `chown -R holdfast /var/lib/holdfast \
+             /etc/holdfast/certificates`, and `systemctl start holdfast`"
+        ),
+        HostMismatch::SmallerDevice { own_bytes, expected_bytes } => format!(
+            "it sees a disk of {own_bytes} bytes, but the disk has grown to {expected_bytes}. Rescan it on that host, \
+             for iSCSI with `iscsiadm -m session --rescan`"
+        ),
+    }
 }
 
 /// Cause and remedy, in sentences.
@@ -122,20 +169,46 @@ fn problem_of(state: &ClusterState, volume: &MovingVolume) -> Option<String> {
         Some(format!(" Node {}: {}.", host.incarnation.node.0, obstacle_of(state, volume, host)?))
     };
     let obstacles: String = others.filter_map(describe).collect();
-    match (owner, volume.sole_current_copy) {
-        (None, Some(NodeId(current))) => Some(format!(
-            "No node can serve volume {id}.{obstacles} Only node {current} has every acknowledged write: bring it back. If \
-             its disk is lost for good, see `holdfast volume force --help`."
-        )),
-        (None, None) => Some(format!("No node can serve volume {id}.{obstacles}")),
-        (Some(owner), _) if state.standbys(volume).next().is_some() => {
-            let obstacle = volume.host(owner)?.report.obstacle.as_ref()?.trim_end_matches('.');
-            Some(format!("Volume {id} is at risk on its owner, node {}: {obstacle}.", owner.0))
+    let Some(owner) = owner else {
+        return Some(format!(
+            "No node can serve volume {id}.{obstacles}{}",
+            advise_on_data(volume)
+        ));
+    };
+    let own_obstacle = volume.host(owner).and_then(|host| host.report.obstacle.as_deref());
+    let risk = own_obstacle.map(|obstacle| {
+        let obstacle = obstacle.trim_end_matches('.');
+        format!("Volume {id} is at risk on its owner, node {}: {obstacle}.", owner.0)
+    });
+    if state.standbys(volume).next().is_some() {
+        return risk;
+    }
+    let remedy = match obstacles.is_empty() {
+        true => " Configure it on another node, and start that node.",
+        false => &obstacles,
+    };
+    let risk = risk.map(|risk| format!(" {risk}")).unwrap_or_default();
+    Some(format!("Volume {id} has no standby.{remedy}{risk}"))
+}
+
+/// Says where the data of a volume without an owner is, unless every host has it.
+fn advise_on_data(volume: &MovingVolume) -> String {
+    let current: Vec<NodeId> = volume.current_copies().collect();
+    let has_stale_copy = volume.hosts.iter().any(|host| is_copy_outdated(volume, host));
+    match current[..] {
+        _ if current.len() == volume.hosts.len() => String::new(),
+        [NodeId(node), ..] => format!(
+            " Only node {node} has every acknowledged write: bring it back. If its disk is lost for good, see \
+             `holdfast volume force --help`."
+        ),
+        [] if has_stale_copy || volume.generation.is_some() => {
+            " No copy is known to have every acknowledged write: bring back the disk that was served last. If it is \
+             lost for good, see `holdfast volume force --help`."
+                .to_owned()
         }
-        (Some(_), _) if obstacles.is_empty() => Some(format!(
-            "Volume {id} has no standby. Configure it on another node, and start that node."
-        )),
-        (Some(_), _) => Some(format!("Volume {id} has no standby.{obstacles}")),
+        [] => " Connect both hosts of the DRBD resource. If the other one is lost for good, see `holdfast volume force \
+               --help`."
+            .to_owned(),
     }
 }
 
@@ -171,7 +244,7 @@ pub(super) fn change_command(
     let action = Action::try_from(request.action)
         .map_err(|_| Status::invalid_argument("this node does not know that action: update it"))?;
     let step = match (action, volume.owner) {
-        (Action::Move, _) if !state.can_take_volume(volume, node) => return cannot_take(),
+        (Action::Move, _) if !state.may_move_volume(volume, node) => return cannot_take(),
         (Action::Move, _) => VolumeStep::Move { to: node },
         (Action::Force | Action::Forget, Some(owner)) => {
             return refuse(format!("node {} has volume {}", owner.incarnation.node.0, volume.id.0));

@@ -6,6 +6,7 @@
 
 mod assembly;
 mod faults;
+mod generation_file;
 mod listen_address;
 mod moving_volumes;
 mod ownership;

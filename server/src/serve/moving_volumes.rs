@@ -7,7 +7,9 @@ use std::sync::Arc;
 use anyhow::{anyhow, bail};
 use async_trait::async_trait;
 use holdfast_cluster::handle::Cluster;
-use holdfast_device::{DeviceError, DeviceKind, VolumeDevice, VolumeGrant};
+use holdfast_device::{
+    DeviceError, DeviceKind, GenerationStamp, StampError, VolumeDevice, VolumeGrant,
+};
 use holdfast_host::config::NodeConfig;
 use holdfast_mounter::{EmulatedDevice, HelperDevice};
 use holdfast_node::Node;
@@ -16,6 +18,7 @@ use holdfast_proto::types::{Guid, VolumeId};
 use holdfast_vfs::Vfs;
 use holdfast_vfs::local::VolumeIdFile;
 
+use super::generation_file;
 use super::storage::{ExistingId, VolumeManager, random_id, record_volume_id, run_blocking};
 
 /// Starts tasks that run until the process exits.
@@ -30,9 +33,10 @@ pub fn start(config: &NodeConfig, node: &Arc<Node>, volumes: &Arc<VolumeManager>
         let opener =
             Arc::new(LocalMountOpener { id: *id, path, cluster, volumes: Arc::clone(volumes) });
         let is_replicated = settings.kind.is_replicated();
+        let user_id = Some(rustix::process::geteuid().as_raw());
         tokio::spawn(moving_volumes::start(
             node,
-            VolumePorts { id: *id, is_replicated, device, opener },
+            VolumePorts { id: *id, is_replicated, user_id, device, opener },
         ));
     }
 }
@@ -51,15 +55,32 @@ impl MountOpener for LocalMountOpener {
             self.verify_id_file(grant).await?;
             self.volumes.open_moving(self.id, &self.path).await
         };
-        opened.await.map_err(|error| {
-            let is_denied = error.downcast_ref().map(io::Error::kind) == Some(io::ErrorKind::PermissionDenied);
-            let remedy = match is_denied {
-                true => ". Mount it by hand, give its root and .holdfast to the node's user with chown, and unmount it",
-                false => "",
-            };
-            DeviceError(format!("{}: {error}{remedy}", self.path.display()))
+        opened.await.map_err(|error| describe(&self.path, &error))
+    }
+
+    async fn read_stamp(&self) -> Result<Option<GenerationStamp>, DeviceError> {
+        let stamp = self.on_mount(generation_file::read).await;
+        stamp.map_err(|error| describe(&generation_file::path(&self.path), &error))
+    }
+
+    async fn write_stamp(&self, stamp: GenerationStamp) -> Result<(), StampError> {
+        let written = self.on_mount(move |root| generation_file::write(root, stamp)).await;
+        written.map_err(|error| match error.downcast_ref().map(io::Error::kind) {
+            Some(io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) => StampError::NoSpace,
+            _ => describe(&generation_file::path(&self.path), &error).into(),
         })
     }
+}
+
+fn describe(path: &Path, error: &anyhow::Error) -> DeviceError {
+    let remedy = match error.downcast_ref().map(io::Error::kind) {
+        Some(io::ErrorKind::PermissionDenied) => {
+            ". The node's user must have the same id on all hosts, and own the volume's root and .holdfast. To change \
+             their owner, mount the volume by hand, run chown, and unmount it"
+        }
+        _ => "",
+    };
+    DeviceError(format!("{}: {error}{remedy}", path.display()))
 }
 
 impl LocalMountOpener {

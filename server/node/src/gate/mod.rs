@@ -14,6 +14,7 @@
 //! This module must not depend on SMB messages, on statuses or on the kind of storage.
 
 mod inflight;
+mod response_hold;
 mod rights;
 #[cfg(test)]
 mod tests;
@@ -33,6 +34,7 @@ use holdfast_cluster::state::{ClusterState, Open};
 use holdfast_proto::types::FileKey;
 
 use inflight::{InflightOperations, InflightTicket};
+use response_hold::ResponseHold;
 
 /// What an operation is about to do to a file.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -90,6 +92,7 @@ pub struct IoGate {
     closed: AtomicBool,
     /// Number of operations between entering and leaving. The watchdog reads it.
     operation_count: Arc<AtomicUsize>,
+    pub(crate) response_hold: ResponseHold,
 }
 
 /// Proof that its holder counts as in flight, and so may call the storage.
@@ -138,6 +141,7 @@ impl IoGate {
             inflight: Arc::default(),
             closed: AtomicBool::new(false),
             operation_count: Arc::default(),
+            response_hold: ResponseHold::default(),
         }
     }
 
@@ -297,6 +301,7 @@ impl IoGate {
     /// Waits until this node may send anything to clients. Without its lease a node sends nothing:
     /// its replica may be out of date, and other nodes may have taken over.
     pub async fn wait_until_may_send(&self) -> Result<(), GateError> {
+        self.response_hold.wait_until_released().await;
         match planted::is(PlantedBug::ReplyAfterLeaseEnd) {
             true => Ok(()),
             false => self.wait_for_node_lease().await,

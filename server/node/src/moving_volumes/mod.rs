@@ -3,19 +3,22 @@
 //! Invariants: a volume is among the node's volumes only while its device is attached for the current grant. Clients use it
 //! only while the log names this incarnation as its server.
 
+mod decisions;
 mod device_monitor;
+mod device_report;
+mod generation;
 mod ownership;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use futures::future::join4;
+use futures::future::join3;
 use holdfast_cluster::command::{Command, VolumeStep};
 use holdfast_cluster::outcome::Outcome;
 use holdfast_cluster::state::{MovingVolume, VolumeOwner};
 use holdfast_cluster::{shared_ticks, version};
-use holdfast_device::{DeviceError, VolumeDevice, VolumeGrant};
+use holdfast_device::{DeviceError, GenerationStamp, StampError, VolumeDevice, VolumeGrant};
 use holdfast_proto::types::VolumeId;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -23,22 +26,30 @@ use tokio::sync::Notify;
 use crate::Node;
 use crate::ports::Vfs;
 use crate::request::submit::submit_until_decided;
-use device_monitor::DeviceObservations;
+use device_report::DeviceObservations;
 
 /// How often the state is checked. Waiting for its changes would wake these tasks for every request of a client.
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
-/// Opens the file system of a volume that has just been mounted.
+/// Reaches the file system of a volume that is mounted.
 #[async_trait]
 pub trait MountOpener: Send + Sync {
     /// Fails if the file system is not the cluster's volume, unless the grant is forced.
     async fn open(&self, grant: VolumeGrant) -> Result<Arc<dyn Vfs>, DeviceError>;
+
+    /// `None` if the volume has no stamp, or a damaged one.
+    async fn read_stamp(&self) -> Result<Option<GenerationStamp>, DeviceError>;
+
+    /// Returns when the stamp is stable. After a crash, the volume has this stamp or the one before it.
+    async fn write_stamp(&self, stamp: GenerationStamp) -> Result<(), StampError>;
 }
 
 /// One moving volume of this node's configuration.
 pub struct VolumePorts {
     pub id: VolumeId,
     pub is_replicated: bool,
+    /// The account of this process, if files have owners.
+    pub user_id: Option<u32>,
     pub device: Arc<dyn VolumeDevice>,
     pub opener: Arc<dyn MountOpener>,
 }
@@ -52,13 +63,15 @@ pub fn start(node: &Arc<Node>, ports: VolumePorts) -> impl Future<Output = ()> +
         ports,
         observations: Mutex::default(),
         inspection_requested: Notify::new(),
+        stamp_turn: tokio::sync::Mutex::default(),
     };
     Box::pin(async move {
-        // A new cluster keeps the first version until all its founding members run.
         poll_until(|| keeper.node.cluster.state().version() >= version::MOVING_VOLUMES).await;
-        let monitor = keeper.inspect_periodically();
-        join4(monitor, keeper.report_changes(), keeper.answer_queries(), keeper.follow_grants())
-            .await;
+        let device =
+            join3(keeper.inspect_periodically(), keeper.answer_queries(), keeper.send_heartbeats());
+        let log =
+            join3(keeper.report_changes(), keeper.follow_grants(), keeper.advance_generations());
+        futures::future::join(device, log).await;
     })
 }
 
@@ -68,6 +81,9 @@ struct VolumeKeeper {
     observations: Mutex<DeviceObservations>,
     /// Notified after this node has changed the device.
     inspection_requested: Notify,
+    /// Held from the reading of the log's generation until the log has decided about the next, so that a late stamp never
+    /// replaces a newer one.
+    stamp_turn: tokio::sync::Mutex<()>,
 }
 
 impl VolumeKeeper {

@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
-use holdfast_cluster::command::VolumeStep;
+use holdfast_cluster::command::{GenerationChange, VolumeStep};
 use holdfast_cluster::outcome::Outcome;
 use holdfast_cluster::state::{OwnerPhase, VolumeOwner, limits};
 use holdfast_cluster::{shared_ticks, sometimes};
-use holdfast_device::{AttachError, DetachMode, DeviceError, MountState, VolumeGrant};
+use holdfast_device::{
+    AttachError, CopyState, DetachMode, DeviceError, GrantingCluster, MountState, VolumeGrant,
+};
 use holdfast_proto::types::FileKey;
 use tokio::time::{Instant, sleep};
 use tracing::{debug, error, info, warn};
@@ -21,6 +23,21 @@ const BUSY_TIMEOUT: Duration = Duration::from_secs(1);
 /// Pause after a mount could not be removed.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
+const STALE_DATA: &str = "its data is older than what clients have written, or is another volume's";
+
+/// Why a grant is not served.
+enum TakeError {
+    Attach(AttachError),
+    /// The mount lacks the log's generation.
+    StaleData,
+}
+
+impl<E: Into<AttachError>> From<E> for TakeError {
+    fn from(error: E) -> TakeError {
+        TakeError::Attach(error.into())
+    }
+}
+
 impl VolumeKeeper {
     pub(super) async fn follow_grants(&self) {
         while !self.node.cluster.node_lease().is_fenced() {
@@ -28,10 +45,12 @@ impl VolumeKeeper {
             match before {
                 None => self.remove_stale_mount().await,
                 Some((epoch, owner)) => match owner.phase {
-                    OwnerPhase::Attaching | OwnerPhase::Resuming => self.take(epoch, owner).await,
+                    OwnerPhase::Attaching | OwnerPhase::Resuming => {
+                        self.while_changing(self.take(epoch, owner)).await;
+                    }
                     OwnerPhase::Serving => {}
                     OwnerPhase::Draining => self.drain(epoch).await,
-                    OwnerPhase::Detaching => self.give_back(epoch).await,
+                    OwnerPhase::Detaching => self.while_changing(self.give_back(epoch)).await,
                 },
             }
             if self.own_grant() == before {
@@ -40,8 +59,17 @@ impl VolumeKeeper {
         }
     }
 
+    async fn while_changing(&self, change: impl Future<Output = ()>) {
+        self.observations.lock().changing_since = Some(self.node.clock.boot());
+        change.await;
+        self.observations.lock().changing_since = None;
+        self.inspection_requested.notify_one();
+    }
+
     async fn remove_stale_mount(&self) {
-        if !self.observations.lock().has_mount() {
+        // The grant may have been revoked at any step. Tasks that still use the volume fail with its mount.
+        self.forget_volume();
+        if !self.has_stale_mount() {
             return;
         }
         sometimes!("mount_of_a_lost_grant_is_removed");
@@ -67,11 +95,23 @@ impl VolumeKeeper {
             self.submit(epoch, VolumeStep::Release { failure: None }).await;
             return;
         }
-        match self.attach(VolumeGrant { epoch, is_forced: owner.is_forced }).await {
-            Ok(opened) => self.serve(epoch, opened).await,
-            Err(error) => self.give_up(epoch, error).await,
+        let grant = VolumeGrant {
+            epoch,
+            is_forced: owner.is_forced,
+            cluster: self.granting_cluster(epoch),
+        };
+        if let Err(error) = self.attach_and_serve(grant).await {
+            self.give_up(epoch, error).await;
         }
-        self.inspection_requested.notify_one();
+    }
+
+    fn granting_cluster(&self, epoch: u64) -> Option<GrantingCluster> {
+        let state = self.node.cluster.state();
+        let id = u128::from_le_bytes(state.cluster()?.cluster_id.0);
+        let last_untagged_epoch = state.moving_volume(self.ports.id)?.last_untagged_epoch;
+        let tag = (id >> 64) as u64 ^ id as u64;
+        (self.has_generations() && epoch > last_untagged_epoch)
+            .then_some(GrantingCluster { tag, last_untagged_epoch })
     }
 
     async fn has_usable_mount(&self, epoch: u64) -> bool {
@@ -79,42 +119,108 @@ impl VolumeKeeper {
         status.is_ok_and(|status| status.mount == MountState::Mounted { epoch })
     }
 
-    async fn attach(&self, grant: VolumeGrant) -> Result<Volume, AttachError> {
+    async fn attach_and_serve(&self, grant: VolumeGrant) -> Result<(), TakeError> {
+        let epoch = grant.epoch;
+        let had_mount = self.observations.lock().mount() != MountState::Detached;
         self.ports.device.attach(grant).await?;
         info!(volume = self.ports.id.0, "the volume is attached");
-        match self.ports.opener.open(grant).await {
-            Ok(vfs) => Ok(self.node.new_volume(vfs)),
-            Err(DeviceError(reason)) if self.has_usable_mount(grant.epoch).await => {
-                Err(AttachError::FileSystem(reason))
+        // A mount that was kept from the grant before may write alone already, and then raises no query.
+        if had_mount && self.ports.is_replicated {
+            let copies = self.ports.device.inspect().await?.copies;
+            if copies != Some(CopyState::InSync) {
+                self.submit(epoch, VolumeStep::ConfirmOwner).await;
             }
-            Err(error) => Err(error.into()),
+        }
+        let _turn = self.stamp_turn.lock().await;
+        let mut outcome = self.open(grant).await;
+        if !matches!(outcome, Ok(Some(_))) {
+            // The data is to blame only if it fails again on a device that has just been seen to work.
+            self.check_device(grant).await?;
+            outcome = self.open(grant).await;
+        }
+        let refusal = match outcome {
+            Ok(Some((opened, generation))) => {
+                self.serve(epoch, opened, generation).await;
+                return Ok(());
+            }
+            Ok(None) => TakeError::StaleData,
+            Err(DeviceError(reason)) => AttachError::FileSystem(reason).into(),
+        };
+        self.check_device(grant).await?;
+        Err(refusal)
+    }
+
+    /// Fails unless the grant's mount still has its device, and can be synced.
+    async fn check_device(&self, grant: VolumeGrant) -> Result<(), AttachError> {
+        let status = self.ports.device.inspect().await?;
+        let is_lost = status.mount != MountState::Mounted { epoch: grant.epoch };
+        let loss = is_lost.then(|| "The device was lost during the attach.".to_owned());
+        match status.obstacle.or(loss) {
+            Some(problem) => Err(DeviceError(problem).into()),
+            None => self.ports.device.attach(grant).await,
         }
     }
 
-    async fn serve(&self, epoch: u64, opened: Volume) {
+    /// Opens the mount, and writes the generation with which it is to be served. `None` if its data is stale.
+    async fn open(
+        &self,
+        grant: VolumeGrant,
+    ) -> Result<Option<(Volume, Option<GenerationChange>)>, DeviceError> {
+        let vfs = self.ports.opener.open(grant).await?;
+        if !self.has_current_generation().await? {
+            return Ok(None);
+        }
+        // A node that has lost its grant must not take the generation of the next owner for its own.
+        let record = self.record().filter(|it| it.epoch == grant.epoch && self.has_generations());
+        let generation = match record {
+            Some(volume) => Some(self.write_generation(&volume).await?),
+            None => None,
+        };
+        Ok(Some((self.node.new_volume(vfs), generation)))
+    }
+
+    async fn serve(&self, epoch: u64, opened: Volume, generation: Option<GenerationChange>) {
         let id = self.ports.id;
-        self.observations.lock().record_attach_success();
         // Before the entry, which gives this node the storage steps of the former owner.
         self.node.volumes.insert(opened);
-        if self.submit(epoch, VolumeStep::Serve).await == Some(Outcome::Done) {
+        self.submit(epoch, VolumeStep::Serve { generation }).await;
+        // The outcome does not tell: a command that was submitted twice is refused although it has taken effect.
+        if self.own_grant().is_some_and(|(granted, owner)| granted == epoch && owner.is_server()) {
+            self.observations.lock().record_served();
+            self.update_response_hold();
             self.node.storage_health.set_attached(id, true);
             info!(volume = id.0, epoch, "the volume is served");
         } else {
             sometimes!("grant_is_lost_during_the_attach");
+            self.observations.lock().record_lost_grant();
             self.close_volume().await;
             self.abandon().await;
         }
     }
 
-    async fn give_up(&self, epoch: u64, error: AttachError) {
-        error!(volume = self.ports.id.0, %error, "cannot attach the volume");
-        let failure = match error {
-            AttachError::FileSystem(mut reason) => {
-                limits::truncate_reason(&mut reason);
-                self.detach().await;
-                Some(reason)
+    async fn give_up(&self, epoch: u64, error: TakeError) {
+        let volume = self.ports.id.0;
+        let step = match error {
+            TakeError::StaleData => {
+                error!(volume, "this node does not serve the volume: {STALE_DATA}");
+                self.detach_or_abandon().await;
+                match self.ports.is_replicated {
+                    true => VolumeStep::RejectCopy { reason: STALE_DATA.to_owned() },
+                    false => VolumeStep::Release {
+                        failure: Some(format!(
+                            "{STALE_DATA}. If the disk was restored on purpose, see `holdfast volume force --help`"
+                        )),
+                    },
+                }
             }
-            AttachError::Device(error) => {
+            TakeError::Attach(AttachError::FileSystem(mut reason)) => {
+                error!(volume, reason, "cannot mount the volume");
+                limits::truncate_reason(&mut reason);
+                self.detach_or_abandon().await;
+                VolumeStep::Release { failure: Some(reason) }
+            }
+            TakeError::Attach(AttachError::Device(error)) => {
+                error!(volume, %error, "cannot attach the volume");
                 self.observations.lock().record_attach_failure(error, self.node.clock.boot());
                 // Otherwise the log would grant the volume to this node again at once.
                 let is_reported = || self.recorded_report().is_some_and(|it| it.obstacle.is_some());
@@ -123,10 +229,10 @@ impl VolumeKeeper {
                     () = poll_until(is_reported) => {}
                     () = sleep(RETRY_PAUSE) => {}
                 }
-                None
+                VolumeStep::Release { failure: None }
             }
         };
-        self.submit(epoch, VolumeStep::Release { failure }).await;
+        self.submit(epoch, step).await;
     }
 
     /// Ends all use of the volume, and records that.
@@ -182,9 +288,18 @@ impl VolumeKeeper {
     async fn give_back(&self, epoch: u64) {
         self.sync_names().await;
         self.close_volume().await;
-        self.detach().await;
+        if let Err(error) = self.detach().await {
+            let state = self.node.cluster.state();
+            let has_standby = self.record().is_some_and(|it| state.standbys(&it).next().is_some());
+            drop(state);
+            // A mount that is removed by force keeps its device until the program ends, and no host could serve until then.
+            if has_standby {
+                self.abandon_after(&error).await;
+            } else {
+                warn!(volume = self.ports.id.0, %error, "keeping the mount, because no other host can take the volume");
+            }
+        }
         self.submit(epoch, VolumeStep::Release { failure: None }).await;
-        self.inspection_requested.notify_one();
         info!(volume = self.ports.id.0, "the volume is released");
     }
 
@@ -197,27 +312,46 @@ impl VolumeKeeper {
         }
     }
 
+    /// Removes the volume from the node's volumes, and returns it.
+    fn forget_volume(&self) -> Option<Volume> {
+        self.node.volume(self.ports.id)?;
+        self.node.storage_health.set_attached(self.ports.id, false);
+        let volume = self.node.volumes.remove(self.ports.id);
+        self.node.watches.forget_volume(self.ports.id);
+        volume
+    }
+
     /// Returns when no task of this process uses the mount.
     async fn close_volume(&self) {
-        let Some(volume) = self.node.volumes.remove(self.ports.id) else { return };
-        self.node.watches.forget_volume(self.ports.id);
+        let Some(volume) = self.forget_volume() else { return };
         while volume.has_clones() {
             sleep(HAND_OVER_INTERVAL).await;
         }
     }
 
-    /// Unmounts in order if that is possible. Otherwise the next owner's fence deals with what is left.
-    async fn detach(&self) {
+    /// Unmounts in order.
+    async fn detach(&self) -> Result<(), DeviceError> {
         let started_at = Instant::now();
         while let Err(error) = self.ports.device.detach(DetachMode::Orderly).await {
             if started_at.elapsed() >= BUSY_TIMEOUT {
-                warn!(volume = self.ports.id.0, %error, "cannot unmount the volume: removing it by force");
-                self.abandon().await;
-                return;
+                return Err(error);
             }
             sleep(POLL_INTERVAL).await;
         }
         self.observations.lock().record_detached();
+        Ok(())
+    }
+
+    async fn detach_or_abandon(&self) {
+        if let Err(error) = self.detach().await {
+            self.abandon_after(&error).await;
+        }
+    }
+
+    /// The next owner's fence deals with what is left.
+    async fn abandon_after(&self, error: &DeviceError) {
+        warn!(volume = self.ports.id.0, %error, "cannot unmount the volume: removing it by force");
+        self.abandon().await;
     }
 
     /// True if the device is free.

@@ -52,7 +52,7 @@ pub async fn run(node: Arc<Node>) {
 /// Probes a volume until its mount is dead, or this incarnation has ended.
 async fn probe_periodically(node: &Node, id: VolumeId) {
     let mut depth = ProbeDepth::Write;
-    while node.gate.wait_until_may_send().await.is_ok() && !node.storage_health.is_missing(id) {
+    while node.gate.wait_for_node_lease().await.is_ok() && !node.storage_health.is_missing(id) {
         let succeeded = match node.volume(id) {
             Some(volume) => probe(node, &volume, depth).await,
             // Another host has the moving volume. A failed probe of this host's last mount does not concern its next one.

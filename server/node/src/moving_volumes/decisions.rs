@@ -1,0 +1,65 @@
+//! What a host does with its device, as pure functions of the log's record and of an inspection.
+
+use holdfast_cluster::command::VolumeStep;
+use holdfast_cluster::state::{CopyStatus, MovingVolume};
+use holdfast_device::{CopyPolicy, CopyState, MountState};
+use holdfast_proto::types::NodeId;
+
+/// What becomes of the node's copy. Nothing is discarded unless another host serves, and so has shown that it has every
+/// acknowledged write.
+pub fn copy_policy(volume: &MovingVolume, node: NodeId, copies: CopyState) -> CopyPolicy {
+    let is_served_elsewhere = volume.server().is_some_and(|server| server != node);
+    let is_superseded = is_served_elsewhere && volume.is_written_alone();
+    // The copy has caught up since the node's last report, which the log has yet to take into account.
+    let has_caught_up = copies != CopyState::LocalBehind
+        && volume.host(node).is_some_and(|host| host.report.is_behind);
+    // Before version 24, the log also outdates a copy for a grantee that may never serve.
+    let is_final = volume.sole_current_copy.is_none();
+    match volume.copy_status(node) {
+        CopyStatus::Current => CopyPolicy::Keep,
+        CopyStatus::Rejected if is_superseded => CopyPolicy::Overwrite,
+        CopyStatus::Rejected => CopyPolicy::Isolate,
+        CopyStatus::Outdated | CopyStatus::Unverified if is_superseded => CopyPolicy::Discard,
+        CopyStatus::Outdated if is_final && !has_caught_up => CopyPolicy::Outdate,
+        CopyStatus::Outdated | CopyStatus::Unverified => CopyPolicy::Keep,
+    }
+}
+
+/// What the log must learn from an inspection. `before` is the record from before it. `has_lost_peer` says that the peer
+/// was connected with a disk at the inspection before, and no longer is.
+pub fn step_for_copies(
+    before: &MovingVolume,
+    node: NodeId,
+    copies: CopyState,
+    has_lost_peer: bool,
+) -> Option<VolumeStep> {
+    let is_server = before.server() == Some(node);
+    let are_all_current =
+        !before.is_written_alone() && before.current_copies().count() == before.hosts.len();
+    // Before version 24, only the host with the current copy may report.
+    let has_evidence =
+        before.has_current_data() && before.sole_current_copy.is_none_or(|current| current == node);
+    match copies {
+        CopyState::InSync if has_evidence && !are_all_current => {
+            Some(VolumeStep::RecordInSync { revision: before.copy_revision })
+        }
+        // The device asks no query if the peer loses its disk, or disconnects in order or while it catches up.
+        CopyState::PeerBehind if is_server && (!before.is_written_alone() || has_lost_peer) => {
+            Some(VolumeStep::ConfirmOwner)
+        }
+        _ => None,
+    }
+}
+
+/// True if a host without the grant may keep its mount: no other host has been granted the volume since, so the next grant
+/// can continue with that mount.
+pub fn may_keep_mount(volume: &MovingVolume, mount: MountState) -> bool {
+    volume.owner.is_none()
+        && volume.failure.is_none()
+        && mount == MountState::Mounted { epoch: volume.epoch }
+}
+
+/// True if the server must not respond, because a copy that lacks its writes may have the same generation.
+pub fn must_hold_responses(volume: &MovingVolume) -> bool {
+    volume.is_generation_due && volume.generation.is_some()
+}
