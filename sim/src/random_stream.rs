@@ -60,6 +60,7 @@ pub enum RandomStream {
     DirectoryRestoreRun = 0x00ba_c0b1,
     QuietSituation = 0x0051_70a7,
     Situation = 0x0051_70a8,
+    VolumeFaults = 0x00d1_5cfa,
 
     // Settings that a plan file leaves out.
     PartialFaults = 0x00fa_0175,

@@ -169,9 +169,19 @@ pub const DETECTED_BUGS: &[(&str, &[Bug])] = &[
     ("addresses", &[Bug::AddressMovesAtOnce]),
     (
         "moving volumes",
-        &[Bug::OutdatedCopyGranted, Bug::FormerOwnerConfirmed, Bug::LateSyncReportCounts],
+        &[
+            Bug::OutdatedCopyGranted,
+            Bug::FormerOwnerConfirmed,
+            Bug::LateSyncReportCounts,
+            Bug::GenerationNotCompared,
+            Bug::GenerationOnlyAtMounts,
+        ],
     ),
 ];
+
+/// Bugs that need more of DRBD than the simulation has. The search in `server/mounter/tests/enumeration` must find them.
+pub const FOUND_BY_SEARCH: &[Bug] =
+    &[Bug::GranteeOutdatesPeer, Bug::FailedDiskStaysCurrent, Bug::UnconfirmedCopyGranted];
 
 /// Checkers that report violations only in their unit tests, because every bug that would violate their property
 /// violates another one first.
@@ -196,7 +206,8 @@ mod tests {
         assert_eq!(CheckerSet::all().names().collect::<BTreeSet<_>>(), listed);
         let of_checkers = DETECTED_BUGS.iter().flat_map(|(_, bugs)| *bugs);
         let of_shortcuts = SHORTCUT_BUGS.iter().flat_map(|(_, bugs)| *bugs);
-        let detected: BTreeSet<Bug> = of_checkers.chain(of_shortcuts).copied().collect();
+        let detected: BTreeSet<Bug> =
+            of_checkers.chain(of_shortcuts).chain(FOUND_BY_SEARCH).copied().collect();
         assert_eq!(detected, BTreeSet::from(Bug::ALL));
     }
 }

@@ -85,6 +85,9 @@ pub struct PlanSourceArgs {
     /// Let one host mount each volume at a time, on a disk with reservations or on a replicated device
     #[arg(long, conflicts_with_all = ["file", "histories", "rules", "races", "pairs", "shortcuts"])]
     pub moving: bool,
+    /// Play the enumerated faults of two servers and an arbiter. Seeds 1 to 401 have each single fault, later ones pairs
+    #[arg(long, conflicts_with_all = ["file", "histories", "rules", "races", "pairs", "shortcuts", "moving"])]
+    pub volume_faults: bool,
     /// Plant this bug
     #[arg(long, value_name = "BUG", value_parser = parse_bug)]
     pub planted: Option<PlantedBug>,

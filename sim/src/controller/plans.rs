@@ -46,6 +46,10 @@ impl PlanSource {
                 file = Some(PlanFile::new(&format!("--{key}"), format!("{key} = true")));
             }
         }
+        if source.volume_faults {
+            flags += " --volume-faults";
+            file = Some(PlanFile::new("--volume-faults", "volume_faults = true".to_owned()));
+        }
         if let Some(filter) = &source.pair {
             flags += &format!(" --pair '{filter}'");
             let text = format!("pairs = true\n[extras]\npair = {filter:?}");

@@ -13,6 +13,7 @@ use super::arguments::PlantedArgs;
 use super::plans::PlanSource;
 use super::sweep::first_failure;
 use super::worker_process::{WorkerOutcome, WorkerProgram, format_seconds};
+use crate::checkers::detected_bugs::FOUND_BY_SEARCH;
 use crate::checkers::shortcut_bugs::shortcut_of;
 use crate::plan::{Plan, Shortcut};
 use crate::report::exit;
@@ -30,7 +31,7 @@ pub fn run(arguments: &PlantedArgs) -> anyhow::Result<u8> {
     let is_selected = |bug: &PlantedBug| arguments.bug.is_none_or(|only| only == *bug);
     let (shortcut_bugs, mut bugs): (Vec<_>, Vec<_>) = PlantedBug::ALL
         .into_iter()
-        .filter(is_selected)
+        .filter(|bug| is_selected(bug) && !FOUND_BY_SEARCH.contains(bug))
         .partition(|bug| shortcut_of(*bug).is_some());
     bugs.retain(|_| !arguments.shortcuts);
     println!("{:<32} {:>6} {:>10}  found by", "planted bug", "seeds", "time");

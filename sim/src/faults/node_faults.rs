@@ -98,6 +98,15 @@ impl SimFaultInjector {
                 world.recorder.record_fault(fault.to_string());
                 world.devices.cut_link(world.recorder.now() + lasts);
             }
+            Fault::DataDiskHangs { node, lasts } => world.hang_data_disk(node, lasts),
+            Fault::DataDiskReplaced { node, lasts } => {
+                world.recorder.record_fault(fault.to_string());
+                world.replace_data_disk(node, lasts);
+            }
+            Fault::HelperStops { node, lasts } => {
+                world.recorder.record_fault(fault.to_string());
+                world.devices.stop_helper(node, world.recorder.now() + lasts);
+            }
             // `inject`, `inject_partition` and `inject_node_fault` handle these faults.
             Fault::PowerCutAtVote { .. }
             | Fault::PowerCutAtRemoval { .. }

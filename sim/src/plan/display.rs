@@ -227,6 +227,15 @@ impl Fault {
             Fault::ReplicationLost { lasts } => {
                 write!(f, "the replication link is down for {}", time(*lasts))
             }
+            Fault::DataDiskHangs { node, lasts } => {
+                write!(f, "the data disk of node {node} hangs for {}", time(*lasts))
+            }
+            Fault::DataDiskReplaced { node, .. } => {
+                write!(f, "node {node} gets an empty data disk")
+            }
+            Fault::HelperStops { node, lasts } => {
+                write!(f, "the mount helper of node {node} stops for {}", time(*lasts))
+            }
             _ => self.fmt_loss(f),
         }
     }

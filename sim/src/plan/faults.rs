@@ -198,6 +198,25 @@ pub enum Fault {
         #[serde(with = "serde_formats::time")]
         lasts: Duration,
     },
+    /// For a while, a host's disk of the moving volumes completes nothing.
+    DataDiskHangs {
+        node: u64,
+        #[serde(with = "serde_formats::time")]
+        lasts: Duration,
+    },
+    /// A host with a replicated device is turned off, and gets an empty disk. If the old one has the only current copy, it is
+    /// put back after this time.
+    DataDiskReplaced {
+        node: u64,
+        #[serde(with = "serde_formats::time")]
+        lasts: Duration,
+    },
+    /// For a while, the mount helper of a host does not run.
+    HelperStops {
+        node: u64,
+        #[serde(with = "serde_formats::time")]
+        lasts: Duration,
+    },
     /// The process is killed. With `power`, its host loses power, and the log disk loses unsynced data.
     Crash {
         node: TargetNode,
@@ -304,6 +323,9 @@ impl Fault {
         match self {
             Fault::PartNodes { a, b, .. } => (*a, *b) = (remap(*a), remap(*b)),
             Fault::PartClient { node, .. }
+            | Fault::DataDiskHangs { node, .. }
+            | Fault::DataDiskReplaced { node, .. }
+            | Fault::HelperStops { node, .. }
             | Fault::LogRots { node }
             | Fault::FolderLost { node }
             | Fault::FolderRestored { node, .. }

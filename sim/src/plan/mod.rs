@@ -25,6 +25,7 @@ pub mod step_kinds;
 mod storage_faults;
 mod timing_faults;
 mod validation;
+mod volume_faults;
 
 use std::time::Duration;
 

@@ -12,7 +12,9 @@ use super::{ClientRole, Fault, Plan, ReplyFaultEffect, SimFencingMode, TargetNod
 use crate::random_stream::RandomStream;
 
 /// Bugs that need a moving volume.
-pub(super) const MOVING_VOLUME_BUGS: [PlantedBug; 4] = [
+pub(super) const MOVING_VOLUME_BUGS: [PlantedBug; 6] = [
+    PlantedBug::GenerationNotCompared,
+    PlantedBug::GenerationOnlyAtMounts,
     PlantedBug::OutdatedCopyGranted,
     PlantedBug::FormerOwnerConfirmed,
     PlantedBug::LateSyncReportCounts,
@@ -22,11 +24,12 @@ pub(super) const MOVING_VOLUME_BUGS: [PlantedBug; 4] = [
 const NODES: u64 = 3;
 /// Of so many seeds in a row, one has each of the [`FAULT_PATTERNS`] instead of random faults.
 const PATTERN_CYCLE: u64 = 10;
-const FAULT_PATTERNS: [FaultPattern; 4] = [
+const FAULT_PATTERNS: [FaultPattern; 5] = [
     FaultPattern::LostCurrentCopy,
     FaultPattern::LateGrantee,
     FaultPattern::LateSyncReport,
     FaultPattern::LossBeforeSync,
+    FaultPattern::RefilledDisk,
 ];
 /// When a pattern begins with node 1, and when with node 2.
 const PATTERN_STARTS_MILLIS: [u64; 2] = [3_000, 10_000];
@@ -53,6 +56,9 @@ pub enum DeviceStep {
     FoundInSync,
     Queried,
     BeforeAnswer,
+    BeforeStamp,
+    /// A new generation is on the volume, and not in the log yet.
+    Stamped,
 }
 
 /// A sequence of faults that a random mix would rarely produce.
@@ -66,11 +72,14 @@ enum FaultPattern {
     LateSyncReport,
     /// A host loses power after its node has restarted, and before that has synced the mount.
     LossBeforeSync,
+    /// A host writes on alone, and then gets an empty disk, which is filled from the stale copy.
+    RefilledDisk,
 }
 
 impl FaultPattern {
     /// The faults, with their offsets in milliseconds.
-    fn faults(self, node: TargetNode) -> Vec<(u64, Fault)> {
+    fn faults(self, number: u64) -> Vec<(u64, Fault)> {
+        let node = TargetNode::Node(number);
         let millis = Duration::from_millis;
         let link_loss = |lasts| Fault::ReplicationLost { lasts: millis(lasts) };
         let at_step = |step: DeviceStep, effect, lasts| {
@@ -93,6 +102,10 @@ impl FaultPattern {
             FaultPattern::LossBeforeSync => vec![
                 (0, at_step(DeviceStep::BeforeAttach, ReplyFaultEffect::PowerLoss, 2_000)),
                 (0, Fault::Crash { node, power: false, down: millis(20) }),
+            ],
+            FaultPattern::RefilledDisk => vec![
+                (0, link_loss(1_200)),
+                (1_000, Fault::DataDiskReplaced { node: number, lasts: millis(4_800) }),
             ],
         }
     }
@@ -150,7 +163,7 @@ impl Plan {
         }
         self.faults.clear();
         for (start, node) in PATTERN_STARTS_MILLIS.into_iter().zip(1..) {
-            let faults = pattern.faults(TargetNode::Node(node)).into_iter();
+            let faults = pattern.faults(node).into_iter();
             self.faults.extend(
                 faults.map(|(offset, fault)| (Duration::from_millis(start + offset), fault)),
             );
@@ -217,7 +230,7 @@ impl Plan {
 /// Makes late grantees, late reports, and owners that are lost half way.
 fn draw_fault_at_device_step(random: &mut SimRandom) -> Fault {
     use {DeviceStep as Step, ReplyFaultEffect as Effect};
-    const CHOICES: [(Step, Effect); 12] = [
+    const CHOICES: [(Step, Effect); 16] = [
         (Step::BeforeAttach, Effect::Freeze),
         (Step::BeforeAttach, Effect::PowerLoss),
         (Step::BeforeAttach, Effect::CutOff),
@@ -230,6 +243,10 @@ fn draw_fault_at_device_step(random: &mut SimRandom) -> Fault {
         (Step::Queried, Effect::Delay),
         (Step::BeforeAnswer, Effect::Freeze),
         (Step::BeforeAnswer, Effect::PowerLoss),
+        (Step::BeforeStamp, Effect::Freeze),
+        (Step::BeforeStamp, Effect::PowerLoss),
+        (Step::Stamped, Effect::Delay),
+        (Step::Stamped, Effect::PowerLoss),
     ];
     let (step, effect) = CHOICES[random.below(CHOICES.len() as u64) as usize];
     fault_after_reply(&format!("{step:?}"), 0, effect, draw_millis(random, 1_000, 6_000))

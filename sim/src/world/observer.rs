@@ -136,6 +136,7 @@ pub fn install(world: &Arc<SimWorld>) {
                     tracing::trace!(index, ?entry, ?applied, "applied an entry for the first time");
                     observer.last_index = *index;
                     let mut events = observer.diff.apply_entry(entry, state);
+                    world.record_served_mounts(state);
                     events.extend(world.devices.trusted_stale_copies(state));
                     let repeat = observer.check_resubmission(*index, entry, &applied.outcome);
                     events.into_iter().chain(repeat).for_each(|event| world.recorder.record(event));

@@ -5,25 +5,28 @@ mod replication;
 mod state;
 
 use std::collections::BTreeMap;
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use holdfast_cluster::sometimes;
-use holdfast_cluster::state::ClusterState;
+use holdfast_cluster::state::{ClusterState, CopyStatus};
 use holdfast_proto::types::{NodeId, VolumeId};
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
-use super::{SimStorage, SimWorld};
+use super::{CrashKind, SimStorage, SimWorld};
 use crate::event::{SimEvent, SimTime};
 use crate::plan::{Plan, SimDeviceKind};
 pub use port::volume_ports;
+use replication::Replication;
 use state::{DeviceState, MountPhase};
 
 /// Interval at which the kernels notice changes, and at which waiting calls check for them.
 const TICK: Duration = Duration::from_millis(20);
 /// After this time the mount helper abandons a suspended mount whose node has ended.
 const NODE_SILENCE_LIMIT: Duration = Duration::from_secs(5);
+/// How long a host is off while its disk is changed.
+const DISK_CHANGE_TIME: Duration = Duration::from_millis(500);
 
 /// Empty unless the volumes move.
 #[derive(Default)]
@@ -33,6 +36,8 @@ pub struct SimDevices {
     change_locks: BTreeMap<(VolumeId, u64), tokio::sync::Mutex<()>>,
     /// The replication link is down until then.
     link_lost_until: Mutex<SimTime>,
+    /// When the mount helper of each host runs again.
+    helpers_down_until: Mutex<BTreeMap<u64, SimTime>>,
 }
 
 impl SimDevices {
@@ -45,6 +50,7 @@ impl SimDevices {
             states: plan.volumes().map(|volume| (volume, state())).collect(),
             change_locks: mounts.map(|key| (key, tokio::sync::Mutex::default())).collect(),
             link_lost_until: Mutex::default(),
+            helpers_down_until: Mutex::default(),
         }
     }
 
@@ -68,20 +74,29 @@ impl SimDevices {
         })
     }
 
-    /// The copies that lack completed writes although `state` calls them current, or names their host as the owner.
+    /// The copies that lack completed writes although `state` calls them current, or grants them against its own record.
     pub fn trusted_stale_copies(&self, state: &ClusterState) -> Vec<SimEvent> {
         let is_stale = |volume, node: NodeId| {
             self.states[&volume]
                 .lock()
                 .replication
                 .as_ref()
-                .is_some_and(|it| it.lacks_writes(node.0))
+                .is_some_and(|it| it.lacks_writes(node.0) && !it.is_inconsistent(node.0))
         };
+        let is_replaced =
+            |volume, node: NodeId| self.states[&volume].lock().replaced_hosts.contains(&node.0);
         let mut events = Vec::new();
         for record in state.moving_volumes().filter(|record| self.states.contains_key(&record.id)) {
             let owner = record.owner.map(|owner| owner.incarnation.node);
             let nodes = record.hosts.iter().map(|host| host.incarnation.node);
-            let trusted = nodes.filter(|node| !record.is_outdated(*node) || owner == Some(*node));
+            let trusted = nodes.filter(|node| match record.copy_status(*node) {
+                // A disk can be replaced while its host is off. Only a report or a mount can show that.
+                CopyStatus::Current => {
+                    !is_replaced(record.id, *node) || record.server() == Some(*node)
+                }
+                CopyStatus::Outdated => owner == Some(*node),
+                CopyStatus::Unverified | CopyStatus::Rejected => false,
+            });
             let stale = trusted.filter(|node| is_stale(record.id, *node));
             events.extend(stale.map(|node| SimEvent::StaleCopyTrusted { volume: record.id, node }));
         }
@@ -108,7 +123,12 @@ impl SimDevices {
         *lost_until = until.max(*lost_until);
     }
 
+    pub fn stop_helper(&self, host: u64, until: SimTime) {
+        self.helpers_down_until.lock().insert(host, until);
+    }
+
     pub fn heal(&self) {
+        self.helpers_down_until.lock().clear();
         *self.link_lost_until.lock() = SimTime::ZERO;
         for state in self.states.values() {
             state.lock().hosts.values_mut().for_each(|it| it.missing_until = SimTime::ZERO);
@@ -128,6 +148,61 @@ pub async fn run(world: Weak<SimWorld>) {
 }
 
 impl SimWorld {
+    /// Notes which mounts the log has let serve clients, after each new entry.
+    pub(super) fn record_served_mounts(&self, state: &ClusterState) {
+        for record in state.moving_volumes() {
+            let (Some(NodeId(host)), Some(device)) =
+                (record.server(), self.devices.states.get(&record.id))
+            else {
+                continue;
+            };
+            let mut device = device.lock();
+            let mount = device.host_mut(host).mount.as_mut();
+            let Some(mount) = mount.filter(|it| it.epoch == record.epoch && !it.was_served) else {
+                continue;
+            };
+            mount.was_served = true;
+            device.record_client_writes(host);
+            if device.writers().any(|writer| writer == host) {
+                self.record_writer(record.id, &device, host);
+            }
+        }
+    }
+
+    /// The disk of a host completes nothing for a while. A connected primary waits for it, too.
+    pub fn hang_data_disk(self: &Arc<Self>, host: u64, lasts: Duration) {
+        let now = self.recorder.now();
+        self.for_each_mirror(host, |mirror| mirror.hang_disk(host, now, now + lasts));
+        self.stall_storage(Some(host), lasts);
+    }
+
+    /// Gives a host empty disks. If they had the only current copies, the old ones are put back after `lasts`.
+    pub fn replace_data_disk(self: &Arc<Self>, host: u64, lasts: Duration) {
+        self.crash(host, CrashKind::PowerLoss, DISK_CHANGE_TIME);
+        let mut is_kept = false;
+        self.for_each_mirror(host, |mirror| is_kept |= mirror.replace_disk(host));
+        for state in self.devices.states.values() {
+            state.lock().replaced_hosts.insert(host);
+        }
+        if !is_kept {
+            return;
+        }
+        sometimes!("only_current_copy_is_taken_out");
+        let world = Arc::clone(self);
+        self.spawn_outside_nodes(async move {
+            sleep(lasts).await;
+            world.crash(host, CrashKind::PowerLoss, DISK_CHANGE_TIME);
+            world.for_each_mirror(host, |mirror| mirror.return_disk(host));
+        });
+    }
+
+    fn for_each_mirror(&self, host: u64, mut change: impl FnMut(&mut Replication)) {
+        let states = self.devices.states.values().map(Mutex::lock);
+        for mut state in states.filter(|state| state.hosts.contains_key(&host)) {
+            state.replication.iter_mut().for_each(&mut change);
+        }
+    }
+
     fn advance_device(&self, storage: &SimStorage) {
         let now = self.recorder.now();
         let mut state = self.devices.states[&storage.id].lock();
@@ -142,6 +217,7 @@ impl SimWorld {
                 sometimes!("owner_writes_on_without_its_peer");
                 self.record_writer(storage.id, &state, host);
             }
+            state.record_client_writes(host);
             let is_stuck = state.hosts[&host].suspended_since.is_some_and(|since| {
                 since + NODE_SILENCE_LIMIT <= now && !self.machine(host).is_up()
             });
@@ -169,8 +245,9 @@ impl SimWorld {
         self.recorder.record(SimEvent::VolumeWritable {
             volume,
             incarnation: mount.user,
-            other_writers: state.writers().filter(|other| *other != host).map(NodeId).collect(),
-            lacks_writes: state.replication.as_ref().is_some_and(|it| it.lacks_writes(host)),
+            other_writers: state.rival_writers(host).map(NodeId).collect(),
+            lacks_writes: mount.was_served
+                && state.replication.as_ref().is_some_and(|it| it.lacks_writes(host)),
         });
     }
 

@@ -7,11 +7,11 @@ use async_trait::async_trait;
 use holdfast_cluster::command::NodeIncarnation;
 use holdfast_cluster::{gap, sometimes};
 use holdfast_device::{
-    AttachError, CopyState, DetachMode, DeviceError, DeviceStatus, LocalChanges, OwnershipAnswer,
-    OwnershipQuery, VolumeDevice, VolumeGrant,
+    AttachError, CopyPolicy, CopyState, DetachMode, DeviceError, DeviceStatus, GenerationStamp,
+    OwnershipAnswer, OwnershipQuery, StampError, VolumeDevice, VolumeGrant,
 };
 use holdfast_node::moving_volumes::{MountOpener, VolumePorts};
-use holdfast_proto::types::VolumeId;
+use holdfast_proto::types::{NodeId, VolumeId};
 use holdfast_vfs::Vfs;
 use holdfast_vfs::memory::MemoryVolume;
 use tokio::sync::oneshot;
@@ -19,6 +19,7 @@ use tokio::time::sleep;
 
 use super::TICK;
 use super::state::{DeviceState, MountPhase, PendingQuery, SimMount};
+use crate::event::SimEvent;
 use crate::plan::{DeviceStep, SimDeviceKind};
 use crate::world::{SimStorage, SimWorld};
 
@@ -40,17 +41,36 @@ pub fn volume_ports(
     VolumePorts {
         id: storage.id,
         is_replicated: world.plan.device() == Some(SimDeviceKind::Replicated),
-        device: Arc::new(device),
-        opener: Arc::new(SimMountOpener(storage.volume.clone())),
+        user_id: None,
+        device: Arc::new(device.clone()),
+        opener: Arc::new(SimMountOpener { volume: storage.volume.clone(), device }),
     }
 }
 
-struct SimMountOpener(MemoryVolume);
+struct SimMountOpener {
+    volume: MemoryVolume,
+    device: SimDevice,
+}
 
 #[async_trait]
 impl MountOpener for SimMountOpener {
     async fn open(&self, _: VolumeGrant) -> Result<Arc<dyn Vfs>, DeviceError> {
-        Ok(Arc::new(self.0.clone()))
+        Ok(Arc::new(self.volume.clone()))
+    }
+
+    async fn read_stamp(&self) -> Result<Option<GenerationStamp>, DeviceError> {
+        let device = &self.device;
+        device.wait_for_mount().await?;
+        device.with_state(|state| state.stamp(device.host()))
+    }
+
+    async fn write_stamp(&self, stamp: GenerationStamp) -> Result<(), StampError> {
+        let device = &self.device;
+        gap::after_reply(&DeviceStep::BeforeStamp).await;
+        device.wait_for_mount().await?;
+        device.with_state(|state| state.write_stamp(device.host(), stamp))?;
+        gap::after_reply(&DeviceStep::Stamped).await;
+        Ok(())
     }
 }
 
@@ -97,11 +117,27 @@ impl SimDevice {
         self.world().map(drop)
     }
 
+    /// Returns when a call of the node's own process reaches the disk.
+    async fn wait_for_mount(&self) -> Result<(), DeviceError> {
+        self.world()?.wait_for_stall_end(self.host()).await;
+        self.wait_while_suspended().await
+    }
+
+    fn check_helper(&self) -> Result<(), DeviceError> {
+        let world = self.world()?;
+        let down_until = world.devices.helpers_down_until.lock().get(&self.host()).copied();
+        match down_until.is_some_and(|until| world.recorder.now() < until) {
+            true => Err(device_error("the mount helper does not run")),
+            false => Ok(()),
+        }
+    }
+
     /// Runs an attach or detach outside the node's process, after the earlier ones.
     async fn run_in_helper<F>(&self, change: impl FnOnce(SimDevice) -> F) -> Result<(), DeviceError>
     where
         F: Future<Output = Result<(), DeviceError>> + Send + 'static,
     {
+        self.check_helper()?;
         let world = self.world()?;
         let key = (self.volume, self.host());
         let change = change(self.clone());
@@ -119,6 +155,10 @@ impl SimDevice {
         self.wait_for_device().await?;
         match self.with_state(|state| state.mount(host))? {
             Some(mount) if mount.epoch == epoch && mount.phase == MountPhase::Usable => {}
+            Some(mount) if mount.epoch + 1 == epoch && mount.phase == MountPhase::Usable => {
+                sometimes!("grant_continues_with_a_kept_mount");
+                self.with_state(|state| state.renew_mount(host, epoch))??;
+            }
             Some(_) => return Err(device_error("the host has another mount")),
             None => {
                 if let Err(error) = self.take_device(epoch).await {
@@ -139,7 +179,11 @@ impl SimDevice {
     fn check_obstacle(&self) -> Result<(), DeviceError> {
         let now = self.world()?.recorder.now();
         let obstacle = self.with_state(|state| state.obstacle(self.host(), now))?;
-        obstacle.map_or(Ok(()), |reason| Err(device_error(reason)))
+        let is_outdated = |state: &mut DeviceState| {
+            state.replication.as_ref().is_some_and(|it| it.is_marked_outdated(self.host()))
+        };
+        let mark = self.with_state(is_outdated)?.then_some("the copy is marked as outdated");
+        obstacle.or(mark).map_or(Ok(()), |reason| Err(device_error(reason)))
     }
 
     /// Fences all other mounts.
@@ -155,7 +199,8 @@ impl SimDevice {
                 state.replication.iter_mut().for_each(|it| it.disconnect(host))
             })?;
         }
-        let mount = SimMount { epoch, phase: MountPhase::Attaching, user: self.user };
+        let mount =
+            SimMount { epoch, phase: MountPhase::Attaching, user: self.user, was_served: false };
         // A resynchronization may have begun while the log was asked.
         self.check_obstacle()?;
         self.with_state(|state| state.host_mut(host).mount = Some(mount))
@@ -239,6 +284,7 @@ impl SimDevice {
 #[async_trait]
 impl VolumeDevice for SimDevice {
     async fn inspect(&self) -> Result<DeviceStatus, DeviceError> {
+        self.check_helper()?;
         let world = self.world()?;
         world.wait_for_stall_end(self.host()).await;
         let status = self.with_state(|state| state.status(self.host(), world.recorder.now()))?;
@@ -246,6 +292,11 @@ impl VolumeDevice for SimDevice {
             gap::after_reply(&DeviceStep::FoundInSync).await;
         }
         Ok(status)
+    }
+
+    /// The simulated helper sees by itself whether the node's process exists.
+    async fn heartbeat(&self) -> Result<(), DeviceError> {
+        self.check_helper()
     }
 
     async fn attach(&self, grant: VolumeGrant) -> Result<(), AttachError> {
@@ -263,16 +314,18 @@ impl VolumeDevice for SimDevice {
         }
     }
 
-    async fn reconnect(&self, local_changes: LocalChanges) -> Result<(), DeviceError> {
+    async fn reconnect(&self, policy: CopyPolicy) -> Result<(), DeviceError> {
+        self.check_helper()?;
         let host = self.host();
         self.with_state(|state| {
-            let local_changes = state.mount(host).map_or(local_changes, |_| LocalChanges::Keep);
-            state.replication.iter_mut().for_each(|it| it.start_connecting(host, local_changes));
+            let policy = state.mount(host).map_or(policy, |_| CopyPolicy::Keep);
+            state.replication.iter_mut().for_each(|it| it.apply_policy(host, policy));
         })
     }
 
     async fn next_query(&self) -> Result<OwnershipQuery, DeviceError> {
         loop {
+            self.check_helper()?;
             let pending = self.with_state(|state| state.hosts[&self.host()].query)?;
             if let Some(pending) = pending.filter(|pending| pending.answer.is_none()) {
                 gap::after_reply(&DeviceStep::Queried).await;
@@ -288,11 +341,21 @@ impl VolumeDevice for SimDevice {
         answer: OwnershipAnswer,
     ) -> Result<(), DeviceError> {
         gap::after_reply(&DeviceStep::BeforeAnswer).await;
-        self.with_state(|state| {
+        self.check_helper()?;
+        let successor = self.with_state(|state| {
             let pending = state.host_mut(self.host()).query.as_mut();
-            if let Some(pending) = pending.filter(|pending| pending.query == query) {
-                pending.answer = Some(answer);
-            }
-        })
+            let pending = pending.filter(|pending| pending.query == query)?;
+            pending.answer = Some(answer);
+            pending.successor
+        })?;
+        if let (Some(successor), OwnershipAnswer::Confirmed) = (successor, answer) {
+            self.world()?.recorder.record(SimEvent::VolumeWritable {
+                volume: self.volume,
+                incarnation: self.user,
+                other_writers: vec![NodeId(successor)],
+                lacks_writes: false,
+            });
+        }
+        Ok(())
     }
 }

@@ -1,11 +1,13 @@
 //! The state of one device: its reservation or its copies, and what each host has mounted.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use holdfast_cluster::command::NodeIncarnation;
 use holdfast_cluster::sometimes;
-use holdfast_device::{DeviceError, DeviceStatus, MountState, OwnershipAnswer, OwnershipQuery};
+use holdfast_device::{
+    DeviceError, DeviceStatus, GenerationStamp, MountState, OwnershipAnswer, OwnershipQuery,
+};
 
 use super::replication::{Replication, peer_of};
 use crate::event::SimTime;
@@ -21,6 +23,10 @@ pub struct DeviceState {
     reservation: Option<(u64, u64)>,
     /// The host that has mounted last, and has not unmounted in order. The volume includes that mount's cache.
     pub cached_by: Option<u64>,
+    /// The hosts that have got another disk at some time.
+    pub replaced_hosts: BTreeSet<u64>,
+    /// The stamp on a disk with reservations.
+    shared_stamp: Option<GenerationStamp>,
     query_count: u64,
 }
 
@@ -39,6 +45,8 @@ pub struct SimMount {
     pub phase: MountPhase,
     /// The process that has attached or resumed the mount.
     pub user: NodeIncarnation,
+    /// The log has let the mount be used for clients.
+    pub was_served: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -56,6 +64,8 @@ pub enum MountPhase {
 pub struct PendingQuery {
     pub query: OwnershipQuery,
     pub answer: Option<OwnershipAnswer>,
+    /// The host that had a mount of a later epoch when the query was raised. The log must then deny the query.
+    pub successor: Option<u64>,
 }
 
 impl DeviceState {
@@ -65,6 +75,8 @@ impl DeviceState {
             replication: is_replicated.then(Replication::default),
             reservation: None,
             cached_by: None,
+            replaced_hosts: BTreeSet::new(),
+            shared_stamp: None,
             query_count: 0,
         }
     }
@@ -100,6 +112,31 @@ impl DeviceState {
         })
     }
 
+    /// The other hosts whose mounts conflict with this host's. A copy of its own harms nobody until clients use it.
+    pub fn rival_writers(&self, host: u64) -> impl Iterator<Item = u64> {
+        let are_apart = self.replication.as_ref().is_some_and(|it| !it.is_connected());
+        let counts = move |host| !are_apart || self.mount(host).is_some_and(|it| it.was_served);
+        self.writers().filter(move |other| *other != host && counts(host) && counts(*other))
+    }
+
+    pub fn stamp(&self, host: u64) -> Option<GenerationStamp> {
+        self.replication.as_ref().map_or(self.shared_stamp, |replication| replication.stamp(host))
+    }
+
+    pub fn write_stamp(&mut self, host: u64, stamp: GenerationStamp) {
+        match &mut self.replication {
+            Some(replication) => replication.write_stamp(host, stamp),
+            None => self.shared_stamp = Some(stamp),
+        }
+    }
+
+    /// Marks the peer's copy if the host writes alone for clients.
+    pub fn record_client_writes(&mut self, host: u64) {
+        if self.mount(host).is_some_and(|it| it.was_served && it.phase == MountPhase::Usable) {
+            self.replication.iter_mut().for_each(|it| it.record_client_writes(host));
+        }
+    }
+
     pub fn status(&self, host: u64, now: SimTime) -> DeviceStatus {
         let mount = match self.mount(host) {
             None => MountState::Detached,
@@ -109,7 +146,16 @@ impl DeviceState {
             Some(_) => MountState::Unusable,
         };
         let copies = self.replication.as_ref().map(|replication| replication.copy_state(host));
-        DeviceStatus { mount, obstacle: self.obstacle(host, now).map(str::to_owned), copies }
+        DeviceStatus {
+            mount,
+            obstacle: self.obstacle(host, now).map(str::to_owned),
+            copies,
+            is_confirmed_by_peer: self
+                .replication
+                .as_ref()
+                .is_some_and(|it| it.is_confirmed_by_peer(host)),
+            size_bytes: None,
+        }
     }
 
     pub fn obstacle(&self, host: u64, now: SimTime) -> Option<&'static str> {
@@ -131,6 +177,17 @@ impl DeviceState {
             Some(_) | None => {}
         }
         self.reservation = Some((host, epoch));
+        Ok(())
+    }
+
+    /// Lets the host's mount continue with the next grant.
+    pub fn renew_mount(&mut self, host: u64, epoch: u64) -> Result<(), DeviceError> {
+        if self.replication.is_none() {
+            self.reserve(host, epoch)?;
+        }
+        let device = self.host_mut(host);
+        device.query = None;
+        device.mount = device.mount.map(|mount| SimMount { epoch, was_served: false, ..mount });
         Ok(())
     }
 
@@ -175,7 +232,9 @@ impl DeviceState {
     pub fn raise_query(&mut self, host: u64, epoch: u64) {
         self.query_count += 1;
         let query = OwnershipQuery { id: self.query_count, epoch };
-        self.host_mut(host).query = Some(PendingQuery { query, answer: None });
+        let is_later = |other: &u64| self.mount(*other).is_some_and(|mount| mount.epoch > epoch);
+        let successor = self.hosts.keys().copied().find(is_later);
+        self.host_mut(host).query = Some(PendingQuery { query, answer: None, successor });
     }
 
     pub fn peer_has_mount(&self, host: u64) -> bool {
@@ -187,7 +246,9 @@ impl DeviceState {
         let Some(mount) = self.mount(host).filter(|it| it.phase == MountPhase::Usable) else {
             return false;
         };
-        let is_suspended = self.is_suspended(host);
+        // A write that waits for the disk of a connected peer raises no query.
+        let is_suspended = self.is_suspended(host)
+            && self.replication.as_ref().is_some_and(|it| !it.is_connected());
         let device = self.host_mut(host);
         if !is_suspended {
             device.suspended_since = None;
@@ -199,6 +260,7 @@ impl DeviceState {
             None if since + PEER_TIMEOUT <= now => self.raise_query(host, mount.epoch),
             Some(Some(OwnershipAnswer::Confirmed)) => {
                 self.replication.iter_mut().for_each(|it| it.begin_writing_alone(host));
+                self.record_client_writes(host);
                 return true;
             }
             None | Some(None | Some(OwnershipAnswer::Denied)) => {}
