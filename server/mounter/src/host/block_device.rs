@@ -49,8 +49,11 @@ fn list(directory: &Path) -> Result<Vec<String>, DeviceError> {
     Ok(names)
 }
 
+/// A block device that takes ioctls.
+pub type OpenDevice = File;
+
 /// Opens for reading only: udev probes a device again whenever a writer closes it.
-pub fn open(path: &Path) -> Result<File, DeviceError> {
+pub fn open(path: &Path) -> Result<OpenDevice, DeviceError> {
     File::open(path).cannot("open", path)
 }
 

@@ -26,3 +26,11 @@ pub fn write(path: &Path, value: &impl Serialize) -> Result<(), DeviceError> {
     file.write_all(&bytes).and_then(|()| file.sync_all()).cannot("write", &temporary)?;
     fs::rename(&temporary, path).cannot("replace", path)
 }
+
+/// Succeeds if the file does not exist.
+pub fn remove(path: &Path) -> Result<(), DeviceError> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        removed => removed.cannot("remove", path),
+    }
+}

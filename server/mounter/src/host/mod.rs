@@ -1,4 +1,6 @@
-//! What the drivers use of this host: programs, block devices, mounts and small files.
+//! What the drivers use of this host: programs, block devices, mounts, small files and the clock.
+//!
+//! `driver` and `volume` reach the system only through this module, so that tests can run them over a model of the kernel.
 
 pub mod block_device;
 pub mod conflicts;
@@ -8,13 +10,16 @@ pub mod json_file;
 pub mod mount_table;
 pub mod program;
 pub mod superblock;
+pub mod system_file;
 
 use std::fmt::Display;
 use std::path::Path;
 use std::time::Duration;
 
 use holdfast_device::DeviceError;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
+pub use tokio::time::Instant;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 const RETRIES_MAX: usize = 10;
@@ -61,4 +66,22 @@ pub fn retry_briefly<T, E>(mut attempt: impl FnMut() -> Result<T, E>) -> Result<
 
 pub fn is_root() -> bool {
     rustix::process::geteuid().is_root()
+}
+
+pub fn now() -> Instant {
+    Instant::now()
+}
+
+pub fn random_number() -> Result<u64, DeviceError> {
+    getrandom::u64().map_err(|error| DeviceError(format!("Cannot get a random number: {error}.")))
+}
+
+/// Blocks the thread. Returns `None` if the sender is dropped.
+pub fn wait_for<T>(receiver: oneshot::Receiver<T>) -> Option<T> {
+    receiver.blocking_recv().ok()
+}
+
+/// Returns `None` if another thread still has the lock after `limit`.
+pub fn lock_within<T>(mutex: &Mutex<T>, limit: Duration) -> Option<MutexGuard<'_, T>> {
+    mutex.try_lock_for(limit)
 }

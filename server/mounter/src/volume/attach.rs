@@ -9,7 +9,7 @@ use super::{Inspection, Volume};
 use crate::driver::AttachContext;
 use crate::host::mount_table::MountTable;
 use crate::host::superblock::Superblock;
-use crate::host::{block_device, conflicts, file_system, retry_briefly};
+use crate::host::{self, block_device, conflicts, file_system, retry_briefly};
 
 /// An attach in progress.
 struct Attempt<'a> {
@@ -135,7 +135,7 @@ fn abandoned() -> DeviceError {
 
 impl AttachContext for Attempt<'_> {
     fn confirm_ownership(&self) -> Result<(), DeviceError> {
-        match self.volume.queries.raise().blocking_recv().map_err(|_| abandoned())? {
+        match host::wait_for(self.volume.queries.raise()).ok_or_else(abandoned)? {
             OwnershipAnswer::Confirmed => Ok(()),
             OwnershipAnswer::Denied => Err(DeviceError(format!(
                 "The grant of epoch {} is obsolete: this host no longer owns the volume.",

@@ -17,9 +17,9 @@ use self::record::{Record, RecordFile};
 use self::supervision::{Activity, Review};
 use crate::driver::{self, Driver, Observation};
 use crate::host::conflicts::{self, MountSource, Placement};
-use crate::host::file_system;
 use crate::host::mount_table::MountTable;
 use crate::host::superblock::Superblock;
+use crate::host::{self, file_system};
 use crate::{FenceTest, MovingVolume};
 
 /// How long an attach or detach waits for another one, which may hang with the storage.
@@ -119,7 +119,7 @@ impl Volume {
     }
 
     fn lock_change(&self) -> Result<MutexGuard<'_, ()>, DeviceError> {
-        self.change.try_lock_for(CHANGE_WAIT_LIMIT).ok_or_else(|| {
+        host::lock_within(&self.change, CHANGE_WAIT_LIMIT).ok_or_else(|| {
             let problem = "An earlier attach or detach has not finished. Check the storage and the kernel log.";
             DeviceError(problem.to_owned())
         })

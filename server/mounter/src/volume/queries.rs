@@ -4,6 +4,8 @@ use holdfast_device::{DeviceError, OwnershipAnswer, OwnershipQuery};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
+use crate::host;
+
 pub struct Queries {
     state: Mutex<State>,
     raised: Notify,
@@ -19,8 +21,7 @@ struct State {
 impl Queries {
     pub fn new(epoch: Option<u64>) -> Result<Queries, DeviceError> {
         // With a random start, an answer to a query of an earlier helper matches none of this one.
-        let random = getrandom::u64()
-            .map_err(|error| DeviceError(format!("Cannot get a random number: {error}.")))?;
+        let random = host::random_number()?;
         let state = State { epoch, next_id: random >> 1, pending: Vec::new() };
         Ok(Queries { state: Mutex::new(state), raised: Notify::new() })
     }

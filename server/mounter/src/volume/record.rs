@@ -1,12 +1,11 @@
 //! What the helper has attached, in a file that outlives the helper but not a boot.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 
 use holdfast_device::DeviceError;
 use serde::{Deserialize, Serialize};
 
-use crate::host::{Context, json_file};
+use crate::host::json_file;
 
 /// Exists from before the first change of an attach until the device has been released.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -55,9 +54,7 @@ impl RecordFile {
     }
 
     pub fn remove(&mut self) -> Result<(), DeviceError> {
-        if self.record.is_some() && self.path.exists() {
-            fs::remove_file(&self.path).cannot("remove", &self.path)?;
-        }
+        json_file::remove(&self.path)?;
         self.record = None;
         Ok(())
     }

@@ -6,11 +6,10 @@
 use std::time::Duration;
 
 use holdfast_device::DeviceError;
-use tokio::time::Instant;
 
 use super::Volume;
 use super::record::Phase;
-use crate::host::file_system;
+use crate::host::{self, Instant, file_system};
 
 const REVIEW_INTERVAL: Duration = Duration::from_secs(10);
 /// A running node inspects the device about once a second.
@@ -35,13 +34,12 @@ pub struct Activity {
 
 impl Activity {
     pub fn new() -> Activity {
-        let now = Instant::now();
+        let now = host::now();
         Activity { last_request: now, last_pending_query: now, suspended_since: None }
     }
 
     pub fn note_suspension(&mut self, is_suspended: bool) {
-        self.suspended_since =
-            is_suspended.then(|| self.suspended_since.unwrap_or_else(Instant::now));
+        self.suspended_since = is_suspended.then(|| self.suspended_since.unwrap_or_else(host::now));
     }
 
     fn is_node_silent(&self, now: Instant) -> bool {
@@ -63,7 +61,7 @@ impl Activity {
 
 impl Volume {
     pub fn note_request(&self) {
-        self.activity.lock().last_request = Instant::now();
+        self.activity.lock().last_request = host::now();
     }
 
     /// To be called about once a second.
@@ -73,19 +71,19 @@ impl Volume {
             return Ok(());
         };
         if self.queries.oldest().is_some() {
-            self.activity.lock().last_pending_query = Instant::now();
+            self.activity.lock().last_pending_query = host::now();
         }
         // While the node inspects the device, its observations are enough to raise a suspicion.
         let activity = *self.activity.lock();
         let is_suspect = activity.suspended_since.is_some()
-            || activity.is_node_silent(Instant::now())
+            || activity.is_node_silent(host::now())
             || record.phase == Phase::Abandoned;
         if !is_suspect {
             return Ok(());
         }
         self.observe(Some(&record))?;
         let activity = *self.activity.lock();
-        let Some(reason) = activity.reason_to_abandon(record.phase, Instant::now()) else {
+        let Some(reason) = activity.reason_to_abandon(record.phase, host::now()) else {
             return Ok(());
         };
         tracing::warn!(volume = self.id(), reason, "abandoning the mount, whose I/O is suspended");
@@ -95,7 +93,7 @@ impl Volume {
     /// To be called about once a second. A problem is checked again each time, so that its remedy takes effect at once.
     pub fn review_if_due(&self) {
         let is_current = |review: &Review| {
-            review.problems.is_empty() && review.finished.elapsed() < REVIEW_INTERVAL
+            review.problems.is_empty() && host::now() - review.finished < REVIEW_INTERVAL
         };
         if !self.review.lock().as_ref().is_some_and(is_current) {
             self.review_now();
@@ -110,7 +108,7 @@ impl Volume {
     fn review_now(&self) -> Vec<String> {
         let mut problems = self.driver.review(self.record().and_then(|record| record.epoch));
         problems.extend(file_system::check_options(self.settings.device.mount_options.as_deref()));
-        *self.review.lock() = Some(Review { finished: Instant::now(), problems: problems.clone() });
+        *self.review.lock() = Some(Review { finished: host::now(), problems: problems.clone() });
         problems
     }
 }
@@ -121,7 +119,7 @@ mod tests {
 
     /// Each argument is the number of seconds since that event.
     fn abandons(phase: Phase, request: u64, query: u64, suspension: Option<u64>) -> bool {
-        let now = Instant::now() + Duration::from_secs(1000);
+        let now = host::now() + Duration::from_secs(1000);
         let ago = |seconds| now - Duration::from_secs(seconds);
         let activity = Activity {
             last_request: ago(request),

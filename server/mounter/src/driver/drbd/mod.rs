@@ -6,21 +6,18 @@
 mod configuration;
 mod status;
 
-use std::fs;
-use std::io::ErrorKind;
 use std::path::Path;
 use std::time::Duration;
 
 use holdfast_device::{CopyState, DetachMode, DeviceError, LocalChanges, VolumeGrant};
 use parking_lot::Mutex;
-use tokio::time::Instant;
 
 use self::configuration::Configuration;
 use self::status::{Connection, Disk, Promotion, Status};
 use super::{AttachContext, Driver, Observation, Survey};
 use crate::FenceTest;
 use crate::host::program::{self, Program};
-use crate::host::{Context, is_root, retry_briefly};
+use crate::host::{self, Instant, is_root, retry_briefly, system_file};
 
 /// If this variable is set, the handler only checks that it reaches the helper.
 pub const HANDLER_TEST_VARIABLE: &str = "HOLDFAST_FENCE_TEST";
@@ -41,10 +38,7 @@ enum Version {
 
 /// Returns `None` if the kernel module is not loaded.
 fn loaded_version() -> Result<Option<Version>, DeviceError> {
-    let text = match fs::read_to_string(VERSION_FILE) {
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-        text => text.cannot("read", VERSION_FILE)?,
-    };
+    let Some(text) = system_file::read(Path::new(VERSION_FILE))? else { return Ok(None) };
     Ok(Some(if text.starts_with("version: 8.") { Version::V8 } else { Version::V9 }))
 }
 
@@ -80,7 +74,7 @@ impl DrbdDriver {
         let is_connecting =
             status.as_ref().is_some_and(|it| it.connection == Connection::Connecting);
         let mut since = self.connecting_since.lock();
-        *since = is_connecting.then(|| since.unwrap_or_else(Instant::now));
+        *since = is_connecting.then(|| since.unwrap_or_else(host::now));
         Ok(status)
     }
 
@@ -123,7 +117,7 @@ impl DrbdDriver {
         // Without its handler, a host could neither take over nor outlive its peer.
         if let Some(program) = handler_program(files)
             && program.is_absolute()
-            && !program.is_file()
+            && !system_file::exists(program)
         {
             let program = program.display();
             problems.push(format!(
@@ -131,8 +125,7 @@ impl DrbdDriver {
             ));
         }
         let Some(version) = version.filter(|_| is_root()) else { return Ok(problems) };
-        let helper =
-            fs::read_to_string(USERMODE_HELPER_FILE).cannot("read", USERMODE_HELPER_FILE)?;
+        let helper = system_file::read(Path::new(USERMODE_HELPER_FILE))?.unwrap_or_default();
         if !helper.trim_end().ends_with("drbdadm") {
             problems.push(format!(
                 "The DRBD module does not run handlers through drbdadm. Write /sbin/drbdadm to {USERMODE_HELPER_FILE}, \
@@ -332,7 +325,7 @@ impl Driver for DrbdDriver {
             return Ok(());
         }
         if status.connection != Connection::StandAlone {
-            let is_overdue = |since: &mut Instant| since.elapsed() >= CONNECT_TIME_LIMIT;
+            let is_overdue = |since: &mut Instant| host::now() - *since >= CONNECT_TIME_LIMIT;
             if status.is_suspended || self.connecting_since.lock().take_if(is_overdue).is_none() {
                 return Ok(());
             }

@@ -59,6 +59,12 @@ pub enum CommandError {
     Failed(String),
 }
 
+impl From<DeviceError> for CommandError {
+    fn from(error: DeviceError) -> CommandError {
+        CommandError::Failed(error.0.trim_end_matches('.').to_owned())
+    }
+}
+
 /// A disk as this host reaches it, through all of its paths.
 pub trait Disk {
     /// The strictest type that lets all paths of this host write.

@@ -5,7 +5,6 @@ mod nvme;
 mod scsi;
 mod takeover;
 
-use std::fs;
 use std::path::{Path, PathBuf};
 
 use holdfast_device::{DetachMode, DeviceError, VolumeGrant};
@@ -15,7 +14,7 @@ use self::nvme::NvmeDisk;
 use self::scsi::ScsiDisk;
 use super::{AttachContext, Driver, Observation, Survey};
 use crate::FenceTest;
-use crate::host::{block_device, is_root};
+use crate::host::{block_device, is_root, system_file};
 
 pub struct ReservationDriver {
     path: PathBuf,
@@ -34,7 +33,7 @@ impl ReservationDriver {
         })?;
         let sysfs = block_device::sysfs_directory(number);
         let name = block_device::kernel_name(number)?;
-        if sysfs.join("partition").exists() {
+        if system_file::exists(&sysfs.join("partition")) {
             return Err(refusal(
                 "is a partition, but a reservation covers a whole disk. Use the whole disk",
             ));
@@ -48,10 +47,12 @@ impl ReservationDriver {
         if name.starts_with("nvme") {
             return Ok(Box::new(NvmeDisk::new(&self.path)));
         }
-        if sysfs.join("device/scsi_disk").exists() {
+        if system_file::exists(&sysfs.join("device/scsi_disk")) {
             return Ok(Box::new(ScsiDisk::single_path(name)));
         }
-        if !fs::read(sysfs.join("dm/uuid")).is_ok_and(|uuid| uuid.starts_with(b"mpath-")) {
+        if !system_file::read(&sysfs.join("dm/uuid"))?
+            .is_some_and(|uuid| uuid.starts_with("mpath-"))
+        {
             return Err(refusal(
                 "has no persistent reservations. Use a whole SCSI disk, a multipath device or an NVMe namespace",
             ));

@@ -1,10 +1,9 @@
 //! NVMe reservations. A registration belongs to the host, so it covers all paths of the kernel's native multipathing.
 
-use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use super::disk::{CommandError, Disk, DiskState, Key, Reservation, ReservationType};
-use crate::host::ioctl;
+use crate::host::{block_device, ioctl};
 
 const FLUSH: u8 = 0x00;
 const RESERVATION_REGISTER: u8 = 0x0d;
@@ -53,8 +52,7 @@ impl NvmeDisk {
     }
 
     fn execute(&self, opcode: u8, dwords: [u32; 2], data: &mut [u8]) -> Result<(), CommandError> {
-        let status = File::open(&self.path)
-            .and_then(|device| Ok(ioctl::nvme_command(&device, opcode, dwords, data)?))
+        let status = ioctl::nvme_command(&block_device::open(&self.path)?, opcode, dwords, data)
             .map_err(|error| CommandError::Failed(error.to_string()))?;
         outcome_of(status)
     }

@@ -3,11 +3,12 @@
 //! The kernel's `IOC_PR_*` calls are not used: they cannot read the reservation, and fail on a multipath device as soon
 //! as one path is down.
 
-use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
 use super::disk::{CommandError, Disk, DiskState, Key, Reservation, ReservationType};
+use crate::host::block_device::{self, OpenDevice};
 use crate::host::ioctl::{self, ScsiCompletion, Transfer};
+use crate::host::system_file;
 
 const WRITE_10: u8 = 0x2a;
 const MODE_SELECT_10: u8 = 0x55;
@@ -60,8 +61,8 @@ impl ScsiDisk {
     /// if there are no others.
     pub fn multipath(mut paths: Vec<String>) -> Option<ScsiDisk> {
         let is_running = |name: &String| {
-            fs::read(format!("/sys/block/{name}/device/state"))
-                .is_ok_and(|state| state == b"running\n")
+            let state = system_file::read(Path::new(&format!("/sys/block/{name}/device/state")));
+            state.is_ok_and(|state| state.as_deref() == Some("running\n"))
         };
         if paths.iter().any(is_running) {
             paths.retain(is_running);
@@ -71,19 +72,15 @@ impl ScsiDisk {
 
     fn outcomes<T>(
         &self,
-        command: impl Fn(&File) -> Result<T, CommandError>,
+        command: impl Fn(&OpenDevice) -> Result<T, CommandError>,
     ) -> impl Iterator<Item = Result<T, CommandError>> {
-        self.paths.iter().map(move |name| {
-            let path = device_node(name);
-            let failed = |error| CommandError::Failed(format!("{}: {error}", path.display()));
-            command(&File::open(&path).map_err(failed)?)
-        })
+        self.paths.iter().map(move |name| command(&block_device::open(&device_node(name))?))
     }
 
     /// Returns the outcome of the first path that reaches the disk.
     fn on_any_path<T>(
         &self,
-        command: impl Fn(&File) -> Result<T, CommandError>,
+        command: impl Fn(&OpenDevice) -> Result<T, CommandError>,
     ) -> Result<T, CommandError> {
         let mut last = Err(CommandError::Failed("the disk has no path".to_owned()));
         for outcome in self.outcomes(command) {
@@ -97,7 +94,7 @@ impl ScsiDisk {
 
     fn on_all_paths(
         &self,
-        command: impl Fn(&File) -> Result<(), CommandError>,
+        command: impl Fn(&OpenDevice) -> Result<(), CommandError>,
     ) -> Result<(), CommandError> {
         combine(self.outcomes(command).collect())
     }
@@ -194,18 +191,18 @@ impl Disk for ScsiDisk {
     }
 }
 
-fn write_no_blocks(path: &File) -> Result<(), CommandError> {
+fn write_no_blocks(path: &OpenDevice) -> Result<(), CommandError> {
     execute(path, &[WRITE_10, 0, 0, 0, 0, 0, 0, 0, 0, 0], Transfer::None)
 }
 
-fn select_no_mode_pages(path: &File) -> Result<(), CommandError> {
+fn select_no_mode_pages(path: &OpenDevice) -> Result<(), CommandError> {
     let header = [0; 8];
     let command = [MODE_SELECT_10, PAGE_FORMAT, 0, 0, 0, 0, 0, 0, header.len() as u8, 0];
     execute(path, &command, Transfer::ToDevice(&header))
 }
 
 /// Asks for persistence even when it removes a key, because the flag of the last such command applies to all keys.
-fn change_key(path: &File, action: u8, old: Key, new: Key) -> Result<(), CommandError> {
+fn change_key(path: &OpenDevice, action: u8, old: Key, new: Key) -> Result<(), CommandError> {
     let send = |flags| reserve_out(path, action, 0, parameters(old, new, flags));
     match send(PERSIST_THROUGH_POWER_LOSS) {
         Err(CommandError::Unsupported) => send(0),
@@ -222,7 +219,7 @@ fn parameters(key: Key, action_key: Key, flags: u8) -> [u8; 24] {
 }
 
 fn reserve_out(
-    path: &File,
+    path: &OpenDevice,
     action: u8,
     type_code: u8,
     parameters: [u8; 24],
@@ -232,7 +229,7 @@ fn reserve_out(
     execute(path, &command, Transfer::ToDevice(&parameters))
 }
 
-fn reserve_in(path: &File, action: u8) -> Result<Vec<u8>, CommandError> {
+fn reserve_in(path: &OpenDevice, action: u8) -> Result<Vec<u8>, CommandError> {
     let [high, low] = RESPONSE_BYTES.to_be_bytes();
     let mut response = vec![0; RESPONSE_BYTES.into()];
     let command = [PERSISTENT_RESERVE_IN, action, 0, 0, 0, 0, 0, high, low, 0];
@@ -240,7 +237,11 @@ fn reserve_in(path: &File, action: u8) -> Result<Vec<u8>, CommandError> {
     Ok(response)
 }
 
-fn execute(path: &File, command: &[u8; 10], mut transfer: Transfer) -> Result<(), CommandError> {
+fn execute(
+    path: &OpenDevice,
+    command: &[u8; 10],
+    mut transfer: Transfer,
+) -> Result<(), CommandError> {
     for _ in 0..ATTEMPTS_MAX {
         let completion = ioctl::scsi_command(path, command, &mut transfer)
             .map_err(|error| CommandError::Failed(error.to_string()))?;
