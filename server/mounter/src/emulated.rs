@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use async_trait::async_trait;
 use holdfast_device::{
-    AttachError, DetachMode, DeviceError, DeviceStatus, LocalChanges, MountState, OwnershipAnswer,
+    AttachError, CopyPolicy, DetachMode, DeviceError, DeviceStatus, MountState, OwnershipAnswer,
     OwnershipQuery, VolumeDevice, VolumeGrant,
 };
 use serde::{Deserialize, Serialize};
@@ -92,7 +92,11 @@ impl EmulatedDevice {
                 self.record_file().display()
             )));
         }
-        if record.mounts.get(&self.node).is_some_and(|mounted| *mounted != epoch) {
+        let is_adopted = matches!(
+            record.mount_state(self.node),
+            MountState::Mounted { epoch: mounted } if mounted + 1 == epoch
+        );
+        if record.mounts.get(&self.node).is_some_and(|mounted| *mounted != epoch) && !is_adopted {
             return Err(DeviceError("An earlier mount must be detached first.".to_owned()));
         }
         record.holder = Some(claim);
@@ -106,7 +110,11 @@ impl VolumeDevice for EmulatedDevice {
     async fn inspect(&self) -> Result<DeviceStatus, DeviceError> {
         let device = self.clone();
         let record = in_thread(move || device.read()).await??;
-        Ok(DeviceStatus { mount: record.mount_state(self.node), obstacle: None, copies: None })
+        Ok(DeviceStatus { mount: record.mount_state(self.node), ..DeviceStatus::default() })
+    }
+
+    async fn heartbeat(&self) -> Result<(), DeviceError> {
+        Ok(())
     }
 
     async fn attach(&self, grant: VolumeGrant) -> Result<(), AttachError> {
@@ -125,7 +133,7 @@ impl VolumeDevice for EmulatedDevice {
         in_thread(unmount).await?
     }
 
-    async fn reconnect(&self, _: LocalChanges) -> Result<(), DeviceError> {
+    async fn reconnect(&self, _: CopyPolicy) -> Result<(), DeviceError> {
         Ok(())
     }
 
@@ -143,7 +151,7 @@ mod tests {
     use super::*;
 
     fn grant(epoch: u64) -> VolumeGrant {
-        VolumeGrant { epoch, is_forced: false }
+        VolumeGrant { epoch, is_forced: false, cluster: None }
     }
 
     async fn state(device: &EmulatedDevice) -> MountState {
@@ -173,5 +181,15 @@ mod tests {
         owner.detach(DetachMode::Orderly).await.unwrap();
         late.attach(grant(1)).await.unwrap_err();
         assert_eq!(state(&late).await, MountState::Detached);
+    }
+
+    #[tokio::test]
+    async fn only_the_mount_of_the_epoch_before_is_adopted() {
+        let directory = tempfile::tempdir().unwrap();
+        let device = EmulatedDevice::new(directory.path(), 1);
+        device.attach(grant(1)).await.unwrap();
+        device.attach(grant(3)).await.unwrap_err();
+        device.attach(grant(2)).await.unwrap();
+        assert_eq!(state(&device).await, MountState::Mounted { epoch: 2 });
     }
 }

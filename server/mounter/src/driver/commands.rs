@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use holdfast_device::{DetachMode, DeviceCommands, DeviceError, VolumeGrant};
 
-use super::{AttachContext, Driver, Observation, Survey};
+use super::{AttachContext, Claim, Driver, Observation, Survey};
 use crate::host::program::{self, Program};
 use crate::host::{block_device, is_root, retry_briefly};
 use crate::{FenceTest, MovingVolume};
@@ -64,7 +64,7 @@ fn trusted_program(words: &[String]) -> Result<&Path, DeviceError> {
 
 impl Driver for CommandDriver {
     /// A fence by another host shows only when the file system fails.
-    fn observe(&self, _: Option<u64>) -> Result<Observation, DeviceError> {
+    fn observe(&self, _: Option<Claim>) -> Result<Observation, DeviceError> {
         let device = self.commands.path.clone();
         Ok(Observation { device, is_held: !self.is_device_missing(), ..Observation::default() })
     }
@@ -125,7 +125,7 @@ impl Driver for CommandDriver {
         }
     }
 
-    fn test_fence(&self, epoch: Option<u64>) -> Result<FenceTest, DeviceError> {
+    fn test_fence(&self, claim: Option<Claim>) -> Result<FenceTest, DeviceError> {
         if let Some(problem) = self.untrusted_programs().into_iter().next() {
             return Err(DeviceError(problem));
         }
@@ -133,11 +133,11 @@ impl Driver for CommandDriver {
             let reason = "The fence command cannot be tried without harm, and the device has no check command.";
             return Ok(FenceTest::NotTestable(reason.to_owned()));
         };
-        if epoch.is_some() {
+        if claim.is_some() {
             let reason = "This host has the volume. The check command runs on the standby hosts.";
             return Ok(FenceTest::NotTestable(reason.to_owned()));
         }
-        self.run_check(check, epoch)?;
+        self.run_check(check, None)?;
         let result = "The check command succeeds. The fence command itself was not run.";
         Ok(FenceTest::Proven(result.to_owned()))
     }

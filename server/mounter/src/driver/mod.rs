@@ -6,21 +6,39 @@ mod reservation;
 
 use std::path::PathBuf;
 
-use holdfast_device::{CopyState, DetachMode, DeviceError, DeviceKind, LocalChanges, VolumeGrant};
+use holdfast_device::{
+    CopyPolicy, CopyState, DetachMode, DeviceError, DeviceKind, GrantingCluster, VolumeGrant,
+};
+use serde::{Deserialize, Serialize};
 
 use crate::{FenceTest, MovingVolume};
+
+/// The grant under which this host has taken a device, as far as the device can tell grants apart.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Claim {
+    pub epoch: u64,
+    pub cluster: Option<GrantingCluster>,
+}
+
+impl From<VolumeGrant> for Claim {
+    fn from(grant: VolumeGrant) -> Claim {
+        Claim { epoch: grant.epoch, cluster: grant.cluster }
+    }
+}
 
 /// The state of a device at one moment.
 #[derive(Default)]
 pub struct Observation {
     /// The block device to mount, if it has a name.
     pub device: Option<PathBuf>,
-    /// This host has the device with the epoch that was asked about.
+    /// This host has the device with the claim that was asked about.
     pub is_held: bool,
     /// I/O waits until the log, or the end of the mount, releases it.
     pub is_suspended: bool,
     pub obstacle: Option<String>,
     pub copies: Option<CopyState>,
+    pub is_confirmed_by_peer: bool,
+    pub size_bytes: Option<u64>,
 }
 
 /// What `holdfast config check` learns about a device.
@@ -41,10 +59,10 @@ pub trait AttachContext {
     fn record_start(&self) -> Result<(), DeviceError>;
 }
 
-/// One kind of device. `acquire`, `release` and `reconnect` never run beside each other. The other calls run at any time.
+/// One kind of device. `acquire`, `adopt`, `release` and `reconnect` never run beside each other. The other calls run at any time.
 pub trait Driver: Send + Sync {
-    /// Starts at most one program. `epoch` is that of this host's attach, complete or not.
-    fn observe(&self, epoch: Option<u64>) -> Result<Observation, DeviceError>;
+    /// Starts at most one program. `claim` is that of this host's attach, complete or not.
+    fn observe(&self, claim: Option<Claim>) -> Result<Observation, DeviceError>;
 
     /// Returns the obstacles that take too long to find at each observation.
     fn review(&self, _epoch: Option<u64>) -> Vec<String> {
@@ -56,6 +74,12 @@ pub trait Driver: Send + Sync {
     /// Fences all earlier mounts and takes the device. No file system of this host has it.
     fn acquire(&self, grant: VolumeGrant, context: &dyn AttachContext) -> Result<(), DeviceError>;
 
+    /// Keeps the device of a mount for the next grant, without a moment in which it cannot write. Never gives a fenced
+    /// mount its access back. Succeeds if it has been done already.
+    fn adopt(&self, _earlier: Claim, _claim: Claim) -> Result<(), DeviceError> {
+        Ok(())
+    }
+
     /// Makes suspended I/O fail without being written. Does nothing if there is none.
     fn fail_suspended_io(&self) -> Result<(), DeviceError> {
         Ok(())
@@ -64,7 +88,7 @@ pub trait Driver: Send + Sync {
     /// Undoes `acquire`, or any part of it. No file system of this host has the block device any more.
     fn release(&self, epoch: Option<u64>, mode: DetachMode) -> Result<(), DeviceError>;
 
-    fn reconnect(&self, _local_changes: LocalChanges) -> Result<(), DeviceError> {
+    fn reconnect(&self, _policy: CopyPolicy) -> Result<(), DeviceError> {
         Ok(())
     }
 
@@ -73,8 +97,8 @@ pub trait Driver: Send + Sync {
         Ok(false)
     }
 
-    /// Changes nothing. `epoch` is as for `observe`.
-    fn test_fence(&self, epoch: Option<u64>) -> Result<FenceTest, DeviceError>;
+    /// Changes nothing. `claim` is as for `observe`.
+    fn test_fence(&self, claim: Option<Claim>) -> Result<FenceTest, DeviceError>;
 }
 
 pub fn for_volume(volume: &MovingVolume) -> Result<Box<dyn Driver>, DeviceError> {

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use async_trait::async_trait;
 use holdfast_device::{
-    AttachError, DetachMode, DeviceError, DeviceStatus, LocalChanges, OwnershipAnswer,
+    AttachError, CopyPolicy, DetachMode, DeviceError, DeviceStatus, OwnershipAnswer,
     OwnershipQuery, VolumeDevice, VolumeGrant,
 };
 use serde::de::DeserializeOwned;
@@ -44,6 +44,10 @@ impl VolumeDevice for HelperDevice {
         self.call(Operation::Inspect).await
     }
 
+    async fn heartbeat(&self) -> Result<(), DeviceError> {
+        self.call(Operation::Heartbeat).await
+    }
+
     async fn attach(&self, grant: VolumeGrant) -> Result<(), AttachError> {
         self.call(Operation::Attach(grant)).await
     }
@@ -52,8 +56,8 @@ impl VolumeDevice for HelperDevice {
         self.call(Operation::Detach(mode)).await
     }
 
-    async fn reconnect(&self, local_changes: LocalChanges) -> Result<(), DeviceError> {
-        self.call(Operation::Reconnect(local_changes)).await
+    async fn reconnect(&self, policy: CopyPolicy) -> Result<(), DeviceError> {
+        self.call(Operation::Reconnect(policy)).await
     }
 
     async fn next_query(&self) -> Result<OwnershipQuery, DeviceError> {

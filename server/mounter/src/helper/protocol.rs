@@ -1,12 +1,13 @@
 //! The messages on the helper's socket. A connection carries one request and one reply, each a line of JSON.
 //!
-//! A reply is a `Result`. Its types are those of the operation in `VolumeDevice`.
+//! A reply is a `Result`. Its types are those of the operation in `VolumeDevice`. During a package update, a node of the
+//! last release talks to a new helper, so the helper must go on understanding its requests.
 
 use std::io;
 use std::path::Path;
 
 use holdfast_device::{
-    DetachMode, DeviceError, LocalChanges, OwnershipAnswer, OwnershipQuery, VolumeGrant,
+    CopyPolicy, DetachMode, DeviceError, OwnershipAnswer, OwnershipQuery, VolumeGrant,
 };
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -36,10 +37,11 @@ pub enum Operation {
     Inspect,
     Attach(VolumeGrant),
     Detach(DetachMode),
-    Reconnect(LocalChanges),
+    Reconnect(CopyPolicy),
     NextQuery,
     Answer(OwnershipQuery, OwnershipAnswer),
     TestFence,
+    Heartbeat,
 }
 
 pub async fn send(stream: &mut UnixStream, message: &impl Serialize) -> io::Result<()> {
@@ -86,5 +88,14 @@ mod tests {
         receive::<Request>(tokio::io::repeat(b' ')).await.unwrap_err();
         receive::<u8>(&b"1"[..]).await.unwrap_err();
         assert_eq!(receive::<u8>(&b"1\n"[..]).await.unwrap(), 1);
+    }
+
+    #[test]
+    fn the_requests_of_release_0_4_are_understood() {
+        let parse = |text| serde_json::from_str::<Operation>(text).unwrap();
+        let grant = VolumeGrant { epoch: 3, is_forced: false, cluster: None };
+        assert_eq!(parse(r#"{"Attach":{"epoch":3,"is_forced":false}}"#), Operation::Attach(grant));
+        assert_eq!(parse(r#"{"Reconnect":"Keep"}"#), Operation::Reconnect(CopyPolicy::Keep));
+        assert_eq!(parse(r#"{"Reconnect":"Discard"}"#), Operation::Reconnect(CopyPolicy::Discard));
     }
 }

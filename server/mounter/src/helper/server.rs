@@ -232,13 +232,14 @@ impl Helper {
             volume.note_request();
         }
         match operation {
+            Operation::Heartbeat => protocol::send(stream, &Ok::<(), DeviceError>(())).await,
             Operation::Inspect => reply_unless_closed(stream, served.inspect()).await,
             Operation::Attach(grant) => {
                 reply(stream, run(volume, move |it| it.attach(grant))).await
             }
             Operation::Detach(mode) => reply(stream, run(volume, move |it| it.detach(mode))).await,
-            Operation::Reconnect(changes) => {
-                reply(stream, run(volume, move |it| it.reconnect(changes))).await
+            Operation::Reconnect(policy) => {
+                reply(stream, run(volume, move |it| it.reconnect(policy))).await
             }
             Operation::NextQuery => {
                 let _presence = served.node_presence.read().await;
@@ -271,8 +272,9 @@ impl Helper {
         };
         let mut answer = OwnershipAnswer::Denied;
         if run(volume, Volume::may_ask_to_write_alone).await? {
-            // A query that has become obsolete is a refusal.
-            answer = volume.queries.raise().await.unwrap_or(OwnershipAnswer::Denied);
+            // The mount has been abandoned or has got a new epoch, which the next request tells apart.
+            let obsolete = |_| DeviceError("The query has become obsolete.".to_owned());
+            answer = volume.queries.raise().await.map_err(obsolete)?;
         }
         tracing::info!(volume = volume.id(), ?answer, "DRBD has asked to write without its peer");
         Ok(answer)

@@ -15,7 +15,7 @@ use tokio::net::UnixStream;
 use super::*;
 use crate::MovingVolume;
 
-const GRANT: VolumeGrant = VolumeGrant { epoch: 9, is_forced: false };
+const GRANT: VolumeGrant = VolumeGrant { epoch: 9, is_forced: false, cluster: None };
 
 fn own_user() -> u32 {
     rustix::process::geteuid().as_raw()

@@ -11,6 +11,9 @@ use rustix::io::Errno;
 
 use super::{Context, ioctl};
 
+/// The unit of sizes in sysfs, whatever the device's own sectors are.
+const SYSFS_SECTOR_BYTES: u64 = 512;
+
 /// Returns `None` if `path` does not lead to a block device.
 pub fn number(path: &Path) -> Option<u64> {
     let metadata = fs::metadata(path).ok()?;
@@ -26,6 +29,12 @@ pub fn kernel_name(number: u64) -> Result<String, DeviceError> {
     let link = sysfs_directory(number);
     let target = fs::read_link(&link).cannot("read", &link)?;
     Ok(target.file_name().unwrap_or_default().to_string_lossy().into_owned())
+}
+
+/// As this host's kernel sees it now. Sends nothing to the device.
+pub fn size_bytes(path: &Path) -> Option<u64> {
+    let sectors = fs::read_to_string(sysfs_directory(number(path)?).join("size")).ok()?;
+    sectors.trim_end().parse::<u64>().ok()?.checked_mul(SYSFS_SECTOR_BYTES)
 }
 
 /// The kernel's names of the devices directly below one: the paths of a multipath device, or the disk of DRBD.

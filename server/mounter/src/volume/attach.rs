@@ -22,7 +22,10 @@ impl Volume {
     pub fn attach(&self, grant: VolumeGrant) -> Result<(), AttachError> {
         let _change = self.lock_change()?;
         let Inspection { status, observation } = self.inspect(self.record().as_ref())?;
-        if status.mount == (MountState::Mounted { epoch: grant.epoch }) {
+        if let MountState::Mounted { epoch } = status.mount
+            && matches!(grant.epoch.checked_sub(epoch), Some(0 | 1))
+        {
+            self.adopt(grant)?;
             return Ok(file_system::sync(&self.settings.mount_point)?);
         }
         if status.mount != MountState::Detached {
@@ -44,6 +47,35 @@ impl Volume {
             Err(_) => self.undo_attach(),
         }
         outcome
+    }
+
+    /// Makes the usable mount that of `grant`, if it is not yet.
+    pub(super) fn adopt(&self, grant: VolumeGrant) -> Result<(), DeviceError> {
+        self.finish_adoption()?;
+        {
+            let mut file = self.record.lock();
+            let record =
+                file.get().filter(|it| it.phase == Phase::Mounted).ok_or_else(abandoned)?;
+            if record.epoch == Some(grant.epoch) {
+                return Ok(());
+            }
+            let (epoch, cluster, earlier_claim) =
+                (Some(grant.epoch), grant.cluster, record.claim());
+            file.set(Record { epoch, cluster, earlier_claim, ..record })?;
+            self.queries.set_epoch(epoch);
+        }
+        self.finish_adoption()?;
+        tracing::info!(volume = self.id(), grant.epoch, "kept the mount for the next grant");
+        Ok(())
+    }
+
+    fn finish_adoption(&self) -> Result<(), DeviceError> {
+        let claims = self.record().and_then(|record| record.earlier_claim.zip(record.claim()));
+        let Some((earlier, claim)) = claims else { return Ok(()) };
+        self.driver.adopt(earlier, claim)?;
+        let mut file = self.record.lock();
+        let record = file.get().filter(|it| it.phase == Phase::Mounted).ok_or_else(abandoned)?;
+        file.set(Record { earlier_claim: None, ..record })
     }
 
     fn undo_attach(&self) {
@@ -96,7 +128,7 @@ impl Attempt<'_> {
         let AttachError::FileSystem(_) = error else { return error };
         let check_device = || {
             self.check_not_abandoned()?;
-            let observation = self.volume.driver.observe(Some(self.grant.epoch))?;
+            let observation = self.volume.driver.observe(Some(self.grant.into()))?;
             if !observation.is_held || observation.is_suspended {
                 let lost = || "Another host may have taken it.".to_owned();
                 return Err(DeviceError(observation.obstacle.unwrap_or_else(lost)));
@@ -111,8 +143,7 @@ impl Attempt<'_> {
     }
 
     fn record(&self, phase: Phase) -> Record {
-        let device = self.device.clone();
-        Record { epoch: Some(self.grant.epoch), phase, device, mount_device: None }
+        Record::new(Some(self.grant.into()), phase, self.device.clone())
     }
 
     fn store(&self, record: Record) -> Result<(), DeviceError> {

@@ -95,12 +95,7 @@ impl Volume {
         }
         tracing::warn!(volume = self.id(), "detaching a device that Holdfast has not attached");
         let device = inspection.observation.device;
-        self.record.lock().set(Record {
-            epoch: None,
-            phase: Phase::Abandoned,
-            device,
-            mount_device: None,
-        })
+        self.record.lock().set(Record::new(None, Phase::Abandoned, device))
     }
 
     /// May run beside an attach or detach. Returns the record, unless nothing is attached.

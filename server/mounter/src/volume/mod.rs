@@ -9,7 +9,7 @@ mod supervision;
 use std::path::Path;
 use std::time::Duration;
 
-use holdfast_device::{DeviceError, DeviceKind, DeviceStatus, LocalChanges, MountState};
+use holdfast_device::{CopyPolicy, DeviceError, DeviceKind, DeviceStatus, MountState};
 use parking_lot::{Mutex, MutexGuard};
 
 use self::queries::Queries;
@@ -94,9 +94,9 @@ impl Volume {
     }
 
     /// Does nothing during an attach or detach, which may have disconnected on purpose. The node asks again.
-    pub fn reconnect(&self, local_changes: LocalChanges) -> Result<(), DeviceError> {
+    pub fn reconnect(&self, policy: CopyPolicy) -> Result<(), DeviceError> {
         let Some(_change) = self.change.try_lock() else { return Ok(()) };
-        self.driver.reconnect(local_changes)
+        self.driver.reconnect(policy)
     }
 
     pub fn test_fence(&self) -> Result<FenceTest, DeviceError> {
@@ -105,7 +105,7 @@ impl Volume {
                 let reason = "This host is attaching or detaching the volume. Try again later.";
                 Ok(FenceTest::NotTestable(reason.to_owned()))
             }
-            record => self.driver.test_fence(record.and_then(|record| record.epoch)),
+            record => self.driver.test_fence(record.and_then(|record| record.claim())),
         }
     }
 
@@ -134,7 +134,12 @@ impl Volume {
     }
 
     fn observe(&self, record: Option<&Record>) -> Result<Observation, DeviceError> {
-        let observation = self.driver.observe(record.and_then(|record| record.epoch))?;
+        // An adoption changes the device from the earlier claim to the new one, so they are tried in that order.
+        let earlier = record.and_then(|record| record.earlier_claim);
+        let observation = match earlier.map(|claim| self.driver.observe(Some(claim))).transpose()? {
+            Some(observation) if observation.is_held => observation,
+            _ => self.driver.observe(record.and_then(Record::claim))?,
+        };
         self.activity.lock().note_suspension(observation.is_suspended);
         Ok(observation)
     }
@@ -157,6 +162,8 @@ impl Volume {
             mount: mount_state(record, &observation, &placement, &table)?,
             obstacle: obstacles.into_iter().next(),
             copies: observation.copies,
+            is_confirmed_by_peer: observation.is_confirmed_by_peer,
+            size_bytes: observation.size_bytes,
         };
         Ok(Inspection { status, observation })
     }

@@ -2,16 +2,23 @@
 
 use std::path::{Path, PathBuf};
 
-use holdfast_device::DeviceError;
+use holdfast_device::{DeviceError, GrantingCluster};
 use serde::{Deserialize, Serialize};
 
+use crate::driver::Claim;
 use crate::host::json_file;
 
-/// Exists from before the first change of an attach until the device has been released.
+/// Exists from before the first change of an attach until the device has been released. After a package update, the
+/// helper reads the record of the last release, so new fields need a default.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Record {
     /// `None` for a mount that somebody else has made, and that is being removed.
     pub epoch: Option<u64>,
+    #[serde(default)]
+    pub cluster: Option<GrantingCluster>,
+    /// During an adoption, the claim that the device may still have.
+    #[serde(default)]
+    pub earlier_claim: Option<Claim>,
     pub phase: Phase,
     pub device: Option<PathBuf>,
     /// The device number that the mount table shows for the mount.
@@ -27,6 +34,15 @@ pub enum Phase {
 }
 
 impl Record {
+    pub fn new(claim: Option<Claim>, phase: Phase, device: Option<PathBuf>) -> Record {
+        let (epoch, cluster) = (claim.map(|it| it.epoch), claim.and_then(|it| it.cluster));
+        Record { epoch, cluster, earlier_claim: None, phase, device, mount_device: None }
+    }
+
+    pub fn claim(&self) -> Option<Claim> {
+        self.epoch.map(|epoch| Claim { epoch, cluster: self.cluster })
+    }
+
     pub fn mounted_epoch(&self) -> Option<u64> {
         self.epoch.filter(|_| self.phase == Phase::Mounted)
     }

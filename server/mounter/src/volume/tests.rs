@@ -7,18 +7,28 @@ use tempfile::TempDir;
 
 use super::record::Phase;
 use super::*;
-use crate::driver::{AttachContext, Survey};
+use crate::driver::{AttachContext, Claim, Survey};
 use crate::host::in_thread;
 
 #[derive(Clone, Default)]
 struct FakeDriver {
     calls: Arc<Mutex<Vec<&'static str>>>,
     release_failure: Arc<Mutex<Option<DeviceError>>>,
+    adoption_failure: Arc<Mutex<Option<DeviceError>>>,
+    /// The epoch with which the device is held.
+    held: Arc<Mutex<Option<u64>>>,
 }
 
 impl Driver for FakeDriver {
-    fn observe(&self, _: Option<u64>) -> Result<Observation, DeviceError> {
-        Ok(Observation::default())
+    fn observe(&self, claim: Option<Claim>) -> Result<Observation, DeviceError> {
+        let is_held = claim.is_some_and(|claim| *self.held.lock() == Some(claim.epoch));
+        Ok(Observation { is_held, ..Observation::default() })
+    }
+
+    fn adopt(&self, _: Claim, claim: Claim) -> Result<(), DeviceError> {
+        self.adoption_failure.lock().clone().map_or(Ok(()), Err)?;
+        *self.held.lock() = Some(claim.epoch);
+        Ok(())
     }
 
     fn survey(&self) -> Survey {
@@ -37,9 +47,13 @@ impl Driver for FakeDriver {
         self.release_failure.lock().clone().map_or(Ok(()), Err)
     }
 
-    fn test_fence(&self, _: Option<u64>) -> Result<FenceTest, DeviceError> {
+    fn test_fence(&self, _: Option<Claim>) -> Result<FenceTest, DeviceError> {
         Ok(FenceTest::NotTestable(String::new()))
     }
+}
+
+fn grant(epoch: u64) -> VolumeGrant {
+    VolumeGrant { epoch, is_forced: false, cluster: None }
 }
 
 fn open(directory: &TempDir, driver: &FakeDriver) -> Arc<Volume> {
@@ -52,7 +66,7 @@ fn open(directory: &TempDir, driver: &FakeDriver) -> Arc<Volume> {
 /// Returns the error of an attach, during whose query `meanwhile` has run.
 async fn failed_attach(volume: &Arc<Volume>, meanwhile: impl AsyncFnOnce()) -> String {
     let attaching = volume.clone();
-    let attach = in_thread(move || attaching.attach(VolumeGrant { epoch: 3, is_forced: false }));
+    let attach = in_thread(move || attaching.attach(grant(3)));
     let (outcome, ()) = tokio::join!(attach, meanwhile());
     outcome.unwrap().unwrap_err().to_string()
 }
@@ -110,10 +124,8 @@ fn a_mount_is_usable_only_with_its_record_its_device_and_a_writable_file_system(
         Placement { mount_point: "/".into(), source: MountSource::Absent, mount_device: Some(1) };
     let state = |phase: Option<Phase>, is_held, mounts: &str| {
         let record = phase.map(|phase| Record {
-            epoch: Some(3),
-            phase,
-            device: None,
             mount_device: Some(1),
+            ..Record::new(Some(grant(3).into()), phase, None)
         });
         let observation = Observation { is_held, ..Observation::default() };
         mount_state(record.as_ref(), &observation, &placement, &MountTable::parse(mounts)).unwrap()
@@ -133,4 +145,29 @@ fn a_mount_is_usable_only_with_its_record_its_device_and_a_writable_file_system(
     ] {
         assert_eq!(unusable, MountState::Unusable);
     }
+}
+
+/// A volume with the record that release 0.4 writes for a mount of epoch 3.
+fn open_mounted(directory: &TempDir, driver: &FakeDriver) -> Arc<Volume> {
+    let record = r#"{"epoch":3,"phase":"Mounted","device":null,"mount_device":1}"#;
+    std::fs::write(directory.path().join("volume-1.json"), record).unwrap();
+    *driver.held.lock() = Some(3);
+    open(directory, driver)
+}
+
+#[test]
+fn an_interrupted_adoption_keeps_the_device_and_is_finished_after_a_restart() {
+    let directory = tempfile::tempdir().unwrap();
+    let driver = FakeDriver::default();
+    *driver.adoption_failure.lock() = Some(DeviceError("away".to_owned()));
+    open_mounted(&directory, &driver).adopt(grant(4)).unwrap_err();
+
+    let restarted = open(&directory, &driver);
+    let is_held = || restarted.observe(restarted.record().as_ref()).unwrap().is_held;
+    assert!(is_held());
+    *driver.adoption_failure.lock() = None;
+    restarted.adopt(grant(4)).unwrap();
+    assert!(is_held());
+    assert_eq!((*driver.held.lock(), restarted.queries.epoch()), (Some(4), Some(4)));
+    assert_eq!(restarted.record().unwrap().earlier_claim, None);
 }

@@ -4,20 +4,21 @@
 //! fence-peer handler reports the peer as outdated. The handler does that only when the log has confirmed the owner.
 
 mod configuration;
+mod connection;
 mod status;
 
 use std::path::Path;
-use std::time::Duration;
 
-use holdfast_device::{CopyState, DetachMode, DeviceError, LocalChanges, VolumeGrant};
+use holdfast_device::{CopyPolicy, CopyState, DetachMode, DeviceError, VolumeGrant};
 use parking_lot::Mutex;
 
 use self::configuration::Configuration;
+use self::connection::History;
 use self::status::{Connection, Disk, Promotion, Status};
-use super::{AttachContext, Driver, Observation, Survey};
+use super::{AttachContext, Claim, Driver, Observation, Survey};
 use crate::FenceTest;
 use crate::host::program::{self, Program};
-use crate::host::{self, Instant, is_root, retry_briefly, system_file};
+use crate::host::{is_root, retry_briefly, system_file};
 
 /// If this variable is set, the handler only checks that it reaches the helper.
 pub const HANDLER_TEST_VARIABLE: &str = "HOLDFAST_FENCE_TEST";
@@ -27,8 +28,6 @@ pub const HANDLER_TEST_PASSED: u8 = 42;
 const VERSION_FILE: &str = "/proc/drbd";
 /// The program through which the kernel runs handlers.
 const USERMODE_HELPER_FILE: &str = "/sys/module/drbd/parameters/usermode_helper";
-/// DRBD 8.4 sometimes stops accepting its peer's connections while it waits for them. It is restarted after this time.
-const CONNECT_TIME_LIMIT: Duration = Duration::from_secs(20);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Version {
@@ -54,14 +53,13 @@ pub struct DrbdDriver {
     resource: String,
     /// Held while the disk is cut off or the resource is demoted, so that neither acts on a state that the other changes.
     teardown: Mutex<()>,
-    /// Since when every status has shown that DRBD tries to connect.
-    connecting_since: Mutex<Option<Instant>>,
+    history: Mutex<History>,
 }
 
 impl DrbdDriver {
     pub fn new(resource: &str) -> DrbdDriver {
         let resource = resource.to_owned();
-        DrbdDriver { resource, teardown: Mutex::new(()), connecting_since: Mutex::new(None) }
+        DrbdDriver { resource, teardown: Mutex::new(()), history: Mutex::default() }
     }
 
     /// Returns `None` if the resource is down.
@@ -71,10 +69,7 @@ impl DrbdDriver {
         }
         let events = drbdsetup(&["events2", "--now", &self.resource])?.run()?;
         let status = Status::parse(&events, &self.resource);
-        let is_connecting =
-            status.as_ref().is_some_and(|it| it.connection == Connection::Connecting);
-        let mut since = self.connecting_since.lock();
-        *since = is_connecting.then(|| since.unwrap_or_else(host::now));
+        self.history.lock().note(status.as_ref());
         Ok(status)
     }
 
@@ -153,7 +148,8 @@ impl DrbdDriver {
 
     fn plan_promotion(&self, grant: VolumeGrant) -> Result<(Status, Promotion), DeviceError> {
         let status = self.status()?.ok_or_else(|| DeviceError(self.down_message()))?;
-        let promotion = status.plan_promotion(&self.resource, grant)?;
+        let mut promotion = status.plan_promotion(&self.resource, grant)?;
+        promotion.needs_disconnect |= self.history.lock().is_discard_pending(&status);
         Ok((status, promotion))
     }
 
@@ -194,18 +190,6 @@ impl DrbdDriver {
         retry_briefly(|| drbdsetup(&["down", &self.resource])?.run()).map(drop)
     }
 
-    fn bring_up(&self) -> Result<(), DeviceError> {
-        if loaded_version()?.is_none() {
-            Program::system("modprobe", "kmod", &["drbd"])?.run()?;
-        }
-        let Err(error) = drbdadm(&["up", &self.resource]) else { return Ok(()) };
-        // A resource that is left without its disk would not be started again.
-        if self.status()?.is_some_and(|status| status.disk == Disk::Missing && !status.is_primary) {
-            self.take_down()?;
-        }
-        Err(error)
-    }
-
     fn test_handler(&self, handler: &str) -> Result<(), DeviceError> {
         let finished = Program::new(Path::new("/bin/sh"), &["-c", handler])
             .env("DRBD_RESOURCE", &self.resource)
@@ -228,7 +212,7 @@ fn handler_program(files: &Configuration) -> Option<&Path> {
 }
 
 impl Driver for DrbdDriver {
-    fn observe(&self, epoch: Option<u64>) -> Result<Observation, DeviceError> {
+    fn observe(&self, claim: Option<Claim>) -> Result<Observation, DeviceError> {
         let resource = &self.resource;
         let Some(status) = self.status()? else {
             let obstacle = Some(self.down_message());
@@ -239,7 +223,7 @@ impl Driver for DrbdDriver {
             });
         };
         // An administrator who formats or repairs the device is left alone.
-        let promoted_by_hand = (status.is_primary && epoch.is_none()).then(|| {
+        let promoted_by_hand = (status.is_primary && claim.is_none()).then(|| {
             format!(
                 "The DRBD resource {resource} was promoted outside Holdfast. Run `drbdadm secondary {resource}` when \
                  you have finished."
@@ -251,6 +235,8 @@ impl Driver for DrbdDriver {
             is_suspended: status.is_suspended,
             obstacle: status.obstacle(resource).or(promoted_by_hand),
             copies: Some(status.copies()),
+            is_confirmed_by_peer: status.is_confirmed_by_peer(),
+            size_bytes: None,
         })
     }
 
@@ -308,7 +294,7 @@ impl Driver for DrbdDriver {
             self.cut_off(&status)?;
             return self.take_down();
         }
-        if status.disk == Disk::Missing && status.connection == Connection::StandAlone {
+        if status.is_cut_off() {
             return self.take_down();
         }
         if status.is_primary {
@@ -318,31 +304,15 @@ impl Driver for DrbdDriver {
         Ok(())
     }
 
-    fn reconnect(&self, local_changes: LocalChanges) -> Result<(), DeviceError> {
-        let Some(status) = self.status()? else { return self.bring_up() };
-        // A resource that is cut off stays so until it has been taken down.
-        if status.disk == Disk::Missing {
-            return Ok(());
-        }
-        if status.connection != Connection::StandAlone {
-            let is_overdue = |since: &mut Instant| host::now() - *since >= CONNECT_TIME_LIMIT;
-            if status.is_suspended || self.connecting_since.lock().take_if(is_overdue).is_none() {
-                return Ok(());
-            }
-            self.force_disconnect()?;
-        }
-        let discards = local_changes == LocalChanges::Discard && !status.is_primary;
-        let mut arguments = vec!["connect"];
-        arguments.extend(discards.then_some("--discard-my-data"));
-        arguments.push(&self.resource);
-        drbdadm(&arguments).map(drop)
+    fn reconnect(&self, policy: CopyPolicy) -> Result<(), DeviceError> {
+        self.follow_policy(policy)
     }
 
     fn could_write_alone(&self) -> Result<bool, DeviceError> {
         Ok(self.status()?.is_some_and(|status| status.could_write_alone()))
     }
 
-    fn test_fence(&self, _: Option<u64>) -> Result<FenceTest, DeviceError> {
+    fn test_fence(&self, _: Option<Claim>) -> Result<FenceTest, DeviceError> {
         let files = self.files()?;
         let problems = self.configuration_problems(&files)?;
         let Some(handler) = files.handler().filter(|_| problems.is_empty()) else {

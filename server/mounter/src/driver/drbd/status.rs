@@ -117,7 +117,27 @@ impl Status {
         self.minor.map(|minor| format!("/dev/drbd{minor}").into())
     }
 
+    /// True for a resource that has neither disk nor peer, and is not in use.
+    pub fn is_half_started(&self) -> bool {
+        !self.is_primary && self.is_cut_off()
+    }
+
+    /// The helper causes this state itself, in an abandon and while it starts the resource.
+    pub fn is_cut_off(&self) -> bool {
+        self.disk == Disk::Missing && self.connection == Connection::StandAlone
+    }
+
+    pub fn is_confirmed_by_peer(&self) -> bool {
+        self.disk == Disk::UpToDate
+            && !matches!(self.peer_disk, Disk::Missing | Disk::Unknown)
+            && matches!(self.replication, Replication::Established | Replication::SyncSource)
+    }
+
     pub fn copies(&self) -> CopyState {
+        // The log takes `LocalBehind` as evidence of missed writes, and no write reaches the peer through this host now.
+        if self.is_cut_off() {
+            return CopyState::Unknown;
+        }
         if self.disk.is_behind() || self.replication == Replication::SyncTarget {
             return CopyState::LocalBehind;
         }
@@ -185,11 +205,11 @@ impl Status {
 }
 
 #[cfg(test)]
-mod tests {
+pub mod tests {
     use super::*;
 
     /// Arguments: this disk, the connection, the peer's role, the replication and the peer's disk.
-    fn secondary(words: &str) -> Status {
+    pub fn secondary(words: &str) -> Status {
         let words: Vec<&str> = words.split(' ').collect();
         let [disk, connection, role, replication, peer_disk] = words[..] else {
             panic!("{words:?}")
@@ -205,8 +225,9 @@ mod tests {
     }
 
     fn plan(words: &str, is_forced: bool) -> Option<[bool; 3]> {
-        let plan =
-            secondary(words).plan_promotion("r0", VolumeGrant { epoch: 1, is_forced }).ok()?;
+        let plan = secondary(words)
+            .plan_promotion("r0", VolumeGrant { epoch: 1, is_forced, cluster: None })
+            .ok()?;
         Some([plan.needs_confirmation, plan.needs_disconnect, plan.needs_force])
     }
 
@@ -236,6 +257,8 @@ mod tests {
             ("UpToDate Connecting Unknown Off Outdated", CopyState::PeerBehind),
             ("Outdated StandAlone Unknown Off DUnknown", CopyState::LocalBehind),
             ("Consistent Connecting Unknown Off DUnknown", CopyState::Unknown),
+            ("Diskless Connected Primary Established UpToDate", CopyState::LocalBehind),
+            ("Failed StandAlone Unknown Off DUnknown", CopyState::Unknown),
         ] {
             assert_eq!(secondary(words).copies(), expected, "{words}");
         }
@@ -271,5 +294,18 @@ mod tests {
         assert_eq!(plan("Outdated Connected Secondary WFBitMapT UpToDate", true), None);
         assert_eq!(plan("Inconsistent Connecting Unknown Off DUnknown", true), None);
         assert!(!secondary("Outdated Connecting Unknown Off DUnknown").could_write_alone());
+    }
+
+    #[test]
+    fn only_a_connected_peer_with_a_disk_confirms_a_copy() {
+        for (words, expected) in [
+            ("UpToDate Connected Primary Established UpToDate", true),
+            ("UpToDate Connected Secondary SyncSource Inconsistent", true),
+            ("UpToDate Connected Secondary WFBitMapT UpToDate", false),
+            ("UpToDate Connected Secondary Established Diskless", false),
+            ("UpToDate Connecting Unknown Off Outdated", false),
+        ] {
+            assert_eq!(secondary(words).is_confirmed_by_peer(), expected, "{words}");
+        }
     }
 }

@@ -75,6 +75,10 @@ pub trait Disk {
     /// Replaces any key that this host has. The key survives a power loss if the disk supports that.
     fn register(&self, key: Key) -> Result<(), CommandError>;
 
+    /// Changes this host's key, and with it that of the reservation if the host holds it. Fails with a conflict unless
+    /// the host is registered with one of the two keys.
+    fn replace_key(&self, old: Key, new: Key) -> Result<(), CommandError>;
+
     fn unregister(&self, key: Key) -> Result<(), CommandError>;
 
     fn reserve(&self, key: Key) -> Result<(), CommandError>;

@@ -12,7 +12,7 @@ use holdfast_device::{DetachMode, DeviceError, VolumeGrant};
 use self::disk::{CommandError, Disk, DiskState, Key, Reservation};
 use self::nvme::NvmeDisk;
 use self::scsi::ScsiDisk;
-use super::{AttachContext, Driver, Observation, Survey};
+use super::{AttachContext, Claim, Driver, Observation, Survey};
 use crate::FenceTest;
 use crate::host::{block_device, is_root, system_file};
 
@@ -129,12 +129,13 @@ impl ReservationDriver {
 
 impl Driver for ReservationDriver {
     /// A mount whose reservation cannot be read counts as lost.
-    fn observe(&self, epoch: Option<u64>) -> Result<Observation, DeviceError> {
-        let held = self.is_held(epoch);
+    fn observe(&self, claim: Option<Claim>) -> Result<Observation, DeviceError> {
+        let held = self.is_held(claim.map(|claim| claim.epoch));
         Ok(Observation {
             device: Some(self.path.clone()),
             is_held: held == Ok(true),
             obstacle: held.err().map(|error| error.0),
+            size_bytes: block_device::size_bytes(&self.path),
             ..Observation::default()
         })
     }
@@ -156,13 +157,18 @@ impl Driver for ReservationDriver {
         takeover::take(disk.as_ref(), Key::of_epoch(grant.epoch)?)
     }
 
+    fn adopt(&self, earlier: Claim, claim: Claim) -> Result<(), DeviceError> {
+        let disk = self.find_disk()?;
+        takeover::renew(disk.as_ref(), Key::of_epoch(earlier.epoch)?, Key::of_epoch(claim.epoch)?)
+    }
+
     /// The reservation stays, so that the disk still refuses older epochs.
     fn release(&self, _: Option<u64>, _: DetachMode) -> Result<(), DeviceError> {
         Ok(())
     }
 
-    fn test_fence(&self, epoch: Option<u64>) -> Result<FenceTest, DeviceError> {
-        let Some(epoch) = epoch else { return self.test_standby() };
+    fn test_fence(&self, claim: Option<Claim>) -> Result<FenceTest, DeviceError> {
+        let Some(Claim { epoch, .. }) = claim else { return self.test_standby() };
         let path = self.path.display();
         if !self.is_held(Some(epoch))? {
             return Err(DeviceError(format!(

@@ -100,6 +100,16 @@ impl Disk for NvmeDisk {
         }
     }
 
+    /// Without the bits for persistence, the command leaves that setting as it is.
+    fn replace_key(&self, old: Key, new: Key) -> Result<(), CommandError> {
+        match self.send_keys(RESERVATION_REGISTER, REPLACE, [old, new]) {
+            Err(CommandError::Conflict) => {
+                self.send_keys(RESERVATION_REGISTER, REPLACE, [new, new])
+            }
+            outcome => outcome,
+        }
+    }
+
     fn unregister(&self, key: Key) -> Result<(), CommandError> {
         self.send_keys(RESERVATION_REGISTER, UNREGISTER, [key, Key(0)])
     }

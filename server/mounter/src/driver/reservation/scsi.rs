@@ -136,6 +136,13 @@ impl Disk for ScsiDisk {
         self.on_all_paths(|path| change_key(path, REGISTER_AND_IGNORE_EXISTING_KEY, Key(0), key))
     }
 
+    fn replace_key(&self, old: Key, new: Key) -> Result<(), CommandError> {
+        self.on_all_paths(|path| match change_key(path, REGISTER, old, new) {
+            Err(CommandError::Conflict) => change_key(path, REGISTER, new, new),
+            outcome => outcome,
+        })
+    }
+
     fn unregister(&self, key: Key) -> Result<(), CommandError> {
         self.on_all_paths(|path| change_key(path, REGISTER, key, Key(0)))
     }

@@ -77,6 +77,21 @@ pub fn take(disk: &dyn Disk, key: Key) -> Result<(), DeviceError> {
     outcome
 }
 
+/// Gives the reservation of a mounted disk the key of the next grant. Unlike a registration, the exchange of keys fails
+/// for a host that has been preempted, so a fenced mount stays fenced.
+pub fn renew(disk: &dyn Disk, old: Key, new: Key) -> Result<(), DeviceError> {
+    let read = || disk.read_state().map_err(|error| failure("read the reservation", &error));
+    let wanted = Reservation { key: new, kind: disk.reservation_type() };
+    check_entitled(disk, &read()?, new)?;
+    match disk.replace_key(old, new) {
+        Ok(()) if read()?.reservation == Some(wanted) => Ok(()),
+        Ok(()) | Err(CommandError::Conflict) => {
+            Err(DeviceError("This host's mount has lost the reservation of the disk.".to_owned()))
+        }
+        Err(error) => Err(failure("change the key of the reservation", &error)),
+    }
+}
+
 fn converge(disk: &dyn Disk, key: Key) -> Result<(), DeviceError> {
     let wanted = Reservation { key, kind: disk.reservation_type() };
     for _ in 0..STEPS_MAX {

@@ -56,6 +56,13 @@ impl Disk for Session<'_> {
         Ok(())
     }
 
+    fn replace_key(&self, old: Key, new: Key) -> Result<(), CommandError> {
+        let mut target = self.command();
+        require(target.keys.get(&self.id).is_some_and(|key| [old, new].contains(key)))?;
+        target.keys.insert(self.id, new);
+        Ok(())
+    }
+
     fn unregister(&self, key: Key) -> Result<(), CommandError> {
         let mut target = self.command();
         require(target.keys.get(&self.id) == Some(&key))?;
@@ -167,4 +174,24 @@ fn a_key_carries_its_epoch() {
     assert_eq!(key(7), Key(0x4846_0000_0000_0007));
     assert_eq!((key(7).epoch(), Key(7).epoch()), (Some(7), None));
     Key::of_epoch(1 << 48).unwrap_err();
+}
+
+#[test]
+fn a_renewal_keeps_access_but_never_regains_it() {
+    for (kind, position) in TYPES.into_iter().flat_map(|kind| (0..4).map(move |it| (kind, it))) {
+        let target = RefCell::default();
+        let [owner, rival] = [1, 2].map(|id| Session::new(&target, id, kind));
+        take(&owner, key(1)).unwrap();
+        let before_command = |number| {
+            if number == position {
+                take(&rival, key(3)).unwrap();
+            }
+            assert_eq!(owner.probe_write().is_ok(), number < position);
+        };
+        let session = Session { before_command: &before_command, ..Session::new(&target, 1, kind) };
+        let is_undisturbed = position == 3;
+        assert_eq!(renew(&session, key(1), key(2)).is_ok(), is_undisturbed);
+        assert_eq!(owner.probe_write().is_ok(), is_undisturbed);
+        assert_eq!(renew(&owner, key(1), key(2)).is_ok(), is_undisturbed);
+    }
 }

@@ -1,0 +1,251 @@
+//! Connects a resource to its peer, after the log's policy for this host's copy has been put in force.
+
+use std::time::Duration;
+
+use holdfast_device::{CopyPolicy, DeviceError};
+
+use super::status::{Connection, Disk, Status};
+use super::{DrbdDriver, Version, drbdadm, drbdsetup, loaded_version};
+use crate::host::program::Program;
+use crate::host::{self, Instant};
+
+/// DRBD 8.4 sometimes stops accepting its peer's connections while it waits for them. It is restarted after this time.
+const CONNECT_TIME_LIMIT: Duration = Duration::from_secs(20);
+
+/// What DRBD does not show of the connection's past.
+#[derive(Clone, Copy, Default)]
+pub struct History {
+    /// Since when every status has shown that DRBD tries to connect.
+    connecting_since: Option<Instant>,
+    /// Whether the last connect had `--discard-my-data`. `None` if that was before this helper started.
+    discards: Option<bool>,
+    /// The copy has been inconsistent since the policy became `Overwrite`, so whatever it has now is the peer's.
+    is_overwritten: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Step {
+    Disconnect,
+    Outdate,
+    Invalidate,
+    Connect { discards: bool },
+}
+
+impl History {
+    pub fn note(&mut self, status: Option<&Status>) {
+        let is_connecting = status.is_some_and(|it| it.connection == Connection::Connecting);
+        self.connecting_since =
+            is_connecting.then(|| self.connecting_since.unwrap_or_else(host::now));
+        // The next disk may be another one, and a primary writes content of its own.
+        if status.is_none_or(|it| it.disk == Disk::Missing || it.is_primary) {
+            self.is_overwritten = false;
+        }
+    }
+
+    /// True if this copy would lose a split brain as soon as the peer answers.
+    pub fn is_discard_pending(&self, status: &Status) -> bool {
+        status.connection == Connection::Connecting && self.discards == Some(true)
+    }
+
+    fn plan(&self, status: &Status, policy: CopyPolicy, now: Instant) -> Vec<Step> {
+        // Only the log's answer may end a suspension.
+        if status.is_suspended {
+            return Vec::new();
+        }
+        let policy = if status.is_primary { CopyPolicy::Keep } else { policy };
+        let has_disk = !matches!(status.disk, Disk::Missing | Disk::Unknown);
+        let discards = policy == CopyPolicy::Discard;
+        let invalidates = policy == CopyPolicy::Overwrite
+            && !self.is_overwritten
+            && status.disk != Disk::Inconsistent;
+        let outdates = matches!(policy, CopyPolicy::Outdate | CopyPolicy::Discard)
+            && matches!(status.disk, Disk::Consistent | Disk::UpToDate);
+        // A promotion withdraws `--discard-my-data` by itself.
+        let has_wrong_flag = !status.is_primary && self.discards != Some(discards);
+        let is_overdue = self.connecting_since.is_some_and(|it| now - it >= CONNECT_TIME_LIMIT);
+
+        let must_stay_apart = policy == CopyPolicy::Isolate || invalidates;
+        let disconnects = match status.connection {
+            Connection::StandAlone => false,
+            Connection::Connecting if has_disk => must_stay_apart || has_wrong_flag || is_overdue,
+            Connection::Connecting => must_stay_apart || (has_wrong_flag && !discards),
+            Connection::Connected => must_stay_apart,
+        };
+        let mut steps = Vec::from_iter(disconnects.then_some(Step::Disconnect));
+        if !has_disk || policy == CopyPolicy::Isolate {
+            return steps;
+        }
+        // A connected copy has been compared with the peer's, and DRBD refuses to mark it.
+        steps.extend(
+            (outdates && status.connection != Connection::Connected).then_some(Step::Outdate),
+        );
+        steps.extend(invalidates.then_some(Step::Invalidate));
+        let is_alone = disconnects || status.connection == Connection::StandAlone;
+        steps.extend(is_alone.then_some(Step::Connect { discards }));
+        steps
+    }
+}
+
+impl DrbdDriver {
+    pub(super) fn follow_policy(&self, policy: CopyPolicy) -> Result<(), DeviceError> {
+        let status = match self.status()? {
+            Some(status) if !status.is_half_started() => status,
+            Some(_) => self.take_down().and_then(|()| self.bring_up())?,
+            None => self.bring_up()?,
+        };
+        let steps = {
+            let mut history = self.history.lock();
+            history.is_overwritten = policy == CopyPolicy::Overwrite
+                && (history.is_overwritten || status.disk == Disk::Inconsistent);
+            history.plan(&status, policy, host::now())
+        };
+        steps.into_iter().try_for_each(|step| self.carry_out(step, &status))
+    }
+
+    fn carry_out(&self, step: Step, status: &Status) -> Result<(), DeviceError> {
+        let resource = self.resource.as_str();
+        match step {
+            Step::Disconnect => self.force_disconnect()?,
+            Step::Outdate => {
+                drbdsetup(&["outdate", &self.minor(status)?])?.run()?;
+                tracing::info!(resource, "marked this host's copy as outdated");
+            }
+            Step::Invalidate => {
+                drbdsetup(&["invalidate", &self.minor(status)?])?.run()?;
+                self.history.lock().is_overwritten = true;
+                tracing::warn!(resource, "this host's copy will be overwritten with the peer's");
+            }
+            Step::Connect { discards } => {
+                let mut arguments = vec!["connect"];
+                arguments.extend(discards.then_some("--discard-my-data"));
+                arguments.push(resource);
+                // A command that fails may still have taken effect.
+                self.history.lock().discards = discards.then_some(true);
+                drbdadm(&arguments)?;
+                let mut history = self.history.lock();
+                history.discards = Some(discards);
+                history.connecting_since = None;
+            }
+        }
+        Ok(())
+    }
+
+    /// Does what `drbdadm up` does, except that it does not connect.
+    fn bring_up(&self) -> Result<Status, DeviceError> {
+        if loaded_version()?.is_none() {
+            Program::system("modprobe", "kmod", &["drbd"])?.run()?;
+        }
+        // The disk comes last, so that a resource with a disk is complete.
+        let commands: &[&str] = match loaded_version()? {
+            Some(Version::V8) | None => &["new-resource", "new-minor", "attach"],
+            Some(Version::V9) => &[
+                "new-resource",
+                "new-minor",
+                "new-peer",
+                "new-path",
+                "peer-device-options",
+                "attach",
+            ],
+        };
+        let started = commands.iter().try_for_each(|it| drbdadm(&[it, &self.resource]).map(drop));
+        let status = self.status()?;
+        if started.is_err() && status.as_ref().is_some_and(Status::is_half_started) {
+            self.take_down()?;
+        }
+        started?;
+        status.ok_or_else(|| DeviceError(self.down_message()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use CopyPolicy::{Discard, Isolate, Keep, Outdate, Overwrite};
+
+    use super::super::status::tests::secondary;
+    use super::*;
+
+    const ALONE: &str = "UpToDate StandAlone Unknown Off DUnknown";
+    const CONNECTING: &str = "UpToDate Connecting Unknown Off DUnknown";
+    const IN_SYNC: &str = "UpToDate Connected Primary Established UpToDate";
+    const CONNECT: Step = Step::Connect { discards: false };
+    const CONNECT_AND_DISCARD: Step = Step::Connect { discards: true };
+
+    fn after_connect(discards: bool) -> History {
+        History { discards: Some(discards), ..History::default() }
+    }
+
+    fn plan(history: History, words: &str, policy: CopyPolicy) -> Vec<Step> {
+        history.plan(&secondary(words), policy, host::now())
+    }
+
+    #[test]
+    fn a_copy_is_outdated_before_it_connects_and_only_while_it_is_apart() {
+        let history = after_connect(false);
+        assert_eq!(plan(history, ALONE, Keep), [CONNECT]);
+        assert_eq!(plan(history, ALONE, Outdate), [Step::Outdate, CONNECT]);
+        assert_eq!(plan(history, ALONE, Discard), [Step::Outdate, CONNECT_AND_DISCARD]);
+        assert_eq!(plan(history, CONNECTING, Outdate), [Step::Outdate]);
+        assert_eq!(plan(history, "Outdated Connecting Unknown Off DUnknown", Outdate), []);
+        assert_eq!(plan(history, IN_SYNC, Discard), []);
+    }
+
+    #[test]
+    fn an_isolated_copy_disconnects_and_stays_alone() {
+        for words in [CONNECTING, IN_SYNC, "Diskless Connected Primary Established UpToDate"] {
+            assert_eq!(plan(after_connect(false), words, Isolate), [Step::Disconnect], "{words}");
+        }
+        assert_eq!(plan(after_connect(false), ALONE, Isolate), []);
+    }
+
+    #[test]
+    fn a_copy_is_invalidated_once() {
+        let mut history = after_connect(false);
+        let all = [Step::Disconnect, Step::Invalidate, CONNECT];
+        assert_eq!(plan(history, IN_SYNC, Overwrite), all);
+        let inconsistent = "Inconsistent StandAlone Unknown Off DUnknown";
+        assert_eq!(plan(history, inconsistent, Overwrite), [CONNECT]);
+        history.is_overwritten = true;
+        history.note(Some(&secondary(IN_SYNC)));
+        assert_eq!(plan(history, IN_SYNC, Overwrite), []);
+
+        let diskless = "Diskless Connected Primary Established UpToDate";
+        history.note(Some(&secondary(diskless)));
+        assert_eq!(plan(history, diskless, Overwrite), [Step::Disconnect]);
+    }
+
+    #[test]
+    fn a_pending_discard_is_withdrawn_also_by_a_restarted_helper() {
+        for history in [after_connect(true), History::default()] {
+            assert_eq!(plan(history, CONNECTING, Keep), [Step::Disconnect, CONNECT]);
+            let diskless = "Diskless Connecting Unknown Off DUnknown";
+            assert_eq!(plan(history, diskless, Keep), [Step::Disconnect]);
+        }
+        assert_eq!(plan(after_connect(false), CONNECTING, Keep), []);
+        let outdated = "Outdated Connecting Unknown Off DUnknown";
+        assert_eq!(plan(after_connect(true), outdated, Discard), []);
+        let restart = [Step::Disconnect, CONNECT_AND_DISCARD];
+        assert_eq!(plan(after_connect(false), outdated, Discard), restart);
+    }
+
+    #[test]
+    fn a_primary_is_kept_under_every_policy_and_left_alone_while_suspended() {
+        for policy in [Keep, Outdate, Discard, Isolate, Overwrite] {
+            let plan = |words, is_suspended| {
+                let mut status = secondary(words);
+                (status.is_primary, status.is_suspended) = (true, is_suspended);
+                History::default().plan(&status, policy, host::now())
+            };
+            assert_eq!(plan(ALONE, false), [CONNECT]);
+            assert_eq!(plan(CONNECTING, false), []);
+            assert_eq!(plan(ALONE, true), []);
+        }
+    }
+
+    #[test]
+    fn an_attempt_to_connect_is_restarted_when_it_is_overdue() {
+        let (mut history, status) = (after_connect(false), secondary(CONNECTING));
+        history.note(Some(&status));
+        let later = host::now() + CONNECT_TIME_LIMIT;
+        assert_eq!(history.plan(&status, Keep, later), [Step::Disconnect, CONNECT]);
+    }
+}
