@@ -22,6 +22,7 @@ use tokio::time::sleep;
 
 use super::node_account::NodeAccount;
 use super::serve::log_to_stderr;
+use super::serve::systemd::SystemdNotifier;
 
 pub const LONG_ABOUT: &str = "Mount and unmount volumes for this host's node.\n\n\
     Runs as root beside `holdfast serve`; the package starts it as holdfast-mount.service. It serves the volumes with \
@@ -49,7 +50,10 @@ pub fn run(arguments: &MountHelperArguments) -> CommandResult {
     let volumes: Vec<VolumeId> =
         config.volumes.keys().copied().filter(|id| needs_remount_helper(&config, *id)).collect();
     let moving_volumes = moving_volumes(&config);
+    let notifier = SystemdNotifier::from_environment();
     if volumes.is_empty() && moving_volumes.is_empty() {
+        // systemd counts an exit without this as a failure.
+        notifier.notify_ready();
         return print_success(format_args!(
             "no volume has [volume.device], [fence.cephfs] or an unfence_command: nothing to do"
         ));
@@ -58,6 +62,10 @@ pub fn run(arguments: &MountHelperArguments) -> CommandResult {
         bail!("only root can mount: run the mount helper as root");
     }
     log_to_stderr();
+    // Requests for a remount are files, which wait for the helper.
+    if moving_volumes.is_empty() {
+        notifier.notify_ready();
+    }
     block_on(async {
         let remounts = volumes
             .iter()
@@ -65,7 +73,7 @@ pub fn run(arguments: &MountHelperArguments) -> CommandResult {
         tokio::select! {
             biased;
             _ = join_all(remounts), if !volumes.is_empty() => Ok(()),
-            ended = serve_devices(&config, &moving_volumes), if !moving_volumes.is_empty() => ended,
+            ended = serve_devices(&config, &moving_volumes, &notifier), if !moving_volumes.is_empty() => ended,
         }
     })
 }
@@ -82,13 +90,14 @@ pub fn moving_volumes(config: &NodeConfig) -> Vec<MovingVolume> {
         .collect()
 }
 
-async fn serve_devices(config: &NodeConfig, volumes: &[MovingVolume]) -> CommandResult {
+async fn serve_devices(config: &NodeConfig, volumes: &[MovingVolume], notifier: &SystemdNotifier) -> CommandResult {
     let node_user = NodeAccount::of(&DataDirectory::at(&config.data_directory)).user_id();
     let mut terminate = signal(SignalKind::terminate())?;
     let stop_requested = async {
         terminate.recv().await;
     };
-    holdfast_mounter::serve(Path::new(SOCKET), node_user, volumes.to_vec(), stop_requested)
+    let on_ready = || notifier.notify_ready();
+    holdfast_mounter::serve(Path::new(SOCKET), node_user, volumes.to_vec(), on_ready, stop_requested)
         .await
         .map_err(|error| anyhow!("{SOCKET}: {error}"))
 }

@@ -13,7 +13,7 @@ mod ownership;
 mod process;
 mod readmission;
 mod storage;
-mod systemd;
+pub(crate) mod systemd;
 mod watchdog_device;
 
 use std::net::SocketAddr;

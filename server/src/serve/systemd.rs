@@ -99,6 +99,13 @@ impl SystemdNotifier {
         tokio::spawn(report_state(socket.clone(), admin.clone(), self.stop_requested_at.clone()));
     }
 
+    /// For a service other than the node, whose readiness `start` reports.
+    pub fn notify_ready(&self) {
+        if let Some(socket) = &self.socket {
+            socket.send("READY=1");
+        }
+    }
+
     /// Reports that the node starts to drain and will then exit.
     pub fn notify_stopping(&self) {
         let Some(socket) = &self.socket else { return };

@@ -4,13 +4,14 @@ mod commands;
 pub mod drbd;
 mod reservation;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use holdfast_device::{
     CopyPolicy, CopyState, DetachMode, DeviceError, DeviceKind, GrantingCluster, VolumeGrant,
 };
 use serde::{Deserialize, Serialize};
 
+use crate::host::block_device;
 use crate::{FenceTest, MovingVolume};
 
 /// The grant under which this host has taken a device, as far as the device can tell grants apart.
@@ -61,12 +62,27 @@ pub trait AttachContext {
 
 /// One kind of device. `acquire`, `adopt`, `release` and `reconnect` never run beside each other. The other calls run at any time.
 pub trait Driver: Send + Sync {
-    /// Starts at most one program. `claim` is that of this host's attach, complete or not.
+    /// Starts few programs, and reads no block. `claim` is that of this host's attach, complete or not.
     fn observe(&self, claim: Option<Claim>) -> Result<Observation, DeviceError>;
 
     /// Returns the obstacles that take too long to find at each observation.
     fn review(&self, _epoch: Option<u64>) -> Vec<String> {
         Vec::new()
+    }
+
+    /// Adapts the device's running settings. Called about once a second.
+    fn tune(&self) -> Result<(), DeviceError> {
+        Ok(())
+    }
+
+    /// The disk that this host needs in order to serve, if it can be read on a standby too.
+    fn own_disk(&self) -> Option<PathBuf> {
+        None
+    }
+
+    /// Reads from the disk that `own_disk` has named. Blocks for as long as that does.
+    fn probe(&self, disk: &Path) -> Result<(), DeviceError> {
+        block_device::probe(disk)
     }
 
     fn survey(&self) -> Survey;
@@ -95,6 +111,17 @@ pub trait Driver: Send + Sync {
     /// True if the device has lost its peer, and its own copy could be the current one.
     fn could_write_alone(&self) -> Result<bool, DeviceError> {
         Ok(false)
+    }
+
+    /// Keeps a suspended device apart from its peer, so that the log's next confirmation is still valid when it arrives.
+    /// Returns false if the device is not suspended, or could not write alone.
+    fn prepare_to_write_alone(&self) -> Result<bool, DeviceError> {
+        Ok(false)
+    }
+
+    /// Ends the suspension, if the device has stayed apart. The log has confirmed the owner since the preparation.
+    fn write_alone(&self) -> Result<(), DeviceError> {
+        Ok(())
     }
 
     /// Changes nothing. `claim` is as for `observe`.

@@ -3,6 +3,7 @@
 mod client;
 mod fence_peer;
 mod protocol;
+mod served_volume;
 mod server;
 
 pub use client::HelperDevice;

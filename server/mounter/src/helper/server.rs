@@ -8,47 +8,38 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use holdfast_device::{AttachError, DeviceError, DeviceKind, DeviceStatus, OwnershipAnswer};
+use holdfast_device::{AttachError, DeviceError, DeviceKind, OwnershipAnswer};
 use serde::Serialize;
 use tokio::io::AsyncReadExt;
 use tokio::net::{UnixListener, UnixStream};
-use tokio::sync::{Mutex, RwLock, Semaphore};
+use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::protocol::{self, Operation, Request};
+use super::served_volume::ServedVolume;
 use crate::MovingVolume;
-use crate::host::{Context, in_thread};
+use crate::host::Context;
 use crate::volume::Volume;
 
 /// Of the node's user. Root is not counted, so that DRBD's handler always gets through.
 const CONNECTIONS_MAX: usize = 512;
 const REQUEST_TIME_LIMIT: Duration = Duration::from_secs(30);
-const SUPERVISION_INTERVAL: Duration = Duration::from_secs(1);
 const ACCEPT_RETRY_INTERVAL: Duration = Duration::from_millis(100);
-/// How long the helper may take to notice the closed connection of a node that has just exited.
-const NODE_EXIT_DELAY: Duration = Duration::from_millis(200);
 
 struct Helper {
     node_user: u32,
-    volumes: Vec<ServedVolume>,
+    volumes: Vec<Arc<ServedVolume>>,
     connections: Semaphore,
 }
 
-struct ServedVolume {
-    volume: Arc<Volume>,
-    /// Held by the thread of an inspection, so that storage that hangs holds up one thread, however often the node asks.
-    inspection: Arc<Mutex<()>>,
-    /// Read-locked while a node waits for queries, which it does as long as it runs.
-    node_presence: RwLock<()>,
-}
-
 /// Runs the helper until `stop_requested`. While the node runs, the helper's start and end change no mount. Emulated
-/// devices are left to the node.
+/// devices are left to the node. `on_ready` is called once requests are accepted.
 pub async fn serve(
     socket: &Path,
     node_user: u32,
     volumes: Vec<MovingVolume>,
+    on_ready: impl FnOnce(),
     stop_requested: impl Future<Output = ()>,
 ) -> io::Result<()> {
     let directory = socket.parent().ok_or(ErrorKind::InvalidInput)?;
@@ -57,28 +48,26 @@ pub async fn serve(
     let mut served = Vec::new();
     for settings in volumes.into_iter().filter(|volume| volume.device.kind != DeviceKind::Emulated)
     {
-        let volume = Arc::new(Volume::open(settings, directory).map_err(io::Error::other)?);
-        tasks.spawn(repeat(volume.clone(), Volume::end_stuck_suspension));
-        tasks.spawn(repeat(volume.clone(), |volume| {
-            volume.review_if_due();
-            Ok(())
-        }));
-        let node_presence = RwLock::default();
-        served.push(ServedVolume { volume, inspection: Arc::default(), node_presence });
+        let volume = Volume::open(settings, directory).map_err(io::Error::other)?;
+        served.push(ServedVolume::start(volume, &mut tasks));
     }
     let listener =
         listen(socket, node_user).cannot("listen on", socket).map_err(io::Error::other)?;
     let connections = Semaphore::new(CONNECTIONS_MAX);
     let helper = Arc::new(Helper { node_user, volumes: served, connections });
-    // The supervision and DRBD's handler are served meanwhile, because an unmount can wait for suspended I/O.
+    on_ready();
     let stopped = async {
         stop_requested.await;
-        join_all(helper.volumes.iter().map(ServedVolume::detach_if_node_is_gone)).await;
+        join_all(helper.volumes.iter().map(|served| served.wind_down())).await
     };
     tokio::pin!(stopped);
     loop {
         tokio::select! {
-            () = &mut stopped => return Ok(()),
+            _guards = &mut stopped => {
+                // No waiting request may begin a change once the guards are dropped.
+                tasks.shutdown().await;
+                return Ok(());
+            }
             accepted = listener.accept() => match accepted {
                 Ok((stream, _)) => drop(tasks.spawn(helper.clone().serve_connection(stream))),
                 Err(error) => {
@@ -127,31 +116,6 @@ fn listen(socket: &Path, node_user: u32) -> io::Result<UnixListener> {
     fs::set_permissions(socket, Permissions::from_mode(0o600))?;
     std::os::unix::fs::chown(socket, Some(node_user), None)?;
     Ok(listener)
-}
-
-/// Runs a duty of the supervision for ever, and logs each new failure.
-async fn repeat(volume: Arc<Volume>, duty: fn(&Volume) -> Result<(), DeviceError>) {
-    let mut last_error = None;
-    loop {
-        sleep(SUPERVISION_INTERVAL).await;
-        let error = run(&volume, duty).await.err();
-        if let Some(error) = error.as_ref().filter(|_| error != last_error) {
-            tracing::warn!(volume = volume.id(), %error, "cannot supervise the device");
-        }
-        last_error = error;
-    }
-}
-
-async fn run<T, E>(
-    volume: &Arc<Volume>,
-    work: impl FnOnce(&Volume) -> Result<T, E> + Send + 'static,
-) -> Result<T, E>
-where
-    T: Send + 'static,
-    E: From<DeviceError> + Send + 'static,
-{
-    let volume = volume.clone();
-    in_thread(move || work(&volume)).await?
 }
 
 async fn reply(stream: &mut UnixStream, outcome: impl Future<Output: Serialize>) -> io::Result<()> {
@@ -231,18 +195,22 @@ impl Helper {
         if operation != Operation::TestFence {
             volume.note_request();
         }
+        if matches!(operation, Operation::Heartbeat | Operation::NextQuery) {
+            served.note_node(stream.peer_cred()?.pid());
+        }
         match operation {
             Operation::Heartbeat => protocol::send(stream, &Ok::<(), DeviceError>(())).await,
             Operation::Inspect => reply_unless_closed(stream, served.inspect()).await,
             Operation::Attach(grant) => {
-                reply(stream, run(volume, move |it| it.attach(grant))).await
+                reply(stream, served.change(move |it| it.attach(grant))).await
             }
-            Operation::Detach(mode) => reply(stream, run(volume, move |it| it.detach(mode))).await,
+            Operation::Detach(mode) => {
+                reply(stream, served.change(move |it| it.detach(mode))).await
+            }
             Operation::Reconnect(policy) => {
-                reply(stream, run(volume, move |it| it.reconnect(policy))).await
+                reply(stream, served.run(move |it| it.reconnect(policy))).await
             }
             Operation::NextQuery => {
-                let _presence = served.node_presence.read().await;
                 let query = async { Ok::<_, DeviceError>(volume.queries.next().await) };
                 reply_unless_closed(stream, query).await
             }
@@ -250,55 +218,37 @@ impl Helper {
                 volume.queries.answer(query, answer);
                 protocol::send(stream, &Ok::<(), DeviceError>(())).await
             }
-            Operation::TestFence => reply(stream, run(volume, Volume::test_fence)).await,
+            Operation::TestFence => reply(stream, served.run(Volume::test_fence)).await,
         }
     }
 
-    fn volume_of_resource(&self, resource: &str) -> Result<&Arc<Volume>, DeviceError> {
-        let mut volumes = self.volumes.iter().map(|served| &served.volume);
-        volumes.find(|volume| volume.is_drbd_resource(resource)).ok_or_else(|| {
-            DeviceError(format!("No volume in the configuration has the DRBD resource {resource}."))
-        })
+    fn volume_of_resource(&self, resource: &str) -> Result<&Arc<ServedVolume>, DeviceError> {
+        self.volumes.iter().find(|served| served.volume.is_drbd_resource(resource)).ok_or_else(
+            || {
+                DeviceError(format!(
+                    "No volume in the configuration has the DRBD resource {resource}."
+                ))
+            },
+        )
     }
 
     /// After an error, the handler asks again.
     async fn fence_peer(&self, resource: &str) -> Result<OwnershipAnswer, DeviceError> {
-        let volume = match self.volume_of_resource(resource) {
-            Ok(volume) => volume,
+        let served = match self.volume_of_resource(resource) {
+            Ok(served) => served,
             Err(error) => {
                 tracing::warn!(%error, "refusing DRBD's fence-peer handler");
                 return Ok(OwnershipAnswer::Denied);
             }
         };
+        let volume = &served.volume;
         let mut answer = OwnershipAnswer::Denied;
-        if run(volume, Volume::may_ask_to_write_alone).await? {
+        if served.run(Volume::may_ask_to_write_alone).await? {
             // The mount has been abandoned or has got a new epoch, which the next request tells apart.
             let obsolete = |_| DeviceError("The query has become obsolete.".to_owned());
             answer = volume.queries.raise().await.map_err(obsolete)?;
         }
         tracing::info!(volume = volume.id(), ?answer, "DRBD has asked to write without its peer");
         Ok(answer)
-    }
-}
-
-impl ServedVolume {
-    /// A node that stops without a quorum leaves its mount. The host's shutdown would unmount it only after the network and
-    /// this helper are gone, and could then hang.
-    async fn detach_if_node_is_gone(&self) {
-        if timeout(NODE_EXIT_DELAY, self.node_presence.write()).await.is_err() {
-            return;
-        }
-        if let Err(error) = run(&self.volume, Volume::detach_if_mounted).await {
-            tracing::warn!(volume = self.volume.id(), %error, "the volume stays mounted");
-        }
-    }
-
-    async fn inspect(&self) -> Result<DeviceStatus, DeviceError> {
-        let turn = self.inspection.clone().lock_owned().await;
-        let inspect = move |volume: &Volume| {
-            let _turn = turn;
-            volume.status()
-        };
-        run(&self.volume, inspect).await
     }
 }

@@ -11,6 +11,7 @@ use holdfast_device::{
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
+use tokio::sync::oneshot;
 
 use super::*;
 use crate::MovingVolume;
@@ -45,7 +46,7 @@ async fn with_helper(test: impl AsyncFnOnce(PathBuf)) -> String {
     tokio::select! {
         // The helper listens by the end of its first poll.
         biased;
-        ended = serve(&socket, own_user(), vec![volume(directory.path())], pending()) => {
+        ended = serve(&socket, own_user(), vec![volume(directory.path())], || {}, pending()) => {
             panic!("{ended:?}")
         }
         () = test(socket.clone()) => fs::read_to_string(calls).unwrap(),
@@ -109,11 +110,41 @@ async fn unknown_volumes_and_malformed_requests_are_refused() {
 async fn a_second_helper_and_a_directory_that_others_can_change_are_refused() {
     with_helper(async |socket| {
         let start = async || {
-            serve(&socket, own_user(), Vec::new(), pending()).await.unwrap_err().to_string()
+            serve(&socket, own_user(), Vec::new(), || {}, pending()).await.unwrap_err().to_string()
         };
         assert!(start().await.contains("Another mount helper"));
         fs::set_permissions(socket.parent().unwrap(), fs::Permissions::from_mode(0o777)).unwrap();
         assert!(start().await.contains("Other users"));
     })
     .await;
+}
+
+#[tokio::test]
+async fn a_stopping_helper_finishes_the_attach_in_progress() {
+    let directory = tempfile::tempdir().unwrap();
+    let socket = directory.path().join("run/socket");
+    let (ready, is_ready) = oneshot::channel();
+    let (stop, stop_requested) = oneshot::channel();
+    let helper = async {
+        let volumes = vec![volume(directory.path())];
+        let on_ready = || ready.send(()).unwrap();
+        let stop_requested = async { stop_requested.await.unwrap() };
+        serve(&socket, own_user(), volumes, on_ready, stop_requested).await.unwrap();
+        fs::read_to_string(directory.path().join("calls")).unwrap()
+    };
+    let node = async {
+        is_ready.await.unwrap();
+        let device = HelperDevice::new(&socket, 7);
+        let answer = async {
+            device.next_query().await.unwrap();
+            stop.send(()).unwrap();
+            while let Ok(query) = device.next_query().await {
+                device.answer(query, OwnershipAnswer::Confirmed).await.unwrap();
+            }
+        };
+        tokio::join!(device.attach(GRANT), answer).0
+    };
+    let (calls, outcome) = tokio::join!(helper, node);
+    assert_eq!(calls, "fence 7 9\nattach 7 9\ndetach 7 9 abandon\n");
+    assert!(outcome.unwrap_err().to_string().starts_with("Nothing is mounted"));
 }

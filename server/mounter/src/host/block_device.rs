@@ -2,15 +2,17 @@
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::{FileTypeExt, MetadataExt};
+use std::os::unix::fs::{FileExt, FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use holdfast_device::DeviceError;
 use rustix::fs::{Mode, OFlags, major, minor};
 use rustix::io::Errno;
 
-use super::{Context, ioctl};
+use super::{Context, ioctl, processes, retry_briefly};
 
+/// The size and alignment of a direct read, which suit every sector size in use.
+pub const BLOCK_BYTES: usize = 4096;
 /// The unit of sizes in sysfs, whatever the device's own sectors are.
 const SYSFS_SECTOR_BYTES: u64 = 512;
 
@@ -66,6 +68,42 @@ pub fn open(path: &Path) -> Result<OpenDevice, DeviceError> {
     File::open(path).cannot("open", path)
 }
 
+/// Reads past this host's cache.
+pub fn read_block(path: &Path, offset: u64) -> Result<Vec<u8>, DeviceError> {
+    read_directly(path, offset).cannot("read", path)
+}
+
+/// Succeeds if the device answers a read, even with a reservation conflict. Blocks for as long as the device does.
+pub fn probe(path: &Path) -> Result<(), DeviceError> {
+    match read_directly(path, 0) {
+        Err(error) if Errno::from_io_error(&error) == Some(Errno::BADE) => Ok(()),
+        outcome => outcome.map(drop).cannot("read", path),
+    }
+}
+
+fn read_directly(path: &Path, offset: u64) -> io::Result<Vec<u8>> {
+    let flags = OFlags::RDONLY | OFlags::DIRECT | OFlags::CLOEXEC;
+    let device = File::from(rustix::fs::open(path, flags, Mode::empty())?);
+    let mut buffer = vec![0; 2 * BLOCK_BYTES];
+    let start = buffer.as_ptr().align_offset(BLOCK_BYTES);
+    let block = &mut buffer[start..start + BLOCK_BYTES];
+    device.read_exact_at(block, offset)?;
+    Ok(block.to_vec())
+}
+
+/// A number that changes whenever the device completes a request. Sends nothing to the device.
+pub fn completed_requests(path: &Path) -> Option<u64> {
+    let counters = fs::read_to_string(sysfs_directory(number(path)?).join("stat")).ok()?;
+    Some(sum_completed(&counters))
+}
+
+/// The columns are those of reads, writes, discards and flushes. The others also advance while requests wait.
+fn sum_completed(counters: &str) -> u64 {
+    let columns: Vec<&str> = counters.split_whitespace().collect();
+    let completed = [0, 4, 11, 15].map(|column| columns.get(column)?.parse::<u64>().ok());
+    completed.into_iter().flatten().fold(0, u64::wrapping_add)
+}
+
 /// Drops the blocks that this host has cached, which another host may have changed since.
 pub fn drop_cache(path: &Path) -> Result<(), DeviceError> {
     ioctl::flush_buffers(&open(path)?).cannot("drop the cache of", path)
@@ -74,18 +112,50 @@ pub fn drop_cache(path: &Path) -> Result<(), DeviceError> {
 /// Fails while a file system has the device, even one that was unmounted lazily or lives in another mount namespace.
 /// The test claims the device for a moment, so it must not run beside a mount call.
 pub fn check_unused(path: &Path) -> Result<(), DeviceError> {
-    match rustix::fs::open(path, OFlags::RDONLY | OFlags::EXCL | OFlags::CLOEXEC, Mode::empty()) {
+    let flags = OFlags::RDONLY | OFlags::EXCL | OFlags::CLOEXEC;
+    let claim = || match rustix::fs::open(path, flags, Mode::empty()) {
+        Err(error) if !is_unavailable(error) => Err(error),
+        _ => Ok(()),
+    };
+    match retry_briefly(claim) {
         Err(Errno::BUSY) => Err(DeviceError(format!(
-            "{} is still in use on this host. End the programs that have files of the volume open, and unmount it in \
+            "{} is still in use on this host.{} End the programs that have files of the volume open, and unmount it in \
              containers. If that is not possible, restart the host.",
-            path.display()
+            path.display(),
+            number(path).map(processes::name_users).unwrap_or_default()
         ))),
-        // The kernel tests the claim before it asks the driver. These errors mean that the device is absent, offline or
-        // a DRBD secondary.
-        Ok(_)
-        | Err(Errno::NOENT | Errno::NXIO | Errno::NODEV | Errno::MEDIUMTYPE | Errno::NOMEDIUM) => {
-            Ok(())
-        }
-        Err(error) => Err(error).cannot("open", path),
+        outcome => outcome.cannot("open", path),
+    }
+}
+
+/// The kernel tests the claim before it asks the driver. These errors therefore mean that the device is unclaimed, and
+/// absent, offline, a DRBD secondary, or a device of DRBD 9 that has no data or was told to fail its I/O.
+fn is_unavailable(error: Errno) -> bool {
+    matches!(
+        error,
+        Errno::NOENT
+            | Errno::NXIO
+            | Errno::NODEV
+            | Errno::MEDIUMTYPE
+            | Errno::NOMEDIUM
+            | Errno::NODATA
+            | Errno::NOTRECOVERABLE
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_drbd_9_device_without_data_is_unused() {
+        assert!(is_unavailable(Errno::NODATA) && is_unavailable(Errno::NOTRECOVERABLE));
+        assert!(!is_unavailable(Errno::BUSY) && !is_unavailable(Errno::ACCESS));
+    }
+
+    #[test]
+    fn waiting_requests_are_no_progress() {
+        assert_eq!(sum_completed("1 0 8 9 20 0 8 9 3 70 99 300 0 8 9 4000 9\n"), 4321);
+        assert_eq!(sum_completed("1 0 8 9 20 0 8 9 7 90 999\n"), 21);
     }
 }

@@ -11,8 +11,8 @@ use rustix::fs::OFlags;
 use rustix::io::Errno;
 use rustix::mount::{FsOpenFlags, MountFlags, UnmountFlags};
 
-use super::mount_table::Mount;
-use super::{Context, block_device, ioctl, retry_briefly};
+use super::mount_table::{Mount, MountTable};
+use super::{Context, block_device, ioctl, processes, retry_briefly};
 
 /// The options of mount(8) that are flags of the system call: the flag, the option that sets it, and the one that clears it.
 const FLAG_OPTIONS: [(MountFlags, &str, &str); 12] = [
@@ -184,13 +184,39 @@ pub fn sync(mount_point: &Path) -> Result<(), DeviceError> {
     rustix::fs::syncfs(directory).cannot("write back", mount_point)
 }
 
-/// Makes the file system drop its unwritten changes, and fail all further calls.
+/// Makes the file system drop its unwritten changes, and fail all further calls, also those that wait for a thaw.
 pub fn shut_down(mount: &Mount) -> Result<(), DeviceError> {
+    // XFS cannot be opened again after the shutdown.
+    let outcome = control(mount, |directory| {
+        let stopped = ioctl::shut_down(directory);
+        thaw_if_frozen(directory).and(stopped)
+    });
+    outcome.cannot("shut down the file system at", &mount.mount_point)
+}
+
+/// A file system that is unmounted while it is frozen keeps its device, and has no path by which to thaw it.
+pub fn thaw(mount: &Mount) -> Result<(), DeviceError> {
+    control(mount, thaw_if_frozen).cannot("thaw the file system at", &mount.mount_point)
+}
+
+fn thaw_if_frozen(directory: &File) -> Result<(), Errno> {
+    match ioctl::thaw(directory) {
+        Ok(()) => tracing::warn!("thawed the frozen file system of a volume, to unmount it"),
+        Err(Errno::INVAL) => {}
+        Err(error) => return Err(error),
+    }
+    Ok(())
+}
+
+fn control(mount: &Mount, ioctl: impl FnOnce(&File) -> Result<(), Errno>) -> io::Result<()> {
     let attempt = || {
         let directory = File::open(&mount.mount_point)?;
-        // After a concurrent unmount, the path leads to the host's own file system, which must not be stopped.
-        if directory.metadata()?.dev() == mount.device {
-            ioctl::shut_down(&directory)?;
+        // After a concurrent unmount, the path leads to the host's own file system, which must not be touched. The files
+        // of Btrfs have other numbers than its mount.
+        let is_own = directory.metadata()?.dev() == mount.device
+            || (mount.fs_type == "btrfs" && is_on_top(mount));
+        if is_own {
+            ioctl(&directory)?;
         }
         io::Result::Ok(())
     };
@@ -199,16 +225,25 @@ pub fn shut_down(mount: &Mount) -> Result<(), DeviceError> {
         Err(error) if matches!(Errno::from_io_error(&error), Some(Errno::IO | Errno::NOTTY)) => {
             Ok(())
         }
-        result => result.cannot("shut down the file system at", &mount.mount_point),
+        result => result,
     }
+}
+
+/// The mount was there before the caller opened its path, so if it still is, the caller has opened this mount.
+fn is_on_top(mount: &Mount) -> bool {
+    MountTable::read().is_ok_and(|table| table.top_at(&mount.mount_point) == Some(mount))
 }
 
 pub fn unmount(mount_point: &Path) -> Result<(), DeviceError> {
     match retry_briefly(|| rustix::mount::unmount(mount_point, UnmountFlags::NOFOLLOW)) {
-        Err(Errno::BUSY) => Err(DeviceError(format!(
-            "Cannot unmount {0}, because it is in use. `fuser -vm {0}` lists the programs to end.",
-            mount_point.display()
-        ))),
+        Err(Errno::BUSY) => {
+            let users = fs::metadata(mount_point).map(|root| processes::name_users(root.dev()));
+            Err(DeviceError(format!(
+                "Cannot unmount {}, because it is in use.{} End the programs that have files of the volume open.",
+                mount_point.display(),
+                users.unwrap_or_default()
+            )))
+        }
         result => result.cannot("unmount", mount_point),
     }
 }

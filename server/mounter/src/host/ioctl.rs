@@ -13,6 +13,7 @@ const BLKFLSBUF: Opcode = opcode::none(0x12, 97);
 /// `XFS_IOC_GOINGDOWN` and `EXT4_IOC_SHUTDOWN`.
 const FS_IOC_SHUTDOWN: Opcode = opcode::read::<u32>(b'X', 125);
 const SHUTDOWN_WITHOUT_LOG_FLUSH: u32 = 2;
+const FITHAW: Opcode = opcode::read_write::<c_int>(b'X', 120);
 const SG_IO: Opcode = 0x2285;
 const SG_DXFER_NONE: c_int = -1;
 const SG_DXFER_TO_DEV: c_int = -2;
@@ -64,6 +65,12 @@ pub fn shut_down(directory: &File) -> Result<()> {
     let mut flags = SHUTDOWN_WITHOUT_LOG_FLUSH;
     // SAFETY: the call reads one `u32`.
     unsafe { call(directory, FS_IOC_SHUTDOWN, &raw mut flags) }.map(drop)
+}
+
+/// Undoes `fsfreeze` for the file system of `directory`. Fails with `EINVAL` if it is not frozen.
+pub fn thaw(directory: &File) -> Result<()> {
+    // SAFETY: the call ignores its argument.
+    unsafe { call(directory, FITHAW, ptr::null_mut::<c_void>()) }.map(drop)
 }
 
 /// `struct sg_io_hdr` of `<scsi/sg.h>`. Addresses are stored as integers of the same size.

@@ -4,10 +4,12 @@
 
 pub mod block_device;
 pub mod conflicts;
+pub mod drbd_metadata;
 pub mod file_system;
 pub mod ioctl;
 pub mod json_file;
 pub mod mount_table;
+pub mod processes;
 pub mod program;
 pub mod superblock;
 pub mod system_file;

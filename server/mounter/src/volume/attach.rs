@@ -9,7 +9,7 @@ use super::{Inspection, Volume};
 use crate::driver::AttachContext;
 use crate::host::mount_table::MountTable;
 use crate::host::superblock::Superblock;
-use crate::host::{self, block_device, conflicts, file_system, retry_briefly};
+use crate::host::{self, block_device, conflicts, file_system};
 
 /// An attach in progress.
 struct Attempt<'a> {
@@ -37,7 +37,7 @@ impl Volume {
         }
         // A file system that is in no mount table would get its access back with the device.
         if let Some(device) = &observation.device {
-            retry_briefly(|| block_device::check_unused(device))?;
+            block_device::check_unused(device)?;
         }
 
         self.queries.set_epoch(Some(grant.epoch));

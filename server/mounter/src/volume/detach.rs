@@ -6,7 +6,7 @@ use super::Volume;
 use super::record::{Phase, Record};
 use crate::host::conflicts::{MountSource, Placement};
 use crate::host::mount_table::{Mount, MountTable};
-use crate::host::{block_device, file_system, retry_briefly};
+use crate::host::{block_device, file_system};
 
 impl Volume {
     pub fn detach(&self, mode: DetachMode) -> Result<(), DeviceError> {
@@ -16,11 +16,21 @@ impl Volume {
         }
     }
 
-    /// Detaches in order. Unlike [`Volume::detach`], it leaves an administrator's own mount alone.
-    pub fn detach_if_mounted(&self) -> Result<(), DeviceError> {
-        match self.record() {
-            Some(record) if record.phase == Phase::Mounted => self.detach_in_order(),
-            _ => Ok(()),
+    /// For a helper that stops after its node. Unlike [`Volume::detach`], it leaves an administrator's own mount alone. A
+    /// mount that is busy stays for the next node, unless the host is shutting down.
+    pub fn detach_at_stop(&self, is_host_stopping: bool) -> Result<(), DeviceError> {
+        let is_mounted = || self.record().is_some_and(|record| record.phase == Phase::Mounted);
+        if is_mounted() {
+            let Err(error) = self.detach_in_order() else { return Ok(()) };
+            if is_mounted() && !is_host_stopping {
+                return Err(error);
+            }
+            tracing::warn!(volume = self.id(), %error, "cannot detach in order: abandoning the mount");
+        }
+        // This also ends an attach that waits for the node's answer, and has no record yet.
+        match self.stop_writes()? {
+            Some(_) => self.abandon(),
+            None => Ok(()),
         }
     }
 
@@ -37,6 +47,9 @@ impl Volume {
         };
         let placement = self.placement(&record);
         if let Some(mount) = visible_mount(&placement)? {
+            if placement.source != MountSource::Command {
+                file_system::thaw(&mount)?;
+            }
             // An unmount does not report write errors, and ext4 reports a successful sync after a shutdown.
             file_system::sync(&placement.mount_point)?;
             if !mount.is_writable || !file_system::is_alive(&mount)? {
@@ -71,7 +84,11 @@ impl Volume {
         let Some(record) = self.stop_writes()? else { return Ok(()) };
         let placement = self.placement(&record);
         if placement.source != MountSource::Command {
-            while visible_mount(&placement)?.is_some() {
+            while let Some(mount) = visible_mount(&placement)? {
+                // The shutdown has thawed the helper's own mount.
+                if record.epoch.is_none() {
+                    file_system::thaw(&mount)?;
+                }
                 file_system::unmount_lazily(&placement.mount_point)?;
             }
         }
@@ -154,5 +171,5 @@ fn visible_mount(placement: &Placement) -> Result<Option<Mount>, DeviceError> {
 
 fn check_device_unused(record: &Record) -> Result<(), DeviceError> {
     let Some(device) = &record.device else { return Ok(()) };
-    retry_briefly(|| block_device::check_unused(device))
+    block_device::check_unused(device)
 }

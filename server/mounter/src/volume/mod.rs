@@ -2,6 +2,7 @@
 
 mod attach;
 mod detach;
+mod disk_probe;
 mod queries;
 mod record;
 mod supervision;
@@ -9,9 +10,13 @@ mod supervision;
 use std::path::Path;
 use std::time::Duration;
 
-use holdfast_device::{CopyPolicy, DeviceError, DeviceKind, DeviceStatus, MountState};
+use holdfast_device::{
+    CopyPolicy, DeviceError, DeviceKind, DeviceStatus, MountState, OwnershipAnswer,
+};
 use parking_lot::{Mutex, MutexGuard};
+use tokio::sync::oneshot;
 
+use self::disk_probe::DiskProbe;
 use self::queries::Queries;
 use self::record::{Record, RecordFile};
 use self::supervision::{Activity, Review};
@@ -39,6 +44,9 @@ pub struct Volume {
     detach_failure: Mutex<Option<String>>,
     review: Mutex<Option<Review>>,
     activity: Mutex<Activity>,
+    /// The query that the helper has raised in place of DRBD's handler.
+    own_query: Mutex<Option<oneshot::Receiver<OwnershipAnswer>>>,
+    disk_probe: Mutex<DiskProbe>,
 }
 
 /// The result of an inspection, with what an attach or detach needs beyond the status.
@@ -71,6 +79,8 @@ impl Volume {
             detach_failure: Mutex::new(None),
             review: Mutex::new(None),
             activity: Mutex::new(Activity::new()),
+            own_query: Mutex::new(None),
+            disk_probe: Mutex::default(),
         })
     }
 
@@ -96,6 +106,10 @@ impl Volume {
     /// Does nothing during an attach or detach, which may have disconnected on purpose. The node asks again.
     pub fn reconnect(&self, policy: CopyPolicy) -> Result<(), DeviceError> {
         let Some(_change) = self.change.try_lock() else { return Ok(()) };
+        // A new connection would make the peer wait for this disk again, and DRBD's commands would hang with it.
+        if self.disk_stall().is_some() {
+            return Ok(());
+        }
         self.driver.reconnect(policy)
     }
 
@@ -112,6 +126,11 @@ impl Volume {
     /// True if it is for the log to decide whether the device writes without its peer.
     pub fn may_ask_to_write_alone(&self) -> Result<bool, DeviceError> {
         Ok(self.queries.epoch().is_some() && self.driver.could_write_alone()?)
+    }
+
+    /// True from the first change of an attach until the device has been released.
+    pub fn is_attached(&self) -> bool {
+        self.record().is_some()
     }
 
     fn record(&self) -> Option<Record> {
@@ -157,6 +176,7 @@ impl Volume {
         obstacles.extend(conflicts::find(&placement, &table, superblock.as_ref())?);
         // A failed detach leaves the device in a state that the driver would take for a fault of its own.
         obstacles.extend(self.detach_failure.lock().clone());
+        obstacles.extend(self.disk_obstacle());
         obstacles.extend(observation.obstacle.clone());
         let status = DeviceStatus {
             mount: mount_state(record, &observation, &placement, &table)?,

@@ -5,19 +5,23 @@
 
 use std::time::Duration;
 
-use holdfast_device::DeviceError;
+use holdfast_device::{DeviceError, OwnershipAnswer};
+use tokio::sync::oneshot::error::TryRecvError;
 
 use super::Volume;
 use super::record::Phase;
 use crate::host::{self, Instant, file_system};
 
 const REVIEW_INTERVAL: Duration = Duration::from_secs(10);
-/// A running node inspects the device about once a second.
+/// A running node sends a heartbeat at least once a second, whatever the log and the storage do.
 const NODE_SILENCE_LIMIT: Duration = Duration::from_secs(5);
-/// A node that is silent because it waits for an attach gets this long to answer the query.
+/// The last part of that limit, which counts from the round that has noticed the silence. A helper that was held up itself
+/// thus reads the waiting heartbeats first.
+const SILENCE_CONFIRMATION: Duration = Duration::from_secs(1);
+/// A node of release 0.4 is silent while it waits for an attach. It gets this long to answer the query.
 const ANSWER_GRACE: Duration = Duration::from_secs(1);
 /// Suspended I/O without a query means that DRBD's handler was refused, has died, or was given up by drbdadm.
-const UNASKED_LIMIT: Duration = Duration::from_secs(15);
+const UNASKED_LIMIT: Duration = Duration::from_secs(3);
 
 /// The result of the checks that are too slow for each inspection.
 pub struct Review {
@@ -28,66 +32,128 @@ pub struct Review {
 #[derive(Clone, Copy)]
 pub struct Activity {
     last_request: Instant,
+    /// When a round first found the node nearly silent for long enough.
+    silence_noticed: Option<Instant>,
     last_pending_query: Instant,
     suspended_since: Option<Instant>,
+}
+
+/// What to do about a suspension.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Remedy {
+    Wait,
+    AskLog,
+    Abandon { reason: &'static str },
 }
 
 impl Activity {
     pub fn new() -> Activity {
         let now = host::now();
-        Activity { last_request: now, last_pending_query: now, suspended_since: None }
+        Activity {
+            last_request: now,
+            silence_noticed: None,
+            last_pending_query: now,
+            suspended_since: None,
+        }
     }
 
     pub fn note_suspension(&mut self, is_suspended: bool) {
         self.suspended_since = is_suspended.then(|| self.suspended_since.unwrap_or_else(host::now));
     }
 
-    fn is_node_silent(&self, now: Instant) -> bool {
-        now - self.last_request >= NODE_SILENCE_LIMIT
+    fn note_request(&mut self, now: Instant) {
+        (self.last_request, self.silence_noticed) = (now, None);
     }
 
-    fn reason_to_abandon(&self, phase: Phase, now: Instant) -> Option<&'static str> {
-        let suspended_since = self.suspended_since?;
+    fn note_round(&mut self, has_pending_query: bool, now: Instant) {
+        if has_pending_query {
+            self.last_pending_query = now;
+        }
+        if now - self.last_request >= NODE_SILENCE_LIMIT - SILENCE_CONFIRMATION {
+            self.silence_noticed.get_or_insert(now);
+        }
+    }
+
+    /// `round` is the start of the current round, so that the time of its own calls counts against nobody.
+    fn remedy(&self, phase: Phase, round: Instant) -> Remedy {
+        let Some(suspended_since) = self.suspended_since else { return Remedy::Wait };
         if phase == Phase::Abandoned {
-            return Some("the mount was being abandoned already");
+            return Remedy::Abandon { reason: "the mount was being abandoned already" };
         }
-        if self.is_node_silent(now) && now - suspended_since >= ANSWER_GRACE {
-            return Some("the node does not respond");
+        let is_silent = self.silence_noticed.is_some_and(|it| round - it >= SILENCE_CONFIRMATION);
+        if is_silent && round - suspended_since >= ANSWER_GRACE {
+            return Remedy::Abandon { reason: "the node's heartbeats have stopped" };
         }
-        let is_unasked = now - suspended_since.max(self.last_pending_query) >= UNASKED_LIMIT;
-        is_unasked.then_some("no fence-peer handler is waiting for the cluster")
+        let is_unasked = round - suspended_since.max(self.last_pending_query) >= UNASKED_LIMIT;
+        if is_unasked { Remedy::AskLog } else { Remedy::Wait }
     }
 }
 
 impl Volume {
+    /// Every request counts as a heartbeat, because a node of release 0.4 sends none.
     pub fn note_request(&self) {
-        self.activity.lock().last_request = host::now();
+        self.activity.lock().note_request(host::now());
+    }
+
+    pub fn is_node_silent(&self) -> bool {
+        host::now() - self.activity.lock().last_request >= NODE_SILENCE_LIMIT
+    }
+
+    /// True if this host has the device, and its I/O waits for the helper.
+    pub fn is_suspended(&self) -> Result<bool, DeviceError> {
+        match self.record().filter(|_| self.settings.device.kind.is_replicated()) {
+            Some(record) => Ok(self.observe(Some(&record))?.is_suspended),
+            None => Ok(false),
+        }
     }
 
     /// To be called about once a second.
     pub fn end_stuck_suspension(&self) -> Result<(), DeviceError> {
-        let Some(record) = self.record().filter(|_| self.settings.device.kind.is_replicated())
-        else {
-            return Ok(());
-        };
-        if self.queries.oldest().is_some() {
-            self.activity.lock().last_pending_query = host::now();
-        }
-        // While the node inspects the device, its observations are enough to raise a suspicion.
-        let activity = *self.activity.lock();
-        let is_suspect = activity.suspended_since.is_some()
-            || activity.is_node_silent(host::now())
-            || record.phase == Phase::Abandoned;
-        if !is_suspect {
+        let round = host::now();
+        let has_pending_query = self.queries.oldest().is_some();
+        self.activity.lock().note_round(has_pending_query, round);
+        // The node's inspections would reveal a suspension, but a node that waits for the log may make none.
+        if !self.is_suspended()? {
+            *self.own_query.lock() = None;
             return Ok(());
         }
-        self.observe(Some(&record))?;
-        let activity = *self.activity.lock();
-        let Some(reason) = activity.reason_to_abandon(record.phase, host::now()) else {
-            return Ok(());
+        let Some(record) = self.record() else { return Ok(()) };
+        let remedy = self.activity.lock().remedy(record.phase, round);
+        let reason = match (remedy, self.take_own_answer()) {
+            (Remedy::Abandon { reason }, _) => reason,
+            (_, Some(OwnershipAnswer::Denied)) => "this host no longer owns the volume",
+            (_, Some(OwnershipAnswer::Confirmed)) => {
+                tracing::info!(volume = self.id(), "the log lets this host write without its peer");
+                return self.driver.write_alone();
+            }
+            (Remedy::AskLog, None) => return self.ask_log(),
+            (Remedy::Wait, None) => return Ok(()),
         };
         tracing::warn!(volume = self.id(), reason, "abandoning the mount, whose I/O is suspended");
         self.abandon()
+    }
+
+    fn ask_log(&self) -> Result<(), DeviceError> {
+        // Without an epoch or a disk, the mount shows as unusable, and the node abandons it.
+        if self.queries.epoch().is_some() && self.driver.prepare_to_write_alone()? {
+            tracing::info!(volume = self.id(), "no fence-peer handler is waiting: asking the log");
+            *self.own_query.lock() = Some(self.queries.raise());
+        }
+        Ok(())
+    }
+
+    fn take_own_answer(&self) -> Option<OwnershipAnswer> {
+        let mut query = self.own_query.lock();
+        let answer = query.as_mut()?.try_recv();
+        if answer != Err(TryRecvError::Empty) {
+            *query = None;
+        }
+        answer.ok()
+    }
+
+    /// To be called about once a second.
+    pub fn tune_device(&self) -> Result<(), DeviceError> {
+        self.driver.tune()
     }
 
     /// To be called about once a second. A problem is checked again each time, so that its remedy takes effect at once.
@@ -117,34 +183,48 @@ impl Volume {
 mod tests {
     use super::*;
 
-    /// Each argument is the number of seconds since that event.
-    fn abandons(phase: Phase, request: u64, query: u64, suspension: Option<u64>) -> bool {
-        let now = host::now() + Duration::from_secs(1000);
-        let ago = |seconds| now - Duration::from_secs(seconds);
-        let activity = Activity {
-            last_request: ago(request),
-            last_pending_query: ago(query),
-            suspended_since: suspension.map(ago),
-        };
-        activity.reason_to_abandon(phase, now).is_some()
+    /// Plays one round a second. The node sends heartbeats, and a query is pending, up to the given seconds.
+    fn first_remedy(
+        heartbeats_until: u64,
+        query_until: u64,
+        is_suspended: bool,
+    ) -> Option<(u64, Remedy)> {
+        let mut activity = Activity::new();
+        activity.note_suspension(is_suspended);
+        let start = host::now();
+        (0..900).find_map(|second| {
+            let now = start + Duration::from_secs(second);
+            if second <= heartbeats_until {
+                activity.note_request(now);
+            }
+            activity.note_round(second <= query_until, now);
+            Some((second, activity.remedy(Phase::Mounted, now))).filter(|it| it.1 != Remedy::Wait)
+        })
     }
 
     #[test]
     fn a_mount_whose_io_flows_is_kept_without_a_node() {
-        assert!(!abandons(Phase::Mounted, 900, 900, None));
+        assert_eq!(first_remedy(0, 0, false), None);
     }
 
     #[test]
-    fn suspended_io_waits_as_long_as_a_node_and_a_query_exist() {
-        assert!(!abandons(Phase::Mounted, 1, 0, Some(900)));
-        assert!(abandons(Phase::Mounted, 5, 0, Some(2)));
-        assert!(abandons(Phase::Mounted, 1, 15, Some(900)));
+    fn a_suspended_mount_is_abandoned_only_when_the_heartbeats_stop() {
+        assert_eq!(first_remedy(900, 900, true), None);
+        assert!(matches!(first_remedy(60, 900, true), Some((65, Remedy::Abandon { .. }))));
     }
 
     #[test]
-    fn a_new_suspension_gets_time_unless_the_mount_is_abandoned() {
-        assert!(!abandons(Phase::Mounted, 1, 900, Some(3)));
-        assert!(!abandons(Phase::Attaching, 60, 0, Some(0)));
-        assert!(abandons(Phase::Abandoned, 0, 0, Some(0)));
+    fn the_log_is_asked_when_the_handler_has_been_given_up() {
+        assert_eq!(first_remedy(900, 120, true), Some((123, Remedy::AskLog)));
+    }
+
+    #[test]
+    fn a_helper_that_was_held_up_reads_the_heartbeats_before_it_blames_the_node() {
+        let mut activity = Activity::new();
+        activity.note_suspension(true);
+        let woken = host::now() + Duration::from_secs(60);
+        activity.note_round(true, woken);
+        assert_eq!(activity.remedy(Phase::Mounted, woken), Remedy::Wait);
+        assert!(matches!(activity.remedy(Phase::Abandoned, woken), Remedy::Abandon { .. }));
     }
 }

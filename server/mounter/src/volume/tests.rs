@@ -1,5 +1,6 @@
 //! Attaches and detaches with a driver that only records its calls. Nothing is mounted.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use holdfast_device::{DetachMode, DeviceSettings, OwnershipAnswer, VolumeGrant};
@@ -10,6 +11,8 @@ use super::*;
 use crate::driver::{AttachContext, Claim, Survey};
 use crate::host::in_thread;
 
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
 #[derive(Clone, Default)]
 struct FakeDriver {
     calls: Arc<Mutex<Vec<&'static str>>>,
@@ -17,12 +20,44 @@ struct FakeDriver {
     adoption_failure: Arc<Mutex<Option<DeviceError>>>,
     /// The epoch with which the device is held.
     held: Arc<Mutex<Option<u64>>>,
+    is_suspended: Arc<Mutex<bool>>,
+    /// A probe waits for this lock.
+    hang: Arc<tokio::sync::Mutex<()>>,
+    disk_failure: Arc<Mutex<Option<DeviceError>>>,
 }
 
 impl Driver for FakeDriver {
     fn observe(&self, claim: Option<Claim>) -> Result<Observation, DeviceError> {
         let is_held = claim.is_some_and(|claim| *self.held.lock() == Some(claim.epoch));
-        Ok(Observation { is_held, ..Observation::default() })
+        Ok(Observation {
+            is_held,
+            is_suspended: *self.is_suspended.lock(),
+            ..Observation::default()
+        })
+    }
+
+    fn own_disk(&self) -> Option<PathBuf> {
+        Some("/dev/absent".into())
+    }
+
+    fn probe(&self, _: &Path) -> Result<(), DeviceError> {
+        drop(self.hang.blocking_lock());
+        self.disk_failure.lock().clone().map_or(Ok(()), Err)
+    }
+
+    fn fail_suspended_io(&self) -> Result<(), DeviceError> {
+        *self.is_suspended.lock() = false;
+        Ok(())
+    }
+
+    fn prepare_to_write_alone(&self) -> Result<bool, DeviceError> {
+        self.calls.lock().push("disconnect");
+        Ok(true)
+    }
+
+    fn write_alone(&self) -> Result<(), DeviceError> {
+        self.calls.lock().push("resume");
+        Ok(())
     }
 
     fn adopt(&self, _: Claim, claim: Claim) -> Result<(), DeviceError> {
@@ -170,4 +205,52 @@ fn an_interrupted_adoption_keeps_the_device_and_is_finished_after_a_restart() {
     assert!(is_held());
     assert_eq!((*driver.held.lock(), restarted.queries.epoch()), (Some(4), Some(4)));
     assert_eq!(restarted.record().unwrap().earlier_claim, None);
+}
+
+#[tokio::test]
+async fn a_suspension_without_a_handler_ends_as_the_log_says() {
+    for (verdict, last_call) in
+        [(OwnershipAnswer::Confirmed, "resume"), (OwnershipAnswer::Denied, "release")]
+    {
+        let directory = tempfile::tempdir().unwrap();
+        let driver = FakeDriver::default();
+        let volume = open_mounted(&directory, &driver);
+        *driver.is_suspended.lock() = true;
+        while volume.queries.oldest().is_none() {
+            volume.note_request();
+            volume.end_stuck_suspension().unwrap();
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        volume.end_stuck_suspension().unwrap();
+        assert_eq!(*driver.calls.lock(), ["disconnect"]);
+        answer(&volume, verdict).await;
+        volume.end_stuck_suspension().unwrap();
+        assert_eq!(*driver.calls.lock(), ["disconnect", last_call]);
+    }
+}
+
+#[tokio::test]
+async fn a_disk_that_fails_or_hangs_is_an_obstacle_until_it_is_read_again() {
+    let directory = tempfile::tempdir().unwrap();
+    let driver = FakeDriver::default();
+    let volume = open(&directory, &driver);
+    let obstacle = || volume.status().unwrap().obstacle.unwrap_or_default();
+    *driver.disk_failure.lock() = Some(DeviceError("Cannot read.".to_owned()));
+    let probe = || {
+        let volume = volume.clone();
+        in_thread(move || volume.probe_disk())
+    };
+    probe().await.unwrap();
+    assert!(obstacle().starts_with("The disk fails: Cannot read."));
+
+    let hang = driver.hang.lock().await;
+    let inspect = async {
+        while !obstacle().contains("/dev/absent does not respond") {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        *driver.disk_failure.lock() = None;
+        drop(hang);
+    };
+    tokio::join!(probe(), inspect).0.unwrap();
+    assert_eq!(obstacle(), "");
 }

@@ -168,6 +168,10 @@ impl Configuration {
         statements.into_iter().map(Statement::value).collect()
     }
 
+    pub fn number(&self, option: &str) -> Option<u32> {
+        self.values(option).first()?.parse().ok()
+    }
+
     /// The shell command of the fence-peer handler. Only the configuration files have one.
     pub fn handler(&self) -> Option<&str> {
         self.values("fence-peer").first().copied()

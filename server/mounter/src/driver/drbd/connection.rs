@@ -21,6 +21,8 @@ pub struct History {
     discards: Option<bool>,
     /// The copy has been inconsistent since the policy became `Overwrite`, so whatever it has now is the peer's.
     is_overwritten: bool,
+    /// The helper has disconnected a suspended primary to ask the log, and has not connected it since.
+    pub is_kept_apart: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -88,11 +90,7 @@ impl History {
 
 impl DrbdDriver {
     pub(super) fn follow_policy(&self, policy: CopyPolicy) -> Result<(), DeviceError> {
-        let status = match self.status()? {
-            Some(status) if !status.is_half_started() => status,
-            Some(_) => self.take_down().and_then(|()| self.bring_up())?,
-            None => self.bring_up()?,
-        };
+        let Some(status) = self.start_if_needed()? else { return Ok(()) };
         let steps = {
             let mut history = self.history.lock();
             history.is_overwritten = policy == CopyPolicy::Overwrite
@@ -119,15 +117,34 @@ impl DrbdDriver {
                 let mut arguments = vec!["connect"];
                 arguments.extend(discards.then_some("--discard-my-data"));
                 arguments.push(resource);
+                self.history.lock().is_kept_apart = false;
                 // A command that fails may still have taken effect.
                 self.history.lock().discards = discards.then_some(true);
                 drbdadm(&arguments)?;
+                *self.peer_timeout_checked_at.lock() = None;
                 let mut history = self.history.lock();
                 history.discards = Some(discards);
                 history.connecting_since = None;
             }
         }
         Ok(())
+    }
+
+    /// Returns `None` while the resource waits for the metadata of its disk.
+    fn start_if_needed(&self) -> Result<Option<Status>, DeviceError> {
+        if let Some(status) = self.status()? {
+            // A standby with an empty disk is taken down, so that it starts by itself after `drbdadm create-md`.
+            let is_empty = status.disk == Disk::Missing && self.backing_disk.lock().is_empty();
+            if status.is_primary || !(is_empty || status.is_half_started()) {
+                return Ok(Some(status));
+            }
+            self.take_down()?;
+        }
+        if !self.backing_disk.lock().is_start_due() {
+            return Ok(None);
+        }
+        let started = self.bring_up().map(Some);
+        started.inspect_err(|error| self.backing_disk.lock().note_start_failure(error.clone()))
     }
 
     /// Does what `drbdadm up` does, except that it does not connect.

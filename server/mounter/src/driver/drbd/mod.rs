@@ -3,22 +3,26 @@
 //! The fence is the loss of the connection: under `resource-and-stonith`, a primary then suspends its I/O until its
 //! fence-peer handler reports the peer as outdated. The handler does that only when the log has confirmed the owner.
 
+mod backing_disk;
 mod configuration;
 mod connection;
+mod peer_timeout;
+mod progress;
 mod status;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use holdfast_device::{CopyPolicy, CopyState, DetachMode, DeviceError, VolumeGrant};
 use parking_lot::Mutex;
 
+use self::backing_disk::BackingDisk;
 use self::configuration::Configuration;
 use self::connection::History;
 use self::status::{Connection, Disk, Promotion, Status};
 use super::{AttachContext, Claim, Driver, Observation, Survey};
 use crate::FenceTest;
 use crate::host::program::{self, Program};
-use crate::host::{is_root, retry_briefly, system_file};
+use crate::host::{Instant, is_root, retry_briefly, system_file};
 
 /// If this variable is set, the handler only checks that it reaches the helper.
 pub const HANDLER_TEST_VARIABLE: &str = "HOLDFAST_FENCE_TEST";
@@ -46,7 +50,16 @@ fn drbdsetup(arguments: &[&str]) -> Result<Program, DeviceError> {
 }
 
 fn drbdadm(arguments: &[&str]) -> Result<String, DeviceError> {
-    Program::system("drbdadm", "drbd-utils", arguments)?.run()
+    let outcome = Program::system("drbdadm", "drbd-utils", arguments)?.run();
+    outcome.map_err(|error| DeviceError(without_secret(&error.0)))
+}
+
+/// drbdadm quotes the command lines that have failed. A secret can contain anything, so all that follows it is dropped.
+fn without_secret(message: &str) -> String {
+    match message.split_once("--shared-secret") {
+        Some((start, _)) => format!("{start}..."),
+        None => message.to_owned(),
+    }
 }
 
 pub struct DrbdDriver {
@@ -54,12 +67,20 @@ pub struct DrbdDriver {
     /// Held while the disk is cut off or the resource is demoted, so that neither acts on a state that the other changes.
     teardown: Mutex<()>,
     history: Mutex<History>,
+    backing_disk: Mutex<BackingDisk>,
+    peer_timeout_checked_at: Mutex<Option<Instant>>,
 }
 
 impl DrbdDriver {
     pub fn new(resource: &str) -> DrbdDriver {
         let resource = resource.to_owned();
-        DrbdDriver { resource, teardown: Mutex::new(()), history: Mutex::default() }
+        DrbdDriver {
+            resource,
+            teardown: Mutex::new(()),
+            history: Mutex::default(),
+            backing_disk: Mutex::default(),
+            peer_timeout_checked_at: Mutex::default(),
+        }
     }
 
     /// Returns `None` if the resource is down.
@@ -70,15 +91,20 @@ impl DrbdDriver {
         let events = drbdsetup(&["events2", "--now", &self.resource])?.run()?;
         let status = Status::parse(&events, &self.resource);
         self.history.lock().note(status.as_ref());
+        self.backing_disk.lock().note(status.as_ref());
         Ok(status)
     }
 
     fn down_message(&self) -> String {
-        let resource = &self.resource;
-        format!(
-            "The DRBD resource {resource} is down. The node starts it automatically. If it stays down, run `drbdadm up \
-             {resource}` to see why."
-        )
+        self.backing_disk.lock().obstacle(&self.resource, None)
+    }
+
+    fn obstacle(&self, status: &Status) -> Result<Option<String>, DeviceError> {
+        if status.disk == Disk::Missing {
+            return Ok(Some(self.backing_disk.lock().obstacle(&self.resource, Some(status))));
+        }
+        let progress = if status.is_catching_up() { self.progress(status)? } else { None };
+        Ok(status.obstacle(&self.resource, progress))
     }
 
     fn minor(&self, status: &Status) -> Result<String, DeviceError> {
@@ -233,7 +259,7 @@ impl Driver for DrbdDriver {
             device: status.device(),
             is_held: status.is_primary_with_data(),
             is_suspended: status.is_suspended,
-            obstacle: status.obstacle(resource).or(promoted_by_hand),
+            obstacle: self.obstacle(&status)?.or(promoted_by_hand),
             copies: Some(status.copies()),
             is_confirmed_by_peer: status.is_confirmed_by_peer(),
             size_bytes: None,
@@ -241,8 +267,26 @@ impl Driver for DrbdDriver {
     }
 
     fn review(&self, _: Option<u64>) -> Vec<String> {
-        let problems = self.files().and_then(|files| self.configuration_problems(&files));
+        let problems = self.files().and_then(|files| {
+            let problems = self.configuration_problems(&files)?;
+            if problems.is_empty() {
+                self.read_layout()?;
+            }
+            Ok(problems)
+        });
         problems.unwrap_or_else(|error| vec![error.0])
+    }
+
+    fn tune(&self) -> Result<(), DeviceError> {
+        self.limit_peer_timeout()
+    }
+
+    fn own_disk(&self) -> Option<PathBuf> {
+        self.backing_disk.lock().path()
+    }
+
+    fn probe(&self, disk: &Path) -> Result<(), DeviceError> {
+        self.probe_backing_disk(disk)
     }
 
     fn survey(&self) -> Survey {
@@ -312,6 +356,29 @@ impl Driver for DrbdDriver {
         Ok(self.status()?.is_some_and(|status| status.could_write_alone()))
     }
 
+    fn prepare_to_write_alone(&self) -> Result<bool, DeviceError> {
+        let _teardown = self.teardown.lock();
+        let status = self.status()?.filter(|it| it.is_suspended && it.could_write_alone());
+        let Some(status) = status else { return Ok(false) };
+        if status.connection != Connection::StandAlone {
+            self.force_disconnect()?;
+        }
+        self.history.lock().is_kept_apart = true;
+        Ok(true)
+    }
+
+    fn write_alone(&self) -> Result<(), DeviceError> {
+        let _teardown = self.teardown.lock();
+        let status = self.status()?.filter(|it| it.is_suspended && it.could_write_alone());
+        let is_kept_apart = std::mem::take(&mut self.history.lock().is_kept_apart);
+        match status {
+            Some(status) if is_kept_apart && status.connection == Connection::StandAlone => {
+                drbdsetup(&["resume-io", &self.minor(&status)?])?.run().map(drop)
+            }
+            _ => Ok(()),
+        }
+    }
+
     fn test_fence(&self, _: Option<Claim>) -> Result<FenceTest, DeviceError> {
         let files = self.files()?;
         let problems = self.configuration_problems(&files)?;
@@ -329,5 +396,17 @@ impl Driver for DrbdDriver {
             "The DRBD resource {resource} runs with protocol C, one primary and resource-and-stonith, and its \
              fence-peer handler reaches the mount helper."
         )))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_shared_secret_is_not_quoted() {
+        let message =
+            "Address in use Command 'drbdsetup connect r0 --shared-secret=a b --timeout=9' failed";
+        assert_eq!(without_secret(message), "Address in use Command 'drbdsetup connect r0 ...");
     }
 }

@@ -159,20 +159,28 @@ impl Status {
             && matches!(self.disk, Disk::UpToDate | Disk::Consistent)
     }
 
-    /// Why not even a forced grant could use this copy.
-    pub fn obstacle(&self, resource: &str) -> Option<String> {
+    pub fn is_catching_up(&self) -> bool {
+        self.replication == Replication::SyncTarget
+    }
+
+    /// Why not even a forced grant could use this copy. `progress` is that of a resynchronization, in percent.
+    pub fn obstacle(&self, resource: &str, progress: Option<u8>) -> Option<String> {
         let problem = match (self.disk, self.replication) {
-            (_, Replication::SyncTarget) => {
-                "is catching up with its peer. Wait until the resynchronization has finished"
+            (_, Replication::SyncTarget) => format!(
+                "is catching up with its peer: {} % done. Wait until the resynchronization has finished",
+                progress.unwrap_or(0)
+            ),
+            (Disk::Missing, _) => "has no disk on this host".to_owned(),
+            // Only now is it certain that the command overrules no complete copy.
+            (Disk::Inconsistent, _) if self.peer_disk == Disk::Inconsistent => format!(
+                "is inconsistent on both hosts. If the resource is new, run `drbdadm primary --force {resource}` and \
+                 `drbdadm secondary {resource}` on one host"
+            ),
+            (Disk::Inconsistent, _) => {
+                "is inconsistent on this host, and must catch up with its peer. Check that the other host runs, and \
+                 has its disk"
                     .to_owned()
             }
-            (Disk::Missing, _) => format!(
-                "has no disk on this host. Check the disk and the kernel log, then run `drbdadm attach {resource}`"
-            ),
-            (Disk::Inconsistent, _) => format!(
-                "is inconsistent on this host, and must catch up with its peer. Start the other host. If the resource \
-                 is new, run `drbdadm primary --force {resource}` and `drbdadm secondary {resource}` on one host"
-            ),
             (Disk::Unknown, _) => "is attaching its disk. Wait a moment".to_owned(),
             (Disk::Outdated | Disk::Consistent | Disk::UpToDate, _) => return None,
         };
@@ -184,7 +192,7 @@ impl Status {
         resource: &str,
         grant: VolumeGrant,
     ) -> Result<Promotion, DeviceError> {
-        if let Some(obstacle) = self.obstacle(resource) {
+        if let Some(obstacle) = self.obstacle(resource, None) {
             return Err(DeviceError(obstacle));
         }
         if self.disk == Disk::Outdated && !grant.is_forced {
@@ -307,5 +315,16 @@ pub mod tests {
         ] {
             assert_eq!(secondary(words).is_confirmed_by_peer(), expected, "{words}");
         }
+    }
+
+    #[test]
+    fn an_incomplete_copy_is_advised_to_overrule_its_peer_only_if_that_is_incomplete_too() {
+        let obstacle = |words| secondary(words).obstacle("r0", Some(35)).unwrap();
+        assert!(
+            obstacle("Inconsistent Connected Secondary Established Inconsistent")
+                .contains("--force")
+        );
+        assert!(!obstacle("Inconsistent Connecting Unknown Off DUnknown").contains('`'));
+        assert!(obstacle("Inconsistent Connected Primary SyncTarget UpToDate").contains("35 %"));
     }
 }

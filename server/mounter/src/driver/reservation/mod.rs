@@ -140,6 +140,10 @@ impl Driver for ReservationDriver {
         })
     }
 
+    fn own_disk(&self) -> Option<PathBuf> {
+        block_device::number(&self.path).map(|_| self.path.clone())
+    }
+
     fn survey(&self) -> Survey {
         let problem = if is_root() { self.read_usable().err() } else { self.find_disk().err() };
         Survey {

@@ -1,0 +1,148 @@
+//! The disk below a resource: where it is, and what to do about a resource that lacks it.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use holdfast_device::DeviceError;
+
+use super::status::{Disk, Status};
+use super::{DrbdDriver, drbdadm};
+use crate::host::{self, Instant, block_device, drbd_metadata};
+
+/// Between attempts to attach a disk that seems empty. Each takes a lock that `drbdadm create-md` needs too.
+const EMPTY_DISK_RETRY_INTERVAL: Duration = Duration::from_secs(30);
+
+/// What is known about the backing disk.
+#[derive(Default)]
+pub struct BackingDisk {
+    layout: Option<Layout>,
+    is_attached: bool,
+    /// Whether the last probe has found DRBD's metadata. Known only while the disk is not attached.
+    has_metadata: Option<bool>,
+    /// When and why the last start of the resource has failed.
+    start_failure: Option<(Instant, DeviceError)>,
+}
+
+/// From the configuration files.
+#[derive(Clone)]
+struct Layout {
+    disk: PathBuf,
+    metadata_disk: PathBuf,
+    metadata_index: String,
+}
+
+impl BackingDisk {
+    pub fn note(&mut self, status: Option<&Status>) {
+        self.is_attached =
+            status.is_some_and(|it| !matches!(it.disk, Disk::Missing | Disk::Unknown));
+        if self.is_attached {
+            (self.has_metadata, self.start_failure) = (None, None);
+        }
+    }
+
+    pub fn note_start_failure(&mut self, error: DeviceError) {
+        self.start_failure = Some((host::now(), error));
+    }
+
+    pub fn path(&self) -> Option<PathBuf> {
+        self.layout.as_ref().map(|layout| layout.disk.clone())
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.has_metadata == Some(false)
+    }
+
+    pub fn is_start_due(&self) -> bool {
+        let is_recent = |(at, _): &(Instant, _)| host::now() - *at < EMPTY_DISK_RETRY_INTERVAL;
+        !(self.is_empty() && self.start_failure.as_ref().is_some_and(is_recent))
+    }
+
+    /// The obstacle of a resource that is down (`None`) or has no disk. Only its repair stands in backticks.
+    pub fn obstacle(&self, resource: &str, status: Option<&Status>) -> String {
+        let disk =
+            self.path().map_or("its disk".to_owned(), |it| format!("its disk {}", it.display()));
+        let is_primary = status.is_some_and(|status| status.is_primary);
+        let problem = match (self.has_metadata, status.filter(|it| !it.is_half_started())) {
+            (Some(false), _) => format!(
+                "cannot use {disk}, which has no DRBD metadata. If that is a new disk, run `drbdadm create-md \
+                 {resource}`{}. It is then filled from the other host",
+                if is_primary {
+                    format!(" and `drbdadm attach {resource}`")
+                } else {
+                    String::new()
+                }
+            ),
+            (Some(true), Some(_)) => format!(
+                "has lost {disk}, which can be read again. Check the kernel log. To go on with this disk, run `drbdadm \
+                 attach {resource}`"
+            ),
+            (None, Some(_)) => format!("has lost {disk}. Check the disk and the kernel log"),
+            (_, None) => match &self.start_failure {
+                None => "is down. The node starts it automatically".to_owned(),
+                Some((_, error)) => {
+                    let cause = error.0.trim_end_matches('.').replace('`', "\"");
+                    format!("is down, and the node keeps trying to start it: {cause}")
+                }
+            },
+        };
+        format!("The DRBD resource {resource} {problem}.")
+    }
+}
+
+impl DrbdDriver {
+    pub(super) fn read_layout(&self) -> Result<(), DeviceError> {
+        let ask = |command| drbdadm(&[command, &self.resource]).map(|it| it.trim().to_owned());
+        let disk = PathBuf::from(ask("sh-ll-dev")?);
+        let metadata_index = ask("sh-md-idx")?;
+        let metadata_disk =
+            if metadata_index == "internal" { disk.clone() } else { ask("sh-md-dev")?.into() };
+        let layout = Layout { disk, metadata_disk, metadata_index };
+        // DRBD 9 prints `none` for a host that is meant to have no disk.
+        self.backing_disk.lock().layout = layout.disk.is_absolute().then_some(layout);
+        Ok(())
+    }
+
+    pub(super) fn probe_backing_disk(&self, disk: &Path) -> Result<(), DeviceError> {
+        let outcome = block_device::probe(disk).and_then(|()| self.find_metadata());
+        self.backing_disk.lock().has_metadata = outcome.clone().unwrap_or(None);
+        outcome.map(drop)
+    }
+
+    fn find_metadata(&self) -> Result<Option<bool>, DeviceError> {
+        let layout = {
+            let known = self.backing_disk.lock();
+            known.layout.clone().filter(|_| !known.is_attached)
+        };
+        layout.map(|it| drbd_metadata::exists(&it.metadata_disk, &it.metadata_index)).transpose()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::status::tests::secondary;
+    use super::*;
+
+    fn commands(disk: &BackingDisk, status: Option<&Status>) -> Vec<String> {
+        disk.obstacle("r0", status).split('`').skip(1).step_by(2).map(str::to_owned).collect()
+    }
+
+    #[test]
+    fn only_the_repair_that_fits_the_disk_is_printed() {
+        let mut status = secondary("Diskless Connected Primary Established UpToDate");
+        let mut disk = BackingDisk::default();
+        disk.note_start_failure(DeviceError("`drbdadm attach r0` failed.".to_owned()));
+        assert_eq!(commands(&disk, Some(&status)), [""; 0]);
+
+        disk.has_metadata = Some(true);
+        assert_eq!(commands(&disk, Some(&status)), ["drbdadm attach r0"]);
+        assert_eq!(commands(&disk, None), [""; 0]);
+        assert!(disk.is_start_due());
+
+        disk.has_metadata = Some(false);
+        assert_eq!(commands(&disk, Some(&status)), ["drbdadm create-md r0"]);
+        assert_eq!(commands(&disk, None), ["drbdadm create-md r0"]);
+        assert!(!disk.is_start_due());
+        status.is_primary = true;
+        assert_eq!(commands(&disk, Some(&status)), ["drbdadm create-md r0", "drbdadm attach r0"]);
+    }
+}
