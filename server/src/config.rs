@@ -98,6 +98,7 @@ pub(crate) const EXAMPLE_CONFIG: &str = r#"A configuration file:
   type = "commands"
   fence = ["/usr/local/sbin/volume", "fence"]
   attach = ["/usr/local/sbin/volume", "attach"]
+  mount = ["/usr/local/sbin/volume", "mount"]
   detach = ["/usr/local/sbin/volume", "detach"]
   check = ["/usr/local/sbin/volume", "check"]
 

@@ -90,16 +90,26 @@ pub fn moving_volumes(config: &NodeConfig) -> Vec<MovingVolume> {
         .collect()
 }
 
-async fn serve_devices(config: &NodeConfig, volumes: &[MovingVolume], notifier: &SystemdNotifier) -> CommandResult {
+async fn serve_devices(
+    config: &NodeConfig,
+    volumes: &[MovingVolume],
+    notifier: &SystemdNotifier,
+) -> CommandResult {
     let node_user = NodeAccount::of(&DataDirectory::at(&config.data_directory)).user_id();
     let mut terminate = signal(SignalKind::terminate())?;
     let stop_requested = async {
         terminate.recv().await;
     };
     let on_ready = || notifier.notify_ready();
-    holdfast_mounter::serve(Path::new(SOCKET), node_user, volumes.to_vec(), on_ready, stop_requested)
-        .await
-        .map_err(|error| anyhow!("{SOCKET}: {error}"))
+    holdfast_mounter::serve(
+        Path::new(SOCKET),
+        node_user,
+        volumes.to_vec(),
+        on_ready,
+        stop_requested,
+    )
+    .await
+    .map_err(|error| anyhow!("{SOCKET}: {error}"))
 }
 
 /// DRBD takes the exit status for the state of the peer.

@@ -34,12 +34,21 @@ impl DeviceKind {
 /// An administrator's programs for a device, each with its arguments. They run as root, without a shell.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DeviceCommands {
-    /// The block device that `attach` provides. `None`: `attach` mounts the volume itself, and `detach` unmounts it.
+    /// The block device that `attach` provides. `None`: `mount` or `attach` mounts the volume, and `detach` unmounts it.
     pub path: Option<PathBuf>,
     /// Succeeds only if no other host can write to the device any more. Runs before `attach`.
     pub fence: Vec<String>,
     pub attach: Vec<String>,
+    /// Mounts what `attach` has provided, after the log has confirmed the owner again. Never set beside `path`.
+    pub mount: Option<Vec<String>>,
     pub detach: Vec<String>,
     /// Succeeds if this host could attach now.
     pub check: Option<Vec<String>>,
+}
+
+impl DeviceCommands {
+    /// True if one command takes the device and mounts it, so that the log cannot be asked in between.
+    pub fn does_attach_mount(&self) -> bool {
+        self.path.is_none() && self.mount.is_none()
+    }
 }

@@ -36,7 +36,12 @@ fn read_commands(section: &ConfigSection<'_>) -> Option<DeviceCommands> {
     let [fence, attach, detach] =
         ["fence", "attach", "detach"].map(|key| section.required(key, command));
     let check = section.optional("check", command);
-    Some(DeviceCommands { path, fence: fence?, attach: attach?, detach: detach?, check })
+    let mount = section.optional("mount", command);
+    if path.is_some() && mount.is_some() {
+        section
+            .reject("mount", "Holdfast mounts a device with a path itself: remove mount or path");
+    }
+    Some(DeviceCommands { path, fence: fence?, attach: attach?, mount, detach: detach?, check })
 }
 
 /// The name is an argument of DRBD's programs, which must take it neither for an option nor for every resource.
@@ -83,12 +88,13 @@ pub(super) fn to_toml(settings: &DeviceSettings) -> String {
             ("drbd", vec![format!("resource = {}\n", quoted(resource))])
         }
         DeviceKind::Reservation { path } => ("reservation", vec![path_line(path)]),
-        DeviceKind::Commands(DeviceCommands { path, fence, attach, detach, check }) => {
+        DeviceKind::Commands(DeviceCommands { path, fence, attach, mount, detach, check }) => {
             let mut lines = Vec::from_iter(path.as_deref().map(path_line));
             lines.extend(
                 [("fence", fence), ("attach", attach), ("detach", detach)]
                     .map(|(key, words)| command_line(key, words)),
             );
+            lines.extend(mount.as_deref().map(|words| command_line("mount", words)));
             lines.extend(check.as_deref().map(|words| command_line("check", words)));
             ("commands", lines)
         }
@@ -123,6 +129,7 @@ mod tests {
             "type = \"reservation\"\npath = \"/dev/disk/by-id/wwn-0x6001\"",
             "type = \"commands\"\npath = \"/dev/rbd0\"\nfence = [\"/bin/a\"]\nattach = [\"/bin/b\", \"x y\"]\n\
              detach = [\"/bin/c\"]\ncheck = [\"/bin/d\"]",
+            "type = \"commands\"\nfence = [\"/a\"]\nattach = [\"/b\"]\nmount = [\"/c\"]\ndetach = [\"/d\"]",
         ] {
             let config = parse(section).unwrap();
             assert!(config.devices.contains_key(&VolumeId(1)), "{section}");
@@ -135,6 +142,10 @@ mod tests {
     #[test]
     fn mistakes_are_refused_with_their_remedy() {
         for (section, remedy) in [
+            (
+                "type = \"commands\"\npath = \"/dev/a\"\nfence = [\"/a\"]\nattach = [\"/b\"]\nmount = [\"/c\"]\ndetach = [\"/d\"]",
+                "remove mount or path",
+            ),
             ("type = \"iscsi\"", "\"reservation\" for a shared disk"),
             ("type = \"drbd\"\nresource = \"all\"", "not the name of one DRBD resource"),
             ("type = \"drbd\"\nresource = \"--force\"", "not the name of one DRBD resource"),

@@ -1,28 +1,37 @@
 //! Any other device, through the administrator's programs.
 
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use holdfast_device::{DetachMode, DeviceCommands, DeviceError, VolumeGrant};
 
-use super::{AttachContext, Claim, Driver, Observation, Survey};
+use super::{AttachContext, Claim, Driver, Hold, Observation, Survey};
+use crate::host::mount_table::MountTable;
 use crate::host::program::{self, Program};
-use crate::host::{block_device, is_root, retry_briefly};
+use crate::host::{block_device, file_system, is_root, retry_briefly};
 use crate::{FenceTest, MovingVolume};
 
-/// For `fence`, `attach` and `detach`. A cloud can take a minute to move a disk.
+/// For `fence`, `attach`, `mount` and `detach`. A cloud can take a minute to move a disk.
 const TIME_LIMIT: Duration = Duration::from_secs(300);
 
 pub struct CommandDriver {
     volume: u64,
     mount_point: PathBuf,
     commands: DeviceCommands,
+    /// The last attach command has failed, so there may be nothing to detach.
+    has_attach_failed: AtomicBool,
 }
 
 impl CommandDriver {
     pub fn new(volume: &MovingVolume, commands: &DeviceCommands) -> CommandDriver {
         let mount_point = volume.mount_point.clone();
-        CommandDriver { volume: volume.id, mount_point, commands: commands.clone() }
+        CommandDriver {
+            volume: volume.id,
+            mount_point,
+            commands: commands.clone(),
+            has_attach_failed: AtomicBool::new(false),
+        }
     }
 
     fn program(&self, words: &[String], epoch: Option<u64>) -> Result<Program, DeviceError> {
@@ -33,8 +42,8 @@ impl CommandDriver {
     }
 
     fn untrusted_programs(&self) -> Vec<String> {
-        let DeviceCommands { fence, attach, detach, check, .. } = &self.commands;
-        let all = [fence, attach, detach].into_iter().chain(check);
+        let DeviceCommands { fence, attach, mount, detach, check, .. } = &self.commands;
+        let all = [fence, attach, detach].into_iter().chain(mount).chain(check);
         let mut problems: Vec<String> =
             all.filter_map(|words| Some(trusted_program(words).err()?.0)).collect();
         problems.dedup();
@@ -48,6 +57,14 @@ impl CommandDriver {
                 "{error} This host cannot attach the volume until that check succeeds."
             ))
         })
+    }
+
+    /// No file system of this host has the device. If anything is left of it, the next owner's fence makes that harmless.
+    fn may_have_nothing_to_detach(&self) -> Result<bool, DeviceError> {
+        if self.commands.path.is_some() {
+            return Ok(self.is_device_missing() || self.has_attach_failed.load(Ordering::Relaxed));
+        }
+        Ok(MountTable::read()?.top_at(&file_system::resolve(&self.mount_point)).is_none())
     }
 
     fn is_device_missing(&self) -> bool {
@@ -66,7 +83,11 @@ impl Driver for CommandDriver {
     /// A fence by another host shows only when the file system fails.
     fn observe(&self, _: Option<Claim>) -> Result<Observation, DeviceError> {
         let device = self.commands.path.clone();
-        Ok(Observation { device, is_held: !self.is_device_missing(), ..Observation::default() })
+        Ok(Observation {
+            device,
+            hold: Hold::known(!self.is_device_missing()),
+            ..Observation::default()
+        })
     }
 
     fn review(&self, epoch: Option<u64>) -> Vec<String> {
@@ -94,11 +115,20 @@ impl Driver for CommandDriver {
             |words| self.program(words, Some(grant.epoch))?.time_limit(Some(TIME_LIMIT)).run();
         context.confirm_ownership()?;
         run(&self.commands.fence)?;
+        if self.commands.does_attach_mount() {
+            // The fence may have taken minutes, and this is the last chance to ask before the mount.
+            context.confirm_ownership()?;
+        }
         context.record_start()?;
-        run(&self.commands.attach)?;
+        let attached = run(&self.commands.attach);
+        self.has_attach_failed.store(attached.is_err(), Ordering::Relaxed);
+        attached?;
         // A newer owner may have run its fence before this host was attached, and so have missed it. One that is granted
         // after this confirmation will find it.
         context.confirm_ownership()?;
+        if let Some(mount) = &self.commands.mount {
+            run(mount)?;
+        }
         let Some(path) = &self.commands.path else { return Ok(()) };
         retry_briefly(|| block_device::number(path).ok_or(())).map(drop).map_err(|()| {
             DeviceError(format!(
@@ -116,9 +146,9 @@ impl Driver for CommandDriver {
         };
         let detach = self.program(&self.commands.detach, epoch)?.env("HOLDFAST_DETACH", mode);
         match detach.time_limit(Some(TIME_LIMIT)).run() {
-            // Most tools fail if there is nothing to detach, as after a failed attach.
-            Err(error) if self.is_device_missing() => {
-                tracing::warn!(volume = self.volume, %error, "the detach command failed, but the device is gone");
+            // Most tools fail if there is nothing to detach, and would do so for ever.
+            Err(error) if self.may_have_nothing_to_detach()? => {
+                tracing::warn!(volume = self.volume, %error, "the detach command failed, but nothing is mounted");
                 Ok(())
             }
             outcome => outcome.map(drop),

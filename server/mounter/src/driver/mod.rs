@@ -27,13 +27,28 @@ impl From<VolumeGrant> for Claim {
     }
 }
 
+/// Whether this host has the device with the claim that was asked about.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum Hold {
+    Held,
+    #[default]
+    Lost,
+    /// The device has not answered. A mount is kept.
+    Unknown,
+}
+
+impl Hold {
+    pub fn known(is_held: bool) -> Hold {
+        if is_held { Hold::Held } else { Hold::Lost }
+    }
+}
+
 /// The state of a device at one moment.
 #[derive(Default)]
 pub struct Observation {
     /// The block device to mount, if it has a name.
     pub device: Option<PathBuf>,
-    /// This host has the device with the claim that was asked about.
-    pub is_held: bool,
+    pub hold: Hold,
     /// I/O waits until the log, or the end of the mount, releases it.
     pub is_suspended: bool,
     pub obstacle: Option<String>,

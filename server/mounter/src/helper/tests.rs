@@ -30,6 +30,7 @@ fn volume(directory: &Path) -> MovingVolume {
         path: None,
         fence: command("fence"),
         attach: command("attach"),
+        mount: Some(command("mount")),
         detach: command("detach"),
         check: None,
     };
@@ -39,14 +40,25 @@ fn volume(directory: &Path) -> MovingVolume {
 
 /// Runs `test` with the socket of a helper, and returns the commands that were run.
 async fn with_helper(test: impl AsyncFnOnce(PathBuf)) -> String {
+    with_changed_commands(|_| {}, test).await
+}
+
+async fn with_changed_commands(
+    change: fn(&mut DeviceCommands),
+    test: impl AsyncFnOnce(PathBuf),
+) -> String {
     let directory = tempfile::tempdir().unwrap();
+    let mut volume = volume(directory.path());
+    if let DeviceKind::Commands(commands) = &mut volume.device.kind {
+        change(commands);
+    }
     let socket = directory.path().join("run/socket");
     let calls = directory.path().join("calls");
     fs::write(&calls, "").unwrap();
     tokio::select! {
         // The helper listens by the end of its first poll.
         biased;
-        ended = serve(&socket, own_user(), vec![volume(directory.path())], || {}, pending()) => {
+        ended = serve(&socket, own_user(), vec![volume], || {}, pending()) => {
             panic!("{ended:?}")
         }
         () = test(socket.clone()) => fs::read_to_string(calls).unwrap(),
@@ -75,7 +87,7 @@ async fn a_late_grantee_runs_no_command() {
 }
 
 #[tokio::test]
-async fn a_host_that_loses_the_volume_during_its_commands_detaches_again() {
+async fn a_host_that_loses_the_volume_during_its_commands_detaches_without_mounting() {
     let calls = with_helper(async |socket| {
         let answers = [OwnershipAnswer::Confirmed, OwnershipAnswer::Denied];
         attach_with_answers(&HelperDevice::new(&socket, 7), &answers).await;
@@ -84,7 +96,7 @@ async fn a_host_that_loses_the_volume_during_its_commands_detaches_again() {
 }
 
 #[tokio::test]
-async fn an_attach_command_that_mounts_nothing_has_failed() {
+async fn a_mount_command_that_mounts_nothing_has_failed() {
     with_helper(async |socket| {
         let device = HelperDevice::new(&socket, 7);
         let error = attach_with_answers(&device, &[OwnershipAnswer::Confirmed; 2]).await;
@@ -145,6 +157,32 @@ async fn a_stopping_helper_finishes_the_attach_in_progress() {
         tokio::join!(device.attach(GRANT), answer).0
     };
     let (calls, outcome) = tokio::join!(helper, node);
-    assert_eq!(calls, "fence 7 9\nattach 7 9\ndetach 7 9 abandon\n");
+    assert_eq!(calls, "fence 7 9\nattach 7 9\nmount 7 9\ndetach 7 9 abandon\n");
     assert!(outcome.unwrap_err().to_string().starts_with("Nothing is mounted"));
+}
+
+#[tokio::test]
+async fn an_attach_command_that_mounts_is_not_run_if_the_volume_was_lost_during_the_fence() {
+    let calls = with_changed_commands(
+        |commands| commands.mount = None,
+        async |socket| {
+            let answers = [OwnershipAnswer::Confirmed, OwnershipAnswer::Denied];
+            attach_with_answers(&HelperDevice::new(&socket, 7), &answers).await;
+        },
+    );
+    assert_eq!(calls.await, "fence 7 9\n");
+}
+
+#[tokio::test]
+async fn a_host_is_a_standby_again_after_a_failed_attach_that_left_nothing_to_detach() {
+    let fail = |commands: &mut DeviceCommands| {
+        commands.attach = ["/bin/sh", "-c", "exit 1"].map(str::to_owned).to_vec();
+        commands.detach = commands.attach.clone();
+    };
+    with_changed_commands(fail, async |socket| {
+        let device = HelperDevice::new(&socket, 7);
+        attach_with_answers(&device, &[OwnershipAnswer::Confirmed]).await;
+        assert_eq!(device.inspect().await.unwrap().obstacle, None);
+    })
+    .await;
 }

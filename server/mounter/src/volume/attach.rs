@@ -6,7 +6,7 @@ use holdfast_device::{AttachError, DeviceError, MountState, OwnershipAnswer, Vol
 
 use super::record::{Phase, Record};
 use super::{Inspection, Volume};
-use crate::driver::AttachContext;
+use crate::driver::{AttachContext, Hold};
 use crate::host::mount_table::MountTable;
 use crate::host::superblock::Superblock;
 use crate::host::{self, block_device, conflicts, file_system};
@@ -99,8 +99,8 @@ impl Attempt<'_> {
         let table = MountTable::read()?;
         let mount = placement.own_mount(&table).ok_or_else(|| {
             DeviceError(format!(
-                "Nothing is mounted at {} after the attach. The attach command must mount the volume, unless the \
-                 device has a path.",
+                "Nothing is mounted at {} after the attach. Unless the device has a path, its mount command or \
+                 its attach command must mount the volume.",
                 placement.mount_point.display()
             ))
         })?;
@@ -129,7 +129,7 @@ impl Attempt<'_> {
         let check_device = || {
             self.check_not_abandoned()?;
             let observation = self.volume.driver.observe(Some(self.grant.into()))?;
-            if !observation.is_held || observation.is_suspended {
+            if observation.hold != Hold::Held || observation.is_suspended {
                 let lost = || "Another host may have taken it.".to_owned();
                 return Err(DeviceError(observation.obstacle.unwrap_or_else(lost)));
             }

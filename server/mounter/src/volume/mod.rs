@@ -20,7 +20,7 @@ use self::disk_probe::DiskProbe;
 use self::queries::Queries;
 use self::record::{Record, RecordFile};
 use self::supervision::{Activity, Review};
-use crate::driver::{self, Driver, Observation};
+use crate::driver::{self, Driver, Hold, Observation};
 use crate::host::conflicts::{self, MountSource, Placement};
 use crate::host::mount_table::MountTable;
 use crate::host::superblock::Superblock;
@@ -156,7 +156,7 @@ impl Volume {
         // An adoption changes the device from the earlier claim to the new one, so they are tried in that order.
         let earlier = record.and_then(|record| record.earlier_claim);
         let observation = match earlier.map(|claim| self.driver.observe(Some(claim))).transpose()? {
-            Some(observation) if observation.is_held => observation,
+            Some(observation) if observation.hold != Hold::Lost => observation,
             _ => self.driver.observe(record.and_then(Record::claim))?,
         };
         self.activity.lock().note_suspension(observation.is_suspended);
@@ -203,7 +203,7 @@ fn mount_state(
         return Ok(MountState::Unusable);
     };
     let is_visible = table.top_at(&placement.mount_point) == Some(mount);
-    if !observation.is_held || !mount.is_writable || !is_visible {
+    if observation.hold == Hold::Lost || !mount.is_writable || !is_visible {
         return Ok(MountState::Unusable);
     }
     // The probe could wait for suspended I/O.

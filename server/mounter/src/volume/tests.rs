@@ -30,7 +30,7 @@ impl Driver for FakeDriver {
     fn observe(&self, claim: Option<Claim>) -> Result<Observation, DeviceError> {
         let is_held = claim.is_some_and(|claim| *self.held.lock() == Some(claim.epoch));
         Ok(Observation {
-            is_held,
+            hold: Hold::known(is_held),
             is_suspended: *self.is_suspended.lock(),
             ..Observation::default()
         })
@@ -157,26 +157,30 @@ async fn an_attach_that_cannot_be_undone_stays_unusable_through_a_restart() {
 fn a_mount_is_usable_only_with_its_record_its_device_and_a_writable_file_system() {
     let placement =
         Placement { mount_point: "/".into(), source: MountSource::Absent, mount_device: Some(1) };
-    let state = |phase: Option<Phase>, is_held, mounts: &str| {
+    let state = |phase: Option<Phase>, hold, mounts: &str| {
         let record = phase.map(|phase| Record {
             mount_device: Some(1),
             ..Record::new(Some(grant(3).into()), phase, None)
         });
-        let observation = Observation { is_held, ..Observation::default() };
+        let observation = Observation { hold, ..Observation::default() };
         mount_state(record.as_ref(), &observation, &placement, &MountTable::parse(mounts)).unwrap()
     };
     let mounted = "1 0 0:1 / / rw - xfs /dev/a rw\n";
     let hidden = format!("{mounted}2 1 0:2 / / rw - tmpfs other rw\n");
-    assert_eq!(state(None, false, ""), MountState::Detached);
-    assert_eq!(state(Some(Phase::Mounted), true, mounted), MountState::Mounted { epoch: 3 });
+    assert_eq!(state(None, Hold::Lost, ""), MountState::Detached);
+    assert_eq!(state(Some(Phase::Mounted), Hold::Held, mounted), MountState::Mounted { epoch: 3 });
+    assert_eq!(
+        state(Some(Phase::Mounted), Hold::Unknown, mounted),
+        MountState::Mounted { epoch: 3 }
+    );
     for unusable in [
-        state(None, true, mounted),
-        state(Some(Phase::Attaching), true, mounted),
-        state(Some(Phase::Abandoned), true, ""),
-        state(Some(Phase::Mounted), false, mounted),
-        state(Some(Phase::Mounted), true, ""),
-        state(Some(Phase::Mounted), true, &mounted.replace("a rw", "a ro")),
-        state(Some(Phase::Mounted), true, &hidden),
+        state(None, Hold::Held, mounted),
+        state(Some(Phase::Attaching), Hold::Held, mounted),
+        state(Some(Phase::Abandoned), Hold::Held, ""),
+        state(Some(Phase::Mounted), Hold::Lost, mounted),
+        state(Some(Phase::Mounted), Hold::Held, ""),
+        state(Some(Phase::Mounted), Hold::Held, &mounted.replace("a rw", "a ro")),
+        state(Some(Phase::Mounted), Hold::Held, &hidden),
     ] {
         assert_eq!(unusable, MountState::Unusable);
     }
@@ -198,7 +202,7 @@ fn an_interrupted_adoption_keeps_the_device_and_is_finished_after_a_restart() {
     open_mounted(&directory, &driver).adopt(grant(4)).unwrap_err();
 
     let restarted = open(&directory, &driver);
-    let is_held = || restarted.observe(restarted.record().as_ref()).unwrap().is_held;
+    let is_held = || restarted.observe(restarted.record().as_ref()).unwrap().hold == Hold::Held;
     assert!(is_held());
     *driver.adoption_failure.lock() = None;
     restarted.adopt(grant(4)).unwrap();

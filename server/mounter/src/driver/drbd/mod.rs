@@ -19,7 +19,7 @@ use self::backing_disk::BackingDisk;
 use self::configuration::Configuration;
 use self::connection::History;
 use self::status::{Connection, Disk, Promotion, Status};
-use super::{AttachContext, Claim, Driver, Observation, Survey};
+use super::{AttachContext, Claim, Driver, Hold, Observation, Survey};
 use crate::FenceTest;
 use crate::host::program::{self, Program};
 use crate::host::{Instant, is_root, retry_briefly, system_file};
@@ -257,7 +257,7 @@ impl Driver for DrbdDriver {
         });
         Ok(Observation {
             device: status.device(),
-            is_held: status.is_primary_with_data(),
+            hold: Hold::known(status.is_primary_with_data()),
             is_suspended: status.is_suspended,
             obstacle: self.obstacle(&status)?.or(promoted_by_hand),
             copies: Some(status.copies()),

@@ -2,29 +2,7 @@
 
 use holdfast_device::DeviceError;
 
-/// The upper 16 bits of every key of Holdfast: "HF".
-const KEY_TAG: u64 = 0x4846;
-const EPOCH_BITS: u32 = 48;
-
-/// A reservation key. Those of Holdfast carry the epoch of a grant.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Key(pub u64);
-
-impl Key {
-    pub fn of_epoch(epoch: u64) -> Result<Key, DeviceError> {
-        if epoch >> EPOCH_BITS != 0 {
-            return Err(DeviceError(format!(
-                "The epoch {epoch} does not fit into a reservation key."
-            )));
-        }
-        Ok(Key(KEY_TAG << EPOCH_BITS | epoch))
-    }
-
-    /// Returns `None` for the key of other software.
-    pub fn epoch(self) -> Option<u64> {
-        (self.0 >> EPOCH_BITS == KEY_TAG).then_some(self.0 & ((1 << EPOCH_BITS) - 1))
-    }
-}
+use super::key::Key;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ReservationType {

@@ -1,6 +1,7 @@
 //! A disk that all hosts reach. Its persistent reservation is the fence, and the key carries the epoch.
 
 mod disk;
+mod key;
 mod nvme;
 mod scsi;
 mod takeover;
@@ -9,10 +10,11 @@ use std::path::{Path, PathBuf};
 
 use holdfast_device::{DetachMode, DeviceError, VolumeGrant};
 
-use self::disk::{CommandError, Disk, DiskState, Key, Reservation};
+use self::disk::{CommandError, Disk, DiskState, Reservation};
+use self::key::Key;
 use self::nvme::NvmeDisk;
 use self::scsi::ScsiDisk;
-use super::{AttachContext, Claim, Driver, Observation, Survey};
+use super::{AttachContext, Claim, Driver, Hold, Observation, Survey};
 use crate::FenceTest;
 use crate::host::{block_device, is_root, system_file};
 
@@ -84,23 +86,9 @@ impl ReservationDriver {
     fn read_usable(&self) -> Result<(Box<dyn Disk>, DiskState), DeviceError> {
         let disk = self.find_disk()?;
         let state = disk.read_state().map_err(|error| self.failure(&error))?;
-        match takeover::foreign_key(disk.as_ref(), &state) {
+        match takeover::other_software(disk.as_ref(), &state) {
             Some(problem) => Err(DeviceError(problem)),
             None => Ok((disk, state)),
-        }
-    }
-
-    fn is_held(&self, epoch: Option<u64>) -> Result<bool, DeviceError> {
-        let (disk, state) = self.read_usable()?;
-        let Some(epoch) = epoch else { return Ok(false) };
-        let own = Reservation { key: Key::of_epoch(epoch)?, kind: disk.reservation_type() };
-        if state.reservation != Some(own) {
-            return Ok(false);
-        }
-        match disk.check_paths() {
-            Ok(()) => Ok(true),
-            Err(CommandError::Conflict) => Ok(false),
-            Err(error) => Err(self.failure(&error)),
         }
     }
 
@@ -127,14 +115,41 @@ impl ReservationDriver {
     }
 }
 
+/// Only an answer of the disk takes a mount away. After a failed query, another path or a later attempt may still work,
+/// and the disk refuses the writes of a fenced mount anyway.
+fn hold_of(disk: &dyn Disk, state: Result<&DiskState, &CommandError>, key: Key) -> Hold {
+    let own = Reservation { key, kind: disk.reservation_type() };
+    match state {
+        Ok(state) if state.reservation == Some(own) => match disk.check_paths() {
+            Err(CommandError::Conflict) => Hold::Lost,
+            _ => Hold::Held,
+        },
+        Err(CommandError::Failed(_)) => Hold::Unknown,
+        Ok(_) | Err(CommandError::Conflict | CommandError::Unsupported) => Hold::Lost,
+    }
+}
+
 impl Driver for ReservationDriver {
-    /// A mount whose reservation cannot be read counts as lost.
     fn observe(&self, claim: Option<Claim>) -> Result<Observation, DeviceError> {
-        let held = self.is_held(claim.map(|claim| claim.epoch));
+        let key = claim.map(Key::of).transpose()?;
+        let (hold, obstacle) = match self.find_disk() {
+            // The link to a disk disappears for a moment when udev examines it again.
+            Err(error) => (Hold::Unknown, Some(error.0)),
+            Ok(disk) => {
+                let state = disk.read_state();
+                let hold =
+                    key.map_or(Hold::Lost, |key| hold_of(disk.as_ref(), state.as_ref(), key));
+                let obstacle = match &state {
+                    Ok(state) => takeover::other_software(disk.as_ref(), state),
+                    Err(error) => Some(self.failure(error).0),
+                };
+                (hold, obstacle)
+            }
+        };
         Ok(Observation {
             device: Some(self.path.clone()),
-            is_held: held == Ok(true),
-            obstacle: held.err().map(|error| error.0),
+            hold,
+            obstacle,
             size_bytes: block_device::size_bytes(&self.path),
             ..Observation::default()
         })
@@ -158,12 +173,12 @@ impl Driver for ReservationDriver {
         // Dirty blocks of an earlier mount must meet the fence now, instead of being written under the new key.
         block_device::drop_cache(&self.path)?;
         context.record_start()?;
-        takeover::take(disk.as_ref(), Key::of_epoch(grant.epoch)?)
+        takeover::take(disk.as_ref(), grant)
     }
 
     fn adopt(&self, earlier: Claim, claim: Claim) -> Result<(), DeviceError> {
         let disk = self.find_disk()?;
-        takeover::renew(disk.as_ref(), Key::of_epoch(earlier.epoch)?, Key::of_epoch(claim.epoch)?)
+        takeover::renew(disk.as_ref(), earlier, claim)
     }
 
     /// The reservation stays, so that the disk still refuses older epochs.
@@ -172,9 +187,10 @@ impl Driver for ReservationDriver {
     }
 
     fn test_fence(&self, claim: Option<Claim>) -> Result<FenceTest, DeviceError> {
-        let Some(Claim { epoch, .. }) = claim else { return self.test_standby() };
-        let path = self.path.display();
-        if !self.is_held(Some(epoch))? {
+        let Some(claim) = claim else { return self.test_standby() };
+        let (path, epoch) = (self.path.display(), claim.epoch);
+        let (disk, state) = self.read_usable()?;
+        if hold_of(disk.as_ref(), Ok(&state), Key::of(claim)?) != Hold::Held {
             return Err(DeviceError(format!(
                 "This host has attached {path} with epoch {epoch}, but does not hold its reservation. Unless the volume \
                  is moving, check whether the storage has restarted or other software has cleared the reservation."

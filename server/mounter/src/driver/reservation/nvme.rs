@@ -2,7 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use super::disk::{CommandError, Disk, DiskState, Key, Reservation, ReservationType};
+use super::disk::{CommandError, Disk, DiskState, Reservation, ReservationType};
+use super::key::Key;
 use crate::host::{block_device, ioctl};
 
 const FLUSH: u8 = 0x00;

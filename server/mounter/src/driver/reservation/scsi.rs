@@ -5,7 +5,8 @@
 
 use std::path::{Path, PathBuf};
 
-use super::disk::{CommandError, Disk, DiskState, Key, Reservation, ReservationType};
+use super::disk::{CommandError, Disk, DiskState, Reservation, ReservationType};
+use super::key::Key;
 use crate::host::block_device::{self, OpenDevice};
 use crate::host::ioctl::{self, ScsiCompletion, Transfer};
 use crate::host::system_file;

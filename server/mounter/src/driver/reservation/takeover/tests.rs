@@ -3,7 +3,11 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
+use holdfast_device::GrantingCluster;
+
+use super::super::hold_of;
 use super::*;
+use crate::driver::Hold;
 
 const TYPES: [ReservationType; 2] =
     [ReservationType::WriteExclusive, ReservationType::RegistrantsOnly];
@@ -103,8 +107,10 @@ impl Disk for Session<'_> {
     }
 }
 
-fn key(epoch: u64) -> Key {
-    Key::of_epoch(epoch).unwrap()
+/// The cluster gets its tag after epoch 1, so that the races include the change of the keys' form.
+fn grant(epoch: u64) -> VolumeGrant {
+    let cluster = (epoch > 1).then_some(GrantingCluster { tag: 1, last_untagged_epoch: 1 });
+    VolumeGrant { epoch, is_forced: false, cluster }
 }
 
 /// Runs the takeover of `rival` before command `position` of `frozen`. Each is a session and an epoch.
@@ -117,9 +123,9 @@ fn race(
 ) {
     let target = RefCell::default();
     if let Some(id) = first_holder {
-        take(&Session::new(&target, id, kind), key(1)).unwrap();
+        take(&Session::new(&target, id, kind), grant(1)).unwrap();
     }
-    let run = |session: &Session, epoch| assert!(take(session, key(epoch)).is_ok() || epoch == 2);
+    let run = |session: &Session, epoch| assert!(take(session, grant(epoch)).is_ok() || epoch == 2);
     let run_rival = || run(&Session::new(&target, rival.0, kind), rival.1);
     let before_command = |number| (number == position).then(run_rival).unwrap_or_default();
     let session =
@@ -151,9 +157,9 @@ fn the_higher_epoch_wins_wherever_a_host_freezes() {
 fn an_epoch_can_be_attached_again_through_a_new_session_or_with_another_type() {
     for (old, new) in TYPES.into_iter().flat_map(|old| TYPES.map(|new| (old, new))) {
         let target = RefCell::default();
-        take(&Session::new(&target, 1, old), key(5)).unwrap();
+        take(&Session::new(&target, 1, old), grant(5)).unwrap();
         let session = Session::new(&target, 2, new);
-        take(&session, key(5)).unwrap();
+        take(&session, grant(5)).unwrap();
         session.probe_write().unwrap();
     }
 }
@@ -165,15 +171,54 @@ fn a_foreign_reservation_is_left_alone() {
         [1, 2].map(|id| Session::new(&target, id, ReservationType::WriteExclusive));
     foreign.register(Key(0xabc)).unwrap();
     foreign.reserve(Key(0xabc)).unwrap();
-    assert!(take(&own, key(1)).unwrap_err().0.contains("key 0xabc"));
+    assert!(take(&own, grant(1)).unwrap_err().0.contains("key 0xabc"));
     assert_eq!(target.borrow().keys.len(), 1);
 }
 
 #[test]
-fn a_key_carries_its_epoch() {
-    assert_eq!(key(7), Key(0x4846_0000_0000_0007));
-    assert_eq!((key(7).epoch(), Key(7).epoch()), (Some(7), None));
-    Key::of_epoch(1 << 48).unwrap_err();
+fn another_cluster_gets_the_disk_only_by_force() {
+    let cluster = Some(GrantingCluster { tag: 2, last_untagged_epoch: 0 });
+    for (kind, epoch) in TYPES.into_iter().flat_map(|kind| [(kind, 1), (kind, 5)]) {
+        let target = RefCell::default();
+        let [owner, stranger] = [1, 2].map(|id| Session::new(&target, id, kind));
+        take(&owner, grant(epoch)).unwrap();
+        for epoch in [1, 900] {
+            let error = take(&stranger, VolumeGrant { cluster, ..grant(epoch) }).unwrap_err();
+            assert!(
+                error.0.contains("another Holdfast cluster") && error.0.contains("force"),
+                "{error}"
+            );
+        }
+        assert_eq!((owner.probe_write(), target.borrow().keys.len()), (Ok(()), 1));
+        take(&stranger, VolumeGrant { epoch: 1, is_forced: true, cluster }).unwrap();
+        assert_eq!(owner.probe_write(), Err(CommandError::Conflict));
+    }
+}
+
+#[test]
+fn force_does_not_help_a_late_grantee() {
+    let target = RefCell::default();
+    let [owner, late] = [1, 2].map(|id| Session::new(&target, id, ReservationType::WriteExclusive));
+    take(&owner, grant(3)).unwrap();
+    for epoch in [1, 2] {
+        take(&late, VolumeGrant { is_forced: true, ..grant(epoch) }).unwrap_err();
+    }
+    owner.probe_write().unwrap();
+}
+
+#[test]
+fn only_an_answer_of_the_disk_shows_that_the_reservation_is_lost() {
+    let target = RefCell::default();
+    let [owner, rival] =
+        [1, 2].map(|id| Session::new(&target, id, ReservationType::WriteExclusive));
+    take(&owner, grant(2)).unwrap();
+    let key = Key::of(grant(2).into()).unwrap();
+    let hold = |state: Result<DiskState, CommandError>| hold_of(&owner, state.as_ref(), key);
+    assert_eq!(hold(owner.read_state()), Hold::Held);
+    assert_eq!(hold(Err(CommandError::Failed("a path is down".to_owned()))), Hold::Unknown);
+    assert_eq!(hold(Ok(DiskState::default())), Hold::Lost);
+    take(&rival, grant(3)).unwrap();
+    assert_eq!(hold(owner.read_state()), Hold::Lost);
 }
 
 #[test]
@@ -181,17 +226,17 @@ fn a_renewal_keeps_access_but_never_regains_it() {
     for (kind, position) in TYPES.into_iter().flat_map(|kind| (0..4).map(move |it| (kind, it))) {
         let target = RefCell::default();
         let [owner, rival] = [1, 2].map(|id| Session::new(&target, id, kind));
-        take(&owner, key(1)).unwrap();
+        take(&owner, grant(1)).unwrap();
         let before_command = |number| {
             if number == position {
-                take(&rival, key(3)).unwrap();
+                take(&rival, grant(3)).unwrap();
             }
             assert_eq!(owner.probe_write().is_ok(), number < position);
         };
         let session = Session { before_command: &before_command, ..Session::new(&target, 1, kind) };
         let is_undisturbed = position == 3;
-        assert_eq!(renew(&session, key(1), key(2)).is_ok(), is_undisturbed);
+        assert_eq!(renew(&session, grant(1).into(), grant(2).into()).is_ok(), is_undisturbed);
         assert_eq!(owner.probe_write().is_ok(), is_undisturbed);
-        assert_eq!(renew(&owner, key(1), key(2)).is_ok(), is_undisturbed);
+        assert_eq!(renew(&owner, grant(1).into(), grant(2).into()).is_ok(), is_undisturbed);
     }
 }
