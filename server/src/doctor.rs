@@ -94,7 +94,8 @@ fn run_checks(arguments: &DoctorArguments) -> anyhow::Result<DoctorReport> {
     let config = arguments.node.config()?;
     let trials =
         arguments.trials || config.data_directory.parent().is_some_and(dev::is_dev_directory);
-    let findings = examine(&config, trials, ExaminationScope::Cluster)?;
+    let mut findings = examine(&config, trials, ExaminationScope::Cluster)?;
+    findings.extend(devices::examine_access(&arguments.node.config_file()?, &config));
     Ok((config, findings))
 }
 

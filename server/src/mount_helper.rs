@@ -15,7 +15,7 @@ use holdfast_host::config::NodeConfig;
 use holdfast_host::data_directory::DataDirectory;
 use holdfast_host::fence::unfence;
 use holdfast_host::mounts::{self, MountTable, RemountRequest, UnmountMode};
-use holdfast_mounter::{MovingVolume, SOCKET};
+use holdfast_mounter::{MovingVolume, NodeIds, Risk, SOCKET, check_configuration_access};
 use holdfast_proto::types::VolumeId;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::sleep;
@@ -28,8 +28,9 @@ pub const LONG_ABOUT: &str = "Mount and unmount volumes for this host's node.\n\
     Runs as root beside `holdfast serve`; the package starts it as holdfast-mount.service. It serves the volumes with \
     [volume.device], [fence.cephfs] or an unfence_command, and exits at once if there are none.\n\n\
     It attaches and detaches the devices of moving volumes, as the configuration file said when the helper started. The \
-    node can name neither a path nor a command, so only root may be able to change that file. If the helper is stopped \
-    while no node runs, it unmounts them.\n\n\
+    node can name neither a path nor a command, so only root should be able to change that file. The helper refuses a \
+    file that users other than root and the node's can change. If the helper is stopped \
+    while no node runs, it unmounts the volumes.\n\n\
     After a fence on shared storage, the helper unmounts the volume, runs the unfence_command if there is one, and \
     mounts the volume as /etc/fstab says. The volume's path must be the mount point there. What other programs have not \
     yet written through the old mount is lost.";
@@ -51,7 +52,7 @@ pub fn run(arguments: &MountHelperArguments) -> CommandResult {
         config.volumes.keys().copied().filter(|id| needs_remount_helper(&config, *id)).collect();
     let moving_volumes = moving_volumes(&config);
     let notifier = SystemdNotifier::from_environment();
-    if volumes.is_empty() && moving_volumes.is_empty() {
+    if !is_needed(&config) {
         // systemd counts an exit without this as a failure.
         notifier.notify_ready();
         return print_success(format_args!(
@@ -62,6 +63,9 @@ pub fn run(arguments: &MountHelperArguments) -> CommandResult {
         bail!("only root can mount: run the mount helper as root");
     }
     log_to_stderr();
+    if let Some(Risk { problem, remedy }) = check_access(&config_path, &config)? {
+        tracing::warn!("{problem} To prevent that, {remedy}");
+    }
     // Requests for a remount are files, which wait for the helper.
     if moving_volumes.is_empty() {
         notifier.notify_ready();
@@ -76,6 +80,19 @@ pub fn run(arguments: &MountHelperArguments) -> CommandResult {
             ended = serve_devices(&config, &moving_volumes, &notifier), if !moving_volumes.is_empty() => ended,
         }
     })
+}
+
+/// True if the configuration gives the helper anything to do.
+pub fn is_needed(config: &NodeConfig) -> bool {
+    !moving_volumes(config).is_empty()
+        || config.volumes.keys().any(|id| needs_remount_helper(config, *id))
+}
+
+/// Fails if users other than root and the node's can change the configuration file.
+pub fn check_access(config_path: &Path, config: &NodeConfig) -> anyhow::Result<Option<Risk>> {
+    let account = NodeAccount::of(&DataDirectory::at(&config.data_directory));
+    let node = NodeIds { user: account.user_id(), group: account.group_id() };
+    Ok(check_configuration_access(config_path, node)?)
 }
 
 /// The volumes whose devices need root.
@@ -151,6 +168,7 @@ async fn serve_request(
     }
     // An administrator may have corrected the file since the last attempt.
     let config = NodeConfig::load(config_path)?;
+    check_access(config_path, &config)?;
     if let Some(path) =
         config.volumes.get(&volume).filter(|_| needs_remount_helper(&config, volume))
     {

@@ -88,14 +88,19 @@ impl NodeSelector {
     /// # Errors
     /// The file is invalid, or neither of them names the data directory.
     pub fn config(&self) -> anyhow::Result<NodeConfig> {
-        let Some(directory) = &self.node_dir else { return self.file.load() };
+        Ok(NodeConfig::load(&self.config_file()?)?)
+    }
+
+    /// The file that [`NodeSelector::config`] reads.
+    pub fn config_file(&self) -> anyhow::Result<PathBuf> {
+        let Some(directory) = &self.node_dir else { return self.file.path() };
         let wanted = directory.canonicalize();
         let wanted = wanted.map_err(|error| anyhow!("{}: {error}", directory.display()))?;
         let candidates = [Some(directory.join(CONFIG_IN_DATA_DIRECTORY)), self.file.path().ok()];
         for file in candidates.into_iter().flatten().filter(|file| file.exists()) {
             let config = NodeConfig::load(&file)?;
             if config.data_directory.canonicalize().is_ok_and(|found| found == wanted) {
-                return Ok(config);
+                return Ok(file);
             }
         }
         Err(anyhow!(

@@ -9,6 +9,8 @@ mod driver;
 mod emulated;
 mod helper;
 mod host;
+mod risks;
+mod trust;
 mod volume;
 
 use std::path::PathBuf;
@@ -19,6 +21,8 @@ use serde::{Deserialize, Serialize};
 pub use check::check;
 pub use emulated::EmulatedDevice;
 pub use helper::{HelperDevice, drbd_fence_peer, serve};
+pub use risks::find_risks;
+pub use trust::{NodeIds, check_configuration_access};
 
 /// The helper's socket. Its directory also holds the records of the mounts, so it must outlive the helper, but not a boot.
 pub const SOCKET: &str = "/run/holdfast-mount/socket";
@@ -36,4 +40,13 @@ pub struct MovingVolume {
 pub enum FenceTest {
     Proven(String),
     NotTestable(String),
+    /// The fence works now, but a restart of the storage drops it.
+    Volatile(String),
+}
+
+/// A setting that endangers the volume, but is no reason not to serve it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Risk {
+    pub problem: String,
+    pub remedy: String,
 }

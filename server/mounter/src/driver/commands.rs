@@ -107,7 +107,7 @@ impl Driver for CommandDriver {
     fn survey(&self) -> Survey {
         let device = self.commands.path.clone();
         let is_readable = is_root() && !self.is_device_missing();
-        Survey { problems: self.untrusted_programs(), device, is_readable }
+        Survey { problems: self.untrusted_programs(), device, is_readable, risks: Vec::new() }
     }
 
     fn acquire(&self, grant: VolumeGrant, context: &dyn AttachContext) -> Result<(), DeviceError> {

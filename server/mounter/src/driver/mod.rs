@@ -12,7 +12,7 @@ use holdfast_device::{
 use serde::{Deserialize, Serialize};
 
 use crate::host::block_device;
-use crate::{FenceTest, MovingVolume};
+use crate::{FenceTest, MovingVolume, Risk};
 
 /// The grant under which this host has taken a device, as far as the device can tell grants apart.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -61,6 +61,7 @@ pub struct Observation {
 #[derive(Default)]
 pub struct Survey {
     pub problems: Vec<String>,
+    pub risks: Vec<Risk>,
     pub device: Option<PathBuf>,
     /// The superblock can be read now.
     pub is_readable: bool,

@@ -189,7 +189,12 @@ mod tests {
 
     #[test]
     fn fstab_conflicts_by_device_uuid_label_or_mount_point() {
-        let superblock = Superblock { fs_type: "xfs", uuid: "ab-12".into(), label: "data".into() };
+        let superblock = Superblock {
+            fs_type: "xfs",
+            uuid: "ab-12".into(),
+            label: "data".into(),
+            has_journal: true,
+        };
         let count = |line: &str| {
             in_fstab(&placement(), &mount_table::parse_fstab(line), &[], Some(&superblock)).len()
         };

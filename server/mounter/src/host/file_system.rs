@@ -53,7 +53,8 @@ pub fn load_modules() {
 
 /// Splits options as for `mount -o` into flags and the file system's own options.
 fn split_options(options: Option<&str>) -> (MountFlags, String) {
-    let mut flags = MountFlags::empty();
+    // Clients write the files, so none may give a user of this host more rights.
+    let mut flags = MountFlags::NOSUID | MountFlags::NODEV;
     let mut others = Vec::new();
     for option in options.unwrap_or_default().split(',') {
         match FLAG_OPTIONS.iter().find(|(_, sets, clears)| option == *sets || option == *clears) {
@@ -262,8 +263,12 @@ mod tests {
     fn options_are_split_as_mount_does() {
         let (flags, data) =
             split_options(Some("defaults,noatime,nodev,dev,logbsize=256k,x-a,discard"));
-        assert_eq!((flags, data.as_str()), (MountFlags::NOATIME, "logbsize=256k,discard"));
-        assert_eq!(split_options(None), (MountFlags::empty(), String::new()));
+        assert_eq!(
+            (flags, data.as_str()),
+            (MountFlags::NOATIME | MountFlags::NOSUID, "logbsize=256k,discard")
+        );
+        assert_eq!(split_options(None), (MountFlags::NOSUID | MountFlags::NODEV, String::new()));
+        assert_eq!(split_options(Some("suid,dev")).0, MountFlags::empty());
         assert!(check_options(Some("noatime,ro")).is_some());
         assert_eq!(check_options(Some("errors=remount-ro")), None);
     }

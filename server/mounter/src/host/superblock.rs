@@ -9,6 +9,9 @@ use super::{Context, block_device};
 
 /// Covers the superblock of Btrfs, which lies furthest from the start.
 const BYTES_READ: u64 = 0x11000;
+/// The first byte of `s_feature_compat`.
+const EXT4_FEATURES_OFFSET: usize = 0x45c;
+const EXT4_HAS_JOURNAL: u8 = 4;
 
 /// Byte offsets from the start of the device.
 struct Layout {
@@ -53,6 +56,8 @@ pub struct Superblock {
     pub fs_type: &'static str,
     pub uuid: String,
     pub label: String,
+    /// False for ext2, and for ext4 that was made without a journal. Btrfs needs none.
+    pub has_journal: bool,
 }
 
 impl Superblock {
@@ -84,7 +89,9 @@ impl Superblock {
         let label =
             field(layout.label_offset, layout.label_length)?.split(|byte| *byte == 0).next()?;
         let label = String::from_utf8_lossy(label).into_owned();
-        Some(Superblock { fs_type: layout.fs_type, uuid, label })
+        let has_journal =
+            layout.fs_type != "ext4" || bytes.get(EXT4_FEATURES_OFFSET)? & EXT4_HAS_JOURNAL != 0;
+        Some(Superblock { fs_type: layout.fs_type, uuid, label, has_journal })
     }
 }
 
@@ -103,8 +110,11 @@ mod tests {
             fs_type: "ext4",
             uuid: "00010203-0405-0607-0809-0a0b0c0d0e0f".to_owned(),
             label: "data".to_owned(),
+            has_journal: false,
         };
         assert_eq!(Superblock::parse(&bytes), Some(expected));
+        bytes[1116] = 0x3c;
+        assert!(Superblock::parse(&bytes).unwrap().has_journal);
         bytes[..4].copy_from_slice(b"XFSB");
         assert_eq!(Superblock::parse(&bytes).unwrap().fs_type, "xfs");
         assert_eq!(Superblock::parse(&bytes[..40]), None);

@@ -1,6 +1,7 @@
 //! Parses the output of `drbdadm dump` and `drbdsetup show`, and finds the settings that would endanger the data.
 
 use super::Version;
+use crate::Risk;
 
 /// The subcommand that the fence-peer handler must run.
 const HANDLER_SUBCOMMAND: &str = "drbd-fence-peer";
@@ -81,6 +82,21 @@ impl Rule {
         format!("Set `{} {};` in its section {section}", self.option, self.required)
     }
 }
+
+/// Options that DRBD accepts and that endanger the data: the option, its value, and the effect.
+const RISKY_VALUES: [(&str, &str, &str); 3] = [
+    (
+        "disk-flushes",
+        "no",
+        "A power cut loses acknowledged writes, unless the disk's cache has a battery",
+    ),
+    (
+        "md-flushes",
+        "no",
+        "After a power cut the copies can differ unnoticed, unless the disk's cache has a battery",
+    ),
+    ("on-io-error", "pass_on", "A disk that fails stays in use, with blocks that are out of date"),
+];
 
 /// `words;` or `words { children }`.
 #[derive(Clone, Default, Debug)]
@@ -210,6 +226,42 @@ impl Configuration {
         problems
     }
 
+    /// The settings of the configuration files that deserve a warning.
+    pub fn risks(&self) -> Vec<Risk> {
+        let name = &self.name;
+        let risk = |problem: String, change: &str| Risk {
+            problem: format!("The DRBD resource {name} {problem}."),
+            remedy: format!("{change}, and run `drbdadm adjust {name}`, on both hosts"),
+        };
+        let mut risks = Vec::new();
+        for (option, value, effect) in RISKY_VALUES {
+            if self.values(option).iter().any(|it| it.eq_ignore_ascii_case(value)) {
+                risks.push(risk(
+                    format!("has `{option} {value}`. {effect}"),
+                    &format!("remove {option}"),
+                ));
+            }
+        }
+        // DRBD ignores a secret without an algorithm.
+        if ["shared-secret", "cram-hmac-alg"].iter().any(|option| self.values(option).is_empty()) {
+            risks.push(risk(
+                "does not authenticate its peer. While that is away, any host that reaches the port can read and \
+                 overwrite the volume"
+                    .to_owned(),
+                "set cram-hmac-alg and shared-secret in its section net (docs/drbd.md)",
+            ));
+        }
+        if !self.values("pri-on-incon-degr").is_empty() {
+            risks.push(risk(
+                "has a handler pri-on-incon-degr. DRBD runs it whenever this host abandons a suspended mount, and \
+                 DRBD's example for it reboots the host"
+                    .to_owned(),
+                "remove that handler",
+            ));
+        }
+        risks
+    }
+
     pub fn problems_in_kernel(&self, version: Version) -> Vec<String> {
         let mut problems = self.problems(Some(version), "runs with");
         if self.resource.find_all("connection").len() > 1 {
@@ -304,5 +356,25 @@ mod tests {
             Configuration::parse(shown, "r0").unwrap().problems_in_kernel(Version::V9),
             [""; 0]
         );
+    }
+
+    #[test]
+    fn each_risky_setting_is_one_warning_and_no_problem() {
+        let safe = FILES.replace("protocol C;", "protocol C; cram-hmac-alg sha256;");
+        let risks = |text: &str| Configuration::parse(text, "r0").unwrap().risks();
+        assert_eq!(risks(&safe), []);
+        for (from, to, expected) in [
+            ("disk { f", "disk { disk-flushes no; f", "`disk-flushes no`"),
+            ("disk { f", "disk { md-flushes no; f", "`md-flushes no`"),
+            ("disk { f", "disk { on-io-error pass_on; f", "`on-io-error pass_on`"),
+            ("cram-hmac-alg sha256;", "", "authenticate"),
+            ("shared-secret", "csums-alg", "authenticate"),
+            ("handlers {", "handlers { pri-on-incon-degr reboot;", "reboots"),
+        ] {
+            let text = safe.replace(from, to);
+            let risks = risks(&text);
+            assert!(risks.len() == 1 && risks[0].problem.contains(expected), "{to}: {risks:?}");
+            assert_eq!(problems(&text, Version::V8), [""; 0]);
+        }
     }
 }

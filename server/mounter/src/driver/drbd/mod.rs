@@ -300,6 +300,7 @@ impl Driver for DrbdDriver {
             let configured = files.minor().map(|minor| format!("/dev/drbd{minor}").into());
             Ok(Survey {
                 problems,
+                risks: files.risks(),
                 device: status.as_ref().and_then(Status::device).or(configured),
                 is_readable: status.is_some_and(|it| it.is_primary_with_data() && !it.is_suspended),
             })

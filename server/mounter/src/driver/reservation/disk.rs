@@ -74,6 +74,9 @@ pub trait Disk {
         Ok(())
     }
 
+    /// True if the disk says that its present keys survive a loss of its power.
+    fn is_persistent(&self) -> Result<bool, CommandError>;
+
     /// The command with which an administrator removes all keys.
     fn clear_command(&self) -> String;
 }

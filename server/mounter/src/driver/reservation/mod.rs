@@ -92,6 +92,18 @@ impl ReservationDriver {
         }
     }
 
+    /// For a fence that has been seen to work.
+    fn verdict(&self, disk: &dyn Disk, evidence: String) -> Result<FenceTest, DeviceError> {
+        match disk.is_persistent() {
+            Ok(true) => Ok(FenceTest::Proven(evidence)),
+            Ok(false) | Err(CommandError::Unsupported) => Ok(FenceTest::Volatile(format!(
+                "{evidence} But the storage does not keep reservations through its own restart, after which a fenced \
+                 host can write again."
+            ))),
+            Err(error) => Err(self.failure(&error)),
+        }
+    }
+
     fn test_standby(&self) -> Result<FenceTest, DeviceError> {
         let path = self.path.display();
         let (disk, before) = self.read_usable()?;
@@ -99,9 +111,10 @@ impl ReservationDriver {
             return Ok(FenceTest::NotTestable(format!("No host has reserved {path} yet.")));
         }
         match disk.probe_write() {
-            Err(CommandError::Conflict) => Ok(FenceTest::Proven(format!(
-                "{path} refuses a write from this host with a reservation conflict."
-            ))),
+            Err(CommandError::Conflict) => self.verdict(
+                disk.as_ref(),
+                format!("{path} refuses a write from this host with a reservation conflict."),
+            ),
             Err(CommandError::Unsupported) => {
                 Ok(FenceTest::NotTestable(format!("{path} does not accept a write without data.")))
             }
@@ -165,6 +178,7 @@ impl Driver for ReservationDriver {
             is_readable: is_root() && problem.is_none(),
             problems: problem.into_iter().map(|error| error.0).collect(),
             device: Some(self.path.clone()),
+            risks: Vec::new(),
         }
     }
 
@@ -196,8 +210,9 @@ impl Driver for ReservationDriver {
                  is moving, check whether the storage has restarted or other software has cleared the reservation."
             )));
         }
-        Ok(FenceTest::Proven(format!(
-            "This host holds the reservation of {path}, with epoch {epoch}."
-        )))
+        self.verdict(
+            disk.as_ref(),
+            format!("This host holds the reservation of {path}, with epoch {epoch}."),
+        )
     }
 }

@@ -30,6 +30,8 @@ const HOST_IDENTIFIER_INCONSISTENT_FORMAT: u32 = 0x18;
 const RESERVATION_CONFLICT: u32 = 0x83;
 
 const REPORT_BYTES: usize = 4096;
+/// The field PTPLS in the header of a report.
+const PERSISTENCE_OFFSET: usize = 9;
 
 /// The layout of a report, which depends on the length of the host identifiers.
 struct ReportFormat {
@@ -67,12 +69,17 @@ impl NvmeDisk {
         self.send_keys(RESERVATION_ACQUIRE, action | u32::from(WRITE_EXCLUSIVE) << 8, keys)
     }
 
-    fn report(&self, format: &ReportFormat) -> Result<DiskState, CommandError> {
-        let mut report = vec![0; REPORT_BYTES];
-        let last_dword = (REPORT_BYTES / 4 - 1) as u32;
-        self.execute(RESERVATION_REPORT, [last_dword, format.selector], &mut report)?;
-        parse_report(&report, format)
-            .ok_or_else(|| CommandError::Failed("the reservation report is incomplete".to_owned()))
+    fn report(&self) -> Result<(Vec<u8>, ReportFormat), CommandError> {
+        let request = |format: ReportFormat| {
+            let mut report = vec![0; REPORT_BYTES];
+            let last_dword = (REPORT_BYTES / 4 - 1) as u32;
+            self.execute(RESERVATION_REPORT, [last_dword, format.selector], &mut report)?;
+            Ok((report, format))
+        };
+        match request(EXTENDED_REPORT) {
+            Err(CommandError::Unsupported) => request(SHORT_REPORT),
+            outcome => outcome,
+        }
     }
 }
 
@@ -82,10 +89,13 @@ impl Disk for NvmeDisk {
     }
 
     fn read_state(&self) -> Result<DiskState, CommandError> {
-        match self.report(&EXTENDED_REPORT) {
-            Err(CommandError::Unsupported) => self.report(&SHORT_REPORT),
-            outcome => outcome,
-        }
+        let (report, format) = self.report()?;
+        parse_report(&report, &format)
+            .ok_or_else(|| CommandError::Failed("the reservation report is incomplete".to_owned()))
+    }
+
+    fn is_persistent(&self) -> Result<bool, CommandError> {
+        Ok(self.report()?.0[PERSISTENCE_OFFSET] & 1 != 0)
     }
 
     fn register(&self, key: Key) -> Result<(), CommandError> {

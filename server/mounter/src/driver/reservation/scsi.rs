@@ -18,6 +18,7 @@ const PERSISTENT_RESERVE_OUT: u8 = 0x5f;
 
 const READ_KEYS: u8 = 0;
 const READ_RESERVATION: u8 = 1;
+const REPORT_CAPABILITIES: u8 = 2;
 const REGISTER: u8 = 0;
 const RESERVE: u8 = 1;
 const PREEMPT: u8 = 4;
@@ -188,6 +189,10 @@ impl Disk for ScsiDisk {
         }
     }
 
+    fn is_persistent(&self) -> Result<bool, CommandError> {
+        self.on_any_path(|path| Ok(is_persistence_active(&reserve_in(path, REPORT_CAPABILITIES)?)))
+    }
+
     fn clear_command(&self) -> String {
         let path = device_node(&self.paths[0]);
         // sg_persist fails at a unit attention, which sg_turs takes away.
@@ -294,6 +299,11 @@ fn payload(response: &[u8]) -> Result<&[u8], CommandError> {
     payload.ok_or_else(|| CommandError::Failed("the list of keys is too long".to_owned()))
 }
 
+/// The flag PTPL_A. The flag PTPL_C, in the byte before it, says only that the disk could persist.
+fn is_persistence_active(capabilities: &[u8]) -> bool {
+    capabilities.get(3).is_some_and(|flags| flags & 1 != 0)
+}
+
 fn parse_keys(response: &[u8]) -> Result<Vec<Key>, CommandError> {
     let (keys, _) = payload(response)?.as_chunks();
     Ok(keys.iter().map(|key| Key(u64::from_be_bytes(*key))).collect())
@@ -364,5 +374,11 @@ mod tests {
         assert_eq!(combine(vec![down(), Ok(()), down()]), Ok(()));
         assert_eq!(combine(vec![Ok(()), Err(CommandError::Conflict)]), Err(CommandError::Conflict));
         assert_eq!(combine(vec![down()]), down());
+    }
+
+    #[test]
+    fn a_disk_that_only_could_persist_its_keys_is_not_persistent() {
+        assert!(is_persistence_active(&[0, 8, 1, 0x81]));
+        assert!(!is_persistence_active(&[0, 8, 1, 0x80]));
     }
 }

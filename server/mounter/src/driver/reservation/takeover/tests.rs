@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 
 use holdfast_device::GrantingCluster;
 
-use super::super::hold_of;
+use super::super::{ReservationDriver, hold_of};
 use super::*;
+use crate::FenceTest;
 use crate::driver::Hold;
 
 const TYPES: [ReservationType; 2] =
@@ -100,6 +101,10 @@ impl Disk for Session<'_> {
             Some((_, ReservationType::RegistrantsOnly)) => target.keys.contains_key(&self.id),
             Some((id, _)) => id == self.id,
         })
+    }
+
+    fn is_persistent(&self) -> Result<bool, CommandError> {
+        Ok(false)
     }
 
     fn clear_command(&self) -> String {
@@ -239,4 +244,12 @@ fn a_renewal_keeps_access_but_never_regains_it() {
         assert_eq!(owner.probe_write().is_ok(), is_undisturbed);
         assert_eq!(renew(&owner, grant(1).into(), grant(2).into()).is_ok(), is_undisturbed);
     }
+}
+
+#[test]
+fn a_fence_that_does_not_outlast_the_storage_is_not_proven() {
+    let target = RefCell::default();
+    let session = Session::new(&target, 1, ReservationType::WriteExclusive);
+    let verdict = ReservationDriver::new("/dev/a".as_ref()).verdict(&session, String::new());
+    assert!(matches!(verdict, Ok(FenceTest::Volatile(_))), "{verdict:?}");
 }
