@@ -19,6 +19,8 @@ pub fn exists(pid: i32) -> bool {
 /// is found.
 pub fn name_users(device: u64) -> String {
     let mut namespaces = BTreeSet::from_iter(fs::read_link("/proc/self/ns/mnt"));
+    // Other namespaces follow an unmount of this one, so their copies of a mount matter only afterwards.
+    let is_unmounted = !has_mounted(Path::new("/proc/self"), device);
     let mut users = Vec::new();
     // A process that ends meanwhile, or that cannot be examined, is left out.
     for process in entries(Path::new("/proc")) {
@@ -29,7 +31,7 @@ pub fn name_users(device: u64) -> String {
             fs::read_link(process.join("ns/mnt")).is_ok_and(|it| namespaces.insert(it));
         let remark = if has_open(&process, device) || has_mapped(&process, device) {
             ""
-        } else if is_first_in_namespace && has_mounted(&process, device) {
+        } else if is_unmounted && is_first_in_namespace && has_mounted(&process, device) {
             ", through a mount in its namespace"
         } else {
             continue;
@@ -45,7 +47,7 @@ fn sentence(users: &[String]) -> String {
     match users.len() {
         0 => String::new(),
         1 => format!(" It is used by process {named}."),
-        ..=NAMED_MAX => format!(" It is used by the processes {named}."),
+        2..=NAMED_MAX => format!(" It is used by the processes {named}."),
         count => format!(" It is used by the processes {named} and {} more.", count - NAMED_MAX),
     }
 }
