@@ -111,6 +111,9 @@ impl VolumeManager {
     /// Opens a moving volume that has just been mounted.
     pub async fn open_moving(&self, id: VolumeId, path: &Path) -> anyhow::Result<Arc<dyn Vfs>> {
         let volume = Arc::new(self.open_at(id, path).await?);
+        // This creates the file by which later errors are tested, which a disk that has failed no longer allows.
+        let probed = volume.probe(self.issuer(), ProbeDepth::Write).await;
+        probed.map_err(|error| anyhow!("cannot be written: {error}"))?;
         self.moving.lock().insert(id, Arc::downgrade(&volume));
         Ok(volume)
     }

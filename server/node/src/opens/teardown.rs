@@ -13,7 +13,7 @@ use holdfast_proto::types::OpenId;
 use holdfast_vfs::{VfsError, VfsResult};
 use tracing::{debug, warn};
 
-use crate::gate::GateError;
+use crate::opens::file_access::FileAccessError;
 use crate::opens::syncs;
 use crate::session::LocalOpen;
 use crate::{Node, change_notify, duties};
@@ -55,11 +55,14 @@ pub async fn seal_and_sync(node: &Node, opens: &[Arc<LocalOpen>]) -> Vec<OpenId>
 
 /// Seals and drains an open for its CLOSE, and syncs what was written since `first_sync`. Unlike [`seal_and_sync`] it
 /// repeats no sync, because the client gets the error. Whoever else ends the open takes this result as the final one.
+///
+/// # Errors
+/// The gate has refused the sync, or the open [outlives](outlives_error) its error. The sync then has no final result.
 pub async fn seal_for_close(
     node: &Node,
     open: &LocalOpen,
     first_sync: VfsResult<()>,
-) -> Result<VfsResult<()>, GateError> {
+) -> Result<VfsResult<()>, FileAccessError> {
     node.gate.seal_and_drain(open.open_ref).await;
     if !open.descriptor.is_unsynced() {
         return Ok(first_sync);
@@ -70,7 +73,12 @@ pub async fn seal_for_close(
             let _permit = node.gate.enter_sealed(open.open_ref).await?;
             result = syncs::make_stable(node, open).await;
         }
-        Ok::<bool, GateError>(result.is_ok())
+        match &result {
+            Err(error) if outlives_error(open, error) => {
+                Err(FileAccessError::Storage(error.clone()))
+            }
+            result => Ok(result.is_ok()),
+        }
     };
     if !*open.final_sync.get_or_try_init(|| sync).await? && result.is_ok() {
         result = Err(VfsError::SyncFailed(
@@ -78,6 +86,12 @@ pub async fn seal_for_close(
         ));
     }
     Ok(result)
+}
+
+/// True if a CLOSE that meets this error leaves the open to its client, which reclaims it and repeats the CLOSE. Nothing
+/// that was acknowledged through the open can be lost with the storage.
+pub fn outlives_error(open: &LocalOpen, error: &VfsError) -> bool {
+    open.stable_writes && *error == VfsError::Unavailable
 }
 
 /// Releases opens whose end is in the log. Closes their descriptors, refuses requests that still
@@ -119,18 +133,16 @@ async fn sync_with_retries(node: &Node, open: &LocalOpen) -> bool {
         let Ok(permit) = node.gate.enter_sealed(open.open_ref).await else { return true };
         let synced = syncs::make_stable(node, open).await;
         drop(permit);
+        let is_mount_dead = node.storage_health.is_missing(open.file.volume);
         match synced {
             Ok(()) => return true,
             // Every write that was acknowledged is stable. The sync was for one that failed, which
             // the client repeats.
-            Err(_) if open.stable_writes && node.storage_health.is_missing(open.file.volume) => {
+            Err(_) if open.stable_writes && is_mount_dead => {
                 sometimes!("open_outlives_its_mount");
                 return true;
             }
-            Err(VfsError::Unavailable)
-                if !node.storage_health.is_missing(open.file.volume)
-                    && may_retry(node, started_at) =>
-            {
+            Err(VfsError::Unavailable) if !is_mount_dead && may_retry(node, started_at) => {
                 sometimes!("sync_at_the_end_is_repeated");
                 node.storage_health.request_probe();
                 tokio::time::sleep(SYNC_RETRY_INTERVAL).await;

@@ -73,9 +73,15 @@ async fn close(
     earlier_requests.wait_until_blocked().await;
     // The open stays in its session's table until it is synced, so that an end of the session waits for that.
     let sync_result = teardown::seal_for_close(&ctx.node, open, first_sync).await;
+    if let Err(FileAccessError::Storage(_)) = sync_result {
+        return Err(leave_open_to_client(ctx));
+    }
     // Only now does the size include every write that succeeds.
     let stat =
         final_attributes(ctx, open, request.flags, file_access::stat_sealed(&ctx.node, open)).await;
+    if let Err(RequestFailure::NotReady) = stat {
+        return Err(leave_open_to_client(ctx));
+    }
     let undecided = ctx.node.active_work.claim(WorkItem::Close(open.open_ref)).await;
     if ctx.session.remove_open(open.volatile).is_none() {
         // Another CLOSE, or the end of the session, came first.
@@ -117,6 +123,16 @@ async fn close(
     // The open is closed all the same. This response is the last chance to report lost data.
     sync_result?;
     Ok(HandlerResponse::success(response(request.flags, stat.as_ref())))
+}
+
+/// Gives a CLOSE up after its open was sealed, because the storage does not answer. Only the end of the session releases a
+/// sealed open, so the session loses all its channels.
+fn leave_open_to_client(ctx: &RequestContext) -> RequestFailure {
+    const REASON: &str = "the storage does not answer";
+    for connection in ctx.session.connections() {
+        connection.close(REASON);
+    }
+    RequestFailure::Disconnect(REASON)
 }
 
 /// Submits the close of a sealed open. [MS-FSA] 2.1.5.5: delete-on-close keeps a directory that is not
@@ -227,6 +243,9 @@ async fn final_attributes(
         Ok(stat) => Ok(Some(name_policy::stat_of_open(&ctx.tree, open, stat))),
         // A fenced node must not respond.
         Err(FileAccessError::Storage(VfsError::Fenced)) => Err(RequestFailure::Fenced),
+        Err(FileAccessError::Storage(error)) if teardown::outlives_error(open, &error) => {
+            Err(RequestFailure::NotReady)
+        }
         Err(error @ (FileAccessError::Storage(_) | FileAccessError::Cluster(_))) => {
             warn!(
                 open = %open.open_ref.open, ?error,

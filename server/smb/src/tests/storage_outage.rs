@@ -14,6 +14,7 @@ use holdfast_node::ports::{Cluster, PeerReply, PeerRequest, Vfs};
 use holdfast_node::tasks::storage_monitor::{self, HealthComparison};
 use holdfast_node::testing::{self, SingleNodeCluster};
 use holdfast_proto::NtStatus;
+use holdfast_proto::msg::close::CloseFlags;
 use holdfast_proto::msg::create::DurableHandleFlags;
 use holdfast_proto::msg::{CloseRequest, CreateRequest, FileId, Response, WriteRequest};
 use holdfast_proto::opcode::Opcode;
@@ -232,6 +233,26 @@ async fn a_persistent_open_outlives_the_mount_that_failed_its_write() {
     let state = fixture.cluster.state();
     assert_eq!(Vec::from_iter(state.opens().map(|(_, open)| open.is_disconnected())), [true]);
     assert_eq!(fixture.node.storage_health.restart_required().now_or_never(), Some(()));
+}
+
+#[tokio::test]
+async fn a_persistent_open_outlives_the_mount_that_failed_its_close() {
+    // The CLOSE calls the storage to sync after a failed write, or to read the attributes.
+    for flags in [CloseFlags::default(), CloseFlags::POSTQUERY_ATTRIB] {
+        let mut fixture = OutageFixture::new(1).await;
+        let file_id = fixture.open(persistent_request()).await;
+        if flags == CloseFlags::default() {
+            *fixture.storage.error.lock() = Some(VfsError::NoSpace);
+            assert_eq!(write(&mut fixture.client, file_id, 0, b"a").await, NtStatus::DISK_FULL);
+        }
+        fixture.kill_mount().await;
+        let header = fixture.client.header(Opcode::CLOSE);
+        fixture.client.send(vec![(header, CloseRequest { file_id, flags }.into())]).await;
+        assert!(fixture.client.receive().await.is_none(), "{flags:?}");
+        fixture.session_ended().await;
+        let state = fixture.cluster.state();
+        assert_eq!(Vec::from_iter(state.opens().map(|(_, open)| open.is_disconnected())), [true]);
+    }
 }
 
 #[tokio::test]

@@ -7,7 +7,7 @@ use crate::{NameError, VfsError};
 
 /// Converts an error by its general meaning. Callers that know a more specific one handle it before.
 pub(super) fn errno_to_vfs_error(operation: &'static str, errno: Errno) -> VfsError {
-    mount_monitor::record_error(errno);
+    mount_monitor::record_error(&errno);
     match errno {
         // NFS: another host has removed the file.
         Errno::NOENT | Errno::STALE => VfsError::NotFound,

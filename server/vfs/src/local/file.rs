@@ -28,7 +28,8 @@ use super::open_fd::{FdAccess, OpenFd, reopen};
 use super::reparse;
 use super::security;
 use super::sparse;
-use super::sync_group::{SyncFailure, SyncGroup, sync_failed};
+use super::sync_calls::DescriptorSyncs;
+use super::sync_group::{SyncFailure, SyncGroup};
 use super::volume::{StatFields, VolumeState, kind_of};
 use super::walk;
 use crate::unix_rights::{StrictPermissions, UnixRights};
@@ -103,6 +104,7 @@ impl LocalFile {
             data_syncs: SyncGroup::default(),
             full_syncs: SyncGroup::default(),
             sync_failure: SyncFailure::new(),
+            syncs: DescriptorSyncs::default(),
             append_mutex: Mutex::default(),
             window: Mutex::default(),
         }))
@@ -145,7 +147,8 @@ impl LocalFile {
     {
         let opened = &self.0;
         let is_in_memory = opened.is_local && opened.has_stat_in_memory;
-        if is_in_memory && let Some(result) = in_memory::attempt(|| work(opened)) {
+        let attempt = || in_memory::attempt(|| work(opened));
+        if is_in_memory && let Some(result) = opened.volume.pool.attempt(attempt) {
             return result;
         }
         self.run(work).await
@@ -216,7 +219,7 @@ impl LocalFile {
     }
 
     async fn sync_data(&self) -> VfsResult<()> {
-        let work = |opened: &OpenFd| rustix::fs::fdatasync(&opened.fd).map_err(sync_failed);
+        let work = |opened: &OpenFd| opened.syncs.run(|| rustix::fs::fdatasync(&opened.fd));
         self.0.data_syncs.sync(&self.0.sync_failure, || self.run_sync(work)).await
     }
 }
@@ -249,7 +252,8 @@ impl VfsFile for LocalFile {
         if len == 0 {
             return Ok(Bytes::new());
         }
-        let cached = (len <= INLINE_READ_MAX).then(|| self.0.read_cached(offset, len));
+        let attempt = || self.0.volume.pool.attempt(|| self.0.read_cached(offset, len));
+        let cached = (len <= INLINE_READ_MAX).then(attempt);
         match cached.flatten() {
             Some(result) => result,
             None => {
@@ -345,7 +349,7 @@ impl VfsFile for LocalFile {
             // A link or device has no data to make stable.
             return Ok(());
         }
-        let work = |opened: &OpenFd| rustix::fs::fsync(&opened.fd).map_err(sync_failed);
+        let work = |opened: &OpenFd| opened.syncs.run(|| rustix::fs::fsync(&opened.fd));
         self.0.full_syncs.sync(&self.0.sync_failure, || self.run_sync(work)).await
     }
 

@@ -9,6 +9,7 @@ use rustix::fs::{AtFlags, CWD, Mode, OFlags, Statx, StatxFlags, XattrFlags};
 use rustix::io::Errno;
 
 use super::in_memory;
+use super::mount_monitor::record_error;
 use super::thread_role::debug_assert_may_call_storage;
 use super::volume::open_beneath;
 use crate::byte_names::{decode_name, encode_name};
@@ -53,6 +54,7 @@ impl FsObject<'_> {
                 rustix::fs::statx(dir, &*encode_name(name), flags, statx_mask())
             }
         }
+        .inspect_err(record_error)
     }
 
     /// Path of the object in `/proc`, for system calls that take no descriptor. Its magic link
@@ -114,7 +116,7 @@ impl FsObject<'_> {
                 rustix::fs::readlinkat(dir, &*encode_name(name), Vec::new())
             }
         };
-        Some(decode_name(read.ok()?.as_bytes()).into_owned())
+        Some(decode_name(read.inspect_err(record_error).ok()?.as_bytes()).into_owned())
     }
 
     fn read_attribute(&self, name: &str, into: &mut [u8]) -> Result<usize, Errno> {
@@ -124,6 +126,7 @@ impl FsObject<'_> {
             FsObject::Handle(_) => rustix::fs::getxattr(self.proc_path(), name, into),
             FsObject::Child(..) => rustix::fs::lgetxattr(self.proc_path(), name, into),
         }
+        .inspect_err(record_error)
     }
 
     /// True if there is an extended attribute with this full name.

@@ -14,7 +14,7 @@ use super::journal::device_of;
 use super::reparse;
 use super::reservation::reserve;
 use super::security::store_descriptor;
-use super::sync_group::sync_failed;
+use super::sync_calls;
 use super::volume::{VolumeState, birth_time, dos_attributes, last_write, retry};
 use crate::name_rules::{check_attribute_name, is_internal_attribute};
 use crate::{
@@ -55,7 +55,7 @@ impl VolumeState {
             reserve(fd.as_fd(), params.allocation)?;
         }
         if params.stable && self.journaled_device != Some(device_of(statx)) {
-            rustix::fs::fsync(fd).map_err(sync_failed)?;
+            sync_calls::fsync(fd)?;
         }
         Ok(())
     }

@@ -47,11 +47,13 @@ mod removable;
 mod reparse;
 mod reservation;
 mod security;
+mod shutdown_check;
 mod snapshots;
 mod sparse;
 mod sparse_bundles;
 mod staging;
 mod streams;
+mod sync_calls;
 mod sync_group;
 #[cfg(test)]
 mod tests;
@@ -86,7 +88,7 @@ pub use open_error::VolumeOpenError;
 use open_fd::FdAccess;
 pub use pool::BLOCKING_THREADS_MAX;
 use snapshots::{SnapshotMethod, VolumeSnapshots};
-use sync_group::{SyncGroup, sync_failed};
+use sync_group::SyncGroup;
 pub use thread_role::mark_connection_thread;
 use volume::{StatFields, VolumeState, VolumeView};
 pub use volume_id_file::VolumeIdFile;
@@ -127,16 +129,17 @@ impl LocalVolume {
         let hidden = pattern.as_ref().map(|pattern| pattern.hidden_directory().to_owned());
         volume.view = VolumeView::Current { snapshots: hidden };
         volume.remove_leftovers();
-        let mount = mount_monitor::MountMonitor::new(volume.root(), volume.has_metadata_in_memory)
-            .map_err(|error| VolumeOpenError::Root {
-                path: root.to_owned(),
-                reason: error.to_string(),
-            })?;
-        volume.pool.mount.get_or_init(|| Arc::new(mount));
+        let mount = mount_monitor::MountMonitor::new(&volume).map_err(|error| {
+            VolumeOpenError::Root { path: root.to_owned(), reason: error.to_string() }
+        })?;
+        let mount = volume.pool.mount.get_or_init(|| Arc::new(mount));
         let snapshots = match pattern {
             Some(pattern) => Some(Arc::new(VolumeSnapshots::open(root, id, pattern)?)),
             None => None,
         };
+        if let Some(snapshots) = &snapshots {
+            snapshots.volume().pool.mount.get_or_init(|| Arc::clone(mount));
+        }
         Ok(LocalVolume { state: Arc::new(volume), snapshots, snapshot_method, strict: None })
     }
 
@@ -250,7 +253,11 @@ fn created_file(
 
 /// Runs read-only `work` on this thread. `None` if not all that it needs is in memory.
 fn attempt_on<T>(volume: &VolumeState, work: impl FnOnce() -> T) -> Option<T> {
-    if volume.has_metadata_in_memory { in_memory::attempt(work) } else { None }
+    if volume.has_metadata_in_memory {
+        volume.pool.attempt(|| in_memory::attempt(work))
+    } else {
+        None
+    }
 }
 
 /// Runs `work` on the threads of its volume.
@@ -623,7 +630,7 @@ impl Vfs for LocalVolume {
             };
             let fd = open_fd::reopen(handle.as_fd(), kind, FdAccess::ReadOnly)
                 .map_err(os_error("open"))?;
-            rustix::fs::fsync(&fd).map_err(sync_failed)
+            sync_calls::fsync(&fd)
         };
         let view = self.volume_of(&dir.path);
         group.sync(&view.dir_sync_failure, || view.pool.sync(sync)).await

@@ -5,7 +5,7 @@ use rustix::io::Errno;
 
 use super::errno::os_error;
 use super::node_staging::open_directory;
-use super::sync_group::sync_failed;
+use super::sync_calls;
 use super::volume::VolumeState;
 use crate::VfsResult;
 use crate::mount_table::mount_points_beneath;
@@ -19,14 +19,14 @@ impl VolumeState {
         let now = Timespec { tv_sec: 0, tv_nsec: UTIME_NOW };
         let touched =
             rustix::fs::futimens(&hidden, &Timestamps { last_access: now, last_modification: now });
-        rustix::fs::fsync(&hidden).map_err(sync_failed)?;
+        sync_calls::fsync(&hidden)?;
         if touched.is_err() || self.journaled_device.is_none() {
-            rustix::fs::syncfs(&hidden).map_err(sync_failed)?;
+            sync_calls::syncfs(&hidden)?;
         }
         for mount_point in self.query_mount_table(mount_points_beneath)? {
             let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
             match rustix::fs::openat(self.root(), &mount_point, flags, Mode::empty()) {
-                Ok(mounted) => rustix::fs::syncfs(&mounted).map_err(sync_failed)?,
+                Ok(mounted) => sync_calls::syncfs(&mounted)?,
                 // No node has changed a name in what is hidden by another mount, is a single file, or is closed to the server.
                 Err(Errno::NOENT | Errno::NOTDIR | Errno::ACCESS) => {}
                 Err(errno) => return Err(os_error("open")(errno)),

@@ -27,7 +27,7 @@ use super::hidden_directories::chown_to_volume_owner;
 use super::inheritance::has_chattr_flags;
 use super::metadata::now;
 use super::names::{NoReplaceResult, move_by_links, rename_no_replace};
-use super::sync_group::sync_failed;
+use super::sync_calls;
 use super::volume::{DIRECTORY_MODE, VolumeState, kind_of, last_write, open_beneath};
 use super::walk::for_each_name;
 use crate::byte_names::encode_name;
@@ -123,7 +123,7 @@ impl VolumeState {
             Err(errno) => return Err(os_error(OPERATION)(errno)),
         }
         // A file that is synced in the directory must not depend on a name that is not stable.
-        rustix::fs::fsync(self.staging()).map_err(sync_failed)?;
+        sync_calls::fsync(self.staging())?;
         let fd = open_directory(self.staging(), &name).map_err(os_error(OPERATION))?;
         let statx = FsObject::Open(fd.as_fd()).statx().map_err(os_error(OPERATION))?;
         let staging = Arc::new(NodeStaging {

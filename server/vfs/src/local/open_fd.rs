@@ -21,6 +21,7 @@ use super::listing::ListingWindow;
 use super::read_buffers::ReadBuffer;
 use super::read_range::read_range;
 use super::reservation;
+use super::sync_calls::DescriptorSyncs;
 use super::sync_group::{SyncFailure, SyncGroup};
 use super::volume::{VolumeState, retry};
 use crate::{FileKind, OpenAccess, StreamInfo, VfsError, VfsResult};
@@ -65,6 +66,8 @@ pub(super) struct OpenFd {
     pub(super) data_syncs: SyncGroup,
     pub(super) full_syncs: SyncGroup,
     pub(super) sync_failure: SyncFailure,
+    /// Keeps a sync of one group from overlapping one of the other.
+    pub(super) syncs: DescriptorSyncs,
     /// Held while data is appended.
     pub(super) append_mutex: Mutex<()>,
     /// Names of a directory that a listing has read ahead.

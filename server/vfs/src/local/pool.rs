@@ -86,6 +86,14 @@ impl BlockingPool {
         self.run_job(&self.reserved_calls, Box::new(job)).await.map(drop)
     }
 
+    /// Runs read-only work that does not block, on this thread. `None` if it has to be repeated by [`Self::run`].
+    pub(super) fn attempt<T>(&self, work: impl FnOnce() -> Option<T>) -> Option<T> {
+        match self.mount.get() {
+            Some(mount) => mount.guard_attempt(work),
+            None => work(),
+        }
+    }
+
     async fn run_job(&self, threads: &Arc<Semaphore>, work: BlockingJob) -> JobResult {
         // The semaphore is never closed.
         let permit = Arc::clone(threads).acquire_owned().await.ok();

@@ -14,7 +14,7 @@ use super::file::LocalFile;
 use super::hidden_directories::chown_to_volume_owner;
 use super::node_staging::{names_in, open_directory, remove_staged};
 use super::open_fd::FdAccess;
-use super::sync_group::sync_failed;
+use super::sync_calls;
 use super::volume::{VolumeState, open_beneath};
 use crate::{FileKind, RangeCloneId, VfsError, VfsResult};
 
@@ -59,7 +59,7 @@ fn fill(clone: BorrowedFd<'_>, source: BorrowedFd<'_>, range: Range<u64>) -> Vfs
         return Err(VfsError::NotSupported);
     }
     // After a power cut the clone may be missing, but must not have other data.
-    rustix::fs::fsync(clone).map_err(sync_failed)
+    sync_calls::fsync(clone)
 }
 
 pub(super) fn open(volume: &Arc<VolumeState>, id: RangeCloneId) -> VfsResult<LocalFile> {

@@ -16,7 +16,7 @@ use super::fs_object::FsObject;
 use super::inheritance::{CreationSite, NewObject, ParentDirectory};
 use super::journal::device_of;
 use super::node_staging::{FlushTiming, NodeStaging, remove_staged};
-use super::sync_group::sync_failed;
+use super::sync_calls;
 use super::volume::{VolumeState, kind_of, open_beneath};
 use super::walk::for_each_name;
 use crate::{
@@ -53,7 +53,7 @@ impl VolumeState {
 
     pub(super) fn sync_staged(&self, node: NodeId, name: IntentMarker) -> VfsResult<()> {
         let fd = open_staged(&*self.staging_of(node)?, name, OFlags::RDONLY)?;
-        rustix::fs::fsync(fd).map_err(sync_failed)
+        sync_calls::fsync(fd)
     }
 
     /// Creates an object that is named after `marker`. Only the marker in `params` is stored with it.
@@ -151,7 +151,7 @@ impl VolumeState {
             && staged.stable
             && self.journaled_device != Some(device_of(statx))
         {
-            rustix::fs::fsync(fd).map_err(sync_failed)?;
+            sync_calls::fsync(fd)?;
         }
         Ok(())
     }

@@ -60,12 +60,6 @@ impl SyncGroup {
     }
 }
 
-/// Converts an error of a sync.
-pub(super) fn sync_failed(errno: rustix::io::Errno) -> VfsError {
-    super::mount_monitor::record_error(errno);
-    VfsError::SyncFailed(errno.to_string())
-}
-
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;

@@ -29,6 +29,7 @@ use super::in_memory;
 use super::journal::{DeviceNumber, device_of, journaled_device};
 use super::listing::WindowBudget;
 use super::metadata::read_ea_size;
+use super::mount_monitor::record_error;
 use super::name_cache::{NameCache, NameReader};
 use super::node_staging::{OpenStagings, StagingRenewal};
 use super::open_error::VolumeOpenError;
@@ -632,7 +633,7 @@ pub(super) fn retry<T>(mut call: impl FnMut() -> Result<T, Errno>) -> Result<T, 
         match call() {
             Err(Errno::INTR) => {}
             Err(Errno::AGAIN) if retries < 16 => retries += 1,
-            other => return other,
+            other => return other.inspect_err(record_error),
         }
     }
 }

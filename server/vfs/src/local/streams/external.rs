@@ -18,7 +18,7 @@ use crate::local::errno::os_error;
 use crate::local::fs_object::FsObject;
 use crate::local::identity::has_birth_time;
 use crate::local::open_fd::{FdAccess, try_lock_file};
-use crate::local::sync_group::sync_failed;
+use crate::local::sync_calls;
 use crate::local::volume::{
     DIRECTORY_MODE, FILE_MODE, VolumeState, birth_time, last_write, open_beneath, retry,
 };
@@ -127,8 +127,8 @@ impl VolumeState {
         target
             .set_attribute(FINGERPRINT_ATTRIBUTE, &stored_fingerprint, XattrFlags::empty())
             .map_err(os_error(OPERATION))?;
-        rustix::fs::fsync(&created).map_err(sync_failed)?;
-        self.sync_directory(&directory).map_err(sync_failed)?;
+        sync_calls::fsync(&created)?;
+        sync_calls::sync_result(self.sync_directory(&directory))?;
         Ok(created)
     }
 
@@ -174,7 +174,7 @@ impl VolumeState {
             Ok(()) | Err(Errno::NOENT) => {}
             Err(errno) => return Err(os_error(OPERATION)(errno)),
         }
-        self.sync_directory(STREAMS_DIRECTORY).map_err(sync_failed)
+        sync_calls::sync_result(self.sync_directory(STREAMS_DIRECTORY))
     }
 
     /// Creates a directory if it is missing, and makes its name stable in any case: another node may

@@ -36,7 +36,7 @@ use super::closing::LockedFds;
 use super::errno::os_error;
 use super::fs_object::FsObject;
 use super::open_fd::{FdAccess, reopen, try_lock_file};
-use super::sync_group::sync_failed;
+use super::sync_calls;
 use super::volume::{VolumeState, kind_of};
 use crate::name_translation::to_storage_name;
 use crate::{
@@ -295,7 +295,7 @@ impl StreamOwner<'_> {
         // The lock of the new file keeps it from being collected before the pointer is written.
         let _external_lock = self.volume.create_external(self.fd.as_fd(), &pointer, &source)?;
         self.store_stream(&stream.name, &StreamContent::External(pointer))?;
-        rustix::fs::fsync(&self.fd).map_err(sync_failed)?;
+        sync_calls::fsync(&self.fd)?;
         Ok(pointer)
     }
 
