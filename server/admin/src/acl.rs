@@ -22,6 +22,7 @@ use holdfast_vfs::{FileKind, FileRef, OpenAccess, VfsError, VfsFile, VfsResult, 
 use tonic::Status;
 
 use crate::audit::access_name;
+use crate::built_in_names::NameUse;
 use crate::pb::{self, acl_change::Base};
 use crate::refusals::refusal_status;
 use crate::share_access::PrincipalResolver;
@@ -129,7 +130,8 @@ pub(super) async fn change(node: &Node, path: &str, change: &pb::AclChange) -> R
     let target = AclTarget::open(node, &permit, path).await?;
     let mut descriptor = target.descriptor.clone();
     if let Some(owner) = &change.owner {
-        descriptor.owner = resolver.sids_in_acls(owner)?.into_iter().next();
+        descriptor.owner =
+            resolver.sids_in_acls(owner, NameUse::Other)?.into_iter().flatten().next();
     }
     match change.base() {
         Base::Current => {}
@@ -159,8 +161,16 @@ fn edit_entries(
     is_directory: bool,
 ) -> Result<(), Status> {
     let mut aces = entries_of(descriptor);
-    for name in change.removed.iter().chain(change.entries.iter().map(|entry| &entry.name)) {
-        let sids = resolver.sids_in_acls(name)?;
+    let removals = change.removed.iter().map(|name| (name, NameUse::Removal));
+    let replacements = change.entries.iter().map(|it| (&it.name, NameUse::of_entry(it.denied)));
+    for (name, name_use) in removals.chain(replacements) {
+        let meanings = resolver.sids_in_acls(name, name_use)?;
+        let has_entry =
+            |sids: &Vec<Sid>| aces.iter().filter_map(trustee).any(|sid| sids.contains(sid));
+        let sids = match name_use {
+            NameUse::Removal => meanings.into_iter().find(has_entry).unwrap_or_default(),
+            NameUse::Denial | NameUse::Other => meanings.concat(),
+        };
         let removed: Vec<Ace> =
             aces.extract_if(.., |ace| trustee(ace).is_some_and(|sid| sids.contains(sid))).collect();
         if removed.is_empty() && change.removed.contains(name) {
@@ -180,14 +190,16 @@ fn edit_entries(
         AceFlags::NONE
     };
     for entry in &change.entries {
-        let sid = resolver.sids_in_acls(&entry.name)?.swap_remove(0);
         let access = AccessMask(entry.access) & AccessMask::FILE_ALL;
-        // The canonical order ([MS-DTYP] 2.4.5): explicit denials, explicit grants, inherited entries.
-        let explicit =
-            aces.iter().take_while(|ace| !ace.flags.contains(AceFlags::INHERITED)).count();
-        match entry.denied {
-            true => aces.insert(0, Ace { flags, ..Ace::deny(sid, access) }),
-            false => aces.insert(explicit, Ace { flags, ..Ace::allow(sid, access) }),
+        for mut sids in resolver.sids_in_acls(&entry.name, NameUse::of_entry(entry.denied))? {
+            let sid = sids.swap_remove(0);
+            // The canonical order ([MS-DTYP] 2.4.5): explicit denials, explicit grants, inherited entries.
+            let explicit =
+                aces.iter().take_while(|ace| !ace.flags.contains(AceFlags::INHERITED)).count();
+            match entry.denied {
+                true => aces.insert(0, Ace { flags, ..Ace::deny(sid, access) }),
+                false => aces.insert(explicit, Ace { flags, ..Ace::allow(sid, access) }),
+            }
         }
     }
     let acl = Acl::new(aces);

@@ -1,7 +1,8 @@
-//! Keeps accounts of the cluster from standing in for built-in ones, such as `Everyone`.
+//! Decides what a name means that belongs to both a built-in account, such as `Everyone`, and an account of the cluster.
 //!
-//! Commands refuse such a name for a new account, but stored settings may have one. Guessing which of the two a rule
-//! means could open a share in either direction, so the rule has to say it: `.\everyone` or `S-1-1-0`.
+//! Commands refuse such a name for a new account, but stored settings may have one. The name then gets the meaning that
+//! admits fewer users: a grant is for the account of the cluster, and a denial is for both. `.\everyone` and `S-1-1-0`
+//! name one of the two.
 
 use holdfast_cluster::state::ClusterState;
 use holdfast_proto::types::{Guid, Sid};
@@ -12,6 +13,8 @@ use holdfast_rpc::principals::{LOCAL_DOMAIN, built_in_sid};
 pub(crate) enum NameUse {
     /// An entry that takes rights away.
     Denial,
+    /// The removal of an entry. It concerns the first meaning that has one.
+    Removal,
     Other,
 }
 
@@ -21,40 +24,28 @@ impl NameUse {
     }
 }
 
-#[derive(Debug, thiserror::Error)]
-#[error(
-    "\"{name}\" is a built-in name, and also that of a user or group of this cluster. Write {sid} for the built-in \
-     one, or '{LOCAL_DOMAIN}\\{name}' for that of the cluster"
-)]
-pub(crate) struct AmbiguousName {
-    name: String,
-    sid: Sid,
-}
-
 /// True if rules read this name as a built-in account or as a SID.
 pub(crate) fn is_reserved(name: &str) -> bool {
     built_in_sid(Guid::ZERO, name).is_some() || name.parse::<Sid>().is_ok()
 }
 
-/// The SID of the built-in account with this name. None for other names.
-///
-/// # Errors
-/// An account of the cluster has the name, too. A denial for a group that contains all users is
-/// accepted, because it covers that account.
-pub(crate) fn resolve(
-    state: &ClusterState,
-    name: &str,
-    name_use: NameUse,
-) -> Result<Option<Sid>, AmbiguousName> {
-    let sid = state.cluster().and_then(|cluster| built_in_sid(cluster.cluster_id, name));
-    let Some(sid) = sid else { return Ok(None) };
+/// The accounts that `name` stands for in a rule; at least one. In the result, a built-in name means the built-in account.
+pub(crate) fn meanings(state: &ClusterState, name: &str, name_use: NameUse) -> Vec<String> {
+    let Some(sid) = built_in(state, name).filter(|_| has_account(state, name)) else {
+        return vec![name.to_owned()];
+    };
     let contains_all_users =
         [Sid::everyone(), Sid::authenticated_users(), Sid::users()].contains(&sid);
-    let covers_both = name_use == NameUse::Denial && contains_all_users;
-    if has_account(state, name) && !covers_both {
-        return Err(AmbiguousName { name: name.to_owned(), sid });
+    match name_use {
+        NameUse::Denial if contains_all_users => vec![name.to_owned()],
+        NameUse::Denial | NameUse::Removal => vec![name_in_rules(name), name.to_owned()],
+        NameUse::Other => vec![name_in_rules(name)],
     }
-    Ok(Some(sid))
+}
+
+/// The SID of the built-in account with this name. None for other names.
+pub(crate) fn built_in(state: &ClusterState, name: &str) -> Option<Sid> {
+    built_in_sid(state.cluster()?.cluster_id, name)
 }
 
 /// True if a user or group of the cluster has this name.

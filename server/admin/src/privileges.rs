@@ -2,7 +2,7 @@
 
 use holdfast_cluster::command::Command;
 use holdfast_node::Node;
-use holdfast_proto::types::Privileges;
+use holdfast_proto::types::{Privileges, Sid};
 use tonic::Status;
 
 use crate::pb;
@@ -19,11 +19,18 @@ pub(crate) async fn change_command(
     let state = node.cluster.state();
     let resolver = PrincipalResolver::new(&state, node)?;
     resolver.look_up(node, [&request.account].into_iter(), [].iter()).await;
-    Ok(Command::ChangePrivileges {
-        sid: resolver.resolve_name(&request.account)?,
-        granted: parse(&request.granted)?,
-        revoked: parse(&request.revoked)?,
-    })
+    let granted = parse(&request.granted)?;
+    let revoked = parse(&request.revoked)?;
+    let grants = state.cluster().map_or(&[][..], |cluster| &cluster.privileges);
+    let loses_privilege = |sid: &Sid| {
+        let held = grants.iter().find(|grant| grant.sid == *sid).map(|grant| grant.privileges);
+        granted.is_empty() && held.is_some_and(|held| held.without(revoked) != held)
+    };
+    let sid = match resolver.resolve_for_removal(&request.account, loses_privilege)? {
+        Some(sid) => sid,
+        None => resolver.resolve_name(&request.account)?,
+    };
+    Ok(Command::ChangePrivileges { sid, granted, revoked })
 }
 
 pub(crate) async fn list(node: &Node) -> Result<pb::PrivilegeList, Status> {

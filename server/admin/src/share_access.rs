@@ -60,12 +60,26 @@ impl<'a> PrincipalResolver<'a> {
     /// cluster this is the SID of the cluster, which the user keeps whatever other SID the settings
     /// name.
     pub(super) fn resolve_name(&self, name: &str) -> Result<Sid, Status> {
-        self.resolve_name_for(name, NameUse::Other)
+        Ok(self.resolve_name_for(name, NameUse::Other)?.swap_remove(0))
     }
 
-    fn resolve_name_for(&self, name: &str, name_use: NameUse) -> Result<Sid, Status> {
-        let built_in = built_in_names::resolve(self.state, name, name_use);
-        if let Some(sid) = built_in.map_err(|error| Status::invalid_argument(error.to_string()))? {
+    /// The SID of each of the [meanings](built_in_names::meanings) of a name.
+    fn resolve_name_for(&self, name: &str, name_use: NameUse) -> Result<Vec<Sid>, Status> {
+        let meanings = built_in_names::meanings(self.state, name, name_use);
+        meanings.iter().map(|meaning| self.resolve_meaning(meaning)).collect()
+    }
+
+    /// The SID whose entry is removed for a name. None if the name has no entry.
+    pub(super) fn resolve_for_removal(
+        &self,
+        name: &str,
+        has_entry: impl Fn(&Sid) -> bool,
+    ) -> Result<Option<Sid>, Status> {
+        Ok(self.resolve_name_for(name, NameUse::Removal)?.into_iter().find(has_entry))
+    }
+
+    fn resolve_meaning(&self, name: &str) -> Result<Sid, Status> {
+        if let Some(sid) = built_in_names::built_in(self.state, name) {
             return Ok(sid);
         }
         if let Ok(sid) = name.parse::<Sid>() {
@@ -89,15 +103,23 @@ impl<'a> PrincipalResolver<'a> {
         Ok(user.map_or(sid, |user| cluster_sid(cluster_id, user.rid)))
     }
 
-    /// The SIDs by which the lists of files may name a user or group. New entries get the first, which clients see.
-    pub(super) fn sids_in_acls(&self, name: &str) -> Result<Vec<Sid>, Status> {
+    /// For each of the [meanings](built_in_names::meanings) of a name, the SIDs by which the lists of files may name it. New
+    /// entries get the first, which clients see.
+    pub(super) fn sids_in_acls(
+        &self,
+        name: &str,
+        name_use: NameUse,
+    ) -> Result<Vec<Vec<Sid>>, Status> {
         if let Ok(sid) = name.parse() {
-            return Ok(vec![sid]);
+            return Ok(vec![vec![sid]]);
         }
-        let visible = self
-            .with_context(|facts| principals::by_name(facts, name))
-            .map(|principal| principal.sid);
-        Ok(visible.into_iter().chain([self.resolve_name(name)?]).collect())
+        let sids_of = |meaning: &String| {
+            let visible = self
+                .with_context(|facts| principals::by_name(facts, meaning))
+                .map(|principal| principal.sid);
+            Ok(visible.into_iter().chain([self.resolve_meaning(meaning)?]).collect())
+        };
+        built_in_names::meanings(self.state, name, name_use).iter().map(sids_of).collect()
     }
 
     /// The name of a user or group; none if it is unknown.
@@ -132,14 +154,15 @@ pub(super) async fn change_command(
     let resolver = PrincipalResolver::new(&state, node)?;
     resolver.look_up(node, request.names.iter().chain(&request.removed), [].iter()).await;
     let access = AccessMask(request.access) & AccessMask::FILE_ALL;
-    let entry = |name: &String| {
-        Ok::<_, Status>(ShareEntry {
-            sid: resolver.resolve_name_for(name, NameUse::of_entry(request.denied))?,
+    let mut entries = Vec::new();
+    for name in &request.names {
+        let sids = resolver.resolve_name_for(name, NameUse::of_entry(request.denied))?;
+        entries.extend(sids.into_iter().map(|sid| ShareEntry {
+            sid,
             access,
             denied: request.denied,
-        })
-    };
-    let mut entries = request.names.iter().map(entry).collect::<Result<Vec<_>, _>>()?;
+        }));
+    }
     if !entries.is_empty() && access == AccessMask::NONE {
         return Err(Status::invalid_argument("an entry has to name a right"));
     }
@@ -151,10 +174,10 @@ pub(super) async fn change_command(
         .ok_or_else(|| refusal_status(CommandRefusal::NotFound, &subject))?;
     let mut removed = Vec::new();
     for name in &request.removed {
-        let sid = resolver.resolve_name(name)?;
-        if !share.access.iter().any(|entry| entry.sid == sid) {
+        let has_entry = |sid: &Sid| share.access.iter().any(|entry| entry.sid == *sid);
+        let Some(sid) = resolver.resolve_for_removal(name, has_entry)? else {
             return Err(Status::not_found(format!("{subject} has no entry for \"{name}\"")));
-        }
+        };
         removed.push(sid);
     }
     Ok(Command::ChangeShareAccess {

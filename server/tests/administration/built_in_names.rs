@@ -33,17 +33,53 @@ fn a_stored_account_cannot_stand_in_for_a_built_in_one() {
     let repeated = assert_success(host.run("apply public.toml --dry-run"));
     assert!(!repeated.contains("change   "), "{repeated}");
 
-    // Such a grant may have been written for the stored group, so it must not admit all users.
-    assert_failure(
-        apply(&host, "full = ['users']"),
-        r"Write S-1-5-32-545 for the built-in one, or '.\users'",
-    );
-    assert_failure(host.run("share allow plans everyone"), "is a built-in name");
-    assert_success(apply(&host, r"full = ['.\users']"));
-    assert_jane_may(&host, "none");
-
     for name in ["ADMINISTRATORS", "S-1-1-0"] {
         assert_failure(host.run(&format!("group add {name}")), "built-in account");
         assert_failure(host.run_with_input(&format!("user add {name}"), "x\n"), "built-in account");
     }
+}
+
+#[test]
+fn a_grant_to_a_shared_name_is_for_the_stored_account() {
+    let host = TestHost::serving();
+    for name in ["users", r".\users"] {
+        assert_success(apply(&host, &format!("full = ['{name}']")));
+        assert_jane_may(&host, "none");
+    }
+    assert_success(host.run("share allow plans everyone"));
+    assert_jane_may(&host, "none");
+    assert_success(host.run("group members users --add jane"));
+    assert_jane_may(&host, "full");
+    assert_success(host.run("share revoke plans users"));
+    assert_jane_may(&host, "none");
+
+    assert_success(host.run("acl set plans --replace --change users --full Administrators"));
+    let acl = assert_success(host.run("acl show plans"));
+    assert!(acl.contains(r".\users") && !acl.contains("Users"), "{acl}");
+
+    // A revocation finds the privilege with whichever of the two has it.
+    for account in ["users", "S-1-5-32-545"] {
+        assert_success(host.run(&format!("privilege grant {account} backup")));
+        assert!(assert_success(host.run("privilege list")).contains("backup"));
+        assert_success(host.run("privilege revoke users backup"));
+        assert!(!assert_success(host.run("privilege list")).contains("backup"), "{account}");
+    }
+}
+
+#[test]
+fn a_denial_of_a_shared_name_is_for_both_accounts() {
+    let host = TestHost::serving();
+    let group = "[[group]]\nname = 'administrators'\nmembers = ['jane']";
+    let assert_denies_both = |listing: String| {
+        let names_both =
+            listing.contains(r".\administrators") && listing.contains("Administrators");
+        assert!(names_both, "{listing}");
+    };
+    assert_success(apply(&host, &format!("full = ['jane']\ndeny = ['Administrators']\n{group}")));
+    assert_jane_may(&host, "none");
+    assert_denies_both(assert_success(host.run("share access plans")));
+    assert_success(host.run("share revoke plans --all"));
+    assert_denies_both(assert_success(host.run("share deny plans administrators")));
+    assert_success(host.run("acl set plans --replace --full jane --deny administrators"));
+    assert_denies_both(assert_success(host.run("acl show plans")));
 }

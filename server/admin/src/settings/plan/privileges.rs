@@ -18,7 +18,8 @@ impl PlanBuilder<'_> {
         for (index, section) in self.file.privileges.iter().enumerate() {
             let item =
                 self.item(format!("privileges of \"{}\"", section.account), "privilege", index);
-            let sid = self.resolve_account(&item, "account", &section.account, NameUse::Other);
+            let sid =
+                self.resolve_accounts(&item, "account", &section.account, NameUse::Other).pop();
             let granted = self.check(&item, "grant", parse_privileges(&section.grant));
             let (Some(sid), Some(granted)) = (sid, granted) else { continue };
             let held = unlisted.remove(&sid).unwrap_or_default();

@@ -54,14 +54,19 @@ impl PlanBuilder<'_> {
         settings
     }
 
-    /// The SID of the user or group that `key` names. An import takes only SIDs.
-    pub(super) fn resolve_account(
+    /// The SID of each of the [meanings](built_in_names::meanings) of a name in `key`. An import takes only SIDs.
+    pub(super) fn resolve_accounts(
         &mut self,
         item: &PlanItem,
         key: &str,
         name: &str,
         name_use: NameUse,
-    ) -> Option<Sid> {
+    ) -> Vec<Sid> {
+        let meanings = built_in_names::meanings(&self.dry_run.state, name, name_use);
+        meanings.iter().filter_map(|meaning| self.resolve_meaning(item, key, meaning)).collect()
+    }
+
+    fn resolve_meaning(&mut self, item: &PlanItem, key: &str, name: &str) -> Option<Sid> {
         if let Ok(sid) = name.parse() {
             return Some(sid);
         }
@@ -69,9 +74,7 @@ impl PlanBuilder<'_> {
             self.require_apply(item, "rights by name");
             return None;
         };
-        let built_in = built_in_names::resolve(&self.dry_run.state, name, name_use);
-        let sid = self
-            .check(item, key, built_in)?
+        let sid = built_in_names::built_in(&self.dry_run.state, name)
             .or_else(|| account_sid(&self.dry_run.state, name))
             .or_else(|| foreign_names.get(name).cloned());
         let hint = if name.contains(['\\', '@']) {
@@ -93,8 +96,9 @@ impl PlanBuilder<'_> {
                 self.require_apply(item, "rights by name");
                 break;
             }
-            let sid = self.resolve_account(item, right.key, name, NameUse::of_entry(right.denied));
-            entries.extend(sid.map(|sid| ShareEntry {
+            let sids =
+                self.resolve_accounts(item, right.key, name, NameUse::of_entry(right.denied));
+            entries.extend(sids.into_iter().map(|sid| ShareEntry {
                 sid,
                 access: right.access,
                 denied: right.denied,
