@@ -342,6 +342,15 @@ impl Node {
         self.next_volatile_id.fetch_add(1, Ordering::Relaxed)
     }
 
+    /// Returns the number of a transient open. Its upper part belongs to this incarnation, because a client may name the
+    /// open at another node ([`session::open_alias`]).
+    pub fn next_transient_number(&self) -> u64 {
+        const COUNTER_BITS: u32 = 40;
+        const PREFIX_BITS: u32 = 22;
+        let prefix = u64::from(self.cluster.session_prefix()) % (1 << PREFIX_BITS);
+        (prefix << COUNTER_BITS) | (self.next_volatile_id() % (1 << COUNTER_BITS))
+    }
+
     /// Returns a session id that is unique in the cluster without a log entry: its upper half
     /// belongs to this incarnation.
     pub fn next_session_id(&self) -> SessionId {

@@ -454,7 +454,7 @@ fn oplock_message(notification: &BreakNotification, session: &Session, open: &Lo
         false => OutgoingProtection::Clear,
     };
     let oplock_level = level_of_state(notification.new);
-    let file_id = FileId { persistent: open.open_ref.open.0, volatile: open.volatile };
+    let file_id = FileId { persistent: open.persistent_id(), volatile: open.volatile };
     let body = OplockBreakResponse::Oplock(OplockBreak { oplock_level, file_id });
     encode_unsolicited(session.id, body, protection)
 }

@@ -18,7 +18,7 @@ use holdfast_vfs::{DirEntry, OpenAccess, VolumePath};
 use parking_lot::Mutex;
 use tokio::sync::{RwLock, Semaphore};
 
-use super::{ChannelSequenceState, EarlierSteps, FrozenTimes, OpenRequests};
+use super::{ChannelSequenceState, EarlierSteps, FrozenTimes, OpenRequests, open_alias};
 use crate::descriptors::OpenDescriptor;
 
 /// One open of this node. CREATE adds it. CLOSE, or whatever else ends it, removes it.
@@ -26,7 +26,7 @@ use crate::descriptors::OpenDescriptor;
 pub struct LocalOpen {
     /// FileId.Volatile: a number from [`crate::Node::next_volatile_id`].
     pub volatile: u64,
-    /// FileId.Persistent and the generation in which this node holds it.
+    /// The open's id in the log, and the generation in which this node holds it.
     pub open_ref: OpenRef,
     pub session: SessionId,
     /// TreeId of the tree connect through which the file was opened.
@@ -76,6 +76,12 @@ pub struct LocalOpen {
 }
 
 impl LocalOpen {
+    /// FileId.Persistent. Only an open with an [alias](open_alias) has another one than its id in the log.
+    pub fn persistent_id(&self) -> u64 {
+        let alias = self.create_guid.and_then(open_alias::from_create_guid);
+        alias.unwrap_or(self.open_ref.open).0
+    }
+
     /// Access that the open's descriptor needs.
     pub fn descriptor_access(&self) -> OpenAccess {
         if self.directory {

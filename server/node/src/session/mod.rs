@@ -13,6 +13,7 @@ mod local_open;
 mod logon_state;
 mod memberships;
 mod missed_breaks;
+pub mod open_alias;
 mod open_requests;
 mod pending_renames;
 mod pipe_open;
@@ -414,6 +415,21 @@ impl Session {
         }
         tables.opens.insert(volatile, open);
         Ok(())
+    }
+
+    /// Puts an open in the place of the one with its volatile id. False if that one, its tree connect or the session is ending.
+    pub fn replace_open(&self, open: Arc<LocalOpen>) -> bool {
+        let mut tables = self.tables.lock();
+        let Some(SessionOpen::File(earlier)) = tables.opens.get(&open.volatile).cloned() else {
+            return false;
+        };
+        if tables.closing || !tables.trees.contains_key(&open.tree) {
+            return false;
+        }
+        tables.volatile_ids.remove(&earlier.open_ref);
+        tables.volatile_ids.insert(open.open_ref, open.volatile);
+        tables.opens.insert(open.volatile, SessionOpen::File(open));
+        true
     }
 
     /// The open of that volatile id.

@@ -288,7 +288,7 @@ impl AdmittedRequest {
         let open = session.open(file_id.volatile).ok_or(NtStatus::FILE_CLOSED)?;
         match (open, self.tree_context()?) {
             (SessionOpen::File(open), TreeContext::Disk(context))
-                if open.open_ref.open.0 == file_id.persistent && open.tree == context.tree.id =>
+                if open.persistent_id() == file_id.persistent && open.tree == context.tree.id =>
             {
                 // Another request may have got FILE_CLOSED at the gate. The log would still decide a rename or a lock.
                 if context.node.gate.is_sealed(open.open_ref) {

@@ -14,7 +14,7 @@ use holdfast_node::duties;
 use holdfast_node::gate::IoKind;
 use holdfast_node::opens::emptiness::{self, DirectoryContent};
 use holdfast_node::opens::file_access::FileAccessError;
-use holdfast_node::opens::{file_access, syncs, teardown};
+use holdfast_node::opens::{end, file_access, syncs, teardown};
 use holdfast_node::request::{HandlerResponse, HandlerResult, RequestContext, RequestFailure};
 use holdfast_node::session::{LocalOpen, SessionOpen};
 use holdfast_proto::NtStatus;
@@ -60,11 +60,7 @@ async fn close(
     let first_sync =
         if open.descriptor.is_unsynced() { sync_through_gate(ctx, open).await? } else { Ok(()) };
     if open.open_ref.is_transient() {
-        let stat =
-            final_attributes(ctx, open, request.flags, file_access::stat(&ctx.node, open)).await?;
-        // The cluster has no record of the open, and nothing waits for its end.
-        ctx.session.remove_open(open.volatile).ok_or(NtStatus::FILE_CLOSED)?;
-        return Ok(HandlerResponse::success(response(request.flags, stat.as_ref())));
+        return close_transient(ctx, open, request).await;
     }
     let delete_on_close = open.create_options.contains(CreateOptions::DELETE_ON_CLOSE);
     forbidden_content::remove_before_close(ctx, open).await?;
@@ -122,6 +118,24 @@ async fn close(
     }
     // The open is closed all the same. This response is the last chance to report lost data.
     sync_result?;
+    Ok(HandlerResponse::success(response(request.flags, stat.as_ref())))
+}
+
+/// The cluster has no record of a transient open, and nothing waits for its end.
+async fn close_transient(
+    ctx: &RequestContext,
+    open: &LocalOpen,
+    request: CloseRequest,
+) -> HandlerResult {
+    let stat =
+        final_attributes(ctx, open, request.flags, file_access::stat(&ctx.node, open)).await?;
+    let removed = ctx.session.remove_open(open.volatile).ok_or(NtStatus::FILE_CLOSED)?;
+    if let SessionOpen::File(recorded) = removed
+        && recorded.open_ref != open.open_ref
+    {
+        // A concurrent request has recorded the open, to make it resilient.
+        Box::pin(end::end_open(&ctx.node, None, recorded.open_ref)).await;
+    }
     Ok(HandlerResponse::success(response(request.flags, stat.as_ref())))
 }
 

@@ -78,7 +78,7 @@ pub(crate) fn unsupported_control_status(code: CtlCode) -> NtStatus {
 pub(super) fn reply(open: &LocalOpen, request: &IoctlRequest, output: Bytes) -> HandlerResponse {
     HandlerResponse::success(IoctlResponse {
         ctl_code: request.ctl_code,
-        file_id: FileId { persistent: open.open_ref.open.0, volatile: open.volatile },
+        file_id: FileId { persistent: open.persistent_id(), volatile: open.volatile },
         output,
         ..IoctlResponse::default()
     })

@@ -40,7 +40,7 @@ async fn lease(ctx: &RequestContext, ack: LeaseBreak) -> HandlerResult {
 /// 3.3.5.22.1: an oplock belongs to its open.
 async fn oplock(ctx: &RequestContext, ack: OplockBreak) -> HandlerResult {
     let open = match ctx.session.open(ack.file_id.volatile) {
-        Some(SessionOpen::File(open)) if open.open_ref.open.0 == ack.file_id.persistent => {
+        Some(SessionOpen::File(open)) if open.persistent_id() == ack.file_id.persistent => {
             open.open_ref
         }
         _ => return Err(NtStatus::FILE_CLOSED.into()),

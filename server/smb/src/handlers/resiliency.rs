@@ -12,6 +12,7 @@ use holdfast_proto::fsctl::{FsctlPayload, ResiliencyRequest};
 use holdfast_proto::msg::ioctl::IoctlRequest;
 use holdfast_proto::types::Dialect;
 
+use super::create::record_transient;
 use super::ioctl::reply;
 use super::set_info::position;
 
@@ -30,10 +31,10 @@ pub(super) async fn handle(
         return Err(NtStatus::INVALID_DEVICE_REQUEST.into());
     }
     let timeout_millis = u64::from(timeout(&request.input)?);
-    if open.open_ref.is_transient() {
-        // No other node knows this open of a share's root.
-        return Err(NtStatus::NOT_SUPPORTED.into());
-    }
+    let open = &match open.open_ref.is_transient() {
+        true => Box::pin(record_transient::run(ctx, open)).await?,
+        false => Arc::clone(open),
+    };
     let command = Command::MakeResilient { open: open.open_ref, timeout_millis };
     if let Outcome::Refused(refusal) = ctx.node.cluster.submit(command).await? {
         return Err(refusal.into());

@@ -13,7 +13,7 @@ use holdfast_proto::info::file::{FileModeInformation, FilePositionInformation};
 use holdfast_proto::msg::create::{CreateContexts, DurableHandleReconnect};
 use holdfast_proto::msg::ioctl::{IoctlFlags, IoctlRequest};
 use holdfast_proto::msg::lock::LockFlags;
-use holdfast_proto::msg::{CreateRequest, EchoRequest, FileId, LogoffRequest};
+use holdfast_proto::msg::{CloseRequest, CreateRequest, EchoRequest, FileId, LogoffRequest};
 use holdfast_proto::opcode::Opcode;
 use holdfast_proto::types::{AccessMask, CreateDisposition, Dialect, OplockLevel};
 
@@ -73,6 +73,37 @@ async fn a_resilient_open_keeps_locks_position_and_mode_for_its_client() {
     let other = open_file(&mut client, "f").await;
     let shared = lock_request(other, LockFlags::SHARED_LOCK | LockFlags::FAIL_IMMEDIATELY);
     assert_eq!(client.call(shared).await.0.status, NtStatus::LOCK_NOT_GRANTED);
+}
+
+#[tokio::test]
+async fn an_open_of_a_shares_root_for_attributes_is_recorded_when_it_becomes_resilient() {
+    let (node, cluster) = node();
+    let mut client = WireClient::on_share(&node, "data").await;
+    let root = || CreateRequest { desired_access: AccessMask::READ_ATTRIBUTES, ..open_request("") };
+    let file_id = expect_created(&mut client, root()).await.file_id;
+    let not_resilient = expect_created(&mut client, root()).await.file_id;
+    assert_eq!(cluster.state().open_count(), 0);
+    let at = FilePositionInformation { current_byte_offset: 4096 };
+    client.call(set_info_request(file_id, Class::POSITION, encoded(&at))).await;
+    for _ in 0..2 {
+        assert_eq!(request_resiliency(&mut client, file_id, 20_000).await, NtStatus::SUCCESS);
+        assert_eq!(cluster.state().open_count(), 1);
+    }
+    let session = client.session;
+    client.disconnect().await;
+    wait_until(|| cluster.state().session(session).is_none()).await;
+
+    let mut client = WireClient::on_share(&node, "data").await;
+    let reconnect = |file_id| CreateRequest { name: String::new(), ..reconnect_request(file_id) };
+    let refused = status_of(&mut client, reconnect(not_resilient)).await;
+    assert_eq!(refused, NtStatus::OBJECT_NAME_NOT_FOUND);
+    let back = expect_created(&mut client, reconnect(file_id)).await.file_id;
+    assert_eq!(back.persistent, file_id.persistent);
+    let found: FilePositionInformation = query_file_info(&mut client, back, Class::POSITION).await;
+    assert_eq!(found, at);
+    let close = CloseRequest { file_id: back, ..Default::default() };
+    assert_eq!(status_of(&mut client, close).await, NtStatus::SUCCESS);
+    assert_eq!(cluster.state().open_count(), 0);
 }
 
 #[tokio::test]

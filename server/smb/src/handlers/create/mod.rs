@@ -21,6 +21,7 @@ mod plan;
 mod previous_version;
 pub(super) mod privileges;
 mod reconnect;
+pub(super) mod record_transient;
 mod register_open;
 pub mod replay;
 mod respond;

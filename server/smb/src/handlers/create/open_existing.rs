@@ -107,7 +107,7 @@ pub(super) async fn run(
         let known = existing.observed.as_ref().and_then(|observed| observed.if_current(ctx));
         // Only a recorded open shows later which of several names it was opened by.
         if known.is_some() || !existing.has_several_links() {
-            let grant = open.grant(ctx.node.next_volatile_id());
+            let grant = open.grant(ctx.node.next_transient_number());
             let options = plan.response_options;
             return Box::pin(register_open::register_and_respond_with(ctx, grant, options, known))
                 .await;

@@ -9,9 +9,10 @@ use holdfast_cluster::state::{GuidUse, Open};
 use holdfast_node::peers::open_owner::{BoundOpen, ReleaseReply};
 use holdfast_node::request::submit::FinalOutcome;
 use holdfast_node::request::{HandlerResult, RequestContext, RequestFailure};
+use holdfast_node::session::open_alias;
 use holdfast_node::takeover;
 use holdfast_proto::NtStatus;
-use holdfast_proto::types::OpenId;
+use holdfast_proto::types::{Guid, OpenId};
 use holdfast_vfs::{VfsError, name_matches};
 
 use super::links::{self, FinalLink};
@@ -26,7 +27,7 @@ const OWNER_CHANGES_MAX: usize = 16;
 pub async fn run(ctx: &RequestContext, plan: &ReconnectPlan) -> HandlerResult {
     ctx.connection.record_recovery_step();
     let id = match plan.file_id {
-        Some(file_id) => OpenId(file_id.persistent),
+        Some(file_id) => id_in_log(ctx, OpenId(file_id.persistent)),
         None => find_by_create_guid(ctx, plan).await?,
     };
     for _ in 0..OWNER_CHANGES_MAX {
@@ -70,6 +71,20 @@ pub async fn run(ctx: &RequestContext, plan: &ReconnectPlan) -> HandlerResult {
         }
     }
     Err(NtStatus::FILE_NOT_AVAILABLE.into())
+}
+
+/// The id of the open that the client knows by this FileId.Persistent, which may be an [alias](open_alias).
+fn id_in_log(ctx: &RequestContext, named: OpenId) -> OpenId {
+    let Some(guid) = open_alias::to_create_guid(named) else { return named };
+    // This replica has the open, because it has applied the logon that followed it.
+    let state = ctx.node.cluster.state();
+    let is_reclaimable =
+        |open: &&Open| *open.owner == ctx.session.sid && open.timeout_millis().is_some();
+    let found = state.create_guid_uses(guid).find_map(|(_, guid_use)| match guid_use {
+        GuidUse::Open(id) => state.open(id).filter(is_reclaimable).map(|open| open.id),
+        GuidUse::Intent(_) | GuidUse::Wait(_) => None,
+    });
+    found.unwrap_or(named)
 }
 
 /// The client's open, if its owner is partially fenced. A write through it may still reach the
@@ -162,13 +177,17 @@ fn reconnect_command(
     id: OpenId,
     path: String,
 ) -> Command {
+    // To its client, an open with an alias has a CreateGuid of zeros.
+    let alias = plan.file_id.and_then(|named| open_alias::to_create_guid(OpenId(named.persistent)));
+    let create_guid =
+        plan.create_guid.map(|guid| alias.filter(|_| guid == Guid::ZERO).unwrap_or(guid));
     Command::ReconnectOpen {
         open: id,
         session: ctx.session.id,
         client_guid: ctx.session.client_guid,
         owner: ctx.session.sid.clone(),
         share: ctx.tree.share,
-        create_guid: plan.create_guid,
+        create_guid,
         persistent: plan.persistent,
         lease: plan.lease,
         path,

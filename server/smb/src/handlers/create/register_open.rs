@@ -363,7 +363,7 @@ fn record_grant_effective(ctx: &RequestContext, open: OpenRef) {
     });
 }
 
-fn new_local_open(ctx: &RequestContext, grant: &OpenGrant) -> LocalOpen {
+pub(super) fn new_local_open(ctx: &RequestContext, grant: &OpenGrant) -> LocalOpen {
     let volatile = ctx.node.next_volatile_id();
     let search = grant.search.as_ref().map(|(pattern, last)| SearchState::resumed(pattern, last));
     LocalOpen {

@@ -118,7 +118,7 @@ fn response(
         allocation_size: stat.allocated,
         end_of_file: stat.len,
         file_attributes: stat.attributes,
-        file_id: FileId { persistent: local.open_ref.open.0, volatile: local.volatile },
+        file_id: FileId { persistent: local.persistent_id(), volatile: local.volatile },
         contexts,
         ..CreateResponse::default()
     }
