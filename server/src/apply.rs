@@ -13,6 +13,7 @@ use holdfast_input::SizeLimit;
 use holdfast_input::printable;
 
 use crate::settings::{error_in_file, format_step, is_change};
+use crate::share_overlap;
 
 pub const LONG_ABOUT: &str = "Make users, groups, shares, their rights and floating addresses match a file.\n\n\
     The command shows the differences, and asks. It then makes all changes in one step, or none. What the file does not name \
@@ -72,7 +73,10 @@ pub fn run(arguments: &ApplyArguments) -> CommandResult {
             step.details.iter().for_each(|detail| println!("           {}", printable(detail)));
         }
         let changes = match steps.iter().filter(|step| is_change(step)).count() {
-            0 => return print_success("No changes."),
+            0 => {
+                share_overlap::warn(&mut client, None).await;
+                return print_success("No changes.");
+            }
             1 => "1 change".to_owned(),
             count => format!("{count} changes"),
         };
@@ -82,7 +86,10 @@ pub fn run(arguments: &ApplyArguments) -> CommandResult {
         confirm(&format!("{changes} to make."), *yes)?;
         match client.apply_settings(pb::ApplySettingsRequest { confirmed: steps, ..request }).await
         {
-            Ok(_) => print_success(format_args!("{changes} made.")),
+            Ok(_) => {
+                share_overlap::warn(&mut client, None).await;
+                print_success(format_args!("{changes} made."))
+            }
             Err(AdminError::OutcomeUnknown(reason)) => {
                 bail!("{reason}. All changes are made or none: repeat the command")
             }

@@ -200,6 +200,7 @@ async fn examine_through_node(
     let mut findings: Vec<DoctorFinding> = findings.into_iter().map(finding_from_wire).collect();
     let mounted = devices::with_mounted_volumes(config);
     findings.extend(permissions::examine_shares(account, &mounted, &client.shares().await?));
+    findings.extend(crate::share_overlap::examine(client).await);
     findings.extend(client.status().await?.moving_volumes.iter().map(devices::evaluate_ownership));
     // An older node does not support the request.
     if let Ok(domain) = client.domain_status().await

@@ -40,6 +40,7 @@ mod settings;
 mod setup;
 mod share;
 mod share_access;
+mod share_overlap;
 mod snapshot;
 mod status;
 mod status_warnings;

@@ -1,6 +1,7 @@
 //! `holdfast share`: manages the shares that clients connect to.
 
 mod host_options;
+mod new_directory;
 mod policy_options;
 
 use std::path::Path;
@@ -8,7 +9,7 @@ use std::path::Path;
 use anyhow::anyhow;
 use clap::{ArgAction, Args, Subcommand, ValueEnum};
 use holdfast_admin::policy_values::UNENFORCED_LIMIT_WARNING;
-use holdfast_admin::{AdminClient, AdminError, pb};
+use holdfast_admin::{AdminClient, AdminError, MISSING_DIRECTORY, pb};
 use holdfast_cli::argument_values::{parse_ca_timeout, parse_volume_id, parse_yes_or_no};
 use holdfast_cli::node_selector::{NodeSelector, print_success};
 use holdfast_cli::{CommandResult, block_on};
@@ -26,8 +27,8 @@ use super::listing::{ListFormat, TableColumns};
 use super::share_access::{
     self, AllowArguments, DenyArguments, RevokeArguments, ShowAccessArguments,
 };
-use crate::directory_access;
 use crate::node_account::NodeAccount;
+use crate::{directory_access, share_overlap};
 
 /// How long a persistent open waits for its client, unless the command line sets another time.
 pub const DEFAULT_CA_TIMEOUT_MILLIS: u64 = 180_000;
@@ -103,6 +104,9 @@ pub struct AddShareArguments {
     /// Directory within the volume [default: the whole volume]
     #[arg(long, default_value = "", hide_default_value = true)]
     path: String,
+    /// Create that directory if it is missing. It belongs to the node's user
+    #[arg(long, requires = "path")]
+    create_directory: bool,
     /// Description that clients show
     #[arg(long, default_value = "", hide_default_value = true)]
     comment: String,
@@ -305,17 +309,23 @@ async fn add(arguments: AddShareArguments) -> CommandResult {
     let volume = arguments.node.volumes()?.remove(&VolumeId(share.volume));
     let account = NodeAccount::of(&arguments.node.data_directory()?);
     let mut client = arguments.node.connect().await?;
-    let added = client.put_share(pb::Put::Add, share.clone()).await;
-    match (added, arguments.follow_links) {
-        // Refused as long as a node is not updated. By default, links are then not followed.
-        (Err(AdminError::Refused(_)), None) => {
-            let share = pb::Share { follow_links: false, ..share.clone() };
-            client.put_share(pb::Put::Add, share).await?;
+    let may_omit_links = arguments.follow_links.is_none();
+    match (put_new_share(&mut client, &share, may_omit_links).await, &volume) {
+        // This refusal shows that the node has the volume, and accepts the rest of the request.
+        (Err(AdminError::Refused(reason)), Some(volume))
+            if arguments.create_directory && reason.starts_with(MISSING_DIRECTORY) =>
+        {
+            account.run(|| new_directory::create(volume, &share.path)).map_err(|error| {
+                let directory = directory_access::directory_of(volume, &share);
+                anyhow!("user {account} cannot create {}: {error}", directory.display())
+            })?;
+            put_new_share(&mut client, &share, may_omit_links).await?;
         }
         (added, _) => added?,
     }
     verify_options(&mut client, &share).await?;
     println!("Share \"{}\" is added.", arguments.name);
+    share_overlap::warn(&mut client, Some(&share.name)).await;
     let status = client.status().await?;
     let is_elsewhere = |it: &pb::MovingVolume| it.volume == share.volume && it.owner != status.node;
     let volume = volume.filter(|_| !status.moving_volumes.iter().any(is_elsewhere));
@@ -325,6 +335,20 @@ async fn add(arguments: AddShareArguments) -> CommandResult {
         account.run(|| block_on(explain_directory(&account, &share, volume.as_deref())))
     })
     .await?
+}
+
+/// A cluster refuses to follow links as long as a node is not updated. With `may_omit_links`, the share then follows none.
+async fn put_new_share(
+    client: &mut AdminClient,
+    share: &pb::Share,
+    may_omit_links: bool,
+) -> Result<(), AdminError> {
+    match client.put_share(pb::Put::Add, share.clone()).await {
+        Err(AdminError::Refused(_)) if may_omit_links => {
+            client.put_share(pb::Put::Add, pb::Share { follow_links: false, ..share.clone() }).await
+        }
+        added => added,
+    }
 }
 
 /// Reports who may use the directory of a new share. `volume` is the path of its volume, if that is known.
@@ -382,6 +406,7 @@ async fn set(arguments: SetShareArguments) -> CommandResult {
     share.policy = Some(policy.apply_to(share.policy.unwrap_or_default()));
     client.put_share(pb::Put::Change, share.clone()).await?;
     verify_options(&mut client, &share).await?;
+    share_overlap::warn(&mut client, Some(&name)).await;
     print_success(format_args!(
         "Share \"{name}\" is changed, for clients that connect to it from now on."
     ))

@@ -10,6 +10,7 @@ use holdfast_proto::types::AccessMask;
 use serde_json::{Value, json};
 
 use super::listing::{ListFormat, TableColumns};
+use super::share_overlap;
 
 /// What to allow, and to whom.
 #[derive(Args)]
@@ -107,6 +108,7 @@ async fn apply(change: pb::ChangeShareAccessRequest, node: &NodeSelector) -> Com
     let reply = client.share_access(&share).await?;
     println!("{}", format_summary(&reply));
     reply.entries.iter().for_each(|entry| println!("  {}", format_entry(entry)));
+    share_overlap::warn(&mut client, Some(&share)).await;
     Ok(())
 }
 

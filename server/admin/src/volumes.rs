@@ -7,6 +7,9 @@ use holdfast_proto::types::VolumeId;
 use holdfast_vfs::{VfsError, VolumePath};
 use tonic::Status;
 
+/// How the refusal of a share without its directory begins.
+pub const MISSING_DIRECTORY: &str = "there is no directory";
+
 /// The volume, or else where to run a command that needs it.
 pub(super) fn mounted_volume(node: &Node, id: VolumeId) -> Result<Volume, Status> {
     node.volume(id).ok_or_else(|| {
@@ -50,8 +53,9 @@ pub(super) async fn ensure_share_directory_exists(
         Ok(_) => Ok(()),
         Err(VfsError::PathNotFound | VfsError::NotFound | VfsError::NotADirectory) => {
             Err(Status::failed_precondition(format!(
-                "there is no directory \"{path}\" in volume {id}. --path is relative to the root of the volume, not \
-                 to that of this host, and is case-sensitive. Create the directory first"
+                "{MISSING_DIRECTORY} \"{path}\" in volume {id}. --path is relative to the root of the volume, not \
+                 to that of this host, and is case-sensitive. Create the directory first, or use \
+                 `holdfast share add --create-directory`"
             )))
         }
         Err(error) => Err(Status::failed_precondition(format!(

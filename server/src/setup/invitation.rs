@@ -16,7 +16,7 @@ use super::record::{NodeOrigin, SetupRecord};
 use crate::token::{self, TOKEN_HOURS};
 
 const FIRST_USE: &str = "  holdfast user add NAME\n  \
-    holdfast share add NAME\n  \
+    holdfast share add NAME --path NAME --create-directory\n  \
     holdfast address add ADDRESS    # a free address, at which clients connect\n  \
     holdfast drill                  # tests a failover";
 

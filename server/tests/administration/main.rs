@@ -10,6 +10,7 @@ mod host_checks;
 mod input_files;
 mod limits;
 mod node_user;
+mod overlapping_shares;
 mod service;
 mod settings_import;
 mod support;
