@@ -62,7 +62,7 @@ pub fn create(arguments: TokenArguments) -> CommandResult {
     directory.check_initialized()?;
     let parcel = authority.issue_parcel(NodeId(arguments.node), arguments.days, &HostClock)?;
     let token = JoinToken::new(own_address::of_node(&config, None)?, &HostRandom);
-    store_parcel(&directory, &token, &parcel.to_bytes(), arguments.hours)?;
+    store_parcel(&directory, NodeId(arguments.node), &token, &parcel.to_bytes(), arguments.hours)?;
     eprintln!(
         "With this token, node {} can fetch its certificate from node {} once, within {} h. Anyone who has \
          it can become node {}, so keep it secret. Pass it to `holdfast cluster init --token`, with --join \
@@ -73,16 +73,18 @@ pub fn create(arguments: TokenArguments) -> CommandResult {
     Ok(())
 }
 
-/// Encrypts `parcel` for `token`, and stores it where the node of `directory` hands it out.
+/// Encrypts `parcel` for `token`, and stores it where the node of `directory` hands it out. That node no longer
+/// accepts an earlier token for `recipient`.
 pub fn store_parcel(
     directory: &DataDirectory,
+    recipient: NodeId,
     token: &JoinToken,
     parcel: &[u8],
     hours: u32,
 ) -> CommandResult {
     let lifetime = Duration::from_secs(60 * 60) * hours;
     let parcels = ParcelDirectory::at(directory.parcels(), Arc::new(HostClock));
-    Ok(parcels.put(&token.parcel_id(), &token.seal(parcel), lifetime)?)
+    Ok(parcels.put(recipient, &token.parcel_id(), &token.seal(parcel), lifetime)?)
 }
 
 /// Fetches and decrypts the parcel of a token, which is used up by that. `renewal` says how to get another token.
@@ -96,7 +98,9 @@ pub async fn redeem(token: &JoinToken, renewal: &str) -> anyhow::Result<Zeroizin
         )
     })?;
     let Some(sealed) = sealed else {
-        bail!("the token was used already, or has expired. {renewal}");
+        bail!(
+            "the token was used already, or has expired. A newer token for the same node, and that node's join, also end it. {renewal}"
+        );
     };
     Ok(token.open(sealed)?)
 }

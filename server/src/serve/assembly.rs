@@ -293,6 +293,11 @@ impl JoinedProcess<'_> {
             // The task runs until the process exits.
             tokio::spawn(monitoring::measure_takeovers(node.clone()));
         }
+        if self.credentials.is_some() {
+            let directory = DataDirectory::at(&self.config.data_directory);
+            // The task runs until the process exits.
+            tokio::spawn(super::token_revocation::run(node.clone(), directory));
+        }
         let listen_addresses = self.config.smb_listen.iter().map(SocketAddr::ip).collect();
         node.addresses.set_host(Arc::new(HostInterfaces), listen_addresses);
         let report = trouble_report(

@@ -14,6 +14,7 @@ mod process;
 mod readmission;
 mod storage;
 pub(crate) mod systemd;
+mod token_revocation;
 mod watchdog_device;
 
 use std::net::SocketAddr;

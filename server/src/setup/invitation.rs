@@ -97,7 +97,7 @@ fn invite(
     }
     let directory = DataDirectory::at(&config.data_directory);
     let mut text = format!(
-        "Each of these commands works once, within {TOKEN_HOURS} hours. Keep them secret.\n"
+        "Each of these commands works once, within {TOKEN_HOURS} hours. Keep them secret. Earlier ones no longer work.\n"
     );
     let own_address = own_address::of_node(config, None)?;
     for host in hosts {
@@ -106,7 +106,13 @@ fn invite(
         let invitation = Invitation { plan: plan.clone(), node: host.node, certificate };
         let mut token = JoinToken::new(own_address, &HostRandom);
         token.invited_host = Some(host.resolve()?.ip());
-        token::store_parcel(&directory, &token, &serde_json::to_vec(&invitation)?, TOKEN_HOURS)?;
+        token::store_parcel(
+            &directory,
+            host.id(),
+            &token,
+            &serde_json::to_vec(&invitation)?,
+            TOKEN_HOURS,
+        )?;
         // A shell would take the brackets of an IPv6 address for a pattern.
         let quote = if token.address.is_ipv6() { "'" } else { "" };
         text +=

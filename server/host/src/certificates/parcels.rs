@@ -2,6 +2,8 @@
 //!
 //! The file of a parcel is removed, and the removal made durable, before its content is sent. If
 //! the same parcel is requested twice at once, only the request that removed the file gets it.
+//!
+//! The directory has at most one parcel for each node. The file `node-N` has the header and the id of the last one for node N.
 
 use std::fs::{self, File};
 use std::io;
@@ -11,6 +13,7 @@ use std::time::Duration;
 
 use holdfast_cluster::ports::Clock;
 use holdfast_cluster::raft::{ParcelId, ParcelStore};
+use holdfast_proto::types::NodeId;
 
 use super::{CertificateError, ensure_private_directory, io_error_at};
 use crate::data_directory::{with_path, write_atomically};
@@ -31,19 +34,57 @@ impl ParcelDirectory {
         ParcelDirectory { path, clock }
     }
 
-    /// Stores a parcel for a limited time. Parcels that have expired are removed.
+    /// Stores a parcel for a limited time, in place of an earlier one for the same node. Parcels that have expired are removed.
     pub fn put(
         &self,
+        recipient: NodeId,
         id: &ParcelId,
         sealed: &[u8],
         lifetime: Duration,
     ) -> Result<(), CertificateError> {
         ensure_private_directory(&self.path)?;
+        let _lock = self.lock().map_err(io_error_at(&self.path))?;
+        self.remove_parcel_for(recipient).map_err(io_error_at(&self.path))?;
         self.remove_expired().map_err(io_error_at(&self.path))?;
-        let expires_at = (self.clock.wall() + lifetime).as_secs();
-        let path = self.path_of(id);
-        let content = [&expires_at.to_be_bytes()[..], sealed].concat();
-        write_atomically(&path, &content, 0o600).map_err(io_error_at(&path))
+        let expires_at = (self.clock.wall() + lifetime).as_secs().to_be_bytes();
+        // In this order, a crash leaves no parcel that cannot be revoked.
+        for (path, body) in [(self.index_of(recipient), &id[..]), (self.path_of(id), sealed)] {
+            let content = [&expires_at[..], body].concat();
+            write_atomically(&path, &content, 0o600).map_err(io_error_at(&path))?;
+        }
+        Ok(())
+    }
+
+    /// Removes the parcel for a node. False if there is none.
+    pub fn revoke(&self, recipient: NodeId) -> io::Result<bool> {
+        let revoked = none_if_missing(self.lock()).and_then(|lock| match lock {
+            Some(_lock) => self.remove_parcel_for(recipient),
+            None => Ok(false),
+        });
+        revoked.map_err(|error| with_path(&self.path, &error))
+    }
+
+    /// Keeps other processes from storing and revoking parcels, until the result is dropped.
+    fn lock(&self) -> io::Result<File> {
+        let directory = File::open(&self.path)?;
+        directory.lock()?;
+        Ok(directory)
+    }
+
+    fn remove_parcel_for(&self, recipient: NodeId) -> io::Result<bool> {
+        let index = none_if_missing(fs::read(self.index_of(recipient)))?.unwrap_or_default();
+        let Some(id) = index.get(HEADER_SIZE..).and_then(|id| ParcelId::try_from(id).ok()) else {
+            return Ok(false);
+        };
+        let was_stored = none_if_missing(fs::remove_file(self.path_of(&id)))?.is_some();
+        if was_stored {
+            sync_directory(&self.path)?;
+        }
+        Ok(was_stored)
+    }
+
+    fn index_of(&self, recipient: NodeId) -> PathBuf {
+        self.path.join(format!("node-{}", recipient.0))
     }
 
     fn path_of(&self, id: &ParcelId) -> PathBuf {
@@ -126,8 +167,8 @@ mod tests {
         let second = [2; 16];
         let third = [3; 16];
         assert_eq!(parcels.take(&first).unwrap(), None);
-        parcels.put(&first, b"one", Duration::from_secs(60)).unwrap();
-        parcels.put(&second, b"two", Duration::from_secs(60)).unwrap();
+        parcels.put(NodeId(1), &first, b"one", Duration::from_secs(60)).unwrap();
+        parcels.put(NodeId(2), &second, b"two", Duration::from_secs(60)).unwrap();
         // Parcels outlive the process that has stored them.
         let again = ParcelDirectory::at(path.clone(), clock.clone());
         assert_eq!(again.take(&first).unwrap().as_deref(), Some(&b"one"[..]));
@@ -136,9 +177,23 @@ mod tests {
 
         *clock.0.lock() += Duration::from_secs(60);
         assert_eq!(parcels.take(&second).unwrap(), None);
-        parcels.put(&second, b"two", Duration::from_secs(60)).unwrap();
+        parcels.put(NodeId(2), &second, b"two", Duration::from_secs(60)).unwrap();
         *clock.0.lock() += Duration::from_secs(60);
-        parcels.put(&third, b"three", Duration::from_secs(60)).unwrap();
-        assert_eq!(fs::read_dir(&path).unwrap().count(), 1, "what is over goes");
+        parcels.put(NodeId(3), &third, b"three", Duration::from_secs(60)).unwrap();
+        assert_eq!(fs::read_dir(&path).unwrap().count(), 2, "only the third and its index");
+    }
+
+    #[test]
+    fn only_the_last_parcel_for_a_node_is_handed_out_until_it_is_revoked() {
+        let scratch = TempDir::new().unwrap();
+        let clock = Arc::new(ManualClock(Mutex::new(Duration::from_secs(1_000_000))));
+        let parcels = ParcelDirectory::at(scratch.path().join("parcels"), clock);
+        assert!(!parcels.revoke(NodeId(2)).unwrap());
+        for (node, id) in [(2, 1), (3, 2), (2, 3), (4, 4)] {
+            parcels.put(NodeId(node), &[id; 16], b"key", Duration::from_secs(60)).unwrap();
+        }
+        assert!(parcels.revoke(NodeId(4)).unwrap());
+        let is_handed_out = |id| parcels.take(&[id; 16]).unwrap().is_some();
+        assert_eq!([1, 2, 3, 4].map(is_handed_out), [false, true, true, false]);
     }
 }
