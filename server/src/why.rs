@@ -13,7 +13,7 @@ use super::listing::{ListFormat, TableColumns};
 
 pub const LONG_ABOUT: &str = "Explain what a user may do with a file or directory, and which rule decides that.\n\n\
     The rules are the rights to the share, directories on the way, the attribute READONLY, and the access control list of \
-    the file, or its owner, mode and POSIX ACL.";
+    the file, or its owner, mode and POSIX ACL. No user may do more than the account under which the node runs.";
 
 /// Whom and what to explain.
 #[derive(Args)]

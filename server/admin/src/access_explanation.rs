@@ -14,7 +14,7 @@ use holdfast_node::{home_directories, recycle_bin, wildcard};
 use holdfast_proto::types::security_descriptor::{AceBody, SecurityDescriptor};
 use holdfast_proto::types::{AccessMask, Sid};
 use holdfast_vfs::unix_rights::{UnixRights, share_root_descriptor};
-use holdfast_vfs::{OpenAccess, PathSecurity, VfsError, VolumePath};
+use holdfast_vfs::{EntryRef, OpenAccess, PathSecurity, Vfs, VfsError, VfsResult, VolumePath};
 use tonic::Status;
 
 use super::pb;
@@ -46,6 +46,10 @@ struct FileSecurityInfo {
     is_read_only: bool,
     /// The first ancestor directory that the user may not traverse.
     blocking_directory: Option<String>,
+    /// Why the node's own account cannot change the file.
+    write_refusal: Option<VfsError>,
+    /// Why the node's own account cannot remove the file's name.
+    delete_refusal: Option<VfsError>,
 }
 
 /// The rule that decides about one right.
@@ -82,7 +86,7 @@ pub(super) async fn explain(
     let answer = |(right, mask): (&str, AccessMask)| {
         let decision = share_denial(record, &resolver, token, mask)
             .or_else(|| name_denial(&settings, relative_path, token))
-            .map_or_else(|| decide_by_file(&file, &resolver, token, mask), Ok)?;
+            .map_or_else(|| decide_by_file_and_node(file.as_ref(), &resolver, token, mask), Ok)?;
         Ok::<_, Status>(pb::WhyAnswer {
             right: right.to_owned(),
             allowed: decision.allowed,
@@ -124,56 +128,87 @@ async fn unix_sids(node: &Node, user: &str) -> Result<Vec<Sid>, Status> {
     Ok(ids.iter().flat_map(UnixIds::sids).collect())
 }
 
+/// None if the node's own account cannot open the file.
 async fn read_file_security(
     node: &Node,
     settings: &ShareSettings,
     relative_path: &str,
     token: AccessToken<'_>,
-) -> Result<FileSecurityInfo, Status> {
+) -> Result<Option<FileSecurityInfo>, Status> {
     let volume = crate::volumes::mounted_volume(node, settings.volume)?;
     let volume = volume_for_share(&volume, settings);
-    let to_status = |error: VfsError| match error {
-        VfsError::PathNotFound | VfsError::NotFound | VfsError::NotADirectory => Status::not_found(
-            format!("there is no \"{relative_path}\" in the share \"{}\"", settings.name),
-        ),
-        error => Status::failed_precondition(format!("\"{relative_path}\": {error}")),
-    };
     let volume = volume
         .enter(&node.gate)
         .await
         .map_err(|_| Status::unavailable("this node may not use the storage now"))?;
+    match examine_file(node, &*volume, settings, relative_path, token).await {
+        Ok(file) => Ok(Some(file)),
+        Err(VfsError::AccessDenied) => Ok(None),
+        Err(VfsError::PathNotFound | VfsError::NotFound | VfsError::NotADirectory) => {
+            Err(Status::not_found(format!(
+                "there is no \"{relative_path}\" in the share \"{}\"",
+                settings.name
+            )))
+        }
+        Err(error) => Err(Status::failed_precondition(format!("\"{relative_path}\": {error}"))),
+    }
+}
+
+async fn examine_file(
+    node: &Node,
+    volume: &dyn Vfs,
+    settings: &ShareSettings,
+    relative_path: &str,
+    token: AccessToken<'_>,
+) -> VfsResult<FileSecurityInfo> {
     let issuer = node.issuer();
-    let root =
-        volume.share_root(issuer, &VolumePath::parse(&settings.path).map_err(to_status)?).await;
-    let root = root.map_err(to_status)?;
+    let root = volume.share_root(issuer, &VolumePath::parse(&settings.path)?).await?;
     let components: Vec<&str> = relative_path.split('/').filter(|name| !name.is_empty()).collect();
     let mut location = root.file_ref();
     let mut security = None;
     let mut blocking_directory = None;
+    let mut delete_refusal = None;
     for depth in 1..=components.len() {
-        let resolved =
-            volume.resolve(issuer, &root, &components[..depth]).await.map_err(to_status)?;
-        location = resolved.file_ref().ok_or_else(|| to_status(VfsError::NotFound))?;
+        let resolved = volume.resolve(issuer, &root, &components[..depth]).await?;
+        location = resolved.file_ref().ok_or(VfsError::NotFound)?;
         let blocks_traversal = |ancestor: &Bytes| !may_traverse(ancestor, token);
         if blocking_directory.is_none() && resolved.security.traversed.iter().any(blocks_traversal)
         {
             blocking_directory = Some(components[..depth - 1].join("/"));
         }
+        if let Some(leaf) = resolved.leaf.as_ref().filter(|_| depth == components.len()) {
+            let entry = EntryRef { dir: &resolved.parent, name: &leaf.name, key: leaf.stat.key };
+            delete_refusal = refusal_of(volume.check_removable(issuer, entry).await)?;
+        }
         security = Some(resolved.security);
     }
-    let opened = volume.open(issuer, &location, OpenAccess::METADATA).await.map_err(to_status)?;
+    let opened = volume.open(issuer, &location, OpenAccess::METADATA).await?;
     let security = match security {
         Some(security) => security,
         None => {
-            let leaf = share_root_descriptor(
-                security_descriptor(settings, &*opened).await.map_err(to_status)?,
-            );
+            let leaf = share_root_descriptor(security_descriptor(settings, &*opened).await?);
             PathSecurity { leaf, ..PathSecurity::default() }
         }
     };
-    let is_read_only = opened.stat().await.map_err(to_status)?.is_read_only_file();
-    let unix = opened.unix_rights().await.map_err(to_status)?;
-    Ok(FileSecurityInfo { security, unix, is_read_only, blocking_directory })
+    let is_read_only = opened.stat().await?.is_read_only_file();
+    let unix = opened.unix_rights().await?;
+    let write_refusal = refusal_of(volume.check_writable(issuer, &location).await)?;
+    Ok(FileSecurityInfo {
+        security,
+        unix,
+        is_read_only,
+        blocking_directory,
+        write_refusal,
+        delete_refusal,
+    })
+}
+
+/// Separates a refusal by the operating system from a check that has failed.
+fn refusal_of(check: VfsResult<()>) -> VfsResult<Option<VfsError>> {
+    match check {
+        Err(refusal @ (VfsError::AccessDenied | VfsError::ReadOnly)) => Ok(Some(refusal)),
+        checked => checked.map(|()| None),
+    }
 }
 
 fn may_traverse(descriptor: &Bytes, token: AccessToken<'_>) -> bool {
@@ -209,6 +244,32 @@ fn share_denial(
 
 fn display_name(resolver: &PrincipalResolver<'_>, sid: &Sid) -> String {
     resolver.resolve_sid(sid).unwrap_or_else(|| sid.to_string())
+}
+
+/// The node works under its own account, so no user may do more with a file than that account.
+fn decide_by_file_and_node(
+    file: Option<&FileSecurityInfo>,
+    resolver: &PrincipalResolver<'_>,
+    token: AccessToken<'_>,
+    right: AccessMask,
+) -> Result<AccessDecision, Status> {
+    let denied = |action: &str, refusal: &VfsError| {
+        let user = rustix::process::geteuid().as_raw();
+        let reason = format!("the node's own account (user id {user}) cannot {action}: {refusal}");
+        AccessDecision { allowed: false, rule: "node_account", entry: 0, reason }
+    };
+    let Some(file) = file else { return Ok(denied("open it", &VfsError::AccessDenied)) };
+    let decision = decide_by_file(file, resolver, token, right)?;
+    let (action, refusal) = match right {
+        AccessMask::READ_DATA => return Ok(decision),
+        AccessMask::DELETE => ("remove it from its directory", &file.delete_refusal),
+        // An access control list is an extended attribute, which takes the right to write.
+        _ => ("change it", &file.write_refusal),
+    };
+    Ok(match refusal {
+        Some(refusal) if decision.allowed => denied(action, refusal),
+        _ => decision,
+    })
 }
 
 /// Decides by the ancestor directories, the READONLY attribute and the file's own permissions.
@@ -352,7 +413,6 @@ mod tests {
     use holdfast_cluster::command::{Command, ShareEntry};
     use holdfast_node::testing::{self, USER};
     use holdfast_proto::types::VolumeId;
-    use holdfast_vfs::Vfs;
     use holdfast_vfs::local::LocalVolume;
 
     use super::*;

@@ -1,7 +1,7 @@
 //! Commands that root runs for a node of another user, as with the package.
 
 use std::fs;
-use std::os::unix::fs::chown;
+use std::os::unix::fs::{PermissionsExt, chown};
 
 use crate::support::{NODE_USER, TestHost, assert_failure, assert_success, program, wait_until};
 
@@ -67,4 +67,34 @@ fn the_directory_of_a_share_is_judged_for_the_nodes_user() {
     assert!(report.lines().any(is_failure), "{report}");
     let warning = String::from_utf8(host.run("share add plans").stderr).unwrap();
     assert!(warning.contains("no client can add files"), "{warning}");
+}
+
+#[test]
+fn why_denies_what_the_nodes_user_cannot_do() {
+    let Some(mut host) = TestHost::of_another_user() else { return };
+    give_volume_to(&host, NODE_USER);
+    host.start();
+    host.wait_for_status(", serving,");
+    assert_success(host.run("share add plans --path plans --create-directory"));
+    assert_success(host.run_with_input("user add jane", "secret\n"));
+    assert_success(host.run("user sid jane --group S-1-22-1-1001"));
+    fs::create_dir(host.path("volume/plans/janes")).unwrap();
+    chown(host.path("volume/plans/janes"), Some(1_001), Some(1_001)).unwrap();
+    for (name, mode, expected) in [
+        ("open", 0o666, [true, true, true, true]),
+        ("readable", 0o644, [true, false, true, false]),
+        ("janes/readable", 0o644, [true, false, false, false]),
+        ("closed", 0o600, [false; 4]),
+    ] {
+        let path = host.path(&format!("volume/plans/{name}"));
+        fs::write(&path, "").unwrap();
+        fs::set_permissions(&path, fs::Permissions::from_mode(mode)).unwrap();
+        chown(&path, Some(1_001), Some(1_001)).unwrap();
+        let reply = assert_success(host.run(&format!("why jane plans/{name} --json")));
+        let replies: serde_json::Value = serde_json::from_str(&reply).unwrap();
+        let answers = replies[0]["answers"].as_array().unwrap();
+        let is_open_to_node = answers.iter().map(|answer| answer["rule"] != "node_account");
+        assert_eq!(Vec::from_iter(is_open_to_node), expected, "{reply}");
+        assert_eq!(answers[1]["allowed"], expected[1], "{reply}");
+    }
 }

@@ -529,6 +529,12 @@ pub trait Vfs: Send + Sync + fmt::Debug {
         Ok(())
     }
 
+    /// Checks whether the operating system lets the server change a file, or add names to a directory. Opens nothing, so
+    /// programs on the host do not notice.
+    async fn check_writable(&self, _issuer: IoIssuer, _location: &FileRef) -> VfsResult<()> {
+        Ok(())
+    }
+
     /// Makes the current names in `dir` stable. One sync serves all callers that wait.
     async fn sync_dir(&self, issuer: IoIssuer, dir: &DirRef) -> VfsResult<()>;
 

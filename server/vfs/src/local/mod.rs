@@ -612,6 +612,11 @@ impl Vfs for LocalVolume {
             .await
     }
 
+    async fn check_writable(&self, _issuer: IoIssuer, location: &FileRef) -> VfsResult<()> {
+        let location = location.clone();
+        run_on(self.volume_of(&location.path), move |volume| volume.check_writable(&location)).await
+    }
+
     async fn sync_dir(&self, _issuer: IoIssuer, dir: &DirRef) -> VfsResult<()> {
         let group = self.directory_sync_group(dir.key);
         let volume = Arc::clone(self.volume_of(&dir.path));

@@ -1,18 +1,18 @@
-//! Checks whether the operating system lets this process remove a name, as far as that is predictable.
+//! Checks whether the operating system lets this process remove a name or change a file, as far as that is predictable.
 //!
 //! A deletion is decided first, and carried out with the last close. If the storage will refuse it, the client must get
 //! the error when it requests the deletion. A CLOSE cannot report it.
 
 use std::os::fd::AsFd;
 
-use rustix::fs::{Access, AtFlags, Mode, OFlags, Statx, StatxAttributes};
+use rustix::fs::{Access, AtFlags, CWD, Mode, OFlags, Statx, StatxAttributes};
 use rustix::io::Errno;
 
 use super::errno::os_error;
 use super::fs_object::FsObject;
 use super::names::OwnedEntryRef;
-use super::volume::{VolumeState, open_beneath};
-use crate::{VfsError, VfsResult, is_stream};
+use super::volume::{VolumeState, kind_of, open_beneath};
+use crate::{FileKind, FileRef, VfsError, VfsResult, is_stream};
 
 /// Mode bit of directories in which only the owners of a file and of the directory may remove the file.
 const STICKY: u16 = 0o1000;
@@ -45,6 +45,19 @@ impl VolumeState {
             return Err(VfsError::AccessDenied);
         }
         Ok(())
+    }
+
+    /// Fails if a file could not be opened for writing, or a directory could get no new name.
+    pub(super) fn check_writable(&self, location: &FileRef) -> VfsResult<()> {
+        let (handle, statx) = self.open_handle(location)?;
+        let access = match kind_of(&statx) {
+            Some(FileKind::Directory) => Access::WRITE_OK | Access::EXEC_OK,
+            _ if is_immutable_or_append_only(&statx) => return Err(VfsError::AccessDenied),
+            _ => Access::WRITE_OK,
+        };
+        let path = FsObject::Handle(handle.as_fd()).proc_path();
+        rustix::fs::accessat(CWD, path, access, AtFlags::EACCESS)
+            .map_err(os_error("check whether a file may be changed"))
     }
 }
 
