@@ -2,7 +2,8 @@
 //!
 //! A file without a security descriptor is open to everybody, and would stay so if its node failed at that moment.
 //! Files are therefore created with `O_TMPFILE`, and linked once they are complete. Directories are created in the
-//! node's staging directory ([`super::node_staging`]), and so are files where the file system lacks `O_TMPFILE`.
+//! node's staging directory ([`super::node_staging`]), and so are files where the file system lacks `O_TMPFILE`, and on
+//! ZFS.
 
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
@@ -18,7 +19,9 @@ use super::name_cache::MissPolicy;
 use super::node_staging::FlushTiming;
 use super::security::replace_descriptor;
 use super::staging::store_marker;
-use super::volume::{DIRECTORY_MODE, FILE_MODE, VolumeState, open_beneath};
+use super::volume::{
+    DIRECTORY_MODE, FILE_MODE, VolumeState, ZFS_MAGIC, has_file_system_type, open_beneath,
+};
 use super::walk::for_each_name;
 use crate::byte_names::encode_name;
 use crate::name_rules::ORPHAN_PREFIX;
@@ -83,7 +86,13 @@ impl VolumeState {
         // On btrfs, syncing an unlinked file may do nothing.
         let needs_own_sync =
             params.stable && self.journaled_device != Some(device_of(parent.statx));
-        if params.kind == FileKind::File && self.supports_tmpfile && !needs_own_sync {
+        let is_on_slow_mount =
+            || !self.subvolume.contains(parent.statx) && links_tmpfiles_slowly(parent.fd);
+        if params.kind == FileKind::File
+            && self.supports_tmpfile
+            && !needs_own_sync
+            && !is_on_slow_mount()
+        {
             match create_tmpfile(parent.fd) {
                 // Another file system without `O_TMPFILE` may be mounted there.
                 Err(Errno::OPNOTSUPP | Errno::ISDIR | Errno::INVAL) => {}
@@ -234,7 +243,12 @@ pub(super) fn new_temporary_name() -> Result<String, Errno> {
     Ok(format!("{TEMPORARY_PREFIX}{unique:016x}"))
 }
 
-/// Tests whether a file can be created with `O_TMPFILE` and linked later.
+/// ZFS waits for its next transaction group when a file without a name is linked, which can take seconds.
+fn links_tmpfiles_slowly(dir: BorrowedFd<'_>) -> bool {
+    has_file_system_type(dir, &[ZFS_MAGIC])
+}
+
+/// Tests whether a file can be created with `O_TMPFILE`, and linked later without a wait.
 pub(super) fn supports_tmpfile(staging: BorrowedFd<'_>) -> bool {
     let probe = || -> Result<(), Errno> {
         let file = create_tmpfile(staging)?;
@@ -242,7 +256,7 @@ pub(super) fn supports_tmpfile(staging: BorrowedFd<'_>) -> bool {
         FsObject::Open(file.as_fd()).link_as(staging, &name)?;
         rustix::fs::unlinkat(staging, name, AtFlags::empty())
     };
-    probe().is_ok()
+    !links_tmpfiles_slowly(staging) && probe().is_ok()
 }
 
 /// Removes orphans: files that were unlinked while clients of an earlier cluster had them open. No client can reclaim

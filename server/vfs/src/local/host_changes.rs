@@ -14,18 +14,17 @@ use super::closing::StorageFd;
 use super::errno::os_error;
 use super::fs_object::FsObject;
 use super::volume::{
-    BTRFS_MAGIC, EXT4_MAGIC, TMPFS_MAGIC, VolumeState, XFS_MAGIC, has_file_system_type,
+    BTRFS_MAGIC, EXT4_MAGIC, TMPFS_MAGIC, VolumeState, XFS_MAGIC, ZFS_MAGIC, has_file_system_type,
 };
 use crate::byte_names::decode_name;
 use crate::{DirRef, HostChange, HostChangeKind, VfsResult, WatchScope};
 
-const ZFS: u64 = 0x2fc1_2fc1;
 const F2FS: u64 = 0xf2f5_2010;
 const BCACHEFS: u64 = 0xca45_1a4e;
 const OVERLAYFS: u64 = 0x794c_7630;
 /// Types of file systems that only this host's kernel changes. Unknown types may be shared with other hosts.
 const LOCAL_FILE_SYSTEMS: [u64; 8] =
-    [EXT4_MAGIC, XFS_MAGIC, BTRFS_MAGIC, TMPFS_MAGIC, ZFS, F2FS, BCACHEFS, OVERLAYFS];
+    [EXT4_MAGIC, XFS_MAGIC, BTRFS_MAGIC, TMPFS_MAGIC, ZFS_MAGIC, F2FS, BCACHEFS, OVERLAYFS];
 
 /// The events that change a listing.
 const WATCHED_EVENTS: WatchFlags = WatchFlags::CREATE

@@ -59,6 +59,7 @@ pub(super) const EXT4_MAGIC: u64 = 0xef53;
 pub(super) const XFS_MAGIC: u64 = 0x5846_5342;
 pub(super) const BTRFS_MAGIC: u64 = 0x9123_683e;
 pub(super) const TMPFS_MAGIC: u64 = 0x0102_1994;
+pub(super) const ZFS_MAGIC: u64 = 0x2fc1_2fc1;
 const LOCAL_TYPES: [u64; 4] = [EXT4_MAGIC, XFS_MAGIC, BTRFS_MAGIC, TMPFS_MAGIC];
 
 /// An attribute of the staging directory that tests what the file system can do.
