@@ -9,7 +9,6 @@ use super::network::{MAX_APPEND_ENTRIES, PeerSecurity};
 use crate::command::NodeIdentity;
 use crate::delegation::machine::DelegationPolicy;
 use crate::peer_address::PeerAddress;
-use crate::planted::{self, PlantedBug};
 use crate::wal::WalConfig;
 
 /// How a node takes part in its cluster.
@@ -103,12 +102,8 @@ impl MemberConfig {
             election_timeout_min: millis(election_timeout_min),
             election_timeout_max: millis(election_max),
             enable_pre_vote: Some(true),
-            // A leader that starts again in its old term would reuse the log ids of entries that it lost with its last
-            // unsynced writes.
-            enable_leader_restore: match planted::is(PlantedBug::EnableLeaderRestore) {
-                true => None,
-                false => Some(false),
-            },
+            // A restarted leader has no connections yet, and may be about to fail again. It names a successor instead.
+            enable_leader_restore: Some(false),
             max_payload_entries: MAX_APPEND_ENTRIES,
             snapshot_policy: SnapshotPolicy::LogsSinceLast(self.snapshots.interval_entries),
             max_in_snapshot_log_to_keep: self.snapshots.retained_entries,
@@ -116,7 +111,7 @@ impl MemberConfig {
                 + self.snapshots.retained_entries,
             install_snapshot_timeout: 60_000,
             // Short at first: a restarted node needs the log before it can fence its earlier process.
-            backoff: format!("{}100ms 200ms ..400ms", "50ms ".repeat(30)),
+            backoff: Some(format!("{}100ms 200ms ..400ms", "50ms ".repeat(30))),
             ..Config::default()
         };
         config.validate()

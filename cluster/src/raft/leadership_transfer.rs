@@ -1,8 +1,8 @@
 //! The transfer of leadership to another node.
 //!
 //! During a transfer, openraft's leader refuses writes and reads until it learns of a higher term. If no other node
-//! can win an election, that would last for ever. The leader therefore steps down when the transfer takes too long,
-//! and stands for election like any follower.
+//! takes over, it stands for election again, but only with a healthy log disk and a quorum for its pre-vote. Otherwise
+//! the transfer would last for ever, so the leader steps down when it takes too long.
 //!
 //! A leader whose process has ended cannot transfer anything, but the next process of its node can do so in its place.
 
@@ -40,6 +40,11 @@ pub async fn start_transfer(raft: &Raft, successor: NodeId) -> Result<(), Fatal<
     // The task comes first, because the caller may stop waiting after Raft has taken the request.
     task::spawn(step_down_if_overdue(raft.clone(), term, successor));
     raft.trigger().transfer_leader(successor).await
+}
+
+/// Whether this node has voted for another one, or follows it. A leader that stands for election again has not.
+pub fn has_yielded(raft: &Raft) -> bool {
+    raft.metrics().borrow_watched().vote.leader_id.voted_for != *raft.node_id()
 }
 
 /// Notifies the other voters that the leader of `term`, which was an earlier process of the node `own_id`, has ended.
@@ -87,7 +92,7 @@ async fn step_down_if_overdue(raft: Raft, term: u64, successor: NodeId) {
     let request = VoteRequest {
         vote: Vote::new(term + 1, NO_NODE),
         last_log_id: last_index.map(|index| LogId::new_term_index(term, index)),
-        leadership_transfer: true,
+        leadership_transfer_from: Some(Vote::new_committed(term, *raft.node_id())),
     };
     if let Err(error) = raft.vote(request).await {
         tracing::debug!(%error, "cannot step down: Raft has stopped");
@@ -145,5 +150,17 @@ mod tests {
 
         raft.wait(TIMEOUT).applied_index_at_least(Some(2), "a new term").await.unwrap();
         raft.ensure_linearizable(ReadPolicy::ReadIndex).await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn a_leader_that_may_not_stand_for_election_steps_down() {
+        let raft = only_voter().await;
+        raft.runtime_config().elect(false);
+
+        start_transfer(&raft, 2).await.unwrap();
+        assert!(!has_yielded(&raft));
+
+        raft.wait(TIMEOUT).metrics(|metrics| !metrics.state.is_leader(), "a follower").await.unwrap();
+        assert!(has_yielded(&raft));
     }
 }

@@ -422,7 +422,7 @@ impl Cluster for ClusterMember {
                 return;
             }
             let deadline = Instant::now() + LEADERSHIP_TRANSFER_TIMEOUT;
-            while self.raft.as_leader().is_ok() && Instant::now() < deadline {
+            while !leadership_transfer::has_yielded(&self.raft) && Instant::now() < deadline {
                 sleep(Duration::from_millis(10)).await;
             }
         }

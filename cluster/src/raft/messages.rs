@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use openraft::EntryPayload;
 use openraft::alias::SnapshotMetaOf;
 use openraft::raft::{
-    AppendEntriesRequest, StreamAppendError, TransferLeaderRequest, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, TransferLeaderRequest, VoteRequest, VoteResponse,
 };
 
 use crate::raft::type_config::{
@@ -33,7 +33,7 @@ pub enum VoteKind {
 }
 
 /// The outcome of one append request.
-pub type AppendOutcome = Result<Option<LogId>, StreamAppendError<TypeConfig>>;
+pub type AppendOutcome = AppendResult<TypeConfig>;
 
 /// The most voters and learners that a membership may name.
 const MAX_MEMBERS: usize = 64;
@@ -153,8 +153,9 @@ pub fn encode_append_reply(outcome: &AppendOutcome) -> pb::Appended {
     let outcome = match outcome {
         Ok(Some(upto)) => Outcome::Upto(encode_log_id(upto)),
         Ok(None) => Outcome::Nothing(pb::Done {}),
-        Err(StreamAppendError::Conflict(at)) => Outcome::Conflict(encode_log_id(at)),
-        Err(StreamAppendError::HigherVote(vote)) => Outcome::HigherVote(encode_ballot(vote)),
+        // Without the hint, the leader finds the end of the common log by a binary search.
+        Err(AppendError::Conflict { log_id: at, hint: _ }) => Outcome::Conflict(encode_log_id(at)),
+        Err(AppendError::HigherVote(vote)) => Outcome::HigherVote(encode_ballot(vote)),
     };
     pb::Appended { outcome: Some(outcome) }
 }
@@ -164,8 +165,8 @@ pub fn decode_append_reply(wire: pb::Appended) -> Result<AppendOutcome, Malforme
     Ok(match wire.outcome.ok_or(MalformedMessage("append outcome is missing"))? {
         Outcome::Upto(upto) => Ok(Some(decode_log_id(upto))),
         Outcome::Nothing(_) => Ok(None),
-        Outcome::Conflict(at) => Err(StreamAppendError::Conflict(decode_log_id(at))),
-        Outcome::HigherVote(vote) => Err(StreamAppendError::HigherVote(decode_ballot(Some(vote))?)),
+        Outcome::Conflict(at) => Err(AppendError::Conflict { log_id: decode_log_id(at), hint: None }),
+        Outcome::HigherVote(vote) => Err(AppendError::HigherVote(decode_ballot(Some(vote))?)),
     })
 }
 
@@ -173,14 +174,25 @@ pub fn encode_vote_request(kind: VoteKind, request: &VoteRequest<TypeConfig>) ->
     pb::Vote {
         vote: Some(encode_ballot(&request.vote)),
         last_log: request.last_log_id.as_ref().map(encode_log_id),
-        leadership_transfer: request.leadership_transfer,
+        leadership_transfer: request.leadership_transfer_from.is_some(),
         pre: kind == VoteKind::PreVote,
     }
 }
 
-pub fn decode_vote_request(wire: pb::Vote) -> Result<VoteRequest<TypeConfig>, MalformedMessage> {
-    let mut request = VoteRequest::new(decode_ballot(wire.vote)?, wire.last_log.map(decode_log_id));
-    request.leadership_transfer = wire.leadership_transfer;
+/// Decodes a request for the vote of a node whose current vote is `own_vote`.
+///
+/// Raft lets a candidate override a leader's lease only if that very leader has transferred its leadership. The message
+/// does not name the leader, but a transfer always leads to the next term, and a term has only one leader.
+pub fn decode_vote_request(
+    wire: pb::Vote,
+    own_vote: Vote,
+) -> Result<VoteRequest<TypeConfig>, MalformedMessage> {
+    let candidate = decode_ballot(wire.vote)?;
+    let mut request = VoteRequest::new(candidate, wire.last_log.map(decode_log_id));
+    let follows_previous_leader = own_vote.committed
+        && own_vote.leader_id.term.checked_add(1) == Some(candidate.leader_id.term);
+    request.leadership_transfer_from =
+        (wire.leadership_transfer && follows_previous_leader).then_some(own_vote);
     Ok(request)
 }
 
@@ -230,4 +242,25 @@ pub fn decode_transfer_request(
         wire.to,
         wire.last_log.map(decode_log_id),
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_transfer_overrides_only_the_lease_of_the_leader_that_began_it() {
+        let leader = Vote::new_committed(4, 1);
+        let transfer_from = |authorized_by, own_vote| {
+            let mut request = VoteRequest::new(Vote::new(5, 2), None);
+            request.leadership_transfer_from = authorized_by;
+            let wire = encode_vote_request(VoteKind::Vote, &request);
+            decode_vote_request(wire, own_vote).unwrap().leadership_transfer_from
+        };
+        assert_eq!(transfer_from(Some(leader), leader), Some(leader));
+        assert_eq!(transfer_from(None, leader), None, "an ordinary election");
+        assert_eq!(transfer_from(Some(leader), Vote::new_committed(3, 3)), None, "an older leader");
+        assert_eq!(transfer_from(Some(leader), Vote::new_committed(5, 3)), None, "a newer leader");
+        assert_eq!(transfer_from(Some(leader), Vote::new(4, 3)), None, "no leader");
+    }
 }

@@ -27,7 +27,8 @@ openraft::declare_raft_types!(
         Term = u64,
         LeaderId = openraft::impls::leader_id_std::LeaderId<Self::Term, Self::NodeId>,
         Vote = openraft::impls::Vote<Self::LeaderId>,
-        Payload = openraft::EntryPayload<Self::D, Self::NodeId, Self::Node>,
+        Membership = openraft::Membership<Self::NodeId, Self::Node>,
+        Payload = openraft::EntryPayload<Self::D, Self::Membership>,
         Entry = openraft::Entry<<Self::LeaderId as openraft::vote::RaftLeaderId>::Committed, Self::Payload>,
         AsyncRuntime = ClusterRuntime,
 );

@@ -8,14 +8,23 @@ use crate::raft::network::PeerLinks;
 use crate::raft::peers::roster::MemberRoster;
 use crate::raft::storage::Raft;
 
-/// Updates roster and links whenever Raft's membership changes, until Raft ends.
+/// Updates roster and links whenever Raft's membership or vote changes, until Raft ends.
 pub async fn track_membership(raft: Raft, roster: Arc<MemberRoster>, links: Arc<PeerLinks>) {
     let mut metrics = raft.server_metrics();
+    let mut tracked = None;
     loop {
-        let membership = metrics.borrow_watched().membership_config.clone();
-        roster.update(&membership);
-        if !roster.awaits_admission() {
-            links.update_members(&roster.members());
+        let (membership, vote) = {
+            let metrics = metrics.borrow_watched();
+            (metrics.membership_config.clone(), metrics.vote)
+        };
+        // On a follower, these metrics change with every message of the leader.
+        let current = Some((*membership.log_id(), vote));
+        if tracked != current {
+            tracked = current;
+            roster.update(&membership);
+            if !roster.awaits_admission() {
+                links.update_members(&roster.members());
+            }
         }
         if metrics.changed().await.is_err() {
             return;

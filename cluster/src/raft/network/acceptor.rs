@@ -406,7 +406,10 @@ impl RequestHandler {
 
     async fn vote(&self, vote: pb::Vote) -> Result<FrameBody, RequestError> {
         let pre = vote.pre;
-        let request = decode_vote_request(vote)?;
+        // Raft's metrics show a vote only once it is saved.
+        let own_vote = self.raft.with_raft_state(|state| *state.vote_ref()).await;
+        let own_vote = own_vote.map_err(|fatal| RequestError::Raft(fatal.to_string()))?;
+        let request = decode_vote_request(vote, own_vote)?;
         let response = match pre {
             true => self.raft.pre_vote(request).await,
             false => split_vote::vote(&self.raft, request).await,

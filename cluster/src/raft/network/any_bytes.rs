@@ -8,6 +8,7 @@ use super::pb;
 use super::peer_messages::{decode_reply, decode_request};
 use super::snapshot_transfer::SnapshotAssembler;
 use crate::raft::messages as raft;
+use crate::raft::type_config::Vote;
 
 /// Decodes `bytes` as a frame, and the contents of the frame as their receiver would.
 pub fn decode(bytes: &[u8]) {
@@ -19,7 +20,7 @@ pub fn decode(bytes: &[u8]) {
     let _refused_or_not = match body {
         FrameBody::Append(append) => raft::decode_append_request(append).is_ok(),
         FrameBody::Appended(appended) => raft::decode_append_reply(appended).is_ok(),
-        FrameBody::Vote(vote) => raft::decode_vote_request(vote).is_ok(),
+        FrameBody::Vote(vote) => raft::decode_vote_request(vote, Vote::new_committed(1, 1)).is_ok(),
         FrameBody::Voted(voted) => raft::decode_vote_reply(voted).is_ok(),
         FrameBody::SnapshotPiece(piece) => SnapshotAssembler::default().add_piece(piece).is_ok(),
         FrameBody::SnapshotTaken(taken) => raft::decode_ballot(taken.vote).is_ok(),

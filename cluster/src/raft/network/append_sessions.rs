@@ -75,13 +75,8 @@ async fn append_without_session(
     request: AppendEntriesRequest<TypeConfig>,
     replies: ReplySender,
 ) {
-    let previous = request.prev_log_id;
-    let last = request.entries.last().map(|entry| entry.log_id).or(previous);
     match raft.append_entries(request).await {
-        Ok(response) => {
-            let outcome = response.into_stream_result(previous, last);
-            replies.reply(tag, FrameBody::Appended(encode_append_reply(&outcome)));
-        }
+        Ok(outcome) => replies.reply(tag, FrameBody::Appended(encode_append_reply(&outcome))),
         Err(error) => replies.fail(tag, error.to_string()),
     }
 }

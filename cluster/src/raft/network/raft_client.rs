@@ -4,10 +4,9 @@
 //! [`APPENDS_IN_FLIGHT_MAX`] are unanswered. Each heartbeat stands alone, so that none waits behind a session. Raft's
 //! input is polled only while its output is, because Raft stops reading one to stop the other.
 //!
-//! Raft does not count replies. It treats a reply as one to all open appends up to the entry that it names, and dates
-//! it by the last of these. An append without entries names the last entry again. The reply to an earlier append,
-//! perhaps from before this node stood still, would thus pass for a reply to this one. The leader would believe that a
-//! quorum has just replied. Such a reply is therefore left out; the next one has the same contents.
+//! Raft does not count replies. It treats a reply as one to all open appends up to the entry that it names. An append
+//! without entries names the last entry again, so the reply to an earlier append, perhaps from before this node stood
+//! still, would pass for a reply to this one. Such a reply is left out; the next one has the same contents.
 
 use std::collections::VecDeque;
 use std::future::Future;
@@ -23,7 +22,7 @@ use openraft::errors::{
 };
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
+    AppendEntriesRequest, SnapshotResponse,
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{RPCTypes, StorageError};
@@ -34,7 +33,7 @@ use super::link::{LinkError, PeerLink, PendingReply};
 use super::{PeerLinks, pb, snapshot_transfer};
 use crate::gap;
 use crate::planted::{self, PlantedBug};
-use crate::raft::messages::{self as wire, VoteKind};
+use crate::raft::messages::{self as wire, AppendOutcome, VoteKind};
 use crate::raft::replication_pacing::{ReplicationPacer, SessionPacer};
 use crate::raft::storage::snapshot_store::SnapshotContent;
 use crate::raft::type_config::{LogId, PeerNode, TypeConfig};
@@ -51,7 +50,7 @@ const PEER_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 type BoxStream<'a, T> = Pin<Box<dyn Stream<Item = T> + Send + 'a>>;
-type AppendResult = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
+type AppendResult = Result<AppendOutcome, RPCError<TypeConfig>>;
 
 /// The links to all peers, in the form that openraft requires.
 #[derive(Clone)]
@@ -169,11 +168,10 @@ impl RaftNetworkV2<TypeConfig> for RaftPeerClient {
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
         _option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+    ) -> AppendResult {
         let body = FrameBody::Append(wire::encode_append_request(&request));
         match self.link()?.call(body, APPEND_TIMEOUT).await {
             Ok(FrameBody::Appended(appended)) => wire::decode_append_reply(appended)
-                .map(AppendEntriesResponse::from)
                 .map_err(network_error),
             Ok(_) => Err(network_error(LinkError::UnexpectedReply(self.target))),
             Err(error) => Err(self.to_rpc_error(RPCTypes::AppendEntries, APPEND_TIMEOUT, error)),

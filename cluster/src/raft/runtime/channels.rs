@@ -1,10 +1,12 @@
 //! Raft's queues and one-shot channels: tokio's, which keep their order in production and in the simulator.
 
+use std::ops::RangeInclusive;
+
 use openraft::OptionalSend;
 use openraft::async_runtime::{
     Mpsc, MpscReceiver, MpscSender, MpscWeakSender, Oneshot, OneshotSender, SendError, TryRecvError,
 };
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Semaphore, mpsc, oneshot};
 
 /// Bounded queues.
 pub struct TokioMpsc;
@@ -36,6 +38,10 @@ impl Mpsc for TokioMpsc {
     fn channel<T: OptionalSend>(buffer: usize) -> (TokioMpscSender<T>, TokioMpscReceiver<T>) {
         let (tx, rx) = mpsc::channel(buffer);
         (TokioMpscSender(tx), TokioMpscReceiver(rx))
+    }
+
+    fn buffer_size_range() -> RangeInclusive<usize> {
+        1..=Semaphore::MAX_PERMITS
     }
 }
 

@@ -18,6 +18,14 @@ impl Instant for ClusterInstant {
     fn now() -> Self {
         Self(skew::reading(tokio::time::Instant::now()))
     }
+
+    fn checked_add(&self, duration: Duration) -> Option<Self> {
+        self.0.checked_add(duration).map(Self)
+    }
+
+    fn checked_sub(&self, duration: Duration) -> Option<Self> {
+        self.0.checked_sub(duration).map(Self)
+    }
 }
 
 /// How long the world's clock runs while this node's clock runs for `duration`.

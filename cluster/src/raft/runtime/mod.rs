@@ -94,8 +94,8 @@ impl AsyncRuntime for ClusterRuntime {
         tokio::time::sleep(instant::until(deadline))
     }
 
-    /// Raft's own ticks would be the most frequent timer of a node. Everything else until which Raft sleeps is almost
-    /// there.
+    /// Raft's deadlines for heartbeats and elections are a node's most frequent timers, so they fire with the shared
+    /// ticks. A deadline that is almost there is met exactly.
     #[track_caller]
     #[cfg(not(madsim))]
     fn sleep_until(deadline: Self::Instant) -> Self::Sleep {

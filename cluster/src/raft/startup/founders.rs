@@ -80,7 +80,7 @@ impl MemberStartup {
                 Err(error) => return Err(fatal(&error)),
             }
         }
-        // Raft returns before the log is durable. From here on, a data directory without a log is refused.
+        // A log that another founder has sent may not be durable yet. From here on, a data directory without a log is refused.
         log.flush().await.map_err(|error| fatal(&error))?;
         self.data_directory.set_initialized().await?;
         identity.founders.set_bootstrapped();

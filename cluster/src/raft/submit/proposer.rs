@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use openraft::errors::{ClientWriteError, Fatal};
-use openraft::raft::WriteResult;
+use openraft::raft::{WriteOption, WriteResult};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout};
@@ -220,7 +220,7 @@ impl ProposerTask {
             observe::report(NodeEvent::EntryStamped { entry: &entry });
             commands.push(CommandBytes(encoding::encode_entry(&entry)));
         }
-        match self.raft.client_write_many(commands).await {
+        match self.raft.client_write_many(commands, WriteOption::default()).await {
             Ok(results) => {
                 task::spawn(async move {
                     send_results(results, result_senders).await;

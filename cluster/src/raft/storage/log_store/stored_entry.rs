@@ -49,7 +49,7 @@ pub(super) fn from_stored(stored: LogEntry) -> Result<Entry, UnreadableEntry> {
     Ok(Entry { log_id: log_id(stored.position), payload })
 }
 
-type Payload = EntryPayload<CommandBytes, u64, PeerNode>;
+type Payload = EntryPayload<CommandBytes, Membership>;
 
 fn read_payload(body: Bytes) -> Result<Payload, Box<dyn std::error::Error>> {
     use pb::stored_entry::Payload;
