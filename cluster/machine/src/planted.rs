@@ -43,8 +43,6 @@ planted_bugs! {
     MapOrderInApply = "map-order-in-apply",
     /// A reply leaves although the node lease ended while the operation ran.
     ReplyAfterLeaseEnd = "reply-after-lease-end",
-    /// A restarted leader goes on leading in its old term, as Raft libraries do by default.
-    EnableLeaderRestore = "enable-leader-restore",
     /// The success of a site's fence command counts while the node's lease still lets the node answer.
     ProofBeforeLeaseEnd = "proof-before-lease-end",
     /// A restarted process proves the end of its earlier incarnation, although the storage may still carry out old
@@ -98,8 +96,6 @@ planted_bugs! {
     HeardWhileCutOff = "heard-while-cut-off",
     /// The result of one read from a socket is treated as a whole frame.
     FramePerRead = "frame-per-read",
-    /// The response to an append also counts for appends that were sent after it.
-    OldAnswersForNew = "old-answers-for-new",
     /// Commands of a new version of the state machine are proposed before every node supports it.
     NewCommandsAtOnce = "new-commands-at-once",
     /// A virtual machine trusts its clock, which stood still while the host paused the machine.

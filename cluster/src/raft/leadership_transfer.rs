@@ -160,7 +160,10 @@ mod tests {
         start_transfer(&raft, 2).await.unwrap();
         assert!(!has_yielded(&raft));
 
-        raft.wait(TIMEOUT).metrics(|metrics| !metrics.state.is_leader(), "a follower").await.unwrap();
+        raft.wait(TIMEOUT)
+            .metrics(|metrics| !metrics.state.is_leader(), "a follower")
+            .await
+            .unwrap();
         assert!(has_yielded(&raft));
     }
 }

@@ -6,7 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use openraft::EntryPayload;
 use openraft::alias::SnapshotMetaOf;
 use openraft::raft::{
-    AppendEntriesRequest, AppendError, AppendResult, TransferLeaderRequest, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, TransferLeaderRequest, VoteRequest,
+    VoteResponse,
 };
 
 use crate::raft::type_config::{
@@ -165,7 +166,9 @@ pub fn decode_append_reply(wire: pb::Appended) -> Result<AppendOutcome, Malforme
     Ok(match wire.outcome.ok_or(MalformedMessage("append outcome is missing"))? {
         Outcome::Upto(upto) => Ok(Some(decode_log_id(upto))),
         Outcome::Nothing(_) => Ok(None),
-        Outcome::Conflict(at) => Err(AppendError::Conflict { log_id: decode_log_id(at), hint: None }),
+        Outcome::Conflict(at) => {
+            Err(AppendError::Conflict { log_id: decode_log_id(at), hint: None })
+        }
         Outcome::HigherVote(vote) => Err(AppendError::HigherVote(decode_ballot(Some(vote))?)),
     })
 }

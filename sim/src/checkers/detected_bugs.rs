@@ -11,7 +11,6 @@ pub const DETECTED_BUGS: &[(&str, &[Bug])] = &[
     (
         "replicas agree",
         &[
-            Bug::EnableLeaderRestore,
             Bug::MapOrderInApply,
             Bug::SnapshotWithoutCreateGuids,
             Bug::SnapshotWithoutBreaks,
@@ -49,7 +48,6 @@ pub const DETECTED_BUGS: &[(&str, &[Bug])] = &[
             Bug::ProofForAnotherVolume,
             Bug::RejoinBeforeFence,
             Bug::HeardWhileCutOff,
-            Bug::OldAnswersForNew,
             Bug::PausesUnseen,
             Bug::LeaseFromReply,
             Bug::TimedTakeoverAtOnce,

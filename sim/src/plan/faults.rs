@@ -428,17 +428,11 @@ impl FaultProfile {
     }
 
     /// Chooses the kind of run in which the bug shows. Every such run could also have been drawn without it.
-    #[expect(clippy::too_many_lines, reason = "one match over the planted bugs")]
     fn bias_towards(&mut self, bug: PlantedBug) {
         match bug {
             PlantedBug::AckBeforeSync => {
                 self.power_cut_at_answer = 8;
                 self.slow_log_disks = true;
-            }
-            PlantedBug::EnableLeaderRestore => {
-                self.restart_leader = 10;
-                self.slow_log_disks = true;
-                self.mean_interval = Duration::from_millis(700);
             }
             // The bug shows between suspicion and proof, in operations that the suspected node has in flight.
             PlantedBug::ReclaimBeforeFence => {
@@ -496,18 +490,6 @@ impl FaultProfile {
             PlantedBug::HeardWhileCutOff => {
                 self.isolate = 10;
                 self.slow_fencer = true;
-            }
-            // A leader that was frozen for long during its work finds responses to earlier requests.
-            PlantedBug::OldAnswersForNew => {
-                self.part_nodes = 0;
-                self.isolate = 0;
-                self.crash = 0;
-                self.restart_leader = 0;
-                self.power_cut = 0;
-                self.power_cut_at_answer = 0;
-                self.freeze_at_gap = 10;
-                self.enabled_gaps = vec![Gap::Queued];
-                self.mean_interval = Duration::from_millis(3_000);
             }
             PlantedBug::VoteNotSynced => {
                 self.restart_leader = 8;

@@ -193,7 +193,7 @@ impl PlanOptions {
             PlantedBug::DeletionByPath
             | PlantedBug::ListingChangesBreakNothing
             | PlantedBug::BegunStepsDie => vec![ClientRole::NameChanger; 3],
-            PlantedBug::WatchMovesSilently | PlantedBug::OldAnswersForNew => {
+            PlantedBug::WatchMovesSilently => {
                 vec![ClientRole::NameChanger, ClientRole::NameChanger, ClientRole::Watcher]
             }
             PlantedBug::AnybodyReclaims => vec![ClientRole::ForeignReclaimer; 2],

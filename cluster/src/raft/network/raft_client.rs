@@ -22,8 +22,8 @@ use openraft::errors::{
 };
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, SnapshotResponse,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+    VoteRequest, VoteResponse,
 };
 use openraft::{RPCTypes, StorageError};
 use tokio::time::{Instant, sleep};
@@ -32,7 +32,6 @@ use super::frame::FrameBody;
 use super::link::{LinkError, PeerLink, PendingReply};
 use super::{PeerLinks, pb, snapshot_transfer};
 use crate::gap;
-use crate::planted::{self, PlantedBug};
 use crate::raft::messages::{self as wire, AppendOutcome, VoteKind};
 use crate::raft::replication_pacing::{ReplicationPacer, SessionPacer};
 use crate::raft::storage::snapshot_store::SnapshotContent;
@@ -171,8 +170,9 @@ impl RaftNetworkV2<TypeConfig> for RaftPeerClient {
     ) -> AppendResult {
         let body = FrameBody::Append(wire::encode_append_request(&request));
         match self.link()?.call(body, APPEND_TIMEOUT).await {
-            Ok(FrameBody::Appended(appended)) => wire::decode_append_reply(appended)
-                .map_err(network_error),
+            Ok(FrameBody::Appended(appended)) => {
+                wire::decode_append_reply(appended).map_err(network_error)
+            }
             Ok(_) => Err(network_error(LinkError::UnexpectedReply(self.target))),
             Err(error) => Err(self.to_rpc_error(RPCTypes::AppendEntries, APPEND_TIMEOUT, error)),
         }
@@ -388,7 +388,7 @@ where
     /// Whether the reply to the next append has everything that this one has.
     fn is_covered_by_next_reply(&self, result: &AppendResult) -> bool {
         let (Ok(Ok(matching)), Some(next)) = (result, self.in_flight.front()) else { return false };
-        next.would_be_acknowledged_by(matching) && !planted::is(PlantedBug::OldAnswersForNew)
+        next.would_be_acknowledged_by(matching)
     }
 
     fn decode_reply(&self, reply: Result<FrameBody, LinkError>) -> AppendResult {
