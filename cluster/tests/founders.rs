@@ -1,4 +1,5 @@
-//! Founders whose settings list different nodes do not begin two clusters on the same storage.
+//! Founders whose settings list different nodes do not begin two clusters on the same storage. A new cluster
+//! has the version of its founders.
 #![cfg(not(madsim))]
 
 mod support;
@@ -15,6 +16,7 @@ use holdfast_cluster::outcome::Outcome;
 use holdfast_cluster::raft::{
     ClusterMember, DataDirectoryRecord, MemberPorts, StartError, StartedMember,
 };
+use holdfast_cluster::version;
 use holdfast_proto::types::NodeId;
 use parking_lot::Mutex;
 use support::*;
@@ -33,6 +35,16 @@ async fn first_start(
     node: u64,
     listed: &[u64],
     addresses: &BTreeMap<NodeId, String>,
+) -> Result<StartedMember, StartError> {
+    first_start_with_version(node, listed, addresses, version::FIRST).await
+}
+
+/// As [`first_start`], with a program that supports `machine_version`.
+async fn first_start_with_version(
+    node: u64,
+    listed: &[u64],
+    addresses: &BTreeMap<NodeId, String>,
+    machine_version: u32,
 ) -> Result<StartedMember, StartError> {
     init_logging();
     let is_listed = |(node, _): &(&NodeId, &String)| listed.contains(&node.0);
@@ -59,7 +71,9 @@ async fn first_start(
         storage: Arc::new(holdfast_cluster::ports::NoStorage),
         peer_handler: Arc::new(StubPeerHandler),
     };
-    let start = ClusterMember::start(config(NodeId(node), &addresses[&NodeId(node)], 1), ports);
+    let mut config = config(NodeId(node), &addresses[&NodeId(node)], 1);
+    config.identity.machine_version = machine_version;
+    let start = ClusterMember::start(config, ports);
     timeout(Duration::from_secs(15), start).await.expect("it joins or ends")
 }
 
@@ -93,6 +107,45 @@ async fn a_node_does_not_begin_alone_beside_those_that_list_it() {
     assert_refused(first_start(1, &[1], &addresses).await);
     assert_eq!(second.node.submit(put_share("after")).await, Ok(Outcome::Done));
     for started in [second, third] {
+        started.node.shutdown().await;
+    }
+}
+
+/// Starts nodes 1 and 2 of three founders, with programs of these versions.
+async fn start_two_of_three(
+    addresses: &BTreeMap<NodeId, String>,
+    versions: [u32; 2],
+) -> [StartedMember; 2] {
+    let start = |node, version| first_start_with_version(node, &[1, 2, 3], addresses, version);
+    let (first, second) = tokio::join!(start(1, versions[0]), start(2, versions[1]));
+    [first.expect("a quorum"), second.expect("a quorum")]
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_cluster_has_the_newest_version_while_a_founder_is_absent() {
+    let addresses = addresses();
+    let founders = start_two_of_three(&addresses, [version::NEWEST; 2]).await;
+    for started in &founders {
+        assert_eq!(started.node.state().version(), version::NEWEST);
+    }
+
+    let late = first_start_with_version(3, &[1, 2, 3], &addresses, version::RELEASE_0_4).await;
+    let reason = late.err().expect("its program is too old").to_string();
+    assert!(reason.contains("has to be updated"), "{reason}");
+
+    assert_eq!(founders[0].node.submit(put_share("after")).await, Ok(Outcome::Done));
+    for started in founders {
+        started.node.shutdown().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_cluster_has_the_version_of_its_oldest_running_founder() {
+    let founders = start_two_of_three(&addresses(), [version::NEWEST, version::RELEASE_0_4]).await;
+    for started in &founders {
+        assert_eq!(started.node.state().version(), version::RELEASE_0_4);
+    }
+    for started in founders {
         started.node.shutdown().await;
     }
 }

@@ -11,7 +11,7 @@ use crate::command::Command;
 use crate::command::{LeaseInstance, ShadowCopyStep, SharePolicy, ShareSettings, VolumeStep};
 use crate::planted::{self, PlantedBug};
 
-/// The version with which every cluster begins.
+/// The version with which every log begins. The founders activate their own before they serve.
 pub const FIRST: u32 = 1;
 /// The version of release 0.1.0.
 pub const RELEASE_0_1: u32 = 3;

@@ -18,6 +18,7 @@ use crate::members::MemberInfo;
 use crate::peer_address::PeerAddress;
 use crate::raft::peers::identities::PeerIdentities;
 use crate::raft::task_scope::TaskScope;
+use crate::version;
 
 /// How long a member may take to reply to a probe.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(700);
@@ -142,6 +143,15 @@ impl PeerLinks {
             Some((member.clone(), error.message))
         });
         join_all(probes).await.into_iter().flatten().collect()
+    }
+
+    /// The newest version of the state machine that a member supports. None if it does not reply now.
+    pub async fn machine_version_of(&self, member: &MemberInfo) -> Option<u32> {
+        if let Some(version) = self.get(member.node.0).and_then(|link| link.machine_version()) {
+            return Some(version);
+        }
+        let probe = timeout(PROBE_TIMEOUT, self.probe(member.node.0, &member.address)).await;
+        Some(probe.ok()?.ok()?.machine_version.max(version::FIRST))
     }
 
     fn new_link(&self, node: u64, address: PeerAddress) -> Arc<PeerLink> {

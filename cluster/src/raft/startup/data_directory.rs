@@ -141,6 +141,7 @@ impl DataDirectoryRecord {
             // Drawn at the first start.
             identity: Bytes::new(),
             joins: origin == NodeOrigin::AddedLater,
+            founding_version: 0,
         };
         write(&kv, &record).await?;
         Ok(())
@@ -234,6 +235,21 @@ impl DataDirectoryRecord {
     /// True once the log was initialized with the members.
     pub fn is_initialized(&self) -> bool {
         self.record.initialized
+    }
+
+    /// The state machine version of the program with which this node has founded the cluster. None if the node was
+    /// added later, or if that program did not record it.
+    pub fn founding_version(&self) -> Option<u32> {
+        Some(self.record.founding_version).filter(|version| *version != 0)
+    }
+
+    /// Records that this founder has initialized the log, with a program that supports `version`.
+    ///
+    /// # Errors
+    /// Errors of the store.
+    pub async fn set_founded(&mut self, version: u32) -> io::Result<()> {
+        self.record.founding_version = version;
+        self.set_initialized().await
     }
 
     /// Records that the log was initialized. From now on, the data directory is refused if the log is missing.

@@ -82,7 +82,7 @@ impl MemberStartup {
         }
         // A log that another founder has sent may not be durable yet. From here on, a data directory without a log is refused.
         log.flush().await.map_err(|error| fatal(&error))?;
-        self.data_directory.set_initialized().await?;
+        self.data_directory.set_founded(self.config.identity.supported_version()).await?;
         identity.founders.set_bootstrapped();
         Ok(())
     }

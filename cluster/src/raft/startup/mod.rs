@@ -4,6 +4,7 @@ pub mod context;
 pub mod data_directory;
 pub mod error;
 pub mod founders;
+mod founding_version;
 pub mod joining;
 mod readmission;
 pub mod recovery;

@@ -236,6 +236,7 @@ impl MemberStartup {
         };
         handshake.incarnation.store(incarnation.number.0, Ordering::Release);
         let node = self.start_member(incarnation, session_prefix, services, identities);
+        self.activate_founding_version(&node).await?;
         Ok(StartedMember { node, effects })
     }
 
