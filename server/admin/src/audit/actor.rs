@@ -5,6 +5,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use tokio::net::unix::UCred;
+use tokio::sync::Semaphore;
 use tokio::task::futures::TaskLocalFuture;
 use tonic::codegen::{Service, http};
 use tonic::server::NamedService;
@@ -13,6 +14,8 @@ use tonic::transport::server::UdsConnectInfo;
 /// Timeout for resolving user names. The name service may depend on a domain controller that is
 /// down.
 const NAME_LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
+/// Bounds the lookups that run at a time. One that has timed out keeps its thread until the name service replies.
+static NAME_LOOKUPS: Semaphore = Semaphore::const_new(4);
 /// The login user id of a process that no login has started.
 const NO_LOGIN_UID: u32 = u32::MAX;
 
@@ -64,7 +67,14 @@ impl AuditActor {
         };
         let unnamed = AuditActor::from_ids(peer.uid(), AuditActor::current_request_pid());
         let copy = unnamed.clone();
-        let lookup = tokio::task::spawn_blocking(move || copy.resolve_names());
+        let lookup = async {
+            let permit = NAME_LOOKUPS.acquire().await;
+            let resolve = move || {
+                let _permit = permit;
+                copy.resolve_names()
+            };
+            tokio::task::spawn_blocking(resolve).await
+        };
         match tokio::time::timeout(NAME_LOOKUP_TIMEOUT, lookup).await {
             Ok(Ok(named)) => named,
             Ok(Err(_)) | Err(_) => unnamed,

@@ -3,11 +3,15 @@
 //! Nodes that use plain text over loopback run as one user. Other users of the host must neither act as a node nor read
 //! what nodes send each other, which includes password hashes. The kernel's table of connections shows the user of each
 //! end.
+//!
+//! Reading the table can take longer than a node waits for a connection. One thread therefore reads it for all checks
+//! that wait, and a check whose caller has given up costs nothing.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::thread;
 
+use parking_lot::Mutex;
 use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 
@@ -45,16 +49,10 @@ pub(super) async fn check_listener(stream: &TcpStream) -> Result<(), ConnectErro
 }
 
 async fn check(socket: SocketKey) -> Result<(), ConnectError> {
-    // On a thread of its own, because storage that hangs may hold all threads of the runtime.
-    let (sender, receiver) = oneshot::channel();
-    let spawned = thread::Builder::new().name("connection-owner".to_owned()).spawn(move || {
-        // The caller may have given up.
-        let _ = sender.send(find_owner(&socket));
-    });
-    let owner = match spawned {
-        Ok(_) => receiver.await.map_err(io::Error::other).flatten(),
-        Err(error) => Err(error),
-    };
+    static IPV4: TableReader = TableReader::new(|| std::fs::read_to_string("/proc/self/net/tcp"));
+    static IPV6: TableReader = TableReader::new(|| std::fs::read_to_string("/proc/self/net/tcp6"));
+    let reader = if socket.local.is_ipv4() { &IPV4 } else { &IPV6 };
+    let owner = reader.find_owner(socket).await;
     let message = match owner {
         Ok(Some(user)) if user == rustix::process::geteuid().as_raw() => return Ok(()),
         Ok(Some(user)) => format!(
@@ -67,17 +65,83 @@ async fn check(socket: SocketKey) -> Result<(), ConnectError> {
     Err(ConnectError { message })
 }
 
-fn find_owner(socket: &SocketKey) -> io::Result<Option<u32>> {
-    let table = match socket.local.ip() {
-        IpAddr::V4(_) => "/proc/self/net/tcp",
-        IpAddr::V6(_) => "/proc/self/net/tcp6",
-    };
-    for _ in 0..READ_ATTEMPTS {
-        if let Some(user) = owner_in(&std::fs::read_to_string(table)?, socket) {
-            return Ok(Some(user));
+/// Looks sockets up in one table, with at most one thread.
+struct TableReader {
+    read_table: fn() -> io::Result<String>,
+    queue: Mutex<LookupQueue>,
+}
+
+struct LookupQueue {
+    waiting: Vec<OwnerLookup>,
+    has_thread: bool,
+}
+
+struct OwnerLookup {
+    socket: SocketKey,
+    /// How often the table was read for this lookup.
+    reads: u32,
+    result: oneshot::Sender<io::Result<Option<u32>>>,
+}
+
+impl TableReader {
+    const fn new(read_table: fn() -> io::Result<String>) -> TableReader {
+        let queue = Mutex::new(LookupQueue { waiting: Vec::new(), has_thread: false });
+        TableReader { read_table, queue }
+    }
+
+    /// The user of a socket, by a read of the table that begins after this call.
+    async fn find_owner(&'static self, socket: SocketKey) -> io::Result<Option<u32>> {
+        let (result, receiver) = oneshot::channel();
+        self.enqueue(OwnerLookup { socket, reads: 0, result })?;
+        receiver.await.map_err(io::Error::other)?
+    }
+
+    fn enqueue(&'static self, lookup: OwnerLookup) -> io::Result<()> {
+        let mut queue = self.queue.lock();
+        if !queue.has_thread {
+            // Not a thread of the runtime, because storage that hangs may hold all of those.
+            thread::Builder::new().name("connection-owner".to_owned()).spawn(|| self.run())?;
+            queue.has_thread = true;
+        }
+        queue.waiting.retain(|lookup| !lookup.result.is_closed());
+        queue.waiting.push(lookup);
+        Ok(())
+    }
+
+    /// Reads the table until no lookup waits.
+    fn run(&self) {
+        let mut lookups = Vec::new();
+        loop {
+            {
+                let mut queue = self.queue.lock();
+                lookups.append(&mut queue.waiting);
+                lookups.retain(|lookup| !lookup.result.is_closed());
+                if lookups.is_empty() {
+                    queue.has_thread = false;
+                    return;
+                }
+            }
+            let table = (self.read_table)();
+            lookups = lookups.into_iter().filter_map(|lookup| lookup.answer(&table)).collect();
         }
     }
-    Ok(None)
+}
+
+impl OwnerLookup {
+    /// Sends the result, or returns the lookup if it needs another read.
+    fn answer(mut self, table: &io::Result<String>) -> Option<OwnerLookup> {
+        self.reads += 1;
+        let owner = match table {
+            Ok(table) => Ok(owner_in(table, &self.socket)),
+            Err(error) => Err(io::Error::new(error.kind(), error.to_string())),
+        };
+        if matches!(owner, Ok(None)) && self.reads < READ_ATTEMPTS {
+            return Some(self);
+        }
+        // The caller may have given up.
+        let _ = self.result.send(owner);
+        None
+    }
 }
 
 /// The user of the socket in that row. None if the process has closed the socket, whatever the row says.
@@ -110,6 +174,11 @@ fn format_proc_address(address: SocketAddr) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Barrier;
+    use std::sync::atomic::{AtomicU32, Ordering};
+
+    use futures::FutureExt;
+    use futures::future::join_all;
     use tokio::net::TcpListener;
 
     use super::*;
@@ -125,6 +194,38 @@ mod tests {
             drop(dialled);
             assert!(check_dialler(&accepted).await.is_err(), "who has gone is nobody");
         }
+    }
+
+    #[tokio::test]
+    async fn checks_share_a_slow_read_and_abandoned_ones_cost_nothing() {
+        static READS: AtomicU32 = AtomicU32::new(0);
+        static FIRST_READ: Barrier = Barrier::new(2);
+        static READER: TableReader = TableReader::new(|| {
+            if READS.fetch_add(1, Ordering::SeqCst) == 0 {
+                FIRST_READ.wait();
+                FIRST_READ.wait();
+            }
+            Ok(format!("0: {} 0:0 0A 0:0 0:0 0 1000 0 41", format_proc_address(listening())))
+        });
+        fn listening() -> SocketAddr {
+            SocketAddr::from(([127, 0, 0, 1], 7000))
+        }
+        let look_up = || READER.find_owner(SocketKey { local: listening(), remote: None });
+
+        let mut first = Box::pin(look_up());
+        assert!((&mut first).now_or_never().is_none());
+        FIRST_READ.wait();
+        for _ in 0..500 {
+            assert!(look_up().now_or_never().is_none(), "the caller gives up");
+        }
+        assert_eq!(READER.queue.lock().waiting.len(), 1);
+        let mut later = join_all((0..20).map(|_| look_up()));
+        assert!((&mut later).now_or_never().is_none());
+        FIRST_READ.wait();
+
+        assert_eq!(first.await.unwrap(), Some(1000));
+        assert!(later.await.into_iter().all(|owner| owner.unwrap() == Some(1000)));
+        assert_eq!(READS.load(Ordering::SeqCst), 2);
     }
 
     #[cfg(target_endian = "little")]
