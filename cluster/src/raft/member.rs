@@ -265,7 +265,8 @@ impl Cluster for ClusterMember {
 
     async fn submit(&self, command: Command) -> Result<Outcome, SubmitError> {
         let outcome = self.router().decide(command, SUBMIT_TIMEOUT).await?;
-        let ended = || !self.replica.state().is_active(self.incarnation);
+        // The log refuses what only a node with an incarnation may submit. An arbiter has none that could have ended.
+        let ended = || !self.is_arbiter() && !self.replica.state().is_active(self.incarnation);
         if outcome == Outcome::Refused(CommandRefusal::NodeGone) && ended() {
             self.submitter.lease.set_fenced();
             self.submitter.lease.set_connected(false);

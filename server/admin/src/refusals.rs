@@ -25,6 +25,9 @@ pub(super) fn refusal_status(refusal: CommandRefusal, subject: &str) -> Status {
         CommandRefusal::InsufficientResources => {
             Status::resource_exhausted(format!("{subject}: the cluster holds as many as it may"))
         }
+        CommandRefusal::NodeGone => Status::failed_precondition(format!(
+            "{subject}: this node is an arbiter, or has left the cluster. Run the command on a host that serves clients"
+        )),
         other => Status::failed_precondition(format!("{subject}: the cluster refuses ({other:?})")),
     }
 }

@@ -27,6 +27,8 @@ pub enum CloseOpenError {
     NotFound,
     /// The client is disconnected, and closing such an open needs a newer version on every node.
     OldVersion,
+    /// The client is disconnected, and this node has no incarnation with which to close the open: it is an arbiter.
+    NoIncarnation,
     /// The cluster has not replied: the open may or may not be closed.
     OutcomeUnknown,
 }
@@ -105,6 +107,9 @@ pub async fn close(node: &Arc<Node>, id: OpenId) -> Result<(), CloseOpenError> {
             None => match node.cluster.submit(Command::CloseDisconnected { open }).await {
                 Ok(Outcome::Refused(CommandRefusal::OldVersion)) => {
                     return Err(CloseOpenError::OldVersion);
+                }
+                Ok(Outcome::Refused(CommandRefusal::NodeGone)) => {
+                    return Err(CloseOpenError::NoIncarnation);
                 }
                 // The client has reconnected.
                 Ok(Outcome::Refused(_)) => {}
