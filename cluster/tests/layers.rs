@@ -52,10 +52,10 @@ const LAYERS: &[&str] = &[
     "raft::peers",
     "raft::network",
     "raft::network::acceptor",
+    "raft::node_lease::timing",
     "raft::config",
     "raft::leadership_transfer",
     // The proposer holds a fence back until the node lease has expired.
-    "raft::node_lease::timing",
     "raft::node_lease::expiry",
     "raft::submit",
     // What submits commands.

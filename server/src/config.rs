@@ -168,6 +168,8 @@ pub(crate) const EXAMPLE_CONFIG: &str = r#"A configuration file:
   storage_call_ms = 180000         # a single storage call is hung after this time
   peer_silence_ms = 5000           # 2000 to 9000: a node that does not reply for
                                    # this long is reported to the leader
+  suspect_after_ms = 875           # 875 to 10000: a node that is silent for this
+                                   # long is fenced. Raise it for slow hosts
 
   [testing]                        # optional, for test clusters only
   allow_faults = true              # default: false. Lets `holdfast chaos` crash,

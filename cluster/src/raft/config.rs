@@ -6,6 +6,7 @@ use holdfast_proto::types::NodeId;
 use openraft::{Config, SnapshotPolicy};
 
 use super::network::{MAX_APPEND_ENTRIES, PeerSecurity};
+use super::node_lease::timing::SUSPECT_AFTER;
 use crate::command::NodeIdentity;
 use crate::delegation::machine::DelegationPolicy;
 use crate::peer_address::PeerAddress;
@@ -30,12 +31,14 @@ pub struct MemberConfig {
     pub replication_delay: Duration,
 }
 
-/// Raft's timers.
+/// The timers of Raft, and of the leader's watch over the other nodes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RaftTiming {
     pub heartbeat: Duration,
     pub election_min: Duration,
     pub election_max: Duration,
+    /// How long after a node's last renewal this node suspects it, while it leads. No lease depends on it.
+    pub suspect_after: Duration,
 }
 
 impl Default for RaftTiming {
@@ -44,6 +47,7 @@ impl Default for RaftTiming {
             heartbeat: Duration::from_millis(50),
             election_min: Duration::from_millis(250),
             election_max: Duration::from_millis(500),
+            suspect_after: SUSPECT_AFTER,
         }
     }
 }

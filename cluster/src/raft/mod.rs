@@ -59,6 +59,7 @@ pub use network::{PeerSecurity, peer_name};
 pub use node_lease::expiry::{GrantedLeases, ProposalAdmission};
 pub use node_lease::timing::{
     DRAIN_TIMEOUT as NODE_LEASE_DRAIN, LEADER_LEASE_LENGTH as LEADER_LEASE,
-    RENEWAL_INTERVAL as NODE_LEASE_RENEWAL, TIMED_FENCING_DELAY as NODE_LEASE_TIMED,
+    RENEWAL_INTERVAL as NODE_LEASE_RENEWAL, SUSPECT_AFTER as NODE_LEASE_SUSPECT_AFTER,
+    TIMED_FENCING_DELAY as NODE_LEASE_TIMED,
 };
 pub use replica::EffectReceiver;

@@ -43,6 +43,8 @@ pub struct LeaseGrantor {
     submitter: Arc<CommandSubmitter>,
     clock: Arc<dyn Clock>,
     granted_leases: Arc<GrantedLeases>,
+    /// By how much the configuration delays every suspicion for missed renewals.
+    suspicion_delay: Duration,
     term_state: Mutex<GrantorState>,
     /// Until when no node is suspected for missed renewals, and no report counts. It outlasts terms.
     grace_until: Mutex<Duration>,
@@ -54,7 +56,7 @@ pub struct LeaseGrantor {
 struct GrantorState {
     /// The term in which `suspect_at` was filled.
     term: Option<u64>,
-    /// When each incarnation is to be suspected, unless it renews before.
+    /// When each incarnation is to be suspected, unless it renews before. The configured delay comes on top.
     suspect_at: BTreeMap<NodeIncarnation, Duration>,
     /// Incarnations that are to be fenced although they renew.
     fence_requests: FenceRequests,
@@ -74,11 +76,13 @@ impl LeaseGrantor {
         submitter: Arc<CommandSubmitter>,
         clock: Arc<dyn Clock>,
         granted_leases: Arc<GrantedLeases>,
+        suspect_after: Duration,
     ) -> Arc<LeaseGrantor> {
         Arc::new(LeaseGrantor {
             submitter,
             clock,
             granted_leases,
+            suspicion_delay: suspect_after.saturating_sub(SUSPECT_AFTER),
             term_state: Mutex::default(),
             grace_until: Mutex::default(),
             expected_restarts: Mutex::default(),
@@ -224,7 +228,8 @@ impl LeaseGrantor {
         let is_restarting =
             expected.is_some_and(|(ended, until)| ended == incarnation && now < until);
         term_state.fence_requests.is_accepted(incarnation)
-            || !is_restarting && suspect_at.max(*self.grace_until.lock()) <= now
+            || !is_restarting
+                && suspect_at.max(*self.grace_until.lock()) + self.suspicion_delay <= now
     }
 
     /// Postpones the suspicion of an incarnation whose process has ended, but only once.

@@ -18,8 +18,8 @@ const _: () = assert!(TIMED_FENCING_DELAY.as_millis() >= DRAIN_TIMEOUT.as_millis
 pub const MISSED_RENEWALS_MAX: u32 = 3;
 const _: () =
     assert!(MISSED_RENEWALS_MAX > 2, "a node that renewed two intervals ago must not be suspected");
-/// How long after its last renewal a node is suspected. If it has not renewed yet, the time runs from the beginning of
-/// the leader's term.
+/// How long after its last renewal a node is suspected, unless a longer time is configured. If it has not renewed yet,
+/// the time runs from the beginning of the leader's term.
 pub const SUSPECT_AFTER: Duration = Duration::from_millis(
     (RENEWAL_INTERVAL.as_millis() as u64) * (MISSED_RENEWALS_MAX as u64)
         + RENEWAL_INTERVAL.as_millis() as u64 / 2,

@@ -426,7 +426,9 @@ impl MemberStartup {
         let clock = self.ports.clock.clone();
         let granted_leases = Arc::new(GrantedLeases::default());
         let submitter = self.start_submitter(raft, log, replica, links, &granted_leases);
-        let grantor = LeaseGrantor::new(submitter.clone(), clock.clone(), granted_leases);
+        let suspect_after = self.config.timing.suspect_after;
+        let grantor =
+            LeaseGrantor::new(submitter.clone(), clock.clone(), granted_leases, suspect_after);
         let fencing =
             FencingService::new(submitter.clone(), self.ports.fencer.clone(), clock.clone());
         let leader_loop = LeaderLoop {

@@ -3,11 +3,13 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use holdfast_cluster::raft::{NODE_LEASE, NODE_LEASE_RENEWAL, NODE_LEASE_TIMED, RaftTiming};
+use holdfast_cluster::raft::{
+    NODE_LEASE, NODE_LEASE_RENEWAL, NODE_LEASE_SUSPECT_AFTER, NODE_LEASE_TIMED, RaftTiming,
+};
 
 use super::reader::ConfigSection;
 
-/// The longest time that clients of a share with timed fencing wait, in milliseconds. It is the sum of:
+/// The longest time that clients of a share with timed fencing wait with the default timers, in milliseconds. It is the sum of:
 ///
 /// - the longest election that is allowed, in which the leader was lost;
 /// - a whole lease, which a new leader has to allow for;
@@ -43,6 +45,8 @@ pub struct StorageTimers {
     pub call: Duration,
     /// A node that does not reply to a request for this long is reported to the leader.
     pub peer_silence: Duration,
+    /// While this node leads, it suspects a node that has not renewed its lease for this long, and has it fenced.
+    pub suspect_after: Duration,
 }
 
 impl Default for StorageTimers {
@@ -52,6 +56,7 @@ impl Default for StorageTimers {
             failover: Duration::from_secs(10),
             call: Duration::from_secs(180),
             peer_silence: Duration::from_secs(5),
+            suspect_after: NODE_LEASE_SUSPECT_AFTER,
         }
     }
 }
@@ -68,11 +73,15 @@ impl StorageTimers {
         let call = timer(section, "storage_call_ms", 5_000..=86_400_000, defaults.call);
         // A request gives up on a silent node after 10 s.
         let peer_silence = timer(section, "peer_silence_ms", 2_000..=9_000, defaults.peer_silence);
+        let shortest = NODE_LEASE_SUSPECT_AFTER.as_millis() as u64;
+        let suspect_after =
+            timer(section, "suspect_after_ms", shortest..=10_000, defaults.suspect_after);
         Some(StorageTimers {
             stall: stall?,
             failover: failover?,
             call: call?,
             peer_silence: peer_silence?,
+            suspect_after: suspect_after?,
         })
     }
 
@@ -84,6 +93,7 @@ impl StorageTimers {
             ("storage_failover_ms", self.failover, defaults.failover),
             ("storage_call_ms", self.call, defaults.call),
             ("peer_silence_ms", self.peer_silence, defaults.peer_silence),
+            ("suspect_after_ms", self.suspect_after, defaults.suspect_after),
         ];
         let changed = all.into_iter().filter(|(_, value, default)| value != default);
         changed.map(|(key, value, _)| format!("{key} = {}\n", value.as_millis())).collect()
@@ -114,8 +124,10 @@ impl Default for NodeTimers {
 }
 
 impl From<NodeTimers> for RaftTiming {
-    fn from(NodeTimers { heartbeat, election_min, election_max, .. }: NodeTimers) -> RaftTiming {
-        RaftTiming { heartbeat, election_min, election_max }
+    fn from(
+        NodeTimers { heartbeat, election_min, election_max, storage }: NodeTimers,
+    ) -> RaftTiming {
+        RaftTiming { heartbeat, election_min, election_max, suspect_after: storage.suspect_after }
     }
 }
 
