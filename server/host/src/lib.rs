@@ -16,6 +16,7 @@ pub mod fence;
 pub mod mounts;
 #[cfg(not(madsim))]
 pub mod own_address;
+pub mod own_process;
 #[cfg(not(madsim))]
 pub mod process;
 #[cfg(not(madsim))]

@@ -14,7 +14,7 @@ impl RandomSource for HostRandom {
                 %error,
                 "cannot read random numbers from the kernel: this process ends"
             );
-            std::process::abort();
+            crate::own_process::kill();
         }
     }
 }

@@ -24,9 +24,9 @@ pub struct ProcessFaultInjector {
 impl NodeFaultInjector for ProcessFaultInjector {
     /// Injects a fault after [`FAULT_DELAY`].
     fn inject(&self, fault: NodeFault) -> std::io::Result<()> {
-        let signal = match fault {
-            NodeFault::Crash => Signal::KILL,
-            NodeFault::Restart => Signal::TERM,
+        let end: fn() -> rustix::io::Result<()> = match fault {
+            NodeFault::Crash => || holdfast_host::own_process::kill(),
+            NodeFault::Restart => || kill_process(getpid(), Signal::TERM),
             NodeFault::Freeze(duration) => {
                 return freeze(duration);
             }
@@ -34,7 +34,7 @@ impl NodeFaultInjector for ProcessFaultInjector {
         tracing::warn!(?fault, "an administrator injects a fault, for a test");
         tokio::spawn(async move {
             sleep(FAULT_DELAY).await;
-            if let Err(error) = kill_process(getpid(), signal) {
+            if let Err(error) = end() {
                 tracing::error!(%error, "the fault did not begin");
             }
         });

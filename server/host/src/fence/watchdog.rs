@@ -64,9 +64,9 @@ mod thread {
 
     use holdfast_cluster::handle::NodeLease;
     use holdfast_cluster::ports::Clock;
-    use rustix::process::{Signal, getpid, kill_process};
 
     use super::{IDLE_POLL_INTERVAL, POLL_INTERVAL, termination_reason};
+    use crate::own_process;
 
     /// Last log message of a process before its watchdog ends it.
     pub const TERMINATION_MESSAGE: &str = "the watchdog ends this process";
@@ -80,10 +80,7 @@ mod thread {
         if std::thread::Builder::new().spawn(log_termination).is_ok() {
             std::thread::sleep(POLL_INTERVAL);
         }
-        let killed = kill_process(getpid(), Signal::KILL);
-        // The kernel ends this thread, too, before the call returns.
-        tracing::error!(?killed, "this process outlived SIGKILL");
-        std::process::abort();
+        own_process::kill()
     }
 
     /// Starts the watchdog of this process. It lasts as long as the process.
