@@ -1,9 +1,12 @@
 //! The host's clocks.
+//!
+//! They are read through the C library. rustix would be as fast, but its first reading panics if the kernel's vDSO lacks
+//! `getcpu`, as that of user-mode Linux does.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use crate::ports::Clock;
-use rustix::time::{ClockId, clock_gettime};
+use nix::time::{ClockId, clock_gettime};
 
 /// Linux's clocks.
 #[derive(Clone, Copy, Debug, Default)]
@@ -15,7 +18,7 @@ impl Clock for HostClock {
         if guest::clock_stops_during_pauses() {
             return guest::boot();
         }
-        read(ClockId::Boottime)
+        read(ClockId::CLOCK_BOOTTIME)
     }
 
     /// Times before 1970 become 1970. The C library provides the time, so that a node can run under
@@ -27,8 +30,7 @@ impl Clock for HostClock {
 }
 
 fn read(clock: ClockId) -> Duration {
-    let now = clock_gettime(clock);
-    Duration::new(u64::try_from(now.tv_sec).unwrap_or(0), u32::try_from(now.tv_nsec).unwrap_or(0))
+    clock_gettime(clock).expect("every supported kernel has this clock").into()
 }
 
 /// Support for virtual machines whose clock stops while their host pauses them.
@@ -38,8 +40,8 @@ mod guest {
     use std::time::Duration;
 
     use crate::pauses::{CounterReading, PauseDetector};
+    use nix::time::ClockId;
     use parking_lot::Mutex;
-    use rustix::time::ClockId;
     use tick_counter::x86_64_tick_counter as counter;
 
     /// File with the source of the kernel's time.
@@ -62,7 +64,7 @@ mod guest {
     pub fn boot() -> Duration {
         let mut pauses = PAUSES.lock();
         let before = counter();
-        let boot = super::read(ClockId::Boottime);
+        let boot = super::read(ClockId::CLOCK_BOOTTIME);
         pauses.corrected_time(CounterReading { boot, counter: (before, counter()) })
     }
 
@@ -72,7 +74,7 @@ mod guest {
 
         #[tokio::test]
         async fn a_running_machine_is_not_taken_for_paused() {
-            let both = || (super::boot(), super::super::read(super::ClockId::Boottime));
+            let both = || (super::boot(), super::super::read(super::ClockId::CLOCK_BOOTTIME));
             let start = both();
             for _ in 0..40 {
                 tokio::time::sleep(Duration::from_millis(5)).await;

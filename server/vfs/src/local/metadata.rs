@@ -310,8 +310,15 @@ fn timespec(time: Option<FileTime>) -> Timespec {
     }
 }
 
-/// The time of the host's clock, which its file systems use for timestamps, too.
+/// The time of the kernel's clock, which its file systems use for timestamps, too.
+///
+/// The C library may report another time, as with libfaketime. The clock of rustix panics if the vDSO lacks `getcpu`.
+#[expect(unsafe_code, reason = "no library makes this system call directly")]
 pub(super) fn now() -> FileTime {
-    let now = rustix::time::clock_gettime(rustix::time::ClockId::Realtime);
+    let mut now = libc::timespec { tv_sec: 0, tv_nsec: 0 };
+    // SAFETY: the kernel writes one `timespec` to the pointer, which is valid for the call.
+    let status =
+        unsafe { libc::syscall(libc::SYS_clock_gettime, libc::CLOCK_REALTIME, &raw mut now) };
+    assert_eq!(status, 0, "the real-time clock can always be read");
     FileTime::from_unix(now.tv_sec, now.tv_nsec as u32)
 }
