@@ -5,6 +5,7 @@ stopped in order and started as the program to be judged (HOLDFAST_BIN, or this 
 only that knows is refused until all nodes are updated, and begins by itself then; after that, the older program
 is turned away. With root, a Linux kernel writes to a mount meanwhile. Sessions that sign with AES-GMAC continue
 with AES-CMAC. After the first release, nodes hold delegations when the update begins, and file ids stay the same.
+From 0.4.0 on, a second cluster first loses a leader of each program while versions are mixed, and nodes go back to the older one.
 """
 import argparse
 import contextlib
@@ -25,11 +26,15 @@ from membership import Load, Members, Reopener, refused, until
 from runner import check, new_client
 from smbprotocol.connection import SigningAlgorithms
 from update_clients import LOG_DELEGATIONS, DelegatedOpen, KernelMount, file_ids
+from update_failovers import fail_over_between
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "linux_client"))
 
 from linux_client import lacks
 from mounts import enter_own_network
+
+# The state machine version of each release, by its commit.
+VERSIONS = {"85730b2": 3, "85973d1f": 8, "ee82748e": 22, "7f5044a8": 23}
 
 
 def is_alive(pid):
@@ -56,7 +61,7 @@ def signing_algorithms(load):
     return {writer.client.connection.signing_algorithm_id for writer in load.writers}
 
 
-def update(cluster, members, load, mount, delegated):
+def update(cluster, members, load, mount, delegated, version):
     away = new_client(cluster, 2)
     if not away.open("away.dat", lease=0).is_persistent():
         raise AssertionError("the open is not persistent")
@@ -76,8 +81,14 @@ def update(cluster, members, load, mount, delegated):
         if node < cluster.count:
             left = list(range(node + 1, cluster.count + 1))
             until("older nodes are named", lambda: members.status(1)["outdated_nodes"] == left)  # noqa: B023
-            refused("run an older version", *new_setting)
-    until("the new version begins", lambda: members.status(1)["outdated_nodes"] == [])
+            active = members.status(1)["active_state_machine_version"]
+            check(active == version, f"state machine {active} is active while nodes {left} are older")
+            # The setting came with version 23.
+            if version < 23:
+                refused("run an older version", *new_setting)
+    until("no node is older", lambda: members.status(1)["outdated_nodes"] == [])
+    newest = members.status(1)["state_machine_version"]
+    until("the new version begins", lambda: members.status(1)["active_state_machine_version"] == newest)
     waiting = files_away(cluster)
     if len(waiting) != 1 + len(delegated):
         raise AssertionError(f"{waiting} wait for their clients")
@@ -94,7 +105,7 @@ def update(cluster, members, load, mount, delegated):
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--old", type=pathlib.Path, required=True, help="the older program")
-    parser.add_argument("--release", choices=["85730b2", "85973d1f", "ee82748e"], required=True, help="its commit")
+    parser.add_argument("--release", choices=VERSIONS, required=True, help="its commit")
     parser.add_argument("--clients", type=int, default=3)
     arguments = parser.parse_args()
     # Its own node goes: a persistent open whose answer was lost would keep the next one out.
@@ -104,6 +115,12 @@ def main():
         print(f"left out: the kernel mount, because {lacking}")
     else:
         enter_own_network()
+    version = VERSIONS[arguments.release]
+    if version >= 23:
+        os.environ["HOLDFAST_BIN"] = old
+        with DevCluster(extra=["--no-respawn"]) as cluster:
+            os.environ["HOLDFAST_BIN"] = new
+            fail_over_between(cluster, old, new, version, arguments.clients)
     os.environ["HOLDFAST_BIN"] = old
     os.environ["HOLDFAST_LOG"] = LOG_DELEGATIONS
     with DevCluster(extra=["--no-respawn"]) as cluster, contextlib.ExitStack() as mounts:
@@ -112,7 +129,7 @@ def main():
         try:
             # The first release has no delegations, and other file ids.
             first = arguments.release == "85730b2"
-            algorithm = SigningAlgorithms.AES_CMAC if arguments.release == "ee82748e" else SigningAlgorithms.AES_GMAC
+            algorithm = SigningAlgorithms.AES_CMAC if version >= 22 else SigningAlgorithms.AES_GMAC
             mount = None if lacking else mounts.enter_context(KernelMount(cluster, 2, ids_change=first))
             if mount:
                 mount.wait_for_progress()
@@ -121,7 +138,7 @@ def main():
             names = ["", "closed.dat", "drain0.dat"]
             ids = file_ids(cluster, 1, names)
             delegated = [] if first else [DelegatedOpen(cluster, node) for node in (2, 3)]
-            update(cluster, members, load, mount, delegated)
+            update(cluster, members, load, mount, delegated, version)
             for held in delegated:
                 held.check_reconnects(1)
             for node in range(1, cluster.count + 1):
