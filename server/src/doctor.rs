@@ -10,11 +10,12 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
-use holdfast_admin::{AdminClient, AdminError, finding_from_wire, pb};
+use holdfast_admin::{AdminClient, AdminError, finding_from_wire, health, pb};
 use holdfast_chaos::dev;
 use holdfast_cli::node_selector::NodeSelector;
 use holdfast_cli::{block_on, json};
 use holdfast_cluster::clock::HostClock;
+use holdfast_cluster::ports::Clock;
 use holdfast_doctor::{
     DoctorFinding, Severity, cephfs_fence, domain, host, reachability, worst_severity,
 };
@@ -201,7 +202,9 @@ async fn examine_through_node(
     let mounted = devices::with_mounted_volumes(config);
     findings.extend(permissions::examine_shares(account, &mounted, &client.shares().await?));
     findings.extend(crate::share_overlap::examine(client).await);
-    findings.extend(client.status().await?.moving_volumes.iter().map(devices::evaluate_ownership));
+    let status = client.status().await?;
+    findings.extend(health::examine_voters(&status, HostClock.wall()));
+    findings.extend(status.moving_volumes.iter().map(devices::evaluate_ownership));
     // An older node does not support the request.
     if let Ok(domain) = client.domain_status().await
         && !domain.realm.is_empty()

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
-use holdfast_admin::health::{Health, HealthState, assess};
+use holdfast_admin::health::{Health, HealthState, assess, has_quorum};
 use holdfast_admin::{AdminClient, pb};
 use holdfast_cli::block_on;
 use holdfast_cli::node_selector::NodeSelector;
@@ -64,7 +64,8 @@ pub fn summarize(status: &pb::StatusReply, now: Duration) -> (bool, String) {
     };
     let Health { state, findings, .. } = assess(status, now);
     match state {
-        HealthState::Down => (false, findings.join("; ")),
+        // The start of an arbiter is complete when it votes, even if the servers have a problem.
+        HealthState::Down => (status.arbiter && has_quorum(status), findings.join("; ")),
         HealthState::NeedsAttention => (
             true,
             format!("{activity} as node {node}, but needs attention: {}", findings.join("; ")),
@@ -76,6 +77,14 @@ pub fn summarize(status: &pb::StatusReply, now: Duration) -> (bool, String) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_arbiter_is_up_during_an_outage_of_the_servers() {
+        let nodes = vec![pb::Node { id: 3, role: "arbiter".to_owned(), ..Default::default() }];
+        let status =
+            pb::StatusReply { node: 3, leader: 3, arbiter: true, nodes, ..Default::default() };
+        assert_eq!(summarize(&status, Duration::ZERO), (true, "no node serves clients".to_owned()));
+    }
 
     #[test]
     fn the_check_prints_one_line() {

@@ -43,7 +43,8 @@ pub enum NodeCommand {
     /// Take a node out of service, to restart or repair it
     #[command(long_about = "Take a node out of service, to restart or repair it.\n\n\
         The node hands over leadership, stops listening, and closes the connections of its clients, which continue on \
-        other nodes. It stays in the cluster and votes. It serves again after `holdfast node resume` or a restart.\n\n\
+        other nodes. It stays in the cluster and votes. It serves again after `holdfast node resume` or a restart. The \
+        command warns if the cluster would lose its quorum when the node is stopped.\n\n\
         A node that ends because of SIGTERM is drained first.")]
     Drain(DrainArguments),
     /// Add a new node to the cluster
@@ -167,8 +168,13 @@ async fn drain(arguments: DrainArguments) -> CommandResult {
     let DrainArguments { number, force, wait, node } = arguments;
     let mut client = node.connect().await?;
     let mut progress = ProgressPoller::start(wait);
+    let mut has_warned = false;
     loop {
         let reply = drain_once(&mut client, number, force).await?;
+        if !has_warned && !reply.warning.is_empty() {
+            eprintln!("warning: {}", reply.warning);
+            has_warned = true;
+        }
         if reply.drained {
             return print_success(format_args!(
                 "Node {number} is drained after {:.2} s. `holdfast node resume \

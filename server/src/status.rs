@@ -28,7 +28,7 @@ pub struct StatusArguments {
     #[arg(long)]
     json: bool,
     /// Print one line for monitoring. Exit status: 0 (good), 1 (works, but needs attention), 2
-    /// (serves no clients, or has no quorum)
+    /// (serves no clients, or has no quorum; on an arbiter: no node serves clients)
     #[arg(long, conflicts_with = "json")]
     pub check: bool,
     /// Also show incarnations, process ids, the log index, and the steps of past fencings
@@ -303,6 +303,39 @@ pub fn node_json(node: &pb::Node) -> Value {
         "client_address": node.client_address(),
         "commit": json::nonempty(&node.commit),
         "state_machine_version": json::nonzero(node.machine_version.into()),
+        "contact": node.contact.as_ref().map(contact_json),
+        "broken_links": node.broken_links,
+        "serves": node.serves,
+        "volumes": json::array(&node.volume_conditions, volume_condition_json),
+    })
+}
+
+fn contact_json(contact: &pb::Contact) -> Value {
+    json!({
+        "state": contact.state().name(),
+        "last_reply": json::nonzero(contact.last_reply_micros),
+        "failing_since": json::nonzero(contact.failing_since_micros),
+        "why": json::nonempty(&contact.why),
+    })
+}
+
+fn volume_condition_json(condition: &pb::VolumeCondition) -> Value {
+    let is_measured = condition.total_bytes > 0;
+    json!({
+        "volume": condition.volume,
+        "total_bytes": is_measured.then_some(condition.total_bytes),
+        "available_bytes": is_measured.then_some(condition.available_bytes),
+        "full": is_measured.then(|| condition.is_full()),
+        "snapshot_failure": json::nonempty(&condition.snapshot_failure),
+    })
+}
+
+fn margin_json(margin: health::QuorumMargin) -> Value {
+    json!({
+        "total": margin.voters,
+        "reached": margin.reached,
+        "tolerable_losses": margin.tolerable_losses,
+        "no_tolerable_loss_since": margin.exhausted_since.map(|time| time.as_micros() as u64),
     })
 }
 
@@ -352,6 +385,7 @@ fn status_json(status: &pb::StatusReply) -> Value {
         "health": verdict.state.label(),
         "findings": verdict.findings,
         "quorum": health::has_quorum(status),
+        "voters": health::QuorumMargin::of(status).map(margin_json),
     })
 }
 

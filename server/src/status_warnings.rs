@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use holdfast_admin::health::{VoterCount, has_quorum, reported_troubles};
+use holdfast_admin::health::{QuorumMargin, VoterCount, has_quorum, reported_troubles};
 use holdfast_admin::pb;
 use holdfast_admin::pb::node::Standing;
 use holdfast_host::build_info;
@@ -19,11 +19,47 @@ const SECONDS_PER_DAY: u64 = 24 * 60 * 60;
 pub fn format_all(status: &pb::StatusReply, now: Duration) -> String {
     let certificates = format_certificate_expiry(status, now);
     format_versions(status)
+        + &format_voters(status, now)
         + &format_quorum(status)
         + &certificates
         + &format_outdated_nodes(status)
         + &format_troubles(status)
+        + &format_volume_conditions(status)
         + &format_blocked_directories(status)
+}
+
+/// How many voters may still be lost, and the last contact with each one that does not reply now.
+fn format_voters(status: &pb::StatusReply, now: Duration) -> String {
+    let Some(margin) = QuorumMargin::of(status) else { return String::new() };
+    let label = if margin.reached < margin.voters { "VOTERS" } else { "voters" };
+    let mut text = format!("{label}    {}\n", margin.summary());
+    for node in status.nodes.iter().filter(|node| node.is_voter()) {
+        if let Some(problem) = node.contact_problem(now) {
+            text += &format!("          node {}: {}\n", node.id, printable(&problem));
+        }
+        for other in &node.broken_links {
+            text += &format!("          node {} does not reach node {other}\n", node.id);
+        }
+    }
+    text
+}
+
+/// Full volumes and failing snapshots, as each node reports them.
+fn format_volume_conditions(status: &pb::StatusReply) -> String {
+    let mut text = String::new();
+    for pb::Node { id, volume_conditions, .. } in &status.nodes {
+        for condition in volume_conditions {
+            let volume = condition.volume;
+            if condition.is_full() {
+                text += &format!("VOLUME    {volume} is full on node {id}\n");
+            }
+            if !condition.snapshot_failure.is_empty() {
+                let failure = printable(&condition.snapshot_failure);
+                text += &format!("SNAPSHOTS of volume {volume} fail on node {id}: {failure}\n");
+            }
+        }
+    }
+    text
 }
 
 /// Lists the members that a node without a quorum does not reach. Empty if it has a quorum.
@@ -86,18 +122,19 @@ fn format_blocked_directories(status: &pb::StatusReply) -> String {
 fn format_versions(status: &pb::StatusReply) -> String {
     let mut nodes_by_program: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for node in &status.nodes {
-        // An arbiter reports to no other node, but knows its own program.
+        // Before 0.5.0, an arbiter does not list its own program among the nodes.
         let (version, commit, machine_version) = match node.id == status.node && status.arbiter {
             true => (&status.program, &status.commit, status.machine_version),
             false => (&node.program, &node.commit, node.machine_version),
         };
-        let program = match machine_version {
-            0 => version.clone(),
+        let program = match (version.as_str(), machine_version) {
+            // Nor does such an arbiter report its program to others.
+            ("", 1..) if node.is_arbiter() => format!("state machine {machine_version}"),
+            ("", _) => continue,
+            (_, 0) => version.clone(),
             _ => build_info::describe(version, commit, machine_version),
         };
-        if !version.is_empty() {
-            nodes_by_program.entry(program).or_default().push(node.id.to_string());
-        }
+        nodes_by_program.entry(program).or_default().push(node.id.to_string());
     }
     let programs: Vec<String> = nodes_by_program
         .iter()

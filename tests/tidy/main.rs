@@ -80,6 +80,7 @@ const NODE_LAYERS: &[&str] = &[
     "password_attempts",
     "faults",
     "coherence_status",
+    "volume_conditions",
     "Node",
     "lock_holders",
     "managed_directories",

@@ -148,6 +148,26 @@ impl ClusterMember {
         self.links.unreachable_members(&self.roster.members()).await
     }
 
+    /// Sends a [`PeerRequest::Examine`] over the link to any member: also to an arbiter, and to a node whose incarnation
+    /// has ended. Returns the reply, and the newest version of the state machine that the member supports.
+    ///
+    /// # Errors
+    /// No reply came. The text is for administrators.
+    pub async fn examine_member(
+        &self,
+        member: NodeId,
+        request: Bytes,
+        limit: Duration,
+    ) -> Result<(PeerReply, Option<u32>), String> {
+        let ask = encode_request(self.incarnation.number.0, limit, &PeerRequest::Examine(request));
+        let reply = peer_requests::send_directly(&self.links, member.0, ask, limit).await;
+        let reply = reply.map_err(|error| match error {
+            super::network::LinkError::Unreachable(_, reason) => reason,
+            error => error.to_string(),
+        })?;
+        Ok((decode_reply(reply), self.links.get(member.0).and_then(|link| link.machine_version())))
+    }
+
     /// The IP address and port at which this node is connected to another one now.
     pub fn connected_address(&self, node: NodeId) -> Option<std::net::SocketAddr> {
         self.links.get(node.0)?.connected_address()

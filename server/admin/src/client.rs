@@ -578,6 +578,22 @@ impl AdminClient {
         Ok(())
     }
 
+    /// Has a node keep writing to the directory of a drill's share until it is fenced.
+    pub async fn start_canary(
+        &mut self,
+        request: pb::StartCanaryRequest,
+    ) -> Result<pb::DrillStepReply, AdminError> {
+        Ok(self.stub.start_canary(request).await?.into_inner())
+    }
+
+    /// Has another member connect to an address for clients.
+    pub async fn test_client_port(
+        &mut self,
+        request: pb::TestClientPortRequest,
+    ) -> Result<pb::DrillStepReply, AdminError> {
+        Ok(self.stub.test_client_port(request).await?.into_inner())
+    }
+
     /// Has the node measure its connections to its peers.
     pub async fn examine_peers(&mut self) -> Result<Vec<pb::Finding>, AdminError> {
         let request = pb::ExaminePeersRequest {};

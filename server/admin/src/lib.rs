@@ -11,8 +11,10 @@ mod audit;
 mod built_in_names;
 mod client;
 pub mod console;
+mod contacts;
 mod doctor;
 mod domain;
+pub mod drill;
 mod exceeded_limits;
 mod faults;
 mod file_use;
@@ -24,6 +26,7 @@ pub mod monitoring;
 pub mod moving_volumes;
 mod names;
 mod nodes;
+mod peer_responder;
 pub mod policy_values;
 mod privileges;
 mod refusals;
@@ -41,10 +44,12 @@ mod volumes;
 
 pub use audit::{ActionOutcome, AdminAction, AuditActor, access_name};
 pub use client::{AdminClient, AdminError};
+pub use contacts::{MemberContacts, monitor_members};
 pub use doctor::finding_from_proto as finding_from_wire;
 pub use names::{
     InvalidName, check_group_name, check_share_name, check_stored_user_name, check_user_name,
 };
+pub use peer_responder::AdminPeerResponder;
 pub use service::{AdminService, AdoptError, JoinedNode, NodeView, VolumesView};
 pub use socket::{AdminSocket, ServeError, serve};
 pub use state_view::{PreJoinState, format_age, format_timestamp};

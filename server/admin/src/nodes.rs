@@ -1,6 +1,6 @@
 //! Administration of nodes: fence, drain and resume.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -16,8 +16,10 @@ use holdfast_proto::pb::doctor::Serving;
 use holdfast_proto::types::NodeId;
 use tonic::Status;
 
-use super::pb;
+use super::contacts;
+use super::pb::{self, contact::State};
 use super::refusals::submit_error_status;
+use super::service::JoinedNode;
 use super::status::{describe_pending_fence, describe_proof, failure_to_proto};
 
 /// Timeout of one request to the node. `holdfast node drain` repeats the request.
@@ -28,8 +30,26 @@ const SERVING_REPORT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Asks the leader to suspect the node, even if it renews its lease, and reports the state of its
 /// fencing.
-pub(super) fn fence(
+pub(super) async fn fence(
+    joined: &JoinedNode,
+    fence_log: &FenceHistory,
+    request: &pb::FenceNodeRequest,
+) -> Result<pb::FenceNodeReply, Status> {
+    let reached = if request.force { BTreeSet::new() } else { reached_voters(joined).await };
+    order_fence(&*joined.cluster, &reached, fence_log, request)
+}
+
+/// The voters that reply now, including this node.
+async fn reached_voters(joined: &JoinedNode) -> BTreeSet<NodeId> {
+    contacts::refresh(joined).await;
+    let mut reached = contacts::voters_in_state(joined, State::Reached);
+    reached.insert(joined.cluster.incarnation().node);
+    reached
+}
+
+fn order_fence(
     cluster: &dyn Cluster,
+    reached: &BTreeSet<NodeId>,
     fence_log: &FenceHistory,
     request: &pb::FenceNodeRequest,
 ) -> Result<pb::FenceNodeReply, Status> {
@@ -61,7 +81,7 @@ pub(super) fn fence(
             ));
         }
         if !request.force {
-            ensure_quorum_remains(&state, &cluster.members(), node)?;
+            ensure_quorum_remains(&state, &cluster.members(), reached, node)?;
         }
         cluster.order_fence(incarnation);
     }
@@ -106,9 +126,36 @@ pub(super) async fn confirm_fenced(cluster: &dyn Cluster, node: NodeId) -> Resul
     }
 }
 
+/// Drains a node. A drained node still votes, so only the stop that usually follows can cost the quorum: the reply warns of that.
+pub(super) async fn drain_and_warn(
+    joined: &JoinedNode,
+    request: &pb::DrainNodeRequest,
+) -> Result<pb::DrainNodeReply, Status> {
+    let (reply, reached) = tokio::join!(drain(&*joined.cluster, request), reached_voters(joined));
+    let warning = stop_warning(&joined.cluster.voters(), &reached, NodeId(request.node));
+    Ok(pb::DrainNodeReply { warning: warning.unwrap_or_default(), ..reply? })
+}
+
+/// None if the other voters have a quorum without `node`.
+fn stop_warning(voters: &[NodeId], reached: &BTreeSet<NodeId>, node: NodeId) -> Option<String> {
+    let others = voters.iter().filter(|other| **other != node);
+    let (present, missing): (Vec<&NodeId>, Vec<&NodeId>) =
+        others.partition(|it| reached.contains(it));
+    if present.len() > voters.len() / 2 {
+        return None;
+    }
+    let missing: Vec<String> = missing.iter().map(|other| other.0.to_string()).collect();
+    let cause = match missing.as_slice() {
+        [] => "it has fewer than three voters".to_owned(),
+        [one] => format!("node {one} does not answer. Bring that back first"),
+        all => format!("nodes {} do not answer. Bring them back first", all.join(", ")),
+    };
+    Some(format!("If node {} is stopped, the cluster loses its quorum, because {cause}.", node.0))
+}
+
 /// Has the node transfer leadership and stop serving clients. Reports its remaining sessions and
 /// opens.
-pub(super) async fn drain(
+async fn drain(
     cluster: &dyn Cluster,
     request: &pb::DrainNodeRequest,
 ) -> Result<pb::DrainNodeReply, Status> {
@@ -130,6 +177,7 @@ pub(super) async fn drain(
         drained: reply == Ok(PeerReply::Done) && sessions == 0,
         sessions: sessions as u64,
         opens: opens as u64,
+        warning: String::new(),
     })
 }
 
@@ -222,15 +270,17 @@ fn ensure_another_node_serves(
 fn ensure_quorum_remains(
     state: &ClusterState,
     members: &[MemberInfo],
+    reached: &BTreeSet<NodeId>,
     node: NodeId,
 ) -> Result<(), Status> {
     let live: Vec<NodeId> = live_nodes(state).collect();
     let voters: Vec<&MemberInfo> = members.iter().filter(|member| member.is_voter).collect();
     // The state does not record whether an arbiter is live.
-    let remaining = voters
-        .iter()
-        .filter(|other| other.node != node && (other.is_arbiter || live.contains(&other.node)))
-        .count();
+    let is_running = |other: &MemberInfo| match other.is_arbiter {
+        true => reached.contains(&other.node),
+        false => live.contains(&other.node),
+    };
+    let remaining = voters.iter().filter(|other| other.node != node && is_running(other)).count();
     let quorum = voters.len() / 2 + 1;
     if remaining >= quorum {
         return Ok(());
@@ -251,12 +301,14 @@ mod tests {
 
     use super::*;
 
+    const NOBODY: &BTreeSet<NodeId> = &BTreeSet::new();
+
     fn fence_node(node: u64, force: bool) -> pb::FenceNodeRequest {
         pb::FenceNodeRequest { node, force, ..pb::FenceNodeRequest::default() }
     }
 
     fn error_code(cluster: &SingleNodeCluster, request: pb::FenceNodeRequest) -> Code {
-        fence(cluster, &FenceHistory::default(), &request).unwrap_err().code()
+        order_fence(cluster, NOBODY, &FenceHistory::default(), &request).unwrap_err().code()
     }
 
     #[test]
@@ -272,17 +324,35 @@ mod tests {
         };
         let voters: Vec<MemberInfo> = (1..=3).map(|node| member(node, false)).collect();
         let state = cluster.state();
-        assert!(ensure_quorum_remains(&state, &voters, NodeId(2)).is_ok());
+        assert!(ensure_quorum_remains(&state, &voters, NOBODY, NodeId(2)).is_ok());
         let incarnation = state.node(NodeId(3)).unwrap().node_incarnation(NodeId(3));
         cluster.apply(Command::SuspectNode { incarnation, fencer: NodeId(1) });
         let state = cluster.state();
-        assert!(ensure_quorum_remains(&state, &voters, NodeId(2)).is_err(), "one of three is left");
-        assert!(ensure_quorum_remains(&state, &voters, NodeId(3)).is_ok(), "the suspect itself");
-        let with_arbiter = [member(1, false), member(2, false), member(3, true)];
         assert!(
-            ensure_quorum_remains(&state, &with_arbiter, NodeId(2)).is_ok(),
-            "the arbiter votes"
+            ensure_quorum_remains(&state, &voters, NOBODY, NodeId(2)).is_err(),
+            "one of three is left"
         );
+        assert!(
+            ensure_quorum_remains(&state, &voters, NOBODY, NodeId(3)).is_ok(),
+            "the suspect itself"
+        );
+        let with_arbiter = [member(1, false), member(2, false), member(3, true)];
+        let with = |reached| ensure_quorum_remains(&state, &with_arbiter, reached, NodeId(2));
+        let arbiter = BTreeSet::from([NodeId(3)]);
+        assert!(with(&arbiter).is_ok(), "the arbiter votes");
+        assert!(with(NOBODY).is_err(), "the arbiter does not reply");
+    }
+
+    #[test]
+    fn a_drain_warns_if_the_stop_of_the_node_would_cost_the_quorum() {
+        let warning = |voters: u64, reached: &[u64]| {
+            let voters: Vec<NodeId> = (1..=voters).map(NodeId).collect();
+            stop_warning(&voters, &reached.iter().copied().map(NodeId).collect(), NodeId(1))
+        };
+        assert_eq!(warning(3, &[1, 2, 3]), None);
+        assert_eq!(warning(5, &[1, 2, 3, 4]), None);
+        assert!(warning(3, &[1, 2]).unwrap().contains("node 3 does not answer"));
+        assert!(warning(2, &[1, 2]).unwrap().contains("fewer than three voters"));
     }
 
     #[test]
@@ -290,17 +360,17 @@ mod tests {
         let cluster = SingleNodeCluster::new();
         cluster.join(NodeId(2));
         let log = FenceHistory::default();
-        let before = fence(&cluster, &log, &fence_node(2, true)).unwrap();
+        let before = order_fence(&cluster, NOBODY, &log, &fence_node(2, true)).unwrap();
         assert!(!before.ended);
         let incarnation = cluster.state().node(NodeId(2)).unwrap().node_incarnation(NodeId(2));
         let proof = FenceProof::Command { exit_status: 0 };
         cluster.apply(Command::FenceNode { incarnation, proof, volumes: Vec::new() });
-        let after = fence(&cluster, &log, &fence_node(2, true)).unwrap();
+        let after = order_fence(&cluster, NOBODY, &log, &fence_node(2, true)).unwrap();
         assert!(after.ended && after.detail.contains("exit status 0"), "{after:?}");
         cluster.join(NodeId(2));
         let pinned =
             pb::FenceNodeRequest { incarnation: before.incarnation, ..fence_node(2, true) };
-        let again = fence(&cluster, &log, &pinned).unwrap();
+        let again = order_fence(&cluster, NOBODY, &log, &pinned).unwrap();
         assert!(
             again.ended && again.detail.contains("joined again"),
             "the new incarnation is not fenced"

@@ -35,10 +35,8 @@ use super::monitoring::LogLatencies;
 use super::names::check_group_name;
 use super::pb::admin_server::Admin;
 use super::refusals::{refusal_status, share_removal_status, submit_error_status};
-use super::status::{
-    build_status, refresh_local_volumes, status_before_join, unreachable_to_proto,
-};
-use super::{acl, console, privileges};
+use super::status::{status_after_join, status_before_join};
+use super::{MemberContacts, acl, console, drill, privileges};
 use super::{
     addresses, audit, doctor, domain, faults, file_use, files, members, moving_volumes, nodes, pb,
     sessions, share_access, users,
@@ -55,6 +53,8 @@ pub struct JoinedNode {
     /// Limits for the connections between nodes.
     pub path_limits: PathLimits,
     pub log_latencies: LogLatencies,
+    pub contacts: MemberContacts,
+    pub canary: Arc<drill::FenceCanary>,
 }
 
 /// The admin service of one node. It runs before the node joins, so that an administrator can find
@@ -166,20 +166,10 @@ impl Admin for AdminService {
         &self,
         _: Request<pb::StatusRequest>,
     ) -> Result<Response<pb::StatusReply>, Status> {
-        let Some(JoinedNode { cluster, view, node, .. }) = self.joined.get() else {
-            let status = status_before_join(self.node, self.waits_to_be_added, &*self.storage);
-            return Ok(Response::new(status));
-        };
-        // Concurrent, so that unresponsive nodes cost only one timeout.
-        let (leader, unreached, reports) = tokio::join!(
-            view.leader(),
-            view.unreachable_members(),
-            nodes::serving_reports(&**cluster)
-        );
-        let mut status = build_status(&**cluster, leader, &reports, &**view, &self.fence_log);
-        refresh_local_volumes(&mut status, node);
-        let unreached = unreached.into_iter().map(unreachable_to_proto).collect();
-        Ok(Response::new(pb::StatusReply { unreached, ..status }))
+        Ok(Response::new(match self.joined.get() {
+            Some(joined) => status_after_join(joined, &self.fence_log).await,
+            None => status_before_join(self.node, self.waits_to_be_added, &*self.storage),
+        }))
     }
 
     async fn put_user(
@@ -563,7 +553,7 @@ impl Admin for AdminService {
             }
             confirmation?;
         }
-        let fenced = nodes::fence(self.cluster()?, &self.fence_log, request.get_ref())?;
+        let fenced = nodes::fence(self.joined()?, &self.fence_log, request.get_ref()).await?;
         self.audit_once(action).await;
         Ok(Response::new(fenced))
     }
@@ -573,7 +563,7 @@ impl Admin for AdminService {
         request: Request<pb::DrainNodeRequest>,
     ) -> Result<Response<pb::DrainNodeReply>, Status> {
         self.catch_up().await?;
-        let drained = nodes::drain(self.cluster()?, request.get_ref()).await?;
+        let drained = nodes::drain_and_warn(self.joined()?, request.get_ref()).await?;
         let pb::DrainNodeRequest { node, force } = *request.get_ref();
         self.audit_once(AdminAction::on_node("drain node", node, &[("force", force)])).await;
         Ok(Response::new(drained))
@@ -759,6 +749,20 @@ impl Admin for AdminService {
         self.auditor().await.record_started(action.change(fault));
         faults::inject(self.cluster()?, request.get_ref()).await?;
         Ok(Response::new(pb::Done {}))
+    }
+
+    async fn start_canary(
+        &self,
+        request: Request<pb::StartCanaryRequest>,
+    ) -> Result<Response<pb::DrillStepReply>, Status> {
+        Ok(Response::new(drill::start_canary(self.joined()?, request.into_inner()).await))
+    }
+
+    async fn test_client_port(
+        &self,
+        request: Request<pb::TestClientPortRequest>,
+    ) -> Result<Response<pb::DrillStepReply>, Status> {
+        Ok(Response::new(drill::test_client_port(self.joined()?, request.into_inner()).await))
     }
 
     async fn examine_peers(

@@ -14,13 +14,15 @@ use holdfast_cluster::version;
 use holdfast_host::build_info;
 use holdfast_host::fence::{FenceEvidence, FenceFailure, FenceHistory, FenceRecord};
 use holdfast_node::{Node, storage_health};
-use holdfast_proto::pb::doctor::Serving;
+use holdfast_proto::pb::doctor::{Serving, VolumeCondition};
 use holdfast_proto::types::{NodeId, VolumeId};
 
+use super::contacts::{self, ContactTable};
+use super::pb::contact::State;
 use super::pb::fencing::Means;
 use super::pb::node::Standing;
-use super::service::{NodeView, VolumesView};
-use super::{addresses, moving_volumes, pb};
+use super::service::{JoinedNode, VolumesView};
+use super::{addresses, moving_volumes, nodes, pb};
 
 /// Maximum number of one node's delegated directories that the status lists.
 const DELEGATED_PATHS_MAX: usize = 10;
@@ -73,15 +75,59 @@ pub(super) fn status_before_join(
     }
 }
 
-/// Status from the local replica, which may lag; the reply contains its applied index. `reports`
-/// are the live nodes' own reports.
-pub(super) fn build_status(
-    cluster: &dyn Cluster,
-    mut leader: Option<NodeId>,
-    reports: &BTreeMap<NodeId, Serving>,
-    view: &dyn NodeView,
+/// Status from the local replica, which may lag, and from what the other members report.
+pub(super) async fn status_after_join(
+    joined: &JoinedNode,
     fence_log: &FenceHistory,
 ) -> pb::StatusReply {
+    let JoinedNode { cluster, view, node, .. } = joined;
+    // Concurrent, so that unresponsive nodes cost only one timeout.
+    let (mut leader, mut unreached, mut reports, ()) = tokio::join!(
+        view.leader(),
+        view.unreachable_members(),
+        nodes::serving_reports(&**cluster),
+        contacts::refresh(joined)
+    );
+    let contacts = joined.contacts.table();
+    let now = node.clock.boot();
+    let is_reached =
+        |id: &NodeId| contacts.get(id).is_some_and(|it| it.state(now) == State::Reached);
+    // An arbiter has no lease that would bridge a slow reply.
+    let is_merely_slow = |id: &NodeId| view.is_arbiter() && is_reached(id);
+    unreached.retain(|(member, _)| !is_merely_slow(&member.node));
+    let is_responsive = |id: NodeId| {
+        id == cluster.incarnation().node || reports.contains_key(&id) || is_merely_slow(&id)
+    };
+    let mut unresponsive = Vec::new();
+    if !cluster.node_lease().is_connected() {
+        unresponsive.extend(nodes::live_nodes(&cluster.state()).filter(|id| !is_responsive(*id)));
+        // Raft keeps its last leader when the quorum is lost. Only an arbiter, which has no lease, must go by that.
+        leader = leader.filter(|leader| view.is_arbiter() && is_responsive(*leader));
+    }
+    // The problems of a node must not vanish from the status whenever it replies slowly.
+    for (id, record) in contacts.iter().filter(|(id, _)| is_reached(id)) {
+        if let Some(report) = &record.report {
+            reports.entry(*id).or_insert_with(|| report.clone());
+        }
+    }
+    let mut status = build_status(joined, leader, &reports, fence_log);
+    mark_unknown(&mut status.nodes, &unresponsive);
+    add_contacts(&mut status, &contacts, &reports, now, node.clock.wall());
+    refresh_local_volumes(&mut status, node);
+    status.outdated_nodes = outdated_nodes(&status.nodes);
+    status.unreached = unreached.into_iter().map(unreachable_to_proto).collect();
+    status
+}
+
+/// `reports` are the members' own reports.
+fn build_status(
+    joined: &JoinedNode,
+    leader: Option<NodeId>,
+    reports: &BTreeMap<NodeId, Serving>,
+    fence_log: &FenceHistory,
+) -> pb::StatusReply {
+    let cluster = &*joined.cluster;
+    let view = &*joined.view;
     let incarnation = cluster.incarnation();
     let applied = cluster.applied_index();
     let state = cluster.state();
@@ -93,12 +139,6 @@ pub(super) fn build_status(
         if let Some(address) = view.connected_address(NodeId(node.id)) {
             node.peer_address = address.to_string();
         }
-    }
-    if !cluster.node_lease().is_connected() {
-        let is_responsive = |node: NodeId| node == incarnation.node || reports.contains_key(&node);
-        mark_unresponsive_unknown(&mut nodes, is_responsive);
-        // Raft keeps its last leader when the quorum is lost. Only an arbiter, which has no lease, must go by that.
-        leader = leader.filter(|leader| view.is_arbiter() && is_responsive(*leader));
     }
     pb::StatusReply {
         node: incarnation.node.0,
@@ -135,7 +175,7 @@ pub(super) fn build_status(
         unreached: Vec::new(),
         timed_volumes: state.timed_volumes().iter().map(|volume| volume.0).collect(),
         waits_to_be_added: false,
-        outdated_nodes: outdated_nodes(&state),
+        outdated_nodes: Vec::new(),
         arbiter: view.is_arbiter(),
         log_trouble: view.log_trouble().unwrap_or_default(),
         listen_trouble: view.listen_trouble().unwrap_or_default(),
@@ -170,25 +210,67 @@ fn volumes_with_other_storage(
 
 /// Shows unresponsive live nodes as unknown. Without a quorum the log cannot record the end of an
 /// incarnation.
-fn mark_unresponsive_unknown(nodes: &mut [pb::Node], is_responsive: impl Fn(NodeId) -> bool) {
+fn mark_unknown(nodes: &mut [pb::Node], unresponsive: &[NodeId]) {
     for node in nodes {
-        if node.standing() == Standing::Live && !is_responsive(NodeId(node.id)) {
+        if node.standing() == Standing::Live && unresponsive.contains(&NodeId(node.id)) {
             node.set_standing(Standing::Unknown);
             node.detail = "it does not answer".to_owned();
         }
     }
 }
 
-/// Nodes that support an older state machine version than some other node.
-fn outdated_nodes(state: &ClusterState) -> Vec<u64> {
-    let known =
-        || state.nodes().map(|(node, record)| (node.0, record.identity.supported_version()));
-    let newest = known().map(|(_, version)| version).max();
-    known().filter(|(_, version)| Some(*version) < newest).map(|(node, _)| node).collect()
+/// Adds the last contact with each member, and what only that shows: the version of an arbiter, and broken links.
+/// `now` is on the boot clock, and `wall` is the same moment as a time since the Unix epoch.
+fn add_contacts(
+    status: &mut pb::StatusReply,
+    contacts: &ContactTable,
+    reports: &BTreeMap<NodeId, Serving>,
+    now: Duration,
+    wall: Duration,
+) {
+    let own_id = status.node;
+    let is_steady =
+        |id: u64| id == own_id || contacts.get(&NodeId(id)).is_some_and(|it| it.is_steady(now));
+    for node in status.nodes.iter_mut().filter(|node| node.role != "removed") {
+        if node.id == own_id {
+            let state = State::Reached.into();
+            let last_reply_micros = to_micros(Some(wall));
+            node.contact = Some(pb::Contact { state, last_reply_micros, ..Default::default() });
+            if node.is_arbiter() {
+                node.program.clone_from(&status.program);
+                node.commit.clone_from(&status.commit);
+                node.machine_version = status.machine_version;
+            }
+            continue;
+        }
+        let record = contacts.get(&NodeId(node.id)).cloned().unwrap_or_default();
+        node.contact = Some(record.to_proto(now, wall));
+        if let Some(report) = reports.get(&NodeId(node.id)).filter(|_| is_steady(node.id)) {
+            let lost = report.lost_voters.iter().copied();
+            node.broken_links = lost.filter(|other| is_steady(*other)).collect();
+        }
+        if node.is_arbiter() {
+            node.machine_version = record.machine_version.unwrap_or(0);
+            if let Some(report) = &record.report {
+                node.program.clone_from(&report.program);
+                node.commit.clone_from(&report.commit);
+            }
+            if record.state(now) != State::Reached {
+                "it does not answer".clone_into(&mut node.detail);
+            }
+        }
+    }
+}
+
+/// Members that support an older state machine version than some other member.
+fn outdated_nodes(nodes: &[pb::Node]) -> Vec<u64> {
+    let known = || nodes.iter().filter(|node| node.machine_version != 0);
+    let newest = known().map(|node| node.machine_version).max();
+    known().filter(|node| Some(node.machine_version) < newest).map(|node| node.id).collect()
 }
 
 /// Converts an unreachable member, and the reason.
-pub(super) fn unreachable_to_proto((member, reason): (MemberInfo, String)) -> pb::Unreached {
+fn unreachable_to_proto((member, reason): (MemberInfo, String)) -> pb::Unreached {
     pb::Unreached { node: member.node.0, address: member.address, why: reason }
 }
 
@@ -224,8 +306,10 @@ fn list_nodes(
     for node in &mut nodes {
         node.role = role(NodeId(node.id)).to_owned();
         // The incarnation may have ended since the node replied.
-        let is_live = node.standing() == Standing::Live;
-        if let Some(report) = reports.get(&NodeId(node.id)).filter(|_| is_live) {
+        let is_current = node.standing() == Standing::Live || node.is_arbiter();
+        if let Some(report) = reports.get(&NodeId(node.id)).filter(|_| is_current) {
+            node.serves = Some(report.serves && !report.lacks_storage);
+            node.volume_conditions = report.volumes.iter().map(condition_to_proto).collect();
             node.withdrawn = report.withdrawn;
             node.troubles = report.troubles.clone();
             node.program = report.program.clone();
@@ -276,13 +360,19 @@ fn node_to_proto(state: &ClusterState, id: NodeId, record: &NodeRecord) -> pb::N
     }
 }
 
+fn condition_to_proto(condition: &VolumeCondition) -> pb::VolumeCondition {
+    let VolumeCondition { volume, available_bytes, total_bytes, snapshot_failure } =
+        condition.clone();
+    pb::VolumeCondition { volume, available_bytes, total_bytes, snapshot_failure }
+}
+
 fn volume_trouble_to_proto(trouble: &VolumeTrouble) -> pb::VolumeTrouble {
     let state = storage_health::state_name(trouble.kind).to_owned();
     pb::VolumeTrouble { volume: trouble.volume.0, state, why: trouble.reason.clone() }
 }
 
 /// Adds the current state of the local node's volumes. The log lags, and records nothing without a quorum.
-pub(super) fn refresh_local_volumes(status: &mut pb::StatusReply, node: &Node) {
+fn refresh_local_volumes(status: &mut pb::StatusReply, node: &Node) {
     status.standby = node.is_standby() && node.cluster.node_lease().is_valid_at(node.clock.boot());
     let troubles = node.storage_health.troubles(node.clock.boot());
     if let Some(local) = status.nodes.iter_mut().find(|local| local.id == status.node) {
@@ -372,7 +462,7 @@ pub(super) fn failure_to_proto(failure: &FenceFailure) -> pb::FencingFailure {
     }
 }
 
-fn to_micros(time: Option<Duration>) -> u64 {
+pub(super) fn to_micros(time: Option<Duration>) -> u64 {
     time.map_or(0, |time| u64::try_from(time.as_micros()).unwrap_or(u64::MAX))
 }
 
@@ -382,6 +472,22 @@ mod tests {
     use holdfast_node::testing::SingleNodeCluster;
 
     use super::*;
+
+    #[test]
+    fn an_arbiter_that_an_update_has_left_out_is_outdated() {
+        let outdated = |arbiter_version| {
+            let server = pb::Node { id: 1, machine_version: 24, ..pb::Node::default() };
+            let arbiter = pb::Node { id: 3, role: "arbiter".to_owned(), ..pb::Node::default() };
+            let mut status =
+                pb::StatusReply { node: 1, nodes: vec![server, arbiter], ..Default::default() };
+            let mut contacts = ContactTable::new();
+            contacts.entry(NodeId(3)).or_default().machine_version = arbiter_version;
+            add_contacts(&mut status, &contacts, &BTreeMap::new(), Duration::ZERO, Duration::ZERO);
+            outdated_nodes(&status.nodes)
+        };
+        assert_eq!(outdated(Some(23)), [3]);
+        assert!(outdated(Some(24)).is_empty() && outdated(None).is_empty());
+    }
 
     #[test]
     fn only_live_nodes_are_reported_as_drained() {

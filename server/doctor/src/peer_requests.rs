@@ -189,11 +189,21 @@ pub fn decode_step_reply(encoded: &[u8]) -> Option<StepReply> {
     }
 }
 
-fn decode_reply(encoded: &[u8]) -> Option<reply::Kind> {
+/// None for a malformed reply, and for one that this version does not know.
+pub fn decode_reply(encoded: &[u8]) -> Option<reply::Kind> {
     pb::Reply::decode(encoded).ok()?.kind
 }
 
-fn encode_request(kind: request::Kind) -> Bytes {
+pub fn encode_reply(kind: reply::Kind) -> PeerReply {
+    PeerReply::Examined(pb::Reply { kind: Some(kind) }.encode_to_vec().into())
+}
+
+/// None for a malformed request, and for one that this version does not know.
+pub fn decode_request(encoded: &[u8]) -> Option<request::Kind> {
+    pb::Request::decode(encoded).ok()?.kind
+}
+
+pub fn encode_request(kind: request::Kind) -> Bytes {
     pb::Request { kind: Some(kind) }.encode_to_vec().into()
 }
 
@@ -203,8 +213,7 @@ pub async fn handle_request(
     sides: &ExaminationSides,
     encoded_request: &[u8],
 ) -> PeerReply {
-    let kind = pb::Request::decode(encoded_request).ok().and_then(|request| request.kind);
-    let kind = match kind {
+    let kind = match decode_request(encoded_request) {
         Some(request::Kind::ReadClocks(_)) => reply::Kind::Clocks(pb::Clocks {
             wall_nanos: nanos(node.clock.wall()),
             boot_nanos: nanos(node.clock.boot()),
@@ -213,14 +222,7 @@ pub async fn handle_request(
             Ok(seen) => reply::Kind::Seen(seen),
             Err(error) => reply::Kind::Failed(error.to_string()),
         },
-        Some(request::Kind::AskServing(_)) => {
-            let withdrawn = node.service.is_withdrawn();
-            let serves = node.service.is_listening() && !withdrawn;
-            let troubles = node.problems();
-            let program = build_info::VERSION.to_owned();
-            let commit = build_info::commit().to_owned();
-            reply::Kind::Serving(pb::Serving { serves, withdrawn, troubles, program, commit })
-        }
+        Some(request::Kind::AskServing(_)) => reply::Kind::Serving(serving_report(node)),
         Some(request::Kind::ListClients(_)) => {
             let registered = witness_registrations(node);
             reply::Kind::Clients(pb::Clients { clients: clients_of(node), registered })
@@ -255,9 +257,36 @@ pub async fn handle_request(
         Some(request::Kind::PasswordAttempt(attempt)) => {
             reply::Kind::PasswordAttemptAdmitted(password_attempts::count(node, &attempt).await)
         }
-        None => return PeerReply::NotNow,
+        // The admin service answers the requests of a drill before they get here.
+        Some(request::Kind::StartCanary(_) | request::Kind::TestClientPort(_)) | None => {
+            return PeerReply::NotNow;
+        }
     };
-    PeerReply::Examined(pb::Reply { kind: Some(kind) }.encode_to_vec().into())
+    encode_reply(kind)
+}
+
+/// What a node reports about itself. Only the admin service knows which voters it has lost.
+pub fn serving_report(node: &Node) -> pb::Serving {
+    let now = node.clock.boot();
+    let withdrawn = node.service.is_withdrawn();
+    let condition = |volume: VolumeId| {
+        let condition = node.volume_conditions.get(volume, now);
+        let space = condition.space.map(|space| (space.available, space.total));
+        let (available_bytes, total_bytes) = space.unwrap_or_default();
+        let snapshot_failure = condition.snapshot_failure.unwrap_or_default();
+        pb::VolumeCondition { volume: volume.0, available_bytes, total_bytes, snapshot_failure }
+    };
+    let volumes = node.storage_health.volumes().into_iter();
+    pb::Serving {
+        serves: node.service.is_listening() && !withdrawn,
+        withdrawn,
+        troubles: node.problems(),
+        program: build_info::VERSION.to_owned(),
+        commit: build_info::commit().to_owned(),
+        lost_voters: Vec::new(),
+        volumes: volumes.filter(|id| node.storage_health.serves(*id)).map(condition).collect(),
+        lacks_storage: node.storage_health.is_down(now),
+    }
 }
 
 /// Injects a fault, if this node allows faults.

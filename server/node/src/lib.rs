@@ -42,6 +42,7 @@ pub mod testing;
 pub mod time_machine;
 pub mod tunnel_cache;
 pub mod volume;
+pub mod volume_conditions;
 pub mod wildcard;
 pub mod witness;
 
@@ -86,6 +87,7 @@ use crate::storage_health::StorageHealth;
 use crate::time_machine::BackupUsageCache;
 use crate::tunnel_cache::TunnelCache;
 use crate::volume::{PermittedVolume, Volume, VolumeTable};
+use crate::volume_conditions::VolumeConditions;
 use crate::witness::WitnessRegistry;
 
 /// The shared services of a node. There is one value for each incarnation.
@@ -118,6 +120,8 @@ pub struct Node {
     pub coherence_status: CoherenceStatus,
     /// Whether this node reaches its volumes.
     pub storage_health: StorageHealth,
+    /// Free space and failing snapshots, for administrators.
+    pub volume_conditions: VolumeConditions,
     /// Counters for monitoring.
     pub metrics: NodeMetrics,
     /// The floating addresses that this node holds.
@@ -189,6 +193,7 @@ impl Node {
             coherence_status: CoherenceStatus::default(),
             name_syncs: lost_names::NameSyncs::default(),
             storage_health: StorageHealth::new(volumes.keys().copied()),
+            volume_conditions: VolumeConditions::default(),
             metrics: NodeMetrics::default(),
             addresses: NodeAddresses::default(),
             audit: AuditLog::default(),

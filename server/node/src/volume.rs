@@ -11,7 +11,8 @@ use std::sync::Arc;
 use holdfast_proto::types::{FileKey, VolumeId};
 use holdfast_vfs::unix_rights::StrictPermissions;
 use holdfast_vfs::{
-    IoIssuer, NameChange, ProbeDepth, SnapshotError, SnapshotProvider, VfsResult, WatchScope,
+    IoIssuer, NameChange, ProbeDepth, SnapshotError, SnapshotProvider, VfsResult, VolumeStatistics,
+    WatchScope,
 };
 use parking_lot::RwLock;
 
@@ -121,6 +122,11 @@ impl Volume {
     /// A probe takes no permit: it has to find out whether the storage responds while the gate drains.
     pub(crate) async fn probe(&self, issuer: IoIssuer, depth: ProbeDepth) -> VfsResult<()> {
         self.vfs.probe(issuer, depth).await
+    }
+
+    /// Takes no permit, because the call changes nothing: on stalled storage it must not keep the gate from draining.
+    pub(crate) async fn probe_space(&self, issuer: IoIssuer) -> VfsResult<VolumeStatistics> {
+        self.vfs.statistics(issuer).await
     }
 
     /// Snapshots take minutes and concern no name, so they do not count as in flight.

@@ -8,7 +8,10 @@ use std::time::Duration;
 use anyhow::{anyhow, bail};
 use async_trait::async_trait;
 use holdfast_admin::monitoring::{self, LogLatencies};
-use holdfast_admin::{AdminService, JoinedNode, NodeView, PreJoinState, ServeError};
+use holdfast_admin::{
+    AdminPeerResponder, AdminService, JoinedNode, MemberContacts, NodeView, PreJoinState,
+    ServeError,
+};
 use holdfast_auth::{
     DirectoryChain, DnsLocator, LdapDirectory, NameService, SystemKerberos, WinbindClient,
 };
@@ -16,6 +19,7 @@ use holdfast_cluster::clock::HostClock;
 use holdfast_cluster::delegated_machine::{DelegationPolicy, TreePolicy};
 use holdfast_cluster::handle::Cluster;
 use holdfast_cluster::members::MemberInfo;
+use holdfast_cluster::peer::PeerReply;
 use holdfast_cluster::ports::{Clock, RandomSource};
 use holdfast_cluster::raft::{self, PeerCredentials, PeerSecurity};
 use holdfast_cluster::signal::OnceSignal;
@@ -42,7 +46,7 @@ use holdfast_node::tasks::domain_identity;
 use holdfast_node::tasks::domain_keeper::DomainKeeper;
 use holdfast_node::tasks::machine_password::MachinePasswordKeeper;
 use holdfast_node::tasks::peer_responder::PeerResponder;
-use holdfast_node::tasks::storage_monitor;
+use holdfast_node::tasks::{space_monitor, storage_monitor};
 use holdfast_proto::types::{Guid, NodeId};
 use holdfast_smb::incarnation::{LEAVE_TIMEOUT, ServingIncarnation, leave};
 use holdfast_smb::transport::quic::QuicService;
@@ -88,13 +92,13 @@ pub async fn run(
     let descriptor_limits = process::raise_descriptor_limit();
 
     let view = Arc::<raft::StartupView>::default();
+    let joined_slot = Arc::<OnceLock<JoinedNode>>::default();
     let (ports, storage, cluster_id, waits_to_be_added) =
-        build_ports(config, resources, &clock, &random, &fence_log, &peers).await?;
+        build_ports(config, resources, &clock, &random, &fence_log, &peers, &joined_slot).await?;
     let security = peer_security(config, resources, cluster_id, &clock)?;
     let credentials = security.credentials().cloned();
     let cluster_config = cluster_config(config, resources, security, snapshots);
     let watchdog_seconds = cluster_config.identity.watchdog_seconds;
-    let joined_slot = Arc::<OnceLock<JoinedNode>>::default();
     let stop = OnceSignal::default();
     let pre_join = pre_join_state(&view, resources);
     let admin =
@@ -319,6 +323,8 @@ impl JoinedProcess<'_> {
             self.credentials.clone(),
         );
         assert!(self.joined_slot.set(joined).is_ok(), "a process joins once");
+        // The task runs until the process exits.
+        tokio::spawn(holdfast_admin::monitor_members(self.joined_slot.clone()));
         node
     }
 
@@ -330,7 +336,10 @@ impl JoinedProcess<'_> {
         declared_seconds: u32,
     ) -> anyhow::Result<Option<WatchdogFeeder>> {
         let lease = self.raft_node.node_lease().clone();
-        start_watchdog(lease, node.gate.operation_count(), self.clock.clone())?;
+        let joined_slot = self.joined_slot.clone();
+        let is_drilled =
+            move || joined_slot.get().is_some_and(|it| it.canary.is_active(it.node.clock.boot()));
+        start_watchdog(lease, node.gate.operation_count(), self.clock.clone(), is_drilled)?;
         let armed = watchdog_device::arm(self.config, declared_seconds, node);
         if armed.is_err() {
             leave(&self.raft_node).await;
@@ -361,6 +370,7 @@ impl JoinedProcess<'_> {
             tokio::spawn(storage.volumes.clone().collect_streams(may_use_storage));
         // These tasks run until the process exits.
         tokio::spawn(storage_monitor::run(node.clone()));
+        tokio::spawn(space_monitor::run(node.clone()));
         tokio::spawn(holdfast_node::recycle_bin::expiry::run(node.clone()));
         tokio::spawn(holdfast_node::snapshots::keeper::run(node.clone()));
         let result = tokio::select! {
@@ -455,7 +465,15 @@ fn joined_node(
     let cluster: Arc<dyn Cluster> = raft_node.clone();
     let log_latencies =
         LogLatencies { commits: raft_node.commit_latencies(), syncs: raft_node.sync_latencies() };
-    JoinedNode { cluster, view: Arc::new(view), node: node.clone(), path_limits, log_latencies }
+    JoinedNode {
+        cluster,
+        view: Arc::new(view),
+        node: node.clone(),
+        path_limits,
+        log_latencies,
+        contacts: MemberContacts::default(),
+        canary: Arc::default(),
+    }
 }
 
 /// Builds the callback that reports this node's log, certificate and fence problems to other nodes.
@@ -571,6 +589,15 @@ impl NodeView for LocalNodeView {
         }
     }
 
+    async fn examine_member(
+        &self,
+        member: NodeId,
+        request: Vec<u8>,
+        limit: Duration,
+    ) -> Result<(PeerReply, Option<u32>), String> {
+        self.raft_node.examine_member(member, request.into(), limit).await
+    }
+
     fn connected_address(&self, node: NodeId) -> Option<SocketAddr> {
         self.raft_node.connected_address(node)
     }
@@ -587,6 +614,7 @@ async fn build_ports(
     random: &Arc<dyn RandomSource>,
     fence_log: &Arc<FenceHistory>,
     peers: &Arc<PeerResponder>,
+    joined_slot: &Arc<OnceLock<JoinedNode>>,
 ) -> anyhow::Result<(raft::MemberPorts, Arc<StorageReadmission>, Guid, bool)> {
     let stores = resources.data_directory.open_stores().await?;
     let cluster_id = resources.data_directory.check_members(config, &stores).await?;
@@ -601,7 +629,11 @@ async fn build_ports(
         random: Arc::clone(random),
         fencer,
         storage: storage.clone(),
-        peer_handler: peers.clone(),
+        peer_handler: Arc::new(AdminPeerResponder {
+            joined: joined_slot.clone(),
+            volumes: config.volumes.clone(),
+            node_handler: peers.clone(),
+        }),
     };
     Ok((ports, storage, cluster_id, waits_to_be_added))
 }

@@ -89,7 +89,7 @@ impl ApiRequest {
                 let reply = service
                     .drain_node(Request::new(pb::DrainNodeRequest { node, force: false }))
                     .await?;
-                Ok(json!({ "done": reply.get_ref().drained }))
+                Ok(json!({ "done": reply.get_ref().drained, "warning": reply.get_ref().warning }))
             }
             ApiRequest::ResumeNode(node) => {
                 service.resume_node(Request::new(pb::ResumeNodeRequest { node })).await.map(done)

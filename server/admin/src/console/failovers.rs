@@ -58,10 +58,21 @@ fn is_live(state: &ClusterState, incarnation: NodeIncarnation) -> bool {
     })
 }
 
+/// True after an orderly stop, which is no failover.
+fn has_left(state: &ClusterState, incarnation: NodeIncarnation) -> bool {
+    state.node(incarnation.node).is_some_and(|node| {
+        node.incarnation == incarnation.number
+            && node.status == NodeStatus::Ended(IncarnationEnd::Left)
+    })
+}
+
 impl FailoverHistory {
     fn update(&mut self, previous: &ClusterState, state: &ClusterState, now: Duration) {
         for incarnation in previous.nodes().map(|(id, node)| node.node_incarnation(id)) {
-            if is_live(previous, incarnation) && !is_live(state, incarnation) {
+            if is_live(previous, incarnation)
+                && !is_live(state, incarnation)
+                && !has_left(state, incarnation)
+            {
                 self.0.push_front(FailoverTimeline::new(previous, incarnation, now));
                 self.0.truncate(FAILOVERS_MAX);
             }
@@ -178,5 +189,31 @@ fn describe_proof(proof: &FenceProof) -> &'static str {
         FenceProof::HostRebooted => "its host has rebooted",
         FenceProof::Command { .. } => "it is cut off from the storage",
         FenceProof::LeaseExpired => "its lease has expired",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_cluster::command::Command;
+    use holdfast_cluster::handle::Cluster;
+    use holdfast_node::testing::SingleNodeCluster;
+    use holdfast_proto::types::NodeId;
+
+    use super::*;
+
+    #[test]
+    fn an_orderly_stop_is_no_failover() {
+        let failovers_after = |command: fn(NodeIncarnation) -> Command| {
+            let cluster = SingleNodeCluster::new();
+            cluster.join(NodeId(2));
+            let before = cluster.state();
+            cluster.apply(command(before.node(NodeId(2)).unwrap().node_incarnation(NodeId(2))));
+            let mut history = FailoverHistory::default();
+            history.update(&before, &cluster.state(), Duration::ZERO);
+            history.0.len()
+        };
+        assert_eq!(failovers_after(|incarnation| Command::LeaveNode { incarnation }), 0);
+        let suspect = |incarnation| Command::SuspectNode { incarnation, fencer: NodeId(1) };
+        assert_eq!(failovers_after(suspect), 1);
     }
 }

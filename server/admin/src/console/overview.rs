@@ -9,7 +9,7 @@ use holdfast_input::printable;
 use serde_json::{Value, json};
 
 use super::tables::TableRow;
-use crate::health;
+use crate::health::{self, QuorumMargin};
 use crate::pb::{self, node::Standing};
 
 pub(super) fn build(status: &pb::StatusReply, state: &ClusterState) -> Value {
@@ -27,6 +27,7 @@ pub(super) fn build(status: &pb::StatusReply, state: &ClusterState) -> Value {
         "health": verdict.state.label(),
         "headline": verdict.headline,
         "findings": printable(&findings),
+        "voters": QuorumMargin::of(status).map(|it| format!("Voters: {}", it.summary())).unwrap_or_default(),
         "is_outdated": !health::has_quorum(status),
         "nodes": nodes,
         "volumes": volume_rows(status, state),
@@ -55,6 +56,12 @@ fn node_row(status: &pb::StatusReply, node: &pb::Node) -> TableRow {
             node.detail.clone()
         });
     }
+    problems.extend(node.contact_problem(HostClock.wall()));
+    problems
+        .extend(node.broken_links.iter().map(|other| format!("it does not reach node {other}")));
+    if status.outdated_nodes.contains(&node.id) {
+        problems.push("it runs an older version than other nodes".to_owned());
+    }
     let unreached = status.unreached.iter().filter(|peer| peer.node == node.id);
     problems
         .extend(unreached.map(|peer| format!("not reachable at {}: {}", peer.address, peer.why)));
@@ -68,10 +75,15 @@ fn node_row(status: &pb::StatusReply, node: &pb::Node) -> TableRow {
         }),
     );
     let leader = if node.id == status.leader { ", leader" } else { "" };
+    // The log has neither a name nor an address for clients of a member that has never joined.
+    let (title, address) = match node.name.as_str() {
+        "" => (node.id.to_string(), node.peer_address.clone()),
+        name => (format!("{} ({name})", node.id), node.client_address()),
+    };
     let cells = vec![
-        format!("{} ({})", node.id, node.name),
+        title,
         format!("{state}{leader}"),
-        node.with_dns_name(&node.client_address()),
+        node.with_dns_name(&address),
         program_version(status, node).to_owned(),
         node.sessions.to_string(),
         node.opens.to_string(),
@@ -80,7 +92,6 @@ fn node_row(status: &pb::StatusReply, node: &pb::Node) -> TableRow {
 }
 
 fn program_version<'s>(status: &'s pb::StatusReply, node: &'s pb::Node) -> &'s str {
-    // An arbiter reports to no other node, but knows its own program.
     if node.id == status.node { &status.program } else { &node.program }
 }
 
@@ -102,6 +113,17 @@ fn volume_rows(status: &pb::StatusReply, state: &ClusterState) -> Vec<TableRow> 
     }
     for unfit in &status.unfit_volumes {
         report(unfit.volume, format!("not continuously available: {}", unfit.why));
+    }
+    for node in &status.nodes {
+        for condition in &node.volume_conditions {
+            if condition.is_full() {
+                report(condition.volume, format!("full on node {}", node.id));
+            }
+            if !condition.snapshot_failure.is_empty() {
+                let failure = &condition.snapshot_failure;
+                report(condition.volume, format!("snapshots fail on node {}: {failure}", node.id));
+            }
+        }
     }
     for moving in &status.moving_volumes {
         let problem = Some(printable(&moving.problem)).filter(|problem| !problem.is_empty());
@@ -148,6 +170,20 @@ mod tests {
             pb::StatusReply { node: 1, leader: 1, serving: true, nodes, ..Default::default() };
         change(&mut status);
         build(&status, &ClusterState::default())
+    }
+
+    #[test]
+    fn an_arbiter_is_shown_with_its_address_and_its_last_contact() {
+        let page = overview(|status| {
+            let state = pb::contact::State::Lost.into();
+            let why = "refused".to_owned();
+            status.nodes[2].peer_address = "192.0.2.3:14451".to_owned();
+            status.nodes[2].contact = Some(pb::Contact { state, why, ..Default::default() });
+        });
+        let row = &page["nodes"][2];
+        assert_eq!([&row["cells"][0], &row["cells"][2]], ["3", "192.0.2.3:14451"]);
+        assert_eq!(row["problems"][0], "no contact since this node started (refused)");
+        assert_eq!(page["health"], "WARNING");
     }
 
     #[test]

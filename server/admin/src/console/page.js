@@ -8,7 +8,7 @@
 /** @typedef {{start_age: number, end_age: number, rate: number}} RequestRate */
 /**
  * @typedef {{cluster: string, node: number, health: string, headline: string, findings: string, is_outdated: boolean,
- *   read_only: boolean, nodes: TableRow[], volumes: TableRow[], addresses: TableRow[], failovers: Failover[],
+ *   voters: string, read_only: boolean, nodes: TableRow[], volumes: TableRow[], addresses: TableRow[], failovers: Failover[],
  *   activity: RequestRate[]}} Overview
  */
 
@@ -77,8 +77,9 @@ async function act(action, row) {
   if (!confirm(`${title}?\n\n${ACTIONS[action].warning}`)) return;
   setText("result", `${title}: in progress`);
   try {
-    const { done } = await call({ [action]: row.id });
-    setText("result", `${title}: ${done ? "done" : "started; it is finished when the node has no sessions"}`);
+    const { done, warning } = await call({ [action]: row.id });
+    const progress = done ? "done" : "started; it is finished when the node has no sessions";
+    setText("result", `${title}: ${progress}${warning ? `. ${warning}` : ""}`);
   } catch (error) {
     setText("result", `${title}: ${messageOf(error)}`);
   }
@@ -184,6 +185,7 @@ function showOverview(overview) {
   setText("origin", `Cluster ${overview.cluster}, seen from node ${overview.node}${notes}`);
   showHeadline(overview.health, overview.headline);
   showAdvice("findings", overview.findings);
+  setText("voters", overview.voters);
   showActivity(overview.activity, overview.failovers);
   showTable("nodes", overview.nodes);
   showTable("volumes", overview.volumes);

@@ -2,6 +2,8 @@
 //! the metrics all take it from here, so that they cannot disagree.
 
 mod problems;
+mod volumes;
+mod voters;
 
 use std::time::Duration;
 
@@ -10,6 +12,7 @@ use holdfast_input::printable;
 use holdfast_node::coherence_status::COHERENCE_PROBLEM_PREFIX;
 use holdfast_node::service::QUIC_PROBLEM_PREFIX;
 
+pub use self::voters::{QuorumMargin, examine_voters};
 use crate::pb::{self, node::Standing};
 
 /// State of a node and its cluster. The numbers are the exit status of `holdfast status --check`,
@@ -19,7 +22,7 @@ pub enum HealthState {
     Good = 0,
     /// The node works, but an administrator should act.
     NeedsAttention = 1,
-    /// The node serves no clients, or has no quorum.
+    /// The node serves no clients, or has no quorum. For an arbiter: no node serves clients.
     Down = 2,
 }
 
@@ -77,8 +80,7 @@ pub struct VoterCount {
 
 impl VoterCount {
     pub fn of(status: &pb::StatusReply) -> VoterCount {
-        let voters =
-            status.nodes.iter().filter(|node| matches!(node.role.as_str(), "votes" | "arbiter"));
+        let voters = status.nodes.iter().filter(|node| node.is_voter());
         let is_reached = |node: &&pb::Node| status.unreached.iter().all(|it| it.node != node.id);
         VoterCount { reached: voters.clone().filter(is_reached).count(), total: voters.count() }
     }
@@ -119,7 +121,7 @@ pub fn reported_troubles(status: &pb::StatusReply) -> impl Iterator<Item = (u64,
 
 /// True for a member that should serve clients, and does not run or respond.
 pub fn is_absent(node: &pb::Node) -> bool {
-    // An arbiter never joins, so its absence is only known without a quorum.
+    // An arbiter never joins, so it has no standing. Its contact shows whether it runs.
     !matches!(node.role.as_str(), "arbiter" | "removed") && node.standing() != Standing::Live
 }
 
@@ -239,6 +241,25 @@ mod tests {
     fn the_headline_is_one_printable_line_whatever_a_node_reports() {
         let line = headline(|status| status.nodes[1].troubles = vec!["a\nb\u{1b}[2J".to_owned()]);
         assert!(line.starts_with("Node 2 reports: a b\u{fffd}[2J."), "{line}");
+    }
+
+    #[test]
+    fn an_arbiter_is_down_while_no_node_serves_clients() {
+        let verdict =
+            |serves: [Option<bool>; 2], volume_state: Option<&str>| {
+                let mut status =
+                    pb::StatusReply { node: 3, arbiter: true, serving: false, ..serving() };
+                status.nodes.iter_mut().zip(serves).for_each(|(node, serves)| node.serves = serves);
+                status.moving_volumes.extend(volume_state.map(|state| pb::MovingVolume {
+                    state: state.to_owned(),
+                    ..Default::default()
+                }));
+                assess(&status, NOW).state
+            };
+        assert_eq!(verdict([Some(false), Some(true)], None), HealthState::Good);
+        assert_eq!(verdict([Some(false); 2], None), HealthState::Down);
+        assert_eq!(verdict([Some(false); 2], Some("unowned")), HealthState::Down);
+        assert_eq!(verdict([Some(false); 2], Some("attaching")), HealthState::Good);
     }
 
     #[test]

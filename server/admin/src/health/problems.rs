@@ -9,7 +9,9 @@ use holdfast_node::storage_health;
 
 use super::{
     VoterCount, describe_volume_trouble, has_quorum, is_absent, reported_troubles, volume_troubles,
+    volumes, voters,
 };
+use crate::moving_volumes::state;
 use crate::pb::{self, node::Standing};
 
 const RESUMES_AUTOMATICALLY: &str = "The node continues automatically once that is fixed.";
@@ -47,8 +49,11 @@ pub(super) fn outage(status: &pb::StatusReply) -> Option<Problem> {
     if let Some(problem) = startup_obstacle(status).or_else(|| missing_quorum(status)) {
         return Some(problem);
     }
+    if status.arbiter {
+        return cluster_outage(status);
+    }
     let has_served_volume = status.moving_volumes.iter().any(|volume| !volume.is_down());
-    if status.serving || status.arbiter || status.standby && has_served_volume {
+    if status.serving || status.standby && has_served_volume {
         return None;
     }
     Some(if status.withdrawn {
@@ -65,6 +70,22 @@ pub(super) fn outage(status: &pb::StatusReply) -> Option<Problem> {
                 "Node {node} does not accept clients yet. If that lasts, read its log with `journalctl -u holdfast`."
             ),
         }
+    })
+}
+
+/// An arbiter never serves clients, so its verdict is about the nodes that should.
+fn cluster_outage(status: &pb::StatusReply) -> Option<Problem> {
+    let may_serve =
+        |node: &pb::Node| node.standing() == Standing::Live && node.serves != Some(false);
+    let is_in_transit =
+        |volume: &pb::MovingVolume| [state::ATTACHING, state::MOVING].contains(&&*volume.state);
+    let is_up =
+        status.nodes.iter().any(may_serve) || status.moving_volumes.iter().any(is_in_transit);
+    (!is_up).then(|| Problem {
+        urgency: Urgency::NotServing,
+        finding: "no node serves clients".to_owned(),
+        advice: "No node serves clients. Run `holdfast status` on the servers for the cause and the remedy."
+            .to_owned(),
     })
 }
 
@@ -141,6 +162,8 @@ pub(super) fn warnings(status: &pb::StatusReply, now: Duration) -> Vec<Problem> 
     problems.extend(status.unfit_volumes.iter().map(unfit_volume));
     let others = status.nodes.iter().filter(|node| node.id != status.node);
     problems.extend(others.filter_map(node_out_of_service));
+    problems.extend(voters::problems(status, now));
+    problems.extend(volumes::problems(status));
     problems.extend(reported_troubles(status).map(|(node, trouble)| reported(node, trouble)));
     problems.extend(status.fencing_failures.iter().map(failed_fence));
     let unassigned = status.addresses.iter().filter(|address| address.node == 0);
@@ -344,7 +367,7 @@ fn drained_advice(node: u64) -> String {
     )
 }
 
-fn with_full_stop(text: &str) -> String {
+pub(super) fn with_full_stop(text: &str) -> String {
     let text = text.trim_end();
     if text.ends_with(['.', '?']) { text.to_owned() } else { format!("{text}.") }
 }

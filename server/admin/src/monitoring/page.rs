@@ -16,6 +16,7 @@ use prometheus_client::registry::Registry;
 use tonic::{Request, Status};
 
 use crate::pb::admin_server::Admin;
+use crate::pb::contact::State;
 use crate::pb::node::Standing;
 use crate::service::AdminService;
 use crate::{health, pb};
@@ -82,7 +83,9 @@ impl Collector for MetricsPage {
             active,
         )?;
         writer.nodes(&self.status)?;
+        writer.voters(&self.status)?;
         writer.volume_troubles(&self.status)?;
+        writer.volume_conditions(&self.status)?;
         writer.moving_volumes(&self.status)?;
         writer.requests(&self.counts)?;
         writer.counter(
@@ -265,6 +268,74 @@ impl MetricWriter<'_, '_> {
         Ok(())
     }
 
+    /// Absent until the node has joined, so that a restart is not taken for lost voters.
+    fn voters(&mut self, status: &pb::StatusReply) -> fmt::Result {
+        type VoterGauge = (&'static str, &'static str, fn(&pb::Node) -> u64);
+        const GAUGES: [VoterGauge; 3] = [
+            (
+                "voter_reached",
+                "1 if a voter has replied to the latest request of this node",
+                |node| u64::from(node.contact_state() == Some(State::Reached)),
+            ),
+            (
+                "voter_last_contact_timestamp_seconds",
+                "When a voter last replied to this node; 0 if it has not yet",
+                |node| node.contact.as_ref().map_or(0, |it| it.last_reply_micros / 1_000_000),
+            ),
+            (
+                "voter_state_machine_version",
+                "Newest state machine that a voter supports; 0 if that is unknown",
+                |node| node.machine_version.into(),
+            ),
+        ];
+        let Some(margin) = health::QuorumMargin::of(status) else { return Ok(()) };
+        self.gauge("voters", "Members that vote, including arbiters", margin.voters as f64)?;
+        let help = "How many more voters may be lost before the quorum is";
+        self.gauge("tolerable_losses", help, margin.tolerable_losses as f64)?;
+        let help = "Since when no further voter may be lost; 0 if one may, or never could";
+        let since = margin.exhausted_since.unwrap_or_default().as_secs_f64();
+        self.gauge("no_tolerable_loss_timestamp_seconds", help, since)?;
+        for (name, help, value) in GAUGES {
+            let mut metric = self.0.encode_descriptor(name, help, None, MetricType::Gauge)?;
+            for node in status.nodes.iter().filter(|node| node.is_voter()) {
+                metric.encode_family(&[("id", node.id.to_string())])?.encode_gauge(&value(node))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The volumes that this node serves. Space that was not measured has no sample.
+    fn volume_conditions(&mut self, status: &pb::StatusReply) -> fmt::Result {
+        type ConditionGauge = (&'static str, &'static str, fn(&pb::VolumeCondition) -> Option<u64>);
+        const GAUGES: [ConditionGauge; 4] = [
+            ("volume_size_bytes", "Capacity of a volume that the node serves", |it| {
+                (it.total_bytes > 0).then_some(it.total_bytes)
+            }),
+            ("volume_available_bytes", "Space that is left for clients on a volume", |it| {
+                (it.total_bytes > 0).then_some(it.available_bytes)
+            }),
+            ("volume_full", "1 if a volume has no space left for clients", |it| {
+                (it.total_bytes > 0).then_some(it.is_full().into())
+            }),
+            (
+                "snapshots_failing",
+                "1 if the node cannot create or delete scheduled snapshots",
+                |it| Some((!it.snapshot_failure.is_empty()).into()),
+            ),
+        ];
+        let local_node = status.nodes.iter().find(|node| node.id == status.node);
+        for (name, help, value) in GAUGES {
+            let mut metric = self.0.encode_descriptor(name, help, None, MetricType::Gauge)?;
+            for condition in local_node.into_iter().flat_map(|node| &node.volume_conditions) {
+                if let Some(value) = value(condition) {
+                    let labels = [("volume", condition.volume.to_string())];
+                    metric.encode_family(&labels)?.encode_gauge(&value)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
     fn volume_troubles(&mut self, status: &pb::StatusReply) -> fmt::Result {
         let help = "1 for each volume that a node cannot serve: stalled, missing or withheld";
         let mut metric =
@@ -356,13 +427,16 @@ mod tests {
             id: 2,
             role: "votes".to_owned(),
             volume_troubles: vec![stalled],
+            contact: Some(pb::Contact::default()),
             ..pb::Node::default()
         };
+        let full = pb::VolumeCondition { volume: 4, total_bytes: 1 << 30, ..Default::default() };
+        let local_node = pb::Node { id: 1, volume_conditions: vec![full], ..pb::Node::default() };
         let status = pb::StatusReply {
             node: 1,
             leader: 1,
             cluster_name: "a \"b\"".to_owned(),
-            nodes: vec![node],
+            nodes: vec![local_node, node],
             program: "0.4.0".to_owned(),
             commit: "0123abcd".to_owned(),
             machine_version: 23,
@@ -422,6 +496,8 @@ mod tests {
             "holdfast_request_seconds_bucket{command=\"read\",le=\"5e-05\"} 0\n",
             "holdfast_request_errors_total{command=\"read\"} 3\n",
             "holdfast_volume_trouble{id=\"2\",volume=\"4\",state=\"stalled\"} 1\n",
+            "holdfast_voter_reached{id=\"2\"} 0\n",
+            "holdfast_volume_full{volume=\"4\"} 1\n",
             "holdfast_read_bytes_total 7\n",
             "holdfast_commit_seconds_count 1\n",
         ] {

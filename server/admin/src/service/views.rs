@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use holdfast_cluster::members::MemberInfo;
+use holdfast_cluster::peer::PeerReply;
 use holdfast_host::certificates::CertificateExpiry;
 use holdfast_proto::types::{NodeId, VolumeId};
 
@@ -28,6 +30,14 @@ pub trait NodeView: Send + Sync {
     fn is_withdrawn(&self) -> bool;
     /// Without a quorum: the unreachable members, each with the reason. Otherwise empty.
     async fn unreachable_members(&self) -> Vec<(MemberInfo, String)>;
+    /// Sends a request of an examination to any other member, also to an arbiter. Returns the reply and the newest version
+    /// of the state machine that the member supports, or why no reply came.
+    async fn examine_member(
+        &self,
+        member: NodeId,
+        request: Vec<u8>,
+        limit: Duration,
+    ) -> Result<(PeerReply, Option<u32>), String>;
     /// The IP address and port at which this node is connected to another one now.
     fn connected_address(&self, node: NodeId) -> Option<SocketAddr>;
     /// When the node's certificates expire; none if it has none.

@@ -10,6 +10,7 @@ use holdfast_admin::{
 };
 use holdfast_cluster::handle::Cluster as _;
 use holdfast_cluster::members::MemberInfo;
+use holdfast_cluster::peer::PeerReply;
 use holdfast_doctor::network::PathLimits;
 use holdfast_doctor::testing::node;
 use holdfast_host::certificates::CertificateExpiry;
@@ -62,6 +63,15 @@ impl NodeView for LeaderView {
 
     async fn unreachable_members(&self) -> Vec<(MemberInfo, String)> {
         Vec::new()
+    }
+
+    async fn examine_member(
+        &self,
+        _: NodeId,
+        _: Vec<u8>,
+        _: Duration,
+    ) -> Result<(PeerReply, Option<u32>), String> {
+        Err("it is not a member".to_owned())
     }
 
     fn connected_address(&self, _: NodeId) -> Option<std::net::SocketAddr> {
@@ -130,6 +140,8 @@ impl TestNode {
             node: node.clone(),
             path_limits: PathLimits { heartbeat: second, election: second, lease: second },
             log_latencies: LogLatencies::default(),
+            contacts: Default::default(),
+            canary: Arc::default(),
         };
         assert!(joined_slot.set(joined).is_ok());
         let service = AdminService::new(

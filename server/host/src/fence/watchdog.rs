@@ -55,6 +55,17 @@ pub fn termination_reason(
         .then_some(TerminationReason::NotDrained)
 }
 
+/// Like [`termination_reason`], while a drill tests the fence on this node. A process that ended itself would make a fence
+/// that does nothing look good. The gate stays closed to clients meanwhile, and timed volumes keep their protection.
+pub fn termination_reason_during_drill(
+    lease: &NodeLease,
+    in_flight: usize,
+    now: Duration,
+) -> Option<TerminationReason> {
+    termination_reason(lease, in_flight, now)
+        .filter(|_| in_flight > 0 && !lease.takeover_needs_proof())
+}
+
 /// The thread of a real process. Simulated machines call [`termination_reason`] themselves.
 #[cfg(not(madsim))]
 mod thread {
@@ -65,7 +76,9 @@ mod thread {
     use holdfast_cluster::handle::NodeLease;
     use holdfast_cluster::ports::Clock;
 
-    use super::{IDLE_POLL_INTERVAL, POLL_INTERVAL, termination_reason};
+    use super::{
+        IDLE_POLL_INTERVAL, POLL_INTERVAL, termination_reason, termination_reason_during_drill,
+    };
     use crate::own_process;
 
     /// Last log message of a process before its watchdog ends it.
@@ -83,7 +96,7 @@ mod thread {
         own_process::kill()
     }
 
-    /// Starts the watchdog of this process. It lasts as long as the process.
+    /// Starts the watchdog of this process. It lasts as long as the process. `is_drilled` must not block.
     #[allow(
         clippy::disallowed_methods,
         reason = "it must not depend on the runtime that it guards"
@@ -92,11 +105,16 @@ mod thread {
         lease: Arc<NodeLease>,
         in_flight: Arc<AtomicUsize>,
         clock: Arc<dyn Clock>,
+        is_drilled: impl Fn() -> bool + Send + 'static,
     ) -> io::Result<()> {
         let watch_lease = move || {
             loop {
                 let operations = in_flight.load(Ordering::Acquire);
-                if let Some(reason) = termination_reason(&lease, operations, clock.boot()) {
+                let reason = match is_drilled() {
+                    true => termination_reason_during_drill(&lease, operations, clock.boot()),
+                    false => termination_reason(&lease, operations, clock.boot()),
+                };
+                if let Some(reason) = reason {
                     terminate_process(reason.to_string());
                 }
                 std::thread::sleep(if operations == 0 {
@@ -132,6 +150,18 @@ mod tests {
         assert_eq!(termination_reason(&lease, 1, SECOND * 102), None, "renewed");
         lease.set_fenced();
         assert_eq!(termination_reason(&lease, 0, SECOND * 102), Some(TerminationReason::Fenced));
+    }
+
+    #[test]
+    fn a_drill_spares_a_fenced_process_unless_a_timed_volume_is_in_use() {
+        let lease = NodeLease::default();
+        lease.extend_to(SECOND * 100);
+        lease.set_fenced();
+        assert_eq!(termination_reason_during_drill(&lease, 0, SECOND * 102), None);
+        let in_use = || termination_reason_during_drill(&lease, 1, SECOND * 102);
+        assert_eq!(in_use(), Some(TerminationReason::Fenced));
+        lease.set_takeover_needs_proof(true);
+        assert_eq!(in_use(), None);
     }
 
     #[test]

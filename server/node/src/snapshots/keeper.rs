@@ -35,9 +35,14 @@ async fn maintain_volume(node: &Arc<Node>, volume: VolumeId) {
     loop {
         sleep(delay).await;
         if node.rejects_clients() || !node.storage_health.serves(volume) {
+            node.volume_conditions.set_snapshot_failure(volume, None);
             continue;
         }
         let failures = make_pass(node, volume, &mut last_intervals).await;
+        // A single failure, as during an election, needs no administrator.
+        let is_retry = delay > POLL_INTERVAL;
+        let lasting_failure = failures.last().filter(|_| is_retry).map(ToString::to_string);
+        node.volume_conditions.set_snapshot_failure(volume, lasting_failure);
         delay = if failures.is_empty() { POLL_INTERVAL } else { BACKOFF_MAX.min(delay * 2) };
         if let Some(error) = failures.last() {
             warn!(%volume, %error, failures = failures.len(), retry_in = ?delay, "cannot create or delete a snapshot");

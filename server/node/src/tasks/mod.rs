@@ -9,4 +9,5 @@ pub mod effects;
 pub mod machine_password;
 pub mod peer_responder;
 pub mod reconciler;
+pub mod space_monitor;
 pub mod storage_monitor;

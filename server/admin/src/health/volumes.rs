@@ -1,0 +1,95 @@
+//! Problems of volumes that are served: no free space, and failing snapshots.
+
+use std::collections::BTreeMap;
+
+use holdfast_doctor::format_bytes;
+
+use super::problems::{Problem, Urgency, with_full_stop};
+use crate::pb;
+
+/// File systems refuse writes a little before their free space is zero, because they reserve some for metadata.
+const FULL_BELOW_BYTES: u64 = 64 << 20;
+
+impl pb::VolumeCondition {
+    /// True if clients cannot write, or are about to be refused. A small volume is full below one percent.
+    pub fn is_full(&self) -> bool {
+        self.available_bytes < FULL_BELOW_BYTES.min(self.total_bytes / 100)
+    }
+}
+
+/// The problems of the volumes, each once although several nodes may report it.
+pub(super) fn problems(status: &pb::StatusReply) -> Vec<Problem> {
+    let mut full = BTreeMap::new();
+    let mut without_snapshots = BTreeMap::new();
+    for node in &status.nodes {
+        for condition in &node.volume_conditions {
+            if condition.is_full() {
+                full.entry(condition.volume).or_insert_with(|| full_volume(condition));
+            }
+            if !condition.snapshot_failure.is_empty() {
+                let problem = || failing_snapshots(node.id, condition);
+                without_snapshots.entry(condition.volume).or_insert_with(problem);
+            }
+        }
+    }
+    full.into_values().chain(without_snapshots.into_values()).collect()
+}
+
+fn full_volume(condition: &pb::VolumeCondition) -> Problem {
+    let volume = condition.volume;
+    Problem {
+        urgency: Urgency::Degradation,
+        finding: format!("volume {volume} is full"),
+        advice: format!(
+            "Volume {volume} is full: {} of {} are free. Delete files or snapshots, or enlarge the volume.",
+            format_bytes(condition.available_bytes),
+            format_bytes(condition.total_bytes)
+        ),
+    }
+}
+
+fn failing_snapshots(node: u64, condition: &pb::VolumeCondition) -> Problem {
+    let pb::VolumeCondition { volume, snapshot_failure, .. } = condition;
+    Problem {
+        urgency: Urgency::Risk,
+        finding: format!("snapshots of volume {volume} fail on node {node}: {snapshot_failure}"),
+        advice: format!(
+            "Node {node} cannot create or delete snapshots of volume {volume}: {} Correct that, or remove the schedule. \
+             The node tries again every minute.",
+            with_full_stop(snapshot_failure)
+        ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn condition(available_bytes: u64, total_bytes: u64) -> pb::VolumeCondition {
+        pb::VolumeCondition { volume: 1, available_bytes, total_bytes, ..Default::default() }
+    }
+
+    #[test]
+    fn a_volume_is_full_only_when_writes_are_about_to_fail() {
+        assert!(condition(0, 1 << 40).is_full() && condition(60 << 20, 1 << 40).is_full());
+        assert!(!condition(1 << 30, 1 << 40).is_full(), "a thousandth of a large volume");
+        assert!(!condition(2 << 20, 20 << 20).is_full(), "a tenth of a small volume");
+        assert!(!condition(0, 0).is_full(), "not measured");
+    }
+
+    #[test]
+    fn a_problem_that_all_nodes_report_is_listed_once() {
+        let failing = pb::VolumeCondition {
+            snapshot_failure: "no space".to_owned(),
+            ..condition(0, 1 << 30)
+        };
+        let node =
+            |id| pb::Node { id, volume_conditions: vec![failing.clone()], ..Default::default() };
+        let status = pb::StatusReply { nodes: vec![node(1), node(2)], ..Default::default() };
+        let findings: Vec<String> = problems(&status).into_iter().map(|it| it.finding).collect();
+        assert_eq!(
+            findings,
+            ["volume 1 is full", "snapshots of volume 1 fail on node 1: no space"]
+        );
+    }
+}
