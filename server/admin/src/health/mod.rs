@@ -164,7 +164,7 @@ mod tests {
     fn troubles_of_every_node_need_attention() {
         assert_eq!(assess(&serving(), NOW).state, HealthState::Good);
         type Change = fn(&mut pb::StatusReply);
-        let cases: [(&str, Change); 7] = [
+        let cases: [(&str, Change); 8] = [
             ("node 2 does not run", |status| status.nodes[1].set_standing(Standing::Fenced)),
             ("node 2 is drained", |status| status.nodes[1].withdrawn = true),
             ("log: the disk is full", |status| status.log_trouble = "the disk is full".to_owned()),
@@ -175,6 +175,14 @@ mod tests {
             }),
             ("node 2: the disk is full", |status| {
                 status.nodes[1].troubles = vec!["the disk is full".to_owned()];
+            }),
+            ("volume 1 has no standby (node 2: The disk does not respond)", |status| {
+                let obstacle = "The disk does not respond. Check it".to_owned();
+                let hosts = vec![pb::VolumeHost { node: 2, obstacle, ..Default::default() }];
+                let problem = "Volume 1 has no standby.".to_owned();
+                let volume =
+                    pb::MovingVolume { volume: 1, owner: 1, problem, hosts, ..Default::default() };
+                status.moving_volumes = vec![volume];
             }),
             ("node 2 runs an older program", |status| status.outdated_nodes = vec![2]),
         ];

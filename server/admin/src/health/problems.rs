@@ -277,7 +277,13 @@ fn moving_volume(volume: &pb::MovingVolume) -> Option<Problem> {
         false if volume.standbys().next().is_some() => (Urgency::Risk, "is at risk on its owner"),
         false => (Urgency::Risk, "has no standby"),
     };
-    let finding = format!("volume {} {state}", volume.volume);
+    // The first sentence of an obstacle is its cause. The advice has the remedy.
+    let cause = |host: &pb::VolumeHost| {
+        let cause = host.obstacle.split(". ").next().filter(|cause| !cause.is_empty())?;
+        Some(format!(" (node {}: {cause})", host.node))
+    };
+    let causes: String = volume.hosts.iter().filter_map(cause).collect();
+    let finding = format!("volume {} {state}{causes}", volume.volume);
     (!volume.problem.is_empty()).then(|| Problem {
         urgency,
         finding,
