@@ -106,6 +106,11 @@ pub trait Driver: Send + Sync {
     /// Fences all earlier mounts and takes the device. No file system of this host has it.
     fn acquire(&self, grant: VolumeGrant, context: &dyn AttachContext) -> Result<(), DeviceError>;
 
+    /// True if `acquire` must fail because another cluster has the device. Only an administrator can change that.
+    fn belongs_to_other_cluster(&self, _grant: VolumeGrant) -> bool {
+        false
+    }
+
     /// Keeps the device of a mount for the next grant, without a moment in which it cannot write. Never gives a fenced
     /// mount its access back. Succeeds if it has been done already.
     fn adopt(&self, _earlier: Claim, _claim: Claim) -> Result<(), DeviceError> {

@@ -90,7 +90,14 @@ impl Volume {
 
 impl Attempt<'_> {
     fn run(&self) -> Result<(), AttachError> {
-        self.volume.driver.acquire(self.grant, self)?;
+        let driver = &self.volume.driver;
+        // The node repeats an attach after an error of the device, and would never be free for a forced grant.
+        driver.acquire(self.grant, self).map_err(|error| {
+            match driver.belongs_to_other_cluster(self.grant) {
+                true => AttachError::FileSystem(error.0),
+                false => AttachError::Device(error),
+            }
+        })?;
         if let Some(device) = &self.device {
             self.mount(device).map_err(|error| self.blame(device, error))?;
         }

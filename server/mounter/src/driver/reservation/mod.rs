@@ -190,6 +190,13 @@ impl Driver for ReservationDriver {
         takeover::take(disk.as_ref(), grant)
     }
 
+    fn belongs_to_other_cluster(&self, grant: VolumeGrant) -> bool {
+        let is_foreign = |(disk, state): (Box<dyn Disk>, DiskState)| {
+            takeover::other_cluster(disk.as_ref(), &state, grant).is_some()
+        };
+        self.read_usable().is_ok_and(is_foreign)
+    }
+
     fn adopt(&self, earlier: Claim, claim: Claim) -> Result<(), DeviceError> {
         let disk = self.find_disk()?;
         takeover::renew(disk.as_ref(), earlier, claim)

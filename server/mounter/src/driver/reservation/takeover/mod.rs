@@ -47,6 +47,13 @@ fn may_preempt(grant: VolumeGrant, key: Key) -> bool {
     }
 }
 
+/// A key of another cluster that keeps the grant from the disk.
+pub fn other_cluster(disk: &dyn Disk, state: &DiskState, grant: VolumeGrant) -> Option<Key> {
+    keys_with_access(disk, state).into_iter().find(|key| {
+        key.registrant(grant.cluster) == Registrant::OtherCluster && !may_preempt(grant, *key)
+    })
+}
+
 /// Fails if this grant must leave the disk alone.
 fn check_entitled(
     disk: &dyn Disk,
@@ -68,7 +75,7 @@ fn check_entitled(
             )));
         }
     }
-    match keys_with_access(disk, state).into_iter().find(|key| !may_preempt(grant, *key)) {
+    match other_cluster(disk, state, grant) {
         Some(Key(key)) => Err(DeviceError(format!(
             "The disk belongs to another Holdfast cluster (key {key:#x}). Check the path of the device. Only a forced \
              grant takes such a disk, and fences that cluster: see `holdfast volume force --help`."
