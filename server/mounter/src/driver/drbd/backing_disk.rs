@@ -72,6 +72,11 @@ impl BackingDisk {
                     String::new()
                 }
             ),
+            // DRBD cannot resolve a split brain by an attach while it is connected.
+            (Some(true), Some(_)) if !is_primary => format!(
+                "has lost {disk}, which can be read again. Check the kernel log. To go on with this disk, run `drbdadm \
+                 down {resource}`. The node then starts the resource with it"
+            ),
             (Some(true), Some(_)) => format!(
                 "has lost {disk}, which can be read again. Check the kernel log. To go on with this disk, run `drbdadm \
                  attach {resource}`"
@@ -134,7 +139,7 @@ mod tests {
         assert_eq!(commands(&disk, Some(&status)), [""; 0]);
 
         disk.has_metadata = Some(true);
-        assert_eq!(commands(&disk, Some(&status)), ["drbdadm attach r0"]);
+        assert_eq!(commands(&disk, Some(&status)), ["drbdadm down r0"]);
         assert_eq!(commands(&disk, None), [""; 0]);
         assert!(disk.is_start_due());
 
