@@ -1,0 +1,9 @@
+"""Two servers and an arbiter on Debian hosts that boot in user-mode Linux. See docs/testing.md, "Hosts that boot"."""
+
+import logging
+from pathlib import Path
+
+REPOSITORY = Path(__file__).resolve().parents[3]
+
+# One timeline for what the test does, what the client sees, and the consoles of all hosts.
+timeline = logging.getLogger("booted")

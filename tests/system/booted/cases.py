@@ -1,0 +1,109 @@
+"""The table of cases: a part, what it does, and the phase in which that happens."""
+
+import enum
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from . import checks, outages, stale_copies, transitions
+from . import single_faults as faults
+from .single_faults import HELPER, NODE
+from .site import Device
+from .trial import Trial
+
+DRBD = (Device.DRBD,)
+ISCSI = (Device.ISCSI,)
+BOTH = (Device.DRBD, Device.ISCSI)
+
+# The longest pause of the client, in seconds, after a fault of a redundant part.
+PAUSE_LIMIT = 10
+# The same if the owner's own disk hangs, which cannot be told from a slow one at once.
+OWN_DISK = 20
+# Without a spare for the part, the pause lasts as long as the fault.
+OUTAGE = None
+
+
+class Start(enum.Enum):
+    CLUSTER = "an installed cluster, with a client that writes"
+    PREVIOUS_RELEASE = "the same, installed with the last release by its own manual"
+    EMPTY_DISKS = "hosts that are off"
+
+
+@dataclass(frozen=True)
+class Case:
+    part: str
+    fault: str
+    phase: str
+    devices: tuple[Device, ...]
+    play: Callable[[Trial], None]
+    pause_limit: int | None = PAUSE_LIMIT
+    start: Start = Start.CLUSTER
+
+    @property
+    def name(self) -> str:
+        return f"{self.part}-{self.fault}-{self.phase}".replace(" ", "_")
+
+
+# fmt: off
+CASES = [
+    Case("owner", "stops", "serving", BOTH, faults.POWER_CUT.on("owner")),
+    Case("owner", "hangs", "serving", BOTH, faults.HOST_FREEZES.on("owner")),
+    Case("owner", "shuts down", "stopping", BOTH, faults.SHUTDOWN.on("owner")),
+    Case("standby", "stops", "serving", DRBD, faults.POWER_CUT.on("standby")),
+    Case("standby", "stops", "moving", BOTH, transitions.grantee_loses_power),
+    Case("standby", "hangs", "moving", BOTH, transitions.grantee_freezes),
+    Case("standby", "stops", "resynchronizing", DRBD, transitions.standby_loses_power_in_resynchronization),
+    Case("standby", "has another uid", "moving", DRBD, transitions.standby_has_another_uid),
+    Case("arbiter", "stops", "serving", DRBD, faults.POWER_CUT.on("arbiter")),
+    Case("all hosts", "stop", "starting", BOTH, outages.all_hosts_lose_power, OUTAGE),
+    Case("all hosts", "shut down", "stopping", DRBD, outages.hosts_shut_down_in_turn, OUTAGE),
+
+    Case("owner node", "stops", "serving", DRBD, faults.killed(NODE).on("owner")),
+    Case("owner node", "hangs", "serving", BOTH, faults.frozen(NODE).on("owner")),
+    Case("owner node", "is drained", "moving", DRBD, transitions.drain_owner),
+    Case("owner node", "stops", "resynchronizing", DRBD, transitions.owner_is_killed_in_resynchronization),
+    Case("owner helper", "stops", "serving", DRBD, faults.killed(HELPER).on("owner", keeps_grant=True)),
+    Case("owner helper", "hangs", "serving", DRBD, faults.frozen(HELPER).on("owner")),
+
+    Case("standby disk", "hangs", "serving", DRBD, faults.DISK_HANGS.on("standby")),
+    Case("standby disk", "hangs and fails", "serving", DRBD, faults.DISK_HANGS_AND_FAILS.on("standby")),
+    Case("standby disk", "returns empty", "serving", DRBD, faults.DISK_IS_REPLACED.on("standby")),
+    Case("standby disk", "returns older", "starting", DRBD, faults.DISK_IS_RESTORED.on("standby")),
+    Case("standby disk", "is slow", "moving", DRBD, transitions.move_to_slow_disk, OUTAGE),
+    Case("owner disk", "hangs and fails", "serving", DRBD, faults.DISK_HANGS_AND_FAILS.on("owner"), OWN_DISK),
+    Case("owner disk", "hangs", "serving", DRBD, faults.DISK_HANGS.on("owner"), OWN_DISK),
+    Case("owner disk", "fails", "serving", DRBD, faults.DISK_FAILS.on("owner")),
+    Case("owner disk", "returns empty", "serving", DRBD, faults.DISK_IS_REPLACED.on("owner")),
+    Case("owner disk", "is slow", "serving", DRBD, faults.DISK_IS_SLOW.on("owner", keeps_grant=True)),
+
+    Case("owner log disk", "is full", "serving", DRBD, faults.LOG_DISK_IS_FULL.on("owner")),
+    Case("owner log disk", "fails", "serving", DRBD, faults.LOG_DISK_FAILS.on("owner")),
+    Case("standby log disk", "hangs", "serving", DRBD, faults.LOG_DISK_HANGS.on("standby")),
+
+    Case("file system", "stops", "serving", BOTH, faults.FILE_SYSTEM_SHUTS_DOWN.on("owner")),
+    Case("file system", "hangs", "serving", DRBD, faults.FILE_SYSTEM_FREEZES.on("owner"), OWN_DISK),
+    Case("file system", "is busy", "moving", DRBD, transitions.restart_with_busy_volume),
+    Case("file system", "is busy", "starting", DRBD, transitions.restart_with_busy_volume_and_no_standby, OUTAGE),
+    Case("file system", "is damaged", "starting", DRBD, outages.file_system_is_damaged, OUTAGE),
+
+    Case("owner link", "stops", "serving", BOTH, faults.CABLE_IS_PULLED.on("owner")),
+    Case("replication link", "stops", "serving", DRBD, faults.DEVICE_LINK_IS_LOST.on("standby")),
+    Case("storage link", "stops", "serving", ISCSI, faults.DEVICE_LINK_IS_LOST.on("owner"), OWN_DISK),
+    Case("switch", "stops", "serving", BOTH, outages.switch_is_away, OUTAGE),
+    Case("storage", "hangs", "serving", ISCSI, outages.storage_is_away, OUTAGE),
+    Case("storage", "restarts", "serving", ISCSI, outages.storage_restarts, OUTAGE),
+    Case("storage", "is late", "starting", ISCSI, outages.storage_boots_late, OUTAGE),
+    Case("storage", "grows", "moving", ISCSI, transitions.standby_misses_growth_of_disk, OUTAGE),
+
+    Case("only copy", "returns empty", "starting", DRBD, stale_copies.only_current_disk_is_replaced, OUTAGE),
+    Case("only copy", "is given up", "starting", DRBD, stale_copies.older_copy_is_forced, OUTAGE),
+    Case("only copy", "has a new node", "starting", DRBD, stale_copies.only_current_host_gets_new_id, OUTAGE),
+    Case("older copy", "is recovered", "starting", DRBD, stale_copies.recovery_on_stale_standby, OUTAGE),
+    Case("older copy", "is set up", "starting", DRBD, stale_copies.setup_on_disconnected_pair, start=Start.EMPTY_DISKS),
+    Case("second cluster", "is set up", "serving", ISCSI, stale_copies.second_cluster_on_shared_disk),
+
+    Case("drill", "passes", "serving", BOTH, checks.manual_failover_test),
+    Case("drill", "has no fit standby", "serving", DRBD, checks.drill_with_unfit_standby),
+    Case("configuration", "is unsafe", "serving", BOTH, checks.unsafe_configurations),
+    Case("package", "is updated", "serving", BOTH, transitions.rolling_update, start=Start.PREVIOUS_RELEASE),
+]
+# fmt: on

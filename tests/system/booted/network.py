@@ -1,0 +1,105 @@
+"""The hosts' networks: bridges in a network namespace that leads nowhere else."""
+
+import contextlib
+import ctypes
+import enum
+import os
+import subprocess
+from collections.abc import Iterator
+
+from . import timeline
+
+CLONE_NEWNET = 0x40000000
+FLOATING_ADDRESS = "192.0.2.10"
+# The last byte of the test's own addresses.
+CLIENT_NUMBER = 100
+
+
+class Network(enum.Enum):
+    """In the order of a host's interfaces. guest/prepare-host has the same addresses."""
+
+    LAN = "192.0.2"
+    REPLICATION = "198.51.100"
+    CONTROL = "203.0.113"
+
+    @property
+    def bridge(self) -> str:
+        return self.name.lower()
+
+    def address(self, number: int) -> str:
+        return f"{self.value}.{number}"
+
+    def mac_address(self, number: int) -> str:
+        return f"02:00:00:00:{list(Network).index(self):02x}:{number:02x}"
+
+    def port(self, number: int) -> str:
+        return f"{self.bridge}{number}"
+
+
+# The networks that Holdfast, its clients and its storage use.
+SITE_NETWORKS = (Network.LAN, Network.REPLICATION)
+
+
+def ip(*commands: str) -> None:
+    subprocess.run(["ip", "-batch", "-"], input="\n".join(commands) + "\n", text=True, check=True)
+
+
+def call_libc(function: str, *arguments: int) -> None:
+    if getattr(ctypes.CDLL(None, use_errno=True), function)(*arguments) != 0:
+        raise OSError(ctypes.get_errno(), f"{function}: {os.strerror(ctypes.get_errno())}")
+
+
+@contextlib.contextmanager
+def private_networks() -> Iterator[None]:
+    """Moves this thread, and the threads and processes that it starts, into a new namespace with the bridges."""
+    with open("/proc/thread-self/ns/net") as original:
+        call_libc("unshare", CLONE_NEWNET)
+        try:
+            ip("link set lo up")
+            for network in Network:
+                ip(
+                    f"link add {network.bridge} address {network.mac_address(CLIENT_NUMBER)} up type bridge",
+                    f"address add {network.address(CLIENT_NUMBER)}/24 dev {network.bridge}",
+                )
+            yield
+        finally:
+            call_libc("setns", original.fileno(), CLONE_NEWNET)
+
+
+def add_ports(number: int) -> None:
+    for network in Network:
+        port = network.port(number)
+        ip(f"tuntap add {port} mode tap", f"link set {port} master {network.bridge} up")
+
+
+def unplug(number: int) -> None:
+    timeline.info("host%d is unplugged", number)
+    ip(*(f"link set {network.port(number)} nomaster" for network in SITE_NETWORKS))
+
+
+def plug_in(number: int) -> None:
+    timeline.info("host%d is plugged in", number)
+    ip(*(f"link set {network.port(number)} master {network.bridge}" for network in SITE_NETWORKS))
+
+
+def set_switch(is_on: bool) -> None:
+    timeline.info("the switch is %s", "on" if is_on else "off")
+    ip(*(f"link set {network.bridge} {'up' if is_on else 'down'}" for network in SITE_NETWORKS))
+
+
+def block_port(number: int, tcp_port: int) -> None:
+    """Lets the switch drop the host's packets from and to a TCP port, until `unblock_ports`."""
+    timeline.info("port %d of host%d is blocked", tcp_port, number)
+    rules = "\n".join(
+        f"{interface} {network.port(number)} tcp {end} {tcp_port} drop"
+        for network in SITE_NETWORKS
+        for interface in ("iifname", "oifname")
+        for end in ("sport", "dport")
+    )
+    table = f"table bridge faults {{\nchain forward {{\ntype filter hook forward priority 0\n{rules}\n}}\n}}\n"
+    subprocess.run(["nft", "--file", "-"], input=table, text=True, check=True)
+
+
+def unblock_ports() -> None:
+    timeline.info("no port is blocked")
+    subprocess.run(["nft", "delete", "table", "bridge", "faults"], check=True)

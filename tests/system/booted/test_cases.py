@@ -1,0 +1,70 @@
+"""Plays each case of the table on each of its devices."""
+
+import os
+from pathlib import Path
+
+import pytest
+
+from . import timeline
+from .cases import CASES, Case, Start
+from .lab import Lab, recording
+from .site import Device, open_site
+from .template import start_from_template
+from .trial import Trial
+from .writer import CLIENT_ERRORS
+
+pytestmark = [pytest.mark.booted, pytest.mark.root]
+
+RUNS = [pytest.param(case, it, id=f"{it.value}-{case.name}") for it in Device for case in CASES if it in case.devices]
+
+
+@pytest.fixture(scope="session")
+def lab(tmp_path_factory) -> Lab:
+    return Lab(tmp_path_factory.mktemp("booted"))
+
+
+def play(trial: Trial, case: Case, template: Path | None) -> None:
+    if template:
+        start_from_template(trial.site, template)
+        trial.start_client()
+    case.play(trial)
+    # A case that ends without its client has judged the data itself.
+    if trial.writer:
+        trial.site.await_health()
+        trial.verify_client()
+
+
+def run_trial(lab: Lab, case: Case, device: Device) -> Trial:
+    provide_template = {Start.CLUSTER: lab.template, Start.PREVIOUS_RELEASE: lab.previous_template}.get(case.start)
+    template = provide_template(device) if provide_template else None
+    with open_site(device, lab.image) as site:
+        trial = Trial(site, lab.release)
+        try:
+            play(trial, case, template)
+        except (AssertionError, *CLIENT_ERRORS) as error:
+            timeline.exception("the case cannot go on")
+            trial.check(False, str(error) or repr(error))
+            trial.record_state()
+        finally:
+            trial.dismiss_client()
+    return trial
+
+
+@pytest.mark.parametrize(("case", "device"), RUNS)
+def test_case(lab: Lab, case: Case, device: Device, capsys):
+    name = f"{device.value}-{case.name}"
+    log, verdict = lab.results / f"{name}.log", lab.results / f"{name}.passed"
+    if os.environ.get("BOOTED_RESUME") and verdict.exists():
+        pytest.skip(f"has passed with this package, with a {verdict.read_text()}")
+    verdict.unlink(missing_ok=True)
+    with recording(log):
+        trial = run_trial(lab, case, device)
+        pause = f"longest pause of {trial.longest_pause:.1f} s"
+        if case.pause_limit:
+            limit = case.pause_limit * float(os.environ.get("BOOTED_PAUSE_FACTOR", "1"))
+            trial.check(trial.longest_pause <= limit, f"the {pause} is above {limit:.0f} s")
+    with capsys.disabled():
+        print(f"{pause} ", end="")
+    if trial.failures:
+        pytest.fail("\n".join([*trial.failures, f"timeline: {log}"]), pytrace=False)
+    verdict.write_text(pause)
