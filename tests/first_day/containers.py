@@ -29,9 +29,6 @@ class ContainerHost(Host):
         self.package, self.boots = package, 0
         super().__init__(site, number)
 
-    def bind_options(self):
-        return [f"--bind={self.site.storage}:/srv/holdfast"]
-
     def power_on(self):
         root = self.folder / "root"
         if not self.boots:
@@ -44,7 +41,7 @@ class ContainerHost(Host):
         words = [
             *("unshare", "--mount", "sh", "-c", BOOT, "boot", self.group),
             *("systemd-nspawn", "--boot", "--register=no", "--keep-unit", "--link-journal=no", "--console=read-only"),
-            *(f"--machine={self.name}", f"--directory={root}", *self.bind_options()),
+            *(f"--machine={self.name}", f"--directory={root}", f"--bind={self.site.storage}:/srv/holdfast"),
             *(f"--network-namespace-path=/run/netns/{self.name}", "--capability=CAP_NET_ADMIN"),
         ]
         with (self.folder / "log").open("ab") as screen:

@@ -48,9 +48,6 @@ class VolumeStatus:
     def can_take(self, host: DiskHost) -> bool:
         return host.number in self.hosts and self.hosts[host.number]["can_take"]
 
-    def is_outdated(self, host: DiskHost) -> bool:
-        return host.number in self.hosts and self.hosts[host.number]["copy_outdated"]
-
 
 class MovingCluster:
     def __init__(self, site: LabSite, device_class: type[Device], file_system: str, logs: pathlib.Path | None) -> None:
@@ -113,28 +110,15 @@ class MovingCluster:
         else:
             start_services(host)
 
-    def cut_power(self, host) -> None:
+    def cut_power(self, host: DiskHost) -> None:
         log.info("%s loses power", host.name)
-        if host is self.arbiter:
-            host.power_off()
-        else:
-            host.cut_power()
+        host.cut_power()
 
-    def boot(self, *hosts) -> None:
-        """Turns hosts on, without starting Holdfast."""
-        servers = [host for host in hosts if host is not self.arbiter]
-        for host in servers:
-            host.start_kernel()
-        if self.arbiter in hosts:
-            self.arbiter.reboot()
-        for host in servers:
-            host.await_kernel()
-            self.device.start_drivers(host)
-
-    def turn_on(self, *hosts) -> None:
-        self.boot(*hosts)
-        for host in hosts:
-            self.start_services(host)
+    def turn_on(self, host: DiskHost) -> None:
+        host.start_kernel()
+        host.await_kernel()
+        self.device.start_drivers(host)
+        self.start_services(host)
 
     def administer(self, arguments: str, check: bool = True):
         """Runs a command on the arbiter, where programs start much faster than in a user-mode kernel."""
@@ -143,8 +127,7 @@ class MovingCluster:
 
     def status(self) -> VolumeStatus | None:
         """Of the first volume. None while the cluster does not answer, or does not know the volume."""
-        host = self.arbiter if self.arbiter.service else next(host for host in self.servers if host.service)
-        result = host.run("holdfast volume list --json", check=False)
+        result = self.arbiter.run("holdfast volume list --json", check=False)
         volumes = json.loads(result.stdout) if result.returncode == 0 else []
         status = None
         if volumes:
@@ -163,15 +146,6 @@ class MovingCluster:
                 raise AssertionError(f"not within {limit} s: {what}; the status is {status}")
             time.sleep(POLL_INTERVAL)
         return status
-
-    def hold_status(self, what: str, condition, seconds: float) -> None:
-        """Checks that the condition stays true."""
-        deadline = time.monotonic() + seconds
-        while time.monotonic() < deadline:
-            status = self.status()
-            if not (status and condition(status)):
-                raise AssertionError(f"not for {seconds} s: {what}; the status is {status}")
-            time.sleep(POLL_INTERVAL)
 
     def await_owner(self, host: DiskHost) -> VolumeStatus:
         return self.await_status(f"{host.name} serves the volume", lambda status: status.is_served_by(host))

@@ -1,9 +1,7 @@
-"""The faults and planned moves that a moving volume goes through, round after round, while a client works."""
+"""The faults and the planned move whose blackouts are measured, round after round, while a client works."""
 
 import dataclasses
-import re
 import signal
-import subprocess
 import time
 from collections.abc import Callable
 
@@ -11,19 +9,10 @@ from disk_host import DiskHost
 from lab_site import PEER_PORT
 
 # isort: split
-from blackout import GRANTED, Blackout, describe_blackouts, divide_blackout
+from blackout import Blackout, describe_blackouts, divide_blackout
 from first_day import said
-from moving_cluster import MOUNT_HELPER, RETURN_LIMIT, MovingCluster, log
+from moving_cluster import MovingCluster, log
 from tree_writer import TreeWriter, verified_writer
-
-# Longer than it takes the other nodes to give a lost one up.
-ARBITER_ABSENCE_SECONDS = 5
-# For a late grantee to do whatever it is going to do.
-LATE_ATTACH_SECONDS = 3
-# For a node to pass its grant on to the mount helper.
-ATTACH_REQUEST_SECONDS = 0.2
-GRANT_POLL_INTERVAL = 0.001
-COMPLETED_MOUNT = re.compile(r"XFS \(\w+\): Ending (clean mount|recovery)|EXT4-fs \(\w+\): mounted")
 
 
 @dataclasses.dataclass
@@ -92,88 +81,9 @@ def standby_is_lost(round_: Round) -> None:
     round_.cluster.turn_on(round_.standby)
 
 
-def arbiter_is_lost(round_: Round) -> None:
-    cluster = round_.cluster
-    cluster.cut_power(cluster.arbiter)
-    time.sleep(ARBITER_ABSENCE_SECONDS)
-    round_.writer.await_writes()
-    cluster.turn_on(cluster.arbiter)
-
-
 def move_by_command(round_: Round) -> None:
     round_.cluster.administer("volume move 1")
     round_.await_takeover()
-
-
-def move_by_drain(round_: Round) -> None:
-    round_.cluster.administer(f"node drain {round_.owner.number}")
-    round_.await_takeover()
-    round_.cluster.administer(f"node resume {round_.owner.number}")
-
-
-def move_by_restart(round_: Round) -> None:
-    round_.owner.service.signal(signal.SIGTERM)
-    round_.await_takeover()
-
-
-def move_until_granted(round_: Round) -> subprocess.Popen:
-    """Begins a move, and returns as soon as the standby has logged its grant."""
-    with round_.standby.log_path("log").open(errors="replace") as node_log:
-        node_log.read()
-        command = round_.cluster.arbiter.inside("holdfast", "volume", "move", "1")
-        move = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
-        deadline = time.monotonic() + RETURN_LIMIT
-        logged = ""
-        while GRANTED not in logged:
-            if move.poll() or time.monotonic() > deadline:
-                move.kill()
-                raise AssertionError(f"{round_.standby.name} gets no grant: {move.communicate()[0]}")
-            time.sleep(GRANT_POLL_INTERVAL)
-            logged += node_log.read()
-    return move
-
-
-def count_mounts(host: DiskHost) -> int:
-    return len(COMPLETED_MOUNT.findall(host.log_path("console").read_text(errors="replace")))
-
-
-def continue_late_grantee(round_: Round, move: subprocess.Popen, resume: Callable[[], None]) -> None:
-    """Waits until the old owner has the volume back. The frozen grantee then continues, which must have no effect."""
-    cluster, writer, grantee = round_.cluster, round_.writer, round_.standby
-    writer.await_failover()
-    epoch = cluster.await_owner(round_.owner).epoch
-    writer.await_writes()
-    mounts, reconnects = count_mounts(grantee), writer.reconnects
-    log.info("%s continues", grantee.name)
-    resume()
-    time.sleep(LATE_ATTACH_SECONDS)
-    status = cluster.await_standby()
-    log.info("the interrupted move says: %s", move.communicate(timeout=2 * RETURN_LIMIT)[0].strip())
-    if count_mounts(grantee) != mounts:
-        raise AssertionError(f"{grantee.name} has mounted the volume with an old grant")
-    if (status.epoch, writer.reconnects) != (epoch, reconnects):
-        raise AssertionError(f"the late grantee has disturbed the owner of epoch {epoch}: {status}")
-
-
-def grantee_processes_freeze(round_: Round) -> None:
-    """The request to attach waits for the stopped mount helper, which carries it out when the grant is obsolete."""
-    grantee = round_.standby
-
-    def resume() -> None:
-        grantee.signal_daemon(MOUNT_HELPER, signal.SIGCONT)
-        grantee.service.signal(signal.SIGCONT)
-
-    grantee.signal_daemon(MOUNT_HELPER, signal.SIGSTOP)
-    move = move_until_granted(round_)
-    time.sleep(ATTACH_REQUEST_SECONDS)
-    grantee.service.signal(signal.SIGSTOP)
-    continue_late_grantee(round_, move, resume)
-
-
-def grantee_kernel_freezes(round_: Round) -> None:
-    move = move_until_granted(round_)
-    round_.standby.freeze()
-    continue_late_grantee(round_, move, round_.standby.thaw)
 
 
 @dataclasses.dataclass
@@ -187,8 +97,6 @@ class Fault:
 ALL_DEVICES = ("drbd", "iscsi", "rbd")
 FAULTS = {
     "move": Fault(move_by_command, ALL_DEVICES),
-    "drain": Fault(move_by_drain),
-    "restart": Fault(move_by_restart),
     "process-killed": Fault(process_is_killed, keeps_epoch=True),
     "power-loss": Fault(owner_loses_power, ALL_DEVICES),
     "freeze": Fault(owner_freezes, ALL_DEVICES),
@@ -196,9 +104,6 @@ FAULTS = {
     "cut-from-storage": Fault(owner_is_cut_from_storage),
     "cut-from-both": Fault(owner_is_cut_from_both),
     "standby-lost": Fault(standby_is_lost, keeps_epoch=True),
-    "arbiter-lost": Fault(arbiter_is_lost, keeps_epoch=True),
-    "late-process": Fault(grantee_processes_freeze),
-    "late-kernel": Fault(grantee_kernel_freezes),
 }
 
 

@@ -1,4 +1,6 @@
-"""Takes a moving volume through faults: two servers, each a user-mode Linux kernel with disks, and an arbiter.
+"""Measures a moving volume: two servers, each a user-mode Linux kernel with disks, and an arbiter.
+
+These hosts have no systemd, and so restart fast enough for many rounds. tests/system/booted judges faults and repairs.
 
 The hosts are set up by the words of docs/drbd.md, shared-disk.md or other-devices.md. The run ends with status 1 as
 soon as an acknowledged change, a handle or a lock is lost, or a host is not a standby again within 60 s. At the end,
@@ -25,11 +27,9 @@ from lab_site import open_site, require
 # isort: split
 from first_day import FLOATING, said
 from linux_client import lacks
-from moving_checks import refuse_bad_devices, run_doctor_and_move, run_drill
 from moving_cluster import CHECK_COMMANDS, MovingCluster, log
 from moving_devices import DEVICES
 from moving_faults import FAULTS, NeedlessMove, measure_fault
-from moving_recovery import damage_file_system, force_outdated_copy, restart_site_in_each_order
 from moving_trees import compare_trees
 from moving_workloads import sqlite_during_moves, verify_during_moves
 from two_volumes import serve_two_volumes
@@ -44,19 +44,12 @@ class Scenario:
     devices: tuple[str, ...] = ("drbd", "iscsi")
 
 
-def once(play: Callable[..., str], **options: bool) -> Callable[[MovingCluster, int], str]:
-    return lambda cluster, _rounds: play(cluster, **options)
+def once(play: Callable[[MovingCluster], str]) -> Callable[[MovingCluster, int], str]:
+    return lambda cluster, _rounds: play(cluster)
 
 
 SCENARIOS = {
-    "doctor": Scenario(once(run_doctor_and_move)),
-    "drill": Scenario(once(run_drill)),
-    "config-check": Scenario(once(refuse_bad_devices)),
     **{name: Scenario(functools.partial(measure_fault, name), fault.devices) for name, fault in FAULTS.items()},
-    "force": Scenario(once(force_outdated_copy), ("drbd",)),
-    "damaged": Scenario(once(damage_file_system)),
-    "all-off": Scenario(once(restart_site_in_each_order, has_outdated_copy=False)),
-    "all-off-outdated": Scenario(once(restart_site_in_each_order, has_outdated_copy=True), ("drbd",)),
     "verify": Scenario(verify_during_moves),
     "sqlite": Scenario(sqlite_during_moves),
     "trees": Scenario(compare_trees),
@@ -81,7 +74,7 @@ def parse_arguments() -> argparse.Namespace:
         nargs="+",
         choices=[*SCENARIOS, "faults"],
         metavar="SCENARIO",
-        help=f"some of: {', '.join(SCENARIOS)}. The word faults stands for those from move to late-kernel",
+        help=f"some of: {', '.join(SCENARIOS)}. The word faults stands for those from move to standby-lost",
     )
     parser.add_argument(
         "--logs",
