@@ -21,15 +21,14 @@ def manual_failover_test(trial: Trial) -> None:
 
 def drill_with_unfit_standby(trial: Trial) -> None:
     standby = trial.standby
-    uid = int(standby.run("id -u holdfast"))
-    change_uid(standby, 4321)
+    change_uid(standby)
     wait_until("the node answers", lambda: standby.succeeds("holdfast volume list"), 60)
     time.sleep(5)
     drill = standby.attempt("holdfast drill --yes --wait 40")
     trial.check(drill.status != 0 and "PASSED" not in drill.output, f"the drill passes: {drill}")
     trial.check(re.search(r"\buid\b|\buser\b|ermission", drill.output), f"the drill does not say why: {drill}")
     trial.expect_service()
-    change_uid(standby, uid)
+    trial.follow_advice(standby)
 
 
 def expect_refusal(trial: Trial, host: Host, cause: str) -> None:

@@ -18,8 +18,9 @@ CLIENT_NUMBER = 100
 class Network(enum.Enum):
     """In the order of a host's interfaces. guest/prepare-host has the same addresses."""
 
+    # What Holdfast, its clients and its storage use.
     LAN = "192.0.2"
-    REPLICATION = "198.51.100"
+    # For the test's commands.
     CONTROL = "203.0.113"
 
     @property
@@ -34,10 +35,6 @@ class Network(enum.Enum):
 
     def port(self, number: int) -> str:
         return f"{self.bridge}{number}"
-
-
-# The networks that Holdfast, its clients and its storage use.
-SITE_NETWORKS = (Network.LAN, Network.REPLICATION)
 
 
 def ip(*commands: str) -> None:
@@ -74,25 +71,24 @@ def add_ports(number: int) -> None:
 
 def unplug(number: int) -> None:
     timeline.info("host%d is unplugged", number)
-    ip(*(f"link set {network.port(number)} nomaster" for network in SITE_NETWORKS))
+    ip(f"link set {Network.LAN.port(number)} nomaster")
 
 
 def plug_in(number: int) -> None:
     timeline.info("host%d is plugged in", number)
-    ip(*(f"link set {network.port(number)} master {network.bridge}" for network in SITE_NETWORKS))
+    ip(f"link set {Network.LAN.port(number)} master {Network.LAN.bridge}")
 
 
 def set_switch(is_on: bool) -> None:
     timeline.info("the switch is %s", "on" if is_on else "off")
-    ip(*(f"link set {network.bridge} {'up' if is_on else 'down'}" for network in SITE_NETWORKS))
+    ip(f"link set {Network.LAN.bridge} {'up' if is_on else 'down'}")
 
 
 def block_port(number: int, tcp_port: int) -> None:
     """Lets the switch drop the host's packets from and to a TCP port, until `unblock_ports`."""
     timeline.info("port %d of host%d is blocked", tcp_port, number)
     rules = "\n".join(
-        f"{interface} {network.port(number)} tcp {end} {tcp_port} drop"
-        for network in SITE_NETWORKS
+        f"{interface} {Network.LAN.port(number)} tcp {end} {tcp_port} drop"
         for interface in ("iifname", "oifname")
         for end in ("sport", "dport")
     )

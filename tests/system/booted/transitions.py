@@ -116,23 +116,22 @@ def restart_with_busy_volume_and_no_standby(trial: Trial) -> None:
     trial.standby.boot()
 
 
-def change_uid(host: Host, uid: int) -> None:
+def change_uid(host: Host) -> None:
     host.run(f"""systemctl stop holdfast
         old=$(id -u holdfast)
-        sed -i "s/^holdfast:x:$old:/holdfast:x:{uid}:/" /etc/passwd
-        chown -R --from=$old {uid} {DATA_DIRECTORY} /etc/holdfast
+        sed -i "s/^holdfast:x:$old:/holdfast:x:4321:/" /etc/passwd
+        chown -R --from=$old 4321 {DATA_DIRECTORY} /etc/holdfast
         systemctl start --no-block holdfast""")
 
 
 def standby_has_another_uid(trial: Trial) -> None:
     """The standby could not open the files. That is found beforehand, and a move does not end the service."""
     standby = trial.standby
-    uid = int(standby.run("id -u holdfast"))
-    change_uid(standby, 4321)
+    change_uid(standby)
     trial.expect_report(time.monotonic(), node(standby), r"\buid\b|\buser\b")
     trial.arbiter.attempt("holdfast volume move 1")
     trial.expect_service()
-    change_uid(standby, uid)
+    trial.follow_advice(standby)
 
 
 def standby_misses_growth_of_disk(trial: Trial) -> None:
