@@ -77,7 +77,7 @@ fn why_denies_what_the_nodes_user_cannot_do() {
     host.wait_for_status(", serving,");
     assert_success(host.run("share add plans --path plans --create-directory"));
     assert_success(host.run_with_input("user add jane", "secret\n"));
-    assert_success(host.run("user sid jane --group S-1-22-1-1001"));
+    assert_success(host.run("user sid jane --sid S-1-22-1-1001"));
     fs::create_dir(host.path("volume/plans/janes")).unwrap();
     chown(host.path("volume/plans/janes"), Some(1_001), Some(1_001)).unwrap();
     for (name, mode, expected) in [

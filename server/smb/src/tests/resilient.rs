@@ -15,7 +15,7 @@ use holdfast_proto::msg::ioctl::{IoctlFlags, IoctlRequest};
 use holdfast_proto::msg::lock::LockFlags;
 use holdfast_proto::msg::{CloseRequest, CreateRequest, EchoRequest, FileId, LogoffRequest};
 use holdfast_proto::opcode::Opcode;
-use holdfast_proto::types::{AccessMask, CreateDisposition, Dialect, OplockLevel};
+use holdfast_proto::types::{AccessMask, Dialect, OplockLevel};
 
 use crate::tests::helpers::{
     client_with_guid, encoded, expect_created, expect_open, final_response, lock_request, node,
@@ -158,19 +158,4 @@ async fn the_end_of_the_old_connection_repeats_no_oplock_break_after_a_reclaim()
     old.disconnect().await;
     tokio::time::sleep(Duration::from_millis(100)).await;
     assert_eq!(new.call(EchoRequest).await.0.command, Opcode::ECHO);
-}
-
-#[tokio::test]
-async fn an_unrecorded_open_of_the_root_cannot_become_resilient() {
-    let (node, cluster) = node();
-    let mut client = WireClient::on_share(&node, "data").await;
-    let request = CreateRequest {
-        desired_access: AccessMask::READ_ATTRIBUTES,
-        create_disposition: CreateDisposition::OPEN,
-        ..CreateRequest::default()
-    };
-    let file_id = expect_created(&mut client, request).await.file_id;
-    assert_eq!(cluster.state().open_count(), 0);
-    assert_eq!(request_resiliency(&mut client, file_id, 20_000).await, NtStatus::NOT_SUPPORTED);
-    assert_eq!(client.call(LogoffRequest).await.0.status, NtStatus::SUCCESS);
 }
