@@ -4,6 +4,7 @@ import collections
 import contextlib
 import json
 import os
+import re
 import socket
 import subprocess
 import time
@@ -15,6 +16,7 @@ CLUSTER_ID = "5b0c9a52-7d1e-4c36-9f08-3e6a41d2b7c4"
 METRICS_TOKEN = "0123456789abcdef"
 # Covers the start of a debug build on a busy machine.
 PATIENCE_SECONDS = 120
+ONLY_SLOW_LOGS = re.compile(r"WARNING: ((node \d: )?log: [^;]*(; |\n))+")
 
 
 def until(what: str, condition: Callable, seconds: float = PATIENCE_SECONDS):
@@ -136,7 +138,10 @@ class ThreeNodes:
         return json.loads(self.administer(node, "status", "--json").stdout)
 
     def await_verdict(self, nodes, label: str, finding: str = "", seconds: float = PATIENCE_SECONDS) -> None:
-        """Waits until `status --check` has this verdict, and its exit status, on each of the nodes."""
+        """Waits until `status --check` has this verdict, and its exit status, on each of the nodes.
+
+        An overloaded machine gets nodes fenced, which are then restarted, and makes them warn of slow logs.
+        """
         exit_status = ("OK", "WARNING", "CRITICAL").index(label)
         deadline = time.monotonic() + seconds
         for node in nodes:
@@ -144,7 +149,10 @@ class ThreeNodes:
                 done = self.run(node, "status", "--check")
                 if done.returncode == exit_status and done.stdout.startswith(label) and finding in done.stdout:
                     break
+                if label == "OK" and ONLY_SLOW_LOGS.fullmatch(done.stdout):
+                    break
                 assert time.monotonic() < deadline, f"node {node} does not say {label} {finding}, but {done.stdout}"
+                self.restart_ended_nodes()
                 time.sleep(0.25)
 
 

@@ -73,6 +73,10 @@ impl ContactRecord {
         }
     }
 
+    pub fn has_replied_since(&self, time: Duration) -> bool {
+        self.last_reply_at.is_some_and(|at| at >= time)
+    }
+
     /// True if the member has replied for so long that all others have had the time to reach it, too.
     pub fn is_steady(&self, now: Duration) -> bool {
         self.state(now) == State::Reached

@@ -1,6 +1,6 @@
 //! Administration of nodes: fence, drain and resume.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -24,8 +24,7 @@ use super::status::{describe_pending_fence, describe_proof, failure_to_proto};
 
 /// Timeout of one request to the node. `holdfast node drain` repeats the request.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long nodes may take to report whether they serve clients. The reply to a status request
-/// waits for them.
+/// How long nodes may take to report whether they serve clients.
 const SERVING_REPORT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Asks the leader to suspect the node, even if it renews its lease, and reports the state of its
@@ -235,12 +234,6 @@ pub(super) async fn query_serving(
     }
 }
 
-/// The reports of all live nodes that reply.
-pub(super) async fn serving_reports(cluster: &dyn Cluster) -> BTreeMap<NodeId, Serving> {
-    let replies = query_all_serving(cluster).await.into_iter();
-    replies.filter_map(|(node, serving)| Some((node, serving?))).collect()
-}
-
 /// Refuses to drain the last node that serves clients. A node counts as serving unless it has
 /// reported that it does not.
 fn ensure_another_node_serves(
@@ -295,6 +288,8 @@ fn ensure_quorum_remains(
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use holdfast_doctor::testing;
     use holdfast_node::testing::SingleNodeCluster;
     use tonic::Code;
@@ -411,8 +406,8 @@ mod tests {
         let listening = node.service.register_listener("127.0.0.1:445".parse().unwrap());
         assert!(drain(&*cluster, &request(2, false)).await.is_ok(), "node 1 serves");
         let withdrawn = async || {
-            let replies = serving_reports(&*cluster).await.into_iter();
-            replies.filter(|(_, it)| it.withdrawn).map(|(node, _)| node).collect::<Vec<_>>()
+            let replies = query_all_serving(&*cluster).await.into_iter();
+            replies.filter_map(|(node, it)| it?.withdrawn.then_some(node)).collect::<Vec<_>>()
         };
         assert!(withdrawn().await.is_empty());
         drop(listening);

@@ -48,7 +48,8 @@ impl PeerHandler for AdminPeerResponder {
     }
 }
 
-fn report(joined: &JoinedNode) -> Serving {
+/// What this node reports about itself.
+pub(crate) fn report(joined: &JoinedNode) -> Serving {
     let mut report = peer_requests::serving_report(&joined.node);
     let lost = contacts::voters_in_state(joined, State::Lost);
     report.lost_voters = lost.iter().map(|node| node.0).collect();

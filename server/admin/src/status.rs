@@ -22,7 +22,7 @@ use super::pb::contact::State;
 use super::pb::fencing::Means;
 use super::pb::node::Standing;
 use super::service::{JoinedNode, VolumesView};
-use super::{addresses, moving_volumes, nodes, pb};
+use super::{addresses, moving_volumes, nodes, pb, peer_responder};
 
 /// Maximum number of one node's delegated directories that the status lists.
 const DELEGATED_PATHS_MAX: usize = 10;
@@ -81,34 +81,38 @@ pub(super) async fn status_after_join(
     fence_log: &FenceHistory,
 ) -> pb::StatusReply {
     let JoinedNode { cluster, view, node, .. } = joined;
+    let started_at = node.clock.boot();
     // Concurrent, so that unresponsive nodes cost only one timeout.
-    let (mut leader, mut unreached, mut reports, ()) = tokio::join!(
-        view.leader(),
-        view.unreachable_members(),
-        nodes::serving_reports(&**cluster),
-        contacts::refresh(joined)
-    );
+    let (mut leader, mut unreached, ()) =
+        tokio::join!(view.leader(), view.unreachable_members(), contacts::refresh(joined));
     let contacts = joined.contacts.table();
     let now = node.clock.boot();
-    let is_reached =
-        |id: &NodeId| contacts.get(id).is_some_and(|it| it.state(now) == State::Reached);
-    // An arbiter has no lease that would bridge a slow reply.
-    let is_merely_slow = |id: &NodeId| view.is_arbiter() && is_reached(id);
-    unreached.retain(|(member, _)| !is_merely_slow(&member.node));
+    let own_id = cluster.incarnation().node;
+    let state_of = |id: &NodeId| contacts.get(id).map(|record| record.state(now));
+    // A recent report stands in for a missing one, so that the problems of a busy node do not come and go.
+    let mut reports: BTreeMap<NodeId, Serving> = contacts
+        .iter()
+        .filter(|(id, _)| matches!(state_of(id), Some(State::Reached | State::Retrying)))
+        .filter_map(|(id, record)| Some((*id, record.report.clone()?)))
+        .collect();
+    if view.is_arbiter() {
+        // An arbiter has no lease that would bridge a slow reply.
+        unreached.retain(|(member, _)| state_of(&member.node) != Some(State::Reached));
+    } else {
+        reports.insert(own_id, peer_responder::report(joined));
+    }
     let is_responsive = |id: NodeId| {
-        id == cluster.incarnation().node || reports.contains_key(&id) || is_merely_slow(&id)
+        let replies = match view.is_arbiter() {
+            true => unreached.iter().all(|(member, _)| member.node != id),
+            false => contacts.get(&id).is_some_and(|record| record.has_replied_since(started_at)),
+        };
+        id == own_id || replies && reports.contains_key(&id)
     };
     let mut unresponsive = Vec::new();
     if !cluster.node_lease().is_connected() {
         unresponsive.extend(nodes::live_nodes(&cluster.state()).filter(|id| !is_responsive(*id)));
         // Raft keeps its last leader when the quorum is lost. Only an arbiter, which has no lease, must go by that.
         leader = leader.filter(|leader| view.is_arbiter() && is_responsive(*leader));
-    }
-    // The problems of a node must not vanish from the status whenever it replies slowly.
-    for (id, record) in contacts.iter().filter(|(id, _)| is_reached(id)) {
-        if let Some(report) = &record.report {
-            reports.entry(*id).or_insert_with(|| report.clone());
-        }
     }
     let mut status = build_status(joined, leader, &reports, fence_log);
     mark_unknown(&mut status.nodes, &unresponsive);
