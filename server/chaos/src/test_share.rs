@@ -84,6 +84,11 @@ impl TestShare {
         TestShare { cluster, location, settings, directory_count: AtomicU32::new(0) }
     }
 
+    /// True if the share's volume is fenced by time alone.
+    pub fn is_timed(&self) -> bool {
+        self.settings.timed
+    }
+
     /// Gives the share a new directory, so that each round finds what the first one found. Returns
     /// the directory.
     pub async fn reset(&self) -> anyhow::Result<PathBuf> {

@@ -1,25 +1,36 @@
 //! `holdfast drill`: fences a node of a running cluster while a client writes through it.
 
+mod fence_test;
+mod port_test;
+mod route;
+mod setbacks;
 mod target;
 
 use std::convert::Infallible;
+use std::path::Path;
+use std::pin::pin;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
 use clap::Args;
-use holdfast_admin::{AdminClient, pb};
-use holdfast_bench::persistent_writer::{PersistentWriter, ReclaimError, WriterLosses};
+use holdfast_admin::{AdminClient, health, pb};
+use holdfast_bench::persistent_writer::{PersistentWriter, WriterLosses};
 use holdfast_cli::argument_values::{parse_node_id, parse_seconds};
 use holdfast_cli::block_on;
 use holdfast_cli::confirmation::confirm;
 use holdfast_cli::fence_wait::{OnUnknownOutcome, fence_and_wait};
 use holdfast_cli::node_selector::NodeSelector;
+use holdfast_cluster::clock::HostClock;
+use holdfast_cluster::ports::Clock;
 use holdfast_proto::types::NodeId;
-use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
+use self::fence_test::FenceTest;
+use self::port_test::PortTest;
+use self::route::ClientRoute;
+use self::setbacks::Baseline;
 use crate::local_cluster::stop_signals::StopSignals;
 use crate::running_cluster::{ClusterUse, RunningCluster};
 use crate::test_cluster::TestCluster;
@@ -38,6 +49,9 @@ pub const LONG_ABOUT: &str = "Test a failover of this cluster with its real fenc
     A client opens a file with a persistent handle, locks a range, and writes through another node than this host's. \
     That node is then fenced, as by `holdfast node fence`: its host may be turned off. The client reclaims its handle \
     on a remaining node, and reads back all that it has written. The command reports the blackout and any loss.\n\n\
+    On shared storage, the node ignores its fence and keeps writing to a file, as one that hangs would. The drill fails \
+    unless the fence stops those writes. The client uses a floating address if there is one, and other nodes test whether \
+    this host accepts clients.\n\n\
     With a moving volume, run the command on a standby. It then fences the volume's owner.\n\n\
     The command first lists the clients that it will disturb, and asks. It uses a share, a user and a directory of its \
     own, and removes them afterwards.\n\n\
@@ -45,7 +59,7 @@ pub const LONG_ABOUT: &str = "Test a failover of this cluster with its real fenc
 
 pub const AFTER_HELP: &str = "Exit status:\n  \
     0  nothing was lost\n  \
-    1  the failover did not complete, something was lost, or the drill's share could not be removed\n  \
+    1  the fence or the failover did not work, something was lost, or the drill's share could not be removed\n  \
     2  no node was fenced";
 
 #[derive(Args)]
@@ -67,10 +81,19 @@ pub struct DrillArguments {
 struct Drill {
     cluster: RunningCluster,
     admin: AdminClient,
+    /// For what runs while `admin` is in use.
+    observer: AdminClient,
     target: pb::Node,
-    /// The volume that the target has to give up, if the client works on one that moves.
-    moving_volume: Option<u64>,
+    baseline: Baseline,
+    route: ClientRoute,
     time_limit: Duration,
+}
+
+/// What runs before the fence, and is checked after it.
+struct Probes {
+    writer: PersistentWriter,
+    fence: Option<FenceTest>,
+    ports: Option<PortTest>,
 }
 
 /// Runs the command, and returns an exit status of [`AFTER_HELP`].
@@ -89,19 +112,23 @@ impl Drill {
         let drilled = target::moving_volume(&status, arguments.number);
         let (moving_volume, owner) = drilled.map(|it| (it.volume, it.owner)).unzip();
         let target = target::choose(&status, arguments.number.or(owner))?.clone();
-        target::ensure_arbiters_run(&status).await?;
         let timeline = Arc::new(RoundTimeline::new());
         let directory = arguments.node.data_directory()?;
         let cluster =
             RunningCluster::find(directory, &timeline, ClusterUse::Drill { moving_volume }).await?;
         cluster.ensure_reachable(owner.map(NodeId)).await?;
+        let addresses = cluster.injector().nodes.addresses();
+        let route = ClientRoute::choose(&status, addresses, target.id, moving_volume);
+        let route = route.context("the node has stopped serving clients meanwhile")?;
         print!("{}", target::describe_disturbance(&status, &target, &admin.sessions().await?));
         confirm(&format!("Fence node {}?", target.id), arguments.yes)?;
         Ok(Drill {
             cluster,
             admin,
+            observer: arguments.node.connect().await?,
+            baseline: Baseline { status, target: target.id, moving_volume },
             target,
-            moving_volume,
+            route,
             time_limit: Duration::from_secs(arguments.wait),
         })
     }
@@ -109,14 +136,14 @@ impl Drill {
     /// Fails only if no fence was requested.
     async fn run(mut self) -> anyhow::Result<ExitCode> {
         let mut signals = StopSignals::listen()?;
-        let started = timeout(PREPARATION_TIMEOUT, self.start_writer());
+        let started = timeout(PREPARATION_TIMEOUT, self.start_probes());
         let started = unless_stopped(&mut signals, async {
             started
                 .await
                 .map_err(|_| anyhow!("the cluster does not respond: see `holdfast status`"))?
         });
-        let mut writer = match started.await {
-            Ok(writer) => writer,
+        let mut probes = match started.await {
+            Ok(probes) => probes,
             Err(error) => {
                 return Err(match self.cluster.clean_up_without_healing(&mut signals).await {
                     Ok(()) => error,
@@ -124,12 +151,17 @@ impl Drill {
                 });
             }
         };
-        let verdict = unless_stopped(&mut signals, self.fail_over_and_check(&mut writer)).await;
+        let verdict = unless_stopped(&mut signals, self.run_and_explain(&mut probes)).await;
         match &verdict {
             Ok(summary) => println!("PASSED: {summary}"),
             Err(error) => println!("FAILED: {error}"),
         }
-        drop(writer);
+        drop(probes.writer);
+        if let Some(test) = probes.fence
+            && let Err(error) = unless_stopped(&mut signals, test.stop()).await
+        {
+            eprintln!("holdfast: {error:#}");
+        }
         let cleaned = self.cluster.clean_up_without_healing(&mut signals).await;
         if let Err(error) = &cleaned {
             eprintln!("holdfast: {error}");
@@ -140,19 +172,54 @@ impl Drill {
         Ok(if verdict.is_ok() && cleaned.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     }
 
-    async fn start_writer(&self) -> anyhow::Result<PersistentWriter> {
+    async fn start_probes(&mut self) -> anyhow::Result<Probes> {
         self.cluster.prepare().await?;
-        match self.moving_volume {
-            Some(_) => self.cluster.share().share_volume_root().await?,
-            None => drop(self.cluster.share().reset().await?),
+        let directory = match self.baseline.moving_volume {
+            Some(_) => self.cluster.share().share_volume_root().await.map(|()| None)?,
+            None => Some(self.cluster.share().reset().await?),
+        };
+        let status = &self.baseline.status;
+        let mut addresses = vec![self.route.entry, self.route.target_address];
+        addresses.dedup();
+        let ports = PortTest::prepare(&mut self.admin, status, self.target.id, &addresses).await?;
+        if ports.is_none() {
+            println!(
+                "Not tested: the firewall of this host, because no third node can connect to the target as a client"
+            );
         }
-        let injector = self.cluster.injector();
-        let address = injector.nodes.addresses().get(&NodeId(self.target.id)).copied();
-        let address = address.context("the node has stopped serving clients meanwhile")?;
-        let login = &injector.login;
+        let fence = self.start_fence_test(directory.as_deref()).await?;
+        Ok(Probes { writer: self.start_writer().await?, fence, ports })
+    }
+
+    /// `directory` is that of the share on this host. None, with a message, if the fence cannot be tested.
+    async fn start_fence_test(
+        &mut self,
+        directory: Option<&Path>,
+    ) -> anyhow::Result<Option<FenceTest>> {
+        let node = self.target.id;
+        let reason = match directory {
+            None => "a write of its former owner could destroy a moving volume".to_owned(),
+            Some(_) if self.cluster.share().is_timed() => {
+                "the volume is fenced by time alone".to_owned()
+            }
+            Some(directory) => {
+                let share = &self.cluster.injector().login.share;
+                let duration = self.time_limit.saturating_add(2 * PREPARATION_TIMEOUT);
+                match FenceTest::start(&mut self.admin, node, share, directory, duration).await? {
+                    Some(test) => return Ok(Some(test)),
+                    None => format!("node {node} runs an older version"),
+                }
+            }
+        };
+        println!("Not tested: whether the fence stops a node that keeps writing, because {reason}");
+        Ok(None)
+    }
+
+    async fn start_writer(&self) -> anyhow::Result<PersistentWriter> {
+        let login = &self.cluster.injector().login;
         let password = login.password.as_deref().unwrap_or_default();
         let mut writer =
-            PersistentWriter::open(address, &login.share, &login.user, password).await?;
+            PersistentWriter::open(self.route.entry, &login.share, &login.user, password).await?;
         println!("Writing to a persistent handle through node {}", self.target.id);
         let started_at = Instant::now();
         while started_at.elapsed() < WARM_UP {
@@ -162,37 +229,31 @@ impl Drill {
         Ok(writer)
     }
 
-    /// Returns the summary of a drill that has passed.
-    async fn fail_over_and_check(
-        &mut self,
-        writer: &mut PersistentWriter,
-    ) -> anyhow::Result<String> {
-        let target = NodeId(self.target.id);
-        let deadline = Instant::now() + self.time_limit;
-        let fenced = Notify::new();
-        let fencing = async {
-            fence(&mut self.admin, &self.target, self.time_limit).await?;
-            fenced.notify_one();
-            anyhow::Ok(())
+    /// Returns the summary of a drill that has passed. A failure has the cause that the status shows.
+    async fn run_and_explain(&mut self, probes: &mut Probes) -> anyhow::Result<String> {
+        let Drill { admin, observer, target, baseline, route, time_limit, .. } = self;
+        let result = tokio::select! {
+            biased;
+            result = fail_over_and_check(admin, target, route, probes, *time_limit) => result,
+            setback = baseline.wait_for_setback(observer) => bail!(setback),
         };
-        let writing = async {
-            // A host that is turned off closes no connection. The client leaves it as a witness would ask it to.
-            tokio::select! {
-                biased;
-                () = fenced.notified() => {}
-                _ = write_until_failure(writer) => {}
-            }
-            move_to_other_node(writer, &self.cluster, target, deadline).await
-        };
-        let ((), successor) = tokio::try_join!(biased; fencing, writing)?;
-        println!("The client continues through node {}", successor.0);
-        let losses = writer.check_and_close().await?;
-        judge(losses, writer.acknowledged_blocks(), writer.longest_pause())
+        match (result, baseline.look_for_setback(observer).await) {
+            (Ok(summary), None) => Ok(summary),
+            (Ok(_), Some(setback)) => bail!(setback),
+            (Err(error), Some(setback)) => bail!("{error}\nAlso, {setback}"),
+            (Err(error), None) => match observer.status().await {
+                Ok(status) => {
+                    let verdict = health::assess(&status, HostClock.wall());
+                    bail!("{error}\n`holdfast status` says: {}", verdict.headline)
+                }
+                Err(_) => Err(error),
+            },
+        }
     }
 
     /// Returns what the target does now.
     async fn wait_for_return(&mut self) -> anyhow::Result<&'static str> {
-        let Some(volume) = self.moving_volume else {
+        let Some(volume) = self.baseline.moving_volume else {
             let injector = self.cluster.injector();
             injector.nodes.wait_until_all_serve(&injector.login).await?;
             return Ok("serves clients");
@@ -235,6 +296,48 @@ async fn unless_stopped<T>(
     }
 }
 
+/// Returns the summary of a drill that has passed.
+async fn fail_over_and_check(
+    admin: &mut AdminClient,
+    target: &pb::Node,
+    route: &ClientRoute,
+    probes: &mut Probes,
+    time_limit: Duration,
+) -> anyhow::Result<String> {
+    let Probes { writer, fence: fence_test, ports } = probes;
+    let deadline = Instant::now() + time_limit;
+    {
+        let mut fencing = pin!(fence(admin, target, time_limit));
+        // A host that is turned off closes no connection. The client leaves it as a witness would ask it to.
+        tokio::select! {
+            biased;
+            fenced = &mut fencing => fenced?,
+            _ = write_until_failure(writer) => fencing.await?,
+        }
+    }
+    let fence_test = async {
+        match fence_test {
+            Some(test) => test.ensure_stopped().await,
+            None => Ok(()),
+        }
+    };
+    let moving = route.move_client(writer, admin, deadline);
+    let ((), successor) = tokio::try_join!(biased; fence_test, moving)?;
+    println!("The client continues through node {successor}");
+    if let Some(address) = route.floating {
+        println!("The client has reconnected at the floating address {}", address.ip());
+    }
+    let losses = writer.check_and_close().await?;
+    let summary = judge(losses, writer.acknowledged_blocks(), writer.longest_pause())?;
+    let status = admin.status().await?;
+    if let Some(ports) = ports.as_ref().filter(|_| status.serving || successor == status.node) {
+        for address in route.addresses_of(&status, status.node) {
+            ports.ensure_open(admin, status.node, address).await?;
+        }
+    }
+    Ok(summary)
+}
+
 async fn fence(
     admin: &mut AdminClient,
     target: &pb::Node,
@@ -257,27 +360,6 @@ async fn write_until_failure(writer: &mut PersistentWriter) -> anyhow::Result<In
         writer.write_block().await?;
         sleep(CLIENT_PAUSE).await;
     }
-}
-
-/// Tries the other nodes in turn. Returns the one at which the client writes again.
-async fn move_to_other_node(
-    writer: &mut PersistentWriter,
-    cluster: &RunningCluster,
-    lost_node: NodeId,
-    deadline: Instant,
-) -> anyhow::Result<NodeId> {
-    let mut addresses = cluster.injector().nodes.addresses();
-    addresses.remove(&lost_node);
-    for (node, address) in addresses.iter().cycle() {
-        match writer.move_to(*address).await {
-            Ok(()) => return Ok(*node),
-            Err(ReclaimError::Unavailable(_)) if Instant::now() < deadline => {
-                sleep(CLIENT_PAUSE).await;
-            }
-            Err(error) => bail!("the client cannot continue through node {}: {error}", node.0),
-        }
-    }
-    bail!("no other node serves clients")
 }
 
 fn judge(losses: WriterLosses, writes: u64, blackout: Duration) -> anyhow::Result<String> {

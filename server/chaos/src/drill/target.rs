@@ -1,7 +1,5 @@
 //! The node that a drill fences, and whom that disturbs.
 
-use std::time::Duration;
-
 use anyhow::{Context, bail};
 use holdfast_admin::health::{self, HealthState};
 use holdfast_admin::moving_volumes;
@@ -11,11 +9,8 @@ use holdfast_cluster::clock::HostClock;
 use holdfast_cluster::ports::Clock;
 use holdfast_host::fence::FENCE_TROUBLE_PREFIX;
 use holdfast_input::printable;
-use tokio::net::TcpStream;
-use tokio::time::timeout;
 
 const LISTED_SESSIONS_MAX: usize = 20;
-const ARBITER_CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A moving volume that this node would take over from its owner, which must be the `requested` node if there is one.
 pub fn moving_volume(
@@ -45,6 +40,7 @@ pub fn choose(status: &pb::StatusReply, requested: Option<u64>) -> anyhow::Resul
     if verdict.state == HealthState::Down || members().any(is_impaired) {
         bail!("a drill needs all nodes in service, and a working fence. {}", verdict.headline);
     }
+    ensure_voters_reply(status)?;
     if status.arbiter {
         bail!("an arbiter has no storage: run the drill on the host of another node");
     }
@@ -64,15 +60,21 @@ pub fn choose(status: &pb::StatusReply, requested: Option<u64>) -> anyhow::Resul
     }
 }
 
-/// Fails if an arbiter is down. No status shows that while there is a quorum, and the fence would end the quorum.
-pub async fn ensure_arbiters_run(status: &pb::StatusReply) -> anyhow::Result<()> {
-    for arbiter in status.nodes.iter().filter(|node| node.role == "arbiter") {
-        let connecting = TcpStream::connect(arbiter.peer_address.as_str());
-        if !matches!(timeout(ARBITER_CONNECT_TIMEOUT, connecting).await, Ok(Ok(_))) {
+/// Fails if a voter does not reply, because the fence could then end the quorum.
+fn ensure_voters_reply(status: &pb::StatusReply) -> anyhow::Result<()> {
+    for voter in status.nodes.iter().filter(|node| node.is_voter()) {
+        if voter.contact.is_none() {
             bail!(
-                "the arbiter, node {}, does not respond at {}, so the drill could stop the cluster. Start it first",
-                arbiter.id,
-                arbiter.peer_address
+                "node {} still runs an older version than this command: restart it first",
+                status.node
+            );
+        }
+        if let Some(problem) = voter.contact_problem(HostClock.wall()) {
+            bail!(
+                "{}node {} does not respond at {}, so the drill could stop the cluster: {problem}. Start it first",
+                if voter.is_arbiter() { "the arbiter " } else { "" },
+                voter.id,
+                voter.peer_address
             );
         }
     }
@@ -127,6 +129,10 @@ mod tests {
             sessions,
             role: "votes".to_owned(),
             standing: Standing::Live.into(),
+            contact: Some(pb::Contact {
+                state: pb::contact::State::Reached.into(),
+                ..Default::default()
+            }),
             ..pb::Node::default()
         };
         let nodes = vec![node(1, 0), node(2, 5), node(3, 1)];
@@ -149,7 +155,8 @@ mod tests {
     #[test]
     fn a_cluster_that_is_impaired_already_is_left_alone() {
         type Change = fn(&mut pb::Node);
-        let cases: [(&str, Change); 3] = [
+        let cases: [(&str, Change); 4] = [
+            ("could stop the cluster", |node| node.contact = Some(pb::Contact::default())),
             ("is drained", |node| node.withdrawn = true),
             ("does not respond", |node| node.set_standing(Standing::Suspected)),
             ("no fence", |node| node.troubles = vec![format!("{FENCE_TROUBLE_PREFIX}no fence")]),
