@@ -116,7 +116,7 @@ def killed(unit: str) -> SingleFault:
     return SingleFault(lambda _, host: host.signal_unit(unit, "KILL"), seconds=10, report=None)
 
 
-DISK = r"disk|device|storage"
+DISK = r"disk|device|storage|/dev/"
 POWER_CUT = SingleFault(lambda _, host: host.cut_power(), lambda _, host: host.boot())
 SHUTDOWN = SingleFault(lambda _, host: host.shut_down(), lambda _, host: host.boot())
 HOST_FREEZES = SingleFault(lambda _, host: host.freeze(), lambda _, host: host.thaw())
