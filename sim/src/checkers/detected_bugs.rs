@@ -177,7 +177,7 @@ pub const DETECTED_BUGS: &[(&str, &[Bug])] = &[
     ),
 ];
 
-/// Bugs that need more of DRBD than the simulation has. The search in `server/mounter/tests/enumeration` must find them.
+/// Bugs that need more of DRBD than the simulation has. The search in `sim/enumeration` must find them.
 pub const FOUND_BY_SEARCH: &[Bug] =
     &[Bug::GranteeOutdatesPeer, Bug::FailedDiskStaysCurrent, Bug::UnconfirmedCopyGranted];
 

@@ -1,0 +1,51 @@
+//! Rules of the node, the helper and the device that can be switched off where they meet the model.
+//!
+//! The rules inside the state machine and the keeper are switched off by their planted bugs.
+
+use holdfast_device::CopyPolicy;
+
+use crate::world::World;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Rule {
+    /// A node holds its responses until a copy that has fallen behind lacks the generation.
+    ResponsesWaitForGeneration,
+    /// DRBD's fence-peer handler asks the log.
+    HandlerAsksLog,
+    /// The shared disk refuses the writes of a host without the reservation.
+    ReservationsAreEnforced,
+    /// A node shows the helper that it runs, also while it waits for the log.
+    NodeSendsHeartbeats,
+    /// The helper abandons a suspended mount whose node is gone.
+    HelperEndsSuspensions,
+    /// The helper makes DRBD drop a peer whose disk hangs, before the owner counts as stalled.
+    HangingPeerIsDropped,
+    /// The helper proves its host's disk by reading it.
+    DiskIsProbed,
+    /// A copy loses a split brain only while another host serves.
+    OnlySupersededCopyIsDiscarded,
+    /// A copy loses a split brain while another host serves.
+    SupersededCopyIsDiscarded,
+    /// A copy of the wrong generation does not connect, unless it is overwritten as a whole.
+    RejectedCopyIsDistrusted,
+}
+
+impl World {
+    pub fn follows(&self, rule: Rule) -> bool {
+        self.disabled_rule != Some(rule)
+    }
+
+    /// The policy that reaches the helper if the node asks for `policy`.
+    pub fn effective_policy(&self, policy: CopyPolicy) -> CopyPolicy {
+        match (self.disabled_rule, policy) {
+            (Some(Rule::OnlySupersededCopyIsDiscarded), CopyPolicy::Keep | CopyPolicy::Outdate) => {
+                CopyPolicy::Discard
+            }
+            (Some(Rule::SupersededCopyIsDiscarded), CopyPolicy::Discard) => CopyPolicy::Keep,
+            (Some(Rule::RejectedCopyIsDistrusted), CopyPolicy::Isolate | CopyPolicy::Overwrite) => {
+                CopyPolicy::Keep
+            }
+            _ => policy,
+        }
+    }
+}

@@ -1,0 +1,88 @@
+//! Runs the search. `HOLDFAST_ENUMERATION` chooses what it plays:
+//!
+//! - unset: every single fault in every phase, and a slice of the pairs;
+//! - `all`: everything;
+//! - two numbers, such as `1/50`: single faults at every so many steps, and one in so many pairs;
+//! - cases, as a failure prints them, separated by commas: only these, with their traces.
+//!
+//! `HOLDFAST_ENUMERATION_WITHOUT` names a rule to switch off, or a bug to plant.
+
+mod known_findings;
+mod rules;
+
+use std::collections::BTreeMap;
+use std::sync::RwLock;
+
+use holdfast_enumeration::{Case, Coverage, Played, Search, Settings, play};
+
+const SLICE: Coverage = Coverage { single_stride: 8, pair_stride: 499 };
+const FAILURES_SHOWN: usize = 60;
+
+/// A planted bug affects the whole process, so its test runs alone.
+static UNCHANGED_PRODUCT: RwLock<()> = RwLock::new(());
+
+#[test]
+fn no_fault_and_no_pair_of_faults_violates_an_oracle() {
+    let _product = UNCHANGED_PRODUCT.read();
+    let choice = std::env::var("HOLDFAST_ENUMERATION").ok();
+    let search =
+        Search { settings: Settings { disabled_rule: rules::disable_chosen(), is_traced: false } };
+    let results = match choice.as_deref().map(|text| (text, text.split_once('/'))) {
+        None => search.run(SLICE),
+        Some(("all", _)) => search.run(Coverage { single_stride: 1, pair_stride: 1 }),
+        Some((_, Some((singles, pairs)))) => search.run(Coverage {
+            single_stride: singles.parse().unwrap(),
+            pair_stride: pairs.parse().unwrap(),
+        }),
+        Some((cases, None)) => {
+            cases.split(',').map(|it| show(it.parse().unwrap(), search.settings)).collect()
+        }
+    };
+    print_counts(&results);
+    let mut failures = Vec::new();
+    let mut known = BTreeMap::<&str, usize>::new();
+    for (case, played) in &results {
+        let Some(violation) = &played.violation else { continue };
+        match known_findings::find(case, played, violation.oracle) {
+            Some(name) => *known.entry(name).or_default() += 1,
+            None => {
+                failures.push(format!("{:?}: {case}: {}", violation.oracle, violation.description))
+            }
+        }
+    }
+    known.iter().for_each(|(name, count)| println!("{count} cases show the known finding {name}"));
+    let shown = if choice.is_some() { failures.len() } else { FAILURES_SHOWN };
+    failures.iter().take(shown).for_each(|failure| println!("{failure}"));
+    assert!(failures.is_empty(), "{} cases violate an oracle", failures.len());
+}
+
+fn show(case: Case, settings: Settings) -> (Case, Played) {
+    let played = play(case, Settings { is_traced: true, ..settings });
+    println!("{case}\n{}{:?}", played.trace, played.violation);
+    (case, played)
+}
+
+fn print_counts(results: &[(Case, Played)]) {
+    let count = |test: &dyn Fn(&Case, &Played) -> bool| {
+        results.iter().filter(|(case, played)| test(case, played)).count()
+    };
+    println!(
+        "{} single faults and {} pairs. {} cases destroy the last copy, and {} restore a disk within its generation",
+        count(&|case, _| case.faults().count() == 1),
+        count(&|case, _| case.faults().count() == 2),
+        count(&|_, played| played.is_data_lost),
+        count(&|_, played| played.is_restore_undetectable),
+    );
+}
+
+#[test]
+fn a_case_is_played_the_same_way_each_time() {
+    let _product = UNCHANGED_PRODUCT.read();
+    let line = "drbd moving+5 owner-data-disk:hangs-and-fails reaction+3 standby-helper:blinks";
+    let case: Case = line.parse().unwrap();
+    assert_eq!(case.to_string(), line);
+    let trace = || play(case, Settings { is_traced: true, ..Settings::default() }).trace;
+    let first = trace();
+    assert!(first.contains("FAULT standby-helper:blinks"), "{first}");
+    assert_eq!(first, trace());
+}

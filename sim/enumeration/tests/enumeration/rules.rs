@@ -1,0 +1,133 @@
+//! Each rule, switched off, fails a case of the search that passes with the rule.
+
+use holdfast_enumeration::Oracle::*;
+use holdfast_enumeration::Rule::*;
+use holdfast_enumeration::{Case, Oracle, Rule, Settings, play};
+
+use crate::UNCHANGED_PRODUCT;
+
+const STEPS_TRIED: usize = 24;
+
+/// Each rule, with the oracle and the case that notice its absence.
+const RULES: &[(Rule, Oracle, &str)] = &[
+    (
+        ResponsesWaitForGeneration,
+        StaleData,
+        "drbd serving replication-link:stops reaction+* owner-data-disk:returns-empty",
+    ),
+    (HandlerAsksLog, StaleData, "drbd serving replication-link:stops reaction+* owner-host:stops"),
+    (
+        ReservationsAreEnforced,
+        TwoWriters,
+        "shared-disk serving owner-storage-path:hangs-and-returns",
+    ),
+    (NodeSendsHeartbeats, HealthyOwnerDown, "drbd serving switch:stops"),
+    (HelperEndsSuspensions, NoStandby, "drbd serving owner-network:stops"),
+    (HangingPeerIsDropped, Outage, "drbd serving standby-data-disk:hangs-and-returns"),
+    (DiskIsProbed, NoStandby, "drbd serving standby-data-disk:stops"),
+    (
+        OnlySupersededCopyIsDiscarded,
+        Outage,
+        "drbd serving owner-network:stops nested standby-host:stops",
+    ),
+    (
+        SupersededCopyIsDiscarded,
+        NoStandby,
+        "drbd serving owner-host:blinks reaction+* standby-host:stops",
+    ),
+    (
+        RejectedCopyIsDistrusted,
+        DestroyedData,
+        "drbd starting owner-data-disk:returns-older reaction+0 standby-host:stops",
+    ),
+];
+
+/// Reads `HOLDFAST_ENUMERATION_WITHOUT`. A bug is planted for the rest of the process.
+pub fn disable_chosen() -> Option<Rule> {
+    let name = std::env::var("HOLDFAST_ENUMERATION_WITHOUT").ok()?;
+    #[cfg(feature = "planted")]
+    if let Some(bug) = holdfast_machine::planted::PlantedBug::from_name(&name) {
+        holdfast_machine::planted::plant(bug);
+        return None;
+    }
+    let rule = RULES.iter().map(|(rule, ..)| *rule).find(|rule| format!("{rule:?}") == name);
+    Some(rule.expect("a rule, or with the feature `planted` a bug"))
+}
+
+/// The case with each number of steps in place of the first `+*`, so that a change of the product moves no failure out of reach.
+fn variants(pattern: &str) -> Vec<Case> {
+    let count = if pattern.contains("+*") { STEPS_TRIED } else { 1 };
+    (0..count).map(|step| pattern.replacen('*', &step.to_string(), 1).parse().unwrap()).collect()
+}
+
+/// `play_without` plays a case with the rule switched off. Returns what is wrong, if the oracle does not notice that.
+fn check(
+    oracle: Oracle,
+    pattern: &str,
+    play_without: impl Fn(Case) -> Option<Oracle>,
+) -> Result<(), String> {
+    let mut others = Vec::new();
+    for case in variants(pattern) {
+        match play_without(case) {
+            Some(found) if found == oracle && violated(case, None).is_none() => return Ok(()),
+            found => others.extend(found),
+        }
+    }
+    Err(format!("`{pattern}` does not violate {oracle:?} for that reason, but {others:?}"))
+}
+
+fn violated(case: Case, disabled_rule: Option<Rule>) -> Option<Oracle> {
+    play(case, Settings { disabled_rule, is_traced: false }).violation.map(|it| it.oracle)
+}
+
+#[test]
+fn each_rule_of_node_helper_and_device_is_needed() {
+    let _product = UNCHANGED_PRODUCT.read();
+    let mut missed = Vec::new();
+    for &(rule, oracle, pattern) in RULES {
+        let result = check(oracle, pattern, |case| violated(case, Some(rule)));
+        missed.extend(result.err().map(|problem| format!("without {rule:?}, {problem}")));
+    }
+    assert!(missed.is_empty(), "{missed:#?}");
+}
+
+#[cfg(feature = "planted")]
+#[test]
+fn each_planted_bug_of_moving_volumes_is_found() {
+    use holdfast_machine::planted::{self, PlantedBug::*};
+    let _product = UNCHANGED_PRODUCT.write();
+    let bugs = [
+        (
+            GenerationNotCompared,
+            StaleData,
+            "drbd serving standby-host:stops nested owner-data-disk:returns-empty",
+        ),
+        (
+            GenerationOnlyAtMounts,
+            StaleData,
+            "drbd serving standby-host:stops nested owner-data-disk:returns-empty",
+        ),
+        (
+            GranteeOutdatesPeer,
+            Outage,
+            "drbd serving owner-host:blinks reaction+* standby-host:stops",
+        ),
+        (
+            FailedDiskStaysCurrent,
+            StaleData,
+            "drbd serving owner-data-disk:stops reaction+* standby-host:stops",
+        ),
+        (UnconfirmedCopyGranted, StaleData, "drbd founding"),
+    ];
+    let mut missed = Vec::new();
+    for (bug, oracle, pattern) in bugs {
+        let result = check(oracle, pattern, |case| {
+            planted::plant(bug);
+            let found = violated(case, None);
+            planted::clear();
+            found
+        });
+        missed.extend(result.err().map(|problem| format!("with {bug:?}, {problem}")));
+    }
+    assert!(missed.is_empty(), "{missed:#?}");
+}
