@@ -87,7 +87,7 @@ impl QuorumMargin {
         })
     }
 
-    /// Such as "3 of 3 reached; 1 more may fail".
+    /// Describes the margin, such as "3 of 3 reached; 1 more may fail".
     pub fn summary(&self) -> String {
         format!("{} of {} reached; {}", self.reached, self.voters, self.consequence())
     }
