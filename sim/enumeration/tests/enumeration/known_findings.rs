@@ -41,6 +41,18 @@ const KNOWN_FINDINGS: &[KnownFinding] = &[
                 && played.trace.contains("DRBD finds unrelated data")
         },
     },
+    // A hand-over counts as stuck only if the device shows an obstacle. An unmount that hangs above a working disk shows
+    // none, so the volume moves only when the call returns.
+    KnownFinding {
+        name: "unmount-hangs-above-a-working-disk",
+        oracles: &[Outage],
+        concerns: |_, played| {
+            let lines: Vec<&str> = played.trace.lines().collect();
+            lines.windows(2).any(|pair| {
+                pair[0].ends_with(": unmount") && pair[1].ends_with("file-system:hangs-and-returns")
+            })
+        },
+    },
 ];
 
 pub fn find(case: &Case, played: &Played, oracle: Oracle) -> Option<&'static str> {
