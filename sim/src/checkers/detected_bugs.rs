@@ -51,7 +51,6 @@ pub const DETECTED_BUGS: &[(&str, &[Bug])] = &[
             Bug::PausesUnseen,
             Bug::LeaseFromReply,
             Bug::TimedTakeoverAtOnce,
-            Bug::LeaderLeaseWhole,
             Bug::FailedFenceForgetsOthers,
             Bug::LeavesUndrained,
         ],

@@ -105,6 +105,7 @@ pub const SHORTCUT_BUGS: &[(Shortcut, &[Bug])] = &[
             Bug::LeaseAfterFenceProposed,
             Bug::EarlierLeasesForgotten,
             Bug::OlderLeaderLeaseShort,
+            Bug::LeaderLeaseWhole,
             Bug::FollowerLeaseForgotten,
             Bug::LeaseIgnoresDrift,
             Bug::ExitEndsTimedWait,
