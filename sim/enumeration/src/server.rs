@@ -31,6 +31,8 @@ pub struct Server {
     /// `None` while the resource is down.
     pub drbd: Option<Resource>,
     pub file_system: Option<FileSystem>,
+    /// How many writes to the volume's block device have ended.
+    pub completed_writes: u64,
     /// The files below /run.
     pub run_files: BTreeMap<PathBuf, String>,
     /// The state of the helper that has started last.
@@ -50,6 +52,7 @@ impl Server {
             disk: Disk::default(),
             drbd: None,
             file_system: None,
+            completed_writes: 0,
             run_files: BTreeMap::new(),
             helper_state: None,
             node_calls: 0,

@@ -15,6 +15,8 @@ use super::{Context, ioctl, processes, retry_briefly};
 pub const BLOCK_BYTES: usize = 4096;
 /// The unit of sizes in sysfs, whatever the device's own sectors are.
 const SYSFS_SECTOR_BYTES: u64 = 512;
+/// Where a device's `stat` counts completed reads, writes, discards and flushes. Other columns also advance while requests wait.
+const REQUEST_COLUMNS: [usize; 4] = [0, 4, 11, 15];
 
 /// Returns `None` if `path` does not lead to a block device.
 pub fn number(path: &Path) -> Option<u64> {
@@ -93,15 +95,22 @@ fn read_directly(path: &Path, offset: u64) -> io::Result<Vec<u8>> {
 
 /// A number that changes whenever the device completes a request. Sends nothing to the device.
 pub fn completed_requests(path: &Path) -> Option<u64> {
-    let counters = fs::read_to_string(sysfs_directory(number(path)?).join("stat")).ok()?;
-    Some(sum_completed(&counters))
+    Some(sum_columns(&read_counters(path)?, &REQUEST_COLUMNS))
 }
 
-/// The columns are those of reads, writes, discards and flushes. The others also advance while requests wait.
-fn sum_completed(counters: &str) -> u64 {
-    let columns: Vec<&str> = counters.split_whitespace().collect();
-    let completed = [0, 4, 11, 15].map(|column| columns.get(column)?.parse::<u64>().ok());
-    completed.into_iter().flatten().fold(0, u64::wrapping_add)
+/// Like [`completed_requests`], but without reads, which the probe of the disk causes all the time.
+pub fn completed_writes(path: &Path) -> Option<u64> {
+    Some(sum_columns(&read_counters(path)?, &REQUEST_COLUMNS[1..]))
+}
+
+fn read_counters(path: &Path) -> Option<String> {
+    fs::read_to_string(sysfs_directory(number(path)?).join("stat")).ok()
+}
+
+fn sum_columns(counters: &str, columns: &[usize]) -> u64 {
+    let values: Vec<&str> = counters.split_whitespace().collect();
+    let values = columns.iter().filter_map(|column| values.get(*column)?.parse::<u64>().ok());
+    values.fold(0, u64::wrapping_add)
 }
 
 /// Drops the blocks that this host has cached, which another host may have changed since.
@@ -155,7 +164,10 @@ mod tests {
 
     #[test]
     fn waiting_requests_are_no_progress() {
-        assert_eq!(sum_completed("1 0 8 9 20 0 8 9 3 70 99 300 0 8 9 4000 9\n"), 4321);
-        assert_eq!(sum_completed("1 0 8 9 20 0 8 9 7 90 999\n"), 21);
+        assert_eq!(
+            sum_columns("1 0 8 9 20 0 8 9 3 70 99 300 0 8 9 4000 9\n", &REQUEST_COLUMNS),
+            4321
+        );
+        assert_eq!(sum_columns("1 0 8 9 20 0 8 9 7 90 999\n", &REQUEST_COLUMNS), 21);
     }
 }

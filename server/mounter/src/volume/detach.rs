@@ -1,12 +1,18 @@
 //! Unmounts and releases the device: in order, or as a power cut would.
 
+use std::time::Duration;
+
 use holdfast_device::{DetachMode, DeviceError, MountState};
 
 use super::Volume;
 use super::record::{Phase, Record};
+use super::stall_watch::StallWatch;
 use crate::host::conflicts::{MountSource, Placement};
 use crate::host::mount_table::{Mount, MountTable};
 use crate::host::{block_device, file_system};
+
+/// How long an unmount may go without a completed write before it counts as an obstacle, so that another host can take over.
+const UNMOUNT_STALL_LIMIT: Duration = Duration::from_secs(5);
 
 impl Volume {
     pub fn detach(&self, mode: DetachMode) -> Result<(), DeviceError> {
@@ -47,23 +53,22 @@ impl Volume {
         };
         let placement = self.placement(&record);
         if let Some(mount) = visible_mount(&placement)? {
-            if placement.source != MountSource::Command {
-                file_system::thaw(&mount)?;
-            }
-            // An unmount does not report write errors, and ext4 reports a successful sync after a shutdown.
-            file_system::sync(&placement.mount_point)?;
-            if !mount.is_writable || !file_system::is_alive(&mount)? {
-                return Err(DeviceError(format!(
-                    "The file system at {} has stopped, and cannot write its changes back. Check the kernel log.",
-                    placement.mount_point.display()
-                )));
-            }
-            if placement.source != MountSource::Command {
-                file_system::unmount(&placement.mount_point)?;
-            }
+            let watch = |device| StallWatch::start(device, block_device::completed_writes);
+            *self.pending_unmount.lock() = record.device.clone().map(watch);
+            let unmounted = sync_and_unmount(&placement, &mount);
+            *self.pending_unmount.lock() = None;
+            unmounted?;
         }
         check_device_unused(&record)?;
         self.release(&record, DetachMode::Orderly)
+    }
+
+    /// The obstacle of an unmount that hangs, although the disk may work.
+    pub(super) fn unmount_stall(&self) -> Option<String> {
+        self.pending_unmount.lock().as_mut()?.is_stalled(UNMOUNT_STALL_LIMIT).then(|| {
+            "The unmount of the volume makes no progress. Check the kernel log. If that lasts, restart the host."
+                .to_owned()
+        })
     }
 
     pub(super) fn abandon(&self) -> Result<(), DeviceError> {
@@ -154,6 +159,25 @@ impl Volume {
         tracing::info!(volume = self.id(), epoch = record.epoch, ?mode, "detached the volume");
         Ok(())
     }
+}
+
+/// Leaves the unmount to the detach command, if a command has mounted the volume.
+fn sync_and_unmount(placement: &Placement, mount: &Mount) -> Result<(), DeviceError> {
+    if placement.source != MountSource::Command {
+        file_system::thaw(mount)?;
+    }
+    // An unmount does not report write errors, and ext4 reports a successful sync after a shutdown.
+    file_system::sync(&placement.mount_point)?;
+    if !mount.is_writable || !file_system::is_alive(mount)? {
+        return Err(DeviceError(format!(
+            "The file system at {} has stopped, and cannot write its changes back. Check the kernel log.",
+            placement.mount_point.display()
+        )));
+    }
+    if placement.source != MountSource::Command {
+        file_system::unmount(&placement.mount_point)?;
+    }
+    Ok(())
 }
 
 /// The volume's mount, if there is one. Fails if another mount hides it, which an unmount would hit instead.

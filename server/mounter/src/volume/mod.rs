@@ -5,6 +5,7 @@ mod detach;
 mod disk_probe;
 mod queries;
 mod record;
+mod stall_watch;
 mod supervision;
 
 use std::path::Path;
@@ -19,6 +20,7 @@ use tokio::sync::oneshot;
 use self::disk_probe::DiskProbe;
 use self::queries::Queries;
 use self::record::{Record, RecordFile};
+use self::stall_watch::StallWatch;
 use self::supervision::{Activity, Review};
 use crate::driver::{self, Driver, Hold, Observation};
 use crate::host::conflicts::{self, MountSource, Placement};
@@ -42,6 +44,8 @@ pub struct Volume {
     superblock: Mutex<Option<Superblock>>,
     /// Why the last detach has left the device attached.
     detach_failure: Mutex<Option<String>>,
+    /// Watches the writes of the orderly unmount that is in progress.
+    pending_unmount: Mutex<Option<StallWatch>>,
     review: Mutex<Option<Review>>,
     activity: Mutex<Activity>,
     /// The query that the helper has raised in place of DRBD's handler.
@@ -77,6 +81,7 @@ impl Volume {
             record: Mutex::new(record),
             superblock: Mutex::new(None),
             detach_failure: Mutex::new(None),
+            pending_unmount: Mutex::new(None),
             review: Mutex::new(None),
             activity: Mutex::new(Activity::new()),
             own_query: Mutex::new(None),
@@ -178,6 +183,7 @@ impl Volume {
         obstacles.extend(self.detach_failure.lock().clone());
         obstacles.extend(self.disk_obstacle());
         obstacles.extend(observation.obstacle.clone());
+        obstacles.extend(self.unmount_stall());
         let status = DeviceStatus {
             mount: mount_state(record, &observation, &placement, &table)?,
             obstacle: obstacles.into_iter().next(),

@@ -58,6 +58,10 @@ pub fn probe(_: &Path) -> Result<(), DeviceError> {
     Ok(system_call(kernel::reach_own_disk)?)
 }
 
+pub fn completed_writes(_: &Path) -> Option<u64> {
+    Some(with_server(|server| server.completed_writes))
+}
+
 /// A disk that does not hang completes requests all the time.
 pub fn completed_requests(_: &Path) -> Option<u64> {
     let is_hanging = world::with(|world| world.own_disk_health(this_host()) == Health::Hanging);

@@ -86,10 +86,12 @@ pub async fn reach_own_disk(host: usize) -> Result<(), IoError> {
 
 /// Writes to the volume's block device.
 pub async fn write_block(host: usize, mount: MountId, write: Write) -> Result<(), IoError> {
-    match world::with(|world| world.device_type) {
+    let result = match world::with(|world| world.device_type) {
         DeviceType::Drbd => drbd::requests::write(host, mount, write).await,
         DeviceType::SharedDisk => shared_disk::write(host, mount, write).await,
-    }
+    };
+    world::with(|world| world.hosts[host].completed_writes += 1);
+    result
 }
 
 /// Reads the volume's block device, past every cache.
