@@ -345,9 +345,12 @@ async fn follow_advice(host: usize) {
         });
         let obstacle = obstacle.unwrap_or_default();
         let quoted = obstacle.split('`').skip(1).step_by(2);
-        // Nobody overrules a copy by force. The model quotes a command that has failed, too.
-        let is_advice =
-            |it: &&str| !it.contains("primary") && !obstacle.contains(&format!("`{it}`:"));
+        // Nobody overrules a copy by force, and the node keeps running. The model quotes a command that has failed, too.
+        let is_advice = |it: &&str| {
+            it.starts_with("drbdadm")
+                && !it.contains("primary")
+                && !obstacle.contains(&format!("`{it}`:"))
+        };
         for command in quoted.filter(is_advice).map(str::to_owned) {
             let run = async move { commands::run(host, &Vec::from_iter(command.split(' '))).await };
             // A refusal shows in the trace, and the command is repeated.

@@ -1,7 +1,7 @@
 //! The violations that the product is known to have. No other case may violate an oracle.
 
 use holdfast_enumeration::Oracle::*;
-use holdfast_enumeration::{Case, Kind, Oracle, Part, Phase, Played};
+use holdfast_enumeration::{Case, Oracle, Phase, Played};
 
 struct KnownFinding {
     name: &'static str,
@@ -27,30 +27,6 @@ const KNOWN_FINDINGS: &[KnownFinding] = &[
             matches!(case.phase, Phase::Founding | Phase::Recovering)
                 && played.is_data_lost
                 && before_replacement.is_some_and(|trace| !trace.contains("previous: None, next"))
-        },
-    },
-    // DRBD remembers two earlier generations. It refuses a snapshot from before them, and only the manual, not
-    // `holdfast status`, says that a restored disk needs new metadata.
-    KnownFinding {
-        name: "restored-disk-is-unrelated",
-        oracles: &[NoStandby],
-        concerns: |case, played| {
-            let restores = [Kind::ReturnsOlder, Kind::ReturnsSlightlyOlder];
-            case.faults()
-                .any(|it| matches!(it.part, Part::DataDisk(_)) && restores.contains(&it.kind))
-                && played.trace.contains("DRBD finds unrelated data")
-        },
-    },
-    // A hand-over counts as stuck only if the device shows an obstacle. An unmount that hangs above a working disk shows
-    // none, so the volume moves only when the call returns.
-    KnownFinding {
-        name: "unmount-hangs-above-a-working-disk",
-        oracles: &[Outage],
-        concerns: |_, played| {
-            let lines: Vec<&str> = played.trace.lines().collect();
-            lines.windows(2).any(|pair| {
-                pair[0].ends_with(": unmount") && pair[1].ends_with("file-system:hangs-and-returns")
-            })
         },
     },
 ];

@@ -11,6 +11,8 @@ use crate::host::{self, Instant};
 
 /// DRBD 8.4 sometimes stops accepting its peer's connections while it waits for them. It is restarted after this time.
 const CONNECT_TIME_LIMIT: Duration = Duration::from_secs(20);
+/// How often in a row DRBD must have given an attempt to connect up before that is an obstacle.
+const REFUSALS_LIMIT: u32 = 3;
 
 /// What DRBD does not show of the connection's past.
 #[derive(Clone, Copy, Default)]
@@ -19,7 +21,9 @@ pub struct History {
     connecting_since: Option<Instant>,
     /// Whether the last connect had `--discard-my-data`. `None` if that was before this helper started.
     discards: Option<bool>,
-    /// The copy has been inconsistent since the policy became `Overwrite`, so whatever it has now is the peer's.
+    /// How often the resource was found standing alone since it was last connected, while its peer had the newer data.
+    refusals: u32,
+    /// The copy has been invalidated since the policy became `Overwrite`, so whatever it has now is the peer's.
     is_overwritten: bool,
     /// The helper has disconnected a suspended primary to ask the log, and has not connected it since.
     pub is_kept_apart: bool,
@@ -42,6 +46,31 @@ impl History {
         if status.is_none_or(|it| it.disk == Disk::Missing || it.is_primary) {
             self.is_overwritten = false;
         }
+        if status.is_none_or(|it| it.connection == Connection::Connected) {
+            self.refusals = 0;
+        }
+    }
+
+    fn note_policy(&mut self, status: &Status, policy: CopyPolicy) {
+        self.is_overwritten &= policy == CopyPolicy::Overwrite;
+        let is_superseded = matches!(policy, CopyPolicy::Discard | CopyPolicy::Overwrite);
+        if !is_superseded || status.is_primary {
+            self.refusals = 0;
+        } else if status.connection == Connection::StandAlone {
+            self.refusals = self.refusals.saturating_add(1);
+        }
+    }
+
+    /// The obstacle of a superseded copy that DRBD will not connect. The disk may be a foreign one, so an administrator decides.
+    pub fn refusal_obstacle(&self, resource: &str) -> Option<String> {
+        (self.refusals > REFUSALS_LIMIT).then(|| {
+            format!(
+                "DRBD refuses to connect the resource {resource} to its peer. The kernel log says why. \"Unrelated \
+                 data\" means that this host's disk is an old snapshot, or belongs to another resource. To lose all \
+                 that it contains, and fill it from the other host, run `systemctl stop holdfast`, `drbdadm down \
+                 {resource}`, `drbdadm create-md --force {resource}` and `systemctl start holdfast`."
+            )
+        })
     }
 
     /// True if this copy would lose a split brain as soon as the peer answers.
@@ -57,9 +86,8 @@ impl History {
         let policy = if status.is_primary { CopyPolicy::Keep } else { policy };
         let has_disk = !matches!(status.disk, Disk::Missing | Disk::Unknown);
         let discards = policy == CopyPolicy::Discard;
-        let invalidates = policy == CopyPolicy::Overwrite
-            && !self.is_overwritten
-            && status.disk != Disk::Inconsistent;
+        // An inconsistent copy is invalidated too, because its resynchronization may be a partial one.
+        let invalidates = policy == CopyPolicy::Overwrite && !self.is_overwritten;
         let outdates = matches!(policy, CopyPolicy::Outdate | CopyPolicy::Discard)
             && matches!(status.disk, Disk::Consistent | Disk::UpToDate);
         // A promotion withdraws `--discard-my-data` by itself.
@@ -93,8 +121,7 @@ impl DrbdDriver {
         let Some(status) = self.start_if_needed()? else { return Ok(()) };
         let steps = {
             let mut history = self.history.lock();
-            history.is_overwritten = policy == CopyPolicy::Overwrite
-                && (history.is_overwritten || status.disk == Disk::Inconsistent);
+            history.note_policy(&status, policy);
             history.plan(&status, policy, host::now())
         };
         steps.into_iter().try_for_each(|step| self.carry_out(step, &status))
@@ -103,7 +130,10 @@ impl DrbdDriver {
     fn carry_out(&self, step: Step, status: &Status) -> Result<(), DeviceError> {
         let resource = self.resource.as_str();
         match step {
-            Step::Disconnect => self.force_disconnect()?,
+            Step::Disconnect => {
+                self.force_disconnect()?;
+                self.history.lock().refusals = 0;
+            }
             Step::Outdate => {
                 drbdsetup(&["outdate", &self.minor(status)?])?.run()?;
                 tracing::info!(resource, "marked this host's copy as outdated");
@@ -220,14 +250,30 @@ mod tests {
         let all = [Step::Disconnect, Step::Invalidate, CONNECT];
         assert_eq!(plan(history, IN_SYNC, Overwrite), all);
         let inconsistent = "Inconsistent StandAlone Unknown Off DUnknown";
-        assert_eq!(plan(history, inconsistent, Overwrite), [CONNECT]);
+        assert_eq!(plan(history, inconsistent, Overwrite), [Step::Invalidate, CONNECT]);
         history.is_overwritten = true;
+        assert_eq!(plan(history, inconsistent, Overwrite), [CONNECT]);
         history.note(Some(&secondary(IN_SYNC)));
         assert_eq!(plan(history, IN_SYNC, Overwrite), []);
 
         let diskless = "Diskless Connected Primary Established UpToDate";
         history.note(Some(&secondary(diskless)));
         assert_eq!(plan(history, diskless, Overwrite), [Step::Disconnect]);
+    }
+
+    #[test]
+    fn only_a_superseded_copy_that_is_refused_again_and_again_gets_the_advice_to_overwrite_it() {
+        let advice_after = |rounds, policy| {
+            let mut history = History::default();
+            (0..rounds).for_each(|_| history.note_policy(&secondary(ALONE), policy));
+            history
+        };
+        assert_eq!(advice_after(3, Discard).refusal_obstacle("r0"), None);
+        assert_eq!(advice_after(9, Keep).refusal_obstacle("r0"), None);
+        let mut history = advice_after(4, Discard);
+        assert!(history.refusal_obstacle("r0").unwrap().contains("`drbdadm create-md --force r0`"));
+        history.note_policy(&secondary(ALONE), Outdate);
+        assert_eq!(history.refusal_obstacle("r0"), None);
     }
 
     #[test]
@@ -260,7 +306,8 @@ mod tests {
 
     #[test]
     fn an_attempt_to_connect_is_restarted_when_it_is_overdue() {
-        let (mut history, status) = (after_connect(false), secondary(CONNECTING));
+        let mut history = after_connect(false);
+        let status = secondary(CONNECTING);
         history.note(Some(&status));
         let later = host::now() + CONNECT_TIME_LIMIT;
         assert_eq!(history.plan(&status, Keep, later), [Step::Disconnect, CONNECT]);

@@ -104,7 +104,8 @@ impl DrbdDriver {
             return Ok(Some(self.backing_disk.lock().obstacle(&self.resource, Some(status))));
         }
         let progress = if status.is_catching_up() { self.progress(status)? } else { None };
-        Ok(status.obstacle(&self.resource, progress))
+        let refusal = self.history.lock().refusal_obstacle(&self.resource);
+        Ok(refusal.or_else(|| status.obstacle(&self.resource, progress)))
     }
 
     fn minor(&self, status: &Status) -> Result<String, DeviceError> {

@@ -62,7 +62,7 @@ async fn change(host: usize, words: &[&str]) -> Result<(), Refusal> {
             world::until(|world| world.hosts[host].disk.health != Health::Hanging).await;
             apply(host, World::attach)
         }
-        "create-md" => world::with(|world| world.create_metadata(host)),
+        "create-md" => world::with(|world| world.create_metadata(host, has_flag("--force"))),
         "detach" if has_flag("--force") => apply(host, |world, host| {
             world.lose_disk(host);
             Ok(())
@@ -162,9 +162,11 @@ impl World {
     }
 
     /// The administrator does not confirm the question whether existing metadata is to be overwritten.
-    fn create_metadata(&mut self, host: usize) -> Result<(), Refusal> {
+    fn create_metadata(&mut self, host: usize, is_forced: bool) -> Result<(), Refusal> {
+        let is_attached = self.hosts[host].drbd.as_ref().is_some_and(Resource::has_disk);
         let disk = &mut self.hosts[host].disk;
-        if disk.metadata.is_some() || matches!(disk.health, Health::Failing | Health::Hanging) {
+        let is_free = disk.metadata.is_none() || is_forced && !is_attached;
+        if !is_free || matches!(disk.health, Health::Failing | Health::Hanging) {
             return Err("the disk is not a new one that works");
         }
         disk.metadata = Some(Default::default());
