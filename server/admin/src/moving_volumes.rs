@@ -3,7 +3,8 @@
 use holdfast_cluster::command::{Command, VolumeStep};
 use holdfast_cluster::outcome::CommandRefusal;
 use holdfast_cluster::state::{
-    ClusterState, CopyStatus, HostMismatch, MovingVolume, NodeStatus, OwnerPhase, VolumeHost,
+    ClusterState, CopyStatus, HostMismatch, IncarnationEnd, MovingVolume, NodeStatus, OwnerPhase,
+    VolumeHost,
 };
 use holdfast_proto::types::{NodeId, VolumeId};
 use tonic::Status;
@@ -99,6 +100,10 @@ fn is_copy_outdated(volume: &MovingVolume, host: &VolumeHost) -> bool {
 fn obstacle_of(state: &ClusterState, volume: &MovingVolume, host: &VolumeHost) -> Option<String> {
     let node = state.node(host.incarnation.node)?;
     let reason = match (&node.status, &host.report.obstacle) {
+        // A node whose disk hangs is fenced, and cannot start again before the disk has answered.
+        (NodeStatus::Ended(IncarnationEnd::Fenced(_)), Some(obstacle)) => {
+            return Some(format!("it does not run, and last reported: {}", cause_of(obstacle)));
+        }
         (NodeStatus::Ended(_), _) => "it does not run",
         (NodeStatus::Suspected { .. }, _) => "it does not respond",
         _ if node.incarnation != host.incarnation.number => "it is starting",
@@ -107,6 +112,11 @@ fn obstacle_of(state: &ClusterState, volume: &MovingVolume, host: &VolumeHost) -
         _ => return data_obstacle_of(volume, host),
     };
     Some(reason.to_owned())
+}
+
+/// The first sentence of an obstacle. The others are its remedy.
+pub(crate) fn cause_of(obstacle: &str) -> &str {
+    obstacle.split_once(". ").map_or(obstacle, |(cause, _)| cause).trim_end_matches('.')
 }
 
 /// Why a running node with a working device is not expected to serve the volume.

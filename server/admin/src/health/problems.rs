@@ -11,7 +11,7 @@ use super::{
     VoterCount, describe_volume_trouble, has_quorum, is_absent, reported_troubles, volume_troubles,
     volumes, voters,
 };
-use crate::moving_volumes::state;
+use crate::moving_volumes::{cause_of, state};
 use crate::pb::{self, node::Standing};
 
 const RESUMES_AUTOMATICALLY: &str = "The node continues automatically once that is fixed.";
@@ -277,12 +277,10 @@ fn moving_volume(volume: &pb::MovingVolume) -> Option<Problem> {
         false if volume.standbys().next().is_some() => (Urgency::Risk, "is at risk on its owner"),
         false => (Urgency::Risk, "has no standby"),
     };
-    // The first sentence of an obstacle is its cause. The advice has the remedy.
-    let cause = |host: &pb::VolumeHost| {
-        let cause = host.obstacle.split(". ").next().filter(|cause| !cause.is_empty())?;
-        Some(format!(" (node {}: {cause})", host.node))
-    };
-    let causes: String = volume.hosts.iter().filter_map(cause).collect();
+    let hindered = volume.hosts.iter().filter(|host| !host.obstacle.is_empty());
+    let causes: String = hindered
+        .map(|host| format!(" (node {}: {})", host.node, cause_of(&host.obstacle)))
+        .collect();
     let finding = format!("volume {} {state}{causes}", volume.volume);
     (!volume.problem.is_empty()).then(|| Problem {
         urgency,
