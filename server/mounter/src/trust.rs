@@ -1,4 +1,4 @@
-//! Who can change the helper's configuration file, which names the commands that run as root.
+//! Finds the accounts that can change the helper's configuration file, which names the commands that run as root.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -46,7 +46,8 @@ pub fn check_configuration_access(file: &Path, node: NodeIds) -> Result<Option<R
     let mut risk = None;
     for path in named.ancestors().chain(target.ancestors()) {
         let found = fs::metadata(path).cannot("examine", path)?;
-        let (file, path) = (file.display(), path.display());
+        let file = file.display();
+        let path = path.display();
         let remedy = format!("run `chown root {path}` and `chmod go-w {path}`");
         match writer(found.uid(), found.gid(), found.mode(), found.is_dir(), node) {
             Writer::Root => {}

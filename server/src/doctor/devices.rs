@@ -37,7 +37,7 @@ pub(super) async fn examine(config: &NodeConfig) -> Vec<DoctorFinding> {
     findings
 }
 
-/// Who can change the configuration file, if the mount helper acts on it.
+/// Checks which accounts can change the configuration file, if the mount helper acts on it.
 pub(super) fn examine_access(config_path: &Path, config: &NodeConfig) -> Option<DoctorFinding> {
     let finding = |figure| DoctorFinding::ok("mount helper: configuration", figure);
     mount_helper::is_needed(config).then(|| match mount_helper::check_access(config_path, config) {

@@ -1,6 +1,6 @@
 //! Stands in for the socket of the mount helper, between the node and the helper's real `Volume`.
 //!
-//! It follows `server/mounter/src/helper/`: each request has a thread, and is carried out even if its client has gone.
+//! As in `server/mounter/src/helper/`, each request has a thread, and is carried out even if its client has gone.
 
 use std::path::Path;
 use std::rc::Rc;

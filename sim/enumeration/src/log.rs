@@ -238,7 +238,8 @@ impl World {
                 Command::SuspectNode { incarnation, fencer: fencer.node },
             );
         } else if !has_lease {
-            let (proof, volumes) = (FenceProof::Command { exit_status: 0 }, Vec::new());
+            let proof = FenceProof::Command { exit_status: 0 };
+            let volumes = Vec::new();
             self.commit(fencer_host, fencer, Command::FenceNode { incarnation, proof, volumes });
         }
     }

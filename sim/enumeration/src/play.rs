@@ -158,7 +158,8 @@ fn change_volume(step: VolumeStep) {
 impl World {
     /// Gives the owner's disk a write from before the cluster, which the standby's disk lacks.
     fn let_owner_write_alone(&mut self) {
-        let (write, uuid) = (Write::Client(self.oracles.next_write()), self.new_number());
+        let write = Write::Client(self.oracles.next_write());
+        let uuid = self.new_number();
         let Disk { content, metadata, .. } = &mut self.hosts[OWNER].disk;
         let metadata = metadata.as_mut().expect("the mirror has been made");
         content.apply(write);

@@ -1,7 +1,7 @@
 //! Gives a new cluster the state machine version of its founders' program.
 //!
-//! Every log begins with the first version, and the leader activates a newer one only while all members are connected.
-//! That protects a member which may return with an older program. A new cluster has nothing to protect: a founder that
+//! Every log begins with the first version, and the leader activates a newer one only while all members are connected,
+//! to protect a member that may return with an older program. A new cluster has nothing to protect: a founder that
 //! has never run can be updated before it starts. So each founder activates its version before it serves, unless a
 //! member is known to be older.
 

@@ -59,8 +59,9 @@ impl Volume {
             if record.epoch == Some(grant.epoch) {
                 return Ok(());
             }
-            let (epoch, cluster, earlier_claim) =
-                (Some(grant.epoch), grant.cluster, record.claim());
+            let epoch = Some(grant.epoch);
+            let cluster = grant.cluster;
+            let earlier_claim = record.claim();
             file.set(Record { epoch, cluster, earlier_claim, ..record })?;
             self.queries.set_epoch(epoch);
         }

@@ -35,7 +35,8 @@ pub enum Phase {
 
 impl Record {
     pub fn new(claim: Option<Claim>, phase: Phase, device: Option<PathBuf>) -> Record {
-        let (epoch, cluster) = (claim.map(|it| it.epoch), claim.and_then(|it| it.cluster));
+        let epoch = claim.map(|it| it.epoch);
+        let cluster = claim.and_then(|it| it.cluster);
         Record { epoch, cluster, earlier_claim: None, phase, device, mount_device: None }
     }
 

@@ -120,9 +120,13 @@ pub async fn mount(host: usize) -> Result<(), IoError> {
         let id = MountId(world.new_number() as u32);
         let slot = &mut world.hosts[host].file_system;
         slot.is_none().then(|| {
-            let (is_in_mount_table, is_shut_down, is_hanging) = (false, false, false);
-            *slot =
-                Some(FileSystem { id, is_in_mount_table, is_shut_down, is_hanging, references: 0 });
+            *slot = Some(FileSystem {
+                id,
+                is_in_mount_table: false,
+                is_shut_down: false,
+                is_hanging: false,
+                references: 0,
+            });
             id
         })
     });

@@ -101,7 +101,8 @@ pub fn now() -> Duration {
 pub fn run(main: impl Future<Output = ()> + 'static) {
     NOW.set(Duration::ZERO);
     Process::start(None).spawn(main);
-    let (mut instant, mut polls) = (now(), 0);
+    let mut instant = now();
+    let mut polls = 0;
     while EXECUTOR.with_borrow(|executor| executor.tasks[0].is_some()) {
         poll_next_task();
         (instant, polls) = (now(), if instant == now() { polls + 1 } else { 0 });

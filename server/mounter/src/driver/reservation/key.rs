@@ -21,7 +21,7 @@ const TAGGED_EPOCH_BITS: u32 = 32;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Key(pub u64);
 
-/// Who has registered a key, as one cluster sees it.
+/// The origin of a registered key, as one cluster sees it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Registrant {
     OwnCluster { epoch: u64 },

@@ -209,7 +209,8 @@ impl Driver for ReservationDriver {
 
     fn test_fence(&self, claim: Option<Claim>) -> Result<FenceTest, DeviceError> {
         let Some(claim) = claim else { return self.test_standby() };
-        let (path, epoch) = (self.path.display(), claim.epoch);
+        let path = self.path.display();
+        let epoch = claim.epoch;
         let (disk, state) = self.read_usable()?;
         if hold_of(disk.as_ref(), Ok(&state), Key::of(claim)?) != Hold::Held {
             return Err(DeviceError(format!(

@@ -36,7 +36,8 @@ impl World {
     /// Lets `elapsed` pass for the timeouts and the resynchronization.
     pub fn advance_drbd(&mut self, elapsed: Duration) {
         self.exchange_states();
-        let (is_reachable, are_talking) = (self.can_reach_peer(), self.are_talking());
+        let is_reachable = self.can_reach_peer();
+        let are_talking = self.are_talking();
         for host in 0..2 {
             let is_running = self.hosts[host].kernel.is_running();
             let Some(resource) = self.hosts[host].drbd.as_mut().filter(|_| is_running) else {

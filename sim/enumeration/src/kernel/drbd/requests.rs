@@ -139,7 +139,8 @@ pub async fn write(host: usize, mount: MountId, write: Write) -> Result<(), IoEr
     if !world::with(|world| world.has_data(host)) {
         return Err(IoError);
     }
-    let (local, remote) = (Part::Pending, Part::Pending);
+    let local = Part::Pending;
+    let remote = Part::Pending;
     let mut request = Request { mount, write, issued_at: now(), sent: None, local, remote };
     sleep(Health::Working.latency()).await;
     loop {

@@ -118,7 +118,8 @@ pub fn take(disk: &dyn Disk, grant: VolumeGrant) -> Result<(), DeviceError> {
 /// Gives the reservation of a mounted disk the key of the next grant. Unlike a registration, the exchange of keys fails
 /// for a host that has been preempted, so a fenced mount stays fenced.
 pub fn renew(disk: &dyn Disk, earlier: Claim, claim: Claim) -> Result<(), DeviceError> {
-    let (old, new) = (Key::of(earlier)?, Key::of(claim)?);
+    let old = Key::of(earlier)?;
+    let new = Key::of(claim)?;
     let grant = VolumeGrant { epoch: claim.epoch, is_forced: false, cluster: claim.cluster };
     let read = || disk.read_state().map_err(|error| failure("read the reservation", &error));
     let wanted = Reservation { key: new, kind: disk.reservation_type() };
