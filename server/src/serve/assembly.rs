@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -131,6 +132,7 @@ pub async fn run(
         descriptor_limits,
         fence_log,
         joined_slot,
+        is_stopping: Arc::default(),
         quic,
     };
     if joined.raft_node.is_arbiter() {
@@ -252,6 +254,8 @@ struct JoinedProcess<'a> {
     fence_log: Arc<FenceHistory>,
     /// Set once the node is built, for the admin service.
     joined_slot: Arc<OnceLock<JoinedNode>>,
+    /// Set when the process begins to end its incarnation in order, which the node lease cannot tell from a fence.
+    is_stopping: Arc<AtomicBool>,
     quic: Option<Arc<QuicService>>,
 }
 
@@ -337,9 +341,12 @@ impl JoinedProcess<'_> {
     ) -> anyhow::Result<Option<WatchdogFeeder>> {
         let lease = self.raft_node.node_lease().clone();
         let joined_slot = self.joined_slot.clone();
-        let is_drilled =
-            move || joined_slot.get().is_some_and(|it| it.canary.is_active(it.node.clock.boot()));
-        start_watchdog(lease, node.gate.operation_count(), self.clock.clone(), is_drilled)?;
+        let is_stopping = self.is_stopping.clone();
+        let is_spared = move || {
+            is_stopping.load(Ordering::Acquire)
+                || joined_slot.get().is_some_and(|it| it.canary.is_active(it.node.clock.boot()))
+        };
+        start_watchdog(lease, node.gate.operation_count(), self.clock.clone(), is_spared)?;
         let armed = watchdog_device::arm(self.config, declared_seconds, node);
         if armed.is_err() {
             leave(&self.raft_node).await;
@@ -408,6 +415,7 @@ impl JoinedProcess<'_> {
                 ended = admin => Err(admin_exit_error(ended)),
             },
             _ => {
+                self.is_stopping.store(true, Ordering::Release);
                 services.incarnation.end(raft_node).await;
                 result
             }

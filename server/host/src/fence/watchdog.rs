@@ -55,9 +55,10 @@ pub fn termination_reason(
         .then_some(TerminationReason::NotDrained)
 }
 
-/// Like [`termination_reason`], while a drill tests the fence on this node. A process that ended itself would make a fence
-/// that does nothing look good. The gate stays closed to clients meanwhile, and timed volumes keep their protection.
-pub fn termination_reason_during_drill(
+/// Like [`termination_reason`], while a drill tests the fence on this node, or while it stops in order. A process that ended
+/// itself would make a fence that does nothing look good, and a clean stop look like a crash. The gate stays closed to
+/// clients meanwhile, and timed volumes keep their protection.
+pub fn termination_reason_when_spared(
     lease: &NodeLease,
     in_flight: usize,
     now: Duration,
@@ -77,7 +78,7 @@ mod thread {
     use holdfast_cluster::ports::Clock;
 
     use super::{
-        IDLE_POLL_INTERVAL, POLL_INTERVAL, termination_reason, termination_reason_during_drill,
+        IDLE_POLL_INTERVAL, POLL_INTERVAL, termination_reason, termination_reason_when_spared,
     };
     use crate::own_process;
 
@@ -96,7 +97,7 @@ mod thread {
         own_process::kill()
     }
 
-    /// Starts the watchdog of this process. It lasts as long as the process. `is_drilled` must not block.
+    /// Starts the watchdog of this process. It lasts as long as the process. `is_spared` must not block.
     #[allow(
         clippy::disallowed_methods,
         reason = "it must not depend on the runtime that it guards"
@@ -105,13 +106,13 @@ mod thread {
         lease: Arc<NodeLease>,
         in_flight: Arc<AtomicUsize>,
         clock: Arc<dyn Clock>,
-        is_drilled: impl Fn() -> bool + Send + 'static,
+        is_spared: impl Fn() -> bool + Send + 'static,
     ) -> io::Result<()> {
         let watch_lease = move || {
             loop {
                 let operations = in_flight.load(Ordering::Acquire);
-                let reason = match is_drilled() {
-                    true => termination_reason_during_drill(&lease, operations, clock.boot()),
+                let reason = match is_spared() {
+                    true => termination_reason_when_spared(&lease, operations, clock.boot()),
                     false => termination_reason(&lease, operations, clock.boot()),
                 };
                 if let Some(reason) = reason {
@@ -153,12 +154,12 @@ mod tests {
     }
 
     #[test]
-    fn a_drill_spares_a_fenced_process_unless_a_timed_volume_is_in_use() {
+    fn a_spared_process_outlives_its_fence_unless_a_timed_volume_is_in_use() {
         let lease = NodeLease::default();
         lease.extend_to(SECOND * 100);
         lease.set_fenced();
-        assert_eq!(termination_reason_during_drill(&lease, 0, SECOND * 102), None);
-        let in_use = || termination_reason_during_drill(&lease, 1, SECOND * 102);
+        assert_eq!(termination_reason_when_spared(&lease, 0, SECOND * 102), None);
+        let in_use = || termination_reason_when_spared(&lease, 1, SECOND * 102);
         assert_eq!(in_use(), Some(TerminationReason::Fenced));
         lease.set_takeover_needs_proof(true);
         assert_eq!(in_use(), None);
