@@ -99,8 +99,11 @@ impl VolumeKeeper {
     /// Needs neither the log nor the storage, so that the device keeps its mount while those are away.
     pub(super) async fn send_heartbeats(&self) {
         while !self.node.cluster.node_lease().is_fenced() {
+            self.observations.lock().heartbeat_since = Some(self.node.clock.boot());
+            let reply = self.ports.device.heartbeat().await;
+            self.observations.lock().heartbeat_since = None;
             // An inspection fails for the same reason, and reports it.
-            if let Err(error) = self.ports.device.heartbeat().await {
+            if let Err(error) = reply {
                 debug!(volume = self.ports.id.0, %error, "cannot send a heartbeat to the device");
             }
             sleep(HEARTBEAT_INTERVAL).await;

@@ -26,6 +26,8 @@ pub(super) struct DeviceObservations {
     pub status: Option<Result<DeviceStatus, DeviceError>>,
     /// When the inspection began that has no result yet.
     pub inspecting_since: Option<Duration>,
+    /// When the heartbeat was sent that has no reply yet.
+    pub heartbeat_since: Option<Duration>,
     /// When the attach or detach began that is in progress for a grant.
     pub changing_since: Option<Duration>,
     attach_failure: Option<AttachFailure>,
@@ -80,11 +82,21 @@ impl DeviceObservations {
         self.inspecting_since.is_some_and(|since| since + patience <= now)
     }
 
+    /// The helper replies to a heartbeat without asking the device.
+    fn name_silent_part(&self, timers: StorageTimers, now: Duration) -> &'static str {
+        match self.heartbeat_since.is_some_and(|since| since + timers.stall / 2 <= now) {
+            true => {
+                "its mount helper does not respond. If that lasts, run `systemctl restart holdfast-mount` on that host"
+            }
+            false => "its device does not respond",
+        }
+    }
+
     fn obstacle(&self, timers: StorageTimers, now: Duration) -> Option<String> {
         let recent_failure = self.attach_failure.as_ref().filter(|it| now < it.at + it.backoff);
         match (&self.status, recent_failure) {
             _ if self.is_inspection_overdue(timers, now) => {
-                Some("its device does not respond".to_owned())
+                Some(self.name_silent_part(timers, now).to_owned())
             }
             (_, Some(AttachFailure { error, .. })) | (Some(Err(error)), _) => {
                 Some(error.to_string())
