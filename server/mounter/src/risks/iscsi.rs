@@ -58,7 +58,8 @@ fn of_records(target: &str, records: &str) -> Option<Risk> {
              after a power failure, the volume is not served."
         ),
         remedy: format!(
-            "run `iscsiadm -m node -T {target} -o update -n {RETRIES_SETTING} -v {RETRIES_ADVISED}`"
+            "run `iscsiadm -m node -T {target} -o update -n {RETRIES_SETTING} -v {RETRIES_ADVISED}`, and give the \
+             login at boot `--no_wait` (see docs/shared-disk.md)"
         ),
     })
 }
