@@ -128,7 +128,7 @@ pub fn check_unused(path: &Path) -> Result<(), DeviceError> {
     };
     match retry_briefly(claim) {
         Err(Errno::BUSY) => Err(DeviceError(format!(
-            "{} is still in use on this host.{} End the programs that have files of the volume open, and unmount it in \
+            "{} is still in use on this host{}. End the programs that have files of the volume open, and unmount it in \
              containers. If that is not possible, restart the host.",
             path.display(),
             number(path).map(processes::name_users).unwrap_or_default()

@@ -240,7 +240,7 @@ pub fn unmount(mount_point: &Path) -> Result<(), DeviceError> {
         Err(Errno::BUSY) => {
             let users = fs::metadata(mount_point).map(|root| processes::name_users(root.dev()));
             Err(DeviceError(format!(
-                "Cannot unmount {}, because it is in use.{} End the programs that have files of the volume open.",
+                "Cannot unmount {}, because it is in use{}. End the programs that have files of the volume open.",
                 mount_point.display(),
                 users.unwrap_or_default()
             )))

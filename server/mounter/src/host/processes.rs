@@ -15,8 +15,7 @@ pub fn exists(pid: i32) -> bool {
     Path::new("/proc").join(pid.to_string()).exists()
 }
 
-/// A sentence, after a space, that names the users of the file system or block device with that number. Empty if none
-/// is found.
+/// Names the users of the file system or block device with that number, as in " by process 7 (sh)". Empty if none is found.
 pub fn name_users(device: u64) -> String {
     let mut namespaces = BTreeSet::from_iter(fs::read_link("/proc/self/ns/mnt"));
     // Other namespaces follow an unmount of this one, so their copies of a mount matter only afterwards.
@@ -39,16 +38,16 @@ pub fn name_users(device: u64) -> String {
         let command = text_of(&process.join("comm"));
         users.push(format!("{pid} ({}{remark})", command.trim_end().escape_default()));
     }
-    sentence(&users)
+    phrase(&users)
 }
 
-fn sentence(users: &[String]) -> String {
+fn phrase(users: &[String]) -> String {
     let named = users[..users.len().min(NAMED_MAX)].join(", ");
     match users.len() {
         0 => String::new(),
-        1 => format!(" It is used by process {named}."),
-        2..=NAMED_MAX => format!(" It is used by the processes {named}."),
-        count => format!(" It is used by the processes {named} and {} more.", count - NAMED_MAX),
+        1 => format!(" by process {named}"),
+        2..=NAMED_MAX => format!(" by the processes {named}"),
+        count => format!(" by the processes {named} and {} more", count - NAMED_MAX),
     }
 }
 
@@ -100,14 +99,14 @@ mod tests {
         let own = Path::new("/proc/self");
         assert!(has_open(own, file.metadata().unwrap().dev()));
         assert!(!has_open(own, makedev(4000, 1)));
-        assert!(name_users(file.metadata().unwrap().dev()).starts_with(" It is used by "));
+        assert!(name_users(file.metadata().unwrap().dev()).starts_with(" by "));
     }
 
     #[test]
     fn only_the_first_users_are_named() {
         let users: Vec<String> = (1..=7).map(|pid| format!("{pid} (sh)")).collect();
-        assert_eq!(sentence(&[]), "");
-        assert_eq!(sentence(&users[..1]), " It is used by process 1 (sh).");
-        assert!(sentence(&users).ends_with("5 (sh) and 2 more."));
+        assert_eq!(phrase(&[]), "");
+        assert_eq!(phrase(&users[..1]), " by process 1 (sh)");
+        assert!(phrase(&users).ends_with("5 (sh) and 2 more"));
     }
 }

@@ -154,13 +154,20 @@ impl DrbdDriver {
                  and remove the option usermode_helper from /etc/modprobe.d."
             ));
         }
-        // Without a disk, DRBD 8.4 shows no fencing policy.
-        if self.status()?.is_some_and(|status| status.disk != Disk::Missing) {
+        if self.has_disk()? {
             let shown = drbdsetup(&["show", &self.resource])?.run()?;
             let running = Configuration::parse(&shown, &self.resource);
-            problems.extend(running.iter().flat_map(|running| running.problems_in_kernel(version)));
+            let found = running.map(|it| it.problems_in_kernel(version)).unwrap_or_default();
+            // Without a disk, DRBD 8.4 shows no fencing policy. An abandon may just have detached it.
+            if !found.is_empty() && self.has_disk()? {
+                problems.extend(found);
+            }
         }
         Ok(problems)
+    }
+
+    fn has_disk(&self) -> Result<bool, DeviceError> {
+        Ok(self.status()?.is_some_and(|status| status.disk != Disk::Missing))
     }
 
     /// A graceful disconnect would need the peer, and would mark the secondary's disk as outdated.
@@ -389,7 +396,7 @@ impl Driver for DrbdDriver {
         };
         self.test_handler(handler)?;
         let resource = &self.resource;
-        if self.status()?.is_none_or(|status| status.disk == Disk::Missing) {
+        if !self.has_disk()? {
             return Ok(FenceTest::NotTestable(format!(
                 "The DRBD resource {resource} is down or has no disk, so its running settings cannot be checked."
             )));
