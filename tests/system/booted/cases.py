@@ -13,6 +13,8 @@ from .trial import Trial
 DRBD = (Device.DRBD,)
 ISCSI = (Device.ISCSI,)
 BOTH = (Device.DRBD, Device.ISCSI)
+BOTH_TARGETS = (Device.ISCSI, Device.LIO)
+ALL = tuple(Device)
 
 # The longest pause of the client, in seconds, after a fault of a redundant part.
 PAUSE_LIMIT = 10
@@ -45,8 +47,8 @@ class Case:
 
 # fmt: off
 CASES = [
-    Case("owner", "stops", "serving", BOTH, faults.POWER_CUT.on("owner")),
-    Case("owner", "hangs", "serving", BOTH, faults.HOST_FREEZES.on("owner")),
+    Case("owner", "stops", "serving", ALL, faults.POWER_CUT.on("owner")),
+    Case("owner", "hangs", "serving", ALL, faults.HOST_FREEZES.on("owner")),
     Case("owner", "shuts down", "stopping", BOTH, faults.SHUTDOWN.on("owner")),
     Case("standby", "stops", "serving", DRBD, faults.POWER_CUT.on("standby")),
     Case("standby", "stops", "moving", BOTH, transitions.grantee_loses_power),
@@ -88,8 +90,8 @@ CASES = [
     Case("owner link", "stops", "serving", BOTH, faults.CABLE_IS_PULLED.on("owner")),
     Case("replication link", "stops", "serving", DRBD, faults.DEVICE_LINK_IS_LOST.on("standby")),
     Case("storage link", "stops", "serving", ISCSI, faults.DEVICE_LINK_IS_LOST.on("owner"), OWN_DISK),
-    Case("switch", "stops", "serving", BOTH, outages.switch_is_away, OUTAGE),
-    Case("storage", "hangs", "serving", ISCSI, outages.storage_is_away, OUTAGE),
+    Case("switch", "stops", "serving", ALL, outages.switch_is_away, OUTAGE),
+    Case("storage", "hangs", "serving", BOTH_TARGETS, outages.storage_is_away, OUTAGE),
     Case("storage", "restarts", "serving", ISCSI, outages.storage_restarts, OUTAGE),
     Case("storage", "is late", "starting", ISCSI, outages.storage_boots_late, OUTAGE),
     Case("storage", "grows", "moving", ISCSI, transitions.standby_misses_growth_of_disk, OUTAGE),

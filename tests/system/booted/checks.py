@@ -48,7 +48,7 @@ def unsafe_configurations(trial: Trial) -> None:
         edits.append((RESOURCE_FILE, "s/protocol C/protocol A/", "protocol"))
         edits.append((RESOURCE_FILE, "s/resource-and-stonith/resource-only/", "fencing"))
     else:
-        edits.append((CONFIGURATION, 's|/dev/disk/by-id/[^"]*|/dev/ubdb|', "reservation"))
+        edits.append((CONFIGURATION, 's|/dev/disk/by-id/[^"]*|/dev/mapper/log|', "reservation"))
     for path, edit, cause in edits:
         standby.run(f"cp -p {path} /tmp/original; sed -i '{edit}' {path}")
         expect_refusal(trial, standby, cause)

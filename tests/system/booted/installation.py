@@ -5,13 +5,13 @@ import re
 from .host import Host
 from .release import Release
 from .site import Device, Site, boot, on_each
+from .targets import install_lio, install_tgt
 from .waiting import wait_until
 from .writer import PASSWORD
 
 CONFIGURATION = "/etc/holdfast/holdfast.toml"
 DATA_DIRECTORY = "/var/lib/holdfast"
 RESOURCE_FILE = "/etc/drbd.d/r0.res"
-TARGET = b"<target iqn.2001-04.org.example:disk>\n    backing-store /dev/mapper/data\n</target>\n"
 
 
 def install_package(host: Host, release: Release) -> None:
@@ -46,8 +46,8 @@ def prepare_storage(site: Site, release: Release) -> None:
     if site.device is Device.DRBD:
         on_each(site.servers, lambda host: create_mirror(host, release))
     else:
-        site.storage.write_file("/etc/tgt/conf.d/disk.conf", TARGET)
-        site.storage.run("systemctl enable --now tgt")
+        install_target = install_lio if site.device is Device.LIO else install_tgt
+        install_target(site.storage)
         on_each(site.servers, lambda host: connect_shared_disk(host, release))
     site.servers[0].run(release.block(site.device.page, "mkfs.xfs"))
 

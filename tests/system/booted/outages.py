@@ -1,11 +1,12 @@
 """Faults of a part that has no spare, and of all hosts. Requests wait, and the service returns by itself."""
 
 import time
+from collections.abc import Callable
 
 from smbprotocol.open import CreateDisposition, CreateOptions
 
 from . import network
-from .site import MOUNT_POINT, boot
+from .site import MOUNT_POINT, Device, boot
 from .trial import Trial
 from .waiting import poll, wait_until
 from .writer import connected, serves
@@ -29,29 +30,31 @@ def open_directory(name: str, disposition: int) -> None:
         client.open(name, disposition=disposition, options=options, persistent=False, durable=False, lease=None).close()
 
 
-def switch_is_away(trial: Trial) -> None:
-    """A directory on a share without continuous availability is only in the owner's cache when the switch stops."""
+def interrupt(trial: Trial, set_link: Callable[[bool], None], report: str) -> None:
+    """A directory on a share without continuous availability is only in the owner's cache when the link goes down."""
     trial.owner.run(f"""install -d -o holdfast -g holdfast {MOUNT_POINT}/scratch
         holdfast share add scratch --path scratch --not-continuously-available""")
     with trial.writer.idle():
         open_directory("acknowledged", CreateDisposition.FILE_CREATE)
-        network.set_switch(is_on=False)
+        set_link(False)
     since = time.monotonic()
-    trial.expect_report(since, "quorum|reach")
+    trial.expect_report(since, report)
     time.sleep(max(0, since + ABSENCE_SECONDS - time.monotonic()))
-    network.set_switch(is_on=True)
+    set_link(True)
     trial.expect_service()
     trial.site.await_health()
-    open_directory("acknowledged", CreateDisposition.FILE_OPEN)
+    # tgt refuses the owner's writes after it has logged in again, which costs the mount its cache.
+    if trial.site.device is not Device.ISCSI:
+        open_directory("acknowledged", CreateDisposition.FILE_OPEN)
+
+
+def switch_is_away(trial: Trial) -> None:
+    interrupt(trial, network.set_switch, "quorum|reach")
 
 
 def storage_is_away(trial: Trial) -> None:
-    network.unplug(trial.site.storage.number)
-    since = time.monotonic()
-    trial.expect_report(since, "volume 1")
-    time.sleep(max(0, since + ABSENCE_SECONDS - time.monotonic()))
-    network.plug_in(trial.site.storage.number)
-    trial.expect_service()
+    number = trial.site.storage.number
+    interrupt(trial, lambda is_up: network.plug_in(number) if is_up else network.unplug(number), "volume 1")
 
 
 def storage_restarts(trial: Trial) -> None:

@@ -10,6 +10,7 @@ from .host import Host
 from .installation import DATA_DIRECTORY
 from .site import MOUNT_POINT
 from .trial import Trial, node
+from .writer import serves
 
 # Disks that die do not answer for about this many seconds, until the kernel gives them up.
 HANG_SECONDS = 30
@@ -52,6 +53,7 @@ class SingleFault:
             trial.expect_report(since, node(host), self.report, mute=host if self.is_mute else None)
         time.sleep(max(0, since + self.seconds - time.monotonic()))
         trial.expect_service()
+        trial.check(serves(), "a new client is not served during the fault")
         self.end(trial, host)
         if self.needs_repair:
             trial.follow_advice(host)

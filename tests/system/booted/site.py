@@ -27,7 +27,9 @@ RETURN_LIMIT = 120
 
 class Device(enum.Enum):
     DRBD = "drbd"
+    # A shared disk from the target tgt, and one from the kernel's target.
     ISCSI = "iscsi"
+    LIO = "lio"
 
     @property
     def page(self) -> str:
@@ -76,7 +78,7 @@ class Site:
         self.hosts: list[Host] = []
         self.servers = [self.add_host(number, has_data_disk=device is Device.DRBD) for number in (1, 2)]
         self.arbiter = self.add_host(3)
-        self.storage = self.add_host(STORAGE_NUMBER, has_data_disk=True) if device is Device.ISCSI else None
+        self.storage = None if device is Device.DRBD else self.add_host(STORAGE_NUMBER, has_data_disk=True)
         self.members = [*self.servers, self.arbiter]
         self.last_answers: dict[tuple[str, str], Result | None] = {}
 

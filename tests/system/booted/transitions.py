@@ -61,7 +61,7 @@ def begin_resynchronization(trial: Trial) -> None:
     standby = trial.standby
     standby.run("drbdadm disk-options --c-plan-ahead=0 --resync-rate=10M r0; drbdadm invalidate r0")
     wait_until("the copy is resynchronized", lambda: standby.succeeds("drbdadm cstate r0 | grep SyncTarget"), 30)
-    trial.expect_report(time.monotonic(), node(standby), "synchroniz")
+    trial.expect_report(time.monotonic(), node(standby), r"catching up.*\d+ %")
     assert standby.succeeds("drbdadm cstate r0 | grep SyncTarget"), "the resynchronization has ended too early"
 
 

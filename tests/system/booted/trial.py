@@ -63,9 +63,12 @@ class Trial:
         """
 
         def watch(host: Host) -> None:
+            # A host need not name its own node.
+            wanted = [pattern for pattern in patterns if pattern != node(host)]
+
             def reports() -> bool:
                 answer = self.site.query(host, "status --check")
-                is_named = answer and all(re.search(it, answer.output, re.IGNORECASE) for it in patterns)
+                is_named = answer and all(re.search(it, answer.output, re.IGNORECASE) for it in wanted)
                 return bool(answer and answer.status != 0 and (is_named or host is mute))
 
             if not poll(reports, since + DETECTION_LIMIT - time.monotonic(), POLL_INTERVAL):
