@@ -251,7 +251,10 @@ fn choose_volume<'v>(
         (None, ClusterUse::Drill { .. }) => {
             let remedy = match status.moving_volumes.iter().find_map(|it| it.standbys().next()) {
                 Some(standby) => format!("Run it on the host of node {standby}"),
-                None => "There is none: `holdfast volume list` says why".to_owned(),
+                None => {
+                    let problems = status.moving_volumes.iter().map(|it| it.problem.as_str());
+                    problems.collect::<Vec<_>>().join(" ")
+                }
             };
             bail!("a drill fences the owner of a moving volume, and needs a standby. {remedy}")
         }
