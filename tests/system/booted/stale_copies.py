@@ -92,20 +92,13 @@ def setup_on_disconnected_pair(trial: Trial) -> None:
         umount /mnt
         drbdadm secondary r0""")
     on_each(site.servers, lambda host: host.run("drbdadm adjust r0"))
-
-    def set_up() -> bool:
-        """`setup` and `join` may refuse a pair that is not connected."""
-        result = first.attempt(setup_command(site, release))
-        joins = (host.attempt(join_command(result.output, host)) for host in (second, site.arbiter))
-        return result.status == 0 and all([join.status == 0 for join in joins])
-
-    is_set_up = set_up()
-    is_mounted = poll(lambda: first.succeeds(f"mountpoint {MOUNT_POINT}"), WATCH_SECONDS if is_set_up else 0, 2)
-    assert not is_mounted, "the older copy is mounted"
+    output = first.run(setup_command(site, release))
+    second.run(join_command(output, second))
+    # The last host waits two minutes for a volume that is served.
+    last_join = site.arbiter.attempt(join_command(output, site.arbiter))
+    assert last_join.status != 0 and "Connect both hosts" in last_join.output, last_join.output
+    assert not first.succeeds(f"mountpoint {MOUNT_POINT}"), "the older copy is mounted"
     network.unblock_ports()
-    if not is_set_up:
-        wait_until("the pair is in sync", lambda: first.succeeds("drbdadm dstate r0 | grep UpToDate/UpToDate"), 60)
-        assert set_up(), "the cluster cannot be set up on a connected pair"
     add_share(site, release)
     trial.start_client()
     assert trial.owner.run(f"cat {MOUNT_POINT}/only-here") == "newest"
@@ -163,7 +156,8 @@ def only_current_host_gets_new_id(trial: Trial) -> None:
     issued = trial.arbiter.run("holdfast cluster certificates token --authority /root/authority --node 4")
     token = re.search(r"holdfast1,\S+", issued)[0]
     owner.run("holdfast cluster init --token --join; systemctl restart --no-block holdfast", f"{token}\n".encode())
-    standby.run(f"holdfast node add 4 --address {owner.address}:14451")
+    add = f"holdfast node add 4 --address {owner.address}:14451"
+    wait_until("the new node is added", lambda: standby.attempt(add).status == 0, 60, 3)
     site.await_standby()
     wait_until("the floating address serves", serves, 60)
     assert trial.writer.count_lost_writes() == 0

@@ -11,6 +11,8 @@ TGT_CONFIGURATION = f"""<target {TARGET_NAME}>
 
 START_LIO = f"""#!/bin/sh
 set -eu
+# LIO stores persistent reservations there.
+mkdir -p /etc/target/pr
 modprobe --all target_core_iblock iscsi_target_mod
 mountpoint --quiet /sys/kernel/config || mount -t configfs configfs /sys/kernel/config
 disk=/sys/kernel/config/target/core/iblock_0/data
