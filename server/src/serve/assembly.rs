@@ -1,7 +1,7 @@
 //! Assembles a node: connects each port with its implementation.
 
 use std::net::SocketAddr;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -79,11 +79,10 @@ pub async fn run(
     shutdown_requested: impl Future<Output = ()>,
 ) -> anyhow::Result<ShutdownReason> {
     let notifier = SystemdNotifier::from_environment();
-    let shutdown_requested = async {
+    let mut shutdown_requested = pin!(async {
         shutdown_requested.await;
         notifier.notify_stopping();
-    };
-    tokio::pin!(shutdown_requested);
+    });
     let clock: Arc<dyn Clock> = Arc::new(HostClock);
     let random: Arc<dyn RandomSource> = Arc::new(HostRandom);
     let fence_log = Arc::<FenceHistory>::default();
@@ -107,8 +106,7 @@ pub async fn run(
     start_http_servers(config, &admin);
     let cluster_runtime = Arc::default();
     notifier.start(&admin, &cluster_runtime);
-    let admin = holdfast_admin::serve(&resources.data_directory, admin, stop.wait());
-    tokio::pin!(admin);
+    let mut admin = pin!(holdfast_admin::serve(&resources.data_directory, admin, stop.wait()));
 
     let cluster_thread = raft::ClusterThread::spawn()?;
     cluster_thread.handle().map(|runtime| cluster_runtime.set(runtime));
