@@ -139,11 +139,10 @@ def renumber(host: Host, number: int) -> None:
 def only_current_host_gets_new_id(trial: Trial) -> None:
     """The owner loses its data directory while the standby is behind, and returns as node 4, by "Add a node"."""
     site, owner, standby = trial.site, trial.owner, trial.standby
-    authority = site.servers[0].run("tar -c -C /root authority | base64")
+    # `ask` keeps the CA's key out of the timeline.
+    authority = site.servers[0].ask("tar -c -C /root authority | base64").output
     trial.arbiter.run("base64 -d | tar -x -C /root", authority.encode())
     leave_standby_behind(trial)
-    # All this takes longer than a handle waits for its client.
-    trial.writer.stop()
     owner.log_disk.erase()
     subprocess.run(["mkfs.ext4", "-q", owner.log_disk.file], check=True)
     boot(owner, standby)
@@ -159,9 +158,6 @@ def only_current_host_gets_new_id(trial: Trial) -> None:
     add = f"holdfast node add 4 --address {owner.address}:14451"
     wait_until("the new node is added", lambda: standby.attempt(add).status == 0, 60, 3)
     site.await_standby()
-    wait_until("the floating address serves", serves, 60)
-    assert trial.writer.count_lost_writes() == 0
-    trial.dismiss_client()
 
 
 def second_cluster_on_shared_disk(trial: Trial) -> None:
