@@ -1,110 +1,27 @@
 """A real XFS or ext4 fails under a node. Clients get no answer from it, and keep their persistent handles."""
 
-import contextlib
 import fcntl
 import os
-import socket
 import struct
 import subprocess
-import time
 
 import pytest
 from holdclient import Client
 from smbprotocol.exceptions import SMBException, SMBResponseException
+
+from .loop_node import loop_node, run
 
 pytestmark = pytest.mark.root
 
 FS_IOC_SHUTDOWN = 0x8004587D
 NO_LOG_FLUSH = 2
 STATUS_UNEXPECTED_IO_ERROR = 0xC00000E9
-# The smallest size that mkfs.xfs accepts. The image is sparse.
-IMAGE_BYTES = 300 << 20
-# A limit for a node that hangs, not a demand for speed.
-TIMEOUT_SECONDS = 120
-
-
-def run(*command, **options):
-    result = subprocess.run([str(word) for word in command], capture_output=True, text=True, **options)
-    assert result.returncode == 0, result.stderr
-    return result.stdout
-
-
-class LoopNode:
-    """A sole node whose volume is a file system in an image."""
-
-    def __init__(self, program, directory, file_system):
-        self.program, self.directory = program, directory
-        self.image, self.volume, self.config = (directory / name for name in ("image", "volume", "node.toml"))
-        self.process = None
-        with self.image.open("wb") as image:
-            image.truncate(IMAGE_BYTES)
-        run(f"mkfs.{file_system}", "-q", self.image)
-        self.volume.mkdir()
-        with socket.create_server(("127.0.0.1", 0)) as smb, socket.create_server(("127.0.0.1", 0)) as peer:
-            self.port, peer_port = smb.getsockname()[1], peer.getsockname()[1]
-        self.config.write_text(
-            f'[node]\nid = 1\nfolder = "{directory}/node"\n[smb]\nlisten = ["127.0.0.1:{self.port}"]\n'
-            f'[cluster]\nlisten = "127.0.0.1:{peer_port}"\n'
-            f'[[cluster.peer]]\nid = 1\naddress = "127.0.0.1:{peer_port}"\n'
-            f'[[volume]]\nid = 1\npath = "{self.volume}"\n'
-        )
-
-    def command(self, *words, **options):
-        return run(self.program, *words, "--config", self.config, **options)
-
-    def mount(self):
-        run("mount", "-o", "loop", self.image, self.volume)
-
-    def start(self):
-        command = ["setpriv", "--pdeathsig", "KILL", self.program, "serve", "--config", self.config]
-        with (self.directory / "log").open("ab") as log:
-            self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-        deadline = time.monotonic() + TIMEOUT_SECONDS
-        status = [self.program, "status", "--config", self.config]
-        while ", serving," not in subprocess.run(status, capture_output=True, text=True).stdout:
-            assert time.monotonic() < deadline, (self.directory / "log").read_text()
-            time.sleep(0.1)
-
-    def stop_and_unmount(self):
-        if self.process:
-            self.process.terminate()
-            try:
-                self.process.wait(TIMEOUT_SECONDS)
-            finally:
-                self.process.kill()
-        # `Path.is_mount` needs a file system that answers.
-        if f" {self.volume} " in run("cat", "/proc/self/mounts"):
-            run("umount", "--lazy", self.volume)
-
-    def connect(self, client):
-        return client.connect("127.0.0.1", timeout=TIMEOUT_SECONDS)
-
-    @contextlib.contextmanager
-    def injected(self, calls, result, path):
-        """Makes system calls of the node on `path` return `result`, without running them."""
-        options = ["-f", "-o", os.devnull, "-P", path, "-e", f"trace={calls}", "-e", f"inject={calls}:{result}"]
-        with subprocess.Popen(["strace", *options, "-p", str(self.process.pid)], stderr=subprocess.PIPE) as tracer:
-            try:
-                assert b"attached" in tracer.stderr.readline()
-                yield
-            finally:
-                tracer.terminate()
 
 
 @pytest.fixture
 def node(program, tmp_path_factory, file_system):
-    # The path of the admin socket must be short.
-    node = LoopNode(program, tmp_path_factory.mktemp("fs"), file_system)
-    try:
-        node.mount()
-        node.command("cluster", "init")
-        node.start()
-        node.command("user", "add", "jane", input="secret\n")
-        node.command("share", "add", "data")
+    with loop_node(program, tmp_path_factory.mktemp("fs"), file_system) as node:
         yield node
-    finally:
-        node.stop_and_unmount()
-        node.image.unlink()
 
 
 @pytest.fixture
