@@ -138,6 +138,13 @@ pub fn admit(
             ClientMisuse::SignedNegotiate,
         )));
     }
+    if opcode == Opcode::SESSION_SETUP && request.is_signed() && ids.session == SessionId(0) {
+        // 3.3.5.2.4: the first request of a logon has no session whose key could have signed it.
+        return Err(refuse(AdmissionRefusal::new(
+            NtStatus::USER_SESSION_DELETED,
+            ClientMisuse::UnknownSession,
+        )));
+    }
     let negotiated = connection.negotiated();
     let names_session = request.is_signed() || (!encrypted && ids.session != SessionId(0));
     if prerequisite >= Prerequisite::Session

@@ -157,6 +157,18 @@ async fn a_negotiate_cannot_be_signed() {
     assert_eq!(client.receive().await.unwrap().0.status, NtStatus::INVALID_PARAMETER);
 }
 
+/// [MS-SMB2] 3.3.5.2.4.
+#[tokio::test]
+async fn the_first_request_of_a_logon_cannot_be_signed() {
+    let (node, _) = node();
+    let mut client = WireClient::connect(&node);
+    client.negotiate().await;
+    let mut header = client.header(Opcode::SESSION_SETUP);
+    header.flags |= HeaderFlags::SIGNED;
+    client.send(vec![(header, SessionSetupRequest::default().into())]).await;
+    assert_eq!(client.receive().await.unwrap().0.status, NtStatus::USER_SESSION_DELETED);
+}
+
 /// [MS-SMB2] 3.3.5.2.1.1, 3.3.5.2.3.
 #[tokio::test]
 async fn changed_encrypted_frames_close_the_connection() {
