@@ -43,6 +43,9 @@ pub async fn handle(
 ) -> HandlerResult {
     let dialect = ctx.session.security.terms().dialect;
     check(&open, &request, dialect)?;
+    if request.data.is_empty() {
+        return write_nothing(&ctx, &open, request.offset).await;
+    }
     let length = request.data.len() as u64;
     let write_through = flags_of(&request, dialect).contains(WriteFlags::WRITE_THROUGH);
     let stable = open.stable_writes;
@@ -60,6 +63,17 @@ pub async fn handle(
     open.state.lock().position = offset + length;
     let response = WriteResponse { count: length as u32, ..WriteResponse::default() };
     Ok(HandlerResponse::success(response))
+}
+
+/// [MS-FSA] 2.1.5.4: a write of no bytes succeeds before leases and locks are looked at, and changes nothing.
+async fn write_nothing(ctx: &RequestContext, open: &LocalOpen, offset: u64) -> HandlerResult {
+    if offset != END_OF_FILE_OFFSET {
+        check_range(offset, 0)?;
+    }
+    // Only the open's owner may answer for it.
+    let permit = ctx.node.gate.enter(open.open_ref, open.file, &IoKind::Other).await?;
+    ctx.node.gate.leave(permit).await?;
+    Ok(HandlerResponse::success(WriteResponse::default()))
 }
 
 /// Checks channel and data offset of a WRITE to a file or a pipe.

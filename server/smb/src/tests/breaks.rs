@@ -126,6 +126,25 @@ async fn assert_break_is_not_repeated(node: &Arc<Node>, holder: &mut WireClient)
     assert!(repeated.is_err(), "{repeated:?}");
 }
 
+/// [MS-FSA] 2.1.5.4.
+#[tokio::test]
+async fn a_write_of_no_bytes_breaks_no_lease() {
+    let (node, _) = node();
+    let mut holder = WireClient::on_share(&node, "data").await;
+    expect_created(&mut holder, leased("f", LeaseState::RH, true)).await;
+    let mut writer = client_with_guid(&node, 0xC2).await;
+    let file_id = expect_created(&mut writer, shared("f", OplockLevel::NONE)).await.file_id;
+    for offset in [0, 100, u64::MAX] {
+        assert_eq!(write(&mut writer, file_id, offset, b"").await, NtStatus::SUCCESS);
+    }
+    // A notification would have been sent before the response to the WRITE, and so would precede this one.
+    let echo = holder.header(Opcode::ECHO);
+    holder.send(vec![(echo, EchoRequest.into())]).await;
+    assert_eq!(holder.receive().await.unwrap().0.command, Opcode::ECHO);
+    assert_eq!(write(&mut writer, file_id, 0, b"x").await, NtStatus::SUCCESS);
+    next_notification(&mut holder).await;
+}
+
 #[tokio::test]
 async fn a_break_whose_record_is_late_is_not_sent_again_when_effects_are_repeated() {
     let (node, cluster) = node();
