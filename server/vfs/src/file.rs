@@ -82,6 +82,11 @@ pub trait VfsFile: Send + Sync + fmt::Debug {
     /// Makes data and metadata stable. One sync serves all callers that wait.
     async fn sync(&self) -> VfsResult<()>;
 
+    /// True if a stable write has left its time to the next [`VfsFile::sync`].
+    fn has_unsynced_write_time(&self) -> bool {
+        false
+    }
+
     /// Sets EndOfFile. Bytes that are added read as zeros. A volume that can allocate space in
     /// advance does so for them, unless the file is sparse.
     async fn set_len(&self, len: u64) -> VfsResult<()>;

@@ -89,9 +89,9 @@ impl<F: Clone> DescriptorBudget<F> {
         self.connections + self.slots.len().max(self.headroom()) < self.shared_limit
     }
 
-    /// True if the open has a descriptor.
-    pub(super) fn is_open(&self, open: u64) -> bool {
-        self.slots.get(&open).is_some_and(|slot| slot.file.is_some())
+    /// The open's descriptor, if it has one. This does not count as a use.
+    pub(super) fn peek(&self, open: u64) -> Option<&F> {
+        self.slots.get(&open)?.file.as_ref()
     }
 
     /// Begins a use of the open's descriptor.
@@ -189,7 +189,7 @@ mod tests {
         assert_eq!(budget.release(2, ReleaseAction::Close), Some('b'));
         open(&mut budget, 4, 'd');
         assert_eq!(budget.choose_eviction(5), Eviction::Close(3, 'c'));
-        assert!(budget.is_open(1) && !budget.is_open(2));
+        assert!(budget.peek(1).is_some() && budget.peek(2).is_none());
     }
 
     #[test]

@@ -259,6 +259,12 @@ impl OpenDescriptor {
         self.unsynced.any()
     }
 
+    /// True if the data that was written through the open, or the time of its last write, may not be stable.
+    pub fn needs_sync_at_close(&self) -> bool {
+        self.is_unsynced()
+            || self.pool.budget.lock().peek(self.number).is_some_and(OpenedFile::needs_sync)
+    }
+
     /// Makes data stable that was written through the open. The caller must have passed the gate.
     pub async fn sync(&self) -> VfsResult<()> {
         let guard = self.pool.try_acquire(self.number);
@@ -279,7 +285,7 @@ impl OpenDescriptor {
 
     /// True if the file is open at the moment.
     pub fn is_open(&self) -> bool {
-        self.pool.budget.lock().is_open(self.number)
+        self.pool.budget.lock().peek(self.number).is_some()
     }
 
     pub(crate) async fn acquire(&self, gate: &IoGate) -> VfsResult<DescriptorGuard<'_>> {
@@ -356,6 +362,10 @@ impl Drop for DescriptorGuard<'_> {
 }
 
 impl OpenedFile {
+    fn needs_sync(&self) -> bool {
+        self.unsynced.any() || self.file.has_unsynced_write_time()
+    }
+
     async fn sync(&self) -> VfsResult<()> {
         self.unsynced.track_sync(self.file.sync()).await
     }
@@ -365,7 +375,7 @@ impl OpenedFile {
     /// it is open. Fails if the storage cannot be reached.
     async fn can_be_reopened(&self) -> VfsResult<bool> {
         let has_name = async {
-            if self.unsynced.any() {
+            if self.needs_sync() {
                 self.sync().await?;
             }
             Ok::<bool, VfsError>(self.file.stat().await?.links > 0)

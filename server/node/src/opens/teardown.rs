@@ -64,7 +64,7 @@ pub async fn seal_for_close(
     first_sync: VfsResult<()>,
 ) -> Result<VfsResult<()>, FileAccessError> {
     node.gate.seal_and_drain(open.open_ref).await;
-    if !open.descriptor.is_unsynced() {
+    if !open.descriptor.needs_sync_at_close() {
         return Ok(first_sync);
     }
     let mut result = first_sync;

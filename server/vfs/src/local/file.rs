@@ -32,6 +32,7 @@ use super::sync_calls::DescriptorSyncs;
 use super::sync_group::{SyncFailure, SyncGroup};
 use super::volume::{StatFields, VolumeState, kind_of};
 use super::walk;
+use super::write_times::WriteTimes;
 use crate::unix_rights::{StrictPermissions, UnixRights};
 use crate::{
     DirEntry, DirListing, FileKind, FileRef, FileStat, NameFilter, OpenAccess, OverwriteParams,
@@ -105,6 +106,7 @@ impl LocalFile {
             full_syncs: SyncGroup::default(),
             sync_failure: SyncFailure::new(),
             syncs: DescriptorSyncs::default(),
+            write_times: WriteTimes::default(),
             append_mutex: Mutex::default(),
             window: Mutex::default(),
         }))
@@ -186,14 +188,14 @@ impl LocalFile {
         .await
     }
 
-    /// Makes a change of data stable if `stable` is true. `with_metadata` is for a change that has set the ARCHIVE
-    /// attribute, or needs more than `fdatasync` for another reason.
+    /// Makes a write stable if `stable` is true. `with_metadata` is for a write that has set the ARCHIVE attribute, or
+    /// needs more than `fdatasync` for another reason.
     async fn sync_change(&self, stable: bool, with_metadata: bool) -> VfsResult<()> {
-        match (stable, with_metadata) {
-            (false, _) => Ok(()),
-            (true, false) => self.sync_data().await,
-            (true, true) => self.sync().await,
+        if !stable {
+            return Ok(());
         }
+        let is_first = self.0.write_times.record_write();
+        if is_first || with_metadata { self.sync().await } else { self.sync_data().await }
     }
 
     fn require_kind(&self, kind: FileKind) -> VfsResult<()> {
@@ -349,8 +351,14 @@ impl VfsFile for LocalFile {
             // A link or device has no data to make stable.
             return Ok(());
         }
-        let work = |opened: &OpenFd| opened.syncs.run(|| rustix::fs::fsync(&opened.fd));
+        let work = |opened: &OpenFd| {
+            opened.write_times.track_sync(|| opened.syncs.run(|| rustix::fs::fsync(&opened.fd)))
+        };
         self.0.full_syncs.sync(&self.0.sync_failure, || self.run_sync(work)).await
+    }
+
+    fn has_unsynced_write_time(&self) -> bool {
+        self.0.write_times.has_unsynced()
     }
 
     async fn set_len(&self, len: u64) -> VfsResult<()> {

@@ -62,6 +62,7 @@ mod unsynced_parent;
 mod volume;
 mod volume_id_file;
 mod walk;
+mod write_times;
 
 use std::ops::Range;
 use std::os::fd::{AsFd, OwnedFd};
@@ -688,7 +689,7 @@ impl Vfs for LocalVolume {
     }
 
     fn has_data_checksums(&self) -> bool {
-        self.state.has_data_checksums
+        self.state.is_btrfs
     }
 
     async fn create_range_clone(

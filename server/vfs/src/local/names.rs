@@ -6,14 +6,15 @@
 use std::os::fd::{AsFd, BorrowedFd};
 
 use holdfast_proto::types::{FileAttributes, FileKey, FoldedName};
-use rustix::fs::{AtFlags, RenameFlags, Statx};
+use rustix::fs::{AtFlags, Mode, OFlags, RenameFlags, Statx};
 use rustix::io::Errno;
 
 use super::create::{new_temporary_name, remove_leftover};
 use super::errno::os_error;
 use super::fs_object::FsObject;
 use super::name_cache::MissPolicy;
-use super::volume::{VolumeState, kind_of};
+use super::sync_calls;
+use super::volume::{VolumeState, kind_of, open_beneath};
 use crate::byte_names::encode_name;
 use crate::{
     DirRef, FileKind, NameError, RemoveResult, RenameMode, RenameResult, VfsError, VfsResult,
@@ -114,7 +115,10 @@ impl VolumeState {
                 moved.map_err(os_error("rename")).map(|()| RenameResult::Moved)
             }
         }?;
-        self.touch_after_rename(new.as_fd(), name, kind);
+        let has_set_archive = self.touch_after_rename(new.as_fd(), name, kind);
+        if has_set_archive || self.is_btrfs {
+            sync_under_new_name(new.as_fd(), name, kind);
+        }
         Ok(renamed)
     }
 
@@ -171,18 +175,26 @@ impl VolumeState {
         }
     }
 
-    /// Updates the attributes of an object that was renamed to `name`. An error is only logged, because the rename has happened.
-    fn touch_after_rename(&self, dir: BorrowedFd<'_>, name: &str, kind: Option<FileKind>) {
+    /// Updates the attributes of an object that was renamed to `name`. Returns true if that has set ARCHIVE. An error is
+    /// only logged, because the rename has happened.
+    fn touch_after_rename(&self, dir: BorrowedFd<'_>, name: &str, kind: Option<FileKind>) -> bool {
         let moved = FsObject::Child(dir, name);
+        let mut lacked_archive = false;
         let updated = match kind {
             // [MS-FSA] 2.1.5.15.12: a rename sets the ARCHIVE attribute of a file.
-            Some(FileKind::File) => self.set_attribute_flag(&moved, FileAttributes::ARCHIVE, true),
+            Some(FileKind::File) => self.update_dos_attributes(&moved, None, |stored| {
+                // Files without stored attributes have it already.
+                let old = stored.attributes.unwrap_or(FileAttributes::ARCHIVE);
+                lacked_archive = !old.contains(FileAttributes::ARCHIVE);
+                stored.attributes = Some(old | FileAttributes::ARCHIVE);
+            }),
             Some(FileKind::Directory) => self.touch_change_time(&moved),
             Some(FileKind::Symlink | FileKind::Special) | None => Ok(()),
         };
         if let Err(error) = updated {
             tracing::debug!(name, %error, "cannot update the ChangeTime of a renamed file");
         }
+        lacked_archive
     }
 
     /// Fails if the reserved `name` denotes an entry of `dir` in another spelling, unless that entry is `renamed`.
@@ -265,6 +277,9 @@ impl VolumeState {
         {
             tracing::debug!(name, %error, "a link shows in no ChangeTime");
         }
+        if self.is_btrfs {
+            sync_under_new_name(new.as_fd(), name, kind);
+        }
         Ok(())
     }
 
@@ -345,6 +360,20 @@ impl VolumeState {
             Err(Errno::EXIST) => Err(VfsError::DirectoryNotEmpty),
             Err(errno) => Err(os_error("remove")(errno)),
         }
+    }
+}
+
+/// Syncs an object that has got a new name, where the sync of its directory does not cover its attributes: a journal may
+/// have committed the name before they changed, and btrfs logs the name without any extended attribute. An error is only
+/// logged, because the object has its name.
+fn sync_under_new_name(dir: BorrowedFd<'_>, name: &str, kind: Option<FileKind>) {
+    if !matches!(kind, Some(FileKind::File | FileKind::Directory)) {
+        return;
+    }
+    // A program of the host may have put a pipe there.
+    let opened = open_beneath(dir, name, OFlags::RDONLY | OFlags::NONBLOCK, Mode::empty());
+    if let Err(error) = opened.map_err(os_error("open")).and_then(sync_calls::fsync) {
+        tracing::warn!(name, %error, "cannot sync a file with a new name: a power cut may undo its attributes");
     }
 }
 

@@ -24,6 +24,7 @@ use super::reservation;
 use super::sync_calls::DescriptorSyncs;
 use super::sync_group::{SyncFailure, SyncGroup};
 use super::volume::{VolumeState, retry};
+use super::write_times::WriteTimes;
 use crate::{FileKind, OpenAccess, StreamInfo, VfsError, VfsResult};
 
 /// Whether a descriptor may change the object.
@@ -68,6 +69,7 @@ pub(super) struct OpenFd {
     pub(super) sync_failure: SyncFailure,
     /// Keeps a sync of one group from overlapping one of the other.
     pub(super) syncs: DescriptorSyncs,
+    pub(super) write_times: WriteTimes,
     /// Held while data is appended.
     pub(super) append_mutex: Mutex<()>,
     /// Names of a directory that a listing has read ahead.

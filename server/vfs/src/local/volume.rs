@@ -128,8 +128,8 @@ pub(super) struct VolumeState {
     attribute_block_size: u64,
     /// The file system supports reflinks.
     pub(super) supports_block_cloning: bool,
-    /// The file system is of a kind that verifies data by checksums.
-    pub(super) has_data_checksums: bool,
+    /// The root is on btrfs, which verifies data by checksums, and logs single inodes at a sync.
+    pub(super) is_btrfs: bool,
     /// Held while attributes and creation time are read and written back, because they share one value.
     pub(super) dos_attributes_mutex: Mutex<()>,
     pub(super) pool: BlockingPool,
@@ -202,7 +202,7 @@ impl VolumeState {
             security_cache: AttributeCache::new(is_multigrain),
             ea_size_cache: AttributeCache::new(is_multigrain),
             attribute_block_size: attribute_block_size(root.as_fd()),
-            has_data_checksums: has_file_system_type(root.as_fd(), &[BTRFS_MAGIC]),
+            is_btrfs: has_file_system_type(root.as_fd(), &[BTRFS_MAGIC]),
             supports_block_cloning: sparse::supports_block_cloning(staging.as_fd()),
             folds_names: folds_names(root.as_fd()),
             supports_tmpfile: create::supports_tmpfile(staging.as_fd()),

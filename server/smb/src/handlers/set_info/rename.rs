@@ -290,7 +290,10 @@ async fn inherit_creation_time(
     // The rename itself has succeeded, so only the loss of the open or of this node may fail the request.
     let set = match file_access::enter(&ctx.node, open, &IoKind::Other).await {
         Ok(file) => {
-            let set = file.set_times(SetTimes { creation, ..SetTimes::default() }).await;
+            let mut set = file.set_times(SetTimes { creation, ..SetTimes::default() }).await;
+            if set.is_ok() && ctx.tree.settings.continuously_available {
+                set = file.sync().await;
+            }
             file.leave().await?;
             set
         }

@@ -157,7 +157,8 @@ impl LocalStream {
         self.0.volume.pool.run_locking(move || opened.modify(len, &edit)).await
     }
 
-    /// Makes content in an attribute stable, together with its file.
+    /// Syncs the file of which this is a stream. It has the time and the ARCHIVE attribute that a write sets, and the
+    /// content if that is in an attribute.
     async fn sync_if(&self, stable: bool) -> VfsResult<()> {
         if stable { self.0.file.sync().await } else { Ok(()) }
     }
@@ -204,10 +205,10 @@ impl VfsFile for LocalStream {
             splice(content, offset as usize, &written);
             Ok(())
         };
-        match self.modify(end, edit).await? {
-            Some(external_file) => external_file.write_at(offset, data, stable).await,
-            None => self.sync_if(stable).await,
+        if let Some(external_file) = self.modify(end, edit).await? {
+            external_file.write_at(offset, data, stable).await?;
         }
+        self.sync_if(stable).await
     }
 
     async fn append_at(&self, offset: u64, data: Bytes, stable: bool) -> VfsResult<u64> {
@@ -220,10 +221,11 @@ impl VfsFile for LocalStream {
             content.extend_from_slice(&written);
             Ok(())
         };
-        match self.modify(end, edit).await? {
-            Some(external_file) => external_file.append_at(offset, data, stable).await,
-            None => self.sync_if(stable).await.map(|()| offset),
-        }
+        let written_at = match self.modify(end, edit).await? {
+            Some(external_file) => external_file.append_at(offset, data, stable).await?,
+            None => offset,
+        };
+        self.sync_if(stable).await.map(|()| written_at)
     }
 
     async fn sync(&self) -> VfsResult<()> {

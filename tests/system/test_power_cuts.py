@@ -1,0 +1,171 @@
+"""A real file system loses power after each kind of change. Its disk has all that the default share acknowledged."""
+
+import os
+import struct
+import time
+
+import pytest
+from holdclient import Client
+from smbprotocol.open import CreateDisposition, CreateOptions, SMB2SetInfoRequest
+
+from .loop_node import loop_node, run
+
+pytestmark = pytest.mark.root
+
+BASIC, RENAME, LINK, DISPOSITION, EXTENDED_ATTRIBUTES, END_OF_FILE = 4, 10, 11, 13, 15, 20
+HIDDEN, SYSTEM, NORMAL = 0x2, 0x4, 0x80
+ALL_ACCESS = 0x001F01FF
+# Too large for an extended attribute, so the stream has a file of its own.
+LARGE = 100_000
+YEAR_2001 = 126_227_808_000_000_000
+
+
+def set_info(handle, information_class, buffer):
+    request = SMB2SetInfoRequest()
+    request["info_type"], request["file_info_class"] = 1, information_class
+    request["file_id"], request["buffer"] = handle.open.file_id, buffer
+    tree, connection = handle.client.tree, handle.client.connection
+    connection.receive(connection.send(request, tree.session.session_id, tree.tree_connect_id))
+
+
+def set_basic(handle, attributes, times=0):
+    set_info(handle, BASIC, struct.pack("<4QI4x", times, times, times, 0, attributes))
+
+
+def give_name(handle, name, information_class=RENAME, replace=False):
+    encoded = name.encode("utf-16-le")
+    set_info(handle, information_class, struct.pack("<B7xQI", replace, 0, len(encoded)) + encoded + bytes(4))
+
+
+def open_file(client, name, **how):
+    return client.open(name, access=ALL_ACCESS, **how)
+
+
+def create_old_file(client, name):
+    """A file as a backup leaves it: with old times and without ARCHIVE."""
+    for suffix, length in (("", 8192), (":small", 10), (":large", LARGE)):
+        handle = open_file(client, name + suffix)
+        handle.write(0, b"o" * min(length, 60_000))
+        handle.write(length - 1, b"o")
+        handle.close()
+    handle = open_file(client, name)
+    set_basic(handle, HIDDEN, YEAR_2001)
+    handle.close()
+
+
+def on_open(change, suffix=""):
+    """A change through one open. The power is cut before its CLOSE."""
+    return lambda client, name: change(open_file(client, name + suffix))
+
+
+def write_twice_and_close(suffix):
+    def change(client, name):
+        handle = open_file(client, name + suffix)
+        handle.write(0, b"first")
+        # The kernel's clock for file times advances only with its tick.
+        time.sleep(0.05)
+        handle.write(5, b"second")
+        handle.close()
+
+    return change
+
+
+def save_by_renaming(client, name):
+    new = open_file(client, f"{name}.new")
+    new.write(0, b"saved")
+    give_name(open_file(client, name), f"{name}.old")
+    give_name(new, name)
+
+
+def replace_by_renaming(client, name):
+    new = open_file(client, f"{name}.new")
+    new.write(0, b"saved")
+    set_basic(new, SYSTEM)
+    give_name(new, name, replace=True)
+
+
+def rename_new_directory(client, name):
+    directory = open_file(client, f"{name}.new", options=CreateOptions.FILE_DIRECTORY_FILE, lease=None)
+    set_basic(directory, HIDDEN)
+    give_name(directory, f"{name}.directory")
+
+
+def link_after_change(handle):
+    set_basic(handle, SYSTEM)
+    give_name(handle, f"{handle.name}.link", LINK)
+
+
+def overwrite(client, name):
+    handle = open_file(client, name)
+    set_basic(handle, NORMAL)
+    handle.close()
+    open_file(client, name, disposition=CreateDisposition.FILE_OVERWRITE)
+
+
+def delete(handle):
+    set_info(handle, DISPOSITION, b"\1")
+    handle.close()
+
+
+CHANGES = {
+    "create": lambda client, name: open_file(client, f"{name}.new"),
+    "overwrite": overwrite,
+    "write": on_open(lambda handle: handle.write(0, b"new")),
+    "append": on_open(lambda handle: handle.write(8192, b"new")),
+    "write_twice_and_close": write_twice_and_close(""),
+    "write_small_stream": on_open(lambda handle: handle.write(0, b"new"), ":small"),
+    "write_large_stream": on_open(lambda handle: handle.write(0, b"new"), ":large"),
+    "write_large_stream_twice_and_close": write_twice_and_close(":large"),
+    "truncate": on_open(lambda handle: set_info(handle, END_OF_FILE, struct.pack("<Q", 100))),
+    "truncate_large_stream": on_open(lambda handle: set_info(handle, END_OF_FILE, struct.pack("<Q", 100)), ":large"),
+    "set_times_and_attributes": on_open(lambda handle: set_basic(handle, SYSTEM, YEAR_2001 + 10**9)),
+    "set_extended_attribute": on_open(lambda it: set_info(it, EXTENDED_ATTRIBUTES, b"\0\0\0\0\0\1\1\0A\0v")),
+    "rename": on_open(lambda handle: give_name(handle, f"{handle.name}.renamed")),
+    "save_by_renaming": save_by_renaming,
+    "replace_by_renaming": replace_by_renaming,
+    "rename_new_directory": rename_new_directory,
+    "link": on_open(link_after_change),
+    "delete": on_open(delete),
+}
+
+
+def describe(volume, name):
+    """What the host sees of a change's files. Extended attributes hold the DOS attributes and the creation time."""
+    found = set()
+    for path in volume.glob(f"{name}*"):
+        found |= {(path.name, key, os.getxattr(path, key)) for key in os.listxattr(path)}
+        if path.is_file():
+            found |= {(path.name, "time", path.stat().st_mtime_ns), (path.name, "content", path.read_bytes())}
+    for path in volume.glob(".holdfast-streams/*/*"):
+        found.add((f"{path.parent.name}/{path.name}", "stream", path.read_bytes()))
+    return found
+
+
+@pytest.mark.parametrize("file_system", ["xfs", "ext4", "btrfs"])
+def test_a_power_cut_undoes_nothing_that_was_acknowledged(program, tmp_path_factory, file_system):
+    directory = tmp_path_factory.mktemp("fs")
+    acknowledged = {}
+    with loop_node(program, directory, file_system) as node:
+        client = node.connect(Client("jane", "secret", "data", node.port))
+        for kind, change in CHANGES.items():
+            name = f"{kind}-"
+            create_old_file(client, name)
+            run("sync", "--file-system", node.volume)
+            change(client, name)
+            # The image has only what the file system has written to its disk.
+            run("cp", "--sparse=always", node.image, directory / kind)
+            acknowledged[kind] = describe(node.volume, name)
+        client.drop()
+    undone = []
+    for kind in CHANGES:
+        run("mount", "-o", "loop", directory / kind, node.volume)
+        try:
+            recovered = describe(node.volume, f"{kind}-")
+        finally:
+            run("umount", node.volume)
+            (directory / kind).unlink()
+        # The file of a removed stream may return. Nothing leads to it, and it is collected later.
+        returned = {fact for fact in recovered - acknowledged[kind] if fact[1] != "stream"}
+        lost = acknowledged[kind] - recovered
+        undone += sorted({f"{kind}: {what} of {file}" for file, what, _ in lost | returned})
+    assert not undone, "\n".join(undone)
