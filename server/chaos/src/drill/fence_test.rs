@@ -1,5 +1,7 @@
 //! Whether the fence really stops the target: its canary writes to a file, which this host reads from the storage.
 
+use std::fs::File;
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -8,6 +10,7 @@ use holdfast_admin::drill::{CANARY_DURATION_MAX, CANARY_FILE, CanaryRecord};
 use holdfast_admin::pb::drill_step_reply::Outcome;
 use holdfast_admin::{AdminClient, pb};
 use holdfast_input::printable;
+use rustix::fs::{Advice, fadvise};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
@@ -95,10 +98,9 @@ impl FenceTest {
         }
     }
 
-    /// Opens the file anew, because a network file system may otherwise answer from its cache.
     async fn read(&self) -> anyhow::Result<CanaryRecord> {
         let file = self.file.clone();
-        let content = spawn_blocking(move || std::fs::read(file)).await?;
+        let content = spawn_blocking(move || read_uncached(&file)).await?;
         let record = content.map_err(|error| error.to_string()).and_then(|content| {
             CanaryRecord::decode(&content).ok_or_else(|| "its content is wrong".to_owned())
         });
@@ -110,4 +112,14 @@ impl FenceTest {
             ),
         }
     }
+}
+
+/// NFS revalidates a file when it is opened. With ceph-fuse, the kernel keeps the pages of a file that another host writes,
+/// so they are dropped first.
+fn read_uncached(path: &Path) -> io::Result<Vec<u8>> {
+    let mut file = File::open(path)?;
+    fadvise(&file, 0, None, Advice::DontNeed)?;
+    let mut content = Vec::new();
+    file.read_to_end(&mut content)?;
+    Ok(content)
 }
