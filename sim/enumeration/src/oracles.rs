@@ -163,7 +163,9 @@ impl World {
 
     pub fn note_trouble(&mut self) {
         for host in 0..2 {
-            if self.is_troubled(host) {
+            // Without a quorum, the log cannot draw its conclusions from a fault yet.
+            let is_unrecorded = !self.has_quorum() && self.oracles.troubled_until[host] > now();
+            if self.is_troubled(host) || is_unrecorded {
                 self.oracles.troubled_until[host] = now() + AFTERMATH;
             }
         }
