@@ -165,7 +165,7 @@ impl VolumeDevice for HelperDevice {
     }
 
     async fn reconnect(&self, policy: CopyPolicy) -> Result<(), DeviceError> {
-        let policy = world::with(|world| world.effective_policy(policy));
+        let policy = world::with(|world| world.effective_policy(self.host, policy));
         let reconnect = move |volume: &Volume| volume.reconnect(policy);
         self.request(async move |helper| helper.in_thread(reconnect).await).await
     }

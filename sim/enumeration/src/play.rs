@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use holdfast_machine::command::{Command, VolumeStep};
+use holdfast_machine::state::{CopyStatus, MovingVolume};
 
 use crate::case::{Case, Phase, Timing};
 use crate::faults::{ActiveFault, Condition, Effect, Fault, Kind, Part, Snapshots};
@@ -50,6 +51,8 @@ pub struct Played {
     pub is_restore_undetectable: bool,
     /// DRBD has connected a restored disk, and has not copied all blocks to it.
     pub is_restored_disk_trusted: bool,
+    /// The log's record at the end.
+    pub volume: Option<MovingVolume>,
     pub trace: String,
 }
 
@@ -72,6 +75,7 @@ pub fn play(case: Case, settings: Settings) -> Played {
         is_data_lost: world.oracles.is_data_lost,
         is_restore_undetectable: world.oracles.is_restore_undetectable,
         is_restored_disk_trusted: world.oracles.is_restored_disk_trusted,
+        volume: world.log.volume().cloned(),
         trace: world.trace.take().unwrap_or_default(),
         ..played.take()
     })
@@ -132,6 +136,7 @@ async fn wait_for_recovery() {
             let description = format!("none within {RECOVERY_LIMIT:?}");
             return world::with(|world| world.oracles.report(Oracle::NoStandby, description));
         }
+        retry_failed_mounts();
         sleep(TICK).await;
     }
     world::with(|world| {
@@ -140,6 +145,24 @@ async fn wait_for_recovery() {
             world.oracles.report(Oracle::IncompleteStandby, description);
         }
     });
+}
+
+/// For a host that could not mount the volume, `holdfast status` advises a move to it once the cause is corrected.
+fn retry_failed_mounts() {
+    for host in [OWNER, STANDBY] {
+        let is_advised = world::with(|world| {
+            let node = world.log.node_ids[host];
+            world.conditions.is_empty()
+                && world.log.volume().is_some_and(|volume| {
+                    volume.host(node).is_some_and(|it| it.failure.is_some())
+                        && volume.copy_status(node) == CopyStatus::Current
+                        && world.log.state.may_move_volume(volume, node)
+                })
+        });
+        if is_advised {
+            request_move(host);
+        }
+    }
 }
 
 fn request_move(to: usize) {

@@ -8,8 +8,11 @@ use crate::world::World;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Rule {
-    /// A node holds its responses until a copy that has fallen behind lacks the generation.
+    /// A node holds its responses until a copy that has fallen behind lacks the generation. With only two faults, the next
+    /// rule protects such a copy too, so both are switched off.
     ResponsesWaitForGeneration,
+    /// An outdated copy that still has the log's generation does not connect while the volume has no owner.
+    OutdatedCopyIsIsolated,
     /// DRBD's fence-peer handler asks the log.
     HandlerAsksLog,
     /// The shared disk refuses the writes of a host without the reservation.
@@ -35,9 +38,15 @@ impl World {
         self.disabled_rule != Some(rule)
     }
 
-    /// The policy that reaches the helper if the node asks for `policy`.
-    pub fn effective_policy(&self, policy: CopyPolicy) -> CopyPolicy {
+    /// The policy that reaches the helper if the node of `host` asks for `policy`.
+    pub fn effective_policy(&self, host: usize, policy: CopyPolicy) -> CopyPolicy {
+        let is_outdated =
+            self.log.volume().is_some_and(|it| it.is_outdated(self.log.node_ids[host]));
         match (self.disabled_rule, policy) {
+            (
+                Some(Rule::ResponsesWaitForGeneration | Rule::OutdatedCopyIsIsolated),
+                CopyPolicy::Isolate,
+            ) if is_outdated => CopyPolicy::Outdate,
             (Some(Rule::OnlySupersededCopyIsDiscarded), CopyPolicy::Keep | CopyPolicy::Outdate) => {
                 CopyPolicy::Discard
             }

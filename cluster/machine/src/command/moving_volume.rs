@@ -15,7 +15,7 @@ pub enum VolumeStep {
     Release { failure: Option<String> },
     /// Succeeds only for the owner. The other copies of a replicated volume are outdated as soon as the owner serves.
     ConfirmOwner,
-    /// The owner has lost its own copy, and works on its peer's. Only before version 24: its report says so since.
+    /// The owner has lost its own copy, and works on its peer's.
     RecordOwnerBehind,
     /// A host has seen that both copies are equal, in any epoch. `revision` is the
     /// [`copy_revision`](crate::state::MovingVolume::copy_revision) from before it looked.

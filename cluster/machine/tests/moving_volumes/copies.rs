@@ -132,6 +132,18 @@ fn a_server_that_loses_its_disk_advances_the_generation_although_no_copy_is_bett
 }
 
 #[test]
+fn a_server_that_goes_on_through_a_peer_that_has_just_caught_up_outdates_its_own_copy() {
+    let mut cluster = TestCluster::serving(true);
+    cluster.run(&[(1, VolumeStep::ConfirmOwner)]);
+    let generation = next_generation(cluster.volume());
+    cluster.run(&[(1, VolumeStep::AdvanceGeneration { generation })]);
+    assert_eq!(cluster.step(2, VolumeStep::RecordOwnerBehind), REFUSED);
+    cluster.run(&[(1, VolumeStep::RecordOwnerBehind)]);
+    assert_eq!(cluster.copies(), [CopyStatus::Outdated, CopyStatus::Unverified]);
+    assert!(cluster.volume().is_generation_due);
+}
+
+#[test]
 fn after_a_recovery_no_copy_counts_before_it_is_compared() {
     let mut cluster = TestCluster::serving(true);
     cluster.run(&[(2, VolumeStep::DistrustCopies)]);

@@ -15,10 +15,16 @@ pub fn copy_policy(volume: &MovingVolume, node: NodeId, copies: CopyState) -> Co
         && volume.host(node).is_some_and(|host| host.report.is_behind);
     // Before version 24, the log also outdates a copy for a grantee that may never serve.
     let is_final = volume.sole_current_copy.is_none();
+    // A stale copy still has the log's generation then. If it filled a new disk, no mount could tell that from the right one.
+    let could_pass_for_current = volume.is_generation_due && volume.owner.is_none();
+    // A mirror has two copies. With a third record, the server may be this very host under its former node id.
+    let has_former_id = volume.hosts.len() > 2;
     match volume.copy_status(node) {
         CopyStatus::Current => CopyPolicy::Keep,
         CopyStatus::Rejected if is_superseded => CopyPolicy::Overwrite,
         CopyStatus::Rejected => CopyPolicy::Isolate,
+        CopyStatus::Outdated if could_pass_for_current => CopyPolicy::Isolate,
+        CopyStatus::Outdated | CopyStatus::Unverified if has_former_id => CopyPolicy::Keep,
         CopyStatus::Outdated | CopyStatus::Unverified if is_superseded => CopyPolicy::Discard,
         CopyStatus::Outdated if is_final && !has_caught_up => CopyPolicy::Outdate,
         CopyStatus::Outdated | CopyStatus::Unverified => CopyPolicy::Keep,
@@ -31,6 +37,7 @@ pub fn step_for_copies(
     before: &MovingVolume,
     node: NodeId,
     copies: CopyState,
+    mount: MountState,
     has_lost_peer: bool,
 ) -> Option<VolumeStep> {
     let is_server = before.server() == Some(node);
@@ -46,6 +53,16 @@ pub fn step_for_copies(
         // The device asks no query if the peer loses its disk, or disconnects in order or while it catches up.
         CopyState::PeerBehind if is_server && (!before.is_written_alone() || has_lost_peer) => {
             Some(VolumeStep::ConfirmOwner)
+        }
+        // A mount outlasts its own disk only on a peer that is up to date, which the log may not know yet. Before version 24,
+        // the log refuses that news while it has a sole current copy.
+        CopyState::LocalBehind
+            if is_server
+                && mount == (MountState::Mounted { epoch: before.epoch })
+                && !before.is_outdated(node)
+                && before.sole_current_copy.is_none() =>
+        {
+            Some(VolumeStep::RecordOwnerBehind)
         }
         _ => None,
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use holdfast_cluster::command::VolumeStep;
 use holdfast_cluster::outcome::Outcome;
 use holdfast_cluster::state::{CopyStatus, MovingVolume, OwnerPhase};
-use holdfast_device::{CopyState, MountState, OwnershipAnswer};
+use holdfast_device::{CopyState, DeviceStatus, MountState, OwnershipAnswer};
 use tokio::time::{sleep, timeout};
 use tracing::{debug, error, info, warn};
 
@@ -34,8 +34,10 @@ impl VolumeKeeper {
                 if let Some(copies) = status.copies {
                     let has_peer = status.is_confirmed_by_peer;
                     let has_lost_peer = std::mem::replace(&mut had_peer, has_peer) && !has_peer;
-                    self.record_copies(&before, copies, has_lost_peer).await;
+                    self.record_copies(&before, copies, status.mount, has_lost_peer).await;
                     self.reconnect_if_needed(copies, status.mount).await;
+                } else {
+                    self.probe_if_standby_is_better(&before, &status);
                 }
             }
             // The next inspection is due either way.
@@ -57,15 +59,25 @@ impl VolumeKeeper {
         }
     }
 
-    async fn record_copies(&self, before: &MovingVolume, copies: CopyState, has_lost_peer: bool) {
+    /// A file system notices the loss of its disk only when it writes. Until then, clients would get errors for their reads.
+    fn probe_if_standby_is_better(&self, before: &MovingVolume, status: &DeviceStatus) {
+        let is_server = before.server() == Some(self.node.cluster.incarnation().node);
+        let has_standby = || self.node.cluster.state().standbys(before).next().is_some();
+        if is_server && status.obstacle.is_some() && has_standby() {
+            self.node.storage_health.request_probe();
+        }
+    }
+
+    async fn record_copies(
+        &self,
+        before: &MovingVolume,
+        copies: CopyState,
+        mount: MountState,
+        has_lost_peer: bool,
+    ) {
         let own_id = self.node.cluster.incarnation().node;
-        // Since version 24, the log concludes that from this host's report.
-        let is_server_behind = !self.has_generations()
-            && copies == CopyState::LocalBehind
-            && before.server() == Some(own_id)
-            && !before.is_written_alone();
-        let step = decisions::step_for_copies(before, own_id, copies, has_lost_peer);
-        let Some(step) = step.or(is_server_behind.then_some(VolumeStep::RecordOwnerBehind)) else {
+        let Some(step) = decisions::step_for_copies(before, own_id, copies, mount, has_lost_peer)
+        else {
             return;
         };
         if self.submit(before.epoch, step).await == Some(Outcome::Done) {

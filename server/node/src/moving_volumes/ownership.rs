@@ -1,5 +1,6 @@
 //! Carries out the phases of a grant: attaches the volume, hands it over, and removes a mount whose grant is lost.
 
+use std::convert::Infallible;
 use std::time::Duration;
 
 use holdfast_cluster::command::{GenerationChange, VolumeStep};
@@ -22,6 +23,9 @@ const HAND_OVER_INTERVAL: Duration = Duration::from_millis(5);
 const BUSY_TIMEOUT: Duration = Duration::from_secs(1);
 /// Pause after a mount could not be removed.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+/// How often an attach in progress checks that it still has its grant.
+const REVOCATION_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 const STALE_DATA: &str = "its data is older than what clients have written, or is another volume's";
 
@@ -100,8 +104,23 @@ impl VolumeKeeper {
             is_forced: owner.is_forced,
             cluster: self.granting_cluster(epoch),
         };
-        if let Err(error) = self.attach_and_serve(grant).await {
+        let taken = tokio::select! {
+            biased;
+            taken = self.attach_and_serve(grant) => taken,
+            never = self.interrupt_revoked_attach(epoch) => match never {},
+        };
+        if let Err(error) = taken {
             self.give_up(epoch, error).await;
+        }
+    }
+
+    /// An attach can wait for I/O that the device has suspended for good. Abandoning the mount makes it fail.
+    async fn interrupt_revoked_attach(&self, epoch: u64) -> Infallible {
+        loop {
+            sleep(REVOCATION_CHECK_INTERVAL).await;
+            if self.own_grant().is_none_or(|(granted, _)| granted != epoch) {
+                self.abandon().await;
+            }
         }
     }
 

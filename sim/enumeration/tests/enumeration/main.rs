@@ -56,6 +56,25 @@ fn no_fault_and_no_pair_of_faults_violates_an_oracle() {
     assert!(failures.is_empty(), "{} cases violate an oracle", failures.len());
 }
 
+/// Each of these pairs needs a rule that no single fault needs, and may lie outside the slice.
+#[test]
+fn rare_pairs_violate_no_oracle() {
+    let _product = UNCHANGED_PRODUCT.read();
+    for case in [
+        // A server that goes on through its peer's disk outdates its own, also before the peer is known to be current.
+        "drbd starting+18 owner-data-disk:stops reaction+3 standby-data-disk:returns-older",
+        // A host with a new node id does not give its copy up for its former id.
+        "drbd serving+0 owner-network:stops nested standby-log-disk:returns-empty",
+        // An attach that has lost its grant is interrupted.
+        "drbd moving+5 standby-helper:hangs-and-returns nested standby-data-disk:returns-invalidated",
+        // An owner that writes nothing gives a failed disk up.
+        "shared-disk serving+0 volume:is-full rest owner-storage-path:stops",
+    ] {
+        let played = play(case.parse().unwrap(), Settings::default());
+        assert!(played.violation.is_none(), "{case}: {:?}", played.violation);
+    }
+}
+
 fn show(case: Case, settings: Settings) -> (Case, Played) {
     let played = play(case, Settings { is_traced: true, ..settings });
     println!("{case}\n{}{:?}", played.trace, played.violation);

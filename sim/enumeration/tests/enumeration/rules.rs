@@ -15,6 +15,11 @@ const RULES: &[(Rule, Oracle, &str)] = &[
         StaleData,
         "drbd serving replication-link:stops reaction+* owner-data-disk:returns-empty",
     ),
+    (
+        OutdatedCopyIsIsolated,
+        StaleData,
+        "drbd serving owner-data-disk:stops reaction+* standby-data-disk:returns-empty",
+    ),
     (HandlerAsksLog, StaleData, "drbd serving replication-link:stops reaction+* owner-host:stops"),
     (
         ReservationsAreEnforced,
@@ -115,7 +120,7 @@ fn each_planted_bug_of_moving_volumes_is_found() {
         (
             FailedDiskStaysCurrent,
             StaleData,
-            "drbd serving owner-data-disk:stops reaction+* standby-host:stops",
+            "drbd starting+24 standby-data-disk:stops reaction+* owner-host:stops",
         ),
         (UnconfirmedCopyGranted, StaleData, "drbd founding"),
     ];

@@ -190,11 +190,11 @@ impl StateTransition<'_> {
     }
 
     fn record_owner_behind(&mut self, mut volume: MovingVolume) -> StepResult {
-        if self.has_copy_statuses() {
-            return Err(CommandRefusal::NotFound);
-        }
         let owner = self.own_grant(&volume, &[OwnerPhase::Serving, OwnerPhase::Draining])?;
-        volume.prefer_peer_of(owner.incarnation.node)?;
+        match self.has_copy_statuses() {
+            true => volume.record_server_on_peer(owner.incarnation.node),
+            false => volume.prefer_peer_of(owner.incarnation.node)?,
+        }
         self.store_volume(volume);
         Ok(())
     }

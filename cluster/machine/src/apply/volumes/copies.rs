@@ -89,6 +89,19 @@ impl MovingVolume {
         }
     }
 
+    /// The server has lost its own disk, and has gone on through its peer's. A peer that has only just caught up does not
+    /// become current by that: its own report, and then its mount, have to show it.
+    pub(super) fn record_server_on_peer(&mut self, server: NodeId) {
+        for host in &mut self.hosts {
+            host.copy = match host.copy {
+                _ if host.incarnation.node == server => CopyStatus::Outdated,
+                CopyStatus::Outdated => CopyStatus::Unverified,
+                status => status,
+            };
+        }
+        self.require_new_generation();
+    }
+
     /// The node has found the log's generation on its copy, and acknowledges writes from now on.
     pub(super) fn record_server(&mut self, server: NodeId) {
         self.last_server = Some(server);
