@@ -122,29 +122,8 @@ pub fn admit(
         }
         refusal.failure
     };
-    if sender.signature == SignatureCheck::Invalid {
-        // 3.3.5.2.4: the request may be forged. This status reveals nothing to its sender, and the
-        // real client keeps its connection.
-        return Err(refuse(AdmissionRefusal::new(
-            NtStatus::ACCESS_DENIED,
-            ClientMisuse::BadSignature,
-        )));
-    }
     let encrypted = matches!(request.protection, InboundProtection::Encrypted(_));
-    if opcode == Opcode::NEGOTIATE && request.is_signed() && !encrypted {
-        // 3.3.5.2.4.
-        return Err(refuse(AdmissionRefusal::new(
-            NtStatus::INVALID_PARAMETER,
-            ClientMisuse::SignedNegotiate,
-        )));
-    }
-    if opcode == Opcode::SESSION_SETUP && request.is_signed() && ids.session == SessionId(0) {
-        // 3.3.5.2.4: the first request of a logon has no session whose key could have signed it.
-        return Err(refuse(AdmissionRefusal::new(
-            NtStatus::USER_SESSION_DELETED,
-            ClientMisuse::UnknownSession,
-        )));
-    }
+    check_signature(request, ids, sender, encrypted).map_err(refuse)?;
     let negotiated = connection.negotiated();
     let names_session = request.is_signed() || (!encrypted && ids.session != SessionId(0));
     if prerequisite >= Prerequisite::Session
@@ -231,6 +210,28 @@ impl AdmissionRefusal {
     fn new(status: NtStatus, misuse: ClientMisuse) -> AdmissionRefusal {
         AdmissionRefusal { failure: status.into(), misuse: Some(misuse) }
     }
+}
+
+/// Refuses a signature that is wrong, or that no key can have made (3.3.5.2.4).
+fn check_signature(
+    request: &InboundRequest,
+    ids: RequestIds,
+    sender: &RequestSender,
+    encrypted: bool,
+) -> Result<(), AdmissionRefusal> {
+    let (status, misuse) = match request.header.command {
+        // The request may be forged. This status reveals nothing to its sender, and the real client keeps its connection.
+        _ if sender.signature == SignatureCheck::Invalid => {
+            (NtStatus::ACCESS_DENIED, ClientMisuse::BadSignature)
+        }
+        _ if !request.is_signed() || encrypted => return Ok(()),
+        Opcode::NEGOTIATE => (NtStatus::INVALID_PARAMETER, ClientMisuse::SignedNegotiate),
+        Opcode::SESSION_SETUP if ids.session == SessionId(0) => {
+            (NtStatus::USER_SESSION_DELETED, ClientMisuse::UnknownSession)
+        }
+        _ => return Ok(()),
+    };
+    Err(AdmissionRefusal::new(status, misuse))
 }
 
 /// Checks how a request of a session is protected. It has to be signed or encrypted, except for
