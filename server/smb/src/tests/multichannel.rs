@@ -102,12 +102,11 @@ async fn binding_to_an_unknown_session_is_refused() {
     let mut second = WireClient::connect(&node);
     second.negotiate().await;
     let known = first.session;
-    for (session, expected) in [
-        (SessionId(0), NtStatus::INVALID_PARAMETER),
-        (SessionId(known.0 + 1), NtStatus::USER_SESSION_DELETED),
-    ] {
+    // A binding is signed, so [MS-SMB2] 3.3.5.2.4 looks its session up first.
+    for session in [SessionId(0), SessionId(known.0 + 1)] {
         first.session = session;
-        assert_eq!(second.bind(&first, USER, PASSWORD).await, expected, "{session}");
+        let status = second.bind(&first, USER, PASSWORD).await;
+        assert_eq!(status, NtStatus::USER_SESSION_DELETED, "{session}");
     }
 }
 
