@@ -72,8 +72,7 @@ const KNOWN_FINDINGS: &[KnownFinding] = &[
 ];
 
 fn is_pair_with(case: &Case, is_wanted: impl Fn(Fault) -> bool) -> bool {
-    let pair = case.first.zip(case.second);
-    pair.is_some_and(|((_, first), (_, second))| is_wanted(first) || is_wanted(second))
+    case.second.is_some() && case.faults().any(is_wanted)
 }
 
 pub fn find(case: &Case, played: &Played, oracle: Oracle) -> Option<&'static str> {
