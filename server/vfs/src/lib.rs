@@ -46,6 +46,7 @@ mod hash;
 mod host_change;
 mod issuer;
 mod lock_wait;
+mod name_cache;
 mod name_filter;
 mod path;
 mod quota;

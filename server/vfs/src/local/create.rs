@@ -15,7 +15,6 @@ use super::errno::os_error;
 use super::fs_object::FsObject;
 use super::inheritance::{CreationSite, NewObject, ParentDirectory};
 use super::journal::device_of;
-use super::name_cache::MissPolicy;
 use super::node_staging::FlushTiming;
 use super::security::replace_descriptor;
 use super::staging::store_marker;
@@ -24,6 +23,7 @@ use super::volume::{
 };
 use super::walk::for_each_name;
 use crate::byte_names::encode_name;
+use crate::name_cache::MissPolicy;
 use crate::name_rules::ORPHAN_PREFIX;
 use crate::{CreateParams, DirRef, FileKind, VfsError, VfsResult};
 
@@ -60,8 +60,11 @@ impl VolumeState {
         let parent = ParentDirectory { fd: fd.as_fd(), statx: &statx };
         let names = &self.name_cache;
         // Beside its sync, a stable create hardly notices the read of a small directory. That finds what the host has just created.
-        let exists = (params.stable || !names.is_known_absent(parent.fd, dir.key, name)?)
-            && names.find(parent.fd, dir.key, name, MissPolicy::NameReserved)?.is_some();
+        let exists = (params.stable
+            || !names.is_known_absent(self.name_reader.of(parent.fd), dir.key, name)?)
+            && names
+                .find(self.name_reader.of(parent.fd), dir.key, name, MissPolicy::NameReserved)?
+                .is_some();
         let created = match exists {
             true => Err(VfsError::AlreadyExists),
             false => self.create_in(node, parent, name, params),
@@ -91,9 +94,10 @@ impl VolumeState {
         if params.kind == FileKind::File
             && self.supports_tmpfile
             && !needs_own_sync
+            && params.allocation == 0
             && !is_on_slow_mount()
         {
-            match create_tmpfile(parent.fd) {
+            match create_tmpfile(parent.fd, self.access_before_naming()) {
                 // Another file system without `O_TMPFILE` may be mounted there.
                 Err(Errno::OPNOTSUPP | Errno::ISDIR | Errno::INVAL) => {}
                 file => {
@@ -102,7 +106,7 @@ impl VolumeState {
                         self.initialize_object(&file, params, parent, CreationSite::Parent)?;
                     let named = FsObject::Open(file.as_fd()).link_as(parent.fd, name);
                     named.map_err(os_error("name a new file"))?;
-                    return Ok((key, Some(file)));
+                    return Ok((key, self.descriptor_after_naming(file, parent.fd, name)));
                 }
             }
         }
@@ -138,10 +142,39 @@ impl VolumeState {
                 if params.in_own_directory { FlushTiming::Batched } else { FlushTiming::Immediate };
             staging.flush_journal_later(timing);
         }
-        Ok((key, fd))
+        Ok((key, fd.and_then(|fd| self.descriptor_after_naming(fd, parent.fd, name))))
     }
 
-    /// True if the descriptor of a staged object can serve its first open, which saves a lookup and an open. NFS and most
+    /// Programs on the host take inotify's CLOSE_WRITE for the end of an upload. The close of a descriptor that can neither read nor
+    /// write reports none.
+    fn access_before_naming(&self) -> OFlags {
+        if self.has_metadata_in_memory { OFlags::ACCMODE } else { OFlags::RDWR }
+    }
+
+    /// A descriptor for reading and writing of the new `file`, which has just got its name. inotify reports the name by which a
+    /// descriptor was opened, so a local file is opened again.
+    pub(super) fn descriptor_after_naming(
+        &self,
+        file: OwnedFd,
+        dir: BorrowedFd<'_>,
+        name: &str,
+    ) -> Option<OwnedFd> {
+        if !self.has_metadata_in_memory {
+            return Some(file);
+        }
+        // The host may have replaced the file. The caller then opens it by its key, which reports that.
+        let named = open_beneath(
+            dir,
+            name,
+            OFlags::RDWR | OFlags::NONBLOCK | OFlags::NOCTTY,
+            Mode::empty(),
+        )
+        .ok()?;
+        let inode = |fd| rustix::fs::fstat(fd).ok().map(|stat| (stat.st_dev, stat.st_ino));
+        (inode(&named)? == inode(&file)?).then_some(named)
+    }
+
+    /// True if a staged object may stay open while it gets its name, which saves its first open a lookup. NFS and most
     /// FUSE file systems give an open file another name when its staged name is removed.
     pub(super) fn stays_open_when_moved(&self, kind: FileKind) -> bool {
         kind == FileKind::File && (self.profile.is_cephfs() || self.has_metadata_in_memory)
@@ -233,8 +266,8 @@ pub(super) fn remove_leftover(dir: BorrowedFd<'_>, name: &str, kind: FileKind) {
 }
 
 /// Creates an empty file with `O_TMPFILE`. It disappears when it is closed, unless it is linked.
-fn create_tmpfile(dir: BorrowedFd<'_>) -> Result<OwnedFd, Errno> {
-    open_beneath(dir, ".", OFlags::TMPFILE | OFlags::RDWR, FILE_MODE)
+fn create_tmpfile(dir: BorrowedFd<'_>, access: OFlags) -> Result<OwnedFd, Errno> {
+    open_beneath(dir, ".", OFlags::TMPFILE | access, FILE_MODE)
 }
 
 /// A new name in the staging directory for an object that belongs to no intent.
@@ -251,7 +284,7 @@ fn links_tmpfiles_slowly(dir: BorrowedFd<'_>) -> bool {
 /// Tests whether a file can be created with `O_TMPFILE`, and linked later without a wait.
 pub(super) fn supports_tmpfile(staging: BorrowedFd<'_>) -> bool {
     let probe = || -> Result<(), Errno> {
-        let file = create_tmpfile(staging)?;
+        let file = create_tmpfile(staging, OFlags::RDWR)?;
         let name = new_temporary_name()?;
         FsObject::Open(file.as_fd()).link_as(staging, &name)?;
         rustix::fs::unlinkat(staging, name, AtFlags::empty())

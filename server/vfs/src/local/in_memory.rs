@@ -24,7 +24,7 @@ thread_local! {
 }
 
 /// Runs read-only work as an attempt. `None` if something was not in memory.
-pub(super) fn attempt<T>(work: impl FnOnce() -> T) -> Option<T> {
+pub(crate) fn attempt<T>(work: impl FnOnce() -> T) -> Option<T> {
     ATTEMPT.set(AttemptState::InProgress);
     let result = work();
     let missed = ATTEMPT.replace(AttemptState::Inactive) == AttemptState::Missed;

@@ -12,10 +12,10 @@ use rustix::io::Errno;
 use super::create::{new_temporary_name, remove_leftover};
 use super::errno::os_error;
 use super::fs_object::FsObject;
-use super::name_cache::MissPolicy;
 use super::sync_calls;
 use super::volume::{VolumeState, kind_of, open_beneath};
 use crate::byte_names::encode_name;
+use crate::name_cache::MissPolicy;
 use crate::{
     DirRef, FileKind, NameError, RemoveResult, RenameMode, RenameResult, VfsError, VfsResult,
     check_name, is_stream,
@@ -210,7 +210,12 @@ impl VolumeState {
                 dir.key == from.dir.key && FoldedName::new(found) == FoldedName::new(&from.name)
             })
         };
-        match self.name_cache.find(fd, dir.key, name, MissPolicy::NameReserved)? {
+        match self.name_cache.find(
+            self.name_reader.of(fd),
+            dir.key,
+            name,
+            MissPolicy::NameReserved,
+        )? {
             Some(found) if !is_source(&found) && !self.is_hidden(dir.key, &found) => {
                 Err(VfsError::AlreadyExists)
             }

@@ -60,6 +60,8 @@ pub(super) struct NodeStaging {
     pub(super) has_chattr_flags: bool,
     /// The file system has refused `RENAME_NOREPLACE`, and hard links have worked instead.
     moves_by_links: AtomicBool,
+    /// Files get their names by a link, because programs on the host take inotify's MOVED_TO for a complete file.
+    links_files: bool,
     /// Only on CephFS.
     journal_flushers: Option<JournalFlushers>,
 }
@@ -95,7 +97,9 @@ impl NodeStaging {
         name: &str,
     ) -> VfsResult<()> {
         const OPERATION: &str = "put a new file in place";
-        if !self.moves_by_links.load(Ordering::Relaxed) {
+        if !self.moves_by_links.load(Ordering::Relaxed)
+            && !(self.links_files && kind == FileKind::File)
+        {
             match rename_no_replace(self.fd(), staged, parent, name).map_err(os_error(OPERATION))? {
                 NoReplaceResult::Renamed => return Ok(()),
                 NoReplaceResult::Unsupported => {}
@@ -130,6 +134,7 @@ impl VolumeState {
             has_chattr_flags: has_chattr_flags(fd.as_fd()),
             fd: self.close_queues.adopt(fd, &statx),
             moves_by_links: AtomicBool::new(false),
+            links_files: self.has_metadata_in_memory,
             journal_flushers: self.profile.is_cephfs().then(JournalFlushers::default),
         });
         self.node_stagings.lock().insert(node, Arc::clone(&staging));

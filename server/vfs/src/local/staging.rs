@@ -109,11 +109,14 @@ impl VolumeState {
         let parent = ParentDirectory { fd: fd.as_fd(), statx: &statx };
         let staging = self.staging_of(node)?;
         let stays_open = self.stays_open_when_moved(staged.kind);
-        let access = if stays_open { OFlags::RDWR } else { OFlags::RDONLY };
+        let access =
+            if stays_open && !self.has_metadata_in_memory { OFlags::RDWR } else { OFlags::RDONLY };
         let object = open_staged(&staging, staged.marker, access)?;
         self.inherit_staged(&staging, staged, &object, parent)?;
         let object = stays_open.then_some(object);
         staging.move_out(&staged_name(staged.marker), staged.kind, parent.fd, name)?;
+        let object =
+            object.and_then(|object| self.descriptor_after_naming(object, parent.fd, name));
         if staged.stable {
             self.keep_parent_for_sync(dir.key, fd);
         } else {

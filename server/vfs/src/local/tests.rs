@@ -27,14 +27,14 @@ use crate::{
 };
 
 /// A directory with a volume. It is removed at the end of its test.
-pub(super) struct ScratchDirectory(TempDir);
+pub(crate) struct ScratchDirectory(TempDir);
 
 impl ScratchDirectory {
-    pub(super) fn new() -> ScratchDirectory {
+    pub(crate) fn new() -> ScratchDirectory {
         ScratchDirectory(TempDir::new().unwrap())
     }
 
-    pub(super) fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         self.0.path()
     }
 

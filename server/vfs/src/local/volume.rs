@@ -30,7 +30,7 @@ use super::journal::{DeviceNumber, device_of, journaled_device};
 use super::listing::WindowBudget;
 use super::metadata::read_ea_size;
 use super::mount_monitor::record_error;
-use super::name_cache::{NameCache, NameReader};
+use super::name_reader::NameReader;
 use super::node_staging::{OpenStagings, StagingRenewal};
 use super::open_error::VolumeOpenError;
 use super::pool::BlockingPool;
@@ -44,6 +44,7 @@ use super::thread_role::debug_assert_may_call_storage;
 use super::unsynced_parent::UnsyncedParent;
 use super::volume_id_file::VolumeIdFile;
 use crate::byte_names::{decode_name, encode_name};
+use crate::name_cache::NameCache;
 use crate::{
     DirRef, FileKind, FileRef, FileStat, FileTimes, VfsError, VfsResult, VolumePath, WatchScope,
     client_attributes,
@@ -138,6 +139,7 @@ pub(super) struct VolumeState {
     pub(super) window_budget: WindowBudget,
     /// Cached names of large directories.
     pub(super) name_cache: NameCache,
+    pub(super) name_reader: NameReader,
     pub(super) host_watches: Mutex<HostWatches>,
     /// The scope of a watch on the root.
     pub(super) watch_scope: WatchScope,
@@ -218,7 +220,8 @@ impl VolumeState {
             staging_renewal: StagingRenewal::default(),
             unsynced_parent: Mutex::default(),
             window_budget: WindowBudget::default(),
-            name_cache: NameCache::new(NameReader::new(profile, &statx)),
+            name_cache: NameCache::new(),
+            name_reader: NameReader::new(profile, &statx),
             host_watches: Mutex::default(),
             dir_syncs: Mutex::default(),
             dir_sync_failure: SyncFailure::new(),

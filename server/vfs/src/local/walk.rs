@@ -14,10 +14,10 @@ use rustix::io::Errno;
 use super::errno::os_error;
 use super::fs_object::FsObject;
 use super::in_memory;
-use super::name_cache::MissPolicy;
 use super::reparse::{self, reparse_point};
 use super::volume::{StatFields, VolumeState, kind_of, open_beneath, retry_if_removed};
 use crate::byte_names::decode_name;
+use crate::name_cache::MissPolicy;
 use crate::unix_rights::StrictPermissions;
 use crate::unix_rights::{parent_descriptor_for, share_root_descriptor};
 use crate::{
@@ -135,7 +135,7 @@ impl VolumeState {
             retry_if_removed(|| volume.examine_leaf(dir, name, purpose, *strict))
         };
         let is_new = miss_policy == MissPolicy::NameReserved
-            && self.name_cache.is_known_absent(fd.as_fd(), dir.key, name)?;
+            && self.name_cache.is_known_absent(self.name_reader.of(fd.as_fd()), dir.key, name)?;
         let found = match is_new {
             true => None,
             false => self.find(fd.as_fd(), dir.key, name, miss_policy, examine)?,
@@ -184,15 +184,20 @@ impl VolumeState {
         // Confirming that a name is missing reads a small directory. A mount of CephFS then knows all its names, so the
         // exact name costs no request if it is looked up afterwards.
         if self.profile.is_cephfs()
-            && self.name_cache.is_known_absent(fd.as_fd(), dir.key, name)?
-            && self.name_cache.find(fd.as_fd(), dir.key, name, MissPolicy::NameReserved)?.is_none()
+            && self.name_cache.is_known_absent(self.name_reader.of(fd.as_fd()), dir.key, name)?
+            && self
+                .name_cache
+                .find(self.name_reader.of(fd.as_fd()), dir.key, name, MissPolicy::NameReserved)?
+                .is_none()
             && self.entry(fd.as_fd(), name)?.is_none()
         {
             return Ok(None);
         }
         let found =
             self.find(fd.as_fd(), dir.key, name, MissPolicy::NameReserved, VolumeState::entry)?;
-        if found.is_some() && self.name_cache.is_known_absent(fd.as_fd(), dir.key, name)? {
+        if found.is_some()
+            && self.name_cache.is_known_absent(self.name_reader.of(fd.as_fd()), dir.key, name)?
+        {
             // Another program has just created the name. A CREATE that fails because of it must find it next time.
             self.name_cache.invalidate(Some(&[dir.key]));
         }
@@ -235,7 +240,8 @@ impl VolumeState {
         if let Some(fd) = open(requested)? {
             return Ok((fd, requested.to_owned()));
         }
-        let stored_name = self.name_cache.find(dir, key, requested, MissPolicy::Confirm)?;
+        let stored_name =
+            self.name_cache.find(self.name_reader.of(dir), key, requested, MissPolicy::Confirm)?;
         let stored_name = stored_name
             .filter(|stored_name| !self.is_hidden(key, stored_name))
             .ok_or(VfsError::PathNotFound)?;
@@ -258,7 +264,7 @@ impl VolumeState {
         if let Some(found) = examine(self, dir, requested)? {
             return Ok(Some(found));
         }
-        match self.name_cache.find(dir, key, requested, miss_policy)? {
+        match self.name_cache.find(self.name_reader.of(dir), key, requested, miss_policy)? {
             // Hidden directories have short names, too.
             Some(stored_name) if !self.is_hidden(key, &stored_name) => {
                 examine(self, dir, &stored_name)

@@ -7,6 +7,7 @@
 //! Names are stored as in POSIX. Two names that differ only in case can both exist, so that tests notice a missing
 //! reservation.
 
+mod cached_names;
 mod durable;
 mod environment;
 mod file;
@@ -24,6 +25,7 @@ mod vacated_name;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use holdfast_proto::types::{FileKey, FileTime, VolumeId};
@@ -31,10 +33,11 @@ use parking_lot::Mutex;
 
 use super::{
     CreateParams, CreatedFile, DirEntry, DirRef, EntryRef, FileRef, FileStat, IntentMarker,
-    IoIssuer, LinkTarget, MarkedObject, OpenAccess, ProbeDepth, RemoveResult, RenameMode,
-    RenameResult, ResolvedPath, SnapshotError, SnapshotProvider, StagedObject, StorageLock, Vfs,
-    VfsError, VfsFile, VfsResult, VolumePath, VolumeStatistics,
+    IoIssuer, LinkTarget, MarkedObject, NameChange, OpenAccess, ProbeDepth, RemoveResult,
+    RenameMode, RenameResult, ResolvedPath, SnapshotError, SnapshotProvider, StagedObject,
+    StorageLock, Vfs, VfsError, VfsFile, VfsResult, VolumePath, VolumeStatistics,
 };
+use crate::name_cache::NameCache;
 pub use environment::{
     ApplyFn, DropReason, ImmediateEnvironment, StorageEnvironment, StorageObserver,
     StorageOperation, SubmittedOperation,
@@ -49,6 +52,8 @@ use vacated_name::VacatedName;
 
 /// Default capacity of a volume: 1 TiB.
 const CAPACITY: u64 = 1 << 40;
+/// As for a directory with a million names. A short interval would hide what the cache has missed.
+const REREAD_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A volume in memory. All clones are the same volume.
 #[derive(Clone, Debug)]
@@ -58,6 +63,7 @@ pub struct MemoryVolume {
     /// Objects that are locked.
     locked: Arc<Mutex<BTreeSet<FileKey>>>,
     snapshot_provider: Option<Arc<dyn SnapshotProvider>>,
+    name_cache: Option<Arc<NameCache>>,
 }
 
 /// The lock of an object, which is released when this value is dropped.
@@ -85,12 +91,26 @@ impl MemoryVolume {
         environment: Arc<dyn StorageEnvironment>,
     ) -> MemoryVolume {
         let store = Arc::new(SharedStorage::new(id, capacity, environment));
-        MemoryVolume { id, store, locked: Arc::default(), snapshot_provider: None }
+        MemoryVolume {
+            id,
+            store,
+            locked: Arc::default(),
+            snapshot_provider: None,
+            name_cache: None,
+        }
     }
 
     /// The volume makes no snapshots itself: a simulation brings its own provider.
     pub fn with_snapshot_provider(self, provider: Arc<dyn SnapshotProvider>) -> MemoryVolume {
         MemoryVolume { snapshot_provider: Some(provider), ..self }
+    }
+
+    /// The volume as one process sees it: with a cache of names of its own.
+    pub fn with_name_cache(&self) -> MemoryVolume {
+        MemoryVolume {
+            name_cache: Some(Arc::new(NameCache::with_reread_interval(REREAD_INTERVAL))),
+            ..self.clone()
+        }
     }
 
     /// Control over the storage from outside, for the simulator.
@@ -139,6 +159,28 @@ impl Vfs for MemoryVolume {
         self.submit(issuer, StorageOperation::Lookup, step).await
     }
 
+    async fn resolve_for_create(
+        &self,
+        issuer: IoIssuer,
+        root: &DirRef,
+        components: &[&str],
+    ) -> VfsResult<ResolvedPath> {
+        let (root, cache) = (root.clone(), self.name_cache.clone());
+        let components: Vec<String> = components.iter().map(|part| (*part).to_owned()).collect();
+        let step = move |state: &mut StorageState, _| {
+            state.as_cached(cache.as_deref(), state.resolve(&root, &components)?)
+        };
+        self.submit(issuer, StorageOperation::Lookup, step).await
+    }
+
+    fn notify_name_change(&self, change: &NameChange) {
+        self.name_cache.iter().for_each(|cache| cache.apply_change(change));
+    }
+
+    fn invalidate_names(&self, dirs: Option<&[FileKey]>) {
+        self.name_cache.iter().for_each(|cache| cache.invalidate(dirs));
+    }
+
     async fn lookup(
         &self,
         issuer: IoIssuer,
@@ -151,8 +193,10 @@ impl Vfs for MemoryVolume {
         }
         let dir = dir.clone();
         let name = name.to_owned();
-        let step =
-            move |state: &mut StorageState, _| state.find(state.container_of(&dir, &name)?, &name);
+        let cache = self.name_cache.clone();
+        let step = move |state: &mut StorageState, _| {
+            state.find_reserved(cache.as_deref(), state.container_of(&dir, &name)?, &name)
+        };
         self.submit(issuer, StorageOperation::Lookup, step).await
     }
 

@@ -317,6 +317,7 @@ async fn overwrite(
     };
     handle.overwrite(&parameters).await?;
     let action = if supersede { CreateAction::Superseded } else { CreateAction::Overwritten };
-    let file = CreatedFile::closed(existing.stat.key);
+    // Programs on the host would take the close of this descriptor for the end of an upload.
+    let file = CreatedFile { key: existing.stat.key, opened: Some(handle) };
     Ok(CreateStepResult::Done { file, action, location: existing.location.clone() })
 }

@@ -8,12 +8,10 @@
 //! If the cache does not have a name, only a caller that has reserved the name can rely on that: all earlier changes by
 //! the cluster were applied before. For other callers the directory is read, unless its ctime shows no change.
 
-mod reader;
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeMap;
-use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,12 +19,8 @@ use holdfast_proto::types::{FileKey, FoldedName};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
-use super::errno::os_error;
-use super::fs_object::FsObject;
-use super::in_memory;
 use crate::search::NameSearch;
 use crate::{NameChange, VfsError, VfsResult};
-pub(super) use reader::NameReader;
 
 /// A directory with at least this many names is not read to confirm that a reserved name is missing. Reading fewer
 /// names takes less than half a millisecond.
@@ -40,9 +34,41 @@ const DIRECTORY_OVERHEAD: usize = 4;
 /// Shortest interval at which a directory is read again to find changes by other programs.
 const REREAD_INTERVAL_MIN: Duration = Duration::from_secs(1);
 
+/// One directory of the storage.
+pub(crate) trait SearchedDirectory: Copy {
+    /// Calls `visit` with every name. That may include `.` and `..`.
+    fn for_each_name(self, visit: impl FnMut(&str)) -> VfsResult<()>;
+
+    /// True if exactly this name exists.
+    fn has_name(self, name: &str) -> VfsResult<bool>;
+
+    /// The ctime: seconds and nanoseconds.
+    fn change_time(self) -> VfsResult<(i64, u32)>;
+
+    /// True if the calling thread must not wait for another one. Its operation is then repeated on one that may.
+    fn gives_up_waiting(self) -> bool {
+        false
+    }
+
+    fn is_large(self, name_count: usize) -> bool {
+        name_count >= LARGE_DIRECTORY_NAMES
+    }
+
+    /// Finds the stored name that matches `requested`. Also returns the number of names.
+    fn search(self, requested: &str) -> VfsResult<(Option<String>, usize)> {
+        let mut search = NameSearch::new(requested);
+        let mut count = 0;
+        self.for_each_name(|name| {
+            count += 1;
+            search.consider(name);
+        })?;
+        Ok((search.into_match(), count))
+    }
+}
+
 /// Whether a miss in the cache must be confirmed by the storage.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum MissPolicy {
+pub(crate) enum MissPolicy {
     /// The result goes to a client, so a miss must be confirmed.
     Confirm,
     /// The name is reserved, or is looked up again once it is. A large directory need not be read.
@@ -51,11 +77,10 @@ pub(super) enum MissPolicy {
 
 /// The cached directories of a volume.
 #[derive(Debug)]
-pub(super) struct NameCache {
+pub(crate) struct NameCache {
     cached: Mutex<CachedDirectories>,
     /// Shortest interval at which a directory is read again.
     reread_interval: Duration,
-    reader: NameReader,
 }
 
 /// Cached directories with LRU eviction.
@@ -117,25 +142,27 @@ impl CachedDirectories {
 }
 
 impl NameCache {
-    pub(super) fn new(reader: NameReader) -> NameCache {
-        NameCache { cached: Mutex::default(), reread_interval: REREAD_INTERVAL_MIN, reader }
+    pub(crate) fn new() -> NameCache {
+        NameCache::with_reread_interval(REREAD_INTERVAL_MIN)
+    }
+
+    pub(crate) fn with_reread_interval(reread_interval: Duration) -> NameCache {
+        NameCache { cached: Mutex::default(), reread_interval }
     }
 
     /// Finds the stored name in `dir` that matches `requested`.
-    pub(super) fn find(
+    pub(crate) fn find(
         &self,
-        dir: BorrowedFd<'_>,
+        dir: impl SearchedDirectory,
         key: FileKey,
         requested: &str,
         miss_policy: MissPolicy,
     ) -> VfsResult<Option<String>> {
         let cached = self.cached.lock().get(key);
         match cached {
-            Some(directory) => {
-                directory.find(dir, requested, miss_policy, self.reread_interval, self.reader)
-            }
+            Some(directory) => directory.find(dir, requested, miss_policy, self.reread_interval),
             None => {
-                let (found, count) = self.reader.search(dir, requested)?;
+                let (found, count) = dir.search(requested)?;
                 if count <= NAMES_MAX {
                     // From now on, changes of the directory are recorded. Its names are read at the next search.
                     self.cached.lock().insert(key, count);
@@ -147,9 +174,9 @@ impl NameCache {
 
     /// True if the cache shows that no name in `dir` matches `requested`. A name that another program has just created
     /// is not noticed: the caller has to create the name, and to search again if that fails.
-    pub(super) fn is_known_absent(
+    pub(crate) fn is_known_absent(
         &self,
-        dir: BorrowedFd<'_>,
+        dir: impl SearchedDirectory,
         key: FileKey,
         requested: &str,
     ) -> VfsResult<bool> {
@@ -160,14 +187,14 @@ impl NameCache {
     }
 
     /// Records that a node has changed a name.
-    pub(super) fn apply_change(&self, change: &NameChange) {
+    pub(crate) fn apply_change(&self, change: &NameChange) {
         if let Some(cached_entry) = self.cached.lock().directories.get(&change.dir) {
             cached_entry.directory.apply_change(change);
         }
     }
 
     /// Removes these directories, or all of them, from the cache: it is unknown how they have changed.
-    pub(super) fn invalidate(&self, dirs: Option<&[FileKey]>) {
+    pub(crate) fn invalidate(&self, dirs: Option<&[FileKey]>) {
         let mut cached = self.cached.lock();
         match dirs {
             Some(dirs) => dirs.iter().for_each(|dir| cached.remove(*dir)),
@@ -229,25 +256,27 @@ impl DirectoryCache {
         self.names.lock().as_ref().is_some_and(|names| names.is_settled)
     }
 
-    /// Locks the names. Their holder may be reading the directory, so an [`in_memory::attempt`] gives up instead.
-    fn lock_names(&self) -> VfsResult<MutexGuard<'_, Option<CachedNames>>> {
+    /// Locks the names. Their holder may be reading the directory, for which some threads must not wait.
+    fn lock_names(
+        &self,
+        dir: impl SearchedDirectory,
+    ) -> VfsResult<MutexGuard<'_, Option<CachedNames>>> {
         match self.names.try_lock_for(SEARCH_WAIT) {
             Some(names) => Ok(names),
-            None if in_memory::miss_if_attempting() => Err(VfsError::Unavailable),
+            None if dir.gives_up_waiting() => Err(VfsError::Unavailable),
             None => Ok(self.names.lock()),
         }
     }
 
-    /// Finds the stored name that matches `requested`. `dir` is a descriptor of this directory.
+    /// Finds the stored name that matches `requested`.
     fn find(
         &self,
-        dir: BorrowedFd<'_>,
+        dir: impl SearchedDirectory,
         requested: &str,
         miss_policy: MissPolicy,
         reread_interval: Duration,
-        reader: NameReader,
     ) -> VfsResult<Option<String>> {
-        let mut names = self.lock_names()?;
+        let mut names = self.lock_names(dir)?;
         let mut current = match names.take() {
             Some(names) => self.refresh(dir, names, reread_interval)?,
             None => None,
@@ -257,25 +286,25 @@ impl DirectoryCache {
             let was_just_read = current.is_none();
             let cached_entry = match current.take() {
                 Some(cached_entry) => cached_entry,
-                None => self.read(dir, previous_change_time, reader)?,
+                None => self.read(dir, previous_change_time)?,
             };
             let cached_entry = names.insert(cached_entry);
             if cached_entry.has_case_collision {
-                return reader.search(dir, requested).map(|(found, _)| found);
+                return dir.search(requested).map(|(found, _)| found);
             }
             let must_confirm = miss_policy == MissPolicy::Confirm
-                || cached_entry.by_folded_name.len() < LARGE_DIRECTORY_NAMES;
+                || !dir.is_large(cached_entry.by_folded_name.len());
             match cached_entry.find(requested) {
                 // Another program has removed the name.
-                Some(stored_name) if !was_just_read && !name_exists(dir, &stored_name)? => {}
+                Some(stored_name) if !was_just_read && !dir.has_name(&stored_name)? => {}
                 None if !was_just_read && must_confirm => {
-                    let is_unchanged = cached_entry.change_time == directory_change_time(dir)?;
+                    let is_unchanged = cached_entry.change_time == dir.change_time()?;
                     if is_unchanged && cached_entry.is_settled {
                         return Ok(None);
                     }
                     if !is_unchanged || cached_entry.read_at.elapsed() < CLOCK_TICK_MAX {
                         drop(names);
-                        return reader.search(dir, requested).map(|(found, _)| found);
+                        return dir.search(requested).map(|(found, _)| found);
                     }
                     // The directory is read once more. It is settled if its ctime stays the same.
                     previous_change_time = Some(cached_entry.change_time);
@@ -285,14 +314,14 @@ impl DirectoryCache {
         }
     }
 
-    /// True if up-to-date names are cached and none matches `requested`. `dir` is a descriptor of this directory.
+    /// True if up-to-date names are cached and none matches `requested`.
     fn is_known_absent(
         &self,
-        dir: BorrowedFd<'_>,
+        dir: impl SearchedDirectory,
         requested: &str,
         reread_interval: Duration,
     ) -> VfsResult<bool> {
-        let mut names = self.lock_names()?;
+        let mut names = self.lock_names(dir)?;
         let Some(cached_entry) = names.take() else { return Ok(false) };
         let Some(cached_entry) = self.refresh(dir, cached_entry, reread_interval)? else {
             return Ok(false);
@@ -305,7 +334,7 @@ impl DirectoryCache {
     /// Applies the recorded changes. Returns `None` if the directory has to be read again.
     fn refresh(
         &self,
-        dir: BorrowedFd<'_>,
+        dir: impl SearchedDirectory,
         mut names: CachedNames,
         reread_interval: Duration,
     ) -> VfsResult<Option<CachedNames>> {
@@ -315,25 +344,24 @@ impl DirectoryCache {
         }
         names.apply_changes(pending.changes);
         let reread_interval = reread_interval.max(names.read_duration * REREAD_INTERVAL_FACTOR);
-        let is_due = names.read_at.elapsed() >= reread_interval
-            && names.change_time != directory_change_time(dir)?;
+        let is_due =
+            names.read_at.elapsed() >= reread_interval && names.change_time != dir.change_time()?;
         Ok((!is_due).then_some(names))
     }
 
     /// Reads all names. `previous_change_time` is a ctime that was observed more than [`CLOCK_TICK_MAX`] ago.
     fn read(
         &self,
-        dir: BorrowedFd<'_>,
+        dir: impl SearchedDirectory,
         previous_change_time: Option<(i64, u32)>,
-        reader: NameReader,
     ) -> VfsResult<CachedNames> {
         // Changes that were recorded before are on the storage. Those recorded during the read may or may not be.
         *self.pending.lock() = PendingChanges::default();
         let read_at = Instant::now();
-        let change_time = directory_change_time(dir)?;
+        let change_time = dir.change_time()?;
         let mut by_folded_name = BTreeMap::new();
         let mut has_case_collision = false;
-        reader.for_each_name(dir, |name| {
+        dir.for_each_name(|name| {
             has_case_collision |=
                 by_folded_name.insert(FoldedName::new(name), name.to_owned()).is_some();
         })?;
@@ -379,18 +407,4 @@ impl CachedNames {
             }
         }
     }
-}
-
-fn name_exists(dir: BorrowedFd<'_>, name: &str) -> VfsResult<bool> {
-    match FsObject::Child(dir, name).statx() {
-        Ok(_) => Ok(true),
-        Err(rustix::io::Errno::NOENT) => Ok(false),
-        Err(errno) => Err(os_error("statx")(errno)),
-    }
-}
-
-/// The ctime of a directory: seconds and nanoseconds.
-fn directory_change_time(dir: BorrowedFd<'_>) -> VfsResult<(i64, u32)> {
-    let statx = FsObject::Handle(dir).statx().map_err(os_error("statx"))?;
-    Ok((statx.stx_ctime.tv_sec, statx.stx_ctime.tv_nsec))
 }

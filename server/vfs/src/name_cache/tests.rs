@@ -5,9 +5,11 @@ use std::os::fd::AsFd;
 
 use tokio::time::Instant;
 
-use super::super::tests::ScratchDirectory;
 use super::PENDING_CHANGES_MAX;
 use super::*;
+use crate::local::in_memory;
+use crate::local::name_reader::{LocalDirectory, NameReader};
+use crate::local::tests::ScratchDirectory;
 use crate::short_names::short_name;
 
 /// A directory with enough names to be cached.
@@ -27,8 +29,12 @@ impl LargeDirectory {
         LargeDirectory {
             scratch,
             dir,
-            name_cache: NameCache { reread_interval, ..NameCache::new(NameReader::default()) },
+            name_cache: NameCache::with_reread_interval(reread_interval),
         }
+    }
+
+    fn searched(&self) -> LocalDirectory<'_> {
+        NameReader::default().of(self.dir.as_fd())
     }
 
     fn find(&self, requested: &str) -> Option<String> {
@@ -36,7 +42,7 @@ impl LargeDirectory {
     }
 
     fn find_with(&self, requested: &str, miss_policy: MissPolicy) -> Option<String> {
-        self.name_cache.find(self.dir.as_fd(), FileKey::default(), requested, miss_policy).unwrap()
+        self.name_cache.find(self.searched(), FileKey::default(), requested, miss_policy).unwrap()
     }
 
     fn is_settled(&self) -> bool {
@@ -196,7 +202,7 @@ fn an_attempt_does_not_wait_for_a_thread_that_reads_the_directory() {
     }
     let directory = large.name_cache.cached.lock().get(FileKey::default()).unwrap();
     let lacks =
-        || large.name_cache.is_known_absent(large.dir.as_fd(), FileKey::default(), "missing");
+        || large.name_cache.is_known_absent(large.searched(), FileKey::default(), "missing");
     let reading = directory.names.lock();
     assert_eq!(in_memory::attempt(lacks), None);
     drop(reading);

@@ -7,17 +7,18 @@ use rustix::fs::{AtFlags, Statx};
 use crate::VfsResult;
 use crate::local::errno::os_error;
 use crate::local::fs_object::FsObject;
+use crate::local::in_memory;
 use crate::local::journal::{DeviceNumber, device_of};
 use crate::local::profile::FileSystemProfile;
 use crate::local::walk::for_each_name_from;
-use crate::search::NameSearch;
+use crate::name_cache::SearchedDirectory;
 
 /// The directory offset at which CephFS continues after `.` and `..`.
 const CEPH_FIRST_NAME_OFFSET: u64 = 2;
 
 /// Skips `.` and `..` on ceph-fuse, which asks the metadata server for the attributes of each.
 #[derive(Clone, Copy, Debug, Default)]
-pub(in crate::local) struct NameReader {
+pub(crate) struct NameReader {
     ceph_fuse_device: Option<DeviceNumber>,
 }
 
@@ -28,28 +29,8 @@ impl NameReader {
         NameReader { ceph_fuse_device: is_ceph_fuse.then(|| device_of(root)) }
     }
 
-    /// Calls `visit` with every name in `dir`. That may include `.` and `..`.
-    pub(super) fn for_each_name(
-        self,
-        dir: BorrowedFd<'_>,
-        visit: impl FnMut(&str),
-    ) -> VfsResult<()> {
-        for_each_name_from(dir, self.first_offset(dir)?, visit)
-    }
-
-    /// Finds the stored name in `dir` that matches `requested`. Also returns the number of names.
-    pub(super) fn search(
-        self,
-        dir: BorrowedFd<'_>,
-        requested: &str,
-    ) -> VfsResult<(Option<String>, usize)> {
-        let mut search = NameSearch::new(requested);
-        let mut count = 0;
-        self.for_each_name(dir, |name| {
-            count += 1;
-            search.consider(name);
-        })?;
-        Ok((search.into_match(), count))
+    pub(crate) fn of(self, fd: BorrowedFd<'_>) -> LocalDirectory<'_> {
+        LocalDirectory { reader: self, fd }
     }
 
     fn first_offset(self, dir: BorrowedFd<'_>) -> VfsResult<u64> {
@@ -59,5 +40,34 @@ impl NameReader {
             .statx_with(AtFlags::STATX_DONT_SYNC)
             .map_err(os_error("statx"))?;
         Ok(if device_of(&statx) == device { CEPH_FIRST_NAME_OFFSET } else { 0 })
+    }
+}
+
+#[derive(Clone, Copy)]
+pub(crate) struct LocalDirectory<'a> {
+    reader: NameReader,
+    fd: BorrowedFd<'a>,
+}
+
+impl SearchedDirectory for LocalDirectory<'_> {
+    fn for_each_name(self, visit: impl FnMut(&str)) -> VfsResult<()> {
+        for_each_name_from(self.fd, self.reader.first_offset(self.fd)?, visit)
+    }
+
+    fn has_name(self, name: &str) -> VfsResult<bool> {
+        match FsObject::Child(self.fd, name).statx() {
+            Ok(_) => Ok(true),
+            Err(rustix::io::Errno::NOENT) => Ok(false),
+            Err(errno) => Err(os_error("statx")(errno)),
+        }
+    }
+
+    fn change_time(self) -> VfsResult<(i64, u32)> {
+        let statx = FsObject::Handle(self.fd).statx().map_err(os_error("statx"))?;
+        Ok((statx.stx_ctime.tv_sec, statx.stx_ctime.tv_nsec))
+    }
+
+    fn gives_up_waiting(self) -> bool {
+        in_memory::miss_if_attempting()
     }
 }
