@@ -143,6 +143,8 @@ pub struct NodeLease {
     fenced: AtomicBool,
     /// The node reaches a leader that has a quorum. Otherwise the node does not listen for clients.
     connected: AtomicBool,
+    /// The lease has expired only lately, and all other nodes report that they have none either.
+    is_outage_cluster_wide: AtomicBool,
     /// No volume uses timed fencing, so storage operations may outlast the node lease.
     takeover_needs_proof: AtomicBool,
     /// Signalled by each renewal, and by the fence.
@@ -244,5 +246,15 @@ impl NodeLease {
     /// True if a leader with a quorum was reached lately.
     pub fn is_connected(&self) -> bool {
         self.connected.load(Ordering::Acquire)
+    }
+
+    pub fn set_outage_cluster_wide(&self, is_cluster_wide: bool) {
+        self.is_outage_cluster_wide.store(is_cluster_wide, Ordering::Release);
+    }
+
+    /// True unless clients would be better off on another node. Without a lease their requests wait.
+    pub fn keeps_connections(&self) -> bool {
+        // In this order, because a renewal connects before the outage is found to be over.
+        self.is_outage_cluster_wide.load(Ordering::Acquire) || self.is_connected()
     }
 }

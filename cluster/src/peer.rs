@@ -40,6 +40,8 @@ pub enum PeerRequest {
     ClaimFile { file: FileKey, dir: FileKey, delegation_index: u64 },
     /// Give up the claim of a file, and record its opens in the log.
     RecallClaim { file: FileKey },
+    /// Begin to return the delegations of `top` and of all directories beneath it, and request none there for a while.
+    RecallSubtree { top: FileKey },
     /// Carry out a part of an examination of the cluster: clocks, the path between nodes, the storage. Only the server
     /// knows the contents, which have at most [`EXAMINE_BYTES_MAX`] bytes.
     Examine(Bytes),

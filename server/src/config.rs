@@ -170,6 +170,8 @@ pub(crate) const EXAMPLE_CONFIG: &str = r#"A configuration file:
                                    # this long is reported to the leader
   suspect_after_ms = 875           # 875 to 10000: a node that is silent for this
                                    # long is fenced. Raise it for slow hosts
+  drain_grace_ms = 20000           # 0 to 240000: a drain, stop or move waits this
+                                   # long for clients that cannot reconnect
 
   [testing]                        # optional, for test clusters only
   allow_faults = true              # default: false. Lets `holdfast chaos` crash,

@@ -52,6 +52,13 @@ fn format_file_use(file: &pb::FileUse) -> String {
             format_access(open),
             format_caching(holder)
         );
+        if holder.is_client_back {
+            text += &format!(
+                "  NOT RECLAIMED  its client is connected again, and may have forgotten this open. `holdfast file close {}` ends it, with its \
+                 locks and unwritten data\n",
+                open.id
+            );
+        }
     }
     if file.changing {
         text += "  a change of the file or of its name is being carried out\n";
@@ -112,6 +119,7 @@ fn file_use_json(file: &pb::FileUse) -> Value {
             "open": super::file::open_file_json(&open),
             "caches": holder.caches,
             "break": lease_break,
+            "is_client_back": holder.is_client_back,
         })
     };
     let waiter = |waiter: &pb::FileWaiter| {
@@ -150,6 +158,7 @@ mod tests {
             open: Some(open),
             caches: "RWH".to_owned(),
             r#break: Some(lease_break),
+            is_client_back: false,
         };
         let waiter =
             pb::FileWaiter { node: 1, what: "jim opens it".to_owned(), left_millis: 34_000 };

@@ -11,6 +11,7 @@ use holdfast_cli::fence_wait::{OnUnknownOutcome, fence_and_wait};
 use holdfast_cli::node_selector::{NodeSelector, print_success};
 use holdfast_cli::plural::pluralize;
 use holdfast_cli::{CommandResult, block_on};
+use holdfast_input::printable;
 
 use super::fencing;
 use super::listing::ListFormat;
@@ -42,8 +43,10 @@ pub enum NodeCommand {
     Fence(FenceArguments),
     /// Take a node out of service, to restart or repair it
     #[command(long_about = "Take a node out of service, to restart or repair it.\n\n\
-        The node hands over leadership, stops listening, and closes the connections of its clients, which continue on \
-        other nodes. It stays in the cluster and votes. It serves again after `holdfast node resume` or a restart. The \
+        The node hands over leadership, and waits up to 20 s (timers.drain_grace_ms) for clients that cannot reconnect to \
+        finish their open files. It then answers the running requests, stops listening, and closes the connections. Clients \
+        continue on other nodes. The command shows whom it waits for, and whom it has cut off.\n\n\
+        The node stays in the cluster and votes. It serves again after `holdfast node resume` or a restart. The \
         command warns if the cluster would lose its quorum when the node is stopped.\n\n\
         A node that ends because of SIGTERM is drained first.")]
     Drain(DrainArguments),
@@ -176,17 +179,16 @@ async fn drain(arguments: DrainArguments) -> CommandResult {
             has_warned = true;
         }
         if reply.drained {
+            for client in &reply.cut_off_clients {
+                eprintln!("warning: cut off {}", printable(client));
+            }
             return print_success(format_args!(
                 "Node {number} is drained after {:.2} s. `holdfast node resume \
                  {number}` or a restart puts it back into service",
                 progress.elapsed().as_secs_f64()
             ));
         }
-        let state_text = format!(
-            "{} and {} left",
-            pluralize(reply.sessions, "session"),
-            pluralize(reply.opens, "open file")
-        );
+        let state_text = describe_drain(&reply);
         if progress.has_timed_out() {
             bail!(
                 "node {number} is not drained after {wait} s: {state_text}. It continues to drain; `holdfast \
@@ -195,6 +197,17 @@ async fn drain(arguments: DrainArguments) -> CommandResult {
         }
         progress.pause(&state_text).await;
     }
+}
+
+fn describe_drain(reply: &pb::DrainNodeReply) -> String {
+    let left = format!(
+        "{} and {} left",
+        pluralize(reply.sessions, "session"),
+        pluralize(reply.opens, "open file")
+    );
+    let awaited =
+        reply.awaited_clients.iter().map(|client| format!("\n  waiting for {}", printable(client)));
+    left + &awaited.collect::<String>()
 }
 
 /// The confirmation prompt for fencing a node.

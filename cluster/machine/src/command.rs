@@ -604,6 +604,12 @@ pub enum Command {
     RecordOpenUsed {
         open: OpenRef,
     },
+    /// Gives an unused persistent open the CreateGuid with which its client has repeated its CREATE, so that a replay finds it.
+    AdoptCreateGuid {
+        open: OpenId,
+        session: SessionId,
+        create_guid: CreateGuid,
+    },
     /// FSCTL_LMR_REQUEST_RESILIENCY ([MS-SMB2] 3.3.5.15.9).
     MakeResilient {
         open: OpenRef,
@@ -758,6 +764,12 @@ pub enum Command {
     /// Returns delegations under which the submitting node has nothing to record.
     ReturnDelegations {
         directories: Vec<FileKey>,
+    },
+    /// Returns the tree of `top`, except for some directories and trees in it.
+    NarrowDelegation {
+        top: FileKey,
+        directories: Vec<LocatedDirectory>,
+        trees: Vec<LocatedDirectory>,
     },
     /// Has the log close the opens in `files`, which delete their names, if the submitting node is lost before it has
     /// done that under its delegation.

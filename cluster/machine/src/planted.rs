@@ -377,7 +377,7 @@ planted_bugs! {
     OutdatedLookupAccepted = "outdated-lookup-accepted",
     /// A time is set on an open although a WRITE of that open is under way.
     TimeSetDuringWrite = "time-set-during-write",
-    /// The floating addresses of a fenced node move at once, although its process may still run.
+    /// The floating addresses of a node move as soon as it is suspected.
     AddressMovesAtOnce = "address-moves-at-once",
     /// A directory is deleted although a create has begun in it since it was found empty.
     OutdatedEmptinessAccepted = "outdated-emptiness-accepted",
@@ -461,6 +461,14 @@ planted_bugs! {
     FailedDiskStaysCurrent = "failed-disk-stays-current",
     /// A volume without a generation is granted to a copy that was never compared with its peer.
     UnconfirmedCopyGranted = "unconfirmed-copy-granted",
+    /// A planned stop closes connections although their requests are still running.
+    StopCutsRunningRequests = "stop-cuts-running-requests",
+    /// The old FileId of a persistent open closes it for any client of its user.
+    OldFileIdOfAnyClient = "old-file-id-of-any-client",
+    /// The loss of an exclusive delegation breaks no directory lease.
+    HolderLossSparesLeases = "holder-loss-spares-leases",
+    /// A node keeps the cached names of a directory that a lost node has changed.
+    NamesOutliveHolder = "names-outlive-holder",
 }
 
 impl PlantedBug {

@@ -107,6 +107,13 @@ pub const MOVING_VOLUMES: u32 = RELEASE_0_4;
 /// The version since which the log records the generation of a moving volume's data, and the status of each copy.
 pub const VOLUME_GENERATIONS: u32 = RELEASE_0_5;
 
+/// The version since which the next holder of an address resets the connections of a planned move, and a CREATE that Linux
+/// repeats gets its open.
+pub const QUIET_FAILOVER: u32 = RELEASE_0_5;
+
+/// The version since which all delegations beneath a directory are recalled at once, and a tree is returned in parts.
+pub const PROMPT_RECALLS: u32 = RELEASE_0_5;
+
 impl VolumeStep {
     fn required_version(&self) -> u32 {
         match self {
@@ -220,6 +227,8 @@ impl Command {
             | Command::BeginTakeover { .. }
             | Command::EndTakeover { .. } => TAKEOVER_BY_CLIENT,
             Command::ReservePath { .. } => GUARDS,
+            Command::AdoptCreateGuid { .. } => QUIET_FAILOVER,
+            Command::NarrowDelegation { .. } => PROMPT_RECALLS,
             Command::ChangeVolume { .. } => MOVING_VOLUMES,
             Command::BreakHandles { .. } => SECURITY_BREAKS,
             Command::AfterSteps { .. } => STAGED_CREATES,

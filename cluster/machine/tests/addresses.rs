@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use holdfast_machine::command::*;
 use holdfast_machine::outcome::{CommandRefusal, Outcome};
 use holdfast_machine::state::{AddressDestination, ClusterState, CommandEntry, limits};
-use holdfast_machine::version::NEWEST;
+use holdfast_machine::version::{NEWEST, RELEASE_0_4};
 use holdfast_proto::types::*;
 
 use common::{apply_encoded, bootstrap, through_snapshot};
@@ -204,7 +204,7 @@ fn addresses_move_when_a_node_has_ended_not_when_it_is_suspected() {
 }
 
 #[test]
-fn addresses_of_a_cut_off_node_move_after_a_delay() {
+fn in_earlier_versions_addresses_of_a_cut_off_node_move_after_a_delay() {
     let mut cluster = TestCluster::new(2);
     (1..=2).for_each(|last| cluster.add(last));
     cluster.log_on(2, 2, 7);
@@ -319,9 +319,9 @@ fn the_number_of_addresses_is_limited() {
 }
 
 #[test]
-fn a_removed_address_is_not_added_again_while_a_fenced_host_may_have_it() {
+fn in_release_0_4_a_removed_address_is_not_added_again_while_a_fenced_host_may_have_it() {
     let mut cluster = TestCluster::new(2);
-    cluster.submit(1, |_| Command::ActivateVersion { version: NEWEST });
+    cluster.submit(1, |_| Command::ActivateVersion { version: RELEASE_0_4 });
     cluster.add(1);
     let address = test_address(1);
     assert_eq!(cluster.administer(Command::RemoveAddress { address }), Outcome::Done);
@@ -332,4 +332,34 @@ fn a_removed_address_is_not_added_again_while_a_fenced_host_may_have_it() {
         cluster.apply(cluster.incarnation_of(2), 10_000_000, Command::Tick);
     }
     assert_eq!(cluster.state.addresses().get(address), None);
+}
+
+#[test]
+fn addresses_of_a_cut_off_node_move_with_its_fence() {
+    let mut cluster = TestCluster::new(2);
+    cluster.submit(1, |_| Command::ActivateVersion { version: NEWEST });
+    (1..=2).for_each(|last| cluster.add(last));
+    cluster.fence(2, FENCE_COMMAND_SUCCEEDED);
+    assert_eq!(cluster.holders(), [1, 1]);
+}
+
+#[test]
+fn the_next_holder_gets_the_connections_of_a_planned_move() {
+    let mut cluster = TestCluster::new(2);
+    cluster.submit(1, |_| Command::ActivateVersion { version: NEWEST });
+    cluster.add(1);
+    (7..=9).for_each(|client_port| cluster.log_on(1, 1, client_port));
+    let end_first_session = |cluster: &mut TestCluster| {
+        let (session, _) = cluster.state.sessions().next().unwrap();
+        cluster.submit(1, |_| Command::EndSession {
+            session,
+            reason: SessionEndReason::ConnectionLost,
+        });
+    };
+    end_first_session(&mut cluster);
+    cluster.set_eligible(1, false);
+    end_first_session(&mut cluster);
+    assert_eq!(cluster.release(1, 1), Outcome::Done);
+    let stale = &cluster.state.addresses().get(test_address(1)).unwrap().stale_connections;
+    assert_eq!(Vec::from_iter(stale.iter().map(|path| path.client_port)), [8, 9]);
 }

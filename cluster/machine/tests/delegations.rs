@@ -358,3 +358,21 @@ fn the_deletion_that_a_lost_holder_has_promised_passes_to_another_node() {
     assert_eq!(cluster.state.promised_deletion_count(), 0);
     assert_eq!(cluster.state.last_holder_loss(), cluster.index);
 }
+
+#[test]
+fn a_narrowed_volume_excludes_other_nodes_only_from_its_parts() {
+    let part = LocatedDirectory { dir: key(DIR), location: dir() };
+    let member = LocatedDirectory { dir: key(20), location: in_dir("member") };
+    let narrow =
+        |directories, trees| Command::NarrowDelegation { top: key(ROOT), directories, trees };
+    let mut cluster = TestCluster::new();
+    assert_eq!(cluster.submit(1, delegate_volume()), Outcome::Done);
+    let command = narrow(vec![member], vec![part.clone()]);
+    assert_eq!(cluster.submit(2, command.clone()), Outcome::Refused(CommandRefusal::NotFound));
+    let twice = narrow(vec![part.clone()], vec![part]);
+    assert_eq!(cluster.submit(1, twice), Outcome::Refused(CommandRefusal::InvalidParameter));
+    assert_eq!(cluster.submit(1, command), Outcome::Done);
+    assert_eq!(cluster.state.tree_of_member(key(20)), Some(key(DIR)));
+    assert_eq!(cluster.submit(2, cluster.open(2, 10, in_dir("a"))), DELEGATED);
+    cluster.expect_grant(2, cluster.open(2, 11, FileLocation { path: "b".to_owned(), ..dir() }));
+}

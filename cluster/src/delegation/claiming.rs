@@ -72,7 +72,7 @@ impl Drop for AttemptGuard<'_> {
     }
 }
 
-/// Answers a request about a claim. None for other requests, and if delegation is disabled.
+/// Answers a request about a claim, or the recall of a subtree. None for other requests, and if delegation is disabled.
 pub async fn handle_request(
     submitter: &Arc<CommandSubmitter>,
     from: NodeIncarnation,
@@ -87,6 +87,12 @@ pub async fn handle_request(
                 true => Some(record_recalled_file(submitter, file).await),
                 false => Some(PeerReply::Done),
             }
+        }
+        PeerRequest::RecallSubtree { top } => {
+            let now = submitter.clock.boot();
+            let dirs = replica.with_delegated(|machine| machine.start_subtree_recall(top, now))?;
+            recording::return_in_background(submitter, dirs);
+            Some(PeerReply::Done)
         }
         _ => None,
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_proto::types::FileKey;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::machine::{PromiseUpdate, Recording};
 use crate::command::{Command, RecordedFile};
@@ -23,6 +23,8 @@ const SUBMIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// After the timeout, the opens of the file are dropped.
 const CONFLICT_TIMEOUT: Duration = Duration::from_secs(10);
 const CONFLICT_RETRY_INTERVAL: Duration = Duration::from_millis(50);
+/// How long the return of a tree waits for storage steps, before it goes on without their directories.
+const NARROW_AFTER: Duration = Duration::from_millis(200);
 /// Limits of one log entry: its number of files, and the number of opens at which no further file is added.
 const FILES_PER_ENTRY_MAX: usize = 256;
 const OPENS_PER_ENTRY_MAX: usize = 1_024;
@@ -49,13 +51,36 @@ pub async fn return_delegation(
 ) -> Result<(), SubmitError> {
     let replica = &submitter.replica;
     wait_for_deferred_ends(submitter).await;
-    let files = replica.wait_for_delegated(|machine| machine.files_to_record_for_return(dir));
-    let Some(files) = files.await else { return Ok(()) };
+    let files_to_record =
+        || replica.wait_for_delegated(|machine| machine.files_to_record_for_return(dir));
+    let files = loop {
+        match timeout(NARROW_AFTER, files_to_record()).await {
+            Ok(files) => break files,
+            Err(_) => narrow_tree(submitter, dir).await?,
+        }
+    };
+    let Some(files) = files else { return Ok(()) };
     sometimes!("delegated_directory_is_returned_with_open_files", !files.is_empty());
     let result = move_to_log(submitter, &files, Some(dir)).await;
     let now = submitter.clock.boot();
     replica.with_delegated(|machine| machine.finish_return(dir, now));
     result
+}
+
+/// Returns what no storage step needs of the tree of `top`, so that one stalled directory does not block all others.
+async fn narrow_tree(submitter: &Arc<CommandSubmitter>, top: FileKey) -> Result<(), SubmitError> {
+    let replica = &submitter.replica;
+    let Some((command, parts)) =
+        replica.with_delegated(|machine| machine.start_narrowing(top)).flatten()
+    else {
+        return Ok(());
+    };
+    sometimes!("stalled_tree_is_narrowed");
+    wait_for_deferred_ends(submitter).await;
+    // After a refusal the parts are no delegations, and their return only records their files.
+    submit_until_known(submitter, &command).await?;
+    return_in_background(submitter, parts);
+    Ok(())
 }
 
 /// Returns delegations that are marked as being returned. Those without files to record share their entries.

@@ -107,6 +107,7 @@ impl CommandRouter<'_> {
                         return Ok(log_outcome);
                     }
                     if let Some(dir) = blocking_delegation {
+                        Box::pin(self.recall_subtree(&command, dir)).await;
                         Box::pin(self.recall(dir, limit)).await?;
                         deadline = Instant::now() + limit;
                     }
@@ -274,12 +275,38 @@ impl CommandRouter<'_> {
         self.submitter.replica.state().conflicting_delegation(submit_id, command)
     }
 
+    /// If `command` needs a whole subtree, has the holders of `blocking` begin to return all that they hold there.
+    async fn recall_subtree(&self, command: &Command, blocking: FileKey) {
+        let state = self.submitter.replica.state();
+        let Some(top) = state.subtree_to_recall(command, blocking) else { return };
+        let holders = Vec::from_iter(state.delegation_holders(blocking));
+        drop(state);
+        for holder in holders {
+            sometimes!("subtree_is_recalled");
+            // The recall of `blocking` follows in any case, and deals with a holder that does not reply.
+            let _ = self
+                .cluster
+                .request_peer(
+                    holder.node,
+                    PeerRequest::RecallSubtree { top },
+                    RECALL_REQUEST_TIMEOUT,
+                )
+                .await;
+        }
+    }
+
     /// Recalls the delegations of `dir`, and waits until their holders have returned them.
     async fn recall(&self, dir: FileKey, limit: Duration) -> Result<(), SubmitError> {
         let holders: Vec<_> = self.submitter.replica.state().delegation_holders(dir).collect();
         for holder in holders {
             sometimes!("delegated_directory_is_recalled");
-            let is_held = || self.submitter.replica.state().is_delegated_to(dir, holder);
+            let scope = || self.submitter.replica.state().delegation(dir).map(|it| it.scope);
+            let recalled_scope = scope();
+            // What is left of a narrowed tree may not be in the command's way.
+            let is_held = || {
+                self.submitter.replica.state().is_delegated_to(dir, holder)
+                    && scope() == recalled_scope
+            };
             self.request_return(holder, PeerRequest::RecallDelegation { dir }, is_held, limit)
                 .await?;
         }

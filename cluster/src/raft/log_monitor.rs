@@ -20,7 +20,7 @@ use super::peers::roster::MemberRoster;
 use super::stalls::StallDetector;
 use super::storage::Raft;
 use super::submit::submitter::CommandSubmitter;
-use crate::command::NodeIncarnation;
+use crate::command::{Command, NodeIncarnation};
 use crate::raft::peers::log_ends::NodeProcess;
 use crate::{shared_ticks, sometimes};
 
@@ -171,12 +171,16 @@ impl LogMonitor {
         self.health.unfit_reason().or_else(arbiter).or_else(without_storage)
     }
 
-    /// Hands leadership over to a fit node. False if this node does not lead, or no other is known to be fit.
+    /// Tries to hand leadership over to a fit node. False if this node does not lead, or no other is known to be fit.
     async fn transfer_leadership(&self, reason: &str) -> bool {
         if self.raft().as_leader().is_err() {
             return false;
         }
-        let Some(successor) = self.successor() else { return false };
+        let Some(mut successor) = self.successors().pop().map(|(_, it)| it) else { return false };
+        if self.health.slow.load(Ordering::Acquire) {
+            let Some(faster) = self.find_faster_successor().await else { return true };
+            successor = faster;
+        }
         sometimes!("unfit_leader_gives_up");
         tracing::warn!(why = %reason, successor =  successor.node.0, "handing leadership over to another node");
         let result = timeout(
@@ -187,8 +191,29 @@ impl LogMonitor {
         !matches!(result, Ok(Err(_)))
     }
 
-    /// The next leader: of the live voters with a fit log, the one that has most of this node's log.
-    fn successor(&self) -> Option<NodeIncarnation> {
+    /// A successor that makes a new entry durable quickly. Its last renewal is no proof of that: disks on one hypervisor become
+    /// slow together, and an election would then take longer than the node leases last.
+    async fn find_faster_successor(&self) -> Option<NodeIncarnation> {
+        let last_index = self.raft().metrics().borrow_watched().last_log_index;
+        let submitter = &self.submitter;
+        let time_limit = self.slow_write_threshold / 2;
+        let search = async {
+            loop {
+                shared_ticks::sleep(CHECK_INTERVAL).await;
+                submitter.replica.pacer.expedite(|_| true);
+                if let Some((_, successor)) =
+                    self.successors().pop().filter(|(matched, _)| *matched > last_index)
+                {
+                    return successor;
+                }
+            }
+        };
+        let probe = submitter.submit_as(submitter.next_id(), Command::Tick, time_limit);
+        join(probe, timeout(time_limit, search)).await.1.ok()
+    }
+
+    /// The live voters with a fit log, and how much of this node's log they have. The best one is last.
+    fn successors(&self) -> Vec<(Option<u64>, NodeIncarnation)> {
         let state = self.submitter.replica.state();
         let metrics = self.raft().metrics().borrow_watched().clone();
         let matched = |incarnation: &NodeIncarnation| {
@@ -198,10 +223,14 @@ impl LogMonitor {
                 .and_then(|all| *all.get(&incarnation.node.0)?)
                 .map(|id| id.index())
         };
-        leadership_successors(&self.roster.members(), &state, self.submitter.node)
-            .into_iter()
-            .filter(|incarnation| self.grantor.is_fit_to_lead(*incarnation))
-            .max_by_key(matched)
+        let mut successors: Vec<_> =
+            leadership_successors(&self.roster.members(), &state, self.submitter.node)
+                .into_iter()
+                .filter(|incarnation| self.grantor.is_fit_to_lead(*incarnation))
+                .map(|incarnation| (matched(&incarnation), incarnation))
+                .collect();
+        successors.sort_by_key(|(matched, _)| *matched);
+        successors
     }
 
     fn raft(&self) -> &Raft {

@@ -51,7 +51,7 @@ use crate::task;
 use crate::version::STAGED_CREATES;
 
 /// How long a submit or a read index is repeated without a result.
-const SUBMIT_TIMEOUT: Duration = Duration::from_secs(10);
+const SUBMIT_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long an orderly leave may take.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long one step of a change of the members is waited for.
@@ -523,7 +523,11 @@ impl PeerServices for MemberServices {
         pacer.expedite(|follower| follower == from);
         let index = self.submitter.own_read_index().await.unwrap_or(0);
         pacer.expedite(|follower| follower == from);
-        pb::ReadAt { index, leader: 0 }
+        pb::ReadAt { index, ..pb::ReadAt::default() }
+    }
+
+    fn has_node_lease(&self) -> bool {
+        self.submitter.lease.is_valid_at(self.submitter.clock.boot())
     }
 
     async fn renew(&self, incarnation: NodeIncarnation, health: RenewalHealth) -> pb::Renewed {

@@ -4,8 +4,8 @@ use bytes::Bytes;
 use holdfast_proto::crypto::{Cipher, KeySchedule, PreauthHash, SigningAlgorithm};
 use holdfast_proto::msg::negotiate::{
     Cipher as WireCipher, EncryptionCapabilities, GlobalCapabilities, HashAlgorithm,
-    PreauthIntegrityCapabilities, SecurityMode, SigningAlgorithm as WireAlgorithm,
-    SigningCapabilities,
+    NegotiateContextType, PreauthIntegrityCapabilities, SecurityMode,
+    SigningAlgorithm as WireAlgorithm, SigningCapabilities, UnknownNegotiateContext,
 };
 use holdfast_proto::msg::{NegotiateContexts, NegotiateRequest, NegotiateResponse};
 use holdfast_proto::types::{ClientGuid, Dialect, FileTime};
@@ -34,6 +34,8 @@ pub struct ClientOffer<'a> {
     pub multichannel: bool,
     /// Report a server without 3.1.1 or persistent handles: a node of a cluster has both.
     pub expects_cluster: bool,
+    /// Send the context of the POSIX extensions, by which a server recognizes Linux.
+    pub offers_posix_extensions: bool,
 }
 
 impl ClientOffer<'static> {
@@ -46,6 +48,7 @@ impl ClientOffer<'static> {
         encrypt: false,
         multichannel: false,
         expects_cluster: true,
+        offers_posix_extensions: false,
     };
 }
 
@@ -83,6 +86,12 @@ impl ClientOffer<'_> {
                 }),
                 signing: Some(SigningCapabilities { signing_algorithms }),
                 encryption,
+                unknown: Vec::from_iter(self.offers_posix_extensions.then(|| {
+                    UnknownNegotiateContext {
+                        context_type: NegotiateContextType::RESERVED,
+                        data: Bytes::from_static(&[0; 16]),
+                    }
+                })),
                 ..NegotiateContexts::default()
             },
         }

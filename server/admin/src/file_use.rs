@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use holdfast_cluster::command::{Command, FileLocation};
 use holdfast_cluster::state::{
-    ClusterState, Guard, NameDigest, NameKey, WaitTarget, WaitingRequest,
+    ClusterState, Guard, NameDigest, NameKey, Open, WaitTarget, WaitingRequest,
 };
 use holdfast_cluster::state::{Delegation, DelegationScope};
 use holdfast_node::open_files::is_suspected;
@@ -39,7 +39,10 @@ pub(super) fn explain(
             path: open_file.path.clone(),
             waiters: list_waiters(state, lookup, key, &first.location),
             changing: file.duty().is_some() || file.is_being_overwritten(),
-            holders: open_files.into_iter().map(|(_, open_files)| to_holder(open_files)).collect(),
+            holders: open_files
+                .into_iter()
+                .map(|(open, listed)| to_holder(state, open, listed))
+                .collect(),
             blocked_by,
         });
     }
@@ -74,8 +77,10 @@ fn suspected_holder(state: &ClusterState, path: &str) -> Option<NodeId> {
     Some(delegation.holder.node)
 }
 
-fn to_holder(open_file: pb::OpenFile) -> pb::FileHolder {
+fn to_holder(state: &ClusterState, open: &Open, open_file: pb::OpenFile) -> pb::FileHolder {
+    let has_session = || state.client_sessions(open.client_guid).next().is_some();
     pb::FileHolder {
+        is_client_back: open.is_disconnected() && has_session(),
         caches: open_file.caches.clone(),
         r#break: open_file.r#break.clone(),
         open: Some(open_file),

@@ -165,6 +165,7 @@ async fn drain(
         ensure_another_node_serves(node, &query_all_serving(cluster).await)?;
     }
     let reply = cluster.request_peer(node, PeerRequest::Withdraw, REPLY_TIMEOUT).await;
+    let serving = query_serving(cluster, node).await.1.unwrap_or_default();
     let state = cluster.state();
     if !state.is_current(incarnation) {
         return Err(Status::aborted(format!("node {} has ended meanwhile", node.0)));
@@ -177,6 +178,8 @@ async fn drain(
         sessions: sessions as u64,
         opens: opens as u64,
         warning: String::new(),
+        awaited_clients: serving.awaited_clients,
+        cut_off_clients: serving.cut_off_clients,
     })
 }
 

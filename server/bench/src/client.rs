@@ -157,6 +157,7 @@ impl BenchClient {
                 encrypt: settings.encrypt,
                 multichannel: false,
                 expects_cluster: false,
+                offers_posix_extensions: false,
             },
             workstation: "HOLDFAST-BENCH",
             client_guid: guid,

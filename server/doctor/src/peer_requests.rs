@@ -268,7 +268,8 @@ pub async fn handle_request(
 /// What a node reports about itself. Only the admin service knows which voters it has lost.
 pub fn serving_report(node: &Node) -> pb::Serving {
     let now = node.clock.boot();
-    let withdrawn = node.service.is_withdrawn();
+    let withdrawn = node.service.is_draining();
+    let stop = node.planned_stops.progress();
     let condition = |volume: VolumeId| {
         let condition = node.volume_conditions.get(volume, now);
         let space = condition.space.map(|space| (space.available, space.total));
@@ -286,6 +287,8 @@ pub fn serving_report(node: &Node) -> pb::Serving {
         lost_voters: Vec::new(),
         volumes: volumes.filter(|id| node.storage_health.serves(*id)).map(condition).collect(),
         lacks_storage: node.storage_health.is_down(now),
+        awaited_clients: stop.awaited_clients,
+        cut_off_clients: stop.cut_off_clients,
     }
 }
 

@@ -26,6 +26,7 @@ pub mod open_files;
 pub mod opens;
 pub mod password_attempts;
 pub mod peers;
+pub mod planned_stop;
 pub mod ports;
 pub mod recycle_bin;
 mod recycling;
@@ -80,6 +81,7 @@ use crate::metrics::NodeMetrics;
 use crate::offload_tokens::TokenBudget;
 use crate::opens::syncs::SyncTracker;
 use crate::password_attempts::PasswordAttempts;
+use crate::planned_stop::PlannedStops;
 use crate::ports::{Clock, Cluster, RandomSource, Vfs};
 use crate::service::{ProblemReporter, ServiceState};
 use crate::session::SessionTable;
@@ -116,6 +118,7 @@ pub struct Node {
     pub syncs: Arc<SyncTracker>,
     /// Whether this node serves clients.
     pub service: ServiceState,
+    pub planned_stops: PlannedStops,
     /// Progress and results of the tests between hosts.
     pub coherence_status: CoherenceStatus,
     /// Whether this node reaches its volumes.
@@ -190,6 +193,7 @@ impl Node {
             active_work: Arc::default(),
             syncs: Arc::default(),
             service: ServiceState::default(),
+            planned_stops: PlannedStops::default(),
             coherence_status: CoherenceStatus::default(),
             name_syncs: lost_names::NameSyncs::default(),
             storage_health: StorageHealth::new(volumes.keys().copied()),
@@ -387,7 +391,7 @@ impl Node {
 
     /// True if the node works, and takes no clients only because it owns none of its volumes.
     pub fn is_standby(&self) -> bool {
-        !self.service.hands_volumes_over() && self.storage_health.has_only_detached_volumes()
+        !self.service.is_draining() && self.storage_health.has_only_detached_volumes()
     }
 
     /// True if the log gives this incarnation a floating address that follows the volume.
@@ -396,6 +400,12 @@ impl Node {
         let own = Some(self.cluster.incarnation());
         let mut addresses = state.addresses().iter();
         addresses.any(|(_, it)| it.holder == own && state.followed_volume(it) == Some(volume))
+    }
+
+    /// The moving volume with which a floating address moves.
+    fn volume_followed_by(&self, address: IpAddr) -> Option<VolumeId> {
+        let state = self.cluster.state();
+        state.followed_volume(state.addresses().get(address)?)
     }
 
     /// Closes the connections of sessions that use a volume, so that their clients reclaim their opens on another node.

@@ -13,17 +13,20 @@ use std::time::Duration;
 use holdfast_cluster::command::Command;
 use holdfast_cluster::outcome::Outcome;
 use holdfast_cluster::signal::OnceSignal;
+use holdfast_cluster::task;
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 use crate::Node;
+use crate::planned_stop::StopScope;
 
 /// How often a waiting task checks the state of the service.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// How long a drained node that is to leave the cluster may take to become idle.
 const RETIRE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long a drain waits for the addresses of moving volumes to leave, before it closes all connections.
+/// How long a drain waits for each step by which its floating addresses leave.
 const ADDRESS_RELEASE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Start of every problem with QUIC that a node reports: each names a key of the section `[quic]`.
@@ -36,8 +39,9 @@ pub type ProblemReporter = Arc<dyn Fn() -> Vec<String> + Send + Sync>;
 #[derive(Debug, Default)]
 pub struct ServiceState {
     withdrawn: AtomicBool,
-    /// Set a moment before `withdrawn`.
-    hands_volumes_over: AtomicBool,
+    withdrawal: Notify,
+    /// Set while clients are still served, until they are at rest.
+    is_draining: AtomicBool,
     listener_count: AtomicUsize,
     /// Addresses at which clients should be able to connect but cannot, and why.
     listen_errors: Mutex<BTreeMap<SocketAddr, String>>,
@@ -51,14 +55,19 @@ impl ServiceState {
         self.withdrawn.load(Ordering::Acquire)
     }
 
-    /// True while the node is to own no moving volume.
-    pub fn hands_volumes_over(&self) -> bool {
-        self.hands_volumes_over.load(Ordering::Acquire)
+    /// Returns when the node is next withdrawn.
+    pub async fn next_withdrawal(&self) {
+        self.withdrawal.notified().await;
+    }
+
+    /// True from the beginning of a drain: the node is to own no moving volume and no floating address.
+    pub fn is_draining(&self) -> bool {
+        self.is_draining.load(Ordering::Acquire)
     }
 
     /// Serves clients again.
     pub fn resume(&self) {
-        self.hands_volumes_over.store(false, Ordering::Release);
+        self.is_draining.store(false, Ordering::Release);
         self.withdrawn.store(false, Ordering::Release);
     }
 
@@ -108,22 +117,12 @@ impl Drop for ListenerGuard<'_> {
     }
 }
 
-/// Stops serving clients until [`ServiceState::resume`]. Leadership is handed over first, so that
-/// the ends of sessions find a stable leader. True once nothing is left. False if that takes longer
-/// than `time_limit`; the withdrawal then goes on.
+/// Stops serving clients until [`ServiceState::resume`]. True once nothing is left. False if that takes longer than
+/// `time_limit`; the withdrawal then goes on.
 pub async fn withdraw(node: &Arc<Node>, time_limit: Duration) -> bool {
-    node.service.hands_volumes_over.store(true, Ordering::Release);
-    // Clients of a moving volume must lose their address before their connection, or they would connect here again.
-    let moving_volumes = node.storage_health.moving_volumes();
-    let released = wait_while(|| moving_volumes.iter().any(|id| node.holds_address_of(*id)));
-    if timeout(ADDRESS_RELEASE_TIMEOUT, released).await.is_err() {
-        tracing::debug!("draining although this node still has the address of a moving volume");
-    }
-    if !node.service.withdrawn.swap(true, Ordering::AcqRel) {
-        tracing::info!("draining this node");
-    }
-    node.cluster.transfer_leadership().await;
-    let drained = wait_while(|| !is_idle(node) || owns_moving_volume(node));
+    begin_drain(node);
+    let drained =
+        wait_while(|| !node.service.is_withdrawn() || !is_idle(node) || owns_moving_volume(node));
     let is_drained = timeout(time_limit, drained).await.is_ok();
     if is_drained {
         tracing::info!("this node is drained: it serves no clients");
@@ -131,18 +130,58 @@ pub async fn withdraw(node: &Arc<Node>, time_limit: Duration) -> bool {
     is_drained
 }
 
-/// Releases the moving volumes of a node that is about to stop. Gives up without a quorum, and after `time_limit`: the next
-/// owner then fences the mounts, or this node's next process continues with them.
-pub async fn hand_volumes_over(node: &Arc<Node>, time_limit: Duration) {
-    if node.storage_health.moving_volumes().is_empty() {
-        return;
-    }
+/// Brings the clients of a node that is about to exit to rest, and releases its moving volumes. Gives up without a quorum,
+/// and if the volumes take longer than `time_limit`: the next owner then fences the mounts, or this node's next process
+/// continues with them.
+pub async fn prepare_exit(node: &Arc<Node>, time_limit: Duration) {
+    let prepared = async {
+        while !node.service.is_withdrawn() {
+            // An administrator's `resume` does not cancel an exit.
+            begin_drain(node);
+            sleep(POLL_INTERVAL).await;
+        }
+        if !node.storage_health.moving_volumes().is_empty() {
+            withdraw(node, time_limit).await;
+        }
+    };
     let lease = node.cluster.node_lease();
     tokio::select! {
         biased;
-        _ = withdraw(node, time_limit) => {}
+        () = prepared => {}
         () = wait_while(|| lease.is_connected()) => {}
     }
+}
+
+fn begin_drain(node: &Arc<Node>) {
+    if !node.service.is_draining.swap(true, Ordering::AcqRel) {
+        tracing::info!("draining this node");
+        task::spawn(drain(Arc::clone(node)));
+    }
+}
+
+/// What can be done while clients are still served comes first, so that it adds nothing to their pause.
+async fn drain(node: Arc<Node>) {
+    let service = &node.service;
+    // The ends of the sessions need a leader that stays.
+    node.cluster.transfer_leadership().await;
+    // Without a quorum the addresses cannot be released. They end with the node lease.
+    let _ = timeout(ADDRESS_RELEASE_TIMEOUT, wait_while(|| has_settled_address(&node))).await;
+    wait_while(|| service.is_draining() && !node.are_clients_at_rest(StopScope::Node)).await;
+    // Clients must lose their address before their connection, or they would connect here again.
+    let _ = timeout(ADDRESS_RELEASE_TIMEOUT, wait_while(|| !node.addresses.is_empty())).await;
+    if service.is_draining() && node.are_clients_at_rest(StopScope::Node) {
+        service.withdrawn.store(true, Ordering::Release);
+        service.withdrawal.notify_waiters();
+        // This node may have been elected again while it has waited for its clients.
+        node.cluster.transfer_leadership().await;
+    }
+}
+
+/// True if the log does not ask this node yet to release one of its floating addresses.
+fn has_settled_address(node: &Node) -> bool {
+    let own = Some(node.cluster.incarnation());
+    let state = node.cluster.state();
+    state.addresses().iter().any(|(_, it)| it.holder == own && it.moving_to.is_none())
 }
 
 fn owns_moving_volume(node: &Node) -> bool {

@@ -18,13 +18,17 @@ use holdfast_cluster::shared_ticks;
 use holdfast_cluster::signal::OnceSignal;
 use holdfast_cluster::state::{AddressDestination, ClusterState};
 use holdfast_cluster::task;
+use holdfast_cluster::version::QUIET_FAILOVER;
 use holdfast_host::addresses::{ADDRESS_LIFETIME, FloatingAddressPort};
 use holdfast_node::Node;
+use holdfast_node::planned_stop::StopScope;
 use holdfast_node::request::submit::submit_until_decided;
+use tokio::sync::watch;
 use tokio::task::{JoinHandle, yield_now};
 use tracing::{info, warn};
 
 use crate::transport::{SmbListener, bind_in_advance};
+use moved_clients::MovedClients;
 
 /// Interval at which the task compares the interface with the log.
 const SCAN_INTERVAL: Duration = Duration::from_millis(25);
@@ -70,8 +74,8 @@ pub struct AddressKeeper {
     held: BTreeMap<IpAddr, HeldAddress>,
     /// When the release of each moving address has started.
     leaving_since: BTreeMap<IpAddr, Duration>,
-    /// Tasks that send tickle ACKs to the clients of addresses that have moved away.
-    tickle_tasks: Vec<JoinHandle<()>>,
+    /// Each task that has yet to send tickle ACKs to the clients of a released address holds a receiver.
+    tickle_tasks: watch::Sender<()>,
     /// Commands being submitted: by the address that they concern, or `None` for those about this
     /// node.
     submissions: BTreeMap<Option<IpAddr>, JoinHandle<()>>,
@@ -113,7 +117,7 @@ impl AddressKeeper {
             stop,
             held: BTreeMap::new(),
             leaving_since: BTreeMap::new(),
-            tickle_tasks: Vec::new(),
+            tickle_tasks: watch::Sender::new(()),
             submissions: BTreeMap::new(),
             lease_deadline_at_renewal: Duration::ZERO,
             link_checked_at: None,
@@ -121,6 +125,11 @@ impl AddressKeeper {
             refused_until: BTreeMap::new(),
             stale: None,
         }
+    }
+
+    /// Closed whenever no client of a released address waits for its tickle ACK from this node.
+    pub fn tickle_tasks(&self) -> watch::Sender<()> {
+        self.tickle_tasks.clone()
     }
 
     /// Runs until the node stops and every address is released.
@@ -140,7 +149,7 @@ impl AddressKeeper {
     fn is_done(&self) -> bool {
         let state = self.node.cluster.state();
         let incarnation = self.node.cluster.incarnation();
-        let has_moved_all = self.held.is_empty() && self.tickle_tasks.is_empty();
+        let has_moved_all = self.held.is_empty() && self.tickle_tasks.is_closed();
         has_moved_all
             && (state.has_ended(incarnation) || !state.addresses().is_eligible(incarnation))
     }
@@ -151,7 +160,6 @@ impl AddressKeeper {
         let now = self.node.clock.boot();
         let lease = Arc::clone(self.node.cluster.node_lease());
         self.submissions.retain(|_, task| !task.is_finished());
-        self.tickle_tasks.retain(|task| !task.is_finished());
         if !lease.is_valid_at(now) {
             self.drop_all("the node lease has ended");
             self.publish_addresses();
@@ -174,7 +182,9 @@ impl AddressKeeper {
         let is_lease_fresh = now <= lease.last_renewal_sent_at() + RENEWAL_AGE_MAX;
         for (address, is_leaving) in own {
             if is_leaving {
-                self.release(&state, address, now);
+                if self.may_release(address, now) {
+                    self.release(&state, address, now);
+                }
             } else if is_lease_fresh && !self.held.contains_key(&address) {
                 self.acquire(address, now);
             }
@@ -243,8 +253,8 @@ impl AddressKeeper {
         }
         let incarnation = self.node.cluster.incarnation();
         let service = &self.node.service;
-        let serves =
-            service.is_listening() && !self.node.rejects_clients() && !self.stop.is_raised();
+        let is_stopping = service.is_draining() || self.stop.is_raised();
+        let serves = service.is_listening() && !self.node.rejects_clients() && !is_stopping;
         let eligible = serves && now >= self.failed_until;
         if eligible != state.addresses().is_eligible(incarnation) {
             self.submit_in_background(
@@ -357,6 +367,15 @@ impl AddressKeeper {
         self.wildcard_for(address).or(self.listen_addresses.first()).map(SocketAddr::port)
     }
 
+    /// True once the clients of an address are at rest, or if this node cannot serve them anyway.
+    fn may_release(&self, address: IpAddr, now: Duration) -> bool {
+        let is_served =
+            self.held.contains_key(&address) && now >= self.failed_until && !self.stop.is_raised();
+        !is_served
+            || self.leaving_since.contains_key(&address)
+            || self.node.are_clients_at_rest(StopScope::Address(address))
+    }
+
     /// Releases an address: removes it from the interface, waits for the sessions of its
     /// connections to end, and records the release in the log. If no other node can take the
     /// address, its connections are closed first, so that the clients notice.
@@ -367,13 +386,13 @@ impl AddressKeeper {
         let is_held = self.held.contains_key(&address);
         if is_held && self.has_next_holder(state, address) {
             self.drop_address(address, "it moves to another node");
-            let clients: Vec<_> =
-                connections.iter().filter_map(|connection| connection.path).collect();
-            self.tickle_tasks.push(task::spawn(moved_clients::tickle_once_served(
-                Arc::clone(&self.port),
-                self.floating_tcp_port(address),
-                clients,
-            )));
+            let moved = MovedClients {
+                port: Arc::clone(&self.port),
+                tcp_port: self.floating_tcp_port(address),
+                paths: connections.iter().filter_map(|connection| connection.path).collect(),
+                are_in_log: state.version() >= QUIET_FAILOVER,
+            };
+            task::spawn(moved.tickle_once_served(self.tickle_tasks.subscribe()));
         }
         for connection in &connections {
             connection.close("its floating address moves to another node");
@@ -470,7 +489,8 @@ impl AddressKeeper {
         let mut finished = Vec::new();
         for (address, held) in &mut self.held {
             let Some(record) = state.addresses().get(*address) else { continue };
-            if record.stale_connections.is_empty() {
+            // The connections of an address that is leaving are for its next holder.
+            if record.stale_connections.is_empty() || record.moving_to.is_some() {
                 continue;
             }
             match TICKLE_AT.get(held.tickle_rounds_sent) {

@@ -15,6 +15,7 @@ use holdfast_host::addresses::FloatingAddressPort;
 use holdfast_node::tasks::peer_responder::PeerResponder;
 use holdfast_node::tasks::{effects, reconciler};
 use holdfast_node::{Node, offload_tokens, service, takeover};
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::address_keeper::AddressKeeper;
@@ -23,7 +24,7 @@ use crate::transport::SmbListener;
 /// How long sessions may take to end and storage operations to drain. After that, the other nodes
 /// have to detect this node's end themselves.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long moving volumes may take to be unmounted. The service manager kills a process after 30 s.
+/// How long moving volumes may take to be unmounted.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long the other nodes may take to commit that this one leaves. When a whole cluster is
 /// stopped, there is no other node left for the last ones.
@@ -34,6 +35,7 @@ pub struct ServingIncarnation {
     node: Arc<Node>,
     stop: Arc<OnceSignal>,
     effects_task: JoinHandle<()>,
+    tickle_tasks: Option<watch::Sender<()>>,
 }
 
 impl ServingIncarnation {
@@ -54,17 +56,19 @@ impl ServingIncarnation {
         for address in addresses {
             task::spawn(SmbListener::new(Arc::clone(&node), *address, Arc::clone(&stop)).run());
         }
-        if let Some(port) = floating {
-            let keeper = AddressKeeper::new(Arc::clone(&node), port, addresses, Arc::clone(&stop));
+        let keeper = floating
+            .map(|port| AddressKeeper::new(Arc::clone(&node), port, addresses, Arc::clone(&stop)));
+        let tickle_tasks = keeper.as_ref().map(AddressKeeper::tickle_tasks);
+        if let Some(keeper) = keeper {
             task::spawn(keeper.run());
         }
-        ServingIncarnation { node, stop, effects_task }
+        ServingIncarnation { node, stop, effects_task, tickle_tasks }
     }
 
     /// Ends the node in order. If everything has drained, other nodes can continue at once with
     /// what it served.
     pub async fn end(&self, member: &raft::ClusterMember) {
-        service::hand_volumes_over(&self.node, HAND_OVER_TIMEOUT).await;
+        service::prepare_exit(&self.node, HAND_OVER_TIMEOUT).await;
         if self.drain().await {
             leave(member).await;
         } else {
@@ -72,6 +76,9 @@ impl ServingIncarnation {
             tracing::warn!(
                 "some operations have not finished: the other nodes will fence this one"
             );
+        }
+        if let Some(tickle_tasks) = &self.tickle_tasks {
+            tickle_tasks.closed().await;
         }
         member.shutdown().await;
     }

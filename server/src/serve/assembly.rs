@@ -585,7 +585,7 @@ impl NodeView for LocalNodeView {
     }
 
     fn is_withdrawn(&self) -> bool {
-        self.node.service.is_withdrawn()
+        self.node.service.is_draining()
     }
 
     async fn unreachable_members(&self) -> Vec<(MemberInfo, String)> {

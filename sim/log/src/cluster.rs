@@ -336,6 +336,12 @@ impl LogCluster {
     /// If a storage step is in progress, the next recall tries again.
     fn try_return(&mut self, holder: NodeIncarnation, dir: FileKey) -> Result<()> {
         let now = self.now;
+        let is_stalled = self.machine(holder).files_to_record_for_return(dir).is_none();
+        if is_stalled && let Some((command, parts)) = self.machine(holder).start_narrowing(dir) {
+            let entry = self.log.new_entry(holder, command);
+            self.apply(&entry)?;
+            parts.into_iter().try_for_each(|part| self.try_return(holder, part))?;
+        }
         if let Some(files) = self.machine(holder).files_to_record_for_return(dir)
             && self.record(holder, &files, Some(dir))? == RecordResult::Recorded
         {

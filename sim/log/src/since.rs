@@ -44,3 +44,6 @@ pub const OTHER_STORAGE: u32 = 23;
 pub const APPLE_OPENS: u32 = 23;
 pub const GUARDS: u32 = 23;
 pub const WIDE_DELEGATION: u32 = 23;
+pub const QUIET_FAILOVER: u32 = 24;
+pub const PROMPT_RECALLS: u32 = 24;
+pub const ADDRESS_MOVES_AT_FENCE: u32 = 24;

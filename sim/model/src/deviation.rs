@@ -87,6 +87,10 @@ deviations! {
         "Attributes and permissions of a file can change between their check and the effect of an open, rename or deletion.";
     WatchDespiteDeleteOnClose, "watch-despite-delete-on-close", "[MS-FSA] 2.1.5.11",
         "An open with delete-on-close can watch its directory.";
+    RequestBeforeReclaim, "request-before-reclaim", "[MS-SMB2] 3.3.5.10",
+        "CLOSE, QUERY_INFO and FLUSH are served with the FileId of a persistent open that its client has not reclaimed.";
+    RepeatedCreate, "repeated-create", "[MS-SMB2] 3.3.5.9.10",
+        "An exclusive CREATE that Linux repeats with its lease key, but with a new CreateGuid, counts as a replay.";
     SecurityWithoutBreak, "security-without-break", "[MS-FSA] 2.1.5.17",
         "A change of a file's permissions does not break the handles that others cache.";
     LeaseWithoutRead, "lease-without-read", "[MS-FSA] 2.1.5.18",
@@ -124,7 +128,6 @@ impl Deviation {
         Deviation::NameCollision,
         Deviation::ReplacedNameKeepsCase,
         Deviation::LeaseLostToLocks,
-        Deviation::EarlyChanges,
         Deviation::DeletionLostWithNode,
         Deviation::BreakRepeatedAtReclaim,
         Deviation::NoUpgradeDuringNotification,
@@ -134,6 +137,8 @@ impl Deviation {
         Deviation::BreakEndsDurability,
         Deviation::EarlyAccessCheck,
         Deviation::WatchDespiteDeleteOnClose,
+        Deviation::RequestBeforeReclaim,
+        Deviation::RepeatedCreate,
     ];
 }
 

@@ -88,6 +88,9 @@ pub struct PlanSourceArgs {
     /// Play the enumerated faults of two servers and an arbiter. Seeds 1 to 401 have each single fault, later ones pairs
     #[arg(long, conflicts_with_all = ["file", "histories", "rules", "races", "pairs", "shortcuts", "moving"])]
     pub volume_faults: bool,
+    /// Play the enumerated failure cases: a node is lost at each step of a sequence, and then another or the power. 210 seeds in a row play all
+    #[arg(long, conflicts_with_all = ["file", "histories", "rules", "races", "pairs", "shortcuts", "moving", "volume_faults"])]
+    pub failures: bool,
     /// Plant this bug
     #[arg(long, value_name = "BUG", value_parser = parse_bug)]
     pub planted: Option<PlantedBug>,

@@ -39,6 +39,7 @@ impl PlanSource {
             ("rules", source.rules),
             ("shortcuts", source.shortcuts),
             ("moving", source.moving),
+            ("failures", source.failures),
         ];
         for (key, is_set) in kinds {
             if is_set {

@@ -32,6 +32,12 @@ impl fmt::Display for Plan {
                 "The histories are pairs of requests, of which the first stalls at each of its steps in turn."
             )?;
         }
+        if let Some(case) = &self.options.failure_case {
+            writeln!(
+                f,
+                "The histories are the failure case {case}, which loses a node at each of its steps in turn."
+            )?;
+        }
         if self.rules {
             writeln!(f, "The client checks random cases of single rules.")?;
         }

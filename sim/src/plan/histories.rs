@@ -93,6 +93,7 @@ impl Plan {
     pub fn cuts_storage_power(&self) -> bool {
         let is_power_cut = |fault: &Fault| matches!(fault, Fault::PowerCut { .. });
         (self.moving && !self.has_host_caches())
+            || self.failure_case().is_some_and(|case| case.is_continuously_available())
             || self.faults.iter().any(|(_, fault)| is_power_cut(fault))
     }
 }

@@ -8,6 +8,7 @@
 mod disk_faults;
 pub mod display;
 mod drawing;
+mod failure_cases;
 mod faults;
 pub mod file;
 mod focused_runs;
@@ -84,7 +85,9 @@ const SEGMENT_BUGS: [PlantedBug; 2] =
     [PlantedBug::SegmentNamedBeforeSync, PlantedBug::SegmentRemovedBeforePurge];
 
 /// Bugs that the cases of one topic of rules show.
-const RULE_BUGS: [(PlantedBug, RuleTopic); 7] = [
+const RULE_BUGS: [(PlantedBug, RuleTopic); 9] = [
+    (PlantedBug::StopCutsRunningRequests, RuleTopic::PlannedStops),
+    (PlantedBug::OldFileIdOfAnyClient, RuleTopic::Repetitions),
     (PlantedBug::NestedRootUnrecorded, RuleTopic::LogBudget),
     (PlantedBug::ReturnedDuringStep, RuleTopic::LogEntries),
     (PlantedBug::EpochBeforeAcknowledgement, RuleTopic::LogEntries),
@@ -238,17 +241,17 @@ impl Plan {
             plan.faults.retain(|(_, fault)| !matches!(fault, Fault::FolderRestored { .. }));
             plan.add_power_cuts_at_syncs(100);
         }
-        if planted == Some(PlantedBug::BreakRecordedBeforeSent) {
-            plan.add_delays_after_breaks();
-        }
-        if planted == Some(PlantedBug::MarkRemovedBeforeGrant) {
-            plan.slow_step_throughout("StorageToDecision", Duration::from_millis(200));
-        }
-        if planted == Some(PlantedBug::BreakTimerRunsOn) {
-            plan.add_short_break_timeouts();
-        }
-        if planted == Some(PlantedBug::GrantSkipsSuspected) {
-            plan.lock_beside_frozen_writers();
+        match planted {
+            Some(PlantedBug::BreakRecordedBeforeSent) => plan.add_delays_after_breaks(),
+            Some(PlantedBug::MarkRemovedBeforeGrant) => {
+                plan.slow_step_throughout("StorageToDecision", Duration::from_millis(200))
+            }
+            Some(PlantedBug::BreakTimerRunsOn) => plan.add_short_break_timeouts(),
+            Some(PlantedBug::GrantSkipsSuspected) => plan.lock_beside_frozen_writers(),
+            Some(PlantedBug::LeavesUndrained) => plan.stop_stalled_node(),
+            Some(PlantedBug::PausesUnseen) => plan.pause_nodes_in_turn(),
+            Some(PlantedBug::TimedTakeoverAtOnce) => plan.isolate_slow_nodes_in_turn(),
+            _ => {}
         }
         if planted.is_none_or(|bug| STORAGE_BUGS.contains(&bug)) {
             plan.add_storage_faults();
@@ -266,7 +269,7 @@ impl Plan {
             // A node that replies late makes the others stop claiming.
             plan.options.jitter = false;
         }
-        plan = plan.with_pairs_of_planted_bug();
+        plan = plan.with_pairs_of_planted_bug().with_failure_case_of_planted_bug();
         if planted == Some(PlantedBug::OutdatedEmptinessAccepted) {
             plan = plan.for_histories();
             plan.faults.clear();

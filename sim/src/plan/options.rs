@@ -140,6 +140,9 @@ pub struct PlanOptions {
     /// If set, a run with pairs plays those whose name begins so, instead of the slice of its seed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pair: Option<String>,
+    /// If set, a run with histories plays the failure case of this name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failure_case: Option<String>,
     /// If set, a run with shortcuts dwells on this one, whatever its seed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shortcut: Option<Shortcut>,

@@ -34,6 +34,8 @@ pub enum RuleTopic {
     PowerCuts,
     ShadowCopies,
     Volumes,
+    Repetitions,
+    PlannedStops,
     Settings,
     LogEntries,
     Limits,

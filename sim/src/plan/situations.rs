@@ -14,7 +14,7 @@ use super::step_kinds::single_kind_remainder;
 use super::timing_faults::fault_after_reply;
 use super::{
     ClientRole, Fault, GapFreeze, LONG_RUN, Plan, ReplyFault, ReplyFaultEffect,
-    SINGLE_KIND_MODULUS, SimFencingMode,
+    SINGLE_KIND_MODULUS, SimFencingMode, TargetNode,
 };
 use crate::random_stream::RandomStream;
 
@@ -233,6 +233,44 @@ impl Plan {
         workload.close = 0;
         workload.create = 0;
         workload.think_time = Duration::from_millis(100);
+    }
+
+    /// The nodes are paused in turn, each for longer than its fence takes.
+    pub(super) fn pause_nodes_in_turn(&mut self) {
+        self.strike_nodes_in_turn(|node, lasts| Fault::Pause { node, lasts });
+    }
+
+    /// The nodes are cut off in turn, with storage operations that outlast their leases.
+    pub(super) fn isolate_slow_nodes_in_turn(&mut self) {
+        (self.slow_storage_one_in, self.slow_storage) = (2, Duration::from_millis(900));
+        self.strike_nodes_in_turn(|node, lasts| Fault::Isolate {
+            node,
+            with_clients: true,
+            one_way: false,
+            lasts,
+        });
+    }
+
+    /// A node is stopped while its storage stalls for longer than a planned stop waits.
+    pub(super) fn stop_stalled_node(&mut self) {
+        let (node, at) = (TargetNode::Node(1), Duration::from_secs(3));
+        let stall = Fault::StorageStalls { node: Some(node), lasts: Duration::from_secs(9) };
+        self.faults = vec![
+            (at, stall),
+            (at + Duration::from_millis(200), Fault::Stop { node, down: Duration::from_secs(9) }),
+        ];
+        self.fault_phase = Duration::from_secs(14);
+    }
+
+    fn strike_nodes_in_turn(&mut self, fault: impl Fn(TargetNode, Duration) -> Fault) {
+        const DURATION: Duration = Duration::from_secs(3);
+        self.fault_phase = self.fault_phase.min(DURATION * 8);
+        let starts =
+            (0..).map(|turn| DURATION * (1 + 2 * turn)).take_while(|at| *at < self.fault_phase);
+        self.faults = starts
+            .zip((1..=self.nodes).cycle())
+            .map(|(at, node)| (at, fault(TargetNode::Node(node), DURATION)))
+            .collect();
     }
 
     /// Leases break often, and a break times out sooner than a disconnected client returns.

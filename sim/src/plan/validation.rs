@@ -100,6 +100,12 @@ impl Plan {
                 self.rules && (self.histories || self.clients > 1 || !self.faults.is_empty()),
                 "rules are checked by one client, without histories and faults".to_owned(),
             ),
+            (
+                "failure_case",
+                self.has_invalid_failure_case(),
+                "it needs the name of a case, and histories of one client on three nodes"
+                    .to_owned(),
+            ),
             ("pair", self.has_unknown_pair(), "no pair has this name".to_owned()),
             (
                 "shortcuts",

@@ -15,9 +15,11 @@ mod log_budget;
 mod log_simulation;
 mod logons;
 mod parameters;
+mod planned_stops;
 mod power_cuts;
 mod reclaims;
 mod renames;
+mod repetitions;
 mod requests;
 mod rights;
 mod settings;
@@ -41,18 +43,16 @@ use holdfast_log_sim::RandomChoice;
 use holdfast_proto::auth::ntlmv2::NtHash;
 use holdfast_proto::types::{Guid, VolumeId};
 use parking_lot::Mutex;
-use tokio::time::sleep;
 
 use crate::clients::{PASSWORD, ordinary_share_of, share_of};
 use crate::event::SimEvent;
 use crate::plan::{RuleTopic, SimFencingMode};
 use crate::random_stream::RandomStream;
-use crate::world::{SimMachine, SimWorld};
+use crate::world::SimWorld;
 use ReplicaLag::{Excluded, Tolerated};
 
 /// The volume of all cases.
 const VOLUME: VolumeId = VolumeId(1);
-const STARTUP_PAUSE: Duration = Duration::from_millis(500);
 /// Longer than a request takes, and shorter than any timer.
 const REPLICA_LAG: Duration = Duration::from_millis(5);
 
@@ -83,6 +83,8 @@ const TOPICS: &[(RuleTopic, ReplicaLag, TopicFn)] = &[
     (RuleTopic::PowerCuts, Excluded, |run| Box::pin(power_cuts::check(run))),
     (RuleTopic::ShadowCopies, Excluded, |run| Box::pin(shadow_copies::check(run))),
     (RuleTopic::Volumes, Excluded, |run| Box::pin(volumes::check(run))),
+    (RuleTopic::Repetitions, Tolerated, |run| Box::pin(repetitions::check(run))),
+    (RuleTopic::PlannedStops, Excluded, |run| Box::pin(planned_stops::check(run))),
     (RuleTopic::Settings, Excluded, |run| Box::pin(settings::check(run))),
     (RuleTopic::LogEntries, Excluded, |run| Box::pin(ready(log_simulation::check_entries(run)))),
     (RuleTopic::Limits, Excluded, |run| Box::pin(ready(log_simulation::check_limit(run)))),
@@ -99,7 +101,7 @@ pub async fn check_all(world: Arc<SimWorld>, activity: Arc<Mutex<String>>) {
     let mut seeds = RandomStream::Rules.generator(world.plan.seed);
     let mut run =
         RuleRun { world, random: Rng::with_seed(0), cases: 0, names: 0, transcript: Vec::new() };
-    run.wait_until_ready().await;
+    run.world.wait_until_all_serve().await;
     if let Some(shortcut) = run.world.plan.shortcut() {
         run.random.seed(seeds.next_u64());
         *activity.lock() = format!("checking the rules of {shortcut}");
@@ -147,23 +149,6 @@ impl RandomChoice for RuleRun {
 }
 
 impl RuleRun {
-    /// Waits until all nodes serve clients with the newest version.
-    async fn wait_until_ready(&self) {
-        let plan = &self.world.plan;
-        let is_ready = |machine: &SimMachine| {
-            machine.running().is_some_and(|running| {
-                let lease = machine.lease_status(running.incarnation);
-                lease.is_some_and(|lease| lease.permits_responses())
-                    && running.raft_node.state().version() == plan.options.newest_version()
-            })
-        };
-        while !self.world.machines[..plan.nodes as usize].iter().all(is_ready) {
-            sleep(STARTUP_PAUSE).await;
-        }
-        // A node begins to listen after it has joined.
-        sleep(STARTUP_PAUSE).await;
-    }
-
     fn report(&self, topic: String, result: RuleResult) {
         self.world.recorder.record(match result {
             Ok(()) => SimEvent::RulesKept { topic, cases: self.cases },

@@ -66,7 +66,7 @@ pub async fn check(run: &mut RuleRun) -> RuleResult {
             futures::future::try_join_all(changes.iter().map(PreparedChange::perform)).await?;
         let acknowledged = stored_objects(run, &root);
         run.world.power_cut(DOWNTIME);
-        run.wait_until_ready().await;
+        run.world.wait_until_all_serve().await;
         for (change, file_id) in changes.iter().zip(persistent_ids) {
             if let Some(file_id) = file_id {
                 change.check_reconnect(run, file_id).await?;

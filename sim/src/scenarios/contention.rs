@@ -124,6 +124,7 @@ fn start_clients(
         let activity = Arc::<Mutex<String>>::default();
         let join_handle = match world.plan.histories {
             true => sim.spawn(histories::play(
+                world.clone(),
                 client,
                 context.clone(),
                 activity.clone(),

@@ -22,12 +22,12 @@ use madsim::rand::RngCore;
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
-use super::pairs;
+use super::{failure_case, pairs};
 use crate::clients::{ClientContext, PASSWORD, SMB_PORT, USER, ordinary_share_of, share_of};
 use crate::event::{ClientEvent, SimClientId, SimEvent, SimTime};
 use crate::plan::Plan;
 use crate::world::address::node_ip;
-use crate::world::{race_schedule, step_stall};
+use crate::world::{SimWorld, race_schedule, step_failure, step_stall};
 
 const STARTUP_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Histories that are played to shrink a violation.
@@ -37,6 +37,7 @@ pub const NESTED_ROOT: &str = "nested";
 
 /// Plays histories until the faults have ended. `is_violated` is set by the first host that finds a violation.
 pub async fn play(
+    world: Arc<SimWorld>,
     host: SimClientId,
     context: Arc<ClientContext>,
     activity: Arc<Mutex<String>>,
@@ -44,7 +45,7 @@ pub async fn play(
 ) {
     *activity.lock() = "playing a history".to_owned();
     // A host does not report a regular end, which would be timed. Each history limits its own waits.
-    if let Err(error) = play_all(host, &context, &is_violated).await {
+    if let Err(error) = play_all(&world, host, &context, &is_violated).await {
         context.recorder.record_client_event(
             host,
             ClientEvent::Done { finished: false, reason: error.to_string() },
@@ -53,32 +54,13 @@ pub async fn play(
 }
 
 async fn play_all(
+    world: &SimWorld,
     host: SimClientId,
     context: &ClientContext,
     is_violated: &AtomicBool,
 ) -> Result<(), WorkspaceError> {
     let plan = &context.plan;
-    let mut tolerances = ModelTolerances {
-        failures: !plan.faults.is_empty(),
-        volatile_writes: plan.has_host_caches() && !plan.faults.is_empty(),
-        storage_power_cuts: plan.cuts_storage_power(),
-        // A file without a name keeps its descriptor, which may be the only one.
-        scarce_descriptors: plan.descriptors != usize::MAX,
-        recycle_bin: plan.options.recycle_bin,
-        ..ModelTolerances::of_holdfast()
-    };
-    if plan.options.delegation.is_none() {
-        tolerances.deviations.remove(&Deviation::DeletionLostWithNode);
-    }
-    if plan.options.newest_version() < SECURITY_BREAKS {
-        tolerances.deviations.insert(Deviation::SecurityWithoutBreak);
-    }
-    if plan.options.newest_version() < GUARDS {
-        tolerances.deviations.insert(Deviation::DoomedFullDirectory);
-    }
-    if plan.options.newest_version() < EMPTINESS_VALIDATION {
-        tolerances.deviations.insert(Deviation::DeletionRace);
-    }
+    let tolerances = tolerances(plan);
     // Hosts use both volumes, so that lost nodes are partially fenced. They do so in pairs, because the recorded seeds of
     // planted bugs have two hosts on one volume.
     let target = target(plan, plan.volume_for(usize::from(host.0 / 2)));
@@ -109,6 +91,9 @@ async fn play_all(
     if plan.pairs {
         return pairs::play(context, &campaign).await;
     }
+    if let Some(case) = plan.failure_case() {
+        return failure_case::play(world, &campaign, case).await;
+    }
     let mut has_verdict = false;
     for number in 0u64.. {
         // Each host plays until one history is decided, even if the faults have already ended.
@@ -120,6 +105,31 @@ async fn play_all(
         has_verdict |= judge(context, &campaign, &history, is_violated).await?;
     }
     Ok(())
+}
+
+fn tolerances(plan: &Plan) -> ModelTolerances {
+    let mut tolerances = ModelTolerances {
+        failures: !plan.faults.is_empty() || plan.options.failure_case.is_some(),
+        volatile_writes: plan.has_host_caches() && !plan.faults.is_empty(),
+        storage_power_cuts: plan.cuts_storage_power(),
+        // A file without a name keeps its descriptor, which may be the only one.
+        scarce_descriptors: plan.descriptors != usize::MAX,
+        recycle_bin: plan.options.recycle_bin,
+        ..ModelTolerances::of_holdfast()
+    };
+    if plan.options.delegation.is_none() {
+        tolerances.deviations.remove(&Deviation::DeletionLostWithNode);
+    }
+    if plan.options.newest_version() < SECURITY_BREAKS {
+        tolerances.deviations.insert(Deviation::SecurityWithoutBreak);
+    }
+    if plan.options.newest_version() < GUARDS {
+        tolerances.deviations.insert(Deviation::DoomedFullDirectory);
+    }
+    if plan.options.newest_version() < EMPTINESS_VALIDATION {
+        tolerances.deviations.insert(Deviation::DeletionRace);
+    }
+    tolerances
 }
 
 /// Plays a history, and records its verdict. False if it is not decided.
@@ -229,6 +239,9 @@ fn time_until_slow(plan: &Plan) -> Option<fn() -> Duration> {
             step_stall::begin_race(now());
             Duration::ZERO
         });
+    }
+    if plan.options.failure_case.is_some() {
+        return Some(step_failure::pass_mark);
     }
     plan.races.then_some(|| race_schedule::time_until_round(now()))
 }

@@ -1,6 +1,7 @@
 //! Scenarios. They compose a world, clients, faults and the end of the faults, and decide nothing else.
 
 mod contention;
+mod failure_case;
 mod final_checks;
 mod histories;
 mod initial_setup;

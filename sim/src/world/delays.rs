@@ -26,7 +26,7 @@ use tokio::sync::Notify;
 use tokio::time::sleep;
 
 use super::step_stall::StallPoint;
-use super::{SimWorld, race_schedule, reply_faults, step_stall};
+use super::{SimWorld, race_schedule, reply_faults, step_failure, step_stall};
 use crate::event::SimTime;
 use crate::plan::Plan;
 use crate::plan::step_kinds::{AFTER_DECISION, BEFORE_SUBMIT};
@@ -99,6 +99,7 @@ pub struct DelayInjector {
     jitter: Option<TaskSlowdown>,
     has_races: bool,
     has_pairs: bool,
+    has_failure_case: bool,
 }
 
 impl DelayInjector {
@@ -109,6 +110,7 @@ impl DelayInjector {
             jitter: plan.options.jitter.then_some(JITTER),
             has_races: plan.races,
             has_pairs: plan.pairs,
+            has_failure_case: plan.options.failure_case.is_some(),
         }
     }
 
@@ -168,10 +170,12 @@ impl DelayInjector {
         self.stall_at(StallPoint::StorageReply, now)
     }
 
-    /// How long a step stalls so that other requests overtake it. Zero in plans without races or pairs.
+    /// How long a step stalls so that other requests overtake it. Zero in plans without races, pairs or a failure case.
     fn stall_at(&self, point: StallPoint, now: SimTime) -> Duration {
         if self.has_pairs {
             step_stall::count_step(now, point)
+        } else if self.has_failure_case {
+            step_failure::count_step(now, point)
         } else if self.has_races {
             race_schedule::draw_stall(now, &mut self.random.lock())
         } else {

@@ -45,7 +45,7 @@ struct InterfaceEntry {
 
 impl SimWorld {
     /// The nodes that serve an address, or would if they were not frozen. The host of a process that has ended may still have
-    /// the address, but only resets connections. The address of a moving volume does not wait for a node that has lost its lease.
+    /// the address, but only resets connections. A node that has lost its lease answers nothing.
     pub(super) fn nodes_with_address(&self, address: IpAddr) -> Vec<NodeId> {
         let now = self.recorder.now();
         let interfaces = self.interfaces.lock();
@@ -53,8 +53,7 @@ impl SimWorld {
         let served = entries.filter(|((_, node), entry)| {
             let machine = self.machine(*node);
             let lease = machine.last_incarnation().and_then(|it| machine.lease_status(it));
-            let counts = !self.plan.moving || lease.is_some_and(|it| it.permits_responses());
-            counts
+            lease.is_some_and(|it| it.permits_responses())
                 && now < entry.expires_at
                 && machine.is_up()
                 && machine.boot_count() == entry.boot

@@ -23,6 +23,7 @@ mod replacement;
 mod reply_faults;
 mod snapshots;
 mod state_diff;
+pub mod step_failure;
 pub mod step_stall;
 mod storage;
 mod storage_paths;
@@ -60,6 +61,8 @@ pub use storage::SimStorage;
 pub use storage_paths::PathLoss;
 use storage_stalls::StorageStalls;
 use supervisor::SupervisorTask;
+
+const STARTUP_PAUSE: Duration = Duration::from_millis(500);
 
 /// The world. All of its parts share it.
 pub struct SimWorld {
@@ -152,6 +155,23 @@ impl SimWorld {
 
     pub fn random_below(&self, bound: u64) -> u64 {
         self.random.lock().below(bound)
+    }
+
+    /// Waits until all nodes serve clients with the newest version.
+    pub async fn wait_until_all_serve(&self) {
+        let plan = &self.plan;
+        let is_ready = |machine: &SimMachine| {
+            machine.running().is_some_and(|running| {
+                let lease = machine.lease_status(running.incarnation);
+                lease.is_some_and(|lease| lease.permits_responses())
+                    && running.raft_node.state().version() == plan.options.newest_version()
+            })
+        };
+        while !self.machines[..plan.nodes as usize].iter().all(is_ready) {
+            tokio::time::sleep(STARTUP_PAUSE).await;
+        }
+        // A node begins to listen after it has joined.
+        tokio::time::sleep(STARTUP_PAUSE).await;
     }
 
     /// Kills a node's process or cuts the power of its host. The node restarts after `down`.

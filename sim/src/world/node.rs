@@ -15,6 +15,7 @@ use holdfast_cluster::raft::{
 };
 use holdfast_doctor::ExaminationSides;
 use holdfast_host::addresses::FloatingAddressPort;
+use holdfast_host::config::StorageTimers;
 use holdfast_host::fence::watchdog;
 use holdfast_node::tasks::peer_responder::PeerResponder;
 use holdfast_node::tasks::storage_monitor;
@@ -34,6 +35,9 @@ use super::supervisor::SupervisorTask;
 use super::{SimMachine, SimStorage, SimWorld, devices};
 use crate::clients::SMB_PORT;
 use crate::plan::{Plan, SimFencingMode};
+
+/// Simulated clients never finish their work.
+const DRAIN_GRACE: Duration = Duration::from_millis(100);
 
 type ProcessError = Box<dyn std::error::Error + Send + Sync>;
 
@@ -124,7 +128,7 @@ async fn serve(world: &Arc<SimWorld>, number: u64, boot: u64) -> Result<String, 
     }
     world.bind_mounts(raft_node.incarnation());
     let volume = |storage: &SimStorage| -> (VolumeId, Arc<dyn Vfs>) {
-        (storage.id, Arc::new(storage.volume.clone()))
+        (storage.id, Arc::new(storage.volume.with_name_cache()))
     };
     let volumes = world.storages.iter().filter(|_| !world.plan.moving).map(volume).collect();
     let inner = raft_node.clone();
@@ -132,6 +136,8 @@ async fn serve(world: &Arc<SimWorld>, number: u64, boot: u64) -> Result<String, 
     let cluster: Arc<dyn Cluster> =
         Arc::new(DelayedCluster { inner, world: weak_world, node: number });
     let node = Arc::new(Node::new(cluster, volumes, clock.clone(), random, world.plan.descriptors));
+    node.storage_health
+        .set_timers(StorageTimers { drain_grace: DRAIN_GRACE, ..StorageTimers::default() });
     for storage in world.storages.iter().filter(|_| world.plan.moving) {
         let ports = devices::volume_ports(world, storage, raft_node.incarnation());
         tokio::spawn(moving_volumes::start(&node, ports));

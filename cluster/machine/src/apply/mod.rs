@@ -285,6 +285,9 @@ impl<'a> StateTransition<'a> {
             Command::CloseOpens { session, opens } => self.close_opens(*session, opens),
             Command::GrantBarrierPassed { open } => self.grant_barrier_passed(*open),
             Command::RecordOpenUsed { open } => self.record_open_used(*open),
+            Command::AdoptCreateGuid { open, session, create_guid } => {
+                self.adopt_create_guid(*open, *session, *create_guid)
+            }
             Command::MakeResilient { open, timeout_millis } => {
                 self.make_resilient(*open, *timeout_millis)
             }
@@ -325,6 +328,9 @@ impl<'a> StateTransition<'a> {
             Command::DelegateTree { dir, location } => self.delegate_tree(*dir, location),
             Command::DelegateDirectories { directories } => self.delegate_directories(directories),
             Command::ReturnDelegations { directories } => self.return_delegations(directories),
+            Command::NarrowDelegation { top, directories, trees } => {
+                self.narrow_delegation(*top, directories, trees)
+            }
             Command::PromiseDeletions { files, withdrawn } => {
                 self.promise_deletions(files, withdrawn)
             }

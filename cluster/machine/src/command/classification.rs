@@ -100,12 +100,14 @@ impl Command {
             | Command::CancelWait { .. }
             | Command::RecordFiles { .. }
             | Command::ReturnDelegations { .. }
+            | Command::NarrowDelegation { .. }
             | Command::PromiseDeletions { .. }
             | Command::EndDuty { .. } => WINDS_DOWN,
             Command::RecordAuthenticator { .. }
             | Command::RecordCoherence { .. }
             | Command::LogOn { .. }
             | Command::BeginTakeover { .. }
+            | Command::AdoptCreateGuid { .. }
             | Command::ReconnectOpen { .. } => RESTORES_STATE,
         }
     }

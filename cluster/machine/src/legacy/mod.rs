@@ -73,6 +73,12 @@ pub(crate) enum LegacyRule {
     MountFailureOfAllHosts,
     /// Any obstacle of a node that attaches or detaches a moving volume ends its grant.
     RevocationAtAnyObstacle,
+    /// The floating address of a fenced holder waits until its host has certainly removed it.
+    AddressAwaitsExpiry,
+    /// Only the old holder of an address that moves on purpose knows the connections to reset.
+    MoveForgetsConnections,
+    /// Only the loss of a shared delegation breaks directory leases.
+    HolderLossSparesLeases,
 }
 
 impl LegacyRule {
@@ -107,7 +113,12 @@ impl LegacyRule {
             | PartialValidation
             | ExemptionOutlastsStreams
             | DeleteAccessBlocksDelegation => RELEASE_0_4,
-            SoleCurrentCopy | MountFailureOfAllHosts | RevocationAtAnyObstacle => RELEASE_0_5,
+            SoleCurrentCopy
+            | MountFailureOfAllHosts
+            | RevocationAtAnyObstacle
+            | AddressAwaitsExpiry
+            | MoveForgetsConnections
+            | HolderLossSparesLeases => RELEASE_0_5,
         }
     }
 }

@@ -4,13 +4,13 @@
 //! The node publishes it as an overlay of the replicated state, so that its own queries find both. Time, sessions,
 //! shares, users and nodes are always those of the replicated state.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use holdfast_proto::types::{FileKey, OpenId, SessionId};
 
-use super::{ClusterState, DelegationScope, Open, SubtreeItem};
-use crate::command::{FileLocation, IntentId, RecordedFile};
+use super::{ClusterState, DelegationScope, FileState, Intent, Open, SubtreeItem, limits};
+use crate::command::{FileLocation, IntentId, LocatedDirectory, RecordedFile};
 use crate::planted::{self, PlantedBug};
 
 /// With more opens and storage steps beneath it, a directory counts as used by the log.
@@ -104,6 +104,51 @@ impl ClusterState {
             }
         }
         Some(files)
+    }
+
+    /// The directories, and the trees, whose delegations would cover all that is in use in the tree of `top`, now and when its
+    /// storage steps have ended. None if they are too many, or if the whole tree is needed.
+    pub fn used_parts_of_tree(
+        &self,
+        top: FileKey,
+    ) -> Option<(Vec<LocatedDirectory>, Vec<LocatedDirectory>)> {
+        let (mut directories, mut trees) = (BTreeMap::new(), BTreeMap::new());
+        let own_opens = self
+            .file(top)
+            .into_iter()
+            .flat_map(|file| file.opens())
+            .map(|open| SubtreeItem::Open(open.id));
+        for item in self.subtree_items(top).chain(own_opens) {
+            let (file, locations) = match item {
+                SubtreeItem::Open(id) => (self.file_of_open(id), vec![&self.open(id)?.location]),
+                SubtreeItem::Duty(id) => {
+                    self.duty(id).map(|record| (Some(record.file()), record.locations()))?
+                }
+                SubtreeItem::Intent(id) => {
+                    let Intent { location, directory, .. } = self.intent(id)?;
+                    // Only a tree covers a directory that has no key yet.
+                    if *directory {
+                        trees.insert(location.parent, location.parent_location());
+                    }
+                    (None, vec![location])
+                }
+            };
+            let directory =
+                file.filter(|file| self.file(*file).is_some_and(FileState::is_directory));
+            for location in locations {
+                directories.extend(directory.map(|dir| (dir, location.clone())));
+                if directory != Some(top) {
+                    directories.insert(location.parent, location.parent_location());
+                }
+            }
+        }
+        directories.retain(|dir, _| !trees.contains_key(dir));
+        let is_useful =
+            !trees.contains_key(&top) && directories.len() + trees.len() <= limits::NARROWED_PARTS;
+        let located = |all: BTreeMap<_, _>| {
+            all.into_iter().map(|(dir, location)| LocatedDirectory { dir, location }).collect()
+        };
+        is_useful.then(|| (located(directories), located(trees)))
     }
 
     /// True if an open or a storage step concerns a stream of `file`, or a name in it. The state of `file` matters to these.

@@ -16,7 +16,7 @@ use super::{ClusterState, FileState, NameKey, Open, SubtreeItem, WaitNumber, lim
 use crate::command::{Command, FileLocation, NodeIncarnation, SubmitId};
 use crate::legacy::LegacyRule;
 use crate::planted::{self, PlantedBug};
-use crate::version::WIDE_DELEGATION;
+use crate::version::{PROMPT_RECALLS, WIDE_DELEGATION};
 
 /// What a delegation covers.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -210,6 +210,23 @@ impl ClusterState {
             }
             _ => None,
         }
+    }
+
+    /// The top of the subtree in which `command` tolerates no delegation, if it is one that `blocking` belongs to.
+    pub fn subtree_to_recall(&self, command: &Command, blocking: FileKey) -> Option<FileKey> {
+        let (_, delegation) = self.delegations().find(|(dir, _)| *dir == blocking)?;
+        let top = match command {
+            Command::WatchTree { open } | Command::BeginRename { open, .. } => {
+                self.file_of_open(open.open)?
+            }
+            Command::RemoveShare { .. } | Command::ChangeSettings { .. } => {
+                delegation.location.volume_root().dir
+            }
+            _ => return None,
+        };
+        (self.version() >= PROMPT_RECALLS
+            && (top == blocking || is_beneath(&delegation.location, top)))
+        .then_some(top)
     }
 
     /// The delegation that covers `to`, if renaming `file` there would move opens of other nodes than `renamer` into it.

@@ -36,6 +36,8 @@ pub const TREE_MEMBERS: usize = 65_536;
 pub const DELEGATED_BATCH: usize = 64;
 /// Delegations that one entry returns. Each counts as a change of names, of which 1,024 are remembered.
 pub const RETURNED_BATCH: usize = 512;
+/// The directories and trees that remain of a narrowed tree.
+pub const NARROWED_PARTS: usize = 128;
 /// Deletions that holders of delegations have promised.
 pub const PROMISED_DELETIONS: usize = 1_024;
 /// Ids that come with each delegation. At 1,000 delegations a second, [`OPEN_ID_END`] is reached after eight years.

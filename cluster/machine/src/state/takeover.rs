@@ -45,6 +45,17 @@ impl ClusterState {
             .collect()
     }
 
+    /// True if the open waits for its client, or is bound to `session` only provisionally. The session's node knows whether a
+    /// provisional open was reclaimed.
+    pub fn is_unreclaimed_by(&self, open: &Open, session: SessionId) -> bool {
+        open.is_disconnected() || self.provisional_session_of(open) == Some(session)
+    }
+
+    fn provisional_session_of(&self, open: &Open) -> Option<SessionId> {
+        let (_, session) = open.bound_to()?;
+        self.takeover_of(self.file_of_open(open.id)?).filter(|it| *it == session)
+    }
+
     /// A disconnected open whose reconnect by `session` would change nothing but its binding, with its deadline.
     pub(crate) fn eligible_for_takeover(
         &self,

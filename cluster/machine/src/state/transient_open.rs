@@ -57,7 +57,7 @@ impl<'c> TransientOpen<'c> {
     pub fn grant(self, number: u64) -> OpenGrant {
         let terms = self.terms;
         OpenGrant {
-            open: OpenRef { open: OpenId(limits::OPEN_ID_END + number), generation: 1 },
+            open: OpenRef::transient(number),
             file: self.file,
             location: self.location.clone(),
             directory: self.directory,
@@ -81,6 +81,10 @@ impl<'c> TransientOpen<'c> {
 }
 
 impl OpenRef {
+    pub(crate) fn transient(number: u64) -> OpenRef {
+        OpenRef { open: OpenId(limits::OPEN_ID_END + number), generation: 1 }
+    }
+
     /// True for a [`TransientOpen`]. Its id is higher than all that a state allocates.
     pub fn is_transient(self) -> bool {
         self.open.0 >= limits::OPEN_ID_END

@@ -18,7 +18,7 @@ impl ClusterState {
     }
 
     /// The tops of the delegated trees that contain `location`.
-    pub(super) fn delegated_trees_above(
+    pub(crate) fn delegated_trees_above(
         &self,
         location: &FileLocation,
     ) -> impl Iterator<Item = FileKey> {

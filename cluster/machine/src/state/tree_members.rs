@@ -29,11 +29,28 @@ impl ClusterState {
         let can_join = self.is_new_tree(top)
             && self.is_delegated_to(top, holder)
             && self.tree_members.len() < limits::TREE_MEMBERS
-            && self.tree_of_member(dir).is_none()
+            && self.is_free_for(holder, dir);
+        can_join.then_some(top)
+    }
+
+    /// True if nothing but the tree of `top`, which `holder` has, has a claim to a directory beneath it.
+    pub(crate) fn is_part_of_tree(
+        &self,
+        dir: FileKey,
+        top: FileKey,
+        holder: NodeIncarnation,
+    ) -> bool {
+        dir == top
+            || !self.is_new_tree(top)
+            || self.tree_of_member(dir) == Some(top)
+            || self.is_free_for(holder, dir)
+    }
+
+    fn is_free_for(&self, holder: NodeIncarnation, dir: FileKey) -> bool {
+        self.tree_of_member(dir).is_none()
             && self.delegation_holders(dir).next().is_none()
             && self.is_used_only_by(holder, dir, |_| true)
-            && !self.has_foreign_waiters(holder, dir);
-        can_join.then_some(top)
+            && !self.has_foreign_waiters(holder, dir)
     }
 
     /// Removes the members of the tree of `top`, and returns them.

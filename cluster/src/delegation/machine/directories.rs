@@ -9,9 +9,9 @@ use holdfast_proto::types::FileKey;
 
 use super::footprint::{CommandFootprint, FootprintName, NameSource};
 use super::{DelegatedMachine, TreePolicy};
-use crate::command::FileLocation;
+use crate::command::{Command, FileLocation};
 use crate::planted::{self, PlantedBug};
-use crate::state::{Delegation, DelegationScope, limits};
+use crate::state::{Delegation, DelegationScope, is_beneath, limits};
 use crate::version::WIDE_DELEGATION;
 
 /// A delegation that no client of this node has used for this long is returned.
@@ -252,10 +252,40 @@ impl DelegatedMachine {
         self.start_returning(dir)
     }
 
+    /// Marks as being returned, and lists, the delegations of `top` and beneath it. New ones would starve the command that waits.
+    pub fn start_subtree_recall(&mut self, top: FileKey, now: Duration) -> Vec<FileKey> {
+        self.requests.bar_subtree(top, now);
+        let within =
+            self.own_delegations().filter(|(dir, it)| *dir == top || is_beneath(&it.location, top));
+        let mut dirs = Vec::from_iter(within.map(|(dir, _)| dir));
+        dirs.retain(|dir| self.start_recall(*dir, now));
+        dirs
+    }
+
+    /// For a tree whose return waits for storage steps: the command that keeps only the parts that are in use, and those of these
+    /// parts that it has marked as being returned. None if that would free nothing.
+    pub fn start_narrowing(&mut self, top: FileKey) -> Option<(Command, Vec<FileKey>)> {
+        if self.scope_of(top) != DelegationScope::Tree || self.requests.is_pending(top) {
+            return None;
+        }
+        let (directories, trees) = self.delegated.used_parts_of_tree(top)?;
+        let mut marked = Vec::from_iter(directories.iter().chain(&trees).map(|it| it.dir));
+        let command = Command::NarrowDelegation { top, directories, trees };
+        if !command.is_supported_in(self.replicated.version()) {
+            return None;
+        }
+        marked.retain(|dir| self.start_returning(*dir));
+        Some((command, marked))
+    }
+
     /// Marks the delegation of `dir` as being returned. False if it was marked already.
     pub fn start_returning(&mut self, dir: FileKey) -> bool {
         let scope = self.scope_of(dir);
-        self.directory_usage.returning.insert(dir, scope).is_none()
+        let is_marked = self.directory_usage.is_returning(dir);
+        // A tree that was narrowed meanwhile must still back off as a tree.
+        let marked_scope = self.directory_usage.returning.entry(dir).or_insert(scope);
+        *marked_scope = scope.max(*marked_scope);
+        !is_marked
     }
 
     fn scope_of(&self, dir: FileKey) -> DelegationScope {

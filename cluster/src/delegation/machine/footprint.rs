@@ -113,8 +113,8 @@ impl FootprintBuilder<'_> {
             }
             Command::SetDeletePending { open, .. } => {
                 self.add_open(open.open);
-                                self.footprint.guarded_directory = self.footprint.names.last().and_then(|name| name.directory);
-}
+                self.footprint.guarded_directory = self.footprint.names.last().and_then(|name| name.directory);
+            }
             Command::ReconnectOpen { open, .. } => self.add_open(*open),
             Command::ReleaseOpen { open }
             | Command::CloseOpen { open, .. }
@@ -147,6 +147,7 @@ impl FootprintBuilder<'_> {
             | Command::CancelWait { .. }
             // These commands concern only opens that are in the log.
             | Command::EndLostSessions { .. }
+            | Command::AdoptCreateGuid { .. }
             | Command::BeginTakeover { .. }
             | Command::EndTakeover { .. }
             // These commands refer to no file.
@@ -155,6 +156,7 @@ impl FootprintBuilder<'_> {
             | Command::DelegateTree { .. }
             | Command::DelegateDirectories { .. }
             | Command::ReturnDelegations { .. }
+            | Command::NarrowDelegation { .. }
             | Command::PromiseDeletions { .. }
             | Command::RecordFiles { .. }
             | Command::Tick

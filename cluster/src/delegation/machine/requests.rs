@@ -38,6 +38,8 @@ pub(super) struct DelegationRequests {
     listings: RecentListings,
     /// The opens through which clients of this node have tried to rename a directory. Some may have been closed since.
     renaming_opens: BTreeSet<OpenId>,
+    /// The tops of the subtrees that were recalled as a whole, and when. Entries older than [`IDLE_MAX`] are removed.
+    barred_at: BTreeMap<FileKey, Duration>,
 }
 
 impl DelegationRequests {
@@ -45,8 +47,13 @@ impl DelegationRequests {
         self.pending.contains_key(&dir)
     }
 
+    pub fn bar_subtree(&mut self, top: FileKey, now: Duration) {
+        self.barred_at.insert(top, now);
+    }
+
     pub fn expire(&mut self, now: Duration) {
         self.created_at.retain(|_, at| now < *at + IDLE_MAX);
+        self.barred_at.retain(|_, at| now < *at + IDLE_MAX);
         self.listings.expire(now);
     }
 }
@@ -173,7 +180,7 @@ impl DelegatedMachine {
         let is_available = self.requests.queue.len() < QUEUED_REQUESTS_MAX
             && !self.directory_usage.is_returning(dir)
             && !self.requests.is_pending(dir)
-            && !self.is_within_own_rename(dir, &location)
+            && !self.is_barred(dir, &location)
             && self.replicated.can_delegate_tree(self.incarnation, dir, &location);
         if is_available {
             self.queue_request(Command::DelegateTree { dir, location }, now);
@@ -233,7 +240,7 @@ impl DelegatedMachine {
             && !self.requests.is_pending(*dir)
             && !self.directory_usage.is_returning(*dir)
             && !self.directory_usage.is_backing_off(*dir, DelegationScope::Directory, now)
-            && !self.is_within_own_rename(*dir, location)
+            && !self.is_barred(*dir, location)
             && self.replicated.can_delegate(self.incarnation, *dir, location)
     }
 
@@ -277,10 +284,12 @@ impl DelegatedMachine {
         opens.insert(open);
     }
 
-    fn is_within_own_rename(&self, dir: FileKey, location: &FileLocation) -> bool {
+    /// True if a delegation of `dir` could starve a command that needs its whole subtree.
+    fn is_barred(&self, dir: FileKey, location: &FileLocation) -> bool {
         let opens = self.requests.renaming_opens.iter();
-        let mut renamed = opens.filter_map(|open| self.replicated.file_of_open(*open));
-        let is_within = renamed.any(|top| top == dir || is_beneath(location, top));
+        let renamed = opens.filter_map(|open| self.replicated.file_of_open(*open));
+        let mut tops = renamed.chain(self.requests.barred_at.keys().copied());
+        let is_within = tops.any(|top| top == dir || is_beneath(location, top));
         planted::suppress(PlantedBug::OpenedAloneBeneathRename, is_within)
     }
 
@@ -328,7 +337,7 @@ impl DelegatedMachine {
             && !deletes
             && self.replicated.version() >= SHARED_DELEGATION
             && !self.directory_usage.is_sharing_paused(now)
-            && !self.is_within_own_rename(dir, &location)
+            && !self.is_barred(dir, &location)
             && !self.requests.is_pending(dir);
         if is_exclusive {
             self.queue_request(Command::Delegate { dir, location }, now);

@@ -52,6 +52,8 @@ pub trait PeerServices: Send + Sync {
     async fn propose(&self, entry: Bytes) -> pb::Submitted;
     /// The index that a linearizable read of the node `from` must have seen, if this node leads.
     async fn read_index(&self, from: NodeId) -> pb::ReadAt;
+    /// Whether this node may serve clients now.
+    fn has_node_lease(&self) -> bool;
     /// Renews another node's lease, if this node leads.
     async fn renew(&self, incarnation: NodeIncarnation, health: RenewalHealth) -> pb::Renewed;
     /// Records which process of a node has connected.
@@ -358,6 +360,12 @@ impl RequestHandler {
                 }
             }
             FrameBody::Submit(submit) => FrameBody::Submitted(services.propose(submit.entry).await),
+            FrameBody::ReadIndex(pb::ReadIndex { is_lease_query: true }) => {
+                FrameBody::ReadAt(pb::ReadAt {
+                    lacks_node_lease: !services.has_node_lease(),
+                    ..pb::ReadAt::default()
+                })
+            }
             FrameBody::ReadIndex(_) => {
                 FrameBody::ReadAt(services.read_index(NodeId(self.peer)).await)
             }

@@ -30,7 +30,7 @@ mod tests {
 
     #[test]
     fn a_frame_round_trips_and_garbage_is_refused() {
-        let body = FrameBody::ReadAt(pb::ReadAt { index: 7, leader: 2 });
+        let body = FrameBody::ReadAt(pb::ReadAt { index: 7, leader: 2, lacks_node_lease: false });
         assert_eq!(from_packet(to_packet(9, body.clone())).expect("a frame"), (9, body));
         assert!(from_packet(pb::Packet { frame: vec![0xff; 9].into() }).is_err());
         assert!(from_packet(pb::Packet { frame: Default::default() }).is_err());

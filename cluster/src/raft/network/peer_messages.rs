@@ -52,6 +52,7 @@ pub fn encode_request(from_incarnation: u64, timeout: Duration, request: &PeerRe
             })
         }
         PeerRequest::RecallClaim { file } => Question::RecallClaim(encode_file_key(*file)),
+        PeerRequest::RecallSubtree { top } => Question::RecallSubtree(encode_file_key(*top)),
         PeerRequest::Examine(question) => Question::Examine(question.clone()),
     };
     let within_millis = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX);
@@ -102,6 +103,7 @@ pub fn decode_request(ask: pb::Ask) -> Result<PeerRequest, MalformedMessage> {
             delegation_index: claim.delegation_index,
         },
         Question::RecallClaim(file) => PeerRequest::RecallClaim { file: decode_file_key(&file) },
+        Question::RecallSubtree(top) => PeerRequest::RecallSubtree { top: decode_file_key(&top) },
         Question::Examine(question) if question.len() > EXAMINE_BYTES_MAX => {
             return Err(MalformedMessage("examination"));
         }
@@ -198,6 +200,7 @@ mod tests {
                 delegation_index: 9,
             },
             PeerRequest::RecallClaim { file: FileKey { volume: VolumeId(1), file: 7 } },
+            PeerRequest::RecallSubtree { top: FileKey { volume: VolumeId(1), file: 8 } },
             PeerRequest::Examine(Bytes::from_static(b"a step")),
         ];
         for question in requests {

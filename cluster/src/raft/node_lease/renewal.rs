@@ -3,16 +3,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::join_all;
+use holdfast_proto::types::NodeId;
 use tokio::time::Instant;
 
 use super::grantor::LeaseGrantor;
-use super::timing::{DISCONNECTED_AFTER, LEADER_LEASE_LENGTH, RENEWAL_INTERVAL};
+use super::timing::{CONNECTION_GRACE, DISCONNECTED_AFTER, LEADER_LEASE_LENGTH, RENEWAL_INTERVAL};
 use crate::command::NodeIncarnation;
 use crate::handle::NODE_LEASE_LENGTH;
 use crate::planted::{self, PlantedBug};
 use crate::ports::Clock;
 use crate::raft::log_health::LogHealth;
 use crate::raft::network::{FrameBody, RenewalHealth, RenewalVerdict, encode_incarnation, pb};
+use crate::raft::peers::roster::MemberRoster;
 use crate::raft::submit::submitter::{CommandSubmitter, LeaderReply};
 use crate::shared_ticks;
 use crate::sometimes;
@@ -30,6 +33,7 @@ pub struct LeaseRenewer {
     /// Whether this node's log disk is fit to lead. Each renewal reports that, so that the leader can choose a
     /// successor.
     pub log_health: Arc<LogHealth>,
+    pub roster: Arc<MemberRoster>,
     pub clock: Arc<dyn Clock>,
 }
 
@@ -39,6 +43,7 @@ impl LeaseRenewer {
         let renewer = Arc::new(self);
         let lease = renewer.submitter.lease.clone();
         let started_at = renewer.clock.boot();
+        renewer.submitter.tasks.spawn(renewer.clone().watch_outages());
         while !lease.is_fenced() {
             // With timed volumes, the watchdog must end this process if storage operations outlast the lease.
             lease.set_takeover_needs_proof(
@@ -52,6 +57,38 @@ impl LeaseRenewer {
             }
         }
         lease.set_connected(false);
+    }
+
+    /// Keeps [`crate::handle::NodeLease::keeps_connections`] current while the lease has expired.
+    async fn watch_outages(self: Arc<Self>) {
+        let lease = &self.submitter.lease;
+        while !lease.is_fenced() {
+            shared_ticks::sleep(RENEWAL_INTERVAL).await;
+            let outage = self.clock.boot().saturating_sub(lease.deadline());
+            let is_cluster_wide = !outage.is_zero()
+                && outage < CONNECTION_GRACE
+                && self.are_all_peers_without_lease().await;
+            sometimes!("all_nodes_wait_for_a_leader", is_cluster_wide);
+            lease.set_outage_cluster_wide(is_cluster_wide);
+        }
+    }
+
+    /// False if a peer does not reply: it may serve clients with a quorum that this node cannot reach.
+    async fn are_all_peers_without_lease(&self) -> bool {
+        let lacks_lease = async |node: NodeId| {
+            let Some(link) = self.submitter.links.get(node.0) else { return false };
+            let reply = link
+                .call(FrameBody::ReadIndex(pb::ReadIndex { is_lease_query: true }), RENEWAL_TIMEOUT)
+                .await;
+            matches!(reply, Ok(FrameBody::ReadAt(reply)) if reply.lacks_node_lease)
+        };
+        let peers = self
+            .roster
+            .members()
+            .into_iter()
+            .map(|member| member.node)
+            .filter(|node| *node != self.submitter.node);
+        join_all(peers.map(|node| lacks_lease(node))).await.into_iter().all(|lacks| lacks)
     }
 
     async fn renew(self: Arc<Self>) {

@@ -29,5 +29,7 @@ pub const SUSPECT_AFTER: Duration = Duration::from_millis(
 pub const OWNER_RESTART_GRACE: Duration = Duration::from_secs(5);
 /// How long its lease must have expired before a node counts as cut off from the quorum.
 pub const DISCONNECTED_AFTER: Duration = Duration::from_millis(1500);
+/// How long a node without a lease keeps its clients' connections, if no other node has a lease either.
+pub const CONNECTION_GRACE: Duration = Duration::from_secs(15);
 /// How long a fencer has to submit a proof before the leader names another one.
 pub const FENCER_TIMEOUT: Duration = Duration::from_secs(2);

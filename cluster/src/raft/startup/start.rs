@@ -521,6 +521,7 @@ impl MemberStartup {
             submitter: services.submitter.clone(),
             grantor: services.grantor.clone(),
             log_health: services.log_health.clone(),
+            roster: services.member_changes.roster.clone(),
             clock: self.ports.clock.clone(),
         };
         self.tasks.spawn(renewer.run());

@@ -191,7 +191,7 @@ impl CommandSubmitter {
                     deadline,
                     async |()| self.own_read_index().await,
                     (),
-                    FrameBody::ReadIndex(pb::ReadIndex {}),
+                    FrameBody::ReadIndex(pb::ReadIndex::default()),
                 )
                 .await;
             let index = match reply {
@@ -219,7 +219,7 @@ impl CommandSubmitter {
     /// come after the replication delay.
     pub fn request_catch_up(&self) {
         if let Some(link) = self.current_leader().and_then(|id| self.links.get(id)) {
-            link.send_one_way(FrameBody::ReadIndex(pb::ReadIndex {}));
+            link.send_one_way(FrameBody::ReadIndex(pb::ReadIndex::default()));
         }
     }
 

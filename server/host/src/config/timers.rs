@@ -34,7 +34,7 @@ pub struct NodeTimers {
     pub storage: StorageTimers,
 }
 
-/// How long nodes wait for slow storage, and for each other.
+/// How long nodes wait for slow storage, for each other, and for clients.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct StorageTimers {
     /// A volume whose probe gets no reply for this long is stalled.
@@ -47,6 +47,8 @@ pub struct StorageTimers {
     pub peer_silence: Duration,
     /// While this node leads, it suspects a node that has not renewed its lease for this long, and has it fenced.
     pub suspect_after: Duration,
+    /// How long a planned stop waits for clients to finish what they could not continue on another node.
+    pub drain_grace: Duration,
 }
 
 impl Default for StorageTimers {
@@ -57,6 +59,7 @@ impl Default for StorageTimers {
             call: Duration::from_secs(180),
             peer_silence: Duration::from_secs(5),
             suspect_after: NODE_LEASE_SUSPECT_AFTER,
+            drain_grace: Duration::from_secs(20),
         }
     }
 }
@@ -76,12 +79,15 @@ impl StorageTimers {
         let shortest = NODE_LEASE_SUSPECT_AFTER.as_millis() as u64;
         let suspect_after =
             timer(section, "suspect_after_ms", shortest..=10_000, defaults.suspect_after);
+        // A stopping node extends the service manager's timeout for 300 s.
+        let drain_grace = timer(section, "drain_grace_ms", 0..=240_000, defaults.drain_grace);
         Some(StorageTimers {
             stall: stall?,
             failover: failover?,
             call: call?,
             peer_silence: peer_silence?,
             suspect_after: suspect_after?,
+            drain_grace: drain_grace?,
         })
     }
 
@@ -94,6 +100,7 @@ impl StorageTimers {
             ("storage_call_ms", self.call, defaults.call),
             ("peer_silence_ms", self.peer_silence, defaults.peer_silence),
             ("suspect_after_ms", self.suspect_after, defaults.suspect_after),
+            ("drain_grace_ms", self.drain_grace, defaults.drain_grace),
         ];
         let changed = all.into_iter().filter(|(_, value, default)| value != default);
         changed.map(|(key, value, _)| format!("{key} = {}\n", value.as_millis())).collect()

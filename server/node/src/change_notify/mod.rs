@@ -10,6 +10,7 @@
 //!
 //! Changes that programs make on the host are not in the log: see [`host_changes`].
 
+mod earlier_steps;
 mod events;
 mod host_changes;
 mod open_files;
@@ -36,6 +37,7 @@ use crate::connection::PendingRequest;
 use crate::limits;
 use crate::request::submit::submit_until_decided;
 use crate::session::LocalOpen;
+pub use earlier_steps::EarlierSteps;
 pub use host_changes::{directory_leases, watch_host_changes};
 pub use open_files::schedule_report;
 use watch::DirectoryWatch;

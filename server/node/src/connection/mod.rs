@@ -3,6 +3,7 @@
 //! All frames are sent through its outbox, in order. The outbox is bounded: if the client does not
 //! read, the connection is closed before the server runs out of memory.
 
+mod intake;
 mod load;
 mod pending_auth;
 mod pending_request;
@@ -32,6 +33,7 @@ use crate::framing::{
 };
 use crate::limits;
 use crate::session::Session;
+pub use intake::{FrameKind, HoldReason, RequestHold, RequestIntake, StopScope};
 pub use load::NodeLoad;
 pub use pending_auth::PendingAuth;
 pub use pending_request::PendingRequest;
@@ -107,6 +109,7 @@ pub struct Connection {
     logged_misuses: AtomicU32,
     /// [`Self::record_recovery_step`] was called since [`Self::take_is_recovering`].
     is_recovering: AtomicBool,
+    pub intake: RequestIntake,
     requests: Mutex<ActiveRequests>,
     load: Arc<NodeLoad>,
     outbox: Mutex<ConnectionOutbox>,
@@ -172,6 +175,7 @@ impl Connection {
             logon_failures: AtomicU32::new(0),
             logged_misuses: AtomicU32::new(0),
             is_recovering: AtomicBool::new(false),
+            intake: RequestIntake::default(),
             requests: Mutex::default(),
             load,
             outbox: Mutex::default(),
@@ -382,6 +386,21 @@ impl Connection {
         }
         drop(requests);
         self.capacity_freed.notify_one();
+    }
+
+    /// The requests that wait for other clients, or for a change.
+    pub(crate) fn waiting_requests(&self) -> Vec<Arc<PendingRequest>> {
+        self.requests.lock().pending.values().filter(|it| it.is_waiting()).cloned().collect()
+    }
+
+    /// True while a frame is queued or is being written.
+    pub(crate) fn has_unsent_frames(&self) -> bool {
+        self.outbox.lock().bytes > 0
+    }
+
+    /// True for the client of the Linux kernel, which repeats only some requests after the loss of its connection.
+    pub fn is_linux_client(&self) -> bool {
+        self.negotiated().is_some_and(|negotiated| negotiated.offers_posix_extensions)
     }
 
     /// Handles CANCEL ([MS-SMB2] 3.3.5.16): cancels the request that it names, if that still runs.

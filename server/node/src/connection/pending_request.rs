@@ -11,6 +11,7 @@ pub struct PendingRequest {
     waiting: OnceSignal,
     interim_denied: OnceSignal,
     cancelled: OnceSignal,
+    withdrawn: OnceSignal,
     handled: OnceSignal,
     response_queued: OnceSignal,
 }
@@ -23,6 +24,7 @@ impl PendingRequest {
             waiting: OnceSignal::default(),
             interim_denied: OnceSignal::default(),
             cancelled: OnceSignal::default(),
+            withdrawn: OnceSignal::default(),
             handled: OnceSignal::default(),
             response_queued: OnceSignal::default(),
         }
@@ -77,6 +79,18 @@ impl PendingRequest {
     /// Cancels the request, because of a CANCEL or because its connection was closed.
     pub fn cancel(&self) {
         self.cancelled.raise();
+    }
+
+    /// Cancels the request for a planned stop. Its client has not asked for that, and must not get STATUS_CANCELLED.
+    pub(crate) fn withdraw(&self) {
+        if !self.is_cancelled() {
+            self.withdrawn.raise();
+            self.cancel();
+        }
+    }
+
+    pub fn is_withdrawn(&self) -> bool {
+        self.withdrawn.is_raised()
     }
 
     /// True once the request was cancelled.

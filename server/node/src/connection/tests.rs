@@ -21,6 +21,7 @@ fn negotiated() -> ConnectionParameters {
         capabilities: GlobalCapabilities::NONE,
         leasing: true,
         persistent_handles: true,
+        offers_posix_extensions: false,
     }
 }
 

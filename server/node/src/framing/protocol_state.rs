@@ -31,6 +31,8 @@ pub struct ConnectionParameters {
     pub leasing: bool,
     /// The client offered SMB2_GLOBAL_CAP_PERSISTENT_HANDLES, and its dialect has them.
     pub persistent_handles: bool,
+    /// The client has sent the negotiate context of the POSIX extensions, as Linux always does with 3.1.1.
+    pub offers_posix_extensions: bool,
 }
 
 impl ConnectionParameters {

@@ -171,7 +171,7 @@ impl VolumeKeeper {
         let report = DeviceReport {
             is_replicated: self.ports.is_replicated,
             is_behind: status.is_some_and(|status| status.copies == Some(CopyState::LocalBehind)),
-            is_draining: self.node.service.hands_volumes_over(),
+            is_draining: self.node.service.is_draining(),
             is_confirmed_by_peer: status.is_some_and(|status| status.is_confirmed_by_peer),
             is_stuck: is_overdue && obstacle.is_some(),
             user_id: self.ports.user_id,

@@ -259,8 +259,10 @@ impl VolumeKeeper {
         let node = &self.node;
         let id = self.ports.id;
         info!(volume = id.0, "handing the volume over");
+        let is_draining =
+            || self.own_grant().is_some_and(|(_, it)| it.phase == OwnerPhase::Draining);
         // A client that is disconnected while the address still responds would connect again, and be refused.
-        while node.holds_address_of(id) {
+        while is_draining() && !node.are_volume_clients_at_rest(id) || node.holds_address_of(id) {
             sleep(HAND_OVER_INTERVAL).await;
         }
         node.storage_health.set_attached(id, false);
@@ -281,7 +283,7 @@ impl VolumeKeeper {
                     return;
                 }
             }
-            if self.own_grant().is_none_or(|(_, owner)| owner.phase != OwnerPhase::Draining) {
+            if !is_draining() {
                 return;
             }
             sleep(HAND_OVER_INTERVAL).await;

@@ -11,14 +11,14 @@ use holdfast_cluster::command::{FileLocation, OpenDurability, OpenRef};
 use holdfast_cluster::signal::OnceSignal;
 use holdfast_cluster::state::ClusterState;
 use holdfast_proto::types::{
-    AccessMask, CreateGuid, CreateOptions, FileKey, LeaseKey, SessionId, ShareId,
+    AccessMask, CreateGuid, CreateOptions, FileKey, LeaseKey, OpenId, SessionId, ShareId,
 };
 use holdfast_vfs::unix_rights::share_root_descriptor;
 use holdfast_vfs::{DirEntry, OpenAccess, VolumePath};
 use parking_lot::Mutex;
 use tokio::sync::{RwLock, Semaphore};
 
-use super::{ChannelSequenceState, EarlierSteps, FrozenTimes, OpenRequests, open_alias};
+use super::{ChannelSequenceState, FrozenTimes, OpenRequests, open_alias};
 use crate::descriptors::OpenDescriptor;
 
 /// One open of this node. CREATE adds it. CLOSE, or whatever else ends it, removes it.
@@ -41,9 +41,9 @@ pub struct LocalOpen {
     /// Only for a transient open: the file's entry at the moment of the open. Queries then need no
     /// call to the storage.
     pub entry: Option<DirEntry>,
+    /// Only for a transient open: the unreclaimed open whose query it answers.
+    pub stands_for: Option<OpenId>,
     pub directory: bool,
-    /// What a watch of the directory waits for before it begins.
-    pub earlier_steps: EarlierSteps,
     /// GrantedAccess.
     pub access: AccessMask,
     /// CreateOptions, including those that the server forces.
@@ -80,6 +80,11 @@ impl LocalOpen {
     pub fn persistent_id(&self) -> u64 {
         let alias = self.create_guid.and_then(open_alias::from_create_guid);
         alias.unwrap_or(self.open_ref.open).0
+    }
+
+    /// True if the CREATE has made the open durable or persistent.
+    pub fn is_reclaimable(&self) -> bool {
+        self.durability != OpenDurability::None
     }
 
     /// Access that the open's descriptor needs.

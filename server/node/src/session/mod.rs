@@ -7,7 +7,6 @@
 mod activity;
 mod channel_sequence;
 mod client_signing;
-mod earlier_steps;
 mod frozen_times;
 mod local_open;
 mod logon_state;
@@ -36,7 +35,6 @@ use parking_lot::Mutex;
 
 pub use channel_sequence::{ChannelSequenceState, OutstandingRequest};
 pub use client_signing::ClientSigning;
-pub use earlier_steps::EarlierSteps;
 pub use frozen_times::FrozenTimes;
 pub use local_open::{LocalOpen, LocalOpenState, SearchState};
 use logon_state::LogonState;
@@ -162,6 +160,7 @@ struct SessionTables {
     opens: BTreeMap<u64, SessionOpen>,
     /// Volatile ids of the opens of files.
     volatile_ids: BTreeMap<OpenRef, u64>,
+    has_had_reclaimable_open: bool,
 }
 
 impl Session {
@@ -412,6 +411,7 @@ impl Session {
         }
         if let SessionOpen::File(file) = &open {
             tables.volatile_ids.insert(file.open_ref, volatile);
+            tables.has_had_reclaimable_open |= file.is_reclaimable();
         }
         tables.opens.insert(volatile, open);
         Ok(())
@@ -445,6 +445,11 @@ impl Session {
             tables.volatile_ids.remove(&file.open_ref);
         }
         Some(open)
+    }
+
+    /// True if the client has shown that it can continue on a new connection.
+    pub(crate) fn has_had_reclaimable_open(&self) -> bool {
+        self.tables.lock().has_had_reclaimable_open
     }
 
     /// The session's opens of files.

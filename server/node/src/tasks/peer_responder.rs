@@ -115,7 +115,9 @@ impl PeerHandler for PeerResponder {
                 }
             }
             // The cluster answers these itself.
-            PeerRequest::ClaimFile { .. } | PeerRequest::RecallClaim { .. } => PeerReply::NotNow,
+            PeerRequest::ClaimFile { .. }
+            | PeerRequest::RecallClaim { .. }
+            | PeerRequest::RecallSubtree { .. } => PeerReply::NotNow,
             PeerRequest::Examine(encoded) => self.examinations.handle(&node, encoded).await,
         }
     }

@@ -13,7 +13,8 @@ use holdfast_cluster::command::ClientPath;
 use holdfast_cluster::task;
 use holdfast_host::addresses::FloatingAddressPort;
 use tokio::net::TcpStream;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
 
 use super::tickle;
 
@@ -21,31 +22,42 @@ use super::tickle;
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(10);
 /// Pause after an attempt that was refused.
 const RETRY_PAUSE: Duration = Duration::from_millis(2);
-/// How long a next holder is waited for. Its clients get their tickle ACKs in any case.
+/// How long a next holder is waited for.
 const NEXT_HOLDER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Delay of a second round of tickle ACKs, because segments get lost. Clients respond to them at
 /// most twice a second.
 const TICKLE_REPEAT_DELAY: Duration = Duration::from_millis(600);
 
-/// Makes clients of one address notice that it has moved, as soon as its next holder serves it.
-/// `tcp_port` is where nodes listen; the port of a client's path may be that of QUIC.
-pub async fn tickle_once_served(
-    port: Arc<dyn FloatingAddressPort>,
-    tcp_port: Option<u16>,
-    clients: Vec<ClientPath>,
-) {
-    let Some(first) = clients.first() else { return };
-    let address = SocketAddr::new(first.address, tcp_port.unwrap_or(first.port));
-    let started_at = Instant::now();
-    while !is_served(address).await && started_at.elapsed() < NEXT_HOLDER_TIMEOUT {
-        sleep(RETRY_PAUSE).await;
+/// The connections through one address.
+pub struct MovedClients {
+    pub port: Arc<dyn FloatingAddressPort>,
+    /// Where nodes listen. The port of a client's path may be that of QUIC.
+    pub tcp_port: Option<u16>,
+    pub paths: Vec<ClientPath>,
+    /// The log tells the next holder about the first connection of each session.
+    pub are_in_log: bool,
+}
+
+impl MovedClients {
+    /// Makes the clients notice the move as soon as the next holder serves the address. Drops `_pending` then.
+    pub async fn tickle_once_served(self, _pending: watch::Receiver<()>) {
+        let Some(first) = self.paths.first() else { return };
+        let address = SocketAddr::new(first.address, self.tcp_port.unwrap_or(first.port));
+        let served = async {
+            while !is_served(address).await {
+                sleep(RETRY_PAUSE).await;
+            }
+        };
+        // After a tickle ACK that comes too early, a client ignores the next one for half a second.
+        if timeout(NEXT_HOLDER_TIMEOUT, served).await.is_err() && self.are_in_log {
+            return;
+        }
+        tickle(&*self.port, &self.paths).await;
+        task::spawn(async move {
+            sleep(TICKLE_REPEAT_DELAY).await;
+            tickle(&*self.port, &self.paths).await;
+        });
     }
-    tickle(&*port, &clients).await;
-    // A node that stops does not wait for that.
-    task::spawn(async move {
-        sleep(TICKLE_REPEAT_DELAY).await;
-        tickle(&*port, &clients).await;
-    });
 }
 
 async fn is_served(address: SocketAddr) -> bool {

@@ -232,11 +232,13 @@ async fn clients_of_a_moved_address_are_told_when_somebody_answers_there() {
     let at = next_holder.local_addr().unwrap();
     let client = ClientPath { address: at.ip(), port: 443, client: address(), client_port: 9 };
     let port = Arc::<MockInterface>::default();
-    let telling = tokio::spawn(moved_clients::tickle_once_served(
-        port.clone(),
-        Some(at.port()),
-        vec![client],
-    ));
+    let moved = MovedClients {
+        port: port.clone(),
+        tcp_port: Some(at.port()),
+        paths: vec![client],
+        are_in_log: true,
+    };
+    let telling = tokio::spawn(moved.tickle_once_served(watch::channel(()).1));
     sleep(Duration::from_millis(20)).await;
     assert!(port.0.lock().calls.is_empty(), "nobody answers yet");
     let _listening = next_holder.listen(1).unwrap();

@@ -19,15 +19,16 @@ use holdfast_proto::NtStatus;
 use holdfast_proto::fsctl::CtlCode;
 use holdfast_proto::header::Header;
 use holdfast_proto::msg::flush::{FlushRequest, FlushResponse};
-use holdfast_proto::msg::{CloseRequest, FileId, IoctlRequest, Message};
+use holdfast_proto::msg::{CloseRequest, FileId, IoctlRequest, Message, QueryInfoRequest};
 use holdfast_proto::types::OpenId;
 
 use super::RequestWithFileId;
 use super::request_on_open::RequestOnOpen;
 use crate::dfs;
+use crate::handlers::create::unreclaimed;
 #[cfg(feature = "smbtorture")]
 use crate::handlers::force_unacked_timeout;
-use crate::handlers::{close, flush, network_interfaces, validate_negotiate};
+use crate::handlers::{close, flush, network_interfaces, query_info, validate_negotiate};
 
 /// An admitted request, with everything that its opcode needs.
 #[derive(Debug)]
@@ -161,6 +162,11 @@ impl AdmittedRequest {
     pub fn start_close(self) -> Result<StartedHandler, RequestFailure> {
         let request: CloseRequest = self.decode()?;
         let file_id = self.effective_file_id(request.file_id)?;
+        if self.names_foreign_persistent_open(file_id) {
+            return self.start_unreclaimed(file_id, |context| {
+                unreclaimed::close(context, file_id, request)
+            });
+        }
         let node = Arc::clone(&self.node);
         let session = self.session.as_ref().map(|session| session.id);
         self.start_with_open(close::handle, crate::pipes::close).or_else(|failure| {
@@ -173,6 +179,50 @@ impl AdmittedRequest {
                 async move { Err(close::fail_after_other_close(&node, open, failure).await) };
             Ok(StartedHandler { file_id: Some(file_id), future: Box::pin(future) })
         })
+    }
+
+    /// Starts a QUERY_INFO.
+    pub fn start_query_info(self) -> Result<StartedHandler, RequestFailure> {
+        let request: QueryInfoRequest = self.decode()?;
+        let file_id = self.effective_file_id(request.file_id)?;
+        if self.names_foreign_persistent_open(file_id) {
+            self.check_credit_charge(request.payload_size())?;
+            return self.start_unreclaimed(file_id, |context| {
+                unreclaimed::query(context, file_id, request)
+            });
+        }
+        self.start_with_open(query_info::handle, crate::pipes::query_info)
+    }
+
+    /// True for the FileId of a persistent open that the session has neither made nor reclaimed.
+    fn names_foreign_persistent_open(&self, file_id: FileId) -> bool {
+        let Some(session) = &self.session else { return false };
+        if let Some(SessionOpen::File(open)) = session.open(file_id.volatile)
+            && open.persistent_id() == file_id.persistent
+        {
+            return false;
+        }
+        let state = self.node.cluster.state();
+        let Some((file, _, open)) = state.open_with_file(OpenId(file_id.persistent)) else {
+            return false;
+        };
+        let is_served_here = open.bound_to().is_some_and(|(_, bound)| bound == session.id)
+            && state.takeover_of(file).is_none();
+        open.is_persistent() && !is_served_here && matches!(self.tree, Some(TreeConnect::Disk(_)))
+    }
+
+    fn start_unreclaimed<Fut>(
+        self,
+        file_id: FileId,
+        handler: impl FnOnce(RequestContext) -> Fut,
+    ) -> Result<StartedHandler, RequestFailure>
+    where
+        Fut: Future<Output = HandlerResult> + Send + 'static,
+    {
+        let TreeContext::Disk(context) = self.tree_context()? else {
+            return Err(NtStatus::FILE_CLOSED.into());
+        };
+        Ok(StartedHandler { file_id: Some(file_id), future: Box::pin(handler(context)) })
     }
 
     /// Starts a FLUSH. A Linux client that lost its node repeats the FLUSH with its old FileId,
@@ -354,8 +404,11 @@ impl OpenResolver {
 
     /// The open with this FileId, unless it is a pipe.
     pub(super) fn resolve(&self, file_id: Option<FileId>) -> Option<OpenRef> {
-        match self.0.as_ref()?.open(file_id?.volatile)? {
-            SessionOpen::File(open) => Some(open.open_ref),
+        let file_id = file_id?;
+        match self.0.as_ref()?.open(file_id.volatile)? {
+            SessionOpen::File(open) => {
+                (open.persistent_id() == file_id.persistent).then_some(open.open_ref)
+            }
             SessionOpen::Pipe(_) => None,
         }
     }

@@ -7,7 +7,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use holdfast_cluster::command::OpenRef;
 use holdfast_node::Node;
-use holdfast_node::connection::{Connection, OutboundFrame, PendingRequest, SigningQueue};
+use holdfast_node::connection::{
+    Connection, FrameKind, OutboundFrame, PendingRequest, SigningQueue,
+};
 use holdfast_node::framing::{InboundRequest, OutgoingResponse, encode_frames};
 use holdfast_node::limits;
 use holdfast_node::metrics::RequestEnd;
@@ -79,13 +81,16 @@ struct CompoundRunner {
     /// What the requests after the running one do with the open that it makes.
     open_use: CompoundOpenUse,
     undelivered: UndeliveredOpens,
+    /// A planned stop has withdrawn a request, so those behind it must not be carried out either.
+    is_withdrawn: bool,
 }
 
-/// Processes the requests of one frame, and sends their responses.
+/// Processes the requests of one frame, which the connection counts as running, and sends their responses.
 pub(crate) async fn run_compound(
     node: Arc<Node>,
     connection: Arc<Connection>,
     requests: Vec<(InboundRequest, Arc<PendingRequest>)>,
+    kind: FrameKind,
 ) {
     let _guard = CloseOnPanic(connection.clone());
     let mut runner = CompoundRunner {
@@ -96,10 +101,12 @@ pub(crate) async fn run_compound(
         uses_separate_frames: false,
         open_use: CompoundOpenUse::Other,
         undelivered: UndeliveredOpens::default(),
+        is_withdrawn: false,
     };
     let mut requests = requests.into_iter();
     while let Some((request, pending)) = requests.next() {
-        if runner.connection.is_closed() && !runner.closes_inherited_open(&request) {
+        let is_abandoned = runner.connection.is_closed() || runner.is_withdrawn;
+        if is_abandoned && !runner.closes_inherited_open(&request) {
             // Responses cannot be sent any more, so requests that have not begun are dropped.
             if !request.is_related() {
                 runner.context = CompoundContext::new();
@@ -114,6 +121,7 @@ pub(crate) async fn run_compound(
         runner.process_request(request, pending).await;
     }
     runner.flush();
+    runner.connection.intake.end_frame(kind);
     runner.undelivered.close_undelivered(runner.node);
 }
 
@@ -223,7 +231,14 @@ impl CompoundRunner {
             return self.connection.finish_request(&request.header, &pending, is_async);
         }
         self.connection.finish_request(&request.header, &pending, is_async);
-        self.queue_final_response(header, result, required_open, is_async, protection);
+        if pending.is_withdrawn()
+            && result.as_ref().is_err_and(|it| *it == NtStatus::CANCELLED.into())
+        {
+            self.is_withdrawn = true;
+            self.connection.intake.record_dropped_request();
+        } else {
+            self.queue_final_response(header, result, required_open, is_async, protection);
+        }
         if is_async {
             pending.mark_response_queued();
         }

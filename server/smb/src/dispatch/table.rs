@@ -128,9 +128,7 @@ static OPCODE_TABLE: &[OpcodeEntry] = &[
     OpcodeEntry::with_ending_open(Opcode::CHANGE_NOTIFY, |request| {
         request.start_with_open(handlers::change_notify::handle, handlers::refuse_on_pipe)
     }),
-    OpcodeEntry::with_open(Opcode::QUERY_INFO, |request| {
-        request.start_with_open(handlers::query_info::handle, crate::pipes::query_info)
-    }),
+    OpcodeEntry::with_open(Opcode::QUERY_INFO, AdmittedRequest::start_query_info),
     OpcodeEntry::with_open(Opcode::SET_INFO, |request| {
         request.start_with_open(handlers::set_info::handle, handlers::refuse_on_pipe)
     }),

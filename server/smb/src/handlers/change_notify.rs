@@ -1,13 +1,17 @@
 //! CHANGE_NOTIFY ([MS-SMB2] 3.3.5.19): what has changed in a directory since the last request, or
 //! what changes next.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_cluster::command::Command;
 use holdfast_cluster::planted::{self, PlantedBug};
-use holdfast_node::change_notify::{NotifyParameters, NotifyResult, PendingNotify, WatchOutcome};
+use holdfast_node::change_notify::{
+    EarlierSteps, NotifyParameters, NotifyResult, PendingNotify, WatchOutcome,
+};
+use holdfast_node::connection::{HoldReason, RequestHold};
 use holdfast_node::request::{HandlerResponse, HandlerResult, RequestContext, RequestFailure};
 use holdfast_node::session::LocalOpen;
 use holdfast_node::{change_notify, limits};
@@ -25,6 +29,9 @@ use crate::handlers::name_policy;
 const WATCH_DELAY_MAX: Duration =
     limits::WATCH_INTERIM_AFTER.saturating_sub(Duration::from_millis(50));
 
+/// How long the requests behind a CHANGE_NOTIFY wait for its watch to begin.
+const LATER_REQUESTS_DELAY_MAX: Duration = Duration::from_millis(100);
+
 /// Serves a CHANGE_NOTIFY.
 pub async fn handle(
     ctx: RequestContext,
@@ -38,18 +45,23 @@ pub async fn handle(
     }
     let recursive = request.flags.contains(ChangeNotifyFlags::WATCH_TREE);
     let started_at = Instant::now();
-    if recursive {
-        record_tree_watch(&ctx, &open).await?;
-    }
-    wait_for_earlier_steps(&ctx, &open, recursive).await;
-    let parameters = NotifyParameters {
-        filter: request.completion_filter,
-        recursive,
-        output_length: request.output_buffer_length as usize,
-        is_late: started_at.elapsed() >= WATCH_DELAY_MAX && is_still_open(&ctx, &open),
+    let begin = async {
+        if recursive {
+            record_tree_watch(&ctx, &open).await?;
+        }
+        if !ctx.node.watches.is_watching(&open) {
+            wait_for_earlier_changes(&ctx, &open, recursive).await?;
+        }
+        let parameters = NotifyParameters {
+            filter: request.completion_filter,
+            recursive,
+            output_length: request.output_buffer_length as usize,
+            is_late: started_at.elapsed() >= WATCH_DELAY_MAX && is_still_open(&ctx, &open),
+        };
+        Ok::<_, RequestFailure>(ctx.node.watches.request_changes(&open, parameters, &ctx.pending))
     };
-    let poll = ctx.node.watches.request_changes(&open, parameters, &ctx.pending);
-    change_notify::watch_host_changes(&ctx.node, &ctx.tree.volume, &open, parameters.recursive);
+    let poll = before_later_requests(&ctx, &open, begin).await?;
+    change_notify::watch_host_changes(&ctx.node, &ctx.tree.volume, &open, recursive);
     if !is_still_open(&ctx, &open) && !planted::is(PlantedBug::WatchOutlivesOpen) {
         // The end of the open may have missed this request.
         ctx.node.watches.remove_for_opens(std::slice::from_ref(&open)).await;
@@ -80,14 +92,39 @@ async fn record_tree_watch(ctx: &RequestContext, open: &LocalOpen) -> Result<(),
     Ok(())
 }
 
-/// Waits until the watch cannot report a change from before its open, or until the request may wait no longer.
-async fn wait_for_earlier_steps(ctx: &RequestContext, open: &LocalOpen, recursive: bool) {
-    if planted::assume(PlantedBug::WatchReportsEarlierStep, ctx.info.has_next_in_compound) {
-        return;
+/// Clients send a change right behind their CHANGE_NOTIFY, and expect its report.
+async fn before_later_requests<T>(
+    ctx: &RequestContext,
+    open: &LocalOpen,
+    begin: impl Future<Output = T>,
+) -> T {
+    let mut begin = pin!(begin);
+    let mut result = None;
+    let early = async { result = Some(begin.as_mut().await) };
+    let reason = HoldReason::NewWatch(open.volatile);
+    ctx.connection
+        .intake
+        .hold_until(reason, RequestHold::Everything, LATER_REQUESTS_DELAY_MAX, early)
+        .await;
+    match result {
+        Some(result) => result,
+        None => begin.await,
     }
+}
+
+/// Waits until a new watch cannot report a change that was answered before it, or until the request may wait no longer.
+async fn wait_for_earlier_changes(
+    ctx: &RequestContext,
+    open: &LocalOpen,
+    recursive: bool,
+) -> Result<(), RequestFailure> {
+    if planted::assume(PlantedBug::WatchReportsEarlierStep, ctx.info.has_next_in_compound) {
+        return Ok(());
+    }
+    ctx.node.cluster.read_index().await?;
+    let earlier_steps = EarlierSteps::beneath(&ctx.node.cluster.state(), open.file);
     let may_begin = ctx.node.cluster.wait_for_state(|state| {
-        !open.earlier_steps.would_be_reported(state, open.file, recursive)
-            || !is_still_open(ctx, open)
+        !earlier_steps.would_be_reported(state, open.file, recursive) || !is_still_open(ctx, open)
     });
     tokio::select! {
         biased;
@@ -95,6 +132,7 @@ async fn wait_for_earlier_steps(ctx: &RequestContext, open: &LocalOpen, recursiv
         () = ctx.cancelled() => {}
         () = ctx.pending.interim_denied() => {}
     }
+    Ok(())
 }
 
 fn check_open(open: &LocalOpen) -> Result<(), NtStatus> {

@@ -37,6 +37,7 @@ pub mod oplock_break;
 pub mod query_directory;
 pub mod query_info;
 pub mod read;
+mod reclaim_hold;
 mod reparse_point;
 mod resiliency;
 mod server_copy;

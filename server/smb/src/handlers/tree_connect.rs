@@ -21,7 +21,7 @@ use holdfast_rpc::IPC_SHARE;
 use holdfast_vfs::{DirRef, VfsError, VolumePath};
 use tracing::{error, info};
 
-use crate::handlers::{audit, lingering_sessions};
+use crate::handlers::{audit, lingering_sessions, reclaim_hold};
 
 /// The longest name of a share ([MS-FSCC] 2.1.6).
 const SHARE_NAME_MAX: usize = 80;
@@ -79,6 +79,7 @@ pub async fn handle(context: SessionContext, request: TreeConnectRequest) -> Han
     let tree = tree.map_err(|_| NtStatus::INSUFFICIENT_RESOURCES)?;
     info!(session = %context.session.id, user = %context.session.user, share = %settings.name,
         tree = tree.id(), "tree connected");
+    reclaim_hold::begin(&context, id);
     let available = context.node.cluster.state().is_continuously_available(&settings);
     let dialect = context.session.security.terms().dialect;
     let mut response = respond(&settings, dialect, available, maximal_access);

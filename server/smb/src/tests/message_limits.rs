@@ -118,7 +118,9 @@ async fn a_waiting_lock_does_not_keep_its_message_in_memory() {
     let message = Bytes::from_owner(TrackedMessage(message, kept.clone()));
     let mut request = InboundRequest { header, message, protection: InboundProtection::Clear };
     let pending = connection.register_request(&mut request).unwrap();
-    tokio::spawn(run_compound(node.clone(), connection, vec![(request, pending)]));
+    let kind = holdfast_node::connection::FrameKind::Other;
+    assert!(connection.intake.try_begin_frame(kind));
+    tokio::spawn(run_compound(node.clone(), connection, vec![(request, pending)], kind));
     assert_eq!(waiter.receive().await.unwrap().0.status, NtStatus::PENDING);
     assert_eq!(Arc::strong_count(&kept), 1);
 

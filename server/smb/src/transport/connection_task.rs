@@ -7,7 +7,7 @@
 //!
 //! A lost connection does not stop handlers: each runs to its end.
 
-use std::cell::Cell;
+use std::convert::Infallible;
 use std::io::{self, IoSlice};
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
@@ -21,7 +21,7 @@ use holdfast_cluster::gap::{self, Gap};
 use holdfast_cluster::observe::{self, NodeEvent};
 use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_node::Node;
-use holdfast_node::connection::{Connection, OutboundFrame};
+use holdfast_node::connection::{Connection, FrameKind, OutboundFrame};
 use holdfast_node::framing::{
     ClientMisuse, InboundFrame, InboundProtection, InboundRequest, OutgoingProtection,
     OutgoingResponse, ProtocolViolation, decode_frame, encode_frames,
@@ -34,6 +34,8 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::{Instant, timeout};
 use tracing::warn;
 
+use super::held_frames::{HeldFrames, RequestFrame};
+use super::linux_repetition::LinuxRepetition;
 use crate::dispatch::run_compound;
 use crate::handlers::negotiate;
 
@@ -68,11 +70,14 @@ where
     // Each loop owns its half of the stream: the client sees the end of the connection before its
     // sessions have ended.
     let reading = async {
-        let received = BytesMut::new();
-        let has_cancelled = Cell::new(false);
-        let mut reading =
-            FrameReader { node: &node, connection: &connection, reader, received, has_cancelled };
-        let stop = reading.run().await;
+        let mut reading = FrameReader {
+            node: &node,
+            connection: &connection,
+            held: HeldFrames::default(),
+            repetition: LinuxRepetition::default(),
+            has_cancelled: false,
+        };
+        let Err(stop) = reading.run(reader).await;
         if let ReadStopReason::Violation(violation) = &stop {
             warn!(peer = %connection.peer, client = %connection.client_guid(),
                 user = %connection.users(), %violation,
@@ -97,45 +102,50 @@ where
     node.remove_connection(connection.id);
 }
 
-struct FrameReader<'a, R> {
+struct FrameReader<'a> {
     node: &'a Arc<Node>,
     connection: &'a Arc<Connection>,
-    reader: R,
-    received: BytesMut,
+    held: HeldFrames,
+    repetition: LinuxRepetition,
     /// The last frame has cancelled a request.
-    has_cancelled: Cell<bool>,
+    has_cancelled: bool,
 }
 
-impl<R: AsyncRead + Unpin> FrameReader<'_, R> {
-    async fn run(&mut self) -> ReadStopReason {
+impl FrameReader<'_> {
+    async fn run(
+        &mut self,
+        mut reader: impl AsyncRead + Unpin,
+    ) -> Result<Infallible, ReadStopReason> {
+        let connection = self.connection;
         let deadline = Instant::now() + limits::LOGON_TIME_MAX;
+        let mut received = BytesMut::new();
         loop {
-            self.connection.wait_for_capacity().await;
-            let reading =
-                read_frame(&mut self.reader, &mut self.received, self.connection, deadline);
-            let next = tokio::select! {
-                biased;
-                () = self.connection.wait_closed() => Err(ReadStopReason::Closed),
-                frame = reading => frame,
+            connection.wait_for_capacity().await;
+            // A frame that is read in part would be lost with this future.
+            let mut reading = pin!(read_frame(&mut reader, &mut received, connection, deadline));
+            let frame = loop {
+                tokio::select! {
+                    biased;
+                    () = connection.wait_closed() => return Err(ReadStopReason::Closed),
+                    () = connection.intake.hold_changed(), if !self.held.is_empty() => self.start_released()?,
+                    frame = &mut reading => break frame?,
+                }
             };
             // A turn that is taken before the request has arrived would not keep many from arriving together.
             #[cfg(not(madsim))]
-            if next.is_ok() && self.connection.take_is_recovering() {
+            if connection.take_is_recovering() {
                 super::client_threads::pace_recovery().await;
             }
-            if let Err(stop) = next.and_then(|frame| self.process_frame(frame)) {
-                return stop;
-            }
+            self.process_frame(frame)?;
             // The response of a cancelled request comes before that of the next request.
-            #[cfg(not(madsim))]
-            if self.has_cancelled.take() {
+            if std::mem::take(&mut self.has_cancelled) && cfg!(not(madsim)) {
                 tokio::task::yield_now().await;
             }
         }
     }
 
     /// Begins to process a frame.
-    fn process_frame(&self, frame: BytesMut) -> Result<(), ReadStopReason> {
+    fn process_frame(&mut self, frame: BytesMut) -> Result<(), ReadStopReason> {
         let connection = self.connection;
         match decode_frame(frame, |session| connection.security(session))? {
             InboundFrame::Smb1Negotiate(request) => {
@@ -154,14 +164,40 @@ impl<R: AsyncRead + Unpin> FrameReader<'_, R> {
                 }
                 Ok(())
             }
-            InboundFrame::Requests(requests) => self.start_requests(requests),
+            InboundFrame::Requests(requests) => self.start_or_hold(RequestFrame::new(requests)),
         }
     }
 
-    fn start_requests(&self, requests: Vec<InboundRequest>) -> Result<(), ReadStopReason> {
+    fn start_released(&mut self) -> Result<(), ReadStopReason> {
+        while let Some(frame) = self.held.begin_next(self.connection) {
+            self.start_requests(frame)?;
+        }
+        Ok(())
+    }
+
+    fn start_or_hold(&mut self, mut frame: RequestFrame) -> Result<(), ReadStopReason> {
+        let connection = self.connection;
+        self.repetition.record_frame(&frame.requests);
+        loop {
+            self.start_released()?;
+            if connection.intake.try_begin_frame(frame.kind) {
+                return self.start_requests(frame);
+            }
+            if frame.kind == FrameKind::Repeatable
+                && !self.repetition.is_repeated(connection, &frame.requests)
+            {
+                frame.kind = FrameKind::Other;
+            } else if self.held.has_room_for(&frame) || !connection.intake.end_brief_holds() {
+                self.held.push(connection, frame);
+                return Ok(());
+            }
+        }
+    }
+
+    fn start_requests(&mut self, frame: RequestFrame) -> Result<(), ReadStopReason> {
+        let RequestFrame { kind, charge, requests } = frame;
         let is_single = requests.len() == 1;
         // The responses of a compound wait for each other.
-        let charge: u32 = requests.iter().map(InboundRequest::charge).sum();
         if !is_single && charge > limits::CHARGES_IN_FLIGHT_MAX {
             return Err(ProtocolViolation::CompoundTooLarge.into());
         }
@@ -178,11 +214,14 @@ impl<R: AsyncRead + Unpin> FrameReader<'_, R> {
             let pending = self.connection.register_request(&mut request)?;
             accepted.push((request, pending));
         }
-        let Some((first, _)) = accepted.first() else { return Ok(()) };
+        let Some((first, _)) = accepted.first() else {
+            self.connection.intake.end_frame(kind);
+            return Ok(());
+        };
         // Several large requests of one connection are signed or encrypted by several threads.
         let is_large = matches!(first.header.command, Opcode::READ | Opcode::WRITE)
             && charge > SMALL_CHARGE_MAX;
-        let compound = run_compound(self.node.clone(), self.connection.clone(), accepted);
+        let compound = run_compound(self.node.clone(), self.connection.clone(), accepted, kind);
         if is_large {
             #[cfg(madsim)]
             tokio::spawn(compound);
@@ -203,7 +242,7 @@ impl<R: AsyncRead + Unpin> FrameReader<'_, R> {
     }
 
     /// Processes a CANCEL. It has no response, so one without the required protection is ignored.
-    fn cancel(&self, request: &InboundRequest) {
+    fn cancel(&mut self, request: &InboundRequest) {
         let security = self.connection.security(request.header.session_id);
         let trusted = match (request.protection, security) {
             (InboundProtection::Encrypted(_), _) => true,
@@ -218,7 +257,7 @@ impl<R: AsyncRead + Unpin> FrameReader<'_, R> {
         };
         if trusted {
             self.connection.cancel(&request.header);
-            self.has_cancelled.set(true);
+            self.has_cancelled = true;
         } else {
             self.connection.log_misuse(Opcode::CANCEL, ClientMisuse::UnprotectedCancel);
         }

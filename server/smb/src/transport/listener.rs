@@ -1,5 +1,5 @@
-//! The listener for clients. It is open only while the node reaches a quorum: otherwise clients
-//! should quickly try another node.
+//! The listener for clients. It closes when the node loses its quorum, so that clients quickly try another node, unless no
+//! other node serves either.
 
 use std::io;
 use std::net::SocketAddr;
@@ -95,6 +95,8 @@ impl SmbListener {
             info!(address = %self.address, ?closed, "stopped listening for clients");
             let connections = match self.owns_all_connections {
                 true => self.node.connections(),
+                // The address may return with the node lease. If it moves, its keeper closes the connections.
+                false if self.stop.is_raised() => Vec::new(),
                 false => self.node.connections_through(self.address.ip()),
             };
             for connection in connections {
@@ -137,7 +139,7 @@ impl SmbListener {
             if lease.is_fenced() || self.stop.is_raised() {
                 return ListenerCloseReason::ForGood;
             }
-            if !lease.is_connected() {
+            if !lease.keeps_connections() {
                 return ListenerCloseReason::NoQuorum;
             }
             if self.node.service.is_withdrawn() {
@@ -156,6 +158,7 @@ impl SmbListener {
                         self.pause(RETRY_PAUSE).await;
                     }
                 },
+                () = self.node.service.next_withdrawal() => {}
                 () = self.pause(LEASE_POLL_INTERVAL) => {}
             }
         }

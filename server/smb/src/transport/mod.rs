@@ -5,6 +5,8 @@ mod binding;
 #[cfg(not(madsim))]
 mod client_threads;
 mod connection_task;
+mod held_frames;
+mod linux_repetition;
 mod listener;
 #[cfg(not(madsim))]
 pub mod quic;

@@ -79,12 +79,12 @@ impl Gate {
 
 #[derive(Default)]
 pub struct Service {
-    hands_volumes_over: AtomicBool,
+    is_draining: AtomicBool,
 }
 
 impl Service {
-    pub fn hands_volumes_over(&self) -> bool {
-        self.hands_volumes_over.load(Ordering::Relaxed)
+    pub fn is_draining(&self) -> bool {
+        self.is_draining.load(Ordering::Relaxed)
     }
 }
 
@@ -115,6 +115,11 @@ impl Node {
         false
     }
 
+    /// The client of the model repeats every request.
+    pub fn are_volume_clients_at_rest(&self, _: VolumeId) -> bool {
+        true
+    }
+
     pub fn disconnect_clients_of(&self, _: VolumeId, _reason: &str) {
         self.connection.fetch_add(1, Ordering::Relaxed);
     }
@@ -140,7 +145,7 @@ impl Node {
 
     /// Gives up without a quorum.
     async fn stop(&self) {
-        self.service.hands_volumes_over.store(true, Ordering::Relaxed);
+        self.service.is_draining.store(true, Ordering::Relaxed);
         let has_lease = || self.cluster.node_lease().is_valid_at(runtime::now());
         let started_at = runtime::now();
         while self.owns_volume() && has_lease() && runtime::now() < started_at + HAND_OVER_TIMEOUT {

@@ -81,7 +81,8 @@ fn change_cluster(source: &mut CommandSource<'_>) -> Command {
             "x".repeat(source.vary(1, 60, &[limits::TEXT_BYTES, limits::TEXT_BYTES + 1])),
             source.profile.timers,
         ),
-        1..3 => {
+        // A request that waits by an old rule is decided by the new one only when its file changes next.
+        1..3 if source.view.waits().next().is_none() => {
             let active = version::ALL.partition_point(|version| *version < source.view.version());
             let index = (active + source.random.usize(..3)).saturating_sub(1);
             Command::ActivateVersion { version: version::ALL[index.min(version::ALL.len() - 1)] }

@@ -1,4 +1,4 @@
-//! Floating addresses: never on two hosts, evenly spread, and not taken from clients without a reason
+//! Floating addresses: never served by two nodes, evenly spread, and not taken from clients without a reason
 //! (`docs/addresses.md`).
 
 use std::net::IpAddr;
@@ -153,6 +153,7 @@ fn expected_record(
         }
         _ => record.holder_suspected_at = None,
     }
+    record.stale_connections.extend(left_behind(step, address, &record));
     match step.successful_command() {
         Some(Command::Tick)
             if !step.before.has_lost_sessions()
@@ -183,6 +184,28 @@ fn expected_record(
     Some(record)
 }
 
+/// The connections of a moving address that the step gives to its next holder.
+fn left_behind(
+    step: &LogTransition<'_>,
+    address: IpAddr,
+    record: &FloatingAddress,
+) -> Vec<ClientPath> {
+    let is_moving = record.holder == Some(step.submitter()) && record.moving_to.is_some();
+    match step.successful_command().filter(|_| is_moving && step.has_version(since::QUIET_FAILOVER))
+    {
+        Some(Command::EndSession { session, .. }) => Vec::from_iter(
+            step.before
+                .session(*session)
+                .and_then(|it| it.path)
+                .filter(|path| path.address == address),
+        ),
+        Some(Command::ReleaseAddress { address: named, .. }) if *named == address => {
+            connections(step.before, address, step.submitter())
+        }
+        _ => Vec::new(),
+    }
+}
+
 fn after_loss_of_holder(
     step: &LogTransition<'_>,
     address: IpAddr,
@@ -200,6 +223,7 @@ fn after_loss_of_holder(
     let expiry = record.holder_suspected_at.take().unwrap_or(now).plus_millis(EXPIRY_MILLIS);
     let is_removed = record.moving_to == Some(Nowhere);
     if !may_run
+        || step.has_version(since::ADDRESS_MOVES_AT_FENCE)
         || expiry <= now
         || is_removed && !step.has_version(since::REMOVAL_AWAITS_ADDRESS_EXPIRY)
     {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use anyhow::{Result, ensure};
 use holdfast_cluster::change::DirectoryChange;
 use holdfast_cluster::command::{Command, FileLocation, NodeIncarnation};
-use holdfast_cluster::outcome::CommandRefusal::InUse;
+use holdfast_cluster::outcome::CommandRefusal::{InUse, NotFound};
 use holdfast_cluster::outcome::DutyKind;
 use holdfast_cluster::state::{ClusterState, Delegation, DelegationScope, NameKey, Open};
 use holdfast_proto::types::{AccessMask, FileKey};
@@ -154,6 +154,13 @@ pub fn add_obstacles(step: &LogTransition<'_>, obstacles: &mut Obstacles) {
         Command::Delegate { dir, location } => (RequestKind::Directory, dir, location),
         Command::DelegateShared { dir, location } => (RequestKind::Shared, dir, location),
         Command::DelegateTree { dir, location } => (RequestKind::Tree, dir, location),
+        Command::NarrowDelegation { top, .. } => {
+            let is_own_tree = |it: &Delegation| {
+                it.holder == step.submitter() && it.scope == DelegationScope::Tree
+            };
+            return obstacles
+                .add_if(!step.before.delegation(*top).is_some_and(is_own_tree), NotFound);
+        }
         _ => return,
     };
     obstacles.add_if(is_unavailable(step, kind, *dir, location), InUse);
@@ -282,6 +289,13 @@ pub fn check(step: &LogTransition<'_>) -> Result<()> {
         }
         Some(Command::ReturnDelegations { directories }) => {
             expected.retain(|(holder, dir)| *holder != node || !directories.contains(dir));
+        }
+        Some(Command::NarrowDelegation { top, directories, trees }) => {
+            expected.remove(&(node, *top));
+            let parts = directories.iter().chain(trees);
+            let outermost = parts
+                .filter(|part| !trees.iter().any(|tree| lies_beneath(&part.location, tree.dir)));
+            expected.extend(outermost.map(|part| (node, part.dir)));
         }
         Some(
             command @ (Command::Delegate { dir, .. }

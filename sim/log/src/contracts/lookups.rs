@@ -73,6 +73,9 @@ impl NameChanges {
             // The tree continues the delegations in it.
             changed.clear();
         }
+        if let Some(Command::NarrowDelegation { top, .. }) = step.successful_command() {
+            changed = vec![*top];
+        }
         if let Some(Command::EndDuty { duty, done: true }) = step.successful_command() {
             match before.duty(*duty).map(|record| &record.duty.kind) {
                 Some(DutyKind::Delete { file, .. }) => changed.push(*file),

@@ -205,12 +205,14 @@ fn check_waits(step: &LogTransition<'_>) -> Result<()> {
         );
         let is_due = wait.deadline.is_some_and(|deadline| deadline <= after.time())
             && !before.has_lost_sessions();
-        // The deadlines before its own may free its guards.
-        let may_get_its_turn = matches!(wait.target, WaitTarget::Guards(_))
-            && before.waits().any(|(_, other)| {
-                other.submit != wait.submit
-                    && other.deadline.is_some_and(|deadline| deadline <= after.time())
-            });
+        // At the deadline of a request that waits for guards, all are decided again: earlier deadlines may have freed them.
+        let due_waits = Vec::from_iter(
+            before
+                .waits()
+                .filter(|(_, it)| it.deadline.is_some_and(|deadline| deadline <= after.time())),
+        );
+        let may_get_its_turn = due_waits.len() > 1
+            && due_waits.iter().any(|(_, it)| matches!(it.target, WaitTarget::Guards(_)));
         match (step.successful_command(), &wait.command) {
             (Some(Command::CancelWait { wait: named }), _) if *named == wait.submit => {
                 ensure!(outcome == Some(&Outcome::Refused(Cancelled)))

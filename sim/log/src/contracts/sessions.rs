@@ -132,11 +132,11 @@ fn sessions_to_end(step: &LogTransition<'_>) -> BTreeSet<SessionId> {
             let ends_at_once = |node: NodeIncarnation| {
                 let is_small = !step.has_version(since::TAKEOVERS)
                     || state.node_open_count(node) <= opens_per_entry(state);
-                // The end of a shared delegation breaks leases, which may close opens before they are counted.
-                let has_shrunk = state
-                    .delegations()
-                    .any(|(_, it)| it.holder == node && it.shared_since.is_some())
-                    && step.after.node_sessions(node).next().is_none();
+                // The end of a delegation breaks leases, which may close opens before they are counted.
+                let has_shrunk = state.delegations().any(|(_, it)| {
+                    it.holder == node
+                        && (it.shared_since.is_some() || step.has_version(since::QUIET_FAILOVER))
+                }) && step.after.node_sessions(node).next().is_none();
                 !state.has_ended(node) && step.after.has_ended(node) && (is_small || has_shrunk)
             };
             state

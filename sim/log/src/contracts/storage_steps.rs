@@ -84,7 +84,12 @@ fn check_owners(step: &LogTransition<'_>) -> Result<()> {
             earlier_owner.is_none_or(|owner| after.is_fenced_on(owner, record.file().volume)),
             "two nodes carry out {record:?}"
         );
-        let is_in_outcome = step.decisions().any(|(_, outcome)| match outcome {
+        // A wait can end in the entry in which it begins.
+        let resolved = step.result.effects.iter().filter_map(|effect| match effect {
+            Effect::WaitResolved { outcome, .. } => Some(outcome),
+            _ => None,
+        });
+        let is_in_outcome = resolved.chain([step.outcome()]).any(|outcome| match outcome {
             Outcome::DutyStarted { duty } | Outcome::Closed { duty: Some(duty) } => {
                 *duty == record.duty
             }

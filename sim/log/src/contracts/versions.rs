@@ -58,6 +58,8 @@ pub fn required_by(command: &Command) -> u32 {
         | DelegateDirectories { .. }
         | ReturnDelegations { .. }
         | PromiseDeletions { .. } => since::WIDE_DELEGATION,
+        NarrowDelegation { .. } => since::PROMPT_RECALLS,
+        AdoptCreateGuid { .. } => since::QUIET_FAILOVER,
         BreakDirectoryLeases { .. } => since::HOST_ACCESS,
         RecordCoherence { result: Some(result), .. } if result.has_other_storage => {
             since::OTHER_STORAGE

@@ -120,6 +120,13 @@ impl ClientTracker {
                     if *give_up { LeaseState::NONE } else { state },
                 ))
             }
+            ClientCommand::BeforeReclaim(id, operation) => own(id)
+                .filter(|it| {
+                    it.state == HandleState::Disconnected
+                        && it.durability == ModelDurability::Persistent
+                })
+                .filter(|_| self.requests_for(*id).next().is_none())
+                .map(|_| ClientOperation::OnHandle(*id, operation.clone())),
             // Appends that overlap must still fit.
             ClientCommand::OnHandle(id, HandleOperation::Append(_))
             | ClientCommand::Pipelined(id, HandleOperation::Append(_))

@@ -113,6 +113,9 @@ impl Display for ClientCommand {
             ClientCommand::OnSecondChannel(handle, operation) => {
                 write!(f, "{handle} {operation} second-channel")
             }
+            ClientCommand::BeforeReclaim(handle, operation) => {
+                write!(f, "{handle} {operation} unreclaimed")
+            }
             ClientCommand::Compound(handle, compound) => write!(f, "{handle} {compound}"),
         }
     }

@@ -6,6 +6,7 @@
 mod clients;
 mod compound;
 mod dialogue;
+mod failure_cases;
 mod features;
 mod generator;
 mod pairs;
@@ -18,6 +19,7 @@ use crate::operation::{HandleOperation, HistoryClientId, HistoryHandleId, OpenPa
 use crate::path::ModelPath;
 pub use clients::{ClientTracker, HandleState};
 pub use compound::CompoundCommand;
+pub use failure_cases::{FailureCase, FailureMark};
 pub use features::{ServerFeature, ServerFeatures};
 pub use generator::{GenerationMode, RACE_HEAD_START, ServerTopology, generate};
 pub use pairs::{PairSetup, RequestPair};
@@ -77,6 +79,8 @@ pub enum ClientCommand {
     Pipelined(HistoryHandleId, HandleOperation),
     /// Pipelined on another connection of the session. A client with such a step binds that at each logon.
     OnSecondChannel(HistoryHandleId, HandleOperation),
+    /// Sent on a new session for a persistent open that is not reclaimed, as Linux does.
+    BeforeReclaim(HistoryHandleId, HandleOperation),
     /// Skipped while another request on the open is unanswered.
     Compound(HistoryHandleId, CompoundCommand),
 }

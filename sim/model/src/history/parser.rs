@@ -165,6 +165,9 @@ fn command(words: &mut LineWords<'_>) -> Option<ClientCommand> {
         _ if words.flag("second-channel") => {
             ClientCommand::OnSecondChannel(handle, handle_operation(verb, words)?)
         }
+        _ if words.flag("unreclaimed") => {
+            ClientCommand::BeforeReclaim(handle, handle_operation(verb, words)?)
+        }
         _ if words.flag("pipelined") => {
             ClientCommand::Pipelined(handle, handle_operation(verb, words)?)
         }

@@ -10,8 +10,8 @@ use crate::deviation::Deviation;
 use crate::deviation::ModelTolerances;
 use crate::event::{HistoryRequestId, ModelResponse, ServerMessage};
 use crate::operation::{
-    ClientOperation, HistoryClientId, HistoryHandleId, ModelDurability, ModelLeaseId,
-    OpenParameters, ShareKind,
+    ClientOperation, HandleOperation, HistoryClientId, HistoryHandleId, ModelDurability,
+    ModelLeaseId, OpenParameters, ShareKind,
 };
 use crate::path::ModelPath;
 
@@ -268,6 +268,34 @@ impl ModelStep<'_> {
         self.reattach(handle)
     }
 
+    /// [`Deviation::RequestBeforeReclaim`]. None if the specification applies.
+    pub fn serve_before_reclaim(
+        &mut self,
+        id: HistoryRequestId,
+        handle: HistoryHandleId,
+        operation: &HandleOperation,
+    ) -> Option<StepResult<ModelResponse>> {
+        let open = self
+            .opens
+            .get(&handle)
+            .filter(|it| !it.is_connected && it.durability == ModelDurability::Persistent)?;
+        // The request may also be one of the session that has lost the open.
+        let may_be_old = self.may_be_lost(open.client);
+        let is_served = matches!(
+            operation,
+            HandleOperation::Close | HandleOperation::Query | HandleOperation::Flush
+        ) && self.always_deviates(Deviation::RequestBeforeReclaim)
+            && !(may_be_old && self.either_way());
+        is_served.then(|| match operation {
+            HandleOperation::Close => {
+                self.connect_open(handle);
+                self.serve_close(id, handle)
+            }
+            HandleOperation::Query => Ok(self.query(id, handle)),
+            _ => Ok(ModelResponse::SUCCESS),
+        })
+    }
+
     /// [MS-SMB2] 3.3.5.9.10: a CREATE that is sent again gets the open that it has made, if that still exists.
     pub fn replay(
         &mut self,
@@ -313,6 +341,11 @@ impl ModelStep<'_> {
     }
 
     fn reattach(&mut self, handle: HistoryHandleId) -> StepResult<ModelResponse> {
+        self.connect_open(handle);
+        Err(StepInterruption::Performed(handle))
+    }
+
+    fn connect_open(&mut self, handle: HistoryHandleId) {
         let Open { stream, lease, .. } = self.opens[&handle];
         self.flush(handle);
         if let Some(id) = lease
@@ -343,6 +376,5 @@ impl ModelStep<'_> {
             self.lease_mut(notification.lease).notification =
                 Some((notification, BreakDelivery::Repeated));
         }
-        Err(StepInterruption::Performed(handle))
     }
 }

@@ -275,6 +275,9 @@ impl ModelStep<'_> {
         handle: HistoryHandleId,
         operation: &HandleOperation,
     ) -> StepResult<ModelResponse> {
+        if let Some(response) = self.serve_before_reclaim(id, handle, operation) {
+            return response;
+        }
         if !self.opens.get(&handle).is_some_and(|open| open.is_connected) {
             // A request that waited when its open was closed has a status of its own ([MS-FSA] 2.1.5.5).
             return self.refuse_with_any(match operation {

@@ -62,7 +62,7 @@ pub async fn check(run: &mut RuleRun) -> RuleResult {
     run.begin_case(&("crash", change, node));
     let above = make_change(run, &clients[node as usize - 1], change).await?;
     run.restart(node);
-    run.wait_until_ready().await;
+    run.world.wait_until_all_serve().await;
     let observer = run.client_on(node % 3 + 1).await?;
     check_next_request(run, &observer, &above, change, CreateSameName).await
 }

@@ -52,7 +52,7 @@ pub async fn check(run: &mut RuleRun) -> RuleResult {
     let hindered = [KilledWithUnfitFollower, KilledWithoutQuorum];
     for event in events.into_iter().chain(late).chain(hindered) {
         check_case(run, event).await?;
-        run.wait_until_ready().await;
+        run.world.wait_until_all_serve().await;
     }
     Ok(())
 }

@@ -31,7 +31,7 @@ pub async fn check(run: &mut RuleRun) -> RuleResult {
         check_case(run, trouble).await?;
         run.world.network.heal();
         run.world.delays.clear();
-        run.wait_until_ready().await;
+        run.world.wait_until_all_serve().await;
     }
     Ok(())
 }

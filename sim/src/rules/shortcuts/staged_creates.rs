@@ -154,7 +154,7 @@ async fn check_crash(run: &mut RuleRun) -> RuleResult {
         run.restart(node);
     };
     let (first_attempt, ()) = join(client.try_open(request.clone()), crash).await;
-    run.wait_until_ready().await;
+    run.world.wait_until_all_serve().await;
     let logon = LogonRequest { node: run.pick(&[node, node % 3 + 1]), ..client.logon.clone() };
     let client = run.log_on(logon).await?;
     let replayed = client.replay(request).await?;

@@ -91,7 +91,7 @@ async fn check_case(run: &mut RuleRun, interruption: Interruption) -> RuleResult
         }
         Interruption::NodeLoss => {
             run.restart(client.logon.node);
-            run.wait_until_ready().await;
+            run.world.wait_until_all_serve().await;
             reclaimed.clear();
             client = move_to_any_node(run, client).await?;
         }

@@ -227,13 +227,13 @@ async fn check_name_of_lost_node(run: &mut RuleRun) -> RuleResult {
     let file_id = observer.open(requests::open(&name, requests::READ_WRITE)).await?.file_id;
     observer.perform(requests::write(file_id, 0, 1)).await?;
     run.world.power_cut(DOWNTIME);
-    run.wait_until_ready().await;
+    run.world.wait_until_all_serve().await;
     expect("that the written file has its name", is_stored(), true)
 }
 
 /// Kills a node, and returns a client of another one once the first is back.
 async fn restart_and_observe(run: &mut RuleRun, node: u64) -> RuleResult<RuleClient> {
     run.restart(node);
-    run.wait_until_ready().await;
+    run.world.wait_until_all_serve().await;
     run.client_on(run.other_nodes(node)[0]).await
 }

@@ -1,8 +1,8 @@
 //! The assignment of floating addresses, which commands about nodes and addresses share.
 //!
 //! An address without a holder goes to the live eligible node that has the fewest. An active holder keeps its address
-//! until it reports that it has released it. A holder that has ended loses it at once if its process is known to have
-//! stopped. Otherwise the address waits until the holder's host certainly does not have it any more.
+//! until it reports that it has released it. A holder that is fenced loses it at once: its host may still have
+//! the address, but without a node lease it answers no request.
 
 pub mod add_address;
 pub mod connections_reset;
@@ -22,7 +22,7 @@ use crate::log_time::LogTime;
 use crate::planted::{self, PlantedBug};
 use crate::state::{AddressDestination, FloatingAddress, limits};
 
-/// How long after a suspicion a host may still answer for an address, if the end of the process was not observed. A
+/// For [`LegacyRule::AddressAwaitsExpiry`]: how long after a suspicion a host may still answer for an address, if the end of the process was not observed. A
 /// suspected incarnation gets no node lease. The holder renews an address on the interface only as its lease is
 /// renewed, for 2 s each time. After that, the kernel removes the address within 1.25 s.
 const ADDRESS_EXPIRY_MILLIS: u64 = 4_000;
@@ -132,6 +132,9 @@ impl StateTransition<'_> {
 
     /// Records that the holder of addresses is suspected since now.
     pub(in crate::apply) fn record_holder_suspected(&mut self, incarnation: NodeIncarnation) {
+        if planted::is(PlantedBug::AddressMovesAtOnce) {
+            return self.revoke_addresses(incarnation, HolderProcess::Stopped);
+        }
         let now = self.state.time;
         for address in self.addresses_held_by(incarnation) {
             self.update_address(address, |record| {
@@ -176,11 +179,12 @@ impl StateTransition<'_> {
             // Without its node lease the old holder answers no request, and no other node could serve the volume's clients.
             let follows_volume = self.state.followed_volume(&record).is_some();
             let may_be_on_host = process == HolderProcess::MayBeRunning
+                && self.state.has_legacy_rule(LegacyRule::AddressAwaitsExpiry)
                 && !follows_volume
                 && assignable_at > now
                 && (removal.is_none()
                     || !self.state.has_legacy_rule(LegacyRule::ImmediateAddressRemoval));
-            if may_be_on_host && !planted::is(PlantedBug::AddressMovesAtOnce) {
+            if may_be_on_host {
                 self.update_address(address, |record| {
                     *record = FloatingAddress {
                         volume: record.volume,
@@ -195,6 +199,24 @@ impl StateTransition<'_> {
             }
         }
         self.assign_addresses();
+    }
+
+    /// Has the next holder reset those of these connections whose address is leaving the submitter. The submitter closes them
+    /// only after it has removed the address, so their clients do not notice.
+    pub(in crate::apply) fn record_connections_left_behind(
+        &mut self,
+        address: IpAddr,
+        clients: Vec<ClientPath>,
+    ) {
+        let holder = Some(self.submitter());
+        let is_moving = self
+            .state
+            .addresses
+            .get(address)
+            .is_some_and(|it| it.holder == holder && it.moving_to.is_some());
+        if is_moving && !self.state.has_legacy_rule(LegacyRule::MoveForgetsConnections) {
+            self.record_stale_connections(address, clients);
+        }
     }
 
     /// Has the next holder of an address reset these connections.

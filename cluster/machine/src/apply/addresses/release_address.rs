@@ -15,6 +15,8 @@ impl StateTransition<'_> {
         if incarnation != self.submitter() || !is_moving {
             return Err(CommandRefusal::InvalidParameter);
         }
+        let clients = self.state.connections_through(address, incarnation).collect();
+        self.record_connections_left_behind(address, clients);
         self.reassign_address(address);
         Ok(Outcome::Done)
     }

@@ -96,7 +96,7 @@ impl StateTransition<'_> {
     }
 
     /// An exclusive delegation of one directory for the submitter.
-    fn new_delegation(&self, location: &FileLocation, first_id: u64) -> Delegation {
+    pub(super) fn new_delegation(&self, location: &FileLocation, first_id: u64) -> Delegation {
         Delegation {
             holder: self.submitter(),
             location: location.clone(),

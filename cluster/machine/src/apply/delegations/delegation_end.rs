@@ -1,8 +1,9 @@
 //! Ends delegations, because their holder returns them or is lost.
 
 use crate::apply::*;
+use crate::legacy::LegacyRule;
 use crate::planted::{self, PlantedBug};
-use crate::state::{Delegation, DelegationScope, limits};
+use crate::state::{Delegation, DelegationScope, FileState, SubtreeItem, limits};
 use crate::version::WIDE_DELEGATION;
 
 impl StateTransition<'_> {
@@ -41,15 +42,15 @@ impl StateTransition<'_> {
         let ended: Vec<(FileKey, Delegation)> = ended.map(|(dir, it)| (dir, it.clone())).collect();
         sometimes!("delegation_ends_with_its_holder", !ended.is_empty());
         for (dir, Delegation { location, scope, .. }) in ended {
-            if self.state.shared_delegations.remove(&(dir, incarnation)).is_some() {
-                // Files may have been written through the lost opens, whose close would have broken these leases.
-                self.break_listing_leases(dir, None);
-            } else {
+            let covered = self.directories_to_break(dir, incarnation);
+            if self.state.shared_delegations.remove(&(dir, incarnation)).is_none() {
                 self.remove_exclusive_delegation(dir, scope);
                 if self.state.version() >= WIDE_DELEGATION {
                     self.state.last_holder_loss = self.index;
                 }
             }
+            // Files may have been written through the lost opens, whose close would have broken these leases.
+            covered.into_iter().for_each(|dir| self.break_listing_leases(dir, None));
             self.report_unknown_changes_beneath(dir, &location);
             if scope == DelegationScope::Tree {
                 self.report_change(DirectoryChange::DelegationReturned { dir, scope });
@@ -58,7 +59,31 @@ impl StateTransition<'_> {
         self.keep_promises_of(incarnation);
     }
 
-    fn remove_exclusive_delegation(&mut self, dir: FileKey, scope: DelegationScope) {
+    /// The directories that may have leases, and whose files the delegation of `top` covers.
+    fn directories_to_break(&self, top: FileKey, holder: NodeIncarnation) -> BTreeSet<FileKey> {
+        let state = &self.state;
+        let is_spared = state.has_legacy_rule(LegacyRule::HolderLossSparesLeases)
+            || planted::is(PlantedBug::HolderLossSparesLeases);
+        if is_spared && state.shared_delegation(top, holder).is_none() {
+            return BTreeSet::new();
+        }
+        let mut directories = BTreeSet::from([top]);
+        if state.delegation(top).is_some_and(|it| it.scope == DelegationScope::Tree) {
+            let open_files = state.subtree_items(top).filter_map(|item| match item {
+                SubtreeItem::Open(open) => state.file_of_open(open),
+                SubtreeItem::Intent(_) | SubtreeItem::Duty(_) => None,
+            });
+            directories.extend(
+                open_files.filter(|file| state.file(*file).is_some_and(FileState::is_directory)),
+            );
+            directories.extend(
+                state.tree_members.iter().filter(|(_, tree)| **tree == top).map(|(dir, _)| *dir),
+            );
+        }
+        directories
+    }
+
+    pub(super) fn remove_exclusive_delegation(&mut self, dir: FileKey, scope: DelegationScope) {
         self.state.delegations.remove(&dir);
         if scope == DelegationScope::Tree {
             self.state.take_tree_members(dir);

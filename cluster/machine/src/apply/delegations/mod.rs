@@ -3,6 +3,7 @@
 
 pub mod delegate;
 pub mod delegation_end;
+pub mod narrow_delegation;
 pub mod promise_deletions;
 pub mod record_files;
 pub mod watch_tree;

@@ -1,5 +1,6 @@
 //! Commands about opens: create, reconnect, release and close.
 
+pub mod adopt_create_guid;
 pub mod app_instance;
 pub mod begin_create;
 pub mod close_disconnected;

@@ -4,7 +4,7 @@ use holdfast_proto::types::{CreateAction, FoldedName, LeaseState, OpenId};
 
 use super::new_open::GrantKind;
 use crate::apply::*;
-use crate::command::{LeaseRequest, OpenDurability};
+use crate::command::{LeaseRequest, OpenDurability, OpenRef};
 use crate::legacy::LegacyRule;
 use crate::outcome::{GrantBarrier, OpenGrant};
 use crate::planted::{self, PlantedBug};
@@ -89,6 +89,19 @@ impl ClusterState {
             action: CreateAction::Opened,
             channel_sequence: *channel_sequence,
             ..grant
+        })
+    }
+
+    /// A transient open with the file, access and position of a recorded one, through which that one can be queried.
+    pub fn transient_view_of(&self, id: OpenId, number: u64) -> Option<OpenGrant> {
+        let file = self.file_of_open(id)?;
+        Some(OpenGrant {
+            open: OpenRef::transient(number),
+            durability: OpenDurability::None,
+            create_guid: None,
+            lease: None,
+            oplock: 0,
+            ..self.describe_grant(file, id, GrantKind::Reattached, GrantBarrier::default())
         })
     }
 

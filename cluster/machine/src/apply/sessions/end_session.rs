@@ -16,6 +16,9 @@ impl StateTransition<'_> {
         if incarnation != self.submitter() {
             return Err(CommandRefusal::NoSession);
         }
+        if let Some(path) = self.state.session(session).and_then(|it| it.path) {
+            self.record_connections_left_behind(path.address, vec![path]);
+        }
         let survival = match reason {
             SessionEndReason::ConnectionLost => SurvivalRule::Reclaimable,
             SessionEndReason::LogOff => SurvivalRule::AllDurable,

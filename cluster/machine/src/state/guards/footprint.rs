@@ -201,6 +201,7 @@ impl ClusterState {
             // These record something about an open on which no step depends.
             | Command::GrantBarrierPassed { .. }
             | Command::RecordOpenUsed { .. }
+            | Command::AdoptCreateGuid { .. }
             | Command::MakeResilient { .. }
             | Command::SetPosition { .. }
             | Command::RecordSearchPosition { .. }
@@ -214,6 +215,7 @@ impl ClusterState {
             | Command::DelegateTree { .. }
             | Command::DelegateDirectories { .. }
             | Command::ReturnDelegations { .. }
+            | Command::NarrowDelegation { .. }
             | Command::PromiseDeletions { .. }
             | Command::RecordFiles { .. }
             // These concern no file.

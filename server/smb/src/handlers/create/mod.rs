@@ -23,7 +23,8 @@ pub(super) mod privileges;
 mod reconnect;
 pub(super) mod record_transient;
 mod register_open;
-pub mod replay;
+pub mod repetition;
+mod replay;
 mod respond;
 pub(super) mod rights;
 mod scale_out;
@@ -32,6 +33,7 @@ mod storage_step;
 mod stream;
 mod submit;
 mod symlink;
+pub mod unreclaimed;
 
 use futures::future::BoxFuture;
 use holdfast_cluster::state::LeaseId;
@@ -95,7 +97,8 @@ async fn serve(ctx: RequestContext, mut request: CreateRequest) -> HandlerResult
         supports_leasing: negotiated.as_ref().is_some_and(|negotiated| negotiated.leasing),
         supports_persistent_handles: negotiated
             .as_ref()
-            .is_some_and(|negotiated| negotiated.persistent_handles),
+            .is_some_and(|negotiated| negotiated.persistent_handles)
+            || replay::names_persistent_open(&ctx, &request),
         dialect: negotiated.map_or(Dialect::SMB_2_0_2, |negotiated| negotiated.dialect),
         channel_sequence: ctx.info.channel_sequence,
         is_replay: ctx.info.replay,
@@ -110,7 +113,12 @@ async fn serve(ctx: RequestContext, mut request: CreateRequest) -> HandlerResult
                 let id = LeaseId { client_guid: caller.client_guid, key: lease.key.into() };
                 ctx.node.break_sender.wait_until_upgradable(&ctx.node, id).await;
             }
-            open_path::run(&ctx, &mut plan).await
+            match open_path::run(&ctx, &mut plan).await {
+                Err(failure) if ctx.connection.is_linux_client() => {
+                    Box::pin(repetition::replay_or_fail(&ctx, &mut plan, failure)).await
+                }
+                result => result,
+            }
         }
         CreatePlan::Reconnect(plan) => Box::pin(reconnect::run(&ctx, &plan)).await,
     }

@@ -1,15 +1,15 @@
 //! DH2C and DHnC: reconnects a client to its open, on this node or another ([MS-SMB2] 3.3.5.9.12,
 //! 3.3.5.9.7). Also serves the DH2Q by which a Mac reconnects.
 
-use std::sync::atomic::Ordering;
+use std::sync::Arc;
 
 use holdfast_cluster::command::Command;
 use holdfast_cluster::outcome::{CommandRefusal, Outcome};
 use holdfast_cluster::state::{GuidUse, Open};
 use holdfast_node::peers::open_owner::{BoundOpen, ReleaseReply};
 use holdfast_node::request::submit::FinalOutcome;
-use holdfast_node::request::{HandlerResult, RequestContext, RequestFailure};
-use holdfast_node::session::open_alias;
+use holdfast_node::request::{HandlerResponse, HandlerResult, RequestContext, RequestFailure};
+use holdfast_node::session::{LocalOpen, open_alias};
 use holdfast_node::takeover;
 use holdfast_proto::NtStatus;
 use holdfast_proto::types::{Guid, OpenId};
@@ -17,7 +17,7 @@ use holdfast_vfs::{VfsError, name_matches};
 
 use super::links::{self, FinalLink};
 use super::open_path::CreateAttempt;
-use super::plan::ReconnectPlan;
+use super::plan::{ReconnectPlan, ResponseOptions};
 use super::{owner_requests, register_open, submit};
 
 /// How often an open may change its owner or place before the client has to try again later.
@@ -30,8 +30,21 @@ pub async fn run(ctx: &RequestContext, plan: &ReconnectPlan) -> HandlerResult {
         Some(file_id) => id_in_log(ctx, OpenId(file_id.persistent)),
         None => find_by_create_guid(ctx, plan).await?,
     };
+    let command =
+        || async move { Ok(reconnect_command(ctx, plan, id, path(ctx, plan, id).await?)) };
+    Ok(reclaim(ctx, id, command, plan.response_options).await?.0)
+}
+
+/// Submits the reconnect that `command` builds, and adds the open to the session. Returns the response, and the open unless
+/// it has ended again.
+pub(super) async fn reclaim<F: Future<Output = Result<Command, RequestFailure>>>(
+    ctx: &RequestContext,
+    id: OpenId,
+    command: impl Fn() -> F,
+    response_options: ResponseOptions,
+) -> Result<(HandlerResponse, Option<Arc<LocalOpen>>), RequestFailure> {
     for _ in 0..OWNER_CHANGES_MAX {
-        let command = reconnect_command(ctx, plan, id, path(ctx, plan, id).await?);
+        let command = command().await?;
         let outcome = match takeover::reclaim(ctx, &command).await? {
             Some(grant) => FinalOutcome::Decided(Outcome::Granted(Box::new(grant))),
             None => submit::submit_once(ctx, command).await?,
@@ -50,13 +63,12 @@ pub async fn run(ctx: &RequestContext, plan: &ReconnectPlan) -> HandlerResult {
                 }
                 let open = grant.open;
                 if let CreateAttempt::Finished(result) =
-                    register_open::register_and_respond(ctx, *grant, plan.response_options).await?
+                    register_open::register_and_respond(ctx, *grant, response_options).await?
                 {
                     // A client that reconnects has got the response to its CREATE, which therefore cannot be replayed.
-                    if let Some(local) = register_open::open_in_session(ctx, open) {
-                        local.used.store(true, Ordering::Relaxed);
-                    }
-                    return result;
+                    let local =
+                        register_open::open_in_session(ctx, open).inspect(|it| it.mark_used());
+                    return Ok((result?, local));
                 }
             }
             FinalOutcome::Decided(Outcome::OwnedBy { open, owner, session }) => {

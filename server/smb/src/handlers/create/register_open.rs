@@ -17,8 +17,7 @@ use holdfast_node::opens::file_access::{self, FileAccessError};
 use holdfast_node::peers::open_owner::BoundOpen;
 use holdfast_node::request::{RequestContext, RequestFailure};
 use holdfast_node::session::{
-    ChannelSequenceState, EarlierSteps, LocalOpen, LocalOpenState, OpenRequests, SearchState,
-    SessionOpen,
+    ChannelSequenceState, LocalOpen, LocalOpenState, OpenRequests, SearchState, SessionOpen,
 };
 use holdfast_node::{duties, lost_names};
 use holdfast_proto::NtStatus;
@@ -376,6 +375,7 @@ pub(super) fn new_local_open(ctx: &RequestContext, grant: &OpenGrant) -> LocalOp
         file: grant.file,
         descriptor: OpenDescriptor::new(&ctx.node.descriptors, volatile, grant.open),
         entry: None,
+        stands_for: None,
         directory: grant.directory,
         access: grant.access,
         create_options: grant.create_options,
@@ -386,10 +386,6 @@ pub(super) fn new_local_open(ctx: &RequestContext, grant: &OpenGrant) -> LocalOp
             || grant.create_options.contains(CreateOptions::WRITE_THROUGH),
         channel_sequence: Mutex::new(ChannelSequenceState::new(grant.channel_sequence)),
         requests: OpenRequests::default(),
-        earlier_steps: match grant.directory {
-            true => EarlierSteps::beneath(&ctx.node.cluster.state(), grant.file),
-            false => EarlierSteps::default(),
-        },
         state: Mutex::new(LocalOpenState {
             location: grant.location.clone(),
             search,

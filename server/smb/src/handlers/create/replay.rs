@@ -6,12 +6,13 @@
 use holdfast_cluster::command::{Command, OpenRef, OpenTerms};
 use holdfast_cluster::outcome::{CommandRefusal, OpenGrant, Outcome};
 use holdfast_cluster::sometimes;
-use holdfast_cluster::state::GuidUse;
+use holdfast_cluster::state::{GuidUse, Open};
 use holdfast_node::caching::break_wait;
 use holdfast_node::peers::open_owner::{BoundOpen, ReleaseReply};
 use holdfast_node::request::submit::{FinalOutcome, record_use_if_used};
 use holdfast_node::request::{RequestContext, RequestFailure};
 use holdfast_proto::NtStatus;
+use holdfast_proto::msg::CreateRequest;
 use holdfast_proto::types::{CreateAction, CreateDisposition};
 
 use super::open_existing::terms_for;
@@ -47,6 +48,18 @@ pub(super) async fn record_used_opens(
         record_use_if_used(&ctx.node, open).await?;
     }
     Ok(())
+}
+
+/// True for the replay of a CREATE that has made a persistent open. 3.3.5.9.10 looks only at the flags of such a request, and not at
+/// the capabilities of its connection.
+pub(super) fn names_persistent_open(ctx: &RequestContext, request: &CreateRequest) -> bool {
+    let Some(durable) = request.contexts.durable_request_v2.as_ref().filter(|_| ctx.info.replay)
+    else {
+        return false;
+    };
+    let state = ctx.node.cluster.state();
+    let is_persistent = |(_, guid_use)| matches!(guid_use, GuidUse::Open(id) if state.open(id).is_some_and(Open::is_persistent));
+    state.create_guid_uses(durable.create_guid).any(is_persistent)
 }
 
 /// Handles the `failure` of a replay. Its original may have an open of a file that has been renamed since, which the

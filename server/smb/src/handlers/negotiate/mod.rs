@@ -31,6 +31,9 @@ use crate::dfs;
 /// Length in bytes of the salt that makes this negotiation's hash chain unique.
 const SALT_LENGTH: usize = 32;
 
+/// [MS-SMB2] 2.2.3.1 reserves this type for the POSIX extensions.
+const POSIX_CONTEXT: wire::NegotiateContextType = wire::NegotiateContextType::RESERVED;
+
 /// Supported dialects, the latest first.
 const DIALECTS: [Dialect; 5] = [
     Dialect::SMB_3_1_1,
@@ -50,6 +53,7 @@ struct NegotiatePlan {
     reports_cipher: bool,
     /// The client has sent a list of signing algorithms, so the response names the chosen one.
     reports_signing: bool,
+    offers_posix_extensions: bool,
 }
 
 /// Agrees on dialect and algorithms.
@@ -89,6 +93,11 @@ fn plan(request: &NegotiateRequest) -> Result<NegotiatePlan, NtStatus> {
         capabilities: server_identity::capabilities(dialect, offered),
         reports_cipher: request.contexts.encryption.is_some(),
         reports_signing: request.contexts.signing.is_some(),
+        offers_posix_extensions: request
+            .contexts
+            .unknown
+            .iter()
+            .any(|it| it.context_type == POSIX_CONTEXT),
     })
 }
 
@@ -106,6 +115,7 @@ impl NegotiatePlan {
             capabilities: self.capabilities,
             leasing: has(GlobalCapabilities::LEASING),
             persistent_handles: has(GlobalCapabilities::PERSISTENT_HANDLES),
+            offers_posix_extensions: self.offers_posix_extensions,
         }
     }
 }
@@ -215,6 +225,7 @@ pub(crate) fn respond_to_smb1(
             capabilities,
             reports_cipher: false,
             reports_signing: false,
+            offers_posix_extensions: false,
         };
         let negotiated = plan.negotiated(node, ClientGuid::default());
         connection.core(|core| core.set_negotiated(negotiated, None, &[]));

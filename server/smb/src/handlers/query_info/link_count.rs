@@ -19,7 +19,7 @@ pub(super) struct NameStatus {
 
 impl NameStatus {
     pub fn of(state: &ClusterState, open: &LocalOpen) -> NameStatus {
-        let record = state.open_by_ref(open.open_ref);
+        let record = state.open_by_ref(open.open_ref).or_else(|| state.open(open.stands_for?));
         // A stream has the links of its file.
         let key = record
             .filter(|record| record.location.is_stream())

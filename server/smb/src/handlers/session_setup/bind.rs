@@ -130,6 +130,7 @@ mod tests {
             capabilities: GlobalCapabilities::NONE,
             leasing: true,
             persistent_handles: true,
+            offers_posix_extensions: false,
         };
         check(session, &ours, signed)
     }

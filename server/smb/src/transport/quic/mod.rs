@@ -71,7 +71,7 @@ impl QuicContext {
         let node = self.node.get()?;
         let lease = node.cluster.node_lease();
         let has_ended = lease.is_fenced() || self.stop.is_raised();
-        let may_serve = !has_ended && lease.is_connected() && !node.rejects_clients();
+        let may_serve = !has_ended && lease.keeps_connections() && !node.rejects_clients();
         (may_serve && node.service.is_listening()).then_some(node)
     }
 }

@@ -24,7 +24,7 @@ impl PairSetup {
         [PairSetup::WithoutDelegation, PairSetup::Delegation, PairSetup::DelegatedNames];
 
     /// The number of the share. The first one is continuously available.
-    fn share(self) -> u8 {
+    pub(super) fn share(self) -> u8 {
         u8::from(self == PairSetup::DelegatedNames)
     }
 }

@@ -1,17 +1,16 @@
 //! Staged creates and deletions can be answered before the log has their end, which reports them. A watch must not report one
-//! that was answered before its directory was opened.
+//! that was answered before it began.
 
 use holdfast_cluster::command::FileLocation;
 use holdfast_cluster::outcome::DutyKind;
 use holdfast_cluster::state::{ClusterState, NameHolder, is_beneath};
 use holdfast_proto::types::FileKey;
 
-/// The staged creates and deletions beneath a directory that had not ended when it was opened.
-#[derive(Debug, Default)]
+/// The staged creates and deletions beneath a directory that had not ended at one moment.
+#[derive(Debug)]
 pub struct EarlierSteps(Box<[NameHolder]>);
 
 impl EarlierSteps {
-    /// `state` must have the open of the directory.
     pub fn beneath(state: &ClusterState, dir: FileKey) -> EarlierSteps {
         let intents = state.intents().map(|(id, _)| NameHolder::Intent(id));
         let duties = state.duties().map(|record| NameHolder::Duty(record.duty.id));

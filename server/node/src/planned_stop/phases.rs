@@ -1,0 +1,192 @@
+//! The course of one planned stop.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_cluster::planted::{self, PlantedBug};
+use holdfast_cluster::sometimes;
+use tokio::time::{Instant, sleep};
+use tracing::{info, warn};
+
+use super::StopScope;
+use super::obstacle::{StopObstacle, needs_all_requests};
+use crate::Node;
+use crate::connection::{Connection, ConnectionId, HoldReason, RequestHold};
+
+/// Linux closes a file one second after its program has.
+const DEFERRED_CLOSE_WAIT: Duration = Duration::from_millis(1300);
+/// After a hold of this length, a client whose programs keep waking up need only be silent for [`SILENCE_MIN`].
+const SILENCE_WAIT_MAX: Duration = Duration::from_millis(2300);
+const SILENCE_MIN: Duration = Duration::from_millis(100);
+/// Limits of the phases that follow the administrator's grace period.
+const QUIETING_MAX: Duration = Duration::from_secs(4);
+const SEALING_MAX: Duration = Duration::from_secs(4);
+
+/// Each of these checks looks at all opens.
+const SERVING_POLL_INTERVAL: Duration = Duration::from_millis(25);
+/// All clients wait during these checks.
+const SEALING_POLL_INTERVAL: Duration = Duration::from_millis(1);
+/// The number of clients that a report names.
+const CLIENTS_NAMED_MAX: usize = 100;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum StopPhase {
+    /// All requests are served, so that clients can finish what they could not continue.
+    Finishing,
+    /// Linux clients get no answer to the requests that they repeat, so that their programs come to rest there.
+    Quieting {
+        since: Instant,
+    },
+    /// No request starts, and the running ones are answered.
+    Sealing {
+        since: Instant,
+    },
+    Ready,
+}
+
+type Obstacles<'a> = Vec<(&'a Connection, StopObstacle)>;
+
+struct PlannedStop<'a> {
+    node: &'a Node,
+    scope: StopScope,
+    grace_ends_at: Instant,
+    cut_off: BTreeSet<ConnectionId>,
+}
+
+/// Returns when the stop is no longer due.
+pub(super) async fn run(node: &Arc<Node>, scope: StopScope) {
+    let grace_ends_at = Instant::now() + node.storage_health.timers().drain_grace;
+    let mut stop = PlannedStop { node, scope, grace_ends_at, cut_off: BTreeSet::new() };
+    let mut phase = StopPhase::Finishing;
+    while scope.is_due(node) {
+        let connections = scope.connections(node);
+        let next = match phase {
+            StopPhase::Finishing => stop.finish(&connections),
+            StopPhase::Quieting { since } => stop.quiet(&connections, since),
+            StopPhase::Sealing { since } => stop.seal(&connections, since),
+            StopPhase::Ready => stop.keep_sealed(&connections),
+        };
+        if std::mem::replace(&mut phase, next) == next {
+            let is_sealing = matches!(phase, StopPhase::Sealing { .. });
+            sleep(if is_sealing { SEALING_POLL_INTERVAL } else { SERVING_POLL_INTERVAL }).await;
+        }
+    }
+}
+
+impl PlannedStop<'_> {
+    fn finish(&self, connections: &[Arc<Connection>]) -> StopPhase {
+        self.hold_all(connections, RequestHold::Nothing);
+        let obstacles = self.obstacles(connections);
+        if obstacles.is_empty() || Instant::now() >= self.grace_ends_at {
+            return StopPhase::Quieting { since: Instant::now() };
+        }
+        sometimes!("planned_stop_waits_for_a_client");
+        self.report_awaited(&obstacles);
+        StopPhase::Finishing
+    }
+
+    fn quiet(&mut self, connections: &[Arc<Connection>], since: Instant) -> StopPhase {
+        let mut obstacles = self.obstacles(connections);
+        if !obstacles.is_empty() && Instant::now() < self.grace_ends_at {
+            return StopPhase::Finishing;
+        }
+        let state = self.node.cluster.state();
+        let mut restless = Obstacles::new();
+        for connection in connections.iter().filter(|it| it.is_linux_client()) {
+            let is_exempt = needs_all_requests(connection, &state);
+            let hold = if is_exempt { RequestHold::Nothing } else { RequestHold::Repeatable };
+            connection.intake.set_hold(HoldReason::Stop(self.scope), hold);
+            if is_exempt || !is_silent(connection, since.elapsed()) {
+                restless.push((connection, StopObstacle::NoSilence));
+            }
+        }
+        if !restless.is_empty() && since.elapsed() < QUIETING_MAX {
+            self.report_awaited(&restless);
+            return StopPhase::Quieting { since };
+        }
+        obstacles.retain(|(_, obstacle)| !obstacle.is_unanswered());
+        obstacles.extend(restless);
+        self.record_cut_off(obstacles);
+        StopPhase::Sealing { since: Instant::now() }
+    }
+
+    fn seal(&mut self, connections: &[Arc<Connection>], since: Instant) -> StopPhase {
+        self.hold_all(connections, RequestHold::Everything);
+        let mut obstacles = Obstacles::new();
+        for connection in connections {
+            let waiting = connection.waiting_requests();
+            waiting.iter().for_each(|request| request.withdraw());
+            // A request that has waited until now may be granted instead, and is then answered.
+            let withdrawing = (!waiting.is_empty()).then_some(StopObstacle::RunningRequest);
+            let obstacle = withdrawing.or_else(|| StopObstacle::unanswered(connection));
+            obstacles.extend(obstacle.map(|obstacle| (&**connection, obstacle)));
+        }
+        // All clients pause now, which a connection that has been stalled for long is not worth.
+        let may_answer = obstacles.iter().any(|(it, _)| it.intake.activity().silence < SEALING_MAX);
+        if planted::suppress(PlantedBug::StopCutsRunningRequests, may_answer)
+            && since.elapsed() < SEALING_MAX
+        {
+            sometimes!("planned_stop_waits_for_a_running_request");
+            return StopPhase::Sealing { since };
+        }
+        self.record_cut_off(obstacles);
+        info!(scope = ?self.scope, connections = connections.len(), "clients are at rest");
+        self.node.planned_stops.update(self.scope, |progress| {
+            progress.awaited_clients.clear();
+            progress.is_ready = true;
+        });
+        StopPhase::Ready
+    }
+
+    /// Clients can still connect until the address or the listener is gone.
+    fn keep_sealed(&self, connections: &[Arc<Connection>]) -> StopPhase {
+        self.hold_all(connections, RequestHold::Everything);
+        StopPhase::Ready
+    }
+
+    fn hold_all(&self, connections: &[Arc<Connection>], hold: RequestHold) {
+        connections
+            .iter()
+            .for_each(|connection| connection.intake.set_hold(HoldReason::Stop(self.scope), hold));
+    }
+
+    fn obstacles<'c>(&self, connections: &'c [Arc<Connection>]) -> Obstacles<'c> {
+        let state = self.node.cluster.state();
+        connections.iter().filter_map(|it| Some((&**it, StopObstacle::find(it, &state)?))).collect()
+    }
+
+    fn report_awaited(&self, obstacles: &Obstacles<'_>) {
+        let named = obstacles.iter().take(CLIENTS_NAMED_MAX);
+        let clients =
+            named.map(|(connection, obstacle)| obstacle.describe_with(connection)).collect();
+        self.node.planned_stops.update(self.scope, |progress| progress.awaited_clients = clients);
+    }
+
+    fn record_cut_off(&mut self, obstacles: Obstacles<'_>) {
+        for (connection, obstacle) in obstacles {
+            if !self.cut_off.insert(connection.id) {
+                continue;
+            }
+            let client = obstacle.describe_with(connection);
+            warn!(
+                client,
+                "cutting a client off: the time for a planned stop is over (timers.drain_grace_ms)"
+            );
+            if self.cut_off.len() <= CLIENTS_NAMED_MAX {
+                self.node
+                    .planned_stops
+                    .update(self.scope, |progress| progress.cut_off_clients.push(client));
+            }
+        }
+    }
+}
+
+/// True if the programs of a Linux client, whose requests have been held for `hold_time`, are at rest.
+fn is_silent(connection: &Connection, hold_time: Duration) -> bool {
+    let activity = connection.intake.activity();
+    let has_closed_all = activity.foreground_silence.min(hold_time) >= DEFERRED_CLOSE_WAIT;
+    (has_closed_all || hold_time >= SILENCE_WAIT_MAX)
+        && activity.silence >= SILENCE_MIN
+        && StopObstacle::unanswered(connection).is_none()
+}
