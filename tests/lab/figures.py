@@ -1,6 +1,7 @@
 """Measures failover on CephFS: three hosts (cephfs_lab.py) go through every fault, without an administrator.
 
-A client writes through a persistent handle, and gives a silent connection up after 2 s. The exit status is 1 if a
+Clients write through persistent handles, and give a silent connection up after 2 s. One uses a floating address, the
+other those of the hosts. The exit status is 1 if a
 handle or an acknowledged write is lost, if a write arrives late, if a host does not serve again, if a stall gets a node
 fenced, if `holdfast verify` finds a wrong answer, or if a new file takes too many requests. The only time that is
 judged is that of mds-loss, and not with --loaded or --short. Takes root.
@@ -8,6 +9,7 @@ judged is that of mds-loss, and not with --loaded or --short. Takes root.
 
 import argparse
 import dataclasses
+import json
 import math
 import pathlib
 import re
@@ -22,7 +24,7 @@ from cephfs_lab import open_lab
 # isort: split
 from ceph_cluster import FILE_SYSTEM
 from devcluster import binary
-from first_day import by, manual, said
+from first_day import FLOATING, by, manual, said
 from hosts import until
 from linux_client import LINK
 from mds_loss import lose_hosts_with_mds
@@ -94,41 +96,60 @@ def addresses_from(lab, host):
     return [host.address, *(other.address for other in lab.hosts if other is not host)]
 
 
+def move_floating_address(host):
+    def has_address():
+        listed = json.loads(host.run("holdfast address list --json").stdout)
+        request = f"move {FLOATING} {host.number}" if listed else f"add {FLOATING}"
+        if not listed or listed[0]["node"] != host.number:
+            # That is refused until the host has offered to hold addresses again.
+            host.run(f"holdfast address {request}", check=False)
+            return False
+        return serves(FLOATING)
+
+    until(f"{host.name} has the floating address", has_address, RETURN_LIMIT)
+
+
 def fail_host(lab, fault, host, file_name):
-    """One round. Returns the finished writer, and the seconds from the host's being able to serve until it serves."""
-    writer = Writer(file_name, addresses_from(lab, host))
-    writer.start()
-    writer.await_writes()
+    """One round. Returns the finished writers, and the seconds from the host's being able to serve until it serves."""
+    move_floating_address(host)
+    writers = [Writer(f"{file_name}-floating", [FLOATING, FLOATING]), Writer(file_name, addresses_from(lab, host))]
+    for writer in writers:
+        writer.start()
+        writer.await_writes()
     fault.begin(lab, host)
     able_since = time.monotonic()
-    writer.await_failover()
+    for writer in writers:
+        writer.await_failover()
     if fault.end:
         able_since = time.monotonic()
         fault.end(lab, host)
-    # Idle from now on, so that the file stays small. Its content is checked after the host has had its chance to write.
-    writer.finish()
+    # Idle from now on, so that the files stay small. They are checked after the host has had its chance to write.
+    for writer in writers:
+        writer.finish()
     until(f"{host.name} serves again", lambda: serves(host.address), RETURN_LIMIT)
-    return writer, time.monotonic() - able_since
+    return writers, time.monotonic() - able_since
 
 
 def measure_host_fault(lab, name, fault, hosts):
     """One round for each entry of `hosts`."""
-    writers = []
+    rounds = []
     return_times = []
     damage = Damage()
     for number, host in enumerate(hosts):
-        writer, return_time = fail_host(lab, fault, host, f"{name}-{number}")
+        writers, return_time = fail_host(lab, fault, host, f"{name}-{number}")
         lab.await_health()
         # The host has mounted anew, so that no cache hides what the storage has.
-        damage += writer.find_damage(host.address)
-        writers.append(writer)
+        damage = sum((writer.find_damage(host.address) for writer in writers), damage)
+        rounds.append(writers)
         return_times.append(return_time)
-        said(f"{name}, {host.name}: blackout {writer.longest_wait:.2f} s, serves again after {return_time:.1f} s")
-    blackouts = [writer.longest_wait for writer in writers]
+        waits = " and ".join(f"{writer.longest_wait:.2f}" for writer in writers)
+        said(f"{name}, {host.name}: blackouts {waits} s, serves again after {return_time:.1f} s")
+    floating, fixed = ([writer.longest_wait for writer in writers] for writers in zip(*rounds, strict=True))
     figures = (
-        f"{len(hosts)} rounds, blackout p50 {percentile(blackouts, 50):.2f} s, p99 {percentile(blackouts, 99):.2f} s; "
+        f"{len(hosts)} rounds, blackout p50 {percentile(floating, 50):.2f} s, p99 {percentile(floating, 99):.2f} s; "
+        f"through another host's address p50 {percentile(fixed, 50):.2f} s; "
         f"serves again p50 {percentile(return_times, 50):.1f} s, max {max(return_times):.1f} s; "
-        f"{describe_damage(damage, writers)}"
+        f"{describe_damage(damage, [writer for writers in rounds for writer in writers])}"
     )
     return Result(name, figures, damage == Damage())
 

@@ -121,7 +121,8 @@ class LinuxClient:
             self.__exit__()
             raise
 
-    def start(self):
+    def connect(self):
+        """Makes the link `self.tap`. Returns the commands that set up the client's end."""
         remove_leftovers()
         used = ip("-oneline", "-4", "addr", "show")
         host = next(number for number in range(0, 256, 2) if f" {LINK}.{number}/" not in used)
@@ -131,22 +132,32 @@ class LinuxClient:
         pathlib.Path(f"/proc/sys/net/ipv4/conf/{tap}/route_localnet").write_text("1")
         ip("addr", "add", f"{LINK}.{host}/31", "dev", tap)
         ip("link", "set", tap, "up")
+        return LOOPBACK.format(link=LINK, host=host, client=client)
+
+    def kernel(self):
+        return kernel()
+
+    def start(self):
+        network = self.connect()
+        tap = self.tap
         (self.dir / "output").touch()
         init = self.dir / "init"
         init.write_text(INIT.format(
-            share=self.dir, root=ROOT, modules=kernel().parents[1] / "lib" / "uml" / "modules",
-            network=LOOPBACK.format(link=LINK, host=host, client=client),
+            share=self.dir, root=ROOT, modules=self.kernel().parents[1] / "lib" / "uml" / "modules",
+            network=network,
             job=" ".join(shlex.quote(str(word)) for word in self.job),
         ))
         init.chmod(0o755)
         command = [
             # However this process ends, the kernel ends with it.
             "setpriv", "--pdeathsig", "KILL",
-            kernel(), f"mem={self.memory}", f"umid={tap}", f"uml_dir={self.dir}",
+            self.kernel(), f"mem={self.memory}", f"umid={tap}", f"uml_dir={self.dir}",
             "root=/dev/root", "rootfstype=hostfs", "rootflags=/", "ro", f"init={init}",
             f"vec0:transport=tap,ifname={tap},depth=128,gro=1", "con=null", "con0=null,fd:1",
             # That benchmark takes half of the kernel's boot.
             "initcall_blacklist=raid6_select_algo",
+            # Kernels from 6.16 on start programs much faster with this. Older ones ignore it.
+            "seccomp=on",
             *(f"ubd{number}={disk}" for number, disk in enumerate(self.disks)),
         ]
         with (self.dir / "console").open("ab") as console:

@@ -92,6 +92,7 @@ const NODE_LAYERS: &[&str] = &[
     "connection session",
     "home_directories",
     "time_machine",
+    "planned_stop",
     "service",
     "witness",
     "request",

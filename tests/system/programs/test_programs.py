@@ -1,0 +1,91 @@
+"""tar, git, SQLite, saves, rsync, PostgreSQL and qcow2 on a kernel mount of the floating address."""
+
+import itertools
+import os
+import random
+import time
+from pathlib import Path
+
+import pytest
+
+from ..booted import REPOSITORY
+from ..booted.writer import Writer
+from .client import ProgramHost, prepare_files
+from .close_requests import CloseRequests
+from .cluster import Storage, open_cluster
+from .faults import PLANNED_STOPS, Fault, Observation, kill
+from .guest import PROGRAMS
+from .kernels import SUITES, provide_kernel, version_of
+
+pytestmark = [
+    pytest.mark.programs,
+    pytest.mark.root,
+    pytest.mark.parametrize("storage", Storage, ids=lambda storage: storage.value),
+    pytest.mark.parametrize("suite", SUITES),
+]
+
+FAULTS = int(os.environ.get("PROGRAMS_FAULTS", "10"))
+MOUNT_OPTIONS = os.environ.get("PROGRAMS_OPTIONS", "hard") + ",vers=3.1.1,persistenthandles,nobrl,handletimeout=30000"
+# Opens that the client has not reclaimed are listed as such after this time.
+TAKEOVER_SECONDS = 5.2
+# Requests of this time may still have gone to the old node.
+FAULT_SECONDS = 0.1
+# One step of rsync can span several faults.
+QUICK_PROGRAMS = set(PROGRAMS) - {"rsync"}
+
+
+def observe(program: Path, suite: str, storage: Storage, faults: list[Fault], logs: Path) -> list[Observation]:
+    cache = Path(os.environ.get("CARGO_TARGET_DIR", REPOSITORY / "target")) / "kernels"
+    kernel = provide_kernel(cache, suite)
+    print(f"\nLinux {version_of(kernel)}, {storage.value} volume, {MOUNT_OPTIONS}; logs in {logs}")
+    observations = []
+    with open_cluster(program, storage, logs) as cluster:
+        prepare_files(cluster.volume)
+        cluster.create()
+        closes = CloseRequests(cluster)
+        writer = Writer()
+        writer.start()
+        cluster.exits.callback(writer.stop)
+        host = cluster.exits.enter_context(ProgramHost(kernel, MOUNT_OPTIONS))
+        host.await_steps(set(PROGRAMS), since=0)
+        assert not [step for step in host.steps if step.error], "a program fails without any fault"
+        for fault in itertools.islice(itertools.cycle(faults), FAULTS):
+            time.sleep(random.random())
+            observation = Observation(fault.__name__, time.time())
+            first_step, writer.longest_pause = len(host.steps), 0.0
+            fault(cluster, cluster.holder())
+            cluster.await_service()
+            host.await_steps({"probe"}, since=time.time())
+            time.sleep(TAKEOVER_SECONDS)
+            abandoned = {it["id"]: it["path"] for it in cluster.disconnected_opens()}
+            closed = closes.open_ids_since(observation.began_at + FAULT_SECONDS)
+            observation.abandoned = sorted(abandoned.values())
+            observation.unclosed = [path for open_id, path in abandoned.items() if open_id in closed]
+            # As an administrator can. Programs would otherwise wait for the timeout of these handles.
+            cluster.close_opens(list(abandoned))
+            host.await_steps(QUICK_PROGRAMS, since=time.time() - TAKEOVER_SECONDS)
+            observation.steps, observation.replaying_pause = host.steps[first_step:], writer.longest_pause
+            observations.append(observation)
+            print(observation, flush=True)
+        first_step = len(host.steps)
+        host.stop_programs()
+        observations[-1].steps += host.steps[first_step:]
+        writer.close()
+        assert writer.count_lost_writes() == 0
+        for name in PROGRAMS:
+            seconds = sorted(it.seconds for it in host.steps if it.program == name)
+            print(
+                f"{name}: {len(seconds)} steps, median {seconds[len(seconds) // 2]:.2f} s, longest {seconds[-1]:.1f} s"
+            )
+    return observations
+
+
+def test_no_program_notices_a_planned_stop(program, suite, storage, tmp_path):
+    observations = observe(program, suite, storage, PLANNED_STOPS, tmp_path)
+    assert not [str(it) for it in observations if it.errors or it.abandoned]
+
+
+def test_a_kill_causes_only_the_errors_that_the_manual_names(program, suite, storage, tmp_path):
+    observations = observe(program, suite, storage, [kill], tmp_path)
+    assert not [str(it) for it in observations if it.unclosed]
+    assert not [step for it in observations for step in it.errors if "WrongResult" in step.error]
