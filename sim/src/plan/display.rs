@@ -8,18 +8,8 @@ use super::{
     SimFencingMode, TargetNode,
 };
 
-impl fmt::Display for Plan {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let nodes =
-            if self.nodes == 1 { "1 node".to_owned() } else { format!("{} nodes", self.nodes) };
-        writeln!(
-            f,
-            "Seed {}: {nodes} and {} clients. Things go wrong for {}; then everything has {} to finish.",
-            self.seed,
-            usize::from(self.clients) + self.options.roles.len(),
-            time(self.fault_phase),
-            time(self.recovery_timeout)
-        )?;
+impl Plan {
+    fn describe_workload(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.histories {
             writeln!(f, "Each client plays histories, which the reference model judges.")?;
         }
@@ -44,6 +34,23 @@ impl fmt::Display for Plan {
         if let Some(shortcut) = self.shortcut() {
             writeln!(f, "The cases dwell on the shortcut \"{shortcut}\".")?;
         }
+        Ok(())
+    }
+}
+
+impl fmt::Display for Plan {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let nodes =
+            if self.nodes == 1 { "1 node".to_owned() } else { format!("{} nodes", self.nodes) };
+        writeln!(
+            f,
+            "Seed {}: {nodes} and {} clients. Things go wrong for {}; then everything has {} to finish.",
+            self.seed,
+            usize::from(self.clients) + self.options.roles.len(),
+            time(self.fault_phase),
+            time(self.recovery_timeout)
+        )?;
+        self.describe_workload(f)?;
         match self.device() {
             Some(SimDeviceKind::Reservation) => {
                 writeln!(f, "Each volume moves between the nodes, on a disk with reservations.")?;

@@ -237,7 +237,8 @@ impl Plan {
 
     /// The nodes are paused in turn, each for longer than its fence takes.
     pub(super) fn pause_nodes_in_turn(&mut self) {
-        self.strike_nodes_in_turn(|node, lasts| Fault::Pause { node, lasts });
+        self.fence_duration = Duration::from_millis(10);
+        self.strike_nodes_in_turn(|node, lasts| Fault::Pause { node, lasts: lasts / 2 });
     }
 
     /// The nodes are cut off in turn, with storage operations that outlast their leases.

@@ -7,6 +7,7 @@ import signal
 import subprocess
 import tempfile
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from ..booted.host import NICENESS
@@ -126,8 +127,8 @@ class Cluster:
 
     def close_opens(self, ids: list[int]) -> None:
         """An open may have ended meanwhile."""
-        for open_id in ids:
-            self.query("file", "close", open_id)
+        with ThreadPoolExecutor(8) as pool:
+            pool.map(lambda open_id: self.query("file", "close", open_id), ids)
 
     def await_members(self) -> None:
         def are_all_live() -> bool:

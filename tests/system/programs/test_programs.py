@@ -51,9 +51,10 @@ def observe(program: Path, suite: str, storage: Storage, faults: list[Fault], lo
         assert not [step for step in host.steps if step.error], "a program fails without any fault"
         for fault in itertools.islice(itertools.cycle(faults), FAULTS):
             time.sleep(random.random())
+            node = cluster.holder()
             observation = Observation(fault.__name__, time.time())
             first_step, writer.longest_pause = len(host.steps), 0.0
-            fault(cluster, cluster.holder())
+            fault(cluster, node)
             cluster.await_service()
             host.await_steps({"probe"}, since=time.time())
             time.sleep(TAKEOVER_SECONDS)

@@ -88,7 +88,7 @@ impl LeaseRenewer {
             .into_iter()
             .map(|member| member.node)
             .filter(|node| *node != self.submitter.node);
-        join_all(peers.map(|node| lacks_lease(node))).await.into_iter().all(|lacks| lacks)
+        join_all(peers.map(&lacks_lease)).await.into_iter().all(|lacks| lacks)
     }
 
     async fn renew(self: Arc<Self>) {

@@ -17,10 +17,10 @@ use crate::connection::{Connection, ConnectionId, HoldReason, RequestHold};
 /// Linux closes a file one second after its program has.
 const DEFERRED_CLOSE_WAIT: Duration = Duration::from_millis(1300);
 /// After a hold of this length, a client whose programs keep waking up need only be silent for [`SILENCE_MIN`].
-const SILENCE_WAIT_MAX: Duration = Duration::from_millis(2300);
+const SILENCE_WAIT_MAX: Duration = Duration::from_millis(3500);
 const SILENCE_MIN: Duration = Duration::from_millis(100);
 /// Limits of the phases that follow the administrator's grace period.
-const QUIETING_MAX: Duration = Duration::from_secs(4);
+const QUIETING_MAX: Duration = Duration::from_secs(5);
 const SEALING_MAX: Duration = Duration::from_secs(4);
 
 /// Each of these checks looks at all opens.

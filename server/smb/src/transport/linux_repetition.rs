@@ -12,7 +12,7 @@ use holdfast_proto::info::FileInformationClass;
 use holdfast_proto::msg::query_info::InfoType;
 use holdfast_proto::msg::{CreateRequest, Message, QueryInfoRequest, WriteRequest};
 use holdfast_proto::opcode::Opcode;
-use holdfast_proto::types::CreateDisposition;
+use holdfast_proto::types::{CreateDisposition, CreateOptions};
 use tokio::time::Instant;
 
 /// The number of simultaneous `mkdir` calls of one client that are remembered.
@@ -60,9 +60,12 @@ impl LinuxRepetition {
         let open = connection
             .session(write.header.session_id)
             .and_then(|session| session.open(file_id.volatile));
-        matches!(open, Some(SessionOpen::File(open)) if open.is_reclaimable())
-            && !(connection.intake.is_stopping()
-                && self.record_write(file_id.volatile) < WRITE_BURST)
+        let Some(SessionOpen::File(open)) = open else { return false };
+        let is_direct = open.create_options.contains(CreateOptions::NO_INTERMEDIATE_BUFFERING);
+        let may_be_writeback = !is_direct
+            && connection.intake.is_stopping()
+            && self.record_write(file_id.volatile) < WRITE_BURST;
+        open.is_reclaimable() && !may_be_writeback
     }
 
     /// Returns for how long the open has been written.

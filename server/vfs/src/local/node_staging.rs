@@ -97,9 +97,8 @@ impl NodeStaging {
         name: &str,
     ) -> VfsResult<()> {
         const OPERATION: &str = "put a new file in place";
-        if !self.moves_by_links.load(Ordering::Relaxed)
-            && !(self.links_files && kind == FileKind::File)
-        {
+        let needs_link = self.links_files && kind == FileKind::File;
+        if !needs_link && !self.moves_by_links.load(Ordering::Relaxed) {
             match rename_no_replace(self.fd(), staged, parent, name).map_err(os_error(OPERATION))? {
                 NoReplaceResult::Renamed => return Ok(()),
                 NoReplaceResult::Unsupported => {}

@@ -323,6 +323,15 @@ pub fn check(step: &LogTransition<'_>) -> Result<()> {
         _ => {}
     }
     ensure!(holders(after) == expected, "the delegations are not {expected:?}");
+    check_hidden_open(step)?;
+    expected.retain(|(holder, _)| holder.node != node.node);
+    ensure!(BTreeSet::from_iter(after.foreign_delegations(node.node)) == expected);
+    Ok(())
+}
+
+/// A reconnect must recall each delegation of another node that may have its open.
+fn check_hidden_open(step: &LogTransition<'_>) -> Result<()> {
+    let (after, node) = (step.after, step.submitter());
     if let Command::ReconnectOpen { share, path, .. } = step.command() {
         let volume = after.share(*share).map(|share| share.settings.volume);
         let may_hide = after.delegations().any(|(dir, delegation)| {
@@ -332,7 +341,5 @@ pub fn check(step: &LogTransition<'_>) -> Result<()> {
         });
         ensure!(after.delegation_hiding_open(node, step.command()).is_some() == may_hide);
     }
-    expected.retain(|(holder, _)| holder.node != node.node);
-    ensure!(BTreeSet::from_iter(after.foreign_delegations(node.node)) == expected);
     Ok(())
 }

@@ -32,6 +32,12 @@ pub struct TrackedHandle {
     pub has_lease: bool,
 }
 
+impl TrackedHandle {
+    fn awaits_reclaim(&self) -> bool {
+        self.state == HandleState::Disconnected && self.durability == ModelDurability::Persistent
+    }
+}
+
 /// The knowledge of all clients.
 #[derive(Clone, Debug, Default)]
 pub struct ClientTracker {
@@ -120,13 +126,10 @@ impl ClientTracker {
                     if *give_up { LeaseState::NONE } else { state },
                 ))
             }
-            ClientCommand::BeforeReclaim(id, operation) => own(id)
-                .filter(|it| {
-                    it.state == HandleState::Disconnected
-                        && it.durability == ModelDurability::Persistent
-                })
-                .filter(|_| self.requests_for(*id).next().is_none())
-                .map(|_| ClientOperation::OnHandle(*id, operation.clone())),
+            ClientCommand::BeforeReclaim(id, operation) => {
+                own(id).filter(|it| it.awaits_reclaim() && self.may_send(*id, operation, false))?;
+                Some(ClientOperation::OnHandle(*id, operation.clone()))
+            }
             // Appends that overlap must still fit.
             ClientCommand::OnHandle(id, HandleOperation::Append(_))
             | ClientCommand::Pipelined(id, HandleOperation::Append(_))
@@ -141,15 +144,23 @@ impl ClientTracker {
                 own(id).filter(|handle| {
                     handle.state == HandleState::Open && applies_to(operation, &handle.request)
                 })?;
-                let mut pending = self.requests_for(*id);
                 let is_pipelined = !matches!(command, ClientCommand::OnHandle(..));
-                let is_free = pending.all(|(_, earlier)| {
-                    may_overtake(operation, earlier)
-                        || is_pipelined && may_pipeline(operation, earlier)
-                });
-                is_free.then(|| ClientOperation::OnHandle(*id, operation.clone()))
+                self.may_send(*id, operation, is_pipelined)
+                    .then(|| ClientOperation::OnHandle(*id, operation.clone()))
             }
         }
+    }
+
+    /// True if the unanswered requests on the open allow another one.
+    fn may_send(
+        &self,
+        id: HistoryHandleId,
+        operation: &HandleOperation,
+        is_pipelined: bool,
+    ) -> bool {
+        self.requests_for(id).all(|(_, earlier)| {
+            may_overtake(operation, earlier) || is_pipelined && may_pipeline(operation, earlier)
+        })
     }
 
     /// The requests of a compound. None if it makes no sense now.
