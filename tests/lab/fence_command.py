@@ -29,7 +29,6 @@ $ceph tell mds.files:0 client evict "client_metadata.hostname=host${address##*.}
     UNFENCE_PATH: '$ceph osd blocklist range rm "$address/32"\n',
 }
 FENCE_RIGHTS = """ceph auth caps client.holdfast-fence mon 'allow r, allow command "osd blocklist"' mds 'allow *'"""
-ADDRESSES = '[addresses]\ninterface = "eth0"\n'
 
 
 class ReleasedLab(CephFsLab):
@@ -49,7 +48,7 @@ class ReleasedLab(CephFsLab):
         for path, body in SCRIPTS.items():
             host.file(path).write_text(SCRIPT_HEAD + body)
             host.file(path).chmod(0o755)
-        write_configuration(host, f'{ADDRESSES}[fence]\ncommand = ["{FENCE_PATH}"]\nuse = "command"\n')
+        write_configuration(host, f'[fence]\ncommand = ["{FENCE_PATH}"]\nuse = "command"\n')
 
     def update(self, host):
         host.stop()
