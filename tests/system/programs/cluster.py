@@ -119,16 +119,18 @@ class Cluster:
 
     def holder(self) -> int | None:
         """The node that has the floating address."""
-        listed = self.query("address", "list", "--json")
+        listed = next(filter(None, (self.query("address", "list", "--json", node=it) for it in self.processes)), None)
         return json.loads(listed)[0]["node"] if listed else None
 
     def disconnected_opens(self) -> list[dict]:
-        return [file for file in json.loads(self.run("file", "list", "--json")) if file["node"] is None]
+        listed = self.run("file", "list", "--json", node=self.holder())
+        return [file for file in json.loads(listed) if file["node"] is None]
 
     def close_opens(self, ids: list[int]) -> None:
         """An open may have ended meanwhile."""
+        node = self.holder()
         with ThreadPoolExecutor(8) as pool:
-            pool.map(lambda open_id: self.query("file", "close", open_id), ids)
+            pool.map(lambda open_id: self.query("file", "close", open_id, node=node), ids)
 
     def await_members(self) -> None:
         def are_all_live() -> bool:

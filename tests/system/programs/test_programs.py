@@ -25,7 +25,7 @@ pytestmark = [
 ]
 
 FAULTS = int(os.environ.get("PROGRAMS_FAULTS", "10"))
-MOUNT_OPTIONS = os.environ.get("PROGRAMS_OPTIONS", "hard") + ",vers=3.1.1,persistenthandles,nobrl,handletimeout=30000"
+COMMON_OPTIONS = "vers=3.1.1,persistenthandles,nobrl,handletimeout=30000"
 # Opens that the client has not reclaimed are listed as such after this time.
 TAKEOVER_SECONDS = 5.2
 # Requests of this time may still have gone to the old node.
@@ -34,10 +34,16 @@ FAULT_SECONDS = 0.1
 QUICK_PROGRAMS = set(PROGRAMS) - {"rsync"}
 
 
+def mount_options(suite: str, faults: list[Fault]) -> str:
+    """A user-mode kernel has one CPU, on which the newest one locks up at a kill if its mount is `hard`."""
+    advised = "soft,retrans=30" if suite == SUITES[-1] and kill in faults else "hard"
+    return f"{os.environ.get('PROGRAMS_OPTIONS', advised)},{COMMON_OPTIONS}"
+
+
 def observe(program: Path, suite: str, storage: Storage, faults: list[Fault], logs: Path) -> list[Observation]:
     cache = Path(os.environ.get("CARGO_TARGET_DIR", REPOSITORY / "target")) / "kernels"
-    kernel = provide_kernel(cache, suite)
-    print(f"\nLinux {version_of(kernel)}, {storage.value} volume, {MOUNT_OPTIONS}; logs in {logs}")
+    kernel, options = provide_kernel(cache, suite), mount_options(suite, faults)
+    print(f"\nLinux {version_of(kernel)}, {storage.value} volume, {options}; logs in {logs}")
     observations = []
     with open_cluster(program, storage, logs) as cluster:
         prepare_files(cluster.volume)
@@ -46,7 +52,7 @@ def observe(program: Path, suite: str, storage: Storage, faults: list[Fault], lo
         writer = Writer()
         writer.start()
         cluster.exits.callback(writer.stop)
-        host = cluster.exits.enter_context(ProgramHost(kernel, MOUNT_OPTIONS))
+        host = cluster.exits.enter_context(ProgramHost(kernel, options))
         host.await_steps(set(PROGRAMS), since=0)
         assert not [step for step in host.steps if step.error], "a program fails without any fault"
         for fault in itertools.islice(itertools.cycle(faults), FAULTS):
@@ -55,7 +61,6 @@ def observe(program: Path, suite: str, storage: Storage, faults: list[Fault], lo
             observation = Observation(fault.__name__, time.time())
             first_step, writer.longest_pause = len(host.steps), 0.0
             fault(cluster, node)
-            cluster.await_service()
             host.await_steps({"probe"}, since=time.time())
             time.sleep(TAKEOVER_SECONDS)
             abandoned = {it["id"]: it["path"] for it in cluster.disconnected_opens()}
@@ -64,6 +69,8 @@ def observe(program: Path, suite: str, storage: Storage, faults: list[Fault], lo
             observation.unclosed = [path for open_id, path in abandoned.items() if open_id in closed]
             # As an administrator can. Programs would otherwise wait for the timeout of these handles.
             cluster.close_opens(list(abandoned))
+            # Last, because a node that fails often returns only when the abandoned opens have timed out.
+            cluster.await_service()
             host.await_steps(QUICK_PROGRAMS, since=time.time() - TAKEOVER_SECONDS)
             observation.steps, observation.replaying_pause = host.steps[first_step:], writer.longest_pause
             observations.append(observation)
@@ -86,7 +93,7 @@ def test_no_program_notices_a_planned_stop(program, suite, storage, tmp_path):
     assert not [str(it) for it in observations if it.errors or it.abandoned]
 
 
-def test_a_kill_causes_only_the_errors_that_the_manual_names(program, suite, storage, tmp_path):
+def test_a_kill_causes_no_wrong_result_and_no_lost_close(program, suite, storage, tmp_path):
     observations = observe(program, suite, storage, [kill], tmp_path)
     assert not [str(it) for it in observations if it.unclosed]
     assert not [step for it in observations for step in it.errors if "WrongResult" in step.error]
