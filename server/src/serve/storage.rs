@@ -376,7 +376,9 @@ impl VolumeManager {
     async fn wait_for_peer_id_file(&self, cluster: &dyn Cluster, id: VolumeId, path: &Path) {
         let is_alone = cluster.members().iter().filter(|member| !member.is_arbiter).count() == 1;
         let is_served = self.opened.lock().contains_key(&id);
-        if is_alone || is_served && !self.may_be_unmounted(path).await {
+        // No other node serves clients from such a volume, as in a new cluster.
+        let has_no_share = cluster.state().shares().all(|share| share.settings.volume != id);
+        if is_alone || (is_served || has_no_share) && !self.may_be_unmounted(path).await {
             return;
         }
         let recorded = async {
