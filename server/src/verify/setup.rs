@@ -1,5 +1,6 @@
 //! Finds the servers, and checks them before any history is played.
 
+use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -23,10 +24,7 @@ pub async fn prepare_campaign(
     arguments: &VerifyArguments,
     password: String,
 ) -> anyhow::Result<HistoryCampaign> {
-    let mut nodes = Vec::new();
-    for server in &arguments.share.servers {
-        nodes.push(reachable_address(server).await?);
-    }
+    let nodes = serving_addresses(&arguments.share.servers).await?;
     let (domain, user) = arguments.user.split_once('\\').unwrap_or(("", &arguments.user));
     let names = [&arguments.share.share].into_iter().chain(&arguments.second_share);
     let mut target = TargetServer {
@@ -78,14 +76,33 @@ pub async fn prepare_campaign(
     Ok(HistoryCampaign::new(target, tolerances, directory))
 }
 
+/// The addresses of the servers, without those that refuse connections as a standby does.
+async fn serving_addresses(servers: &[ServerAddress]) -> anyhow::Result<Vec<SocketAddr>> {
+    let mut addresses = Vec::new();
+    let mut refusing = Vec::new();
+    for server in servers {
+        match connect(server).await {
+            Ok(address) => addresses.push(address),
+            Err(error)
+                if error.kind() == io::ErrorKind::ConnectionRefused
+                    && refusing.len() + 1 < servers.len() =>
+            {
+                refusing.push(server);
+            }
+            Err(error) => bail!("cannot connect to {server}: {error}; check the name and the port"),
+        }
+    }
+    for server in refusing {
+        eprintln!(
+            "holdfast: {server} is left out, because it refuses connections, as a standby does. To follow a volume \
+             that moves, name its floating address"
+        );
+    }
+    Ok(addresses)
+}
+
 /// The first address of a server that accepts a connection.
-async fn reachable_address(server: &ServerAddress) -> anyhow::Result<SocketAddr> {
-    let connect = async {
-        timeout(CONNECT_TIMEOUT, TcpStream::connect((server.host.as_str(), server.port)))
-            .await??
-            .peer_addr()
-    };
-    connect.await.map_err(|error| {
-        anyhow!("cannot connect to {server}: {error}; check the name and the port")
-    })
+async fn connect(server: &ServerAddress) -> io::Result<SocketAddr> {
+    let connected = TcpStream::connect((server.host.as_str(), server.port));
+    timeout(CONNECT_TIMEOUT, connected).await??.peer_addr()
 }
