@@ -59,7 +59,7 @@ use std::process::ExitCode;
 use std::sync::LazyLock;
 
 use clap::{CommandFactory, Parser, Subcommand};
-use holdfast_chaos::drill;
+use holdfast_chaos::{drill, fault_command};
 use holdfast_host::broken_pipe::exit_on_broken_pipe;
 use holdfast_host::build_info;
 
@@ -105,6 +105,9 @@ enum TopLevelCommand {
     /// Test whether a program survives failovers and other faults of its file server
     #[command(long_about = holdfast_chaos::LONG_ABOUT, after_help = holdfast_chaos::AFTER_HELP)]
     Chaos(holdfast_chaos::ChaosArguments),
+    /// Inject faults into a cluster that `holdfast dev` runs
+    #[command(long_about = fault_command::LONG_ABOUT, after_help = fault_command::AFTER_HELP)]
+    Fault(fault_command::FaultArguments),
     /// Run one node
     #[command(long_about = "Run one node.\n\n\
         `holdfast setup`, `join` or `cluster init` must have created its data directory. Run the node as the user who \
@@ -241,7 +244,11 @@ pub fn main() -> ExitCode {
 fn run_command(command: TopLevelCommand) -> ExitCode {
     let result = match command {
         TopLevelCommand::Dev(arguments) => holdfast_chaos::dev::run(arguments),
-        TopLevelCommand::Chaos(arguments) => holdfast_chaos::run(arguments),
+        TopLevelCommand::Chaos(arguments) => match holdfast_chaos::run(&arguments) {
+            Ok(status) => return status,
+            Err(error) => Err(error),
+        },
+        TopLevelCommand::Fault(arguments) => fault_command::run(&arguments),
         TopLevelCommand::Setup(arguments) => setup::run_setup(arguments),
         TopLevelCommand::Join(arguments) => setup::run_join(arguments),
         TopLevelCommand::MountHelper(arguments) => mount_helper::run(&arguments),

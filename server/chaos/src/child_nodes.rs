@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use holdfast_admin::{AdminClient, pb};
+use holdfast_admin::pb;
 use holdfast_host::data_directory::DataDirectory;
 use holdfast_host::fence::{ProcessHandle, Signal};
 use holdfast_proto::types::NodeId;
@@ -85,10 +85,7 @@ impl NodeControl for ChildNodes {
     async fn wait_until_applied(&self, index: u64) {
         for directory in self.layout.data_directories().values() {
             loop {
-                let status = match AdminClient::connect(directory).await {
-                    Ok(mut client) => client.status().await.ok(),
-                    Err(_) => None,
-                };
+                let status = readiness::query_status(directory).await;
                 if status.is_some_and(|status| status.applied >= index) {
                     break;
                 }
@@ -100,8 +97,7 @@ impl NodeControl for ChildNodes {
     async fn fencings(&self) -> Vec<(Duration, TimelineEvent)> {
         let mut events = Vec::new();
         for (by, directory) in self.layout.data_directories() {
-            let Ok(mut client) = AdminClient::connect(&directory).await else { continue };
-            let Ok(status) = client.status().await else { continue };
+            let Some(status) = readiness::query_status(&directory).await else { continue };
             events.extend(status.fencings.iter().flat_map(|fencing| fencing_events(by, fencing)));
         }
         events

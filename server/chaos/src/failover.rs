@@ -124,7 +124,7 @@ pub fn steps(events: &[TimelineEntry]) -> Vec<FailoverStep> {
             entry.event,
             TimelineEvent::Disconnected
                 | TimelineEvent::Connected { .. }
-                | TimelineEvent::Served
+                | TimelineEvent::Served { .. }
                 | TimelineEvent::Written
         );
         let is_repeated = is_first_only && seen.contains(&discriminant(&entry.event));
@@ -162,8 +162,10 @@ fn describe(event: TimelineEvent) -> (&'static str, String) {
             format!("node {} has the proof that node {} can do nothing any more", by.0, node.0),
         ),
         TimelineEvent::NodeEnded { node } => ("Ended", format!("the process of node {}", node.0)),
-        TimelineEvent::NodeRecovered { node } => ("Back", format!("node {} serves again", node.0)),
-        TimelineEvent::Served => ("Served", "first request answered".to_owned()),
+        TimelineEvent::NodeRecovered { node } => {
+            ("Back", format!("node {} is in the cluster again", node.0))
+        }
+        TimelineEvent::Served { .. } => ("Served", "first request answered".to_owned()),
         TimelineEvent::Written => ("First write", "data is stored again".to_owned()),
     }
 }
@@ -248,7 +250,7 @@ mod tests {
             injected(Fault::Freeze, one),
             TimelineEvent::FenceStarted { node: one, by: two },
             TimelineEvent::NodeEnded { node: one },
-            TimelineEvent::Served,
+            TimelineEvent::Served { outage: Duration::ZERO },
             TimelineEvent::NodeEnded { node: two },
             TimelineEvent::NodeRecovered { node: two },
             injected(Fault::RestartAll, one),
@@ -272,7 +274,7 @@ mod tests {
             connected,
             lost,
             connected,
-            TimelineEvent::Served,
+            TimelineEvent::Served { outage: Duration::ZERO },
             injected,
             lost,
         ];

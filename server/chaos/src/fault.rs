@@ -210,6 +210,11 @@ impl Fault {
         }
     }
 
+    /// True if the node first lets its clients come to rest.
+    pub fn is_planned_stop(self) -> bool {
+        matches!(self, Fault::Restart | Fault::RestartAll | Fault::Drain)
+    }
+
     /// True if the fault targets one node, which a plan can choose.
     pub fn has_target(self) -> bool {
         self.layer() == FaultLayer::Node && self != Fault::RestartAll
@@ -219,6 +224,12 @@ impl Fault {
     /// full disk.
     pub fn permits_failure(self) -> bool {
         self == Fault::DiskFull
+    }
+
+    /// True if the fault has an effect when it is asked to begin with a message of this kind.
+    pub fn can_begin_with(self, message: MessageKind) -> bool {
+        let is_break_fault = matches!(self, Fault::BreakLate | Fault::BreakTwice);
+        !is_break_fault || message == MessageKind::Break
     }
 
     /// True if a message of this kind can trigger the fault. Logon messages trigger faults only on

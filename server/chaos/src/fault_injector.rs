@@ -35,6 +35,8 @@ pub struct FaultInjector {
     own_share: Option<String>,
     /// Nodes that faults have taken out of service.
     drained: Mutex<BTreeSet<NodeId>>,
+    /// Why the cluster has refused a drain.
+    drain_refusal: Mutex<Option<String>>,
     /// Held for reading while a fault is being injected, and for writing while faults are undone.
     injection_lock: RwLock<()>,
 }
@@ -44,7 +46,14 @@ impl FaultInjector {
     pub fn dedicated(nodes: Arc<dyn NodeControl>, login: ShareLogin) -> FaultInjector {
         let drained = Mutex::default();
         let injection_lock = RwLock::new(());
-        FaultInjector { nodes, login, own_share: None, drained, injection_lock }
+        FaultInjector {
+            nodes,
+            login,
+            own_share: None,
+            drained,
+            drain_refusal: Mutex::default(),
+            injection_lock,
+        }
     }
 
     /// For a cluster with other clients: faults close only opens on the share in `login`.
@@ -68,6 +77,22 @@ impl FaultInjector {
     /// Connects to the first node that has a leader.
     pub async fn admin(&self) -> AdminClient {
         readiness::connect_to_node_with_leader(&self.nodes.data_directories()).await
+    }
+
+    /// Refuses a node that the cluster does not have.
+    pub fn ensure_target_exists(&self, target: FaultTarget) -> anyhow::Result<()> {
+        let addresses = self.nodes.addresses();
+        match target {
+            FaultTarget::Node(node) if !addresses.contains_key(&node) => {
+                Err(self.unknown_node_error(&node.0.to_string()))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    pub fn unknown_node_error(&self, name: &str) -> anyhow::Error {
+        let nodes: Vec<String> = self.nodes.addresses().keys().map(|it| it.0.to_string()).collect();
+        anyhow!("there is no node {name:?}; there are {}, leader, serving", nodes.join(", "))
     }
 
     /// Resolves a fault's target to a node. `serving` is the node that serves the command.
@@ -105,17 +130,32 @@ impl FaultInjector {
     /// Drains a node, and returns once it has no clients.
     async fn drain(&self, node: NodeId) {
         self.drained.lock().insert(node);
+        // Stays set unless the node has accepted the drain at least once.
+        let mut refusal = Some("the cluster has no leader".to_owned());
         let drained = async {
             loop {
                 let request = pb::DrainNodeRequest { node: node.0, force: false };
-                if self.admin().await.drain_node(request).await.is_ok_and(|reply| reply.drained) {
-                    return;
+                match self.admin().await.drain_node(request).await {
+                    Ok(reply) if reply.drained => return refusal = None,
+                    Ok(_) => refusal = None,
+                    Err(error) => refusal = refusal.take().map(|_| error.to_string()),
                 }
                 sleep(POLL_INTERVAL).await;
             }
         };
-        // A timeout is harmless: the node refuses new clients from the first request on.
+        // A timeout is harmless: a drain that has begun goes on.
         let _ = timeout(OPERATION_TIMEOUT, drained).await;
+        *self.drain_refusal.lock() = refusal;
+    }
+
+    /// Waits until the faults that are being injected have taken effect.
+    ///
+    /// # Errors
+    /// The cluster has refused one of them.
+    pub async fn finish_injections(&self) -> anyhow::Result<()> {
+        let _no_injections = self.injection_lock.write().await;
+        let refusal = self.drain_refusal.lock().take();
+        refusal.map_or(Ok(()), |reason| Err(anyhow!("the node cannot be drained: {reason}")))
     }
 
     async fn leader(&self) -> Option<NodeId> {

@@ -6,6 +6,7 @@ pub mod dev;
 pub mod drill;
 mod failover;
 mod fault;
+pub mod fault_command;
 mod fault_injector;
 mod live;
 mod local_cluster;
@@ -33,8 +34,9 @@ mod tree_snapshot;
 mod trigger_point;
 
 use std::ffi::OsString;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::Ipv4Addr;
 use std::path::PathBuf;
+use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -47,6 +49,7 @@ use holdfast_host::config::NODES_MAX;
 use holdfast_host::data_directory::DataDirectory;
 use holdfast_host::random::HostRandom;
 use scheduled_fault::ScheduledFault;
+use tokio::net::TcpListener;
 use tokio::time::Instant;
 
 use self::mount::KernelMount;
@@ -54,11 +57,11 @@ pub use self::mount::pass_listener;
 use crate::local_cluster::stop_signals::StopSignals;
 use crate::shell::shell_quote;
 use fault::Fault;
-use live::{FailoverBoard, LivePage};
+use live::{FailoverBoard, LivePage, PageEndpoint};
 use placeholders::PlaceholderValues;
 use plan::ChaosPlan;
 use proxy::FaultProxy;
-use report::{ChaosReport, OutputFormats, RunSetup};
+use report::{ChaosReport, OutputFormats, RunSetup, RunVerdict};
 use rounds::RoundRunner;
 use running_cluster::{ClusterUse, RunningCluster};
 use schedule::{FaultChoice, FaultSchedule};
@@ -83,8 +86,9 @@ pub const LONG_ABOUT: &str = "Test whether a program survives a failover of its 
     command gets, are removed in the end.";
 
 pub const AFTER_HELP: &str = "Exit status:\n  \
-    0  the command survived every round\n  \
-    1  it did not, or fails without any fault\n\n\
+    0  the command survived every fault that came\n  \
+    1  it did not, or fails without any fault\n  \
+    3  not decided: no fault came\n\n\
     Examples:\n  \
     holdfast chaos -- smbclient //{address}/{share} -p {port} -U '{user}%{password}' -c 'put plan.txt'\n  \
     holdfast chaos --faults crash,response-lost --rounds 50 -- ./backup.sh\n  \
@@ -97,6 +101,7 @@ const ROUNDS_DEFAULT: u32 = 20;
 /// Timeout for the command.
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(60);
 const NODES_DEFAULT: u8 = 3;
+const EXIT_UNDECIDED: u8 = 3;
 
 /// What to run, and what to break.
 #[derive(Args)]
@@ -241,15 +246,38 @@ impl RunSettings {
     }
 }
 
-pub fn run(arguments: ChaosArguments) -> CommandResult {
+/// # Errors
+/// The results cannot be written.
+pub fn run(arguments: &ChaosArguments) -> anyhow::Result<ExitCode> {
     if arguments.list {
         print!("{}", fault::list());
-        return Ok(());
+        return Ok(ExitCode::SUCCESS);
     }
     if arguments.example {
         print!("{}", plan::EXAMPLE);
-        return Ok(());
+        return Ok(ExitCode::SUCCESS);
     }
+    // Created first, so that no way out leaves the results of an earlier run in the files.
+    let mut report = ChaosReport::new(
+        arguments.forms.clone(),
+        arguments.command.clone(),
+        repeat_options(arguments),
+        arguments.plan.clone(),
+    )?;
+    let result = test_command(arguments, &mut report);
+    let verdict = report.verdict(result);
+    let reported = report.finish(&verdict);
+    if let Some(problem) = verdict.problem() {
+        eprintln!("holdfast: {problem}");
+    }
+    reported.map(|()| match verdict {
+        RunVerdict::Passed => ExitCode::SUCCESS,
+        RunVerdict::Failed(_) | RunVerdict::Aborted(_) => ExitCode::FAILURE,
+        RunVerdict::Undecided => ExitCode::from(EXIT_UNDECIDED),
+    })
+}
+
+fn test_command(arguments: &ChaosArguments, report: &mut ChaosReport) -> CommandResult {
     let program = arguments.command.first().context("name a command behind --")?;
     if !program::exists(program) {
         bail!("there is no program \"{}\"", program.display());
@@ -257,15 +285,16 @@ pub fn run(arguments: ChaosArguments) -> CommandResult {
     for warning in placeholders::misspelling_warnings(&arguments.command) {
         eprintln!("holdfast: {warning}");
     }
-    let settings = RunSettings::new(&arguments)?;
+    let settings = RunSettings::new(arguments)?;
     // One thread: the nodes' death signal is tied to the thread that starts them.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(with_cluster(&settings, arguments))
+    runtime.block_on(with_cluster(&settings, report))
 }
 
 /// The options that a command line needs to repeat a round.
-fn repeat_options(settings: &RunSettings, arguments: &ChaosArguments) -> String {
-    let node_option = settings.running_node.as_ref();
+fn repeat_options(arguments: &ChaosArguments) -> String {
+    // A node that cannot be found ends the run before any round.
+    let node_option = arguments.running.data_directory().unwrap_or_default();
     let node_option = node_option
         .map(|node| format!(" --node-dir {}", shell_quote(&node.path().to_string_lossy())));
     let nodes = arguments.nodes.map(|nodes| format!(" --nodes {nodes}"));
@@ -284,7 +313,7 @@ fn repeat_options(settings: &RunSettings, arguments: &ChaosArguments) -> String 
 }
 
 /// Starts or finds the cluster, runs all rounds, and always cleans up.
-async fn with_cluster(settings: &RunSettings, arguments: ChaosArguments) -> CommandResult {
+async fn with_cluster(settings: &RunSettings, report: &mut ChaosReport) -> CommandResult {
     let timeline = Arc::new(RoundTimeline::new());
     // Checked first, so that nothing is changed in a cluster that does not allow faults.
     let running = match &settings.running_node {
@@ -295,8 +324,7 @@ async fn with_cluster(settings: &RunSettings, arguments: ChaosArguments) -> Comm
         settings.choices(running)?;
         running.ensure_reachable(None).await?;
     }
-    let options = repeat_options(settings, &arguments);
-    let mut report = ChaosReport::new(arguments.forms, arguments.command, options, arguments.plan)?;
+    let endpoint = PageEndpoint::bind((Ipv4Addr::LOCALHOST, 0).into(), None).await?;
     let mut stop_signals = StopSignals::listen()?;
     let cluster: Arc<dyn TestCluster> = match running {
         Some(running) => Arc::new(running),
@@ -306,25 +334,17 @@ async fn with_cluster(settings: &RunSettings, arguments: ChaosArguments) -> Comm
     };
     report.print_title(&cluster.title())?;
     let board = Arc::new(FailoverBoard::with_rounds(timeline));
-    let page = LivePage::start(Arc::clone(cluster.injector()), Arc::clone(&board), None).await?;
+    let page = LivePage::start(endpoint, Arc::clone(cluster.injector()), Arc::clone(&board), None);
     report.print_live_address(&page.address)?;
     let result = tokio::select! {
         biased;
         () = stop_signals.received() => Err(anyhow!("interrupted")),
-        result = run_rounds(settings, &cluster, &board, &mut report) => result,
+        result = run_rounds(settings, &cluster, &board, report) => result,
     };
     let ended = cluster.clean_up(&mut stop_signals).await;
-    report.finish()?;
     match (result, ended) {
-        (Err(reason), Err(cleanup_error)) => {
-            bail!("{reason}\n{cleanup_error}");
-        }
-        (result, ended) => result.and(ended)?,
-    }
-    match report.failure_count() {
-        0 => Ok(()),
-        1 => Err(anyhow!("the command did not survive one round")),
-        failures => Err(anyhow!("the command did not survive {failures} rounds")),
+        (Err(reason), Err(cleanup_error)) => bail!("{reason}\n{cleanup_error}"),
+        (result, ended) => result.and(ended),
     }
 }
 
@@ -336,8 +356,8 @@ async fn run_rounds(
 ) -> CommandResult {
     let started_at = Instant::now();
     let runner = prepare_runner(settings, cluster, &board.timeline).await?;
-    let baseline = runner.run_baseline().await?;
-    let messages = &baseline.messages;
+    let mut baseline = runner.run_baseline().await?;
+    let messages = &baseline.messages.clone();
     let (choices, impossible) = settings.choices(&**cluster)?;
     let (schedule, mut inapplicable) =
         FaultSchedule::new(settings.seed, &choices, messages.clone());
@@ -365,9 +385,9 @@ async fn run_rounds(
         }
         report.print_progress(number, &faults);
         board.begin_round(number, &faults);
-        let round = runner.run_round(number, faults, &baseline).await?;
+        let round = runner.run_round(number, faults, &mut baseline).await?;
         board.end_round(&round);
-        report.add_round(round)?;
+        report.add_round(round, &baseline)?;
     }
     Ok(())
 }
@@ -382,8 +402,8 @@ async fn prepare_runner(
     let cluster = Arc::clone(test_cluster.injector());
     let placeholders = &test_cluster.injector().login;
     let password = placeholders.password.clone().unwrap_or_default();
-    let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
-    let proxy = FaultProxy::start(address, cluster, Arc::clone(timeline), &password).await?;
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
+    let proxy = FaultProxy::start(listener, cluster, Arc::clone(timeline), &password)?;
     let mut placeholders = PlaceholderValues {
         mount: None,
         address: proxy.address.ip().to_string(),

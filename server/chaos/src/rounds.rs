@@ -10,21 +10,23 @@ use anyhow::{anyhow, bail};
 use holdfast_cluster::clock::HostClock;
 use holdfast_cluster::ports::Clock;
 use holdfast_proto::Opcode;
+use tokio::time::{Instant, sleep_until};
 
 use super::placeholders::PlaceholderValues;
 use super::program::{self, ProgramResult};
 use super::proxy::FaultProxy;
 use super::test_cluster::TestCluster;
 use super::timeline::{RoundTimeline, TimelineEntry};
+use crate::fault::Fault;
 use crate::mount::KernelMount;
 use crate::program::{ProgramCall, indented_tail};
 use crate::scheduled_fault::ScheduledFault;
-use crate::tree_snapshot::TreeSnapshot;
+use crate::tree_snapshot::{ExpectedFiles, TreeSnapshot};
 use crate::trigger_point::MessageCounts;
 use crate::trigger_point::MessageKind;
 
-/// Rounds without faults. Two, to find out what is the same each time.
-const BASELINE_RUNS: usize = 2;
+/// Timestamps in files commonly have this resolution, so runs that are closer in time may write the same one.
+const TIMESTAMP_RESOLUTION: Duration = Duration::from_secs(1);
 /// The round number of the baseline runs. Rounds with faults count from 1.
 const BASELINE_ROUND: u32 = 0;
 
@@ -34,6 +36,8 @@ pub enum RoundVerdict {
     Survived,
     /// The command exited with an error, which this fault permits.
     ExpectedFailure,
+    /// The command succeeded, but no fault came, so the round has tested nothing.
+    Skipped,
     /// Why the command did not survive.
     Failed(String),
 }
@@ -41,6 +45,20 @@ pub enum RoundVerdict {
 impl RoundVerdict {
     pub fn is_failure(&self) -> bool {
         matches!(self, RoundVerdict::Failed(_))
+    }
+
+    pub fn is_survival(&self) -> bool {
+        matches!(self, RoundVerdict::Survived | RoundVerdict::ExpectedFailure)
+    }
+
+    /// The verdict for pages.
+    pub fn sentence(&self) -> String {
+        match self {
+            RoundVerdict::Survived => "Survived.".to_owned(),
+            RoundVerdict::ExpectedFailure => "Failed and said so, which is right.".to_owned(),
+            RoundVerdict::Skipped => "Skipped: no fault came.".to_owned(),
+            RoundVerdict::Failed(reason) => format!("Did not survive: {reason}."),
+        }
     }
 }
 
@@ -62,9 +80,25 @@ pub struct RoundResult {
 /// What is the same in every round without faults.
 pub struct BaselineRun {
     pub messages: MessageCounts,
-    /// None if the files differ between baseline runs, and so cannot be compared.
-    files: Option<TreeSnapshot>,
+    /// None if `--check` judges the files.
+    files: Option<ExpectedFiles>,
     pub duration: Duration,
+    first_run_ended_at: Instant,
+}
+
+impl BaselineRun {
+    /// The files whose content is not compared, because it or their name differs without any fault.
+    pub fn uncompared_files(&self) -> Vec<String> {
+        let paths = self.files.iter().flat_map(ExpectedFiles::varying);
+        paths.map(|path| path.to_string_lossy().into_owned()).collect()
+    }
+
+    fn first_difference(&self, files: &io::Result<TreeSnapshot>) -> Option<String> {
+        match (self.files.as_ref()?, files) {
+            (expected, Ok(found)) => expected.first_difference(found),
+            (_, Err(error)) => Some(format!("the files cannot be read: {error}")),
+        }
+    }
 }
 
 /// Runs the command under test against the cluster, through the proxy.
@@ -111,6 +145,7 @@ impl RoundRunner {
         };
         let outcome = self.execute(self.call(&self.command_line, number), on_start).await?;
         let duration = self.timeline.elapsed();
+        self.test_cluster.injector().finish_injections().await?;
         let mut events = self.timeline.entries();
         for (at, event) in self.test_cluster.injector().fencings_since(started_at).await {
             events.push(TimelineEntry { at: at - started_at, event });
@@ -177,49 +212,72 @@ impl RoundRunner {
     ///
     /// # Errors
     /// The command fails, or does not use the cluster.
-    pub async fn run_baseline(&self) -> anyhow::Result<BaselineRun> {
-        let mut baseline: Option<BaselineRun> = None;
-        for _ in 0..BASELINE_RUNS {
-            let run = self.run_program(BASELINE_ROUND, Vec::new()).await?;
-            if !run.outcome.exit.is_success() {
-                bail!(
-                    "the command fails without any fault: {}\n{}",
-                    run.outcome.exit.describe(),
-                    indented_tail(&run.outcome.output)
-                );
-            }
-            if let Some(check) = run.check.filter(|check| !check.exit.is_success()) {
-                bail!(
-                    "the check fails without any fault: {}\n{}",
-                    check.exit.describe(),
-                    indented_tail(&check.output)
-                );
-            }
-            if self.mount.is_some()
-                && !run.messages.contains_key(&MessageKind::Request(Opcode::CREATE))
-            {
-                bail!(
-                    "the command has not used the mount. Write {{mount}} where it expects the directory, or read HOLDFAST_MOUNT"
-                );
-            }
-            if run.messages.is_empty() {
-                bail!(
-                    "the command has sent no request to the cluster. Write {{address}}, {{port}}, \
-                            {{share}}, {{user}} and {{password}} where it expects them, or read \
-                            HOLDFAST_ADDRESS and so on from its environment"
-                );
-            }
-            let files = run.files.ok().filter(|_| self.check.is_none());
-            baseline = Some(match baseline {
-                None => BaselineRun { messages: run.messages, files, duration: run.duration },
-                Some(before) => BaselineRun {
-                    messages: common_counts(&before.messages, &run.messages),
-                    files: before.files.filter(|before| files.as_ref() == Some(before)),
-                    duration: run.duration,
-                },
-            });
+    async fn run_without_faults(&self) -> anyhow::Result<ProgramRun> {
+        let run = self.run_program(BASELINE_ROUND, Vec::new()).await?;
+        if !run.outcome.exit.is_success() {
+            bail!(
+                "the command fails without any fault: {}\n{}",
+                run.outcome.exit.describe(),
+                indented_tail(&run.outcome.output)
+            );
         }
-        baseline.ok_or_else(|| anyhow!("no baseline run"))
+        if let Some(check) = run.check.as_ref().filter(|check| !check.exit.is_success()) {
+            bail!(
+                "the check fails without any fault: {}\n{}",
+                check.exit.describe(),
+                indented_tail(&check.output)
+            );
+        }
+        if self.mount.is_some() && !run.messages.contains_key(&MessageKind::Request(Opcode::CREATE))
+        {
+            bail!(
+                "the command has not used the mount. Write {{mount}} where it expects the directory, or read HOLDFAST_MOUNT"
+            );
+        }
+        if run.messages.is_empty() {
+            bail!(
+                "the command has sent no request to the cluster. Write {{address}}, {{port}}, \
+                        {{share}}, {{user}} and {{password}} where it expects them, or read \
+                        HOLDFAST_ADDRESS and so on from its environment"
+            );
+        }
+        Ok(run)
+    }
+
+    /// Runs the command twice without faults, to find out what is the same each time.
+    pub async fn run_baseline(&self) -> anyhow::Result<BaselineRun> {
+        let first = self.run_without_faults().await?;
+        let files = self.check.is_none().then(|| first.files.map_err(explain_unreadable_files));
+        let mut baseline = BaselineRun {
+            messages: first.messages,
+            files: files.transpose()?.map(ExpectedFiles::new),
+            duration: first.duration,
+            first_run_ended_at: Instant::now(),
+        };
+        let second = self.run_without_faults().await?;
+        baseline.messages = common_counts(&baseline.messages, &second.messages);
+        baseline.duration = second.duration;
+        if let Some(expected) = &mut baseline.files {
+            expected.merge(&second.files.map_err(explain_unreadable_files)?);
+        }
+        Ok(baseline)
+    }
+
+    /// How the files of a round differ from those without faults. A further run without faults
+    /// must confirm a difference: the earlier ones may have written the same time or date into a file.
+    async fn confirmed_difference(
+        &self,
+        files: &io::Result<TreeSnapshot>,
+        baseline: &mut BaselineRun,
+    ) -> anyhow::Result<Option<String>> {
+        if baseline.first_difference(files).is_some()
+            && let Some(expected) = &mut baseline.files
+        {
+            sleep_until(baseline.first_run_ended_at + TIMESTAMP_RESOLUTION).await;
+            let control = self.run_without_faults().await?;
+            expected.merge(&control.files.map_err(explain_unreadable_files)?);
+        }
+        Ok(baseline.first_difference(files))
     }
 
     /// Runs the command with these faults.
@@ -227,7 +285,7 @@ impl RoundRunner {
         &self,
         number: u32,
         faults: Vec<ScheduledFault>,
-        baseline: &BaselineRun,
+        baseline: &mut BaselineRun,
     ) -> anyhow::Result<RoundResult> {
         let ProgramRun {
             mut outcome,
@@ -239,11 +297,13 @@ impl RoundRunner {
             observations,
             ..
         } = self.run_program(number, faults.clone()).await?;
-        let difference = baseline.files.as_ref().and_then(|expected| match &files {
-            Ok(found) => found.first_difference(expected),
-            Err(error) => Some(format!("the files cannot be read: {error}")),
-        });
-        let verdict = match (judge_round(&outcome, &faults, difference), check) {
+        let difference = match outcome.exit.is_success() {
+            true => self.confirmed_difference(&files, baseline).await?,
+            false => None,
+        };
+        let injected = faults.iter().filter(|it| !untriggered.contains(it));
+        let injected: Vec<Fault> = injected.map(|scheduled| scheduled.fault).collect();
+        let verdict = match (judge_round(&outcome, &injected, difference), check) {
             (_, Some(check)) if !check.exit.is_success() => {
                 outcome.output += &format!("--- output of the check ---\n{}", check.output);
                 RoundVerdict::Failed(match outcome.exit.is_success() {
@@ -270,14 +330,22 @@ impl RoundRunner {
     }
 }
 
-/// Judges a round. `difference` is how the files differ from those of the baseline.
+fn explain_unreadable_files(error: io::Error) -> anyhow::Error {
+    anyhow!(
+        "the files of the share cannot be read for a comparison ({error}); judge them by --check"
+    )
+}
+
+/// Judges a round by the faults that have come. `difference` is how the files differ from those of
+/// the baseline.
 fn judge_round(
     outcome: &ProgramResult,
-    faults: &[ScheduledFault],
+    faults: &[Fault],
     difference: Option<String>,
 ) -> RoundVerdict {
-    let permits_failure = faults.iter().any(|scheduled| scheduled.fault.permits_failure());
+    let permits_failure = faults.iter().any(|fault| fault.permits_failure());
     match (outcome.exit, difference) {
+        (end, None) if end.is_success() && faults.is_empty() => RoundVerdict::Skipped,
         (end, None) if end.is_success() => RoundVerdict::Survived,
         (end, Some(difference)) if end.is_success() => {
             RoundVerdict::Failed(format!("reports success, but {difference}"))
@@ -302,14 +370,20 @@ mod tests {
     use std::process::ExitStatus;
 
     use super::*;
-    use crate::fault::Fault;
-    use crate::scheduled_fault::FaultTrigger;
+
+    fn outcome(status: i32) -> ProgramResult {
+        let exit = program::ProgramExit::Exited(ExitStatus::from_raw(status << 8));
+        ProgramResult { exit, output: String::new(), leaked_processes: 0 }
+    }
 
     fn verdict_for(status: i32, fault: Fault, difference: Option<&str>) -> RoundVerdict {
-        let exit = program::ProgramExit::Exited(ExitStatus::from_raw(status << 8));
-        let outcome = ProgramResult { exit, output: String::new(), leaked_processes: 0 };
-        let scheduled = ScheduledFault::new(fault, FaultTrigger::After(Duration::ZERO));
-        judge_round(&outcome, &[scheduled], difference.map(str::to_owned))
+        judge_round(&outcome(status), &[fault], difference.map(str::to_owned))
+    }
+
+    #[test]
+    fn a_round_without_a_fault_is_never_survived() {
+        assert_eq!(judge_round(&outcome(0), &[], None), RoundVerdict::Skipped);
+        assert!(judge_round(&outcome(1), &[], None).is_failure());
     }
 
     #[test]

@@ -4,9 +4,8 @@
 use std::fs;
 use std::sync::Arc;
 
-use anyhow::{anyhow, bail};
+use anyhow::bail;
 use async_trait::async_trait;
-use holdfast_cluster::ports::RandomSource as _;
 use holdfast_host::config::FenceSettings;
 use holdfast_host::random::HostRandom;
 use holdfast_proto::types::NodeId;
@@ -14,7 +13,8 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 
 use super::child_nodes::ChildNodes;
-use super::test_cluster::TestCluster;
+use super::fault::Fault;
+use super::test_cluster::{ImpossibleFault, TestCluster};
 use super::test_share::{ShareLocation, TestShare};
 use super::timeline::{RoundTimeline, TimelineEvent};
 use crate::fault_injector::FaultInjector;
@@ -22,16 +22,11 @@ use crate::local_cluster::layout::{ClientPorts, ClusterLayout, ClusterShape, Req
 use crate::local_cluster::readiness::{self, ShareLogin};
 use crate::local_cluster::stop_signals::StopSignals;
 use crate::local_cluster::supervisor::{self, ClusterSupervisor, RestartPolicy};
-use crate::local_cluster::{FAILED_STARTS_MAX, SHUTDOWN_TIMEOUT, ports};
+use crate::local_cluster::{FAILED_STARTS_MAX, SHUTDOWN_TIMEOUT};
+use crate::scheduled_fault::FaultTarget;
 
 const SHARE: &str = "demo";
 const USER: &str = "demo";
-/// Range of the ports on which nodes listen. A random one is taken, because several runs may begin
-/// at the same time.
-const FIRST_PORT: u16 = 5_000;
-const PORT_COUNT: u16 = 15_000;
-/// Number of ports that are tried.
-const ATTEMPTS_MAX: usize = 100;
 
 /// A cluster that serves nobody but the command.
 pub struct ScratchCluster {
@@ -52,7 +47,10 @@ impl ScratchCluster {
         moving_volume: bool,
         timeline: &Arc<RoundTimeline>,
     ) -> anyhow::Result<ScratchCluster> {
-        let layout = Arc::new(open_layout(nodes, moving_volume).await?);
+        let ports = ClientPorts { smb: 0, witness: None, endpoint_mapper: false };
+        let shape = ClusterShape { nodes: Some(nodes), tls: false, moving_volume };
+        let layout =
+            Arc::new(ClusterLayout::open(None, shape, ports, FenceSettings::default()).await?);
         let (stop, stopped) = watch::channel(false);
         let (events_tx, events) = mpsc::unbounded_channel();
         let supervisor =
@@ -93,6 +91,14 @@ impl TestCluster for ScratchCluster {
 
     fn share(&self) -> &TestShare {
         &self.share
+    }
+
+    fn impossible_fault(&self) -> Option<ImpossibleFault> {
+        (self.layout.nodes().count() == 1).then_some((Fault::Drain, "no other node could serve"))
+    }
+
+    fn ensure_target_exists(&self, target: FaultTarget) -> anyhow::Result<()> {
+        self.cluster.ensure_target_exists(target)
     }
 
     async fn prepare(&self) -> anyhow::Result<()> {
@@ -137,24 +143,6 @@ impl TestCluster for ScratchCluster {
         }
         Ok(())
     }
-}
-
-async fn open_layout(nodes: u8, moving_volume: bool) -> anyhow::Result<ClusterLayout> {
-    let mut last_error = None;
-    for _ in 0..ATTEMPTS_MAX {
-        let port = FIRST_PORT + (HostRandom.next_u64() % u64::from(PORT_COUNT)) as u16;
-        if ports::ensure_free(nodes, port).is_err() {
-            continue;
-        }
-        let client_ports = ClientPorts { smb: port, witness: None, endpoint_mapper: false };
-        let shape = ClusterShape { nodes: Some(nodes), tls: false, moving_volume };
-        // Another cluster may take the port at the same time.
-        match ClusterLayout::open(None, shape, client_ports, FenceSettings::default()).await {
-            Ok(layout) => return Ok(layout),
-            Err(error) => last_error = Some(error),
-        }
-    }
-    Err(last_error.unwrap_or_else(|| anyhow!("no port is free for the nodes")))
 }
 
 fn start_failure_message(layout: &ClusterLayout) -> String {

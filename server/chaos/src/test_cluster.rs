@@ -30,9 +30,7 @@ pub trait TestCluster: Send + Sync {
     }
 
     /// Refuses a node that cannot be a fault target.
-    fn ensure_target_exists(&self, _target: FaultTarget) -> anyhow::Result<()> {
-        Ok(())
-    }
+    fn ensure_target_exists(&self, target: FaultTarget) -> anyhow::Result<()>;
 
     /// Creates what the command needs, and waits until every node serves.
     async fn prepare(&self) -> anyhow::Result<()>;

@@ -3,7 +3,7 @@
 //! Each node is a separate `holdfast serve` process, as in a real cluster. This module creates the
 //! directories, starts the processes, restarts them when they exit, and stops them when it exits.
 
-mod page;
+mod listeners;
 pub(super) mod screen;
 mod takeover;
 
@@ -21,24 +21,29 @@ use holdfast_cluster::clock::HostClock;
 use holdfast_cluster::ports::Clock;
 use holdfast_host::config::{FenceCommand, FenceMethod, FencePolicy, FenceSettings, NODES_MAX};
 use holdfast_host::data_directory::write_atomically;
-use tokio::sync::{mpsc, watch};
+use holdfast_proto::types::NodeId;
+use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::child_nodes::ChildNodes;
 use crate::fault_injector::FaultInjector;
+use crate::live::{FailoverBoard, FaultControls, LivePage};
 use crate::local_cluster::layout::{ClientPorts, ClusterLayout, ClusterShape, RequestedLogin};
 use crate::local_cluster::stop_signals::StopSignals;
 use crate::local_cluster::supervisor::{
     ClusterSupervisor, NodeProcesses, RestartPolicy, SupervisorEvent,
 };
-use crate::local_cluster::{FAILED_STARTS_MAX, SHUTDOWN_TIMEOUT};
+use crate::local_cluster::{FAILED_STARTS_MAX, SHUTDOWN_TIMEOUT, readiness};
+use crate::proxy::FaultProxy;
 use crate::timeline::{RoundTimeline, TimelineEvent as Happened};
-use page::DevPage;
+use listeners::{DevListeners, ListenArguments};
 
 /// Introduction of `holdfast dev --help`.
 pub const LONG_ABOUT: &str = "Start a whole cluster on this machine, to try things out.\n\n\
     Three nodes, each a process of its own, serve one share over one directory. Node 1 listens on \
     127.0.0.1, node 2 on 127.0.0.2, and so on, all on one port. Kill one, freeze one, and watch \
     what was open through it go on through another. A node that ends is started again.\n\n\
+    Tests ask for faults through an HTTP interface, or by `holdfast fault`. They start the cluster with \
+    --smb-port 0 --info-file FILE --stop-on-eof. With --listen, other machines and containers can use it.\n\n\
     With --tls the nodes talk to each other as those of different hosts do; the cluster's CA \
     is then DIR/authority, and node 1's certificates are DIR/certificates/node1.\n\n\
     Ctrl-C ends all nodes. Without --dir everything is then gone; with it, the same cluster is \
@@ -58,9 +63,8 @@ pub struct DevArguments {
     /// Keep everything in this directory; an existing cluster there is restarted
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// The port on which clients connect, on every node
-    #[arg(long, value_name = "PORT", default_value_t = 4451, value_parser = clap::value_parser!(u16).range(1..))]
-    smb_port: u16,
+    #[command(flatten)]
+    listen: ListenArguments,
     /// Run the witness service on this port of every node (see docs/witness.md)
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     witness_port: Option<u16>,
@@ -79,6 +83,12 @@ pub struct DevArguments {
     /// Write this file when every node serves
     #[arg(long, value_name = "FILE")]
     ready_file: Option<PathBuf>,
+    /// Write addresses, password and the URL of the control interface to this file as JSON, when every node serves
+    #[arg(long, value_name = "FILE")]
+    info_file: Option<PathBuf>,
+    /// End when standard input ends, so that the cluster cannot outlive a test that holds the other end of a pipe
+    #[arg(long)]
+    stop_on_eof: bool,
     /// Do not restart nodes that exit
     #[arg(long)]
     no_respawn: bool,
@@ -141,71 +151,113 @@ pub fn run(arguments: DevArguments) -> CommandResult {
 }
 
 async fn run_cluster(arguments: DevArguments) -> CommandResult {
+    // First of all: process 1 of a container ignores a signal that has no handler.
+    let mut stop_signals = StopSignals::listen()?;
     let login = RequestedLogin::from_arguments(&arguments)?;
     let fence = arguments.fence()?;
     let started_at = HostClock.boot();
-    if let Some(file) = &arguments.ready_file {
-        remove_stale(file)?;
-    }
+    [&arguments.ready_file, &arguments.info_file]
+        .into_iter()
+        .flatten()
+        .try_for_each(remove_stale)?;
+    let listeners = arguments.listen.bind().await?;
     let dir = arguments.dir.as_deref();
     let DevArguments { nodes, tls, moving_volume, .. } = arguments;
     let ports = ClientPorts {
-        smb: arguments.smb_port,
+        smb: arguments.listen.node_port(),
         witness: arguments.witness_port,
         endpoint_mapper: arguments.endpoint_mapper,
     };
     let layout =
         ClusterLayout::open(dir, ClusterShape { nodes, tls, moving_volume }, ports, fence).await?;
     let layout = Arc::new(layout);
-    let mut stop_signals = StopSignals::listen()?;
     let (stop_tx, stop) = watch::channel(false);
     let (events_tx, events) = mpsc::unbounded_channel();
     let restart = if arguments.no_respawn { RestartPolicy::Never } else { RestartPolicy::Always };
     let supervisor = ClusterSupervisor::start(&layout, restart, &events_tx, &stop);
     drop(events_tx);
 
-    let result = {
-        let processes = Arc::clone(&supervisor.processes);
-        let supervision = supervise(&layout, processes, login, &arguments, started_at, events);
-        tokio::pin!(supervision);
-        tokio::select! {
-            biased;
-            () = stop_signals.received() => Ok(()),
-            result = &mut supervision => result,
-        }
+    let timeline = Arc::new(RoundTimeline::new());
+    let processes = Arc::clone(&supervisor.processes);
+    let startup = async {
+        let (page, controls) =
+            start_service(&layout, processes, &login, listeners, &timeline).await?;
+        announce(&controls, &arguments, started_at).await.map(|()| page)
     };
-    println!("Ending all nodes ...");
+    let result = tokio::select! {
+        biased;
+        () = stop_signals.received() => Ok(()),
+        () = end_of_input(), if arguments.stop_on_eof => Ok(()),
+        result = supervise(&layout, startup, &timeline, events) => result,
+    };
+    screen::print_line("Ending all nodes ...");
     // Sending fails if every node has exited already.
     let _ = stop_tx.send(true);
     supervisor.wait_for_exit(SHUTDOWN_TIMEOUT).await;
-    result
+    result.and(arguments.info_file.iter().try_for_each(remove_stale))
 }
 
-/// Sets the cluster up, and reports its events until all nodes have exited.
-async fn supervise(
+async fn end_of_input() {
+    let (ended_tx, ended) = oneshot::channel::<()>();
+    // A thread of its own, because the runtime would wait for a blocking task at its end.
+    std::thread::spawn(move || {
+        // Input that cannot be read has ended, too.
+        let _ = io::copy(&mut io::stdin(), &mut io::sink());
+        drop(ended_tx);
+    });
+    let _ = ended.await;
+}
+
+/// Adds the share and the user, and starts the proxy and the live page.
+async fn start_service(
     layout: &Arc<ClusterLayout>,
     processes: NodeProcesses,
-    login: RequestedLogin,
+    login: &RequestedLogin,
+    listeners: DevListeners,
+    timeline: &Arc<RoundTimeline>,
+) -> anyhow::Result<(LivePage, Arc<FaultControls>)> {
+    let login = readiness::set_up(layout, login).await?;
+    // Without the password, the proxy cannot change signed or encrypted messages.
+    let password = login.password.clone().unwrap_or_default();
+    let nodes = Arc::new(ChildNodes::new(Arc::clone(layout), Arc::clone(&processes)));
+    let cluster = Arc::new(FaultInjector::dedicated(nodes, login));
+    let (listener, endpoint) = listeners.complete(layout.address(NodeId(1)).port()).await?;
+    let controls = Arc::new(FaultControls {
+        layout: Arc::clone(layout),
+        processes,
+        cluster: Arc::clone(&cluster),
+        proxy: FaultProxy::start(listener, Arc::clone(&cluster), Arc::clone(timeline), &password)?,
+        timeline: Arc::clone(timeline),
+        url: endpoint.url.clone(),
+    });
+    let board = Arc::new(FailoverBoard::without_rounds(Arc::clone(timeline)));
+    Ok((LivePage::start(endpoint, cluster, board, Some(Arc::clone(&controls))), controls))
+}
+
+/// Waits until every node serves, and says so on the screen and in the files that were asked for.
+async fn announce(
+    controls: &FaultControls,
     arguments: &DevArguments,
     started_at: Duration,
+) -> CommandResult {
+    let statuses = readiness::wait_until_all_serve(&controls.layout, &controls.cluster.login).await;
+    screen::print_line(&screen::welcome(controls, &statuses, HostClock.boot() - started_at));
+    let write = |file: &Option<PathBuf>, content: String, mode| {
+        let Some(file) = file else { return Ok(()) };
+        write_atomically(file, content.as_bytes(), mode)
+            .map_err(|error| anyhow!("{}: {error}", file.display()))
+    };
+    write(&arguments.info_file, format!("{:#}\n", controls.cluster_info()), 0o600)?;
+    write(&arguments.ready_file, screen::ready_file_content(&controls.layout, &statuses), 0o644)
+}
+
+/// Runs `startup`, and reports the events of the cluster until all nodes have exited.
+async fn supervise(
+    layout: &ClusterLayout,
+    startup: impl Future<Output = anyhow::Result<LivePage>>,
+    timeline: &Arc<RoundTimeline>,
     mut events: mpsc::UnboundedReceiver<SupervisorEvent>,
 ) -> CommandResult {
-    let timeline = Arc::new(RoundTimeline::new());
-    let startup = async {
-        let login = crate::local_cluster::readiness::set_up(layout, &login).await?;
-        let statuses = crate::local_cluster::readiness::wait_until_all_serve(layout, &login).await;
-        let elapsed = HostClock.boot() - started_at;
-        let password = login.password.clone().unwrap_or_default();
-        let nodes = Arc::new(ChildNodes::new(Arc::clone(layout), processes));
-        let cluster = Arc::new(FaultInjector::dedicated(nodes, login));
-        let page = DevPage::start(Arc::clone(&cluster), Arc::clone(&timeline), &password).await?;
-        print!("{}", screen::welcome(layout, &cluster.login, &statuses, &page, elapsed));
-        if let Some(file) = &arguments.ready_file {
-            write_atomically(file, screen::ready_file_content(layout, &statuses).as_bytes(), 0o644)
-                .map_err(|error| anyhow!("{}: {error}", file.display()))?;
-        }
-        anyhow::Ok(page)
-    };
     tokio::pin!(startup);
     // Kept as long as the cluster runs.
     let mut page = None;
@@ -216,7 +268,7 @@ async fn supervise(
             event = events.recv() => match event {
                 Some(event) => {
                     failed_starts += u32::from(page.is_none() && event.is_start_failure());
-                    report_event(layout, event, page.is_some().then_some(&timeline));
+                    report_event(layout, event, page.is_some().then_some(timeline));
                     if failed_starts >= FAILED_STARTS_MAX {
                         bail!("the nodes do not start");
                     }
@@ -235,7 +287,7 @@ fn report_event(
     event: SupervisorEvent,
     timeline: Option<&Arc<RoundTimeline>>,
 ) {
-    println!("{}", screen::format_event(layout, &event));
+    screen::print_line(&screen::format_event(layout, &event));
     if let (SupervisorEvent::Exited { node, pid, .. }, Some(timeline)) = (event, timeline) {
         timeline.record(Happened::NodeEnded { node });
         tokio::spawn(takeover::report(layout.data_directories(), Arc::clone(timeline), node, pid));

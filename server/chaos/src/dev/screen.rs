@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::io::{self, Write as _};
 use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
 use std::time::Duration;
@@ -10,24 +11,28 @@ use holdfast_admin::pb;
 use holdfast_host::fence::TERMINATION_MESSAGE;
 use holdfast_proto::types::NodeId;
 
-use super::page::DevPage;
 use super::takeover::own_pid;
+use crate::live::FaultControls;
 use crate::local_cluster::layout::{ClusterLayout, node_ip};
-use crate::local_cluster::readiness::ShareLogin;
 use crate::local_cluster::supervisor::SupervisorEvent;
 use crate::shell::{program_name, shell_quote};
 
+/// Prints a line. A test that has died reads no more of them, and its cluster must still end in order.
+pub fn print_line(text: &str) {
+    let _ = writeln!(io::stdout(), "{text}");
+}
+
 /// The text for the moment when every node serves.
 pub fn welcome(
-    layout: &ClusterLayout,
-    login: &ShareLogin,
+    controls: &FaultControls,
     statuses: &BTreeMap<NodeId, pb::StatusReply>,
-    page: &DevPage,
     elapsed: Duration,
 ) -> String {
-    // Only the proxy reaches whichever node has a moving volume.
-    let first = match layout.state().moving_volume {
-        true => page.proxy_address,
+    let (layout, login) = (&controls.layout, &controls.cluster.login);
+    let is_public = !controls.proxy.address.ip().is_loopback();
+    // Only the proxy reaches whichever node has a moving volume, and only it serves other machines.
+    let first = match layout.state().moving_volume || is_public {
+        true => controls.client_address(),
         false => layout.address(NodeId(1)),
     };
     let root = layout.root().display();
@@ -74,18 +79,26 @@ pub fn welcome(
          Connect:\n\
          \x20 smbclient {} -p {} -U {credentials}\n\
          \x20 sudo {environment}mount -t cifs {} /mnt -o {}\n\n",
-        page.proxy_address,
-        page.address,
+        controls.proxy.address,
+        controls.url,
         shell_quote(&format!("//{}/{share}", first.ip())),
         first.port(),
         shell_quote(&format!("//{}/{share}", first.ip())),
         // Soft mounts, the default, return errors to programs. Hard mounts wait for the next node.
         shell_quote(&format!("port={},vers=3.1.1,hard,persistenthandles,{options}", first.port()))
     );
-    text + &suggestions(layout, statuses)
+    if controls.proxy.address.ip().is_unspecified() {
+        text +=
+            &format!("On other machines, replace {} by an address of this host.\n\n", first.ip());
+    }
+    text + &suggestions(layout, statuses, &controls.url)
 }
 
-fn suggestions(layout: &ClusterLayout, statuses: &BTreeMap<NodeId, pb::StatusReply>) -> String {
+fn suggestions(
+    layout: &ClusterLayout,
+    statuses: &BTreeMap<NodeId, pb::StatusReply>,
+    url: &str,
+) -> String {
     let root = layout.root().display();
     let second = layout.address(NodeId(2));
     let mut text = "Try:\n".to_owned();
@@ -109,8 +122,10 @@ fn suggestions(layout: &ClusterLayout, statuses: &BTreeMap<NodeId, pb::StatusRep
         );
     }
     text += &format!(
-        "  Ask a node about its cluster:\n    {} status --node-dir {root}/node{}\n\n\
-         Ctrl-C ends all nodes.\n",
+        "  Kill the node that gets the next WRITE through the address for any node:\n\
+         \x20   {0} fault inject crash --on write --url {url}\n\
+         \x20 Ask a node about its cluster:\n    {0} status --node-dir {root}/node{1}\n\n\
+         Ctrl-C ends all nodes.",
         program_name(),
         statuses.len()
     );
@@ -171,9 +186,13 @@ pub fn format_proof(by: NodeId, fencing: &pb::Fencing) -> String {
     )
 }
 
-/// The line for a node that serves again.
-pub fn format_node_back(node: NodeId, pid: Option<u32>) -> String {
-    format!("node {} serves again at {} (pid {})", node.0, node_ip(node), pid.unwrap_or_default())
+/// The line for a node that is in service again.
+pub fn format_node_back(status: &pb::StatusReply) -> String {
+    let (node, pid) = (status.node, own_pid(status).unwrap_or_default());
+    match status.serving {
+        true => format!("node {node} serves again at {} (pid {pid})", node_ip(NodeId(node))),
+        false => format!("node {node} is a standby again (pid {pid})"),
+    }
 }
 
 fn format_node_count(nodes: usize) -> String {

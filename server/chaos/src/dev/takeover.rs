@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_admin::{AdminClient, pb};
+use holdfast_admin::pb;
 use holdfast_cluster::clock::HostClock;
 use holdfast_cluster::ports::Clock;
 use holdfast_host::data_directory::DataDirectory;
@@ -13,7 +13,7 @@ use tokio::time::sleep;
 
 use super::screen;
 use crate::child_nodes::fencing_events;
-use crate::local_cluster::readiness::is_in_service;
+use crate::local_cluster::readiness::{is_in_service, own_entry, query_status};
 use crate::timeline::{RoundTimeline, TimelineEvent};
 
 const STATUS_POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -36,7 +36,7 @@ pub async fn report(
                 && !is_proven
                 && let Some(fencing) = find_fencing(&status, pid)
             {
-                println!("{}", screen::format_proof(*other, fencing));
+                screen::print_line(&screen::format_proof(*other, fencing));
                 let current = HostClock.wall();
                 for (at, event) in fencing_events(*other, fencing) {
                     timeline.record_past(event, current.saturating_sub(at));
@@ -47,7 +47,7 @@ pub async fn report(
                 && is_in_service(&status)
                 && own_pid(&status).is_some_and(|current| current != pid)
             {
-                println!("{}", screen::format_node_back(node, own_pid(&status)));
+                screen::print_line(&screen::format_node_back(&status));
                 timeline.record(TimelineEvent::NodeRecovered { node });
                 return;
             }
@@ -56,15 +56,11 @@ pub async fn report(
     }
 }
 
-async fn query_status(directory: &DataDirectory) -> Option<pb::StatusReply> {
-    AdminClient::connect(directory).await.ok()?.status().await.ok()
-}
-
 fn find_fencing(status: &pb::StatusReply, pid: u32) -> Option<&pb::Fencing> {
     status.fencings.iter().rev().find(|fencing| fencing.pid == pid)
 }
 
 /// Process id of the node that sent the status.
 pub(super) fn own_pid(status: &pb::StatusReply) -> Option<u32> {
-    status.nodes.iter().find(|node| node.id == status.node).map(|node| node.pid)
+    own_entry(status).map(|node| node.pid)
 }

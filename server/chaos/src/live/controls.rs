@@ -1,102 +1,221 @@
-//! The buttons of the live page, which inject faults into the cluster that this process has
-//! started.
+//! Carries out the requests of the control interface on the cluster that this process has started.
 
-use std::fmt::Write as _;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quick_xml::escape::escape;
+use holdfast_cluster::version;
+use holdfast_host::build_info;
+use holdfast_proto::types::NodeId;
+use hyper::StatusCode;
+use serde_json::{Value, json};
 use tokio::time::timeout;
 
+use super::control_request::{ControlRequest, FaultRequest};
+use super::node_states::NodeStates;
+use super::response::HttpError;
+use super::stored_file;
 use crate::fault::{Fault, FaultLayer};
 use crate::fault_injector::FaultInjector;
+use crate::local_cluster::layout::ClusterLayout;
+use crate::local_cluster::supervisor::NodeProcesses;
 use crate::proxy::FaultProxy;
 use crate::scheduled_fault::{FaultTarget, FaultTrigger, ScheduledFault};
-use crate::timeline::{RoundTimeline, TimelineEvent};
+use crate::timeline::{EventRecord, RoundTimeline, TimelineEvent};
 
-/// How long it may take to find the leader. There may be none at the moment.
-const LEADER_LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
+/// For how long a request waits until the cluster has a leader.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(20);
+const PENDING_FAULTS_MAX: usize = 100;
 
-/// Injects faults on request of the page.
 pub struct FaultControls {
+    pub layout: Arc<ClusterLayout>,
+    pub processes: NodeProcesses,
     pub cluster: Arc<FaultInjector>,
-    pub proxy: Arc<FaultProxy>,
+    pub proxy: FaultProxy,
     pub timeline: Arc<RoundTimeline>,
+    /// The URL of the control interface.
+    pub url: String,
 }
 
 impl FaultControls {
-    /// Injects a fault, and returns a description for the user.
-    pub async fn inject(&self, fault: Fault, target: FaultTarget) -> String {
-        let mut scheduled = ScheduledFault::new(fault, FaultTrigger::After(Duration::ZERO));
-        if fault.layer() != FaultLayer::Node {
-            self.proxy.add_fault(scheduled);
-            return format!(
-                "{fault}: {}. It begins with the next fitting message of a client at {}.",
-                fault.help(),
-                self.proxy.address
-            );
+    pub async fn handle(&self, request: ControlRequest) -> Result<Value, HttpError> {
+        match request {
+            ControlRequest::Cluster => Ok(self.cluster_info()),
+            ControlRequest::Status => Ok(self.status().await),
+            ControlRequest::Faults => {
+                let describe =
+                    |fault: Fault| json!({ "name": fault.name(), "description": fault.help() });
+                Ok(json!({ "faults": Fault::ALL.map(describe) }))
+            }
+            ControlRequest::Events => {
+                let events: Vec<_> =
+                    self.timeline.entries().iter().map(EventRecord::from).collect();
+                Ok(json!({ "events": events }))
+            }
+            ControlRequest::File { path } => {
+                with_leader(stored_file::describe(&self.cluster, &self.layout.volume(), &path))
+                    .await?
+            }
+            ControlRequest::Wait { time_limit } => self.wait_until_whole(time_limit).await,
+            ControlRequest::Inject(request) => self.inject(request).await,
+            ControlRequest::Heal => self.heal().await,
         }
-        let serving = self.proxy.preferred_node();
-        let found =
-            timeout(LEADER_LOOKUP_TIMEOUT, self.cluster.resolve_target(target, serving)).await;
-        let node = found.unwrap_or(serving);
-        scheduled.target = FaultTarget::Node(node);
+    }
+
+    /// The address that leads to any node, as programs on this machine can use it.
+    pub fn client_address(&self) -> SocketAddr {
+        super::connectable(self.proxy.address)
+    }
+
+    /// Where everything is. Fields are only ever added.
+    pub fn cluster_info(&self) -> Value {
+        let describe = |node: NodeId| {
+            let address = self.layout.address(node);
+            json!({
+                "id": node.0,
+                "address": address.ip(),
+                "port": address.port(),
+                "directory": self.layout.data_directory(node).path().to_string_lossy(),
+            })
+        };
+        let (address, login) = (self.client_address(), &self.cluster.login);
+        json!({
+            "address": address.ip(),
+            "port": address.port(),
+            "share": login.share,
+            "user": login.user,
+            "password": login.password,
+            "control": self.url,
+            "files": self.layout.volume().to_string_lossy(),
+            "pid": std::process::id(),
+            "version": build_info::describe(build_info::VERSION, build_info::commit(), version::NEWEST),
+            "nodes": self.layout.nodes().map(describe).collect::<Vec<_>>(),
+        })
+    }
+
+    async fn status(&self) -> Value {
+        let nodes = NodeStates::query(&self.layout).await;
+        json!({
+            "whole": nodes.problems().is_empty(),
+            "nodes": nodes,
+            "pending_faults": self.pending_faults(),
+        })
+    }
+
+    fn pending_faults(&self) -> Vec<&'static str> {
+        self.proxy.pending_faults().into_iter().map(Fault::name).collect()
+    }
+
+    async fn wait_until_whole(&self, time_limit: Duration) -> Result<Value, HttpError> {
+        let whole = async {
+            self.cluster.finish_injections().await?;
+            self.cluster.nodes.wait_until_all_serve(&self.cluster.login).await
+        };
+        if let Ok(whole) = timeout(time_limit, whole).await {
+            whole.map_err(HttpError::conflict)?;
+            return Ok(json!({ "message": "Every node is in service." }));
+        }
+        let problems = NodeStates::query(&self.layout).await.problems();
+        let problems: String = problems.iter().map(|problem| format!("; {problem}")).collect();
+        let message = format!("the cluster was not whole within {time_limit:?}{problems}");
+        Err(HttpError::new(StatusCode::SERVICE_UNAVAILABLE, message))
+    }
+
+    async fn inject(&self, request: FaultRequest) -> Result<Value, HttpError> {
+        let fault = request.fault;
+        let trigger =
+            request.point.map_or(FaultTrigger::After(Duration::ZERO), FaultTrigger::OnMessage);
+        let mut scheduled = ScheduledFault::new(fault, trigger);
+        scheduled.duration = request.duration.unwrap_or(scheduled.duration);
+        scheduled.target = self.parse_target(request.node.as_deref())?;
+        let needs_no_message =
+            fault.layer() == FaultLayer::Node || matches!(fault, Fault::Reset | Fault::HandleGone);
+        if request.point.is_some() || !needs_no_message {
+            return self.schedule(scheduled);
+        }
+        let seconds = self.timeline.elapsed().as_secs_f64();
+        let serving = self.proxy.serving_node().await;
+        let node = with_leader(self.cluster.resolve_target(scheduled.target, serving)).await?;
+        if fault.has_target() && !self.processes.lock().contains_key(&node) {
+            return Err(HttpError::conflict(format!("node {} does not run", node.0)));
+        }
+        self.inject_now(ScheduledFault { target: FaultTarget::Node(node), ..scheduled }, node)
+            .await?;
+        let node = fault.has_target().then_some(node.0);
+        let target = node.map(|node| format!(" (node {node})")).unwrap_or_default();
+        let message = format!("{fault}{target}: {}.", fault.help());
+        Ok(json!({ "pending": false, "node": node, "seconds": seconds, "message": message }))
+    }
+
+    fn parse_target(&self, name: Option<&str>) -> Result<FaultTarget, HttpError> {
+        let target = match name {
+            None | Some("serving") => Ok(FaultTarget::Serving),
+            Some("leader") => Ok(FaultTarget::Leader),
+            Some(name) => name
+                .parse()
+                .map(|id| FaultTarget::Node(NodeId(id)))
+                .map_err(|_| self.cluster.unknown_node_error(name)),
+        };
+        let existing = |target| self.cluster.ensure_target_exists(target).map(|()| target);
+        target.and_then(existing).map_err(HttpError::bad_request)
+    }
+
+    fn schedule(&self, scheduled: ScheduledFault) -> Result<Value, HttpError> {
+        if self.proxy.pending_faults().len() >= PENDING_FAULTS_MAX {
+            return Err(HttpError::conflict(format!(
+                "{PENDING_FAULTS_MAX} faults are pending already; heal cancels them"
+            )));
+        }
+        self.proxy.add_fault(scheduled);
+        let moment = match scheduled.trigger {
+            FaultTrigger::OnMessage(point) => point.to_string(),
+            FaultTrigger::After(_) => "the next fitting message".to_owned(),
+        };
+        let (fault, address) = (scheduled.fault, self.client_address());
+        let message =
+            format!("{fault}: {}. It begins with {moment} of a client at {address}.", fault.help());
+        let seconds = self.timeline.elapsed().as_secs_f64();
+        Ok(json!({ "pending": true, "node": null, "seconds": seconds, "message": message }))
+    }
+
+    /// Returns when the fault has taken effect.
+    async fn inject_now(&self, scheduled: ScheduledFault, node: NodeId) -> Result<(), HttpError> {
+        let fault = scheduled.fault;
         if fault == Fault::Freeze {
             // Freeze before the event is recorded: the response to any later request counts as service.
             self.cluster.inject(&scheduled, node).await;
         }
         self.timeline.record(TimelineEvent::FaultInjected { fault, point: None, node });
-        self.proxy.redirect_from(node);
-        if fault != Fault::Freeze {
-            let cluster = Arc::clone(&self.cluster);
-            tokio::spawn(async move { cluster.inject(&scheduled, node).await });
-        }
-        let target_text =
-            if fault.has_target() { format!(" (node {})", node.0) } else { String::new() };
-        format!("{fault}{target_text}: {}.", fault.help())
-    }
-
-    /// Begins to undo all faults.
-    pub fn heal(&self) -> String {
-        self.proxy.begin_round(Vec::new());
-        let cluster = Arc::clone(&self.cluster);
-        tokio::spawn(async move { cluster.undo_faults().await });
-        "Frozen nodes go on, drained ones serve again, and no further fault is to come.".to_owned()
-    }
-
-    /// The buttons as HTML.
-    pub fn html(&self) -> String {
-        let mut text = "<section id=\"faults\">\n<h2>Break something</h2>\n<fieldset>\n".to_owned();
-        for (layer, title) in [
-            (FaultLayer::Node, "A node"),
-            (FaultLayer::Connection, "The next connection"),
-            (FaultLayer::Response, "The next answer"),
-        ] {
-            let _ = writeln!(text, "<p><span class=\"quiet\">{title}</span>");
-            if layer == FaultLayer::Node {
-                text += &self.node_selector_html();
+        match fault {
+            Fault::Reset => self.proxy.reset_connections(),
+            Fault::HandleGone => with_leader(self.proxy.lose_handles()).await?,
+            Fault::Freeze => self.proxy.redirect_from(node),
+            _ => {
+                self.proxy.redirect_from(node);
+                self.cluster.inject(&scheduled, node).await;
             }
-            for fault in Fault::ALL.into_iter().filter(|fault| fault.layer() == layer) {
-                let help = escape(fault.help());
-                let _ = writeln!(
-                    text,
-                    "<button value=\"faults/{fault}\" title=\"{help}\">{fault}</button>"
-                );
-            }
-            text += "</p>\n";
         }
-        text + "<p><button value=\"heal\">End all faults</button></p>\n</fieldset>\n\
-                <p role=\"status\" class=\"quiet\"></p>\n</section>"
+        self.cluster.finish_injections().await.map_err(HttpError::conflict)
     }
 
-    fn node_selector_html(&self) -> String {
-        let mut text = "<select aria-label=\"Node\">\n\
-                        <option value=\"serving\">that serves clients</option>\n\
-                        <option value=\"leader\">that leads</option>\n"
-            .to_owned();
-        for node in self.cluster.nodes.addresses().into_keys() {
-            let _ = writeln!(text, "<option value=\"{0}\">node {0}</option>", node.0);
-        }
-        text + "</select>\n"
+    async fn heal(&self) -> Result<Value, HttpError> {
+        let cancelled = self.pending_faults();
+        self.proxy.heal();
+        with_leader(self.cluster.undo_faults()).await?;
+        let message =
+            "Frozen nodes go on, drained ones serve again, and no further fault is to come.";
+        Ok(json!({ "cancelled_faults": cancelled, "message": message }))
     }
+}
+
+/// Bounds work that waits until the cluster has a leader.
+async fn with_leader<T>(work: impl Future<Output = T>) -> Result<T, HttpError> {
+    timeout(LEADER_TIMEOUT, work).await.map_err(|_| {
+        HttpError::new(
+            StatusCode::SERVICE_UNAVAILABLE,
+            format!(
+                "the cluster has not answered within {LEADER_TIMEOUT:?}; most of its nodes must run"
+            ),
+        )
+    })
 }

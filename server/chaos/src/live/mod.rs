@@ -1,51 +1,60 @@
-//! The live page of `holdfast dev` and `holdfast chaos`: what the cluster does, and in `dev` a
-//! button for each fault.
-//!
-//! The page is served by `dev` or `chaos`, on loopback alone. Nodes have no such page.
+//! The HTTP server of `holdfast dev` and `holdfast chaos`: a page that shows what the cluster does,
+//! and in `dev` the control interface, which injects faults. Nodes have neither.
 
 mod authorization;
+mod buttons;
+mod control_request;
 mod controls;
+mod node_states;
+mod response;
 mod sections;
 mod snapshot;
+mod stored_file;
 
 use std::convert::Infallible;
 use std::io;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use authorization::PageRequest;
 use holdfast_cluster::ports::RandomSource as _;
 use holdfast_host::random::HostRandom;
-use http_body_util::Full;
-use hyper::body::{Bytes, Incoming};
-use hyper::header::{
-    CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderName, HeaderValue, REFERRER_POLICY,
-    X_CONTENT_TYPE_OPTIONS,
-};
+use hyper::body::Incoming;
+use hyper::header::{CONTENT_SECURITY_POLICY, HeaderValue};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
-use hyper::{Request, Response, StatusCode};
+use hyper::{Method, Request, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use crate::failover::STYLE;
 use crate::fault_injector::FaultInjector;
+use authorization::AccessPolicy;
+use control_request::ControlRequest;
 pub use controls::FaultControls;
+use response::{HttpError, HttpResponse, html_response, json_response};
 pub use sections::FailoverBoard;
 use snapshot::SnapshotCache;
 
 const PAGE: &str = include_str!("page.html");
 /// Maximum concurrent connections. Further ones wait in the listen backlog.
-const CONNECTIONS_MAX: usize = 16;
-/// Maximum lifetime of a connection, including the response.
-const CONNECTION_TIMEOUT: Duration = Duration::from_secs(15);
+const CONNECTIONS_MAX: usize = 64;
+/// For how long a client may keep a connection without having shown the token.
+const HEADER_TIMEOUT: Duration = Duration::from_secs(5);
 const REQUEST_BYTES_MAX: usize = 8_192;
 /// The pause after a connection could not be accepted.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// Where the page is served.
+pub struct PageEndpoint {
+    listener: TcpListener,
+    policy: AccessPolicy,
+    /// The page's URL, which contains the secret token.
+    pub url: String,
+}
 
 /// The page's HTTP server, which stops when this is dropped.
 pub struct LivePage {
@@ -56,28 +65,54 @@ pub struct LivePage {
 
 /// What the page shows, and what its buttons do.
 struct PageState {
-    token: String,
+    policy: AccessPolicy,
     snapshots: SnapshotCache,
     board: Arc<FailoverBoard>,
-    /// None if the page has no buttons.
-    controls: Option<FaultControls>,
+    /// None if faults come from a plan.
+    controls: Option<Arc<FaultControls>>,
+}
+
+impl PageEndpoint {
+    /// The token is random unless one is given.
+    pub async fn bind(address: SocketAddr, token: Option<String>) -> io::Result<PageEndpoint> {
+        let listener = TcpListener::bind(address).await?;
+        let random = || format!("{:016x}{:016x}", HostRandom.next_u64(), HostRandom.next_u64());
+        let token = token.unwrap_or_else(random);
+        let url = format!("http://{}/{token}/", connectable(listener.local_addr()?));
+        Ok(PageEndpoint {
+            listener,
+            policy: AccessPolicy { token, is_local: address.ip().is_loopback() },
+            url,
+        })
+    }
+}
+
+/// The address by which programs on this machine reach a listener.
+fn connectable(mut address: SocketAddr) -> SocketAddr {
+    if address.ip().is_unspecified() {
+        address.set_ip(if address.is_ipv4() {
+            Ipv4Addr::LOCALHOST.into()
+        } else {
+            Ipv6Addr::LOCALHOST.into()
+        });
+    }
+    address
 }
 
 impl LivePage {
-    /// Listens on a free port of 127.0.0.1. Without `controls`, the page has no buttons.
-    pub async fn start(
+    /// Without `controls`, there is no control interface, and the page has no buttons.
+    pub fn start(
+        endpoint: PageEndpoint,
         cluster: Arc<FaultInjector>,
         board: Arc<FailoverBoard>,
-        controls: Option<FaultControls>,
-    ) -> io::Result<LivePage> {
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
-        let token = format!("{:016x}{:016x}", HostRandom.next_u64(), HostRandom.next_u64());
-        let address = format!("http://{}/{token}/", listener.local_addr()?);
+        controls: Option<Arc<FaultControls>>,
+    ) -> LivePage {
+        let PageEndpoint { listener, policy, url } = endpoint;
         let snapshots = SnapshotCache::new(cluster);
-        let state = Arc::new(PageState { token, snapshots, board, controls });
         let mut acceptor = JoinSet::new();
-        acceptor.spawn(accept(listener, state));
-        Ok(LivePage { address, _acceptor: acceptor })
+        acceptor
+            .spawn(accept(listener, Arc::new(PageState { policy, snapshots, board, controls })));
+        LivePage { address: url, _acceptor: acceptor }
     }
 }
 
@@ -94,51 +129,52 @@ async fn accept(listener: TcpListener, state: Arc<PageState>) {
         };
         let state = Arc::clone(&state);
         connections.spawn(async move {
-            // The page polls, so a request that times out is repeated.
-            let _ = timeout(CONNECTION_TIMEOUT, serve_connection(stream, &state)).await;
+            serve_connection(stream, &state).await;
             drop(permit);
         });
     }
 }
 
 async fn serve_connection(stream: TcpStream, state: &PageState) {
-    let handler = service_fn(async |request| Ok::<_, Infallible>(state.handle(&request).await));
+    let handler = service_fn(async |request| {
+        Ok::<_, Infallible>(state.handle(&request).await.unwrap_or_else(HttpError::into_response))
+    });
     let served = http1::Builder::new()
         .timer(TokioTimer::new())
+        .header_read_timeout(HEADER_TIMEOUT)
         .max_buf_size(REQUEST_BYTES_MAX)
         .keep_alive(false)
+        // A fault is injected completely, even if its client does not wait for the response.
+        .half_close(true)
         .serve_connection(TokioIo::new(stream), handler);
-    // The browser has gone.
+    // The client has gone.
     let _ = served.await;
 }
 
 impl PageState {
-    async fn handle(&self, request: &Request<Incoming>) -> Response<Full<Bytes>> {
-        match authorization::authorize(request, &self.token) {
-            Ok(PageRequest::Page) => self.page(),
-            Ok(PageRequest::Sections) => {
+    async fn handle(&self, request: &Request<Incoming>) -> Result<HttpResponse, HttpError> {
+        match (request.method(), self.policy.authorize(request)?, &self.controls) {
+            (&Method::GET, "", _) => Ok(self.page()),
+            (&Method::GET, "now", _) => {
                 let snapshot = self.snapshots.latest().await;
-                respond(StatusCode::OK, HTML, sections::html(&snapshot, &self.board))
+                Ok(html_response(sections::html(&snapshot, &self.board)))
             }
-            Ok(PageRequest::InjectFault(fault, target)) => match &self.controls {
-                Some(controls) => {
-                    respond(StatusCode::OK, TEXT, controls.inject(fault, target).await)
-                }
-                None => controls_disabled(),
-            },
-            Ok(PageRequest::Heal) => match &self.controls {
-                Some(controls) => respond(StatusCode::OK, TEXT, controls.heal()),
-                None => controls_disabled(),
-            },
-            Err((status, reason)) => respond(status, TEXT, reason.to_owned()),
+            (_, _, None) => {
+                Err(HttpError::new(StatusCode::FORBIDDEN, "faults come from the plan here"))
+            }
+            (method, route, Some(controls)) => {
+                let query = request.uri().query().unwrap_or_default();
+                let request = ControlRequest::parse(method, route, query)?;
+                Ok(json_response(&controls.handle(request).await?))
+            }
         }
     }
 
-    fn page(&self) -> Response<Full<Bytes>> {
+    fn page(&self) -> HttpResponse {
         let nonce = format!("{:016x}", HostRandom.next_u64());
-        let controls_html = self.controls.as_ref().map(FaultControls::html).unwrap_or_default();
+        let buttons = self.controls.as_ref().map(|controls| buttons::html(controls.layout.nodes()));
         let page = PAGE.replace("STYLE", STYLE).replace("NONCE", &nonce);
-        let mut response = respond(StatusCode::OK, HTML, page.replace("CONTROLS", &controls_html));
+        let mut response = html_response(page.replace("CONTROLS", &buttons.unwrap_or_default()));
         // No external resources, no script but the page's own, and no embedding in other pages.
         let policy = format!(
             "default-src 'none'; connect-src 'self'; style-src 'unsafe-inline'; script-src 'nonce-{nonce}'; \
@@ -149,26 +185,4 @@ impl PageState {
         }
         response
     }
-}
-
-fn controls_disabled() -> Response<Full<Bytes>> {
-    respond(StatusCode::FORBIDDEN, TEXT, "faults come from the plan here\n".to_owned())
-}
-
-const HTML: &str = "text/html; charset=utf-8";
-const TEXT: &str = "text/plain; charset=utf-8";
-
-fn respond(status: StatusCode, content_type: &'static str, body: String) -> Response<Full<Bytes>> {
-    let mut response = Response::new(Full::new(Bytes::from(body)));
-    *response.status_mut() = status;
-    let headers: [(HeaderName, &'static str); 4] = [
-        (CONTENT_TYPE, content_type),
-        (CACHE_CONTROL, "no-store"),
-        (X_CONTENT_TYPE_OPTIONS, "nosniff"),
-        (REFERRER_POLICY, "no-referrer"),
-    ];
-    for (name, value) in headers {
-        response.headers_mut().insert(name, HeaderValue::from_static(value));
-    }
-    response
 }

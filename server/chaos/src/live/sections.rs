@@ -13,9 +13,9 @@ use quick_xml::escape::escape;
 
 use super::snapshot::ClusterSnapshot;
 use crate::failover;
-use crate::rounds::{RoundResult, RoundVerdict};
+use crate::rounds::RoundResult;
 use crate::scheduled_fault::ScheduledFault;
-use crate::timeline::{RoundTimeline, TimelineEntry, TimelineEvent};
+use crate::timeline::{RoundTimeline, TimelineEntry, TimelineEvent, outage};
 
 /// Failovers that the page shows.
 const FAILOVERS_MAX: usize = 20;
@@ -63,15 +63,11 @@ impl FailoverBoard {
     pub fn end_round(&self, round: &RoundResult) {
         let Some(rounds) = &self.rounds else { return };
         let mut rounds = rounds.lock();
-        let result = match &round.verdict {
-            RoundVerdict::Survived => "Survived.".to_owned(),
-            RoundVerdict::ExpectedFailure => "Failed and said so, which is right.".to_owned(),
-            RoundVerdict::Failed(reason) => format!("Did not survive: {reason}."),
-        };
+        let result = round.verdict.sentence();
         let title = std::mem::take(&mut rounds.current_title);
         rounds.finished_html.push_front(failover_html(&title, &result, &round.events));
         rounds.finished_html.truncate(FAILOVERS_MAX);
-        rounds.survived += usize::from(!round.verdict.is_failure());
+        rounds.survived += usize::from(round.verdict.is_survival());
         rounds.total += 1;
         // Otherwise these events would be shown again as those of the next round.
         self.timeline.restart();
@@ -111,7 +107,7 @@ fn current_failover_html(
     events: &[TimelineEntry],
     now: Duration,
 ) -> String {
-    let is_served = events.iter().any(|entry| entry.event == TimelineEvent::Served);
+    let is_served = outage(events).is_some();
     let injected =
         events.iter().find(|entry| matches!(entry.event, TimelineEvent::FaultInjected { .. }));
     let since = injected.map(|injected| now.saturating_sub(injected.at));

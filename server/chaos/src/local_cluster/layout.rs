@@ -28,7 +28,7 @@ use parking_lot::Mutex;
 use rustix::fs::{FlockOperation, flock};
 use serde::{Deserialize, Serialize};
 
-use super::ports as free_ports;
+use super::ports::ReservedPort;
 
 const NODES_DEFAULT: u8 = 3;
 /// File with the settings that a dev cluster keeps from one run to the next.
@@ -38,6 +38,7 @@ const VOLUME: VolumeId = VolumeId(1);
 /// The ports for clients. They are the same on every node.
 #[derive(Clone, Copy)]
 pub struct ClientPorts {
+    /// 0 for any free port.
     pub smb: u16,
     /// The port of the witness service, if the nodes have one.
     pub witness: Option<u16>,
@@ -118,6 +119,7 @@ pub struct ClusterLayout {
     pub reopened: bool,
     state: Mutex<DevState>,
     _lock: File,
+    _reserved_ports: Vec<ReservedPort>,
 }
 
 impl ClusterLayout {
@@ -133,16 +135,27 @@ impl ClusterLayout {
         let cluster_root = ClusterRoot::create(dir)?;
         let root = cluster_root.path.as_path();
         let lock = take_lock(root)?;
-        let (state, reopened) = match read_state(&root.join(DEV_STATE_FILE))? {
-            Some(state) => (state, true),
-            None => {
-                ensure_empty(root)?;
-                let nodes = nodes.unwrap_or(NODES_DEFAULT);
-                let peer_port = free_ports::find_peer_port(nodes, ports.smb)?;
-                let passwords = BTreeMap::new();
-                (DevState { nodes, peer_port, tls, moving_volume, user: None, passwords }, false)
-            }
+        let stored = read_state(&root.join(DEV_STATE_FILE))?;
+        let reopened = stored.is_some();
+        if !reopened {
+            ensure_empty(root)?;
+        }
+        let node_count =
+            stored.as_ref().map_or(nodes.unwrap_or(NODES_DEFAULT), |state| state.nodes);
+        let smb = ReservedPort::take(node_count, ports.smb)?;
+        let witness = ports.witness.map(|port| ReservedPort::take(node_count, port)).transpose()?;
+        let peer = match &stored {
+            Some(state) => ReservedPort::take(node_count, state.peer_port)?,
+            None => ReservedPort::for_peers(node_count, smb.number)?,
         };
+        let state = stored.unwrap_or(DevState {
+            nodes: node_count,
+            peer_port: peer.number,
+            tls,
+            moving_volume,
+            user: None,
+            passwords: BTreeMap::new(),
+        });
         if let Some(nodes) = nodes.filter(|nodes| *nodes != state.nodes) {
             bail!(
                 "{}: the cluster in this directory has {} nodes, not {nodes}; leave --nodes out, or \
@@ -162,17 +175,14 @@ impl ClusterLayout {
                 root.display()
             );
         }
-        for port in [ports.smb].into_iter().chain(ports.witness) {
-            free_ports::ensure_free(state.nodes, port)?;
-        }
-        free_ports::ensure_free(state.nodes, state.peer_port)?;
         let layout = ClusterLayout {
             root: cluster_root,
-            ports,
+            ports: ClientPorts { smb: smb.number, ..ports },
             fence,
             reopened,
             state: Mutex::new(state),
             _lock: lock,
+            _reserved_ports: [smb, peer].into_iter().chain(witness).collect(),
         };
         layout.write_configs().await?;
         Ok(layout)

@@ -1,7 +1,7 @@
 //! A cluster of child processes on this machine, as `holdfast dev` and `holdfast chaos` run it.
 
 pub mod layout;
-pub mod ports;
+mod ports;
 pub mod readiness;
 pub mod stop_signals;
 pub mod supervisor;

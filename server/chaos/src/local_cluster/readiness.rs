@@ -118,6 +118,16 @@ pub async fn connect_to_node_with_leader(
     }
 }
 
+/// None if the node cannot be reached.
+pub async fn query_status(directory: &DataDirectory) -> Option<pb::StatusReply> {
+    AdminClient::connect(directory).await.ok()?.status().await.ok()
+}
+
+/// The entry of the node that sent the status.
+pub fn own_entry(status: &pb::StatusReply) -> Option<&pb::Node> {
+    status.nodes.iter().find(|node| node.id == status.node)
+}
+
 fn has_volume(status: &pb::StatusReply) -> bool {
     status.serving || !status.standby && status.moving_volumes.is_empty()
 }

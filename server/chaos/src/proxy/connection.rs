@@ -1,6 +1,7 @@
 //! A connection through the proxy: forwards frames in both directions, and injects faults.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -17,7 +18,7 @@ use parking_lot::Mutex;
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::connection_crypto::{ConnectionCrypto, DecodedFrame, request_message, response_message};
 use super::credits::CreditThrottle;
@@ -29,6 +30,10 @@ use crate::trigger_point::MessageKind;
 
 /// How late each message is on a slow connection.
 const SLOW_MESSAGE_DELAY: Duration = Duration::from_millis(100);
+
+/// For how long the request that triggers a planned stop is held. A node that has not stopped by then waits for
+/// this client to finish its work.
+const PLANNED_STOP_HOLD: Duration = Duration::from_millis(500);
 
 /// Longest frame that is examined for notifications. Each has one message of fixed length.
 const NOTIFICATION_BYTES_MAX: usize = 256;
@@ -129,7 +134,9 @@ impl ProxyConnection {
         let ending = tokio::select! {
             ending = self.forward_requests(&mut client_reader, &mut server_writer) => ending,
             ending = self.forward_responses(&mut server_reader, &client_writer, &delayed) => ending,
-            ending = forward_delayed_frames(delayed_frames, &client_writer) => ending,
+            ending = self.forward_delayed_frames(delayed_frames, &client_writer) => ending,
+            () = self.shared.reset.notified() => Err(ConnectionEnd::Reset),
+            never = self.end_healed_faults() => match never {},
         };
         self.shared.observer.lock().on_disconnect(self.id);
         if let Err(ConnectionEnd::Reset) = ending {
@@ -146,6 +153,7 @@ impl ProxyConnection {
         server: &mut OwnedWriteHalf,
     ) -> Result<(), ConnectionEnd> {
         while let Some(frame) = frames::read(client).await? {
+            self.shared.timeline.record_demand();
             self.wait_if_slow().await;
             let frame = self.process_request(frame).await?;
             frames::write(server, &frame).await?;
@@ -164,7 +172,7 @@ impl ProxyConnection {
             self.process_notification(&frame).await?;
             let silent_until = self.state.lock().silent_until;
             if let Some(until) = silent_until {
-                sleep_until(until).await;
+                self.shared.wait_for_fault_end(until).await;
             }
             let (frame, delivery) = self.process_response(frame)?;
             let mut client = client.lock().await;
@@ -183,6 +191,30 @@ impl ProxyConnection {
             }
         }
         Ok(())
+    }
+
+    /// Writes each frame at its time. Ends only if the client has gone.
+    async fn forward_delayed_frames(
+        &self,
+        mut frames: mpsc::UnboundedReceiver<(Instant, Bytes)>,
+        client: &ClientWriter,
+    ) -> Result<(), ConnectionEnd> {
+        while let Some((time, frame)) = frames.recv().await {
+            self.shared.wait_for_fault_end(time).await;
+            frames::write(&mut *client.lock().await, &frame).await?;
+        }
+        Ok(())
+    }
+
+    async fn end_healed_faults(&self) -> Infallible {
+        loop {
+            self.shared.healed.notified().await;
+            let mut state = self.state.lock();
+            state.silent_until = None;
+            state.slow_until = None;
+            state.expired_session = None;
+            state.credits.withhold_until(Instant::now());
+        }
     }
 
     async fn wait_if_slow(&self) {
@@ -280,7 +312,11 @@ impl ProxyConnection {
             let cluster = Arc::clone(&self.shared.cluster);
             let scheduled = *scheduled;
             let node = self.node;
-            let _ = tokio::spawn(async move { cluster.inject(&scheduled, node).await }).await;
+            let injection = tokio::spawn(async move { cluster.inject(&scheduled, node).await });
+            let hold =
+                if scheduled.fault.is_planned_stop() { PLANNED_STOP_HOLD } else { Duration::MAX };
+            // `FaultInjector::finish_injections` reports a fault that could not be injected.
+            let _ = timeout(hold, injection).await;
             return Ok(());
         }
         let mut state = self.state.lock();
@@ -419,18 +455,6 @@ impl ProxyConnection {
         };
         Ok((changed.unwrap_or(frame), delivery))
     }
-}
-
-/// Writes each frame at its time. Ends only if the client has gone.
-async fn forward_delayed_frames(
-    mut frames: mpsc::UnboundedReceiver<(Instant, Bytes)>,
-    client: &ClientWriter,
-) -> Result<(), ConnectionEnd> {
-    while let Some((time, frame)) = frames.recv().await {
-        sleep_until(time).await;
-        frames::write(&mut *client.lock().await, &frame).await?;
-    }
-    Ok(())
 }
 
 /// True for a successful response to a request that works with the share.

@@ -18,11 +18,12 @@ use holdfast_proto::auth::ntlmv2::NtHash;
 use holdfast_proto::types::NodeId;
 use parking_lot::Mutex;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::RwLock;
+use tokio::sync::{Notify, RwLock};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::timeline::{RoundTimeline, TimelineEvent};
+use crate::fault::Fault;
 use crate::fault_injector::FaultInjector;
 use crate::scheduled_fault::{FaultTrigger, ScheduledFault};
 use crate::trigger_point::{MessageCounts, MessageKind, TriggerPoint};
@@ -46,6 +47,10 @@ struct ProxyState {
     connection_count: AtomicU64,
     /// Held for writing by a fault that must block new connections.
     admission_lock: RwLock<()>,
+    /// Ends the faults that connections are under.
+    healed: Notify,
+    /// Resets all connections.
+    reset: Notify,
 }
 
 /// The state of the current round.
@@ -66,14 +71,13 @@ pub struct FaultProxy {
 }
 
 impl FaultProxy {
-    /// Listens at an address. `password` is that of the cluster's user.
-    pub async fn start(
-        address: SocketAddr,
+    /// Serves the clients of a listener. `password` is that of the cluster's user.
+    pub fn start(
+        listener: TcpListener,
         cluster: Arc<FaultInjector>,
         timeline: Arc<RoundTimeline>,
         password: &str,
     ) -> io::Result<FaultProxy> {
-        let listener = TcpListener::bind(address).await?;
         let shared = Arc::new(ProxyState {
             cluster,
             timeline,
@@ -82,6 +86,8 @@ impl FaultProxy {
             observer: Mutex::default(),
             connection_count: AtomicU64::new(0),
             admission_lock: RwLock::new(()),
+            healed: Notify::new(),
+            reset: Notify::new(),
         });
         let address = listener.local_addr()?;
         let mut acceptor = JoinSet::new();
@@ -111,14 +117,46 @@ impl FaultProxy {
         self.shared.observer.lock().finish()
     }
 
-    /// Adds a fault to the current round.
-    pub fn add_fault(&self, scheduled: ScheduledFault) {
-        self.shared.round.lock().pending_faults.push(scheduled);
+    /// Adds a fault to the current round. Its trigger point counts the messages from now on.
+    pub fn add_fault(&self, mut scheduled: ScheduledFault) {
+        let mut round = self.shared.round.lock();
+        if let FaultTrigger::OnMessage(point) = &mut scheduled.trigger {
+            let count = round.message_counts.get(&point.message).copied().unwrap_or_default();
+            point.number = point.number.wrapping_add(count);
+        }
+        round.pending_faults.push(scheduled);
     }
 
-    /// The node to which new connections go.
-    pub fn preferred_node(&self) -> NodeId {
-        self.shared.round.lock().preferred_node
+    /// The faults that wait for their message.
+    pub fn pending_faults(&self) -> Vec<Fault> {
+        self.shared.round.lock().pending_faults.iter().map(|scheduled| scheduled.fault).collect()
+    }
+
+    /// Ends the faults of connections and responses, and cancels those that have not begun.
+    pub fn heal(&self) {
+        let mut round = self.shared.round.lock();
+        round.pending_faults.clear();
+        round.disk_full_until = None;
+        self.shared.healed.notify_waiters();
+    }
+
+    pub fn reset_connections(&self) {
+        self.shared.reset.notify_waiters();
+    }
+
+    /// Resets all connections, and closes all opens before a client can reclaim one.
+    pub async fn lose_handles(&self) {
+        let _blocked = self.shared.admission_lock.write().await;
+        self.reset_connections();
+        self.shared.cluster.close_files().await;
+    }
+
+    /// The node to which a new connection would go.
+    pub async fn serving_node(&self) -> NodeId {
+        match self.shared.try_connect().await {
+            Some((node, _)) => node,
+            None => self.shared.round.lock().preferred_node,
+        }
     }
 
     /// Sends new connections to another node than this one.
@@ -157,6 +195,7 @@ async fn accept(listener: TcpListener, shared: Arc<ProxyState>) -> Infallible {
 }
 
 async fn serve(client: TcpStream, shared: Arc<ProxyState>) {
+    shared.timeline.record_demand();
     let Some((node, server)) = shared.connect().await else { return };
     shared.timeline.record(TimelineEvent::Connected { node });
     ProxyConnection::new(Arc::clone(&shared), node).run(client, server).await;
@@ -169,17 +208,32 @@ impl ProxyState {
         let _admitted = self.admission_lock.read().await;
         let deadline = Instant::now() + FIND_NODE_TIMEOUT;
         while Instant::now() < deadline {
-            let preferred_node = self.round.lock().preferred_node;
-            for (node, address) in self.cluster.addresses_from(preferred_node) {
-                if let Ok(Ok(server)) = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await
-                {
-                    self.round.lock().preferred_node = node;
-                    return Some((node, server));
-                }
+            if let Some(connected) = self.try_connect().await {
+                return Some(connected);
             }
             sleep(RETRY_DELAY).await;
         }
         None
+    }
+
+    /// Tries each node once.
+    async fn try_connect(&self) -> Option<(NodeId, TcpStream)> {
+        let preferred_node = self.round.lock().preferred_node;
+        for (node, address) in self.cluster.addresses_from(preferred_node) {
+            if let Ok(Ok(server)) = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
+                self.round.lock().preferred_node = node;
+                return Some((node, server));
+            }
+        }
+        None
+    }
+
+    /// Waits until a fault ends: at its time, or when it is healed.
+    async fn wait_for_fault_end(&self, until: Instant) {
+        tokio::select! {
+            () = sleep_until(until) => {}
+            () = self.healed.notified() => {}
+        }
     }
 
     /// Counts a message. Returns its trigger point, and the faults that it triggers.
@@ -187,7 +241,7 @@ impl ProxyState {
         let elapsed = self.timeline.elapsed();
         let mut round = self.round.lock();
         let number = round.message_counts.entry(message).or_default();
-        *number += 1;
+        *number = number.wrapping_add(1);
         let point = TriggerPoint { message, number: *number };
         let is_triggered = |scheduled: &mut ScheduledFault| match scheduled.trigger {
             FaultTrigger::OnMessage(trigger_point) => trigger_point == point,

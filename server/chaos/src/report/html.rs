@@ -5,24 +5,27 @@ use std::fmt::Write as _;
 
 use quick_xml::escape::escape;
 
-use super::ChaosReport;
+use super::{ChaosReport, RunVerdict};
 use crate::failover;
 use crate::rounds::{RoundResult, RoundVerdict};
 
 const PAGE: &str = include_str!("page.html");
 
 /// The whole page.
-pub fn page(report: &ChaosReport) -> String {
+pub fn page(report: &ChaosReport, verdict: &RunVerdict) -> String {
     let mut rounds = String::new();
     for round in &report.rounds {
         rounds += &round_html(report, round);
     }
     let seed = report.setup.as_ref().map_or(0, |setup| setup.seed);
-    let summary = format!(
+    let mut summary = format!(
         "{} of {} rounds survived. Seed {seed}.",
-        report.rounds.len() - report.failure_count(),
+        report.count(RoundVerdict::is_survival),
         report.rounds.len(),
     );
+    if let RunVerdict::Aborted(error) = verdict {
+        summary += &format!(" The run is incomplete: {}", escape(error.to_string()));
+    }
     let command: Vec<String> =
         report.command.iter().map(|word| word.to_string_lossy().into_owned()).collect();
     let command = escape(command.join(" ")).into_owned();
@@ -44,18 +47,16 @@ pub fn page(report: &ChaosReport) -> String {
 
 fn round_html(report: &ChaosReport, round: &RoundResult) -> String {
     let faults: Vec<String> = round.faults.iter().map(ToString::to_string).collect();
-    let (symbol, result) = match &round.verdict {
-        RoundVerdict::Survived => ("\u{2713}", "Survived".to_owned()),
-        RoundVerdict::ExpectedFailure => {
-            ("\u{2713}", "Failed and said so, which is right".to_owned())
-        }
-        RoundVerdict::Failed(reason) => ("\u{2717}", format!("Did not survive: {reason}")),
+    let symbol = match &round.verdict {
+        RoundVerdict::Survived | RoundVerdict::ExpectedFailure => "\u{2713}",
+        RoundVerdict::Skipped => "\u{2013}",
+        RoundVerdict::Failed(_) => "\u{2717}",
     };
     let mut text = format!(
         "<article>\n<h3>{symbol} Round {}: {}</h3>\n<p>{}</p>\n{}",
         round.number,
         escape(faults.join(", ")),
-        escape(format!("{result}.")),
+        escape(round.verdict.sentence()),
         failover::outage_html(&round.events)
     );
     text += &match failover::timeline_html(&round.events) {

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use super::{ChaosReport, RunSetup};
+use super::{ChaosReport, RunSetup, RunVerdict};
 use crate::fault::Fault;
 use crate::rounds::{BaselineRun, RoundResult, RoundVerdict};
-use crate::timeline::{TimelineEvent, outage};
+use crate::timeline::{EventRecord, outage};
 use crate::trigger_point::MessageKind;
 
 /// A line. Fields are only ever added.
@@ -27,6 +27,8 @@ enum ReportLine<'r> {
     Round {
         round: u32,
         survived: bool,
+        /// True if no fault came, and the command succeeded.
+        skipped: bool,
         /// Why the command did not survive.
         reason: Option<&'r str>,
         faults: Vec<FaultLine>,
@@ -38,11 +40,15 @@ enum ReportLine<'r> {
         server_saw: &'r [String],
         output: &'r str,
         repeat: String,
-        events: Vec<EventLine>,
+        events: Vec<EventRecord>,
     },
     End {
         rounds: usize,
         failed: usize,
+        skipped: usize,
+        verdict: &'static str,
+        /// Files that differ even without faults.
+        not_compared: &'r [String],
     },
 }
 
@@ -52,14 +58,6 @@ struct FaultLine {
     moment: String,
     /// False if the command did not get that far.
     began: bool,
-}
-
-#[derive(Serialize)]
-struct EventLine {
-    seconds: f64,
-    event: &'static str,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    node: Option<u64>,
 }
 
 fn to_line(line: &ReportLine<'_>) -> Result<String, serde_json::Error> {
@@ -94,10 +92,11 @@ pub fn round_line(report: &ChaosReport, round: &RoundResult) -> Result<String, s
     });
     to_line(&ReportLine::Round {
         round: round.number,
-        survived: !round.verdict.is_failure(),
+        survived: round.verdict.is_survival(),
+        skipped: round.verdict == RoundVerdict::Skipped,
         reason: match &round.verdict {
             RoundVerdict::Failed(reason) => Some(reason),
-            RoundVerdict::Survived | RoundVerdict::ExpectedFailure => None,
+            RoundVerdict::Survived | RoundVerdict::ExpectedFailure | RoundVerdict::Skipped => None,
         },
         faults: faults.collect(),
         seconds: round.duration.as_secs_f64(),
@@ -106,29 +105,21 @@ pub fn round_line(report: &ChaosReport, round: &RoundResult) -> Result<String, s
         server_saw: &round.observations,
         output: &round.outcome.output,
         repeat: report.repeat_command(round),
-        events: round
-            .events
-            .iter()
-            .map(|entry| event_line(entry.at.as_secs_f64(), entry.event))
-            .collect(),
+        events: round.events.iter().map(EventRecord::from).collect(),
     })
 }
 
-fn event_line(seconds: f64, event: TimelineEvent) -> EventLine {
-    let (event, node) = match event {
-        TimelineEvent::FaultInjected { node, .. } => ("fault", Some(node)),
-        TimelineEvent::Disconnected => ("disconnected", None),
-        TimelineEvent::Connected { node } => ("connected", Some(node)),
-        TimelineEvent::Served => ("served", None),
-        TimelineEvent::Written => ("written", None),
-        TimelineEvent::NodeEnded { node } => ("node_ended", Some(node)),
-        TimelineEvent::NodeRecovered { node } => ("node_back", Some(node)),
-        TimelineEvent::FenceStarted { node, .. } => ("missed", Some(node)),
-        TimelineEvent::Fenced { node, .. } => ("fenced", Some(node)),
-    };
-    EventLine { seconds, event, node: node.map(|node| node.0) }
-}
-
-pub fn end_line(report: &ChaosReport) -> Result<String, serde_json::Error> {
-    to_line(&ReportLine::End { rounds: report.rounds.len(), failed: report.failure_count() })
+pub fn end_line(report: &ChaosReport, verdict: &RunVerdict) -> Result<String, serde_json::Error> {
+    to_line(&ReportLine::End {
+        rounds: report.rounds.len(),
+        failed: report.count(RoundVerdict::is_failure),
+        skipped: report.skipped_count(),
+        verdict: match verdict {
+            RunVerdict::Passed => "passed",
+            RunVerdict::Failed(_) => "failed",
+            RunVerdict::Undecided => "not_decided",
+            RunVerdict::Aborted(_) => "error",
+        },
+        not_compared: &report.uncompared_files,
+    })
 }

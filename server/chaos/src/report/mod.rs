@@ -16,7 +16,7 @@ use clap::Args;
 use holdfast_cli::CommandResult;
 
 use super::fault::Fault;
-use super::rounds::{BaselineRun, RoundResult};
+use super::rounds::{BaselineRun, RoundResult, RoundVerdict};
 use super::test_cluster::ImpossibleFault;
 use crate::scheduled_fault::{FaultTarget, FaultTrigger, ScheduledFault};
 use crate::shell::{program_name, shell_quote};
@@ -55,6 +55,35 @@ pub struct ChaosReport {
     plan: Option<PathBuf>,
     setup: Option<RunSetup>,
     rounds: Vec<RoundResult>,
+    /// The files that differ even without faults.
+    uncompared_files: Vec<String>,
+}
+
+/// The result of a whole run.
+pub enum RunVerdict {
+    Passed,
+    /// The number of rounds that the command did not survive.
+    Failed(usize),
+    /// No fault came in any round.
+    Undecided,
+    /// The run could not be carried out to its end.
+    Aborted(anyhow::Error),
+}
+
+impl RunVerdict {
+    /// Why the run has not passed.
+    pub fn problem(&self) -> Option<String> {
+        Some(match self {
+            RunVerdict::Passed => return None,
+            RunVerdict::Failed(1) => "the command did not survive one round".to_owned(),
+            RunVerdict::Failed(rounds) => format!("the command did not survive {rounds} rounds"),
+            RunVerdict::Undecided => {
+                "not decided: no fault came. Choose requests that the command sends, or let the seed choose them"
+                    .to_owned()
+            }
+            RunVerdict::Aborted(error) => error.to_string(),
+        })
+    }
 }
 
 impl ChaosReport {
@@ -68,7 +97,15 @@ impl ChaosReport {
         for file in [&formats.junit, &formats.html].into_iter().flatten() {
             File::create(file).map_err(|error| anyhow!("{}: {error}", file.display()))?;
         }
-        Ok(ChaosReport { formats, command, repeat_options, plan, setup: None, rounds: Vec::new() })
+        Ok(ChaosReport {
+            formats,
+            command,
+            repeat_options,
+            plan,
+            setup: None,
+            rounds: Vec::new(),
+            uncompared_files: Vec::new(),
+        })
     }
 
     /// Reports what happens before the rounds with faults.
@@ -108,7 +145,8 @@ impl ChaosReport {
         }
     }
 
-    pub fn add_round(&mut self, round: RoundResult) -> CommandResult {
+    pub fn add_round(&mut self, round: RoundResult, baseline: &BaselineRun) -> CommandResult {
+        self.uncompared_files = baseline.uncompared_files();
         let text = match self.formats.json {
             true => json::round_line(self, &round)?,
             false => text::round_line(&round),
@@ -117,25 +155,40 @@ impl ChaosReport {
         print(&text)
     }
 
+    /// Judges the run. `result` says whether it was carried out.
+    pub fn verdict(&self, result: CommandResult) -> RunVerdict {
+        match (result, self.count(RoundVerdict::is_failure), self.count(RoundVerdict::is_survival))
+        {
+            (Err(error), ..) => RunVerdict::Aborted(error),
+            (Ok(()), 0, 0) => RunVerdict::Undecided,
+            (Ok(()), 0, _) => RunVerdict::Passed,
+            (Ok(()), failures, _) => RunVerdict::Failed(failures),
+        }
+    }
+
     /// Reports the whole run, as far as it came.
-    pub fn finish(&self) -> CommandResult {
+    pub fn finish(&self, verdict: &RunVerdict) -> CommandResult {
         if let Some(file) = &self.formats.junit {
-            fs::write(file, junit::render(self)?)
+            fs::write(file, junit::render(self, verdict)?)
                 .map_err(|error| anyhow!("{}: {error}", file.display()))?;
         }
         if let Some(file) = &self.formats.html {
-            fs::write(file, html::page(self))
+            fs::write(file, html::page(self, verdict))
                 .map_err(|error| anyhow!("{}: {error}", file.display()))?;
         }
         print(&match self.formats.json {
-            true => json::end_line(self)?,
+            true => json::end_line(self, verdict)?,
             false => text::summary(self),
         })
     }
 
-    /// Number of rounds that the command did not survive.
-    pub fn failure_count(&self) -> usize {
-        self.rounds.iter().filter(|round| round.verdict.is_failure()).count()
+    /// The number of rounds with such a verdict.
+    fn count(&self, is_counted: impl Fn(&RoundVerdict) -> bool) -> usize {
+        self.rounds.iter().filter(|round| is_counted(&round.verdict)).count()
+    }
+
+    fn skipped_count(&self) -> usize {
+        self.count(|verdict| *verdict == RoundVerdict::Skipped)
     }
 
     /// The command line that repeats a round.
@@ -181,7 +234,6 @@ mod tests {
 
     use super::*;
     use crate::program::{ProgramExit, ProgramResult};
-    use crate::rounds::RoundVerdict;
     use crate::timeline::{TimelineEntry, TimelineEvent};
 
     /// A run with one failed round, whose strings need escaping in every format.
@@ -210,7 +262,7 @@ mod tests {
                 entry(110, TimelineEvent::Disconnected),
                 entry(150, TimelineEvent::Fenced { node: NodeId(1), by: NodeId(2) }),
                 entry(160, TimelineEvent::Connected { node: NodeId(2) }),
-                entry(200, TimelineEvent::Served),
+                entry(200, TimelineEvent::Served { outage: Duration::from_millis(100) }),
             ],
             observations: vec!["it answered write:3 (\"<b>\") with STATUS_FILE_CLOSED".to_owned()],
         };
@@ -238,7 +290,8 @@ mod tests {
     #[test]
     fn texts_stay_texts_in_every_form() {
         let report = report();
-        let junit = String::from_utf8(junit::render(&report).unwrap()).unwrap();
+        let junit =
+            String::from_utf8(junit::render(&report, &RunVerdict::Failed(1)).unwrap()).unwrap();
         let mut reader = quick_xml::Reader::from_str(&junit);
         let mut names = Vec::new();
         loop {
@@ -253,7 +306,7 @@ mod tests {
         assert_eq!(names, ["testsuite", "testcase", "failure"]);
         assert!(!junit.contains('\u{1b}') && junit.contains("a&lt;b&amp;c"), "{junit}");
 
-        let page = html::page(&report);
+        let page = html::page(&report, &RunVerdict::Failed(1));
         assert!(!page.contains("<script>") && page.contains("echo &apos;&lt;ROUNDS&gt;"), "{page}");
 
         let line = json::round_line(&report, &report.rounds[0]).unwrap();
@@ -265,7 +318,7 @@ mod tests {
 
     #[test]
     fn the_page_has_each_step_of_a_failover() {
-        let page = html::page(&report());
+        let page = html::page(&report(), &RunVerdict::Failed(1));
         let steps =
             ["<b>Fault", "<b>Noticed", "<b>Fenced</b> node 2", "<b>Taken over", "<b>Served"];
         let positions: Vec<usize> = steps.iter().map(|step| page.find(step).expect(step)).collect();

@@ -41,6 +41,7 @@ pub fn round_line(round: &RoundResult) -> String {
     let result = match &round.verdict {
         RoundVerdict::Survived => "survived",
         RoundVerdict::ExpectedFailure => "failed and said so, which is right",
+        RoundVerdict::Skipped => "skipped",
         RoundVerdict::Failed(reason) => &format!("FAILED: {reason}"),
     };
     let waited = match outage(&round.events) {
@@ -94,13 +95,11 @@ pub fn summary(report: &ChaosReport) -> String {
             *total += 1;
         }
     }
-    if faults.is_empty() {
-        return String::new();
-    }
-    let mut text = "\nsurvived\n".to_owned();
+    let mut text = if faults.is_empty() { String::new() } else { "\nsurvived\n".to_owned() };
     for (fault, (survived, total)) in &faults {
         text += &format!("  {:<16} {survived} of {total}\n", fault.name());
     }
+    text += &format_uncompared_files(&report.uncompared_files);
     let mut shown = Vec::new();
     for round in report.rounds.iter().filter(|round| round.verdict.is_failure()) {
         let faults: Vec<Fault> = round.faults.iter().map(|scheduled| scheduled.fault).collect();
@@ -126,4 +125,18 @@ pub fn summary(report: &ChaosReport) -> String {
         shown.push(faults);
     }
     text
+}
+
+fn format_uncompared_files(files: &[String]) -> String {
+    const NAMES_MAX: usize = 10;
+    if files.is_empty() {
+        return String::new();
+    }
+    let mut names: Vec<String> = files.iter().take(NAMES_MAX).map(|it| format!("{it:?}")).collect();
+    names
+        .extend((files.len() > NAMES_MAX).then(|| format!("and {} more", files.len() - NAMES_MAX)));
+    format!(
+        "\nnot compared, as they differ even without faults (--check can judge them):\n  {}\n",
+        names.join(", ")
+    )
 }
