@@ -1,0 +1,1 @@
+"""`holdfast dev` and `holdfast chaos`, as other people's tests use them."""
