@@ -48,6 +48,10 @@ impl Checker for DutyOutcomeChecker {
                         "{step:?} is recorded as failed in the log, but was carried out"
                     )));
                 }
+                // A link is such a duty too, and the storage's events do not show its name.
+                if let (true, RecordedStorageOp::Rename { to: (dir, name), .. }) = (done, step) {
+                    self.on_name_added(*dir, name);
+                }
             }
             // An unsynced change may be undone. The step is then repeated, and may fail.
             SimEvent::StoragePowerCut => self.applied_steps.clear(),
@@ -78,6 +82,24 @@ mod tests {
         assert!(judge(true, true).is_ok());
         assert!(judge(false, false).is_ok());
         assert!(judge(true, false).is_err());
+    }
+
+    #[test]
+    fn a_promised_deletion_may_fail_once_a_link_has_taken_its_name() {
+        let name = |name: &str| (file(9), name.to_owned());
+        let step = RecordedStorageOp::Remove { file: file(1), dir: file(9), name: "a".to_owned() };
+        let judge = |linked| {
+            let issuer = issued_by(1, 1, 1, 1);
+            let link =
+                RecordedStorageOp::Rename { file: file(2), from: name("b"), to: name(linked) };
+            let events = [
+                (1, SimEvent::StorageApplied { number: 1, issuer, op: step.clone(), ok: true }),
+                (2, SimEvent::DutyEnded { step: link, done: true }),
+                (3, SimEvent::DutyEnded { step: step.clone(), done: false }),
+            ];
+            check_events(&mut DutyOutcomeChecker::default(), &events)
+        };
+        assert!(judge("a").is_ok() && judge("c").is_err());
     }
 
     #[test]
