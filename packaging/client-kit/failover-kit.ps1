@@ -45,7 +45,9 @@ function Write-Synced([IO.FileStream] $Stream, [byte[]] $Data) {
 }
 
 function Save-File([string] $Name, [byte[]] $Data) {
-    $stream = [IO.File]::Create((Get-SharePath $Name))
+    # On Linux, .NET does not report that a flush has failed.
+    $options = if ($IsLinux) { 'WriteThrough' } else { 'None' }
+    $stream = [IO.File]::Create((Get-SharePath $Name), 4096, [IO.FileOptions] $options)
     try { Write-Synced $stream $Data } finally { $stream.Dispose() }
 }
 
@@ -61,10 +63,19 @@ function Get-Handles([string] $Name) {
 }
 
 # A step that reports its failure is an error, which is right only if the disk is full.
-function Invoke-Step($Round, [string] $Step, [scriptblock] $Work) {
-    try { $null = & $Work; return $true } catch { $reason = Get-Reason $_ }
+function Invoke-Step($Round, [string] $Step, [scriptblock] $Action) {
+    try { $null = & $Action; return $true } catch { $reason = Get-Reason $_ }
     if ($Round.Fault -eq 'disk-full') { $Round.Notes += "$Step failed and said so" } else { $Round.Problems += "${Step}: ERROR $reason" }
     $false
+}
+
+# On Linux, .NET takes a lock in place of a share mode, which only another process can test.
+function Test-Locked([string] $Name) {
+    if ($IsLinux) {
+        flock --nonblock (Get-SharePath $Name) true 2>$null
+        return $LASTEXITCODE -ne 0
+    }
+    try { [IO.File]::Open((Get-SharePath $Name), 'Open', 'ReadWrite', 'None').Dispose(); $false } catch [IO.IOException] { $true }
 }
 
 # A client may open the file again without telling its program. The lock was then free for others meanwhile.
@@ -74,11 +85,7 @@ function Test-HeldFile($Round, [IO.FileStream] $Held, [string] $Name, [array] $H
     if (-not $lost -and -not (Get-Handles $Name | Where-Object { $_ -in $Handles })) { $lost = 'the program was not told' }
     if (-not $lost) {
         if (-not (Test-Content $Name (Get-Bytes "before`nafter`n"))) { $Round.Problems += 'lock: WRONG DATA' }
-        $second = try { [IO.File]::Open((Get-SharePath $Name), 'Open', 'ReadWrite', 'None') } catch [IO.IOException] { $null }
-        if ($second) {
-            $second.Dispose()
-            $Round.Problems += 'lock: NOT HELD'
-        }
+        if (-not (Test-Locked $Name)) { $Round.Problems += 'lock: NOT HELD' }
     }
     if ($Round.Fault -ne 'handle-gone') {
         if ($lost) { $Round.Problems += "lock: HANDLE LOST ($lost)" }
@@ -158,3 +165,4 @@ try { [IO.Directory]::Delete((Get-SharePath $Top), $true) } catch { Write-Warnin
 Write-Host "The report is in $Report."
 if ($failed) { exit 1 }
 if (-not $passed) { exit 3 }
+exit 0

@@ -33,8 +33,15 @@ control() {
         perl -MJSON::PP -0777 -ne '$_ = decode_json($_); die "$_->{error}\n" if $_->{error}; print join " ", '"$3" "$scratch/response"
 }
 
-# Runs Perl on the file that is open as descriptor 9, and syncs that.
-with_held_file() { perl -MIO::Handle -MFcntl=:flock -e 'open(F, "+<&=9") && '"$1"' && F->sync or die "$!\n"'; }
+# Opens and locks a file, and appends each line of its input. It answers each with an empty line, or with the error.
+# Linux lets only the process that has taken a lock write to the file.
+append_under_lock() {
+    perl -MIO::Handle -MFcntl=:flock -e '$| = 1; open(F, "+>", $ARGV[0]) && flock(F, LOCK_EX | LOCK_NB) or die "$!\n";
+        while (<STDIN>) { print syswrite(F, $_) && F->sync ? "\n" : "$!\n" }' "$1"
+}
+
+# append_to_held_file LINE: leaves the reason of a failure in $answer.
+append_to_held_file() { (echo "$1" >&8) && read -r answer <&9 && [ -z "$answer" ]; }
 
 # store SOURCE NAME
 store() {
@@ -62,14 +69,15 @@ problem() { problems="$problems; $*"; }
 
 # Opens and locks a file, and remembers the server's id of that handle.
 hold_file() {
-    : >"$share/$work/held" && exec 9<>"$share/$work/held" &&
-        with_held_file 'flock(F, LOCK_EX | LOCK_NB) && syswrite(F, "before\n")' &&
+    append_under_lock "$share/$work/held" <"$scratch/lines" >"$scratch/answers" &
+    exec 8>"$scratch/lines" 9<"$scratch/answers"
+    append_to_held_file before &&
         handles=$(control GET "file?path=$work/held" 'map $_->{id}, @{$_->{opens}}') && [ -n "$handles" ]
 }
 
 # A client may open the file again without telling its program. The lock was then free for others meanwhile.
 check_held_file() {
-    with_held_file 'syswrite(F, "after\n")' 2>"$scratch/error" || lost="writing fails: $(head -n 1 "$scratch/error")"
+    append_to_held_file after || lost="writing fails: $answer"
     current=$(control GET "file?path=$work/held" 'map $_->{id}, grep $_->{node}, @{$_->{opens}}')
     # shellcheck disable=SC2086 # One id on each line.
     [ -n "$(printf '%s\n' $handles $current | sort | uniq -d)" ] || lost=${lost:-the program was not told}
@@ -105,7 +113,8 @@ test_fault() {
         problem "save: WRONG DATA"
     [ -z "$listed" ] || [ "$(grep -c '^file' "$scratch/listing")" -eq $listed_files ] || problem "listing: INCOMPLETE"
     check_held_file
-    exec 9>&-
+    exec 8>&- 9<&-
+    wait
 
     if [ -n "$problems" ]; then
         result="FAILED$problems" failed=$((failed + 1))
@@ -125,6 +134,7 @@ version=$(control GET cluster '$_->{version}') || give_up "the URL does not lead
 say "Server: Holdfast $version"
 faults=${*:-$(control GET faults 'map $_->{name}, @{$_->{faults}}')}
 
+mkfifo "$scratch/lines" "$scratch/answers"
 head -c 4194304 /dev/urandom >"$scratch/data"
 echo "old version" >"$scratch/old"
 echo "new version" >"$scratch/new"

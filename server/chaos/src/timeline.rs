@@ -240,6 +240,7 @@ mod tests {
                 point: None,
                 node: NodeId(1),
             });
+            #[expect(clippy::disallowed_methods, reason = "the timeline reads the host's clock")]
             std::thread::sleep(PAUSE);
             let now = Instant::now();
             timeline.record_demand();

@@ -30,9 +30,9 @@ def image(program):
         directory = Path(name)
         storage, engine = directory / "storage.conf", directory / "containers.conf"
         storage.write_text(f'[storage]\ndriver = "vfs"\ngraphroot = "{name}/images"\nrunroot = "{name}/run"\n')
-        # The test may itself run in a container, which has neither cgroups nor higher limits to give.
+        # The test may itself run in a container, without systemd or higher limits. crun refuses mixed cgroups.
         engine.write_text(
-            f'[containers]\ncgroups = "disabled"\ndefault_ulimits = []\n[engine]\ntmp_dir = "{name}/engine"\n'
+            f'[containers]\ndefault_ulimits = []\n[engine]\ntmp_dir = "{name}/engine"\nruntime = "runc"\n'
             'cgroup_manager = "cgroupfs"\nevents_logger = "none"\n'
         )
         patch.setenv("CONTAINERS_STORAGE_CONF", str(storage))

@@ -199,7 +199,10 @@ async fn run_cluster(arguments: DevArguments) -> CommandResult {
 
 async fn end_of_input() {
     let (ended_tx, ended) = oneshot::channel::<()>();
-    // A thread of its own, because the runtime would wait for a blocking task at its end.
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the runtime would wait for a blocking task at its end"
+    )]
     std::thread::spawn(move || {
         // Input that cannot be read has ended, too.
         let _ = io::copy(&mut io::stdin(), &mut io::sink());
