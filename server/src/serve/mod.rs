@@ -7,6 +7,7 @@
 mod assembly;
 mod faults;
 mod generation_file;
+mod journal;
 mod listen_address;
 mod moving_volumes;
 mod ownership;

@@ -10,6 +10,8 @@ use rustix::process::{
 };
 use tracing_subscriber::EnvFilter;
 
+use super::journal::StandardError;
+
 /// Log levels, unless the environment sets others.
 const DEFAULT_LOG_FILTER: &str = "info,openraft=error";
 /// Environment variable with the log levels.
@@ -80,7 +82,7 @@ pub fn log_to_stderr() {
     });
     tracing_subscriber::fmt()
         .with_env_filter(filter)
-        .with_writer(io::stderr)
+        .with_writer(StandardError::detect())
         // Errors of the logger go to standard error, too. If that is closed, reporting them would
         // panic.
         .log_internal_errors(false)
