@@ -158,6 +158,15 @@ pub(crate) const EXAMPLE_CONFIG: &str = r#"A configuration file:
   certificate = "console.crt"      # PEM files; not needed for a loopback address
   key = "console.key"
 
+  [maintenance]                    # optional; the same on all hosts. See
+  mail = ["admin@example.org"]     # docs/notifications.md and docs/scrubs.md
+  notify_command = ["/usr/local/sbin/notify"]
+                                   # root runs it, with the message as its input
+  notify_after_seconds = 30        # default; 3 to 3600: a problem is reported
+                                   # once it has lasted, or been gone, this long
+  scrub_days = 30                  # default: days between the scrubs of a moving
+                                   # volume with btrfs. 0: none
+
   [timers]                         # optional; the same on all nodes. Defaults:
   heartbeat_ms = 50                # between the leader's heartbeats
   election_min_ms = 250            # a follower without heartbeats starts an

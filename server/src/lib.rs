@@ -23,6 +23,7 @@ mod group;
 mod health;
 mod listing;
 mod mac_metadata;
+mod maintenance;
 mod members;
 mod mount_helper;
 mod next_steps;
@@ -123,6 +124,9 @@ enum TopLevelCommand {
     /// Mount and unmount volumes for this host's node
     #[command(long_about = mount_helper::LONG_ABOUT)]
     MountHelper(mount_helper::MountHelperArguments),
+    /// Send notifications and run scrubs, beside this host's node
+    #[command(subcommand)]
+    Maintenance(maintenance::MaintenanceCommand),
     /// DRBD's fence-peer handler: waits until the cluster lets this host write without its peer
     DrbdFencePeer,
     /// Create a cluster, and change its settings
@@ -252,6 +256,7 @@ fn run_command(command: TopLevelCommand) -> ExitCode {
         TopLevelCommand::Setup(arguments) => setup::run_setup(arguments),
         TopLevelCommand::Join(arguments) => setup::run_join(arguments),
         TopLevelCommand::MountHelper(arguments) => mount_helper::run(&arguments),
+        TopLevelCommand::Maintenance(command) => maintenance::run(command),
         TopLevelCommand::MdsClient => holdfast_host::fence::run_mds_client().map_err(Into::into),
         TopLevelCommand::FreezeProcess(arguments) => serve::freeze_process(&arguments),
         TopLevelCommand::Cluster(command) => cluster::run(command),

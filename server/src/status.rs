@@ -307,6 +307,26 @@ pub fn node_json(node: &pb::Node) -> Value {
         "broken_links": node.broken_links,
         "serves": node.serves,
         "volumes": json::array(&node.volume_conditions, volume_condition_json),
+        "maintenance": node.maintenance.as_ref().map(maintenance_json),
+    })
+}
+
+fn maintenance_json(report: &pb::MaintenanceReport) -> Value {
+    let scrub_json = |scrub: &pb::Scrub| {
+        json!({
+            "volume": scrub.volume,
+            "node": scrub.node,
+            "finished": scrub.finished_micros,
+            "failure": json::nonempty(&scrub.failure),
+            "damaged_blocks": scrub.damaged_blocks,
+            "repaired_bytes": scrub.repaired_bytes,
+            "not_compared": json::nonempty(&scrub.not_compared),
+        })
+    };
+    json!({
+        "notifies": report.notifier.is_some(),
+        "notification_failure": report.notifier.as_ref().and_then(|it| json::nonempty(&it.failure)),
+        "scrubs": json::array(&report.scrubs, scrub_json),
     })
 }
 
@@ -325,6 +345,7 @@ fn volume_condition_json(condition: &pb::VolumeCondition) -> Value {
         "volume": condition.volume,
         "total_bytes": is_measured.then_some(condition.total_bytes),
         "available_bytes": is_measured.then_some(condition.available_bytes),
+        "used_bytes": json::nonzero(condition.used_bytes),
         "full": is_measured.then(|| condition.is_full()),
         "snapshot_failure": json::nonempty(&condition.snapshot_failure),
     })

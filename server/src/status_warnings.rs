@@ -25,6 +25,7 @@ pub fn format_all(status: &pb::StatusReply, now: Duration) -> String {
         + &format_outdated_nodes(status)
         + &format_troubles(status)
         + &format_volume_conditions(status)
+        + &format_maintenance(status)
         + &format_blocked_directories(status)
 }
 
@@ -52,12 +53,32 @@ fn format_volume_conditions(status: &pb::StatusReply) -> String {
             let volume = condition.volume;
             if condition.is_full() {
                 text += &format!("VOLUME    {volume} is full on node {id}\n");
+            } else if condition.is_nearly_full() {
+                let percent = condition.used_percent();
+                text += &format!("VOLUME    {volume} is {percent} % full on node {id}\n");
             }
             if !condition.snapshot_failure.is_empty() {
                 let failure = printable(&condition.snapshot_failure);
                 text += &format!("SNAPSHOTS of volume {volume} fail on node {id}: {failure}\n");
             }
         }
+    }
+    text
+}
+
+/// The latest scrubs, and the hosts that can send notifications.
+fn format_maintenance(status: &pb::StatusReply) -> String {
+    let scrub_line = |scrub: &pb::Scrub| format!("scrub     {}\n", printable(&scrub.summary()));
+    let mut text: String = status.latest_scrubs().map(scrub_line).collect();
+    let working = status.notifiers().filter(|(_, notifier)| notifier.failure.is_empty());
+    let working: Vec<String> = working.map(|(node, _)| node.to_string()).collect();
+    if !working.is_empty() {
+        text += &format!("notify    by node {}\n", working.join(", "));
+    } else if status.nodes.iter().any(|node| node.maintenance.is_some()) {
+        text += "notify    nobody is told of problems: see docs/notifications.md\n";
+    }
+    for (node, notifier) in status.notifiers().filter(|(_, it)| !it.failure.is_empty()) {
+        text += &format!("NOTIFY    fails on node {node}: {}\n", printable(&notifier.failure));
     }
     text
 }

@@ -13,6 +13,7 @@ use holdfast_input::printable;
 use serde_json::{Value, json};
 
 use super::listing::{ListFormat, TableColumns};
+use super::maintenance::{MaintenanceArguments, scrub};
 use super::progress_poller::ProgressPoller;
 
 pub const LONG_ABOUT: &str = "Show and move volumes that one host mounts at a time.\n\n\
@@ -48,6 +49,15 @@ pub enum VolumeCommand {
         #[arg(long, value_name = "NODE", value_parser = parse_node_id)]
         to: Option<u64>,
     },
+    /// Check every block of a moving volume with btrfs
+    #[command(long_about = scrub::LONG_ABOUT)]
+    Scrub {
+        /// Number of the volume
+        #[arg(value_parser = parse_volume_id)]
+        volume: u64,
+        #[command(flatten)]
+        host: MaintenanceArguments,
+    },
     /// Serve a volume from a copy that is out of date
     #[command(long_about = FORCE_HELP)]
     Force {
@@ -77,39 +87,38 @@ pub struct VolumeSelector {
 }
 
 pub fn run(command: VolumeCommand) -> CommandResult {
-    block_on(async {
-        match command {
-            VolumeCommand::List { format, node } => {
-                let volumes = node.connect().await?.moving_volumes().await?;
-                format.print_columns(&volumes, volume_json, COLUMNS);
-                Ok(())
-            }
-            VolumeCommand::Move { target, to } => move_volume(&target, to).await,
-            VolumeCommand::Force { target, owner, accept_data_loss } => {
-                let mut client = target.node.connect().await?;
-                let volume = find(&mut client, target.volume).await?;
-                if !accept_data_loss && volume.is_down() {
-                    bail!("{} To go on, add --accept-data-loss", describe_loss(&volume, owner));
-                }
-                if !volume.is_down() {
-                    bail!(
-                        "volume {} is {}: nothing needs to be forced",
-                        volume.volume,
-                        volume.summary()
-                    );
-                }
-                client.change_volume(&volume, Action::Force, owner).await?;
-                println!("{}", describe_loss(&volume, owner));
-                wait_until_served(&mut client, volume.volume, owner).await
-            }
-            VolumeCommand::Forget { target } => {
-                let mut client = target.node.connect().await?;
-                let volume = find(&mut client, target.volume).await?;
-                client.change_volume(&volume, Action::Forget, 0).await?;
-                print_success(format_args!("Volume {} does not move any more.", volume.volume))
-            }
+    match command {
+        VolumeCommand::List { format, node } => block_on(async {
+            let volumes = node.connect().await?.moving_volumes().await?;
+            format.print_columns(&volumes, volume_json, COLUMNS);
+            Ok(())
+        }),
+        VolumeCommand::Move { target, to } => block_on(move_volume(&target, to)),
+        VolumeCommand::Scrub { volume, host } => scrub::run_command(volume, &host),
+        VolumeCommand::Force { target, owner, accept_data_loss } => {
+            block_on(force(&target, owner, accept_data_loss))
         }
-    })
+        VolumeCommand::Forget { target } => block_on(async {
+            let mut client = target.node.connect().await?;
+            let volume = find(&mut client, target.volume).await?;
+            client.change_volume(&volume, Action::Forget, 0).await?;
+            print_success(format_args!("Volume {} does not move any more.", volume.volume))
+        }),
+    }
+}
+
+async fn force(target: &VolumeSelector, owner: u64, accept_data_loss: bool) -> CommandResult {
+    let mut client = target.node.connect().await?;
+    let volume = find(&mut client, target.volume).await?;
+    if !volume.is_down() {
+        bail!("volume {} is {}: nothing needs to be forced", volume.volume, volume.summary());
+    }
+    if !accept_data_loss {
+        bail!("{} To go on, add --accept-data-loss", describe_loss(&volume, owner));
+    }
+    client.change_volume(&volume, Action::Force, owner).await?;
+    println!("{}", describe_loss(&volume, owner));
+    wait_until_served(&mut client, volume.volume, owner).await
 }
 
 async fn find(client: &mut AdminClient, id: u64) -> anyhow::Result<pb::MovingVolume> {

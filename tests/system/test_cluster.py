@@ -186,7 +186,7 @@ def test_the_boot_does_not_wait_for_a_quorum() -> None:
     with tempfile.TemporaryDirectory() as directory:
         units = Path(directory)
         units.chmod(0o755)
-        for name in ("holdfast.service", "holdfast-mount.service"):
+        for name in ("holdfast.service", "holdfast-mount.service", "holdfast-maintenance.service"):
             shutil.copy(REPOSITORY / "packaging" / name, units)
         (units / "multi-user.target.wants").mkdir()
         (units / "multi-user.target.wants/holdfast.service").symlink_to("../holdfast.service")

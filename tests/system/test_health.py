@@ -87,9 +87,11 @@ def test_a_failing_schedule_of_snapshots_is_a_warning(cluster):
 
 
 @pytest.mark.root
-def test_a_volume_is_a_warning_when_it_is_full_and_not_before(cluster):
-    cluster.shell(f"mount -t tmpfs -o size=20M tmpfs {cluster.volume}; fallocate -l 19M {cluster.volume}/most")
+def test_a_volume_is_a_warning_from_90_percent_on(cluster):
+    cluster.shell(f"mount -t tmpfs -o size=20M tmpfs {cluster.volume}; fallocate -l 17M {cluster.volume}/most")
     cluster.create(arbiter=ARBITER)
+    cluster.shell(f"fallocate -l 1M {cluster.volume}/rest")
+    cluster.await_verdict(NODES, "WARNING", "volume 1 is nearly full", DETECTION_SECONDS)
     cluster.shell(f"! cat /dev/zero >{cluster.volume}/rest")
     cluster.await_verdict(NODES, "WARNING", "volume 1 is full", DETECTION_SECONDS)
     cluster.shell(f"rm {cluster.volume}/rest")

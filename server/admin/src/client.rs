@@ -113,6 +113,14 @@ impl AdminClient {
         Ok(self.stub.status(pb::StatusRequest {}).await?.into_inner())
     }
 
+    pub async fn report_maintenance(
+        &mut self,
+        report: pb::MaintenanceReport,
+    ) -> Result<(), AdminError> {
+        self.stub.report_maintenance(report).await?;
+        Ok(())
+    }
+
     /// Adds a user, or changes one's password.
     pub async fn put_user(
         &mut self,

@@ -11,6 +11,7 @@ use holdfast_doctor::peer_requests;
 use holdfast_host::fence::FENCE_TROUBLE_PREFIX;
 use holdfast_proto::pb::doctor::{Done, Serving, reply, request};
 use holdfast_proto::types::VolumeId;
+use prost::Message;
 
 use crate::pb::contact::State;
 use crate::service::JoinedNode;
@@ -53,6 +54,8 @@ pub(crate) fn report(joined: &JoinedNode) -> Serving {
     let mut report = peer_requests::serving_report(&joined.node);
     let lost = contacts::voters_in_state(joined, State::Lost);
     report.lost_voters = lost.iter().map(|node| node.0).collect();
+    let maintenance = joined.maintenance.get(joined.node.clock.boot());
+    report.maintenance = maintenance.map(|it| it.encode_to_vec());
     if joined.view.is_arbiter() {
         // An arbiter fences no node.
         report.troubles.retain(|trouble| !trouble.starts_with(FENCE_TROUBLE_PREFIX));

@@ -18,44 +18,30 @@ use holdfast_auth::cluster_sid;
 use holdfast_cluster::command::Command;
 use holdfast_cluster::handle::Cluster;
 use holdfast_cluster::outcome::CommandRefusal;
-use holdfast_doctor::network::PathLimits;
 use holdfast_host::fence::FenceHistory;
 use holdfast_node::metrics::MetricsSnapshot;
+use holdfast_node::open_files;
 use holdfast_node::open_files::SuspectedHolderPolicy;
-use holdfast_node::{Node, open_files};
 use holdfast_proto::types::{NodeId, VolumeId};
 use parking_lot::Mutex;
 use tonic::{Code, Request, Response, Status};
 
 pub(crate) use self::settings_files::run_blocking;
 use self::share_settings::share_to_proto;
-pub use self::views::{AdoptError, NodeView, VolumesView};
+pub use self::views::{AdoptError, JoinedNode, NodeView, VolumesView};
 use super::audit::AdminAction;
 use super::monitoring::LogLatencies;
 use super::names::check_group_name;
 use super::pb::admin_server::Admin;
 use super::refusals::{refusal_status, share_removal_status, submit_error_status};
 use super::status::{status_after_join, status_before_join};
-use super::{MemberContacts, acl, console, drill, privileges};
+use super::{acl, console, drill, privileges};
 use super::{
     addresses, audit, doctor, domain, faults, file_use, files, members, moving_volumes, nodes, pb,
     sessions, share_access, users,
 };
 use crate::access_explanation;
 use crate::state_view::{self, PreJoinState, StateView};
-
-/// What the service needs of a node that has joined its cluster.
-pub struct JoinedNode {
-    pub cluster: Arc<dyn Cluster>,
-    pub view: Arc<dyn NodeView>,
-    /// The local node, which runs examinations with its peers.
-    pub node: Arc<Node>,
-    /// Limits for the connections between nodes.
-    pub path_limits: PathLimits,
-    pub log_latencies: LogLatencies,
-    pub contacts: MemberContacts,
-    pub canary: Arc<drill::FenceCanary>,
-}
 
 /// The admin service of one node. It runs before the node joins, so that an administrator can find
 /// out why a join does not complete.
@@ -170,6 +156,15 @@ impl Admin for AdminService {
             Some(joined) => status_after_join(joined, &self.fence_log).await,
             None => status_before_join(self.node, self.waits_to_be_added, &*self.storage),
         }))
+    }
+
+    async fn report_maintenance(
+        &self,
+        request: Request<pb::MaintenanceReport>,
+    ) -> Result<Response<pb::Done>, Status> {
+        let joined = self.joined()?;
+        joined.maintenance.set(request.into_inner(), joined.node.clock.boot())?;
+        Ok(Response::new(pb::Done {}))
     }
 
     async fn put_user(

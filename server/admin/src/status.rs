@@ -16,6 +16,7 @@ use holdfast_host::fence::{FenceEvidence, FenceFailure, FenceHistory, FenceRecor
 use holdfast_node::{Node, storage_health};
 use holdfast_proto::pb::doctor::{Serving, VolumeCondition};
 use holdfast_proto::types::{NodeId, VolumeId};
+use prost::Message;
 
 use super::contacts::{self, ContactTable};
 use super::pb::contact::State;
@@ -117,6 +118,7 @@ pub(super) async fn status_after_join(
     let mut status = build_status(joined, leader, &reports, fence_log);
     mark_unknown(&mut status.nodes, &unresponsive);
     add_contacts(&mut status, &contacts, &reports, now, node.clock.wall());
+    add_maintenance(&mut status, &reports, joined.maintenance.get(now));
     refresh_local_volumes(&mut status, node);
     status.outdated_nodes = outdated_nodes(&status.nodes);
     status.unreached = unreached.into_iter().map(unreachable_to_proto).collect();
@@ -266,6 +268,22 @@ fn add_contacts(
     }
 }
 
+/// Adds the reports of the hosts' maintenance services. They also hold for a node whose incarnation has ended.
+fn add_maintenance(
+    status: &mut pb::StatusReply,
+    reports: &BTreeMap<NodeId, Serving>,
+    own: Option<pb::MaintenanceReport>,
+) {
+    let reported_by = |id| {
+        let encoded = reports.get(&NodeId(id))?.maintenance.as_deref()?;
+        let decoded = pb::MaintenanceReport::decode(encoded);
+        decoded.inspect_err(|error| tracing::debug!(id, %error, "bad maintenance report")).ok()
+    };
+    for node in &mut status.nodes {
+        node.maintenance = if node.id == status.node { own.clone() } else { reported_by(node.id) };
+    }
+}
+
 /// Members that support an older state machine version than some other member.
 fn outdated_nodes(nodes: &[pb::Node]) -> Vec<u64> {
     let known = || nodes.iter().filter(|node| node.machine_version != 0);
@@ -365,9 +383,9 @@ fn node_to_proto(state: &ClusterState, id: NodeId, record: &NodeRecord) -> pb::N
 }
 
 fn condition_to_proto(condition: &VolumeCondition) -> pb::VolumeCondition {
-    let VolumeCondition { volume, available_bytes, total_bytes, snapshot_failure } =
+    let VolumeCondition { volume, available_bytes, total_bytes, snapshot_failure, used_bytes } =
         condition.clone();
-    pb::VolumeCondition { volume, available_bytes, total_bytes, snapshot_failure }
+    pb::VolumeCondition { volume, available_bytes, total_bytes, snapshot_failure, used_bytes }
 }
 
 fn volume_trouble_to_proto(trouble: &VolumeTrouble) -> pb::VolumeTrouble {

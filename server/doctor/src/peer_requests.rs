@@ -265,17 +265,21 @@ pub async fn handle_request(
     encode_reply(kind)
 }
 
-/// What a node reports about itself. Only the admin service knows which voters it has lost.
+/// What a node reports about itself. Only the admin service knows its lost voters and its maintenance.
 pub fn serving_report(node: &Node) -> pb::Serving {
     let now = node.clock.boot();
     let withdrawn = node.service.is_draining();
     let stop = node.planned_stops.progress();
     let condition = |volume: VolumeId| {
         let condition = node.volume_conditions.get(volume, now);
-        let space = condition.space.map(|space| (space.available, space.total));
-        let (available_bytes, total_bytes) = space.unwrap_or_default();
-        let snapshot_failure = condition.snapshot_failure.unwrap_or_default();
-        pb::VolumeCondition { volume: volume.0, available_bytes, total_bytes, snapshot_failure }
+        let space = condition.space;
+        pb::VolumeCondition {
+            volume: volume.0,
+            available_bytes: space.map_or(0, |space| space.available),
+            total_bytes: space.map_or(0, |space| space.total),
+            used_bytes: space.map_or(0, |space| space.total.saturating_sub(space.free)),
+            snapshot_failure: condition.snapshot_failure.unwrap_or_default(),
+        }
     };
     let volumes = node.storage_health.volumes().into_iter();
     pb::Serving {
@@ -289,6 +293,7 @@ pub fn serving_report(node: &Node) -> pb::Serving {
         lacks_storage: node.storage_health.is_down(now),
         awaited_clients: stop.awaited_clients,
         cut_off_clients: stop.cut_off_clients,
+        maintenance: None,
     }
 }
 

@@ -15,6 +15,8 @@ pub mod fence;
 #[cfg(not(madsim))]
 pub mod mounts;
 #[cfg(not(madsim))]
+pub mod notification;
+#[cfg(not(madsim))]
 pub mod own_address;
 pub mod own_process;
 #[cfg(not(madsim))]

@@ -1,4 +1,5 @@
-//! Runs an external program with limits on its time and its output. None of its processes is left behind.
+//! Runs an external program with limits on its time and its output. Unless the caller asks for it, none of its processes is
+//! left behind.
 
 use std::convert::Infallible;
 use std::fmt;
@@ -89,7 +90,8 @@ pub(crate) async fn run(
     command: &FenceCommand,
     environment: &[(&str, String)],
 ) -> (Termination, CapturedOutput) {
-    wait_for_termination(command, spawn(command, environment, Stdio::null()), OUTPUT_MAX).await
+    let spawned = spawn(command, environment, Stdio::null());
+    wait_for_termination(command, spawned, OUTPUT_MAX, Leftovers::Kill).await
 }
 
 /// Like [`run`], with `input` on standard input in place of environment variables.
@@ -99,7 +101,24 @@ pub(crate) async fn run_with_input(
     output_limit: usize,
 ) -> (Termination, CapturedOutput) {
     let spawned = memory_file(input).and_then(|input| spawn(command, &[], input.into()));
-    wait_for_termination(command, spawned, output_limit).await
+    wait_for_termination(command, spawned, output_limit, Leftovers::Kill).await
+}
+
+/// For a program such as `sendmail`, which may exit while a process of its own does the work.
+pub(crate) async fn hand_over(
+    command: &FenceCommand,
+    environment: &[(&str, String)],
+    input: &[u8],
+) -> (Termination, CapturedOutput) {
+    let spawned = memory_file(input).and_then(|input| spawn(command, environment, input.into()));
+    wait_for_termination(command, spawned, OUTPUT_MAX, Leftovers::Keep).await
+}
+
+/// What happens to the processes that a program has started, once it has exited by itself.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Leftovers {
+    Kill,
+    Keep,
 }
 
 /// Unlike a pipe, a file in memory cannot block its writer.
@@ -109,11 +128,12 @@ fn memory_file(content: &[u8]) -> io::Result<File> {
     Ok(file)
 }
 
-/// Captures the output of a spawned program until it terminates or times out, and kills what is left of its group.
+/// Captures the output of a spawned program until it terminates or times out. A timeout kills its whole group.
 async fn wait_for_termination(
     command: &FenceCommand,
     spawned: io::Result<(ProcessGroup, Receiver)>,
     output_limit: usize,
+    leftovers: Leftovers,
 ) -> (Termination, CapturedOutput) {
     let mut output = CapturedOutput { limit: output_limit, bytes: Vec::new(), dropped_bytes: 0 };
     let (mut group, mut output_pipe) = match spawned {
@@ -123,7 +143,7 @@ async fn wait_for_termination(
     let termination = tokio::select! {
         biased;
         exited = group.process.exited() => match exited {
-            Ok(()) => group.reap(),
+            Ok(()) => group.reap(leftovers),
             Err(error) => Termination::NotRun(error.to_string()),
         },
         () = sleep(command.timeout) => Termination::TimedOut(command.timeout),
@@ -182,12 +202,14 @@ impl ProcessGroup {
         }
     }
 
-    /// Kills the processes that an ended program has left behind, and returns how the program ended.
-    fn reap(&mut self) -> Termination {
+    /// Returns how a program has ended.
+    fn reap(&mut self, leftovers: Leftovers) -> Termination {
         let Some(mut child) = self.child.take() else {
             return Termination::NotRun("its exit status was read already".to_owned());
         };
-        kill_group(&child);
+        if leftovers == Leftovers::Kill {
+            kill_group(&child);
+        }
         match child.wait() {
             Ok(status) => termination_of(status),
             Err(error) => Termination::NotRun(error.to_string()),

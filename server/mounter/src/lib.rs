@@ -10,6 +10,7 @@ mod emulated;
 mod helper;
 mod host;
 mod risks;
+pub mod scrub;
 mod trust;
 mod volume;
 
@@ -21,6 +22,7 @@ use serde::{Deserialize, Serialize};
 pub use check::check;
 pub use emulated::EmulatedDevice;
 pub use helper::{HelperDevice, drbd_fence_peer, serve};
+pub use host::program::Program;
 pub use risks::find_risks;
 pub use trust::{NodeIds, check_configuration_access};
 

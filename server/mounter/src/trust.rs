@@ -59,7 +59,7 @@ pub fn check_configuration_access(file: &Path, node: NodeIds) -> Result<Option<R
             }
             Writer::Other => {
                 return Err(DeviceError(format!(
-                    "the mount helper runs what {file} names as root, but other users can change {path}: {remedy}"
+                    "Holdfast runs what {file} names as root, but other users can change {path}: {remedy}"
                 )));
             }
         }

@@ -10,8 +10,8 @@ use anyhow::{anyhow, bail};
 use async_trait::async_trait;
 use holdfast_admin::monitoring::{self, LogLatencies};
 use holdfast_admin::{
-    AdminPeerResponder, AdminService, JoinedNode, MemberContacts, NodeView, PreJoinState,
-    ServeError,
+    AdminPeerResponder, AdminService, JoinedNode, LatestMaintenanceReport, MemberContacts,
+    NodeView, PreJoinState, ServeError,
 };
 use holdfast_auth::{
     DirectoryChain, DnsLocator, LdapDirectory, NameService, SystemKerberos, WinbindClient,
@@ -479,6 +479,7 @@ fn joined_node(
         log_latencies,
         contacts: MemberContacts::default(),
         canary: Arc::default(),
+        maintenance: LatestMaintenanceReport::default(),
     }
 }
 

@@ -1,6 +1,7 @@
 //! The verdict on a node and its cluster. `holdfast status`, `holdfast doctor`, systemd's status line, the console and
 //! the metrics all take it from here, so that they cannot disagree.
 
+mod maintenance;
 mod problems;
 mod volumes;
 mod voters;
@@ -12,6 +13,7 @@ use holdfast_input::printable;
 use holdfast_node::coherence_status::COHERENCE_PROBLEM_PREFIX;
 use holdfast_node::service::QUIC_PROBLEM_PREFIX;
 
+pub use self::problems::Problem;
 pub use self::voters::{QuorumMargin, examine_voters};
 use crate::pb::{self, node::Standing};
 
@@ -44,21 +46,20 @@ pub struct Health {
     pub findings: Vec<String>,
     /// One line for administrators: that all is well, or the cause and remedy of the most urgent problem.
     pub headline: String,
+    /// All problems, the most urgent first.
+    pub problems: Vec<Problem>,
 }
 
 /// Judges a node by its status. `now` is the time since the Unix epoch.
 pub fn assess(status: &pb::StatusReply, now: Duration) -> Health {
     let outage = problems::outage(status);
     let state = if outage.is_some() { HealthState::Down } else { HealthState::NeedsAttention };
-    let problems: Vec<_> = outage.into_iter().chain(problems::warnings(status, now)).collect();
-    let Some(most_urgent) = problems.iter().min_by_key(|problem| problem.urgency) else {
-        return good_health(status);
-    };
-    Health {
-        state,
-        headline: printable(&most_urgent.advice.replace('\n', " ")),
-        findings: problems.into_iter().map(|problem| problem.finding).collect(),
-    }
+    let mut problems: Vec<_> = outage.into_iter().chain(problems::warnings(status, now)).collect();
+    let findings = problems.iter().map(|problem| problem.finding.clone()).collect();
+    problems.sort_by_key(|problem| problem.urgency);
+    let Some(most_urgent) = problems.first() else { return good_health(status) };
+    let headline = printable(&most_urgent.advice.replace('\n', " "));
+    Health { state, headline, findings, problems }
 }
 
 fn good_health(status: &pb::StatusReply) -> Health {
@@ -69,7 +70,7 @@ fn good_health(status: &pb::StatusReply) -> Health {
     };
     let finding = format!("node {} {activity}, and no trouble is known", status.node);
     let headline = "All nodes are healthy.".to_owned();
-    Health { state: HealthState::Good, findings: vec![finding], headline }
+    Health { state: HealthState::Good, findings: vec![finding], headline, problems: Vec::new() }
 }
 
 /// How many members vote, and how many of them a node reaches.

@@ -8,8 +8,8 @@ use holdfast_host::fence::{FENCE_TROUBLE_PREFIX, missing};
 use holdfast_node::storage_health;
 
 use super::{
-    VoterCount, describe_volume_trouble, has_quorum, is_absent, reported_troubles, volume_troubles,
-    volumes, voters,
+    VoterCount, describe_volume_trouble, has_quorum, is_absent, maintenance, reported_troubles,
+    volume_troubles, volumes, voters,
 };
 use crate::moving_volumes::{cause_of, state};
 use crate::pb::{self, node::Standing};
@@ -35,8 +35,8 @@ pub(super) enum Urgency {
     Risk,
 }
 
-pub(super) struct Problem {
-    pub urgency: Urgency,
+pub struct Problem {
+    pub(super) urgency: Urgency,
     /// The phrase for `findings` in JSON and for `status --check`. Monitoring systems match these.
     pub finding: String,
     /// Cause and remedy, in sentences.
@@ -164,6 +164,7 @@ pub(super) fn warnings(status: &pb::StatusReply, now: Duration) -> Vec<Problem> 
     problems.extend(others.filter_map(node_out_of_service));
     problems.extend(voters::problems(status, now));
     problems.extend(volumes::problems(status));
+    problems.extend(maintenance::problems(status));
     problems.extend(reported_troubles(status).map(|(node, trouble)| reported(node, trouble)));
     problems.extend(status.fencing_failures.iter().map(failed_fence));
     let unassigned = status.addresses.iter().filter(|address| address.node == 0);

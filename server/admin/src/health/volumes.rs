@@ -1,4 +1,4 @@
-//! Problems of volumes that are served: no free space, and failing snapshots.
+//! Problems of volumes that are served: little free space, and failing snapshots.
 
 use std::collections::BTreeMap;
 
@@ -9,8 +9,19 @@ use crate::pb;
 
 /// File systems refuse writes a little before their free space is zero, because they reserve some for metadata.
 const FULL_BELOW_BYTES: u64 = 64 << 20;
+const NEARLY_FULL_PERCENT: u64 = 90;
 
 impl pb::VolumeCondition {
+    /// As `df` counts: space that only root may use is neither used nor available. 0 if it is unknown.
+    pub fn used_percent(&self) -> u64 {
+        let usable = u128::from(self.used_bytes) + u128::from(self.available_bytes);
+        (100 * u128::from(self.used_bytes)).checked_div(usable).unwrap_or(0) as u64
+    }
+
+    pub fn is_nearly_full(&self) -> bool {
+        self.used_percent() >= NEARLY_FULL_PERCENT
+    }
+
     /// True if clients cannot write, or are about to be refused. A small volume is full below one percent.
     pub fn is_full(&self) -> bool {
         self.available_bytes < FULL_BELOW_BYTES.min(self.total_bytes / 100)
@@ -23,7 +34,7 @@ pub(super) fn problems(status: &pb::StatusReply) -> Vec<Problem> {
     let mut without_snapshots = BTreeMap::new();
     for node in &status.nodes {
         for condition in &node.volume_conditions {
-            if condition.is_full() {
+            if condition.is_full() || condition.is_nearly_full() {
                 full.entry(condition.volume).or_insert_with(|| full_volume(condition));
             }
             if !condition.snapshot_failure.is_empty() {
@@ -37,11 +48,15 @@ pub(super) fn problems(status: &pb::StatusReply) -> Vec<Problem> {
 
 fn full_volume(condition: &pb::VolumeCondition) -> Problem {
     let volume = condition.volume;
+    let (urgency, state) = match condition.is_full() {
+        true => (Urgency::Degradation, "full"),
+        false => (Urgency::Risk, "nearly full"),
+    };
     Problem {
-        urgency: Urgency::Degradation,
-        finding: format!("volume {volume} is full"),
+        urgency,
+        finding: format!("volume {volume} is {state}"),
         advice: format!(
-            "Volume {volume} is full: {} of {} are free. Delete files or snapshots, or enlarge the volume.",
+            "Volume {volume} is {state}: {} of {} are free. Delete files or snapshots, or enlarge the volume.",
             format_bytes(condition.available_bytes),
             format_bytes(condition.total_bytes)
         ),
@@ -75,6 +90,13 @@ mod tests {
         assert!(!condition(1 << 30, 1 << 40).is_full(), "a thousandth of a large volume");
         assert!(!condition(2 << 20, 20 << 20).is_full(), "a tenth of a small volume");
         assert!(!condition(0, 0).is_full(), "not measured");
+    }
+
+    #[test]
+    fn space_that_is_reserved_for_others_does_not_count_as_used() {
+        let with_used = |used_bytes| pb::VolumeCondition { used_bytes, ..condition(10, 1000) };
+        assert!(with_used(90).is_nearly_full() && !with_used(89).is_nearly_full());
+        assert!(!condition(0, 0).is_nearly_full(), "not measured");
     }
 
     #[test]

@@ -1,15 +1,37 @@
-//! The traits through which the admin service sees its own node and that node's volumes.
+//! How the admin service sees its own node and that node's volumes.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use holdfast_cluster::handle::Cluster;
 use holdfast_cluster::members::MemberInfo;
 use holdfast_cluster::peer::PeerReply;
+use holdfast_doctor::network::PathLimits;
 use holdfast_host::certificates::CertificateExpiry;
+use holdfast_node::Node;
 use holdfast_proto::types::{NodeId, VolumeId};
+
+use crate::maintenance::LatestMaintenanceReport;
+use crate::monitoring::LogLatencies;
+use crate::{MemberContacts, drill};
+
+/// What the service needs of a node that has joined its cluster.
+pub struct JoinedNode {
+    pub cluster: Arc<dyn Cluster>,
+    pub view: Arc<dyn NodeView>,
+    /// The local node, which runs examinations with its peers.
+    pub node: Arc<Node>,
+    /// Limits for the connections between nodes.
+    pub path_limits: PathLimits,
+    pub log_latencies: LogLatencies,
+    pub contacts: MemberContacts,
+    pub canary: Arc<drill::FenceCanary>,
+    pub maintenance: LatestMaintenanceReport,
+}
 
 /// What the service reports about its own node besides the cluster's state.
 #[async_trait]

@@ -18,7 +18,9 @@ use holdfast_host::certificates::{
     CA_VALIDITY_DAYS, CertificateAuthority, CertificateDirectory, NODE_VALIDITY_DAYS,
 };
 use holdfast_host::cluster_identity::{DEFAULT_NAME, new_cluster_id};
-use holdfast_host::config::{FenceSettings, NodeConfig, NodeTimers, WitnessSettings};
+use holdfast_host::config::{
+    FenceSettings, MaintenanceSettings, NodeConfig, NodeTimers, WitnessSettings,
+};
 use holdfast_host::data_directory::{DataDirectory, InitMode, write_atomically};
 use holdfast_host::random::HostRandom;
 use holdfast_input::SizeLimit;
@@ -229,6 +231,7 @@ impl ClusterLayout {
             address_interface: None,
             metrics: None,
             console: None,
+            maintenance: MaintenanceSettings::default(),
             allow_faults: true,
             witness: self.ports.witness.map(|port| WitnessSettings {
                 listen: SocketAddr::from((node_ip(node), port)),

@@ -142,6 +142,7 @@ impl TestNode {
             log_latencies: LogLatencies::default(),
             contacts: Default::default(),
             canary: Arc::default(),
+            maintenance: Default::default(),
         };
         assert!(joined_slot.set(joined).is_ok());
         let service = AdminService::new(

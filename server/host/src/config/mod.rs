@@ -14,6 +14,7 @@
 mod console;
 mod device;
 mod fence;
+mod maintenance;
 mod metrics;
 mod problem;
 mod quic;
@@ -39,6 +40,7 @@ use holdfast_cluster::state::limits;
 use holdfast_device::{DeviceKind, DeviceSettings};
 use holdfast_input::{InputError, SizeLimit};
 use holdfast_proto::types::{NodeId, VolumeId};
+pub use maintenance::{MaintenanceSettings, parse_mail_address};
 pub use metrics::MetricsSettings;
 use problem::invalid_setting;
 pub use problem::{ConfigError, ConfigProblem, InvalidSetting};
@@ -96,6 +98,8 @@ pub struct NodeConfig {
     pub console: Option<ConsoleSettings>,
     /// The witness service. `None`: there is none.
     pub witness: Option<WitnessSettings>,
+    /// Notifications and scrubs, which the maintenance service carries out.
+    pub maintenance: MaintenanceSettings,
     /// Administrators may inject faults into this node, to test other programs.
     pub allow_faults: bool,
 }
@@ -188,6 +192,7 @@ impl NodeConfig {
         rest += &self.metrics.as_ref().map(MetricsSettings::to_toml).unwrap_or_default();
         rest += &self.witness.map(WitnessSettings::to_toml).unwrap_or_default();
         rest += &self.quic.as_ref().map(QuicSettings::to_toml).unwrap_or_default();
+        rest += &self.maintenance.to_toml();
         if self.allow_faults {
             rest += "\n[testing]\nallow_faults = true\n";
         }
@@ -238,6 +243,7 @@ fn read_config(root: &ConfigSection<'_>, base: &Path) -> Option<NodeConfig> {
     let metrics = MetricsSettings::read(&root.section("metrics"));
     let witness = WitnessSettings::read(&root.section("witness"));
     let quic = QuicSettings::read(root, base, is_arbiter);
+    let maintenance = MaintenanceSettings::read(&root.section("maintenance"));
     let testing = root.section("testing");
     let allow_faults = testing.optional("allow_faults", |value| value.flag()).unwrap_or(false);
     testing.reject_unknown_keys();
@@ -268,6 +274,7 @@ fn read_config(root: &ConfigSection<'_>, base: &Path) -> Option<NodeConfig> {
         metrics: metrics?.into_option(),
         console: console?.into_option(),
         witness: witness?.into_option(),
+        maintenance,
         allow_faults,
     };
     check_membership(&config, &cluster);

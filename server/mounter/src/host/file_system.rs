@@ -34,6 +34,8 @@ const FSTAB_OPTIONS: [&str; 7] = ["", "defaults", "auto", "noauto", "nofail", "n
 const ABSENT_ATTRIBUTE: &str = "user.holdfast.probe";
 const KERNEL_LOG: &str = "/dev/kmsg";
 const KERNEL_MESSAGES_MAX: usize = 4;
+/// The program of a cancelled scrub gets this many rounds of [`retry_briefly`] to exit.
+const ROUNDS_AFTER_SCRUB: usize = 15;
 
 /// Removes symbolic links, as the mount table does. A path that does not exist is returned as it is.
 pub fn resolve(mount_point: &Path) -> PathBuf {
@@ -43,7 +45,7 @@ pub fn resolve(mount_point: &Path) -> PathBuf {
 /// Makes the kernel load the modules of the supported file systems, for which the first takeover after a boot would
 /// otherwise wait. A standby cannot know which one it needs, because it may be unable to read its device.
 pub fn load_modules() {
-    for fs_type in ["xfs", "ext4"] {
+    for fs_type in ["xfs", "ext4", "btrfs"] {
         // If the volume needs this module, the mount reports the failure.
         if let Err(error) = rustix::mount::fsopen(fs_type, FsOpenFlags::FSOPEN_CLOEXEC) {
             tracing::debug!(fs_type, %error, "cannot load the module of a file system");
@@ -79,7 +81,9 @@ pub fn mount(
     fs_type: &str,
     options: Option<&str>,
 ) -> Result<(), AttachError> {
-    let (flags, data) = split_options(options);
+    // Without this option, a node that is not root could delete no snapshot.
+    let required = if fs_type == "btrfs" { "user_subvol_rm_allowed" } else { "" };
+    let (flags, data) = split_options(Some(&format!("{required},{}", options.unwrap_or_default())));
     let data = CString::new(data).cannot("use the mount options of", mount_point)?;
     let kernel_log = open_kernel_log();
     let Err(error) = rustix::mount::mount(device, mount_point, fs_type, flags, data.as_c_str())
@@ -111,8 +115,8 @@ pub fn mount(
         Err(error) => format!("(cannot read {KERNEL_LOG}: {error})"),
     };
     Err(AttachError::FileSystem(format!(
-        "{failure} Check the mount options, and check the file system with xfs_repair or e2fsck: Holdfast never \
-         repairs one. Kernel messages: {messages}"
+        "{failure} Check the mount options, and check the file system with xfs_repair, e2fsck or btrfs check: \
+         Holdfast never repairs one. Kernel messages: {messages}"
     )))
 }
 
@@ -236,7 +240,10 @@ fn is_on_top(mount: &Mount) -> bool {
 }
 
 pub fn unmount(mount_point: &Path) -> Result<(), DeviceError> {
-    match retry_briefly(|| rustix::mount::unmount(mount_point, UnmountFlags::NOFOLLOW)) {
+    let rounds = if cancel_scrub(mount_point) { ROUNDS_AFTER_SCRUB } else { 1 };
+    let attempt = || retry_briefly(|| rustix::mount::unmount(mount_point, UnmountFlags::NOFOLLOW));
+    let mut results = (0..rounds).map(|_| attempt());
+    match results.find(|result| *result != Err(Errno::BUSY)).unwrap_or(Err(Errno::BUSY)) {
         Err(Errno::BUSY) => {
             let users = fs::metadata(mount_point).map(|root| processes::name_users(root.dev()));
             Err(DeviceError(format!(
@@ -251,8 +258,18 @@ pub fn unmount(mount_point: &Path) -> Result<(), DeviceError> {
 
 /// Removes the mount from the table. The file system lives on until its last file is closed.
 pub fn unmount_lazily(mount_point: &Path) -> Result<(), DeviceError> {
+    cancel_scrub(mount_point);
     let flags = UnmountFlags::DETACH | UnmountFlags::NOFOLLOW;
     rustix::mount::unmount(mount_point, flags).cannot("unmount", mount_point)
+}
+
+/// A scrub would keep btrfs and its device in use for hours. True if one was running.
+fn cancel_scrub(mount_point: &Path) -> bool {
+    let table = MountTable::read().ok();
+    let mount = table.as_ref().and_then(|table| table.top_at(mount_point));
+    // The usual error says that no scrub runs. After any other one, the unmount names the program that is in its way.
+    mount.is_some_and(|mount| mount.fs_type == "btrfs")
+        && File::open(mount_point).is_ok_and(|root| ioctl::cancel_scrub(&root).is_ok())
 }
 
 #[cfg(test)]

@@ -14,6 +14,7 @@ const BLKFLSBUF: Opcode = opcode::none(0x12, 97);
 const FS_IOC_SHUTDOWN: Opcode = opcode::read::<u32>(b'X', 125);
 const SHUTDOWN_WITHOUT_LOG_FLUSH: u32 = 2;
 const FITHAW: Opcode = opcode::read_write::<c_int>(b'X', 120);
+const BTRFS_IOC_SCRUB_CANCEL: Opcode = opcode::none(0x94, 28);
 const SG_IO: Opcode = 0x2285;
 const SG_DXFER_NONE: c_int = -1;
 const SG_DXFER_TO_DEV: c_int = -2;
@@ -71,6 +72,12 @@ pub fn shut_down(directory: &File) -> Result<()> {
 pub fn thaw(directory: &File) -> Result<()> {
     // SAFETY: the call ignores its argument.
     unsafe { call(directory, FITHAW, ptr::null_mut::<c_void>()) }.map(drop)
+}
+
+/// Stops the scrub of the btrfs of `directory`, and waits for that. Fails with `ENOTCONN` if none runs.
+pub fn cancel_scrub(directory: &File) -> Result<()> {
+    // SAFETY: the call has no argument.
+    unsafe { call(directory, BTRFS_IOC_SCRUB_CANCEL, ptr::null_mut::<c_void>()) }.map(drop)
 }
 
 /// `struct sg_io_hdr` of `<scsi/sg.h>`. Addresses are stored as integers of the same size.

@@ -30,7 +30,7 @@ pub struct Program {
 
 pub struct Finished {
     pub status: ExitStatus,
-    stdout: String,
+    pub stdout: String,
     stderr: String,
 }
 

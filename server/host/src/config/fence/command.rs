@@ -57,7 +57,7 @@ impl FenceCommand {
             if fs::metadata(path).map_err(unreadable)?.uid() != 0 {
                 let shown = path.display();
                 return Err(invalid_setting!(
-                    "root runs the unfence command, and another user owns {shown}: chown root {shown}"
+                    "root runs this command, and another user owns {shown}: chown root {shown}"
                 ));
             }
         }

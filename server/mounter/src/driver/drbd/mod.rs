@@ -34,13 +34,13 @@ const VERSION_FILE: &str = "/proc/drbd";
 const USERMODE_HELPER_FILE: &str = "/sys/module/drbd/parameters/usermode_helper";
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Version {
+pub enum Version {
     V8,
     V9,
 }
 
 /// Returns `None` if the kernel module is not loaded.
-fn loaded_version() -> Result<Option<Version>, DeviceError> {
+pub fn loaded_version() -> Result<Option<Version>, DeviceError> {
     let Some(text) = system_file::read(Path::new(VERSION_FILE))? else { return Ok(None) };
     Ok(Some(if text.starts_with("version: 8.") { Version::V8 } else { Version::V9 }))
 }
