@@ -3,6 +3,7 @@
 mod host_options;
 mod new_directory;
 mod policy_options;
+mod subvolume;
 
 use std::path::Path;
 
@@ -104,7 +105,7 @@ pub struct AddShareArguments {
     /// Directory within the volume [default: the whole volume]
     #[arg(long, default_value = "", hide_default_value = true)]
     path: String,
-    /// Create that directory if it is missing. It belongs to the node's user
+    /// Create that directory if it is missing. It belongs to the node's user. On btrfs with --size-limit, it is a subvolume
     #[arg(long, requires = "path")]
     create_directory: bool,
     /// Description that clients show
@@ -278,10 +279,7 @@ pub fn run(command: ShareCommand) -> CommandResult {
             ShareCommand::Revoke(arguments) => share_access::revoke(arguments).await,
             ShareCommand::Access(arguments) => share_access::show(arguments).await,
             ShareCommand::Announce(arguments) => announce::run(arguments).await,
-            ShareCommand::Remove { name, node } => {
-                node.connect().await?.remove_share(&name).await?;
-                print_success(format_args!("Share \"{name}\" is removed."))
-            }
+            ShareCommand::Remove { name, node } => remove(&name, &node).await,
         }
     })
 }
@@ -310,18 +308,22 @@ async fn add(arguments: AddShareArguments) -> CommandResult {
     let account = NodeAccount::of(&arguments.node.data_directory()?);
     let mut client = arguments.node.connect().await?;
     let may_omit_links = arguments.follow_links.is_none();
-    match (put_new_share(&mut client, &share, may_omit_links).await, &volume) {
-        // This refusal shows that the node has the volume, and accepts the rest of the request.
-        (Err(AdminError::Refused(reason)), Some(volume))
-            if arguments.create_directory && reason.starts_with(MISSING_DIRECTORY) =>
-        {
-            account.run(|| new_directory::create(volume, &share.path)).map_err(|error| {
-                let directory = directory_access::directory_of(volume, &share);
-                anyhow!("user {account} cannot create {}: {error}", directory.display())
-            })?;
-            put_new_share(&mut client, &share, may_omit_links).await?;
-        }
-        (added, _) => added?,
+    let mut added = put_new_share(&mut client, &share, may_omit_links).await;
+    // This refusal shows that the node has the volume, and accepts the rest of the request.
+    if let (Err(AdminError::Refused(reason)), Some(volume)) = (&added, &volume)
+        && arguments.create_directory
+        && reason.starts_with(MISSING_DIRECTORY)
+    {
+        let has_limit = share.policy.as_ref().is_some_and(|policy| policy.size_limit.is_some());
+        account.run(|| new_directory::create(volume, &share.path, has_limit)).map_err(|error| {
+            let directory = directory_access::directory_of(volume, &share);
+            anyhow!("user {account} cannot create {}: {error}", directory.display())
+        })?;
+        added = put_new_share(&mut client, &share, may_omit_links).await;
+    }
+    if let Err(error) = added {
+        subvolume::remedy(error, &arguments.node, &share).await?;
+        put_new_share(&mut client, &share, may_omit_links).await?;
     }
     verify_options(&mut client, &share).await?;
     println!("Share \"{}\" is added.", arguments.name);
@@ -395,16 +397,33 @@ async fn explain_mac_metadata(volume: &Path, path: &str) -> CommandResult {
     }
 }
 
+async fn find_share(client: &mut AdminClient, name: &str) -> anyhow::Result<pb::Share> {
+    let requested = FoldedName::new(name);
+    let mut shares = client.shares().await?.into_iter();
+    let share = shares.find(|share| FoldedName::new(&share.name) == requested);
+    share.ok_or_else(|| anyhow!("there is no share \"{name}\""))
+}
+
+async fn remove(name: &str, node: &NodeSelector) -> CommandResult {
+    let mut client = node.connect().await?;
+    if let Err(error) = client.remove_share(name).await {
+        let Ok(share) = find_share(&mut client, name).await else { return Err(error.into()) };
+        subvolume::remedy(error, node, &pb::Share { policy: None, ..share }).await?;
+        client.remove_share(name).await?;
+    }
+    print_success(format_args!("Share \"{name}\" is removed."))
+}
+
 async fn set(arguments: SetShareArguments) -> CommandResult {
     let SetShareArguments { name, changes, policy, node } = arguments;
     let mut client = node.connect().await?;
-    let requested = FoldedName::new(&name);
-    let mut shares = client.shares().await?.into_iter();
-    let share = shares.find(|share| FoldedName::new(&share.name) == requested);
-    let share = share.ok_or_else(|| anyhow!("there is no share \"{name}\""))?;
+    let share = find_share(&mut client, &name).await?;
     let mut share = changes.apply_to(share);
     share.policy = Some(policy.apply_to(share.policy.unwrap_or_default()));
-    client.put_share(pb::Put::Change, share.clone()).await?;
+    if let Err(error) = client.put_share(pb::Put::Change, share.clone()).await {
+        subvolume::remedy(error, &node, &share).await?;
+        client.put_share(pb::Put::Change, share.clone()).await?;
+    }
     verify_options(&mut client, &share).await?;
     share_overlap::warn(&mut client, Some(&name)).await;
     print_success(format_args!(

@@ -10,13 +10,15 @@ use holdfast_vfs::{VolumePath, check_name};
 use rustix::fs::{CWD, Dir, Mode, OFlags, fsync, mkdirat, openat};
 use rustix::io::Errno;
 
+use super::subvolume;
+
 /// With this mode, a directory of the node's user is open to all users of its share.
 const MODE: Mode = Mode::from_raw_mode(0o755);
 const OPEN_FLAGS: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC);
 
 /// Creates `path` and its missing parents in the volume at `volume`, and makes them stable. Follows no symbolic link, as a
-/// node does not. The calling thread must have the node's ids.
-pub(super) fn create(volume: &Path, path: &str) -> anyhow::Result<()> {
+/// node does not. The calling thread must have the node's ids. With `needs_quota`, the directory is a subvolume on btrfs.
+pub(super) fn create(volume: &Path, path: &str, needs_quota: bool) -> anyhow::Result<()> {
     let path = VolumePath::parse(path)?;
     for name in path.components() {
         check_name(name).map_err(|error| anyhow!("\"{name}\": {error}"))?;
@@ -28,9 +30,13 @@ pub(super) fn create(volume: &Path, path: &str) -> anyhow::Result<()> {
     // The directory must not land below a mount point that is empty for this process.
     open_child(&directory, STAGING_DIRECTORY)
         .map_err(|error| anyhow!("the volume is not mounted at {}: {error}", volume.display()))?;
-    for name in path.components() {
+    let subvolume =
+        (needs_quota && subvolume::is_on_btrfs(volume)).then(|| volume.join(path.as_str()));
+    let mut names = path.components().peekable();
+    while let Some(name) = names.next() {
+        let subvolume = subvolume.as_deref().filter(|_| names.peek().is_none());
         directory = match open_child(&directory, name) {
-            Err(Errno::NOENT) => create_child(&directory, name)?,
+            Err(Errno::NOENT) => create_child(&directory, name, subvolume)?,
             opened => opened.map_err(|error| anyhow!("\"{name}\": {error}"))?,
         };
     }
@@ -41,7 +47,8 @@ fn open_child(parent: &OwnedFd, name: &str) -> Result<OwnedFd, Errno> {
     openat(parent, name, OPEN_FLAGS | OFlags::NOFOLLOW, Mode::empty())
 }
 
-fn create_child(parent: &OwnedFd, name: &str) -> anyhow::Result<OwnedFd> {
+/// `subvolume` is the whole path of the child, if that is to be one.
+fn create_child(parent: &OwnedFd, name: &str, subvolume: Option<&Path>) -> anyhow::Result<OwnedFd> {
     let folded = FoldedName::new(name);
     for entry in Dir::read_from(parent)? {
         let entry = entry?;
@@ -51,7 +58,10 @@ fn create_child(parent: &OwnedFd, name: &str) -> anyhow::Result<OwnedFd> {
             bail!("\"{existing}\" exists already: write --path in that case");
         }
     }
-    mkdirat(parent, name, MODE)?;
+    match subvolume {
+        Some(path) => subvolume::create(path)?,
+        None => mkdirat(parent, name, MODE)?,
+    }
     fsync(parent)?;
     Ok(open_child(parent, name)?)
 }
