@@ -7,6 +7,8 @@ use holdfast_input::SizeLimit;
 
 /// The only input that confirms.
 const YES: &str = "yes";
+/// How often a question is asked. The end of the input reads as an empty answer each time.
+const ATTEMPTS_MAX: usize = 5;
 
 /// Prints what a command is about to do, and returns once somebody has confirmed it. `is_confirmed`
 /// is true if an argument did that already, as in scripts.
@@ -20,13 +22,16 @@ pub fn confirm(prompt: &str, is_confirmed: bool) -> anyhow::Result<()> {
     if !io::stdin().is_terminal() {
         bail!("{prompt}\nNothing was done. To confirm this, add --yes");
     }
-    eprint!("{prompt}\nType \"{YES}\" to continue: ");
-    io::stderr().flush()?;
-    let answer = holdfast_input::read_line(io::stdin().lock(), SizeLimit::ANSWER);
-    let answer = answer.map_err(|error| anyhow!("nothing was done: {error}"))?;
-    match answer.trim().eq_ignore_ascii_case(YES) {
-        true => Ok(()),
-        false => Err(anyhow!("nothing was done")),
+    eprintln!("{prompt}");
+    let parse = |answer: &str| match answer.to_ascii_lowercase().as_str() {
+        YES => Ok(true),
+        "" | "n" | "no" => Ok(false),
+        _ => Err(anyhow!("write \"{YES}\" in full, or \"no\"")),
+    };
+    match ask(&format!("Type \"{YES}\" to continue"), None, parse) {
+        Ok(Some(true)) => Ok(()),
+        Ok(_) => bail!("nothing was done"),
+        Err(error) => bail!("nothing was done: {error}"),
     }
 }
 
@@ -43,18 +48,30 @@ pub fn confirm_on_terminal(prompt: &str, is_confirmed: bool) -> anyhow::Result<(
     Ok(())
 }
 
-/// Asks for a value, with `proposal` for an empty answer. Without a terminal, nothing is asked and the answer is None.
+/// Asks for a value, with `proposal` for an empty answer. An answer that `parse` refuses repeats the question. Without a
+/// terminal, nothing is asked and the result is None.
 ///
 /// # Errors
-/// The terminal cannot be read.
-pub fn ask(question: &str, proposal: Option<&str>) -> anyhow::Result<Option<String>> {
+/// The terminal cannot be read, or several answers in a row are refused.
+pub fn ask<T>(
+    question: &str,
+    proposal: Option<&str>,
+    parse: impl Fn(&str) -> anyhow::Result<T>,
+) -> anyhow::Result<Option<T>> {
     if !io::stdin().is_terminal() {
         return Ok(None);
     }
     let hint = proposal.map(|proposal| format!(" [{proposal}]")).unwrap_or_default();
-    eprint!("{question}{hint}: ");
-    io::stderr().flush()?;
-    let answer = holdfast_input::read_line(io::stdin().lock(), SizeLimit::ANSWER)?;
-    let answer = Some(answer.trim()).filter(|answer| !answer.is_empty()).or(proposal);
-    Ok(Some(answer.unwrap_or_default().to_owned()))
+    let mut attempts = 0;
+    loop {
+        eprint!("{question}{hint}: ");
+        io::stderr().flush()?;
+        let answer = holdfast_input::read_line(io::stdin().lock(), SizeLimit::ANSWER)?;
+        let answer = Some(answer.trim()).filter(|answer| !answer.is_empty()).or(proposal);
+        attempts += 1;
+        match parse(answer.unwrap_or_default()) {
+            Err(problem) if attempts < ATTEMPTS_MAX => eprintln!("  {problem}"),
+            parsed => return parsed.map(Some),
+        }
+    }
 }

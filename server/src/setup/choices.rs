@@ -8,16 +8,17 @@ use clap::Args;
 use holdfast_cli::confirmation::ask;
 use holdfast_cluster::peer_address::{DnsName, PeerHost};
 use holdfast_host::cluster_identity::{DEFAULT_NAME, new_cluster_id};
-use holdfast_host::config::NODES_MAX;
+use holdfast_host::config::{NODES_MAX, parse_mail_address};
 use holdfast_host::data_directory::DataDirectory;
-use holdfast_host::mounts::MountTable;
 use holdfast_host::own_address::{is_address_of_this_host, source_address_towards};
 use holdfast_host::random::HostRandom;
 use serde::{Deserialize, Serialize};
 
 use super::fence_choice::{FenceChoice, FenceOptions};
+use super::mirror;
 use super::plan::{ClusterPlan, DATA_DIRECTORY, PlannedHost, host_name};
-use super::storage::{self, DEFAULT_VOLUME, StorageKind};
+use super::storage::StorageKind;
+use super::storage_choice::{StorageChoice, StorageOptions};
 use crate::cluster::parse_cluster_name;
 use crate::node_account::NodeAccount;
 
@@ -37,9 +38,13 @@ pub struct SetupChoices {
     /// host's name if they have names and it resolves to that address]
     #[arg(long, value_name = "HOST")]
     address: Option<PeerHost>,
-    /// Where every host mounts the shared storage, or Holdfast a moving volume [default: /srv/holdfast]
-    #[arg(long, value_name = "DIR", value_parser = parse_absolute_path)]
-    volume: Option<String>,
+    #[command(flatten)]
+    #[serde(flatten)]
+    storage: StorageOptions,
+    /// Send notifications of problems to this mail address, through each host's sendmail
+    #[arg(long, value_name = "ADDRESS", value_delimiter = ',', value_parser = parse_mail_address)]
+    #[serde(default)]
+    mail: Vec<String>,
     /// Name of the cluster for clients, such as FILES or files.example.org. It cannot be changed [default: HOLDFAST]
     #[arg(long, value_parser = parse_cluster_name)]
     name: Option<String>,
@@ -53,7 +58,7 @@ pub struct SetupChoices {
     fence: FenceOptions,
 }
 
-fn parse_absolute_path(text: &str) -> anyhow::Result<String> {
+pub fn parse_absolute_path(text: &str) -> anyhow::Result<String> {
     if !Path::new(text).is_absolute() {
         bail!("write the whole path, from /");
     }
@@ -70,9 +75,23 @@ impl SetupChoices {
         let other_hosts = self.other_hosts()?;
         let first_host = self.first_host(&other_hosts)?;
         let hosts = [&first_host].into_iter().chain(&other_hosts);
-        let storage_hosts =
+        let storage_hosts: Vec<PeerHost> =
             hosts.filter(|host| !host.is_arbiter).map(|host| host.address.clone()).collect();
-        let (volume, fence) = self.volume_and_fence(storage_hosts)?;
+        let has_two_servers = storage_hosts.len() == 2;
+        let (volume, fence, mirror) = match self.storage.choose(&self.fence)? {
+            StorageChoice::NewMirror(plan) => {
+                let resource = FenceChoice::Drbd(mirror::RESOURCE.to_owned());
+                (self.storage.mount_point(), resource, Some(plan))
+            }
+            StorageChoice::Device(device) => (self.storage.mount_point(), device, None),
+            StorageChoice::Mounted(volume) => {
+                let storage = StorageKind::at(Path::new(&volume))?;
+                (volume, self.fence.choose(&storage, storage_hosts)?, None)
+            }
+        };
+        if matches!(fence, FenceChoice::Drbd(_)) && !has_two_servers {
+            bail!("DRBD has two copies: name one --peer, and an --arbiter");
+        }
         let account = NodeAccount::of(&DataDirectory::at(DATA_DIRECTORY));
         let owner_ids = fence.is_device().then(|| (account.user_id(), account.group_id()));
         Ok(ClusterPlan {
@@ -84,52 +103,39 @@ impl SetupChoices {
             fence,
             owner_ids,
             interface: self.interface.clone(),
+            mirror,
+            mail: self.mail.clone(),
         })
     }
 
-    fn volume_and_fence(
-        &self,
-        storage_hosts: Vec<PeerHost>,
-    ) -> anyhow::Result<(String, FenceChoice)> {
-        match self.fence.device() {
-            Some(FenceChoice::Drbd(_)) if storage_hosts.len() != 2 => {
-                bail!("DRBD has two copies: name one --peer, and an --arbiter")
-            }
-            Some(device) => {
-                Ok((self.volume.as_deref().unwrap_or(DEFAULT_VOLUME).to_owned(), device))
-            }
-            None => {
-                let volume = self.volume()?;
-                let fence =
-                    self.fence.choose(&StorageKind::at(Path::new(&volume))?, storage_hosts)?;
-                Ok((volume, fence))
-            }
-        }
-    }
-
     fn other_hosts(&self) -> anyhow::Result<Vec<PlannedHost>> {
-        let mut peers = self.peer.clone();
-        let mut arbiter = self.arbiter.clone();
-        if peers.is_empty() {
-            let answer = ask("Addresses or names of the other hosts that serve clients", None)?;
-            let answer = answer.context("name the other hosts with --peer")?;
-            peers =
-                answer.split([' ', ',']).filter(|it| !it.is_empty()).map(str::to_owned).collect();
+        let parse_all = |answer: &str| {
+            let names = answer.split([' ', ',']).filter(|name| !name.is_empty());
+            let hosts = names.map(parse_other_host).collect::<anyhow::Result<Vec<_>>>()?;
+            Some(hosts).filter(|hosts| !hosts.is_empty()).context("name at least one host")
+        };
+        let peers = match self.peer.is_empty() {
+            true => {
+                ask("Addresses or names of the other hosts that serve clients", None, parse_all)?
+                    .context("name the other hosts with --peer")?
+            }
+            false => parse_all(&self.peer.join(","))?,
+        };
+        let with_arbiter = |name: &str| {
+            let arbiter = Some(name).filter(|name| !name.is_empty());
+            number_hosts(peers.clone(), arbiter.map(parse_other_host).transpose()?)
+        };
+        if peers.len() == 1
+            && self.arbiter.is_none()
+            && let Some(hosts) =
+                ask("Address or name of a third host, which only votes", None, with_arbiter)?
+        {
+            return Ok(hosts);
         }
-        if peers.len() == 1 && arbiter.is_none() {
-            arbiter = ask("Address or name of a third host, which only votes", None)?;
-        }
-        let arbiter = arbiter.filter(|name| !name.is_empty());
-        let peers = peers.iter().map(|name| name.parse()).collect::<Result<_, _>>()?;
-        number_hosts(peers, arbiter.as_deref().map(str::parse).transpose()?)
+        with_arbiter(self.arbiter.as_deref().unwrap_or_default())
     }
 
     fn first_host(&self, other_hosts: &[PlannedHost]) -> anyhow::Result<PlannedHost> {
-        for host in other_hosts {
-            if is_address_of_this_host(host.resolve()?.ip()) {
-                bail!("{} is an address of this host: name only the other hosts", host.address);
-            }
-        }
         match &self.address {
             Some(PeerHost::Ip(address)) if !is_address_of_this_host(*address) => {
                 bail!("--address: this host has no address {address}. `ip address` lists them")
@@ -140,33 +146,22 @@ impl SetupChoices {
         }
     }
 
-    fn volume(&self) -> anyhow::Result<String> {
-        if let Some(volume) = &self.volume {
-            return Ok(volume.clone());
-        }
-        let found = storage::find_volume(&MountTable::mounted()?);
-        if found.as_deref() == Some(DEFAULT_VOLUME) {
-            return Ok(DEFAULT_VOLUME.to_owned());
-        }
-        // Another mount may well serve another purpose, so it is never taken unasked.
-        match ask("Where is the shared storage mounted", found.as_deref())? {
-            Some(answer) => parse_absolute_path(&answer),
-            None => bail!(
-                "nothing is mounted at {DEFAULT_VOLUME}: mount the shared storage there, or pass --volume, --drbd or --shared-disk"
-            ),
-        }
-    }
-
     fn name(&self) -> anyhow::Result<String> {
         if let Some(name) = &self.name {
             return Ok(name.clone());
         }
-        let answer = ask(
-            "Name of the cluster, which clients see and which cannot be changed",
-            Some(DEFAULT_NAME),
-        )?;
-        parse_cluster_name(answer.as_deref().unwrap_or(DEFAULT_NAME))
+        let question = "Name of the cluster, which clients see and which cannot be changed";
+        let answer = ask(question, Some(DEFAULT_NAME), parse_cluster_name)?;
+        Ok(answer.unwrap_or_else(|| DEFAULT_NAME.to_owned()))
     }
+}
+
+fn parse_other_host(text: &str) -> anyhow::Result<PeerHost> {
+    let host = first_host_at(text.parse()?);
+    if is_address_of_this_host(host.resolve()?.ip()) {
+        bail!("{} is an address of this host: name only the other hosts", host.address);
+    }
+    Ok(host.address)
 }
 
 /// Makes nodes 2 and higher of the other hosts.
@@ -227,6 +222,14 @@ mod tests {
     fn numbered(peers: &[u8], arbiter: Option<u8>) -> anyhow::Result<Vec<PlannedHost>> {
         let address = |last: u8| PeerHost::Ip([192, 0, 2, last].into());
         number_hosts(peers.iter().copied().map(address).collect(), arbiter.map(address))
+    }
+
+    #[test]
+    fn the_choices_that_release_0_4_has_recorded_are_read() {
+        let recorded = r#"{"peer":["192.0.2.2"],"arbiter":null,"address":null,"volume":"/data","name":null,
+            "interface":null,"authority":null,"fence":{"agent_parameter":[],"agent_secret":[],"no_fence":true}}"#;
+        let choices: SetupChoices = serde_json::from_str(recorded).unwrap();
+        assert_eq!(choices.storage.mount_point(), "/data");
     }
 
     #[test]

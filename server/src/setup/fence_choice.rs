@@ -114,8 +114,8 @@ impl FenceOptions {
                 Ok(FenceChoice::CephFs(name.clone()))
             }
             (None, StorageKind::CephFs { file_system: None }) => {
-                let name = ask("Name of the CephFS file system, as `ceph fs ls` shows it", None)?;
-                let name = name.context(
+                let question = "Name of the CephFS file system, as `ceph fs ls` shows it";
+                let name = ask(question, None, |name| Ok(name.to_owned()))?.context(
                     "the mount does not name its CephFS file system: pass --fence-cephfs",
                 )?;
                 Ok(FenceChoice::CephFs(name))
@@ -148,12 +148,21 @@ fn ask_for_fence(storage: &StorageKind) -> anyhow::Result<FenceChoice> {
         "A fence keeps a lost host from writing, and {storage} has none built in. For a power switch, run this again \
          with --fence-agent.\nPath of a watchdog device or a fence command, or \"none\""
     );
-    match ask(&question, proposal)? {
-        Some(answer) if answer == "none" => Ok(FenceChoice::None),
-        Some(device) if device.starts_with("/dev/") => Ok(FenceChoice::Watchdog(device)),
-        Some(program) if program.starts_with('/') => Ok(FenceChoice::Command(program)),
-        _ => Err(anyhow!("{storage} has no built-in fence: pass {FENCE_OPTIONS}")),
-    }
+    let parse = |answer: &str| match answer {
+        "none" => Ok(FenceChoice::None),
+        _ if !answer.starts_with('/') || !Path::new(answer).exists() => {
+            bail!("write the whole path of a device or program of this host, or \"none\"")
+        }
+        _ if answer.starts_with("/dev/watchdog") => Ok(FenceChoice::Watchdog(answer.to_owned())),
+        _ if answer.starts_with("/dev/") => {
+            bail!(
+                "that is no watchdog. For a DRBD resource or a disk, pass --drbd or --shared-disk"
+            )
+        }
+        _ => Ok(FenceChoice::Command(answer.to_owned())),
+    };
+    let answer = ask(&question, proposal, parse)?;
+    answer.ok_or_else(|| anyhow!("{storage} has no built-in fence: pass {FENCE_OPTIONS}"))
 }
 
 impl FenceChoice {

@@ -1,6 +1,6 @@
 //! The steps that give a host its configuration, certificate and data directory. Each can be repeated.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, TcpListener};
 use std::os::unix::fs::{MetadataExt, chown};
 use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
@@ -18,6 +18,7 @@ use holdfast_host::certificates::{
 use holdfast_host::cluster_identity::new_cluster_id;
 use holdfast_host::config::{ConfigError, NodeConfig};
 use holdfast_host::data_directory::{DataDirectory, InitMode, with_path, write_atomically};
+use holdfast_host::notification::SENDMAIL;
 use holdfast_host::random::HostRandom;
 use holdfast_input::{SizeLimit, printable};
 use holdfast_proto::types::Guid;
@@ -25,6 +26,7 @@ use holdfast_vfs::local::VolumeIdFile;
 use holdfast_vfs::name_rules::STAGING_DIRECTORY;
 use rustix::net::netdevice;
 
+use super::mirror::MirrorHalf;
 use super::plan::{CERTIFICATE_DIRECTORY, DATA_DIRECTORY, HostFacts, VOLUME, host_name};
 use super::record::{NodeOrigin, SetupLock, SetupRecord};
 use super::service::{MOUNT_ORDER_FILE, needs_mount_order};
@@ -38,12 +40,8 @@ const EXAMPLE_CONFIG_FILE: &str = "/usr/share/holdfast/holdfast.toml";
 
 /// Refuses a host on which somebody has set up a node in another way.
 pub fn ensure_host_is_unused() -> CommandResult {
-    let data_directory = Path::new(DATA_DIRECTORY);
-    let has_entries = match fs::read_dir(data_directory) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => false,
-        listed => listed.map_err(|error| with_path(data_directory, &error))?.next().is_some(),
-    };
-    if has_entries {
+    let directory = DataDirectory::at(DATA_DIRECTORY);
+    if !directory.is_empty().map_err(|error| with_path(directory.path(), &error))? {
         bail!(
             "{DATA_DIRECTORY} is not empty, so this host may be a node already. Nothing was changed. Start that node \
              with `systemctl start holdfast`, or see \"Start over\" in docs/first-cluster.md"
@@ -87,11 +85,15 @@ pub struct Installation<'r> {
     storage: Option<StorageKind>,
     /// The node's user cannot write to the root of the volume yet.
     needs_volume_owner: bool,
+    mirror: Option<MirrorHalf>,
 }
 
 impl Installation<'_> {
     /// Checks the host. Changes nothing, except that it creates the mount point of a moving volume.
-    pub fn prepare(record: &SetupRecord) -> anyhow::Result<Installation<'_>> {
+    pub fn prepare(
+        record: &SetupRecord,
+        mirror: Option<MirrorHalf>,
+    ) -> anyhow::Result<Installation<'_>> {
         let plan = &record.plan;
         let host = record.host()?;
         let interface = find_interface(
@@ -108,8 +110,16 @@ impl Installation<'_> {
             .transpose()?;
         let needs_volume_owner = storage.is_some()
             && account.run(|| Ok(is_denied(plan.volume_path(), FULL_DIRECTORY_ACCESS)))?;
-        let installation =
-            Installation { record, config_text, config, account, storage, needs_volume_owner };
+        let installation = Installation {
+            record,
+            config_text,
+            config,
+            account,
+            storage,
+            needs_volume_owner,
+            mirror,
+        };
+        installation.check_client_port()?;
         installation.check_volume()?;
         installation.check_authority()?;
         let checked = installation.account.run(|| check_fence(&installation.config));
@@ -162,7 +172,51 @@ impl Installation<'_> {
         if !self.config.devices.is_empty() {
             fs::create_dir_all(mount_point).map_err(|error| with_path(mount_point, &error))?;
         }
-        check_devices(&self.config)
+        // A new mirror is checked once it exists.
+        if self.mirror.is_some() { Ok(()) } else { check_devices(&self.config) }
+    }
+
+    fn check_client_port(&self) -> CommandResult {
+        for address in &self.config.smb_listen {
+            if TcpListener::bind(address).is_err_and(|it| it.kind() == io::ErrorKind::AddrInUse) {
+                bail!(
+                    "another program listens on port {0}, which `ss -ltnp sport = {0}` names. Stop it, such as with \
+                     `systemctl disable --now smbd`, and run this command again",
+                    address.port()
+                );
+            }
+        }
+        Ok(())
+    }
+
+    /// An entry at the top of shared storage that the node's user cannot change.
+    fn find_foreign_entry(&self) -> Option<PathBuf> {
+        self.storage.as_ref().filter(|_| self.account.is_below_this_process())?;
+        let entries = fs::read_dir(self.record.plan.volume_path()).ok()?.flatten();
+        let is_foreign = |entry: &fs::DirEntry| {
+            entry.file_name() != "lost+found"
+                && entry.metadata().is_ok_and(|it| it.uid() != self.account.user_id())
+        };
+        entries.into_iter().find(is_foreign).map(|entry| entry.path())
+    }
+
+    /// What will not work as the administrator may expect.
+    fn warnings(&self) -> String {
+        let mut text = String::new();
+        if let Some(entry) = self.find_foreign_entry() {
+            text += &format!(
+                "\nwarning: files such as {} belong to other users than {}, so clients may be denied them. To serve them \
+                 as they are, run the nodes as root: see \"The node's user\" in docs/setup.md.\n",
+                printable(&entry.to_string_lossy()),
+                self.account
+            );
+        }
+        if !self.record.plan.mail.is_empty() && !Path::new(SENDMAIL).exists() {
+            text += &format!(
+                "\nwarning: this host has no {SENDMAIL}, so it cannot send mail yet: see docs/notifications.md.\n"
+            );
+        }
+        text
     }
 
     fn check_user_ids(&self) -> CommandResult {
@@ -220,7 +274,11 @@ impl Installation<'_> {
             text += &format!("  fence      {}\n", printable(&plan.fence.to_string()));
             text += &format!("  addresses  floating addresses on {}\n", printable(interface));
         }
+        if !plan.mail.is_empty() {
+            text += &format!("  mail       {}\n", plan.mail.join(", "));
+        }
         text += "\nHoldfast will:\n";
+        text.extend(self.mirror.as_ref().map(MirrorHalf::describe));
         if self.needs_volume_owner {
             let volume = printable(&plan.volume);
             text +=
@@ -239,11 +297,15 @@ impl Installation<'_> {
                 "  - write {MOUNT_ORDER_FILE}, so that the node stops before its storage is unmounted\n"
             );
         }
-        text + "  - enable and start holdfast.service\n"
+        text + "  - enable and start holdfast.service\n" + &self.warnings()
     }
 
     /// The record must have been saved, so that a repetition uses the same cluster id.
     pub fn carry_out(self, lock: &SetupLock) -> CommandResult {
+        if let Some(mirror) = &self.mirror {
+            mirror.create(self.record.plan.volume_path(), &self.account)?;
+            check_devices(&self.config)?;
+        }
         // The first owner of a moving volume marks it.
         if self.authority().is_some() && self.storage.is_some() {
             self.claim_volume(lock)?;

@@ -11,7 +11,7 @@ use holdfast_host::own_address::{self, is_address_of_this_host};
 use holdfast_host::random::HostRandom;
 use serde::{Deserialize, Serialize};
 
-use super::plan::{ClusterPlan, PlannedHost};
+use super::plan::{ClusterPlan, PEER_PORT, PlannedHost};
 use super::record::{NodeOrigin, SetupRecord};
 use crate::token::{self, TOKEN_HOURS};
 
@@ -49,7 +49,14 @@ pub async fn accept(token: &JoinToken) -> anyhow::Result<SetupRecord> {
         )
     })?;
     let origin = NodeOrigin::Token(token.parcel_id());
-    Ok(SetupRecord { plan, node, origin, certificate: Some(certificate), is_installed: false })
+    Ok(SetupRecord {
+        plan,
+        node,
+        origin,
+        certificate: Some(certificate),
+        disk: None,
+        is_installed: false,
+    })
 }
 
 /// What the administrator does next. On the first host, this makes a token for each of `absent_hosts`.
@@ -78,7 +85,10 @@ pub fn next_steps(
         NodeOrigin::Token(_) => {
             let addresses: Vec<String> =
                 absent_hosts.iter().map(|host| host.address.to_string()).collect();
-            Ok(format!("No node runs on {} yet. Continue there.\n", addresses.join(", ")))
+            Ok(format!(
+                "No node runs on {} yet, or a firewall blocks TCP port {PEER_PORT}. Continue there.\n",
+                addresses.join(", ")
+            ))
         }
     }
 }
@@ -115,8 +125,14 @@ fn invite(
         )?;
         // A shell would take the brackets of an IPv6 address for a pattern.
         let quote = if token.address.is_ipv6() { "'" } else { "" };
-        text +=
-            &format!("\nOn {}, as root:\n  holdfast join {quote}{token}{quote}\n", host.address);
+        let (role, disk) = match plan.mirror.as_ref().filter(|_| !host.is_arbiter) {
+            Some(mirror) => (", with its own empty disk", format!("--disk {} ", mirror.first_disk)),
+            None => ("", String::new()),
+        };
+        text += &format!(
+            "\nOn {}, as root{role}:\n  holdfast join {disk}{quote}{token}{quote}\n",
+            host.address
+        );
     }
     Ok(text)
 }

@@ -4,13 +4,16 @@
 //! with the same cluster instead of creating a second one.
 
 mod choices;
+mod empty_disk;
 mod fence_choice;
 mod installation;
 mod invitation;
+mod mirror;
 mod plan;
 mod record;
 mod service;
 mod storage;
+mod storage_choice;
 
 use std::io::{self, IsTerminal};
 use std::path::Path;
@@ -27,11 +30,12 @@ use holdfast_host::config::NodeConfig;
 use crate::doctor::{self, ExaminationScope};
 use crate::token;
 use choices::SetupChoices;
+use mirror::MirrorHalf;
 use record::{NodeOrigin, SetupLock, SetupRecord};
 
 pub const SETUP_HELP: &str = "Create a cluster, with this host as its first node.\n\n\
-    Run this as root, after the package is installed and shared storage is mounted. The command asks for what it cannot \
-    find out, shows what it will do, writes the configuration, creates the CA and the data directory, gives the volume \
+    Run this as root, after the package is installed. Shared storage must be mounted; of two empty disks, the command \
+    makes a mirror itself. It asks for what it cannot find out, shows what it will do, writes the configuration, creates the CA and the data directory, gives the volume \
     to the node's user, starts the service and runs `holdfast doctor`. It then prints a `holdfast join` command for \
     each other host.\n\n\
     Run it again to continue after an interruption, or to get new tokens for the hosts that have not joined. It \
@@ -39,8 +43,8 @@ pub const SETUP_HELP: &str = "Create a cluster, with this host as its first node
     needs --yes.\n\n\
     The exit status is 1 if the node was not set up, or if a test of `holdfast doctor` has failed.";
 
-pub const SETUP_EXAMPLES: &str = "Two servers with DRBD, prepared as in docs/drbd.md, and an arbiter:\n  \
-    holdfast setup --peer 192.0.2.2 --arbiter 192.0.2.3 --drbd r0\n\n\
+pub const SETUP_EXAMPLES: &str = "Two servers with an empty disk each, and an arbiter:\n  \
+    holdfast setup --peer 192.0.2.2 --arbiter 192.0.2.3 --disk /dev/sdb --mail admin@example.org\n\n\
     Three hosts on CephFS, which is mounted at /srv/holdfast:\n  \
     holdfast setup --peer 192.0.2.2 --peer 192.0.2.3\n\n\
     Two hosts and an arbiter, with power switches:\n  \
@@ -49,7 +53,7 @@ pub const SETUP_EXAMPLES: &str = "Two servers with DRBD, prepared as in docs/drb
     --agent-parameter ip@192.0.2.1=bmc1.example.org --agent-parameter ip@192.0.2.2=bmc2.example.org";
 
 pub const JOIN_HELP: &str = "Make this host a node of the cluster that `holdfast setup` has created.\n\n\
-    Run this as root, after the package is installed and shared storage is mounted. The token fetches the node's settings \
+    Run this as root, after the package is installed and any shared storage is mounted. The token fetches the node's settings \
     and certificate from the first host. It works once, within a day, and only on the host for which it was made. The \
     command shows what it will do, writes the configuration, starts the service and runs `holdfast doctor`.\n\n\
     Run it again to continue after an interruption. To add a host to a cluster later, see \
@@ -70,6 +74,9 @@ pub struct JoinArguments {
     /// The token that `holdfast setup` has printed for this host. Other users of the host can read arguments; without
     /// this one, the token is asked for, or read from standard input
     token: Option<String>,
+    /// The empty disk that becomes this server's copy, if `holdfast setup` had --disk. It is formatted
+    #[arg(long, value_name = "DEVICE")]
+    disk: Option<String>,
     /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
@@ -89,7 +96,7 @@ pub fn run_setup(arguments: SetupArguments) -> CommandResult {
             SetupRecord::for_first_node(plan, arguments.choices)
         }
     };
-    complete(record, &lock, arguments.yes)
+    complete(record, &lock, None, arguments.yes)
 }
 
 fn ensure_same_choices(record: &SetupRecord, choices: &SetupChoices) -> CommandResult {
@@ -131,7 +138,7 @@ pub fn run_join(arguments: JoinArguments) -> CommandResult {
             record
         }
     };
-    complete(record, &lock, arguments.yes)
+    complete(record, &lock, arguments.disk, arguments.yes)
 }
 
 /// None if there is no argument and the input is empty.
@@ -155,11 +162,19 @@ fn ensure_same_token(record: &SetupRecord, token: Option<&JoinToken>) -> Command
 }
 
 /// Carries out the steps that are left.
-fn complete(mut record: SetupRecord, lock: &SetupLock, is_confirmed: bool) -> CommandResult {
+fn complete(
+    mut record: SetupRecord,
+    lock: &SetupLock,
+    disk: Option<String>,
+    is_confirmed: bool,
+) -> CommandResult {
     if record.is_installed {
         println!("This host is {record} already.");
     } else {
-        let installation = installation::Installation::prepare(&record)?;
+        let mirror = MirrorHalf::prepare(&record, disk)?;
+        // It is saved only after the confirmation.
+        record.disk = mirror.as_ref().map(|half| half.stable_path.clone());
+        let installation = installation::Installation::prepare(&record, mirror)?;
         print!("{}", installation.describe());
         confirm("Set up this host?", is_confirmed)?;
         record.save(lock)?;
@@ -177,8 +192,11 @@ fn complete(mut record: SetupRecord, lock: &SetupLock, is_confirmed: bool) -> Co
     let severity = doctor::report_after_setup(&config, scope)?;
     println!("\nNode {} is set up and running.", record.node);
     let standby = block_on(async { Ok(service::find_standby(&config, &record.plan).await) })?;
-    print!("{}", invitation::next_steps(&record, &config, &absent_hosts, standby)?);
-    if severity == Severity::Fail {
+    let has_failed = severity == Severity::Fail;
+    if !(has_failed && absent_hosts.is_empty()) {
+        print!("{}", invitation::next_steps(&record, &config, &absent_hosts, standby)?);
+    }
+    if has_failed {
         bail!("a test has failed, see FAIL above. Fix that, and run `holdfast doctor` again");
     }
     Ok(())

@@ -5,17 +5,18 @@ use std::path::Path;
 use std::{fs, io};
 
 use holdfast_cluster::peer_address::{PeerAddress, PeerHost};
-use holdfast_host::config::quoted;
+use holdfast_host::config::{MaintenanceSettings, quoted};
 use holdfast_host::own_address::{self, HostAddressError};
 use holdfast_proto::types::{Guid, NodeId, VolumeId};
 use serde::{Deserialize, Serialize};
 
 use super::fence_choice::FenceChoice;
+use super::mirror::MirrorPlan;
 
 pub const DATA_DIRECTORY: &str = "/var/lib/holdfast";
 pub const CERTIFICATE_DIRECTORY: &str = "/etc/holdfast/certificates";
 pub const VOLUME: VolumeId = VolumeId(1);
-const PEER_PORT: u16 = 14_451;
+pub const PEER_PORT: u16 = 14_451;
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -55,6 +56,12 @@ pub struct ClusterPlan {
     pub owner_ids: Option<(u32, u32)>,
     /// The interface for floating addresses. None: on each host, that of its own address.
     pub interface: Option<String>,
+    /// The servers make their DRBD resource of empty disks.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mirror: Option<MirrorPlan>,
+    /// The recipients of notifications.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub mail: Vec<String>,
 }
 
 /// What a node's configuration takes from its own host.
@@ -101,6 +108,7 @@ impl ClusterPlan {
             text +=
                 &format!("\n[[cluster.peer]]\nid = {}\naddress = \"{address}\"\n{role}", peer.node);
         }
+        text += &MaintenanceSettings { mail: self.mail.clone(), ..Default::default() }.to_toml();
         if host.is_arbiter {
             return text;
         }
@@ -134,6 +142,8 @@ pub mod tests {
             fence,
             owner_ids: None,
             interface: None,
+            mirror: None,
+            mail: vec!["root".to_owned()],
         }
     }
 
@@ -158,6 +168,7 @@ pub mod tests {
         let configs: Vec<NodeConfig> =
             plan.hosts().map(|host| parsed_configuration(&plan, host)).collect();
         assert!(configs.iter().all(|config| config.peers == configs[0].peers));
+        assert!(configs.iter().all(|config| config.maintenance.mail == ["root"]));
         assert_eq!(configs[1].volumes[&VOLUME], plan.volume_path());
         assert_eq!(configs[1].name, "files\"1");
         assert!(configs[1].fence.cephfs(VOLUME).is_some());

@@ -64,6 +64,9 @@ pub struct SetupRecord {
     pub origin: NodeOrigin,
     /// The bytes of the certificate parcel that a token has fetched, until it is installed. Contains the node's key.
     pub certificate: Option<Vec<u8>>,
+    /// The disk that the administrator has given up for a new mirror.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disk: Option<String>,
     /// The configuration, certificate and data directory are complete. From then on the node may have voted, so none of them is
     /// ever made anew.
     pub is_installed: bool,
@@ -73,7 +76,7 @@ impl SetupRecord {
     pub fn for_first_node(plan: ClusterPlan, choices: SetupChoices) -> SetupRecord {
         let node = plan.first_host.node;
         let origin = NodeOrigin::Setup(Box::new(choices));
-        SetupRecord { plan, node, origin, certificate: None, is_installed: false }
+        SetupRecord { plan, node, origin, certificate: None, disk: None, is_installed: false }
     }
 
     pub fn load(_lock: &SetupLock) -> anyhow::Result<Option<SetupRecord>> {
@@ -106,6 +109,10 @@ impl SetupRecord {
     pub fn host(&self) -> anyhow::Result<&PlannedHost> {
         let own = self.plan.hosts().find(|host| host.node == self.node);
         own.with_context(|| format!("{RECORD_FILE} is damaged: its plan has no node {}", self.node))
+    }
+
+    pub fn serves_clients(&self) -> bool {
+        self.host().is_ok_and(|host| !host.is_arbiter)
     }
 
     /// What an administrator does who wants other settings than those of this record.

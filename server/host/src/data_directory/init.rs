@@ -98,7 +98,7 @@ impl DataDirectory {
     ) -> Result<(), DataDirectoryError> {
         let io = |error| DataDirectoryError::Io { path: self.path().to_owned(), error };
         create_private_directory(self.path()).map_err(io)?;
-        if fs::read_dir(self.path()).map_err(io)?.next().is_some() {
+        if !self.is_empty().map_err(io)? {
             return Err(DataDirectoryError::NotEmpty(self.path().to_owned()));
         }
         let _lock = DataDirectoryLock::acquire(self)?;
@@ -131,6 +131,14 @@ impl DataDirectory {
         })?;
         // The node may run as another user than the one who creates its directory.
         chown_to_directory_owner(self.path()).map_err(io)
+    }
+
+    /// Also true if it is missing, or is the root of a new file system.
+    pub fn is_empty(&self) -> io::Result<bool> {
+        match fs::read_dir(self.path()) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(true),
+            entries => Ok(entries?.all(|it| it.is_ok_and(|it| it.file_name() == "lost+found"))),
+        }
     }
 
     /// Removes what an interrupted [`DataDirectory::initialize`] has left.

@@ -1,0 +1,333 @@
+//! Makes a DRBD mirror with a file system of two empty disks, one host at a time.
+//!
+//! Both hosts give their copy the same generation, with no block out of sync. The first host then creates the file system
+//! alone, so that DRBD later copies only those blocks instead of the whole disk.
+
+use std::fs;
+use std::os::unix::fs::chown;
+use std::path::Path;
+use std::{fmt, io};
+
+use anyhow::{Context, bail};
+use clap::ValueEnum;
+use holdfast_cli::CommandResult;
+use holdfast_cli::confirmation::ask;
+use holdfast_cluster::ports::RandomSource;
+use holdfast_doctor::format_bytes;
+use holdfast_host::data_directory::{with_path, write_atomically};
+use holdfast_host::random::HostRandom;
+use holdfast_mounter::Program;
+use serde::{Deserialize, Serialize};
+
+use super::empty_disk::{Disk, Signature};
+use super::plan::host_name;
+use super::record::SetupRecord;
+use crate::node_account::NodeAccount;
+
+pub const RESOURCE: &str = "r0";
+const RESOURCE_DIRECTORY: &str = "/etc/drbd.d";
+const RESOURCE_FILE: &str = "/etc/drbd.d/r0.res";
+const MINOR: &str = "0";
+const DEVICE: &str = "/dev/drbd0";
+const PORT: u16 = 7789;
+const MEBIBYTE: u64 = 1 << 20;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, ValueEnum)]
+#[serde(rename_all = "snake_case")]
+pub enum FileSystem {
+    /// For databases and virtual disks
+    Xfs,
+    /// With snapshots, enforced size limits and scrubs
+    Btrfs,
+}
+
+impl FileSystem {
+    fn name(self) -> &'static str {
+        match self {
+            FileSystem::Xfs => "xfs",
+            FileSystem::Btrfs => "btrfs",
+        }
+    }
+
+    /// -K: a discard would mark the whole disk as out of sync.
+    fn mkfs(self, uuid: &str) -> anyhow::Result<Program> {
+        let program = match self {
+            FileSystem::Xfs => {
+                let uuid = format!("uuid={uuid}");
+                Program::system("mkfs.xfs", "xfsprogs", &["-q", "-f", "-K", "-m", &uuid, DEVICE])
+            }
+            FileSystem::Btrfs => Program::system(
+                "mkfs.btrfs",
+                "btrfs-progs",
+                &["-q", "-f", "-K", "-U", uuid, DEVICE],
+            ),
+        };
+        Ok(program?.time_limit(None))
+    }
+}
+
+/// What both servers must agree on.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct MirrorPlan {
+    file_system: FileSystem,
+    /// The disk of the first host, as the administrator has named it.
+    pub first_disk: String,
+    first_disk_bytes: u64,
+    secret: String,
+    /// DRBD's current UUID of both empty copies.
+    generation: u64,
+}
+
+impl fmt::Debug for MirrorPlan {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("MirrorPlan").field("first_disk", &self.first_disk).finish_non_exhaustive()
+    }
+}
+
+impl MirrorPlan {
+    pub fn new(first_disk: String, file_system: FileSystem) -> anyhow::Result<MirrorPlan> {
+        Ok(MirrorPlan {
+            file_system,
+            first_disk_bytes: Disk::at(&first_disk)?.size,
+            first_disk,
+            secret: (0..3).map(|_| format!("{:016x}", HostRandom.next_u64())).collect(),
+            // The lowest bit says that the copy is a primary's. Small values have a meaning of their own.
+            generation: HostRandom.next_u64() & !1 | 1 << 62,
+        })
+    }
+
+    /// The size that both copies begin with. DRBD's metadata takes one bit for each 4 KiB, and less than 1 MiB more.
+    fn initial_bytes(&self) -> u64 {
+        let without_bitmap = self.first_disk_bytes - self.first_disk_bytes / (8 * 4096);
+        (without_bitmap / MEBIBYTE - 1) * MEBIBYTE
+    }
+}
+
+/// Asks for an empty disk of this host. None without a terminal.
+pub fn ask_for_disk() -> anyhow::Result<Option<String>> {
+    let empty = Disk::find_empty()?;
+    let listing: String = empty.iter().map(|disk| format!("  {disk}\n")).collect();
+    let proposal = empty.first().filter(|_| empty.len() == 1).map(Disk::path);
+    let question = format!("{listing}Empty disk of this host, which will be formatted");
+    ask(&question, proposal, |path| {
+        let disk = Disk::at(path)?;
+        disk.check_unused()?;
+        disk.check_blank(|_| false).map(|()| path.to_owned())
+    })
+}
+
+/// This host's half of a new mirror, whose checks have passed.
+pub struct MirrorHalf {
+    plan: MirrorPlan,
+    disk: Disk,
+    /// The name of the disk in the resource and in the record.
+    pub stable_path: String,
+    /// An interrupted run has begun with this disk.
+    is_resumed: bool,
+    /// The first host creates the file system.
+    is_first: bool,
+    /// The file system gets the cluster's id as its UUID, by which a repetition recognizes it.
+    uuid: String,
+    resource_text: String,
+}
+
+impl MirrorHalf {
+    /// None unless this host is to format a disk. Changes nothing, except that it loads DRBD's module.
+    pub fn prepare(record: &SetupRecord, named: Option<String>) -> anyhow::Result<Option<Self>> {
+        let Some(plan) = record.plan.mirror.clone().filter(|_| record.serves_clients()) else {
+            if named.is_some() {
+                bail!("this host needs no disk for this cluster: leave --disk out");
+            }
+            return Ok(None);
+        };
+        let is_first = record.node == record.plan.first_host.node;
+        let known = named.or(record.disk.clone()).or(is_first.then(|| plan.first_disk.clone()));
+        let path = match known {
+            Some(path) => path,
+            None => ask_for_disk()?
+                .context("name this host's empty disk: `holdfast join --disk DEVICE`")?,
+        };
+        let disk = Disk::at(&path)?;
+        let stable_path = disk.stable_path();
+        let half = MirrorHalf {
+            resource_text: resource_text(record, &plan, &stable_path)?,
+            is_resumed: record.disk.as_ref() == Some(&stable_path),
+            uuid: record.plan.cluster_id().to_string(),
+            plan,
+            disk,
+            stable_path,
+            is_first,
+        };
+        half.check(record.disk.is_some())?;
+        Ok(Some(half))
+    }
+
+    fn check(&self, owns_resource: bool) -> CommandResult {
+        // The DRBD device of an interrupted run may still hold the disk.
+        if !self.is_resumed {
+            self.disk.check_unused()?;
+        }
+        self.check_blank()?;
+        if self.disk.size < self.plan.first_disk_bytes {
+            bail!(
+                "{} is smaller than the first host's disk, which has {} bytes ({}). Name a larger one, or start over on \
+                 the host with the smaller disk",
+                self.disk,
+                self.plan.first_disk_bytes,
+                format_bytes(self.plan.first_disk_bytes)
+            );
+        }
+        self.plan.file_system.mkfs(&self.uuid)?;
+        drbd("drbdmeta", &[])?;
+        Program::system("modprobe", "kmod", &["drbd"])?.run()?;
+        let by_hand = "Create the mirror by hand, and pass --drbd: see docs/drbd.md";
+        if !fs::read_to_string("/proc/drbd")?.starts_with("version: 8.") {
+            bail!("--disk needs the kernel's own DRBD 8.4, and this host has another. {by_hand}");
+        }
+        if !owns_resource && (has_resource_files()? || Path::new(DEVICE).exists()) {
+            bail!(
+                "this host has a DRBD resource already, in {RESOURCE_DIRECTORY} or as {DEVICE}. {by_hand}"
+            );
+        }
+        Ok(())
+    }
+
+    fn check_blank(&self) -> CommandResult {
+        let is_own = |it: &Signature| it.kind == "drbd" || it.uuid.as_ref() == Some(&self.uuid);
+        self.disk.check_blank(|signature| self.is_resumed && is_own(signature))
+    }
+
+    /// The lines for the list of what Holdfast will do.
+    pub fn describe(&self) -> String {
+        format!(
+            "  - FORMAT {} as one copy of a mirror with {}\n  \
+             - write {RESOURCE_FILE}; the two servers need TCP port {PORT} for it\n",
+            self.disk,
+            self.plan.file_system.name()
+        )
+    }
+
+    /// The record must name the disk, and no node may have run: a repetition formats the disk anew.
+    pub fn create(&self, mount_point: &Path, owner: &NodeAccount) -> CommandResult {
+        println!("Formatting {}", self.disk);
+        if Path::new(DEVICE).exists() {
+            drbd("drbdsetup", &["down", RESOURCE])?.run()?;
+        }
+        // The question may have waited for a long time.
+        Disk::at(&self.stable_path)?.check_unused()?;
+        self.check_blank()?;
+        self.change_metadata(&["create-md"])?;
+        drbd("drbdsetup", &["new-resource", RESOURCE])?.run()?;
+        drbd("drbdsetup", &["new-minor", RESOURCE, MINOR, "0"])?.run()?;
+        self.attach()?;
+        drbd("drbdsetup", &["new-current-uuid", MINOR, "--clear-bitmap"])?.run()?;
+        drbd("drbdsetup", &["detach", MINOR])?.run()?;
+        // The last two fields say that the copy is consistent and up to date.
+        self.change_metadata(&["set-gi", &format!("{:016X}:0:0:0:1:1", self.plan.generation)])?;
+        if self.is_first {
+            self.create_file_system(mount_point, owner)?;
+        }
+        drbd("drbdsetup", &["down", RESOURCE])?.run()?;
+        let file = Path::new(RESOURCE_FILE);
+        write_atomically(file, self.resource_text.as_bytes(), 0o640)
+            .and_then(|()| chown(file, None, Some(owner.group_id())))
+            .map_err(|error| with_path(file, &error).into())
+    }
+
+    fn change_metadata(&self, command: &[&str]) -> CommandResult {
+        let target = ["--force", MINOR, "v08", &self.stable_path, "internal"];
+        drbd("drbdmeta", &[&target, command].concat())?.run()?;
+        Ok(())
+    }
+
+    /// Without the options of the resource file, so that this host can be promoted before a cluster exists.
+    fn attach(&self) -> CommandResult {
+        self.change_metadata(&["apply-al"])?;
+        let disk = self.stable_path.as_str();
+        let size = format!("--size={}M", self.plan.initial_bytes() / MEBIBYTE);
+        drbd("drbdsetup", &["attach", MINOR, disk, disk, "internal", &size])?.run()?;
+        Ok(())
+    }
+
+    fn create_file_system(&self, mount_point: &Path, owner: &NodeAccount) -> CommandResult {
+        self.attach()?;
+        drbd("drbdsetup", &["primary", MINOR])?.run()?;
+        self.plan.file_system.mkfs(&self.uuid)?.run()?;
+        // A mount in a namespace of its own does not outlast an interruption.
+        let script = r#"mount -t "$1" "$2" "$3"; chown "$4" "$3"; umount "$3""#;
+        let ids = format!("{}:{}", owner.user_id(), owner.group_id());
+        let (name, directory) = (self.plan.file_system.name(), mount_point.to_string_lossy());
+        let arguments = ["--mount", "sh", "-ec", script, "sh", name, DEVICE, &directory, &ids];
+        Program::system("unshare", "util-linux", &arguments)?.time_limit(None).run()?;
+        // udev examines the new file system, and DRBD cannot be demoted meanwhile.
+        if let Ok(settle) = Program::system("udevadm", "udev", &["settle"]) {
+            settle.time_limit(None).run()?;
+        }
+        Ok(())
+    }
+}
+
+fn drbd(program: &str, arguments: &[&str]) -> anyhow::Result<Program> {
+    Ok(Program::system(program, "drbd-utils", arguments)?.time_limit(None))
+}
+
+fn has_resource_files() -> io::Result<bool> {
+    let directory = Path::new(RESOURCE_DIRECTORY);
+    let mut entries = fs::read_dir(directory).map_err(|error| with_path(directory, &error))?;
+    Ok(entries.any(|it| it.is_ok_and(|it| it.path().extension().is_some_and(|it| it == "res"))))
+}
+
+/// DRBD finds its own section by the host's name. The other section's name means nothing to it.
+fn resource_text(record: &SetupRecord, plan: &MirrorPlan, disk: &str) -> anyhow::Result<String> {
+    let own_name = host_name()?;
+    let mut hosts = String::new();
+    for host in record.plan.hosts().filter(|host| !host.is_arbiter) {
+        let is_own = host.node == record.node;
+        let mut address = if is_own { record.plan.listen_address(host)? } else { host.resolve()? };
+        address.set_port(PORT);
+        let name = if is_own { own_name.clone() } else { format!("peer-of-{own_name}") };
+        let family = if address.is_ipv6() { "ipv6 " } else { "" };
+        hosts += &format!("    on \"{name}\" {{ address {family}{address}; }}\n");
+    }
+    let secret = &plan.secret;
+    Ok(format!(
+        r#"# Written by Holdfast for this host. docs/drbd.md explains the settings.
+resource {RESOURCE} {{
+    device {DEVICE};
+    disk "{disk}";
+    meta-disk internal;
+    net {{
+        protocol C; ping-int 1; connect-int 2; timeout 9; ko-count 6;
+        cram-hmac-alg sha256; shared-secret "{secret}";
+        verify-alg sha256;
+    }}
+    disk {{ fencing resource-and-stonith; c-fill-target 1M; c-min-rate 20M; }}
+    handlers {{ fence-peer "/usr/bin/holdfast drbd-fence-peer"; }}
+{hosts}}}
+"#
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_initial_size_leaves_room_for_the_metadata_and_wastes_little() {
+        for first_disk_bytes in [512 << 20, (512 << 20) + 512, 4_000_787_030_016, 1 << 50] {
+            let plan = MirrorPlan {
+                file_system: FileSystem::Xfs,
+                first_disk: String::new(),
+                first_disk_bytes,
+                secret: "hidden".to_owned(),
+                generation: 0,
+            };
+            // The formula of DRBD's manual, in sectors.
+            let metadata = (first_disk_bytes / 512).div_ceil(1 << 18) * 8 + 72;
+            let spare = first_disk_bytes - metadata * 512 - plan.initial_bytes();
+            assert!(spare < 2 * MEBIBYTE, "{first_disk_bytes}");
+            assert!(!format!("{plan:?}").contains("hidden"));
+        }
+    }
+}
