@@ -4,7 +4,7 @@ import enum
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from . import checks, outages, stale_copies, transitions
+from . import btrfs, checks, guided_setup, outages, stale_copies, transitions
 from . import single_faults as faults
 from .single_faults import HELPER, NODE
 from .site import Device
@@ -12,9 +12,11 @@ from .trial import Trial
 
 DRBD = (Device.DRBD,)
 ISCSI = (Device.ISCSI,)
+BTRFS = (Device.BTRFS,)
+MIRRORS = DRBD + BTRFS
 BOTH = (Device.DRBD, Device.ISCSI)
 BOTH_TARGETS = (Device.ISCSI, Device.LIO)
-ALL = tuple(Device)
+ALL = (Device.DRBD, Device.ISCSI, Device.LIO)
 
 # The longest pause of the client, in seconds, after a fault of a redundant part.
 PAUSE_LIMIT = 10
@@ -47,33 +49,33 @@ class Case:
 
 # fmt: off
 CASES = [
-    Case("owner", "stops", "serving", ALL, faults.POWER_CUT.on("owner")),
-    Case("owner", "hangs", "serving", ALL, faults.HOST_FREEZES.on("owner")),
-    Case("owner", "shuts down", "stopping", BOTH, faults.SHUTDOWN.on("owner")),
-    Case("standby", "stops", "serving", DRBD, faults.POWER_CUT.on("standby")),
+    Case("owner", "stops", "serving", ALL + BTRFS, faults.POWER_CUT.on("owner")),
+    Case("owner", "hangs", "serving", ALL + BTRFS, faults.HOST_FREEZES.on("owner")),
+    Case("owner", "shuts down", "stopping", BOTH + BTRFS, faults.SHUTDOWN.on("owner")),
+    Case("standby", "stops", "serving", MIRRORS, faults.POWER_CUT.on("standby")),
     Case("standby", "stops", "moving", BOTH, transitions.grantee_loses_power),
     Case("standby", "hangs", "moving", BOTH, transitions.grantee_freezes),
     Case("standby", "stops", "resynchronizing", DRBD, transitions.standby_loses_power_in_resynchronization),
     Case("standby", "has another uid", "moving", DRBD, transitions.standby_has_another_uid),
     Case("arbiter", "stops", "serving", DRBD, faults.POWER_CUT.on("arbiter")),
-    Case("all hosts", "stop", "starting", BOTH, outages.all_hosts_lose_power, OUTAGE),
+    Case("all hosts", "stop", "starting", BOTH + BTRFS, outages.all_hosts_lose_power, OUTAGE),
     Case("all hosts", "shut down", "stopping", DRBD, outages.hosts_shut_down_in_turn, OUTAGE),
 
-    Case("owner node", "stops", "serving", DRBD, faults.killed(NODE).on("owner")),
+    Case("owner node", "stops", "serving", MIRRORS, faults.killed(NODE).on("owner")),
     Case("owner node", "hangs", "serving", BOTH, faults.frozen(NODE).on("owner")),
-    Case("owner node", "is drained", "moving", DRBD, transitions.drain_owner),
+    Case("owner node", "is drained", "moving", MIRRORS, transitions.drain_owner),
     Case("owner node", "stops", "resynchronizing", DRBD, transitions.owner_is_killed_in_resynchronization),
     Case("owner helper", "stops", "serving", DRBD, faults.killed(HELPER).on("owner", keeps_grant=True)),
     Case("owner helper", "hangs", "serving", DRBD, faults.frozen(HELPER).on("owner")),
 
     Case("standby disk", "hangs", "serving", DRBD, faults.DISK_HANGS.on("standby")),
     Case("standby disk", "hangs and fails", "serving", DRBD, faults.DISK_HANGS_AND_FAILS.on("standby")),
-    Case("standby disk", "returns empty", "serving", DRBD, faults.DISK_IS_REPLACED.on("standby")),
+    Case("standby disk", "returns empty", "serving", MIRRORS, faults.DISK_IS_REPLACED.on("standby")),
     Case("standby disk", "returns older", "starting", DRBD, faults.DISK_IS_RESTORED.on("standby")),
     Case("standby disk", "is slow", "moving", DRBD, transitions.move_to_slow_disk, OUTAGE),
     Case("owner disk", "hangs and fails", "serving", DRBD, faults.DISK_HANGS_AND_FAILS.on("owner"), OWN_DISK),
     Case("owner disk", "hangs", "serving", DRBD, faults.DISK_HANGS.on("owner"), OWN_DISK),
-    Case("owner disk", "fails", "serving", DRBD, faults.DISK_FAILS.on("owner")),
+    Case("owner disk", "fails", "serving", MIRRORS, faults.DISK_FAILS.on("owner")),
     Case("owner disk", "returns empty", "serving", DRBD, faults.DISK_IS_REPLACED.on("owner")),
     Case("owner disk", "is slow", "serving", DRBD, faults.DISK_IS_SLOW.on("owner", keeps_grant=True)),
 
@@ -87,8 +89,8 @@ CASES = [
     Case("file system", "is busy", "starting", DRBD, transitions.restart_with_busy_volume_and_no_standby, OUTAGE),
     Case("file system", "is damaged", "starting", DRBD, outages.file_system_is_damaged, OUTAGE),
 
-    Case("owner link", "stops", "serving", BOTH, faults.CABLE_IS_PULLED.on("owner")),
-    Case("replication link", "stops", "serving", DRBD, faults.DEVICE_LINK_IS_LOST.on("standby")),
+    Case("owner link", "stops", "serving", BOTH + BTRFS, faults.CABLE_IS_PULLED.on("owner")),
+    Case("replication link", "stops", "serving", MIRRORS, faults.DEVICE_LINK_IS_LOST.on("standby")),
     Case("storage link", "stops", "serving", ISCSI, faults.DEVICE_LINK_IS_LOST.on("owner"), OWN_DISK),
     Case("switch", "stops", "serving", ALL, outages.switch_is_away, OUTAGE),
     Case("storage", "hangs", "serving", BOTH_TARGETS, outages.storage_is_away, OUTAGE),
@@ -103,7 +105,15 @@ CASES = [
     Case("older copy", "is set up", "starting", DRBD, stale_copies.setup_on_disconnected_pair, start=Start.EMPTY_DISKS),
     Case("second cluster", "is set up", "serving", ISCSI, stale_copies.second_cluster_on_shared_disk),
 
-    Case("drill", "passes", "serving", BOTH, checks.manual_failover_test),
+    Case("standby block", "is damaged", "scrubbing", BTRFS, btrfs.standby_block_is_damaged),
+    Case("owner block", "is damaged", "scrubbing", BTRFS, btrfs.owner_block_is_damaged),
+    Case("volume", "is moved", "scrubbing", BTRFS, btrfs.volume_moves_during_scrub),
+    Case("size limit", "is changed", "serving", BTRFS, btrfs.limit_is_changed),
+    Case("standby disk", "is reported", "serving", BTRFS, guided_setup.lost_disk_is_reported),
+    Case("empty disks", "are set up", "starting", BTRFS, guided_setup.setup_with_slips_and_interruptions,
+         start=Start.EMPTY_DISKS),
+
+    Case("drill", "passes", "serving", BOTH + BTRFS, checks.manual_failover_test),
     Case("drill", "has no fit standby", "serving", DRBD, checks.drill_with_unfit_standby),
     Case("configuration", "is unsafe", "serving", BOTH, checks.unsafe_configurations),
     Case("package", "is updated", "serving", BOTH, transitions.rolling_update, start=Start.PREVIOUS_RELEASE),

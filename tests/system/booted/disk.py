@@ -57,6 +57,13 @@ class Disk:
         self.erase()
         self.work()
 
+    def damage(self, data: bytes) -> None:
+        """Changes the first occurrence of the data, behind the back of the host."""
+        with self.file.open("r+b") as file, mmap.mmap(file.fileno(), 0) as content:
+            offset = content.find(data)
+            assert offset >= 0, f"{self.file.name} lacks the data"
+            content[offset : offset + len(data)] = bytes(len(data))
+
     def contains(self, data: bytes) -> bool:
         with self.file.open("rb") as file, mmap.mmap(file.fileno(), 0, prot=mmap.PROT_READ) as content:
             return content.find(data) >= 0

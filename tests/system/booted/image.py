@@ -9,7 +9,7 @@ from pathlib import Path
 SUITE = "trixie"
 PACKAGES = (
     "systemd-sysv udev dbus kmod ifupdown iproute2 procps psmisc socat dmsetup e2fsprogs xfsprogs "
-    "drbd-utils open-iscsi tgt user-mode-linux"
+    "btrfs-progs dma drbd-utils open-iscsi tgt user-mode-linux"
 ).split()
 GUEST_FILES = Path(__file__).parent / "guest"
 # These only cost time in each boot.

@@ -4,14 +4,17 @@ import re
 
 from .host import Host
 from .release import Release
-from .site import Device, Site, boot, on_each
+from .site import MOUNT_POINT, Device, Site, boot, on_each
 from .targets import install_lio, install_tgt
 from .waiting import wait_until
-from .writer import PASSWORD
+from .writer import PASSWORD, SHARE
 
 CONFIGURATION = "/etc/holdfast/holdfast.toml"
 DATA_DIRECTORY = "/var/lib/holdfast"
 RESOURCE_FILE = "/etc/drbd.d/r0.res"
+# On btrfs, the share has a size limit, and this file has a previous version.
+SIZE_LIMIT_MIB = 40
+VERSIONED_FILE = f"{MOUNT_POINT}/{SHARE}/versioned"
 
 
 def install_package(host: Host, release: Release) -> None:
@@ -43,6 +46,8 @@ def prepare_storage(site: Site, release: Release) -> None:
     """Follows the device's page up to `holdfast setup`."""
     boot(*site.hosts)
     on_each(site.members, lambda host: prepare_member(host, release))
+    if site.device is Device.BTRFS:
+        return
     if site.device is Device.DRBD:
         on_each(site.servers, lambda host: create_mirror(host, release))
     else:
@@ -53,18 +58,24 @@ def prepare_storage(site: Site, release: Release) -> None:
 
 
 def setup_command(site: Site, release: Release) -> str:
-    return release.block(site.device.page, "holdfast setup").strip() + " --yes"
+    option = {Device.DRBD: "--drbd", Device.BTRFS: "--disk"}.get(site.device, "holdfast setup")
+    return release.block(site.device.page, option).strip().replace("admin@example.org", "root") + " --yes"
 
 
 def join_command(setup_output: str, host: Host) -> str:
-    command = re.search(rf"holdfast join \S+,{re.escape(host.address)}$", setup_output, re.MULTILINE)
+    command = re.search(rf"holdfast join (--disk \S+ )?\S+,{re.escape(host.address)}$", setup_output, re.MULTILINE)
     assert command, f"setup has printed no command for {host.name}:\n{setup_output}"
     return f"{command[0]} --yes"
 
 
 def add_share(site: Site, release: Release) -> None:
     owner, _ = site.roles()
-    owner.run(release.block("first-cluster.md", "holdfast user add"), f"{PASSWORD}\n".encode())
+    commands = release.block("first-cluster.md", "holdfast user add")
+    if site.device is Device.BTRFS:
+        commands = commands.replace("--create-directory", f"--create-directory --size-limit {SIZE_LIMIT_MIB}MiB")
+    owner.run(commands, f"{PASSWORD}\n".encode())
+    if site.device is Device.BTRFS:
+        owner.run(f"echo earlier >{VERSIONED_FILE}; holdfast snapshot create; echo later >{VERSIONED_FILE}")
 
 
 def install_cluster(site: Site, release: Release) -> None:

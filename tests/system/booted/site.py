@@ -26,18 +26,24 @@ RETURN_LIMIT = 120
 
 
 class Device(enum.Enum):
+    # A mirror that is made by hand, with XFS, and one that `holdfast setup` makes of empty disks, with btrfs.
     DRBD = "drbd"
+    BTRFS = "btrfs"
     # A shared disk from the target tgt, and one from the kernel's target.
     ISCSI = "iscsi"
     LIO = "lio"
 
     @property
+    def is_mirror(self) -> bool:
+        return self in (Device.DRBD, Device.BTRFS)
+
+    @property
     def page(self) -> str:
-        return "drbd.md" if self is Device.DRBD else "shared-disk.md"
+        return "drbd.md" if self.is_mirror else "shared-disk.md"
 
     @property
     def tcp_port(self) -> int:
-        return 7789 if self is Device.DRBD else 3260
+        return 7789 if self.is_mirror else 3260
 
 
 @dataclass(frozen=True)
@@ -76,9 +82,9 @@ class Site:
         self.image = image
         self.directory = directory
         self.hosts: list[Host] = []
-        self.servers = [self.add_host(number, has_data_disk=device is Device.DRBD) for number in (1, 2)]
+        self.servers = [self.add_host(number, has_data_disk=device.is_mirror) for number in (1, 2)]
         self.arbiter = self.add_host(3)
-        self.storage = None if device is Device.DRBD else self.add_host(STORAGE_NUMBER, has_data_disk=True)
+        self.storage = None if device.is_mirror else self.add_host(STORAGE_NUMBER, has_data_disk=True)
         self.members = [*self.servers, self.arbiter]
         self.last_answers: dict[tuple[str, str], Result | None] = {}
 

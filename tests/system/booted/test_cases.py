@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from . import timeline
+from . import btrfs, timeline
 from .cases import CASES, Case, Start
 from .lab import Lab, recording
 from .site import Device, open_site
@@ -32,6 +32,8 @@ def play(trial: Trial, case: Case, template: Path | None) -> None:
     if trial.writer:
         trial.site.await_health()
         trial.verify_client()
+    if template and trial.site.device is Device.BTRFS:
+        btrfs.verify_volume(trial)
 
 
 def run_trial(lab: Lab, case: Case, device: Device) -> Trial:

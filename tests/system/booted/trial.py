@@ -102,7 +102,7 @@ class Trial:
     def record_state(self) -> None:
         """Adds to the timeline what helps to understand a failure."""
         for host in self.site.running_members():
-            state = host.ask("cat /proc/drbd; findmnt -t xfs; systemctl list-jobs; holdfast status", seconds=20)
+            state = host.ask("cat /proc/drbd; findmnt -t xfs,btrfs; systemctl list-jobs; holdfast status", seconds=20)
             timeline.info("the state of %s:\n%s", host.name, state.output if state else "no answer")
 
     def dismiss_client(self) -> None:
