@@ -115,7 +115,8 @@ impl FaultCommand {
                         .as_u64()
                         .map(|node| format!("node {node}"))
                         .unwrap_or_default();
-                    let (name, fault) = (text(&event["event"]), text(&event["fault"]));
+                    let name = text(&event["event"]);
+                    let fault = text(&event["fault"]);
                     format!("{seconds:>9.3} s  {name:<13} {node} {fault}").trim_end().to_owned()
                 };
                 items("events").map(format_event).collect()

@@ -175,7 +175,8 @@ mod tests {
         let varying: Vec<_> = expected.varying().map(|path| path.to_str().unwrap()).collect();
         assert_eq!(varying, ["log", "runs/1", "runs/1/log", "runs/2", "runs/2/log"]);
 
-        let (log, run) = (("log", "3"), ("runs/3/log", ""));
+        let log = ("log", "3");
+        let run = ("runs/3/log", "");
         let difference = |files: &[(&str, &str)]| expected.first_difference(&tree(files));
         assert_eq!(difference(&[data, log, run]), None);
         assert_eq!(

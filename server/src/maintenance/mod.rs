@@ -1,6 +1,6 @@
 //! `holdfast maintenance`: the service beside each node that sends notifications and runs scrubs.
 //!
-//! It is a process of its own, so that it outlives its node, and so that the node needs no root.
+//! The service is a separate process, so that it can report the end of its node, and so that the node needs no root.
 
 mod incident;
 mod message;

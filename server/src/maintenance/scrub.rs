@@ -110,7 +110,9 @@ impl ScrubScheduler {
         owned.retain(|volume| own_epoch(status, volume.id).is_some());
         for volume in owned {
             if is_due(config, state, &volume)? {
-                let (config, state, id) = (config.clone(), state.clone(), volume.id);
+                let config = config.clone();
+                let state = state.clone();
+                let id = volume.id;
                 let announce = move |step: &str| tracing::info!("scrub of volume {id}: {step}");
                 let work = move || scrub_and_record(&config, &state, id, announce);
                 self.running = Some(thread::Builder::new().name("scrub".to_owned()).spawn(work)?);

@@ -257,7 +257,8 @@ impl MirrorHalf {
         // A mount in a namespace of its own does not outlast an interruption.
         let script = r#"mount -t "$1" "$2" "$3"; chown "$4" "$3"; umount "$3""#;
         let ids = format!("{}:{}", owner.user_id(), owner.group_id());
-        let (name, directory) = (self.plan.file_system.name(), mount_point.to_string_lossy());
+        let name = self.plan.file_system.name();
+        let directory = mount_point.to_string_lossy();
         let arguments = ["--mount", "sh", "-ec", script, "sh", name, DEVICE, &directory, &ids];
         Program::system("unshare", "util-linux", &arguments)?.time_limit(None).run()?;
         // udev examines the new file system, and DRBD cannot be demoted meanwhile.

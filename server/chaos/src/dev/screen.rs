@@ -28,7 +28,8 @@ pub fn welcome(
     statuses: &BTreeMap<NodeId, pb::StatusReply>,
     elapsed: Duration,
 ) -> String {
-    let (layout, login) = (&controls.layout, &controls.cluster.login);
+    let layout = &controls.layout;
+    let login = &controls.cluster.login;
     let is_public = !controls.proxy.address.ip().is_loopback();
     // Only the proxy reaches whichever node has a moving volume, and only it serves other machines.
     let first = match layout.state().moving_volume || is_public {
@@ -188,7 +189,8 @@ pub fn format_proof(by: NodeId, fencing: &pb::Fencing) -> String {
 
 /// The line for a node that is in service again.
 pub fn format_node_back(status: &pb::StatusReply) -> String {
-    let (node, pid) = (status.node, own_pid(status).unwrap_or_default());
+    let node = status.node;
+    let pid = own_pid(status).unwrap_or_default();
     match status.serving {
         true => format!("node {node} serves again at {} (pid {pid})", node_ip(NodeId(node))),
         false => format!("node {node} is a standby again (pid {pid})"),

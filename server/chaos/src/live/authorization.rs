@@ -7,7 +7,7 @@ use subtle::ConstantTimeEq;
 
 use super::response::HttpError;
 
-/// Who may use the page.
+/// Decides which requests may use the live page and the control interface.
 pub struct AccessPolicy {
     pub token: String,
     /// True if the page listens only on loopback. Otherwise any name may lead to it.

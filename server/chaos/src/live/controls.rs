@@ -78,7 +78,8 @@ impl FaultControls {
                 "directory": self.layout.data_directory(node).path().to_string_lossy(),
             })
         };
-        let (address, login) = (self.client_address(), &self.cluster.login);
+        let address = self.client_address();
+        let login = &self.cluster.login;
         json!({
             "address": address.ip(),
             "port": address.port(),
@@ -171,7 +172,8 @@ impl FaultControls {
             FaultTrigger::OnMessage(point) => point.to_string(),
             FaultTrigger::After(_) => "the next fitting message".to_owned(),
         };
-        let (fault, address) = (scheduled.fault, self.client_address());
+        let fault = scheduled.fault;
+        let address = self.client_address();
         let message =
             format!("{fault}: {}. It begins with {moment} of a client at {address}.", fault.help());
         let seconds = self.timeline.elapsed().as_secs_f64();

@@ -63,7 +63,8 @@ mod tests {
     #[test]
     fn no_path_leads_out_of_the_share() {
         let scratch = TempDir::new().unwrap();
-        let (root, secret) = (scratch.path().join("share"), scratch.path().join("secret"));
+        let root = scratch.path().join("share");
+        let secret = scratch.path().join("secret");
         fs::create_dir(&root).unwrap();
         fs::write(&secret, "").unwrap();
         fs::write(root.join("file"), "").unwrap();
