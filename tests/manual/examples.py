@@ -2,6 +2,8 @@
 
 An example is a `console` block. Its lines that begin with `$ holdfast` run on a terminal, against node 1 of
 `holdfast dev`, in the order of docs/SUMMARY.md. Numbers, ids and the widths of columns may differ.
+
+The examples of `TASK_PAGES` need other users and shares. tests/system/test_manual.py runs them.
 """
 
 import os
@@ -17,6 +19,7 @@ from devcluster import ROOT, DevCluster, binary
 from runner import check, new_client
 
 DOCS = ROOT / "docs"
+TASK_PAGES = ("shares.md", "users.md", "access.md", "files.md", "certificates.md")
 # A build outside a clone has the commit "unknown".
 VARYING = re.compile(r"(?<=commit )\w+|\b[0-9a-f-]*[0-9][0-9a-f-]*\b|\b[a-f]{8}\b")
 
@@ -28,6 +31,8 @@ class ExampleCluster(DevCluster):
 def examples():
     """The page, the command and the output of each example."""
     for page in re.findall(r"\]\((.+\.md)\)", (DOCS / "SUMMARY.md").read_text()):
+        if page in TASK_PAGES:
+            continue
         for block in re.findall(r"^```console\n(.*?)^```$", (DOCS / page).read_text(), re.MULTILINE | re.DOTALL):
             for command, output in re.findall(r"^\$ holdfast (.*)\n((?:(?!\$ ).*\n)*)", block, re.MULTILINE):
                 yield page, command, output
