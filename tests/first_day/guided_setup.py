@@ -229,8 +229,7 @@ def use_and_drill(site):
 
     report = supervised(lambda: first.run("holdfast drill --yes"), boot_after_verdict).stdout
     assert "serves clients again" in report, report
-    for page in ("README.md", f"docs/{PAGE}"):
-        check_example_of_drill(ROOT / page, report)
+    check_example_of_drill(ROOT / "docs" / PAGE, report)
     assert "drill" not in first.run("holdfast share list; holdfast user list; ls /srv/holdfast").stdout
     said("the drill has passed")
     return report
