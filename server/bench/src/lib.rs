@@ -1,6 +1,7 @@
 //! `holdfast bench`: how fast a share is, seen from its clients. It works with any SMB 3 server.
 
 mod client;
+mod disk_io;
 mod durable_open;
 mod latencies;
 mod lease_breaks;
@@ -48,6 +49,7 @@ pub const AFTER_HELP: &str = "Exit status:\n  \
     Examples:\n  \
     holdfast bench //files.example.org/projects --user jane\n  \
     holdfast bench //node1,node2,node3/projects --user jane --clients 24 --only open,create\n  \
+    holdfast bench //files.example.org/databases --user jane --only disk --clients 1 --queue-depth 32 --read-percent 70\n  \
     holdfast bench //old-server/projects --user 'OFFICE\\jane' --json < password-file";
 
 /// Maximum number of clients. Each has its own connection.
@@ -88,7 +90,7 @@ pub struct BenchArguments {
     /// Number of files in the directory that is listed
     #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u64).range(1..=FILES_MAX))]
     files: u64,
-    /// Measure only this. Can be given several times, or as a list
+    /// Measure only this. Can be given several times, or as a list [default: all but disk]
     #[arg(long, value_name = "NAME", value_enum, value_delimiter = ',')]
     only: Vec<Measurement>,
     /// Give each client a directory of its own, as with home directories
@@ -107,6 +109,19 @@ pub struct BenchArguments {
     /// Print a JSON object in the end, for programs
     #[arg(long)]
     json: bool,
+    #[command(flatten)]
+    disk: disk_io::DiskWorkload,
+}
+
+impl BenchArguments {
+    /// `disk` fills large files, so it runs only on request.
+    fn measurements(&self) -> Vec<Measurement> {
+        let all = Measurement::value_variants().iter().copied();
+        match self.only.is_empty() {
+            true => all.filter(|it| *it != Measurement::Disk).collect(),
+            false => self.only.clone(),
+        }
+    }
 }
 
 fn parse_duration(text: &str) -> anyhow::Result<Duration> {
@@ -167,6 +182,8 @@ async fn measure(
         () = stop.requested() => bail!("interrupted"),
     };
     let server = first.logon.server;
+    let mut disk_workload = arguments.disk;
+    disk_workload.block_size = disk_workload.block_size.min(server.max_read).min(server.max_write);
     let bench = BenchContext {
         servers: target.servers,
         account: Arc::new(account),
@@ -175,14 +192,12 @@ async fn measure(
         duration: arguments.seconds,
         io_size: arguments.size.min(server.max_read).min(server.max_write),
         queue_depth: arguments.queue_depth.into(),
+        disk_workload,
         file_count: arguments.files as usize,
         progress: ProgressLine::new(!arguments.json),
         stop,
     };
-    let selected = match arguments.only.as_slice() {
-        [] => Measurement::value_variants(),
-        only => only,
-    };
+    let selected = &arguments.measurements();
     let first = Arc::new(first);
     let results = tokio::select! {
         results = measure_all(&bench, &first, selected, arguments.json) => results,
@@ -228,6 +243,13 @@ async fn measure_all(
         .map_err(|error| anyhow!(describe_create_error(bench, &error)))?;
     ensure_same_files(bench).await?;
     print_line(&report::format_header(bench, &first.logon));
+    if selected.contains(&Measurement::Disk) {
+        print_line(&format!(
+            "Disk      {}; {} in flight\n",
+            bench.disk_workload.describe(),
+            bench.queue_depth
+        ));
+    }
     print_line(report::HEADINGS);
     let mut results = Vec::new();
     for measurement in selected {

@@ -10,6 +10,7 @@ use holdfast_cli::stop_signal::StopToken;
 use holdfast_proto::types::SessionId;
 
 use super::client::{BenchClient, LogonSettings, RequestError, new_guid};
+use super::disk_io::{self, DiskWorkload};
 use super::lease_breaks::BreakLatencyEnd;
 use super::load::LoadResult;
 use super::opens::HandleKind;
@@ -48,6 +49,8 @@ pub enum Measurement {
     LeaseNotice,
     /// Reconnect and reclaim open files
     Reconnect,
+    /// Read and write blocks of one large file, as a database or a virtual disk does
+    Disk,
 }
 
 impl Measurement {
@@ -109,6 +112,7 @@ pub struct BenchContext {
     pub io_size: u32,
     /// Reads or writes that each client keeps in flight.
     pub queue_depth: usize,
+    pub disk_workload: DiskWorkload,
     /// Files in the directory that is listed.
     pub file_count: usize,
     pub stop: StopToken,
@@ -160,6 +164,7 @@ impl BenchContext {
             Measurement::LeaseNotice => {
                 lease_breaks::measure(self, &clients, BreakLatencyEnd::Notified).await
             }
+            Measurement::Disk => disk_io::measure(self, &clients).await,
             Measurement::Reconnect => reconnects::measure(self, &clients).await,
         };
         // The server then closes what a failed measurement has left open.

@@ -36,7 +36,7 @@ pub enum HandleKind {
 
 impl HandleKind {
     /// Adds the create context that requests this kind of handle.
-    fn apply_to(self, mut request: CreateRequest) -> CreateRequest {
+    pub fn apply_to(self, mut request: CreateRequest) -> CreateRequest {
         let flags = match self {
             HandleKind::Plain => return request,
             HandleKind::Durable => DurableHandleFlags::NONE,

@@ -55,7 +55,8 @@ pub fn format_row(measurement: Measurement, measured: &MeasurementResult) -> Str
     let name = measurement.name();
     match measured {
         Ok(figures) => {
-            let rate = match bytes_per_second(figures) {
+            let rate = match bytes_per_second(figures).filter(|_| measurement != Measurement::Disk)
+            {
                 Some(rate) => format!("{} MB/s", format_number(rate / 1e6)),
                 None => format!("{}/s", format_number(operations_per_second(figures))),
             };
