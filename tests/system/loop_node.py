@@ -21,12 +21,12 @@ def run(*command, **options):
 class LoopNode:
     """A sole node whose volume is a file system in an image."""
 
-    def __init__(self, program, directory, file_system):
+    def __init__(self, program, directory, file_system, image_bytes=IMAGE_BYTES):
         self.program, self.directory = program, directory
         self.image, self.volume, self.config = (directory / name for name in ("image", "volume", "node.toml"))
         self.process = None
         with self.image.open("wb") as image:
-            image.truncate(IMAGE_BYTES)
+            image.truncate(image_bytes)
         run(f"mkfs.{file_system}", "-q", self.image)
         self.volume.mkdir()
         with socket.create_server(("127.0.0.1", 0)) as smb, socket.create_server(("127.0.0.1", 0)) as peer:
@@ -40,6 +40,10 @@ class LoopNode:
 
     def command(self, *words, **options):
         return run(self.program, *words, "--config", self.config, **options)
+
+    def attempt(self, *words, **options):
+        line = [str(word) for word in (self.program, *words, "--config", self.config)]
+        return subprocess.run(line, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, **options)
 
     def mount(self):
         run("mount", "-o", "loop", self.image, self.volume)
@@ -70,8 +74,17 @@ class LoopNode:
 
     @contextlib.contextmanager
     def injected(self, calls, result, path):
-        """Makes system calls of the node on `path` return `result`, without running them."""
-        options = ["-f", "-o", os.devnull, "-P", path, "-e", f"trace={calls}", "-e", f"inject={calls}:{result}"]
+        """Makes system calls of the node on `path`, or on any, return `result`, without running them."""
+        options = [
+            "-f",
+            "-o",
+            os.devnull,
+            *(["-P", path] if path else []),
+            "-e",
+            f"trace={calls}",
+            "-e",
+            f"inject={calls}:{result}",
+        ]
         with subprocess.Popen(["strace", *options, "-p", str(self.process.pid)], stderr=subprocess.PIPE) as tracer:
             try:
                 assert b"attached" in tracer.stderr.readline()
@@ -81,16 +94,23 @@ class LoopNode:
 
 
 @contextlib.contextmanager
-def loop_node(program, directory, file_system):
-    """The node serves the share "data" to "jane". `directory` must have a short path, for the admin socket."""
-    node = LoopNode(program, directory, file_system)
+def empty_loop_node(program, directory, file_system, image_bytes=IMAGE_BYTES):
+    """`directory` must have a short path, for the admin socket."""
+    node = LoopNode(program, directory, file_system, image_bytes)
     try:
         node.mount()
         node.command("cluster", "init")
         node.start()
-        node.command("user", "add", "jane", input="secret\n")
-        node.command("share", "add", "data")
         yield node
     finally:
         node.stop_and_unmount()
         node.image.unlink()
+
+
+@contextlib.contextmanager
+def loop_node(program, directory, file_system, *share_options, image_bytes=IMAGE_BYTES):
+    """The node serves the share "data" to "jane"."""
+    with empty_loop_node(program, directory, file_system, image_bytes) as node:
+        node.command("user", "add", "jane", input="secret\n")
+        node.command("share", "add", "data", *share_options)
+        yield node

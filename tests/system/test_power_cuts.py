@@ -6,51 +6,28 @@ import time
 
 import pytest
 from holdclient import Client
-from smbprotocol.open import CreateDisposition, CreateOptions, SMB2SetInfoRequest
+from smbprotocol.open import CreateDisposition, CreateOptions
 
+from .file_changes import (
+    DISPOSITION,
+    END_OF_FILE,
+    EXTENDED_ATTRIBUTES,
+    HIDDEN,
+    LINK,
+    NORMAL,
+    SYSTEM,
+    YEAR_2001,
+    create_old_file,
+    give_name,
+    open_file,
+    set_basic,
+    set_info,
+)
 from .loop_node import loop_node, run
 
 pytestmark = pytest.mark.root
 
-BASIC, RENAME, LINK, DISPOSITION, EXTENDED_ATTRIBUTES, END_OF_FILE = 4, 10, 11, 13, 15, 20
-HIDDEN, SYSTEM, NORMAL = 0x2, 0x4, 0x80
-ALL_ACCESS = 0x001F01FF
-# Too large for an extended attribute, so the stream has a file of its own.
-LARGE = 100_000
-YEAR_2001 = 126_227_808_000_000_000
-
-
-def set_info(handle, information_class, buffer):
-    request = SMB2SetInfoRequest()
-    request["info_type"], request["file_info_class"] = 1, information_class
-    request["file_id"], request["buffer"] = handle.open.file_id, buffer
-    tree, connection = handle.client.tree, handle.client.connection
-    connection.receive(connection.send(request, tree.session.session_id, tree.tree_connect_id))
-
-
-def set_basic(handle, attributes, times=0):
-    set_info(handle, BASIC, struct.pack("<4QI4x", times, times, times, 0, attributes))
-
-
-def give_name(handle, name, information_class=RENAME, replace=False):
-    encoded = name.encode("utf-16-le")
-    set_info(handle, information_class, struct.pack("<B7xQI", replace, 0, len(encoded)) + encoded + bytes(4))
-
-
-def open_file(client, name, **how):
-    return client.open(name, access=ALL_ACCESS, **how)
-
-
-def create_old_file(client, name):
-    """A file as a backup leaves it: with old times and without ARCHIVE."""
-    for suffix, length in (("", 8192), (":small", 10), (":large", LARGE)):
-        handle = open_file(client, name + suffix)
-        handle.write(0, b"o" * min(length, 60_000))
-        handle.write(length - 1, b"o")
-        handle.close()
-    handle = open_file(client, name)
-    set_basic(handle, HIDDEN, YEAR_2001)
-    handle.close()
+IN_SUBVOLUME = ("--path", "data", "--create-directory", "--size-limit", "100MiB")
 
 
 def on_open(change, suffix=""):
@@ -132,7 +109,7 @@ CHANGES = {
 def describe(volume, name):
     """What the host sees of a change's files. Extended attributes hold the DOS attributes and the creation time."""
     found = set()
-    for path in volume.glob(f"{name}*"):
+    for path in [*volume.glob(f"{name}*"), *volume.glob(f"data/{name}*")]:
         found |= {(path.name, key, os.getxattr(path, key)) for key in os.listxattr(path)}
         if path.is_file():
             found |= {(path.name, "time", path.stat().st_mtime_ns), (path.name, "content", path.read_bytes())}
@@ -141,11 +118,11 @@ def describe(volume, name):
     return found
 
 
-@pytest.mark.parametrize("file_system", ["xfs", "ext4", "btrfs"])
-def test_a_power_cut_undoes_nothing_that_was_acknowledged(program, tmp_path_factory, file_system):
+@pytest.mark.parametrize(("file_system", "share"), [("xfs", ()), ("ext4", ()), ("btrfs", ()), ("btrfs", IN_SUBVOLUME)])
+def test_a_power_cut_undoes_nothing_that_was_acknowledged(program, tmp_path_factory, file_system, share):
     directory = tmp_path_factory.mktemp("fs")
     acknowledged = {}
-    with loop_node(program, directory, file_system) as node:
+    with loop_node(program, directory, file_system, *share) as node:
         client = node.connect(Client("jane", "secret", "data", node.port))
         for kind, change in CHANGES.items():
             name = f"{kind}-"

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use holdfast_proto::types::{FileAttributes, FileKey, FileTime};
 
-use super::{FileKind, VfsFile};
+use super::{FileKind, VfsFile, VolumePath};
 
 /// Identifies the intent that created a file. The marker is stored with the file until the grant is in the log. It is
 /// bound to the file's id, so that it is invalid on copies of the file. Clients never see it.
@@ -113,6 +113,8 @@ pub struct StagedObject {
     pub owner: Option<UnixOwner>,
     /// See [`CreateParams::stable`].
     pub stable: bool,
+    /// The btrfs subvolume whose staging directory has the object, or the root of the volume.
+    pub subvolume: VolumePath,
 }
 
 /// An object that carries an intent marker.

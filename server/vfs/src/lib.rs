@@ -431,12 +431,13 @@ pub trait Vfs: Send + Sync + fmt::Debug {
         marker: Option<IntentMarker>,
     ) -> VfsResult<FileKey>;
 
-    /// Creates a complete object with an intent marker in the staging directory. Replaces what an earlier attempt of
-    /// the same intent left there.
+    /// Creates a complete object with an intent marker in a staging directory from which it can be moved to `dir`. Replaces
+    /// what an earlier attempt of the same intent left there.
     async fn stage(
         &self,
         issuer: IoIssuer,
         marker: IntentMarker,
+        dir: &DirRef,
         params: &CreateParams,
     ) -> VfsResult<StagedObject>;
 
@@ -446,6 +447,7 @@ pub trait Vfs: Send + Sync + fmt::Debug {
         &self,
         issuer: IoIssuer,
         name: IntentMarker,
+        dir: &DirRef,
         params: &CreateParams,
     ) -> VfsResult<StagedObject>;
 
@@ -516,9 +518,9 @@ pub trait Vfs: Send + Sync + fmt::Debug {
         mode: RenameMode,
     ) -> VfsResult<()>;
 
-    /// The directory for orphans: files that were unlinked while clients have them open. Clients can neither see nor
-    /// access it. Every node can reopen the files there.
-    async fn orphan_directory(&self, issuer: IoIssuer) -> VfsResult<DirRef>;
+    /// The directory for the orphans of `dir`: files that were unlinked while clients have them open. Clients can neither see
+    /// nor access it. Every node can reopen the files there.
+    async fn orphan_directory(&self, issuer: IoIssuer, dir: &DirRef) -> VfsResult<DirRef>;
 
     /// Removes a file or an empty directory. A name that denotes another object by now is
     /// [`VfsError::Replaced`] and stays.

@@ -19,6 +19,12 @@ pub const MAX_NAME_BYTES: usize = 255;
 /// is hidden, and cannot be reached by name.
 pub const STAGING_DIRECTORY: &str = ".holdfast";
 
+/// The directory in the staging directory with the settings and snapshots of `holdfast backup`.
+pub const BACKUP_DIRECTORY: &str = ".holdfast/backup";
+
+/// The directory at the root of a btrfs volume with its snapshots, unless the configuration names another one.
+pub const BTRFS_SNAPSHOT_DIRECTORY: &str = ".holdfast-snapshots";
+
 /// Prefix of orphans in the staging directory: files that were unlinked while clients have them open. The number of the
 /// step that removed the name follows.
 pub const ORPHAN_PREFIX: &str = "nameless-";

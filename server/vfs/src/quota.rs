@@ -13,7 +13,7 @@ pub struct DirectoryQuota {
 /// Why a directory has no quota, or cannot get one.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum QuotaError {
-    #[error("Holdfast sets quotas only on CephFS and btrfs")]
+    #[error("a node sets quotas only on CephFS and btrfs")]
     Unsupported,
     #[error("btrfs limits only subvolumes: create the directory with `btrfs subvolume create`")]
     NoSubvolume,

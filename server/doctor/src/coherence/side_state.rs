@@ -230,7 +230,7 @@ impl SideState {
 
     async fn create_with_marker(&self, produce: &pb::Marked) -> VfsResult<Kind> {
         let marker = decode_marker(&produce.mark)?;
-        let staged = self.volume.stage(self.issuer, marker, &new_file()).await?;
+        let staged = self.volume.stage(self.issuer, marker, &self.dir, &new_file()).await?;
         let placed =
             self.volume.publish_staged(self.issuer, &staged, &self.dir, &produce.name).await;
         if placed.is_err() {

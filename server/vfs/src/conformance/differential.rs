@@ -175,7 +175,8 @@ impl VolumeUnderTest {
     async fn staged(&mut self, dir: usize, name: &str, marker: IntentMarker) -> String {
         let new = CreateParams::new(FileKind::File, FileAttributes::HIDDEN);
         let dir = self.dirs[dir].clone();
-        let staged = self.fixture.vfs.stage(ISSUER, marker, &new).await.unwrap();
+        let staged =
+            self.fixture.vfs.stage(ISSUER, marker, &self.fixture.root, &new).await.unwrap();
         self.keys.push(staged.key);
         let placed = self.fixture.vfs.publish_staged(ISSUER, &staged, &dir, name).await;
         let still_staged = self.fixture.vfs.staged_markers(ISSUER, 10).await;

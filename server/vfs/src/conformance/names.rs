@@ -245,7 +245,7 @@ pub(crate) async fn a_nameless_file_is_found_again(vfs: Arc<dyn Vfs>) {
     let root = &fixture.root;
     let key = fixture.create_file(root, "a", "old").await;
     let new = fixture.create_file(root, "b", "new").await;
-    let orphans = fixture.vfs.orphan_directory(ISSUER).await.unwrap();
+    let orphans = fixture.vfs.orphan_directory(ISSUER, &fixture.root).await.unwrap();
     let never = RenameMode::NeverReplace;
     fixture
         .vfs

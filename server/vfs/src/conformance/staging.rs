@@ -19,7 +19,7 @@ fn new_file() -> CreateParams {
 pub(crate) async fn a_staged_file_is_put_in_place_once(vfs: Arc<dyn Vfs>) {
     let fixture = TestVolume::new(vfs).await;
     let root = &fixture.root;
-    let staged = fixture.vfs.stage(ISSUER, MARKER, &new_file()).await.unwrap();
+    let staged = fixture.vfs.stage(ISSUER, MARKER, &fixture.root, &new_file()).await.unwrap();
     assert_eq!(fixture.names(root).await, Vec::<String>::new());
     let other = fixture.create_file(root, "taken", "kept").await;
     let refused = fixture.vfs.publish_staged(ISSUER, &staged, root, "taken").await;
@@ -33,7 +33,8 @@ pub(crate) async fn a_staged_file_is_put_in_place_once(vfs: Arc<dyn Vfs>) {
     assert_eq!(fixture.vfs.staged_markers(ISSUER, 10).await, Ok(vec![]));
     fixture.vfs.sync_dir(ISSUER, root).await.unwrap();
 
-    let unmarked = fixture.vfs.stage_unmarked(ISSUER, MARKER, &new_file()).await.unwrap();
+    let unmarked =
+        fixture.vfs.stage_unmarked(ISSUER, MARKER, &fixture.root, &new_file()).await.unwrap();
     fixture.vfs.sync_staged(ISSUER, &unmarked).await.unwrap();
     assert_eq!(
         fixture.vfs.publish_staged(ISSUER, &unmarked, root, "unmarked").await.unwrap().key,
@@ -46,7 +47,7 @@ pub(crate) async fn directories_are_staged_too(vfs: Arc<dyn Vfs>) {
     let fixture = TestVolume::new(vfs).await;
     let root = &fixture.root;
     let new = CreateParams::new(FileKind::Directory, FileAttributes::HIDDEN);
-    let staged = fixture.vfs.stage(ISSUER, MARKER, &new).await.unwrap();
+    let staged = fixture.vfs.stage(ISSUER, MARKER, &fixture.root, &new).await.unwrap();
     let taken = fixture.create_dir(root, "taken").await;
     let refused = fixture.vfs.publish_staged(ISSUER, &staged, root, "taken").await;
     assert_eq!(refused.unwrap_err(), VfsError::AlreadyExists);
@@ -65,7 +66,7 @@ pub(crate) async fn marks_tell_who_made_a_file(vfs: Arc<dyn Vfs>) {
     fixture.create_file(root, "plain", "").await;
     assert_eq!(fixture.vfs.find_marker(ISSUER, root, "plain").await, Ok(None));
     assert_eq!(fixture.vfs.find_marker(ISSUER, root, "none").await, Ok(None));
-    let staged = fixture.vfs.stage(ISSUER, MARKER, &new_file()).await.unwrap();
+    let staged = fixture.vfs.stage(ISSUER, MARKER, &fixture.root, &new_file()).await.unwrap();
     let key = fixture.vfs.publish_staged(ISSUER, &staged, root, "a").await.unwrap().key;
     let marked = MarkedObject { marker: MARKER, key, kind: FileKind::File };
     assert_eq!(fixture.vfs.find_marker(ISSUER, root, "a").await, Ok(Some(marked)));
@@ -81,7 +82,7 @@ pub(crate) async fn marks_tell_who_made_a_file(vfs: Arc<dyn Vfs>) {
 pub(crate) async fn marks_are_cleared_once(vfs: Arc<dyn Vfs>) {
     let fixture = TestVolume::new(vfs).await;
     let root = &fixture.root;
-    let staged = fixture.vfs.stage(ISSUER, MARKER, &new_file()).await.unwrap();
+    let staged = fixture.vfs.stage(ISSUER, MARKER, &fixture.root, &new_file()).await.unwrap();
     let key = fixture.vfs.publish_staged(ISSUER, &staged, root, "a").await.unwrap().key;
     let location = root.child("a", key);
     fixture.vfs.clear_marker(ISSUER, &location, IntentMarker(2)).await.unwrap();
@@ -96,10 +97,14 @@ pub(crate) async fn leftovers_are_found_and_discarded(vfs: Arc<dyn Vfs>) {
     let fixture = TestVolume::new(vfs).await;
     let dir = CreateParams::new(FileKind::Directory, FileAttributes::NONE);
     for marker in [3, 1, u128::MAX] {
-        let _ = fixture.vfs.stage(ISSUER, IntentMarker(marker), &new_file()).await.unwrap();
+        let _ = fixture
+            .vfs
+            .stage(ISSUER, IntentMarker(marker), &fixture.root, &new_file())
+            .await
+            .unwrap();
     }
-    let first = fixture.vfs.stage(ISSUER, IntentMarker(2), &dir).await.unwrap();
-    let second = fixture.vfs.stage(ISSUER, IntentMarker(2), &dir).await.unwrap();
+    let first = fixture.vfs.stage(ISSUER, IntentMarker(2), &fixture.root, &dir).await.unwrap();
+    let second = fixture.vfs.stage(ISSUER, IntentMarker(2), &fixture.root, &dir).await.unwrap();
     assert_ne!(first.key, second.key);
     let old = fixture.vfs.publish_staged(ISSUER, &first, &fixture.root, "a").await;
     let found = Some(second.key);
@@ -130,7 +135,7 @@ pub(crate) async fn a_staged_file_is_complete(vfs: Arc<dyn Vfs>) {
         marker: None,
         in_own_directory: false,
     };
-    let staged = fixture.vfs.stage(ISSUER, MARKER, &new).await.unwrap();
+    let staged = fixture.vfs.stage(ISSUER, MARKER, &fixture.root, &new).await.unwrap();
     let key = fixture.vfs.publish_staged(ISSUER, &staged, root, "a").await.unwrap().key;
     let location = root.child("a", key);
     let file = fixture.vfs.open(ISSUER, &location, OpenAccess::METADATA).await.unwrap();

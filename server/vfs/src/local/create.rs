@@ -41,7 +41,7 @@ impl VolumeState {
     ) -> VfsResult<FileKey> {
         self.check_new_name(dir, name)?;
         let (fd, statx) = self.open_dir_with_stat(dir)?;
-        self.create_in(node, ParentDirectory { fd: fd.as_fd(), statx: &statx }, name, params)
+        self.create_in(node, dir, ParentDirectory { fd: fd.as_fd(), statx: &statx }, name, params)
             .map(|(key, _)| key)
     }
 
@@ -67,7 +67,7 @@ impl VolumeState {
                 .is_some();
         let created = match exists {
             true => Err(VfsError::AlreadyExists),
-            false => self.create_in(node, parent, name, params),
+            false => self.create_in(node, dir, parent, name, params),
         };
         if created.as_ref().is_err_and(|error| *error == VfsError::AlreadyExists) {
             // Another program may have created the name. The next search must not rely on names that were read before.
@@ -82,6 +82,7 @@ impl VolumeState {
     fn create_in(
         &self,
         node: NodeId,
+        dir: &DirRef,
         parent: ParentDirectory<'_>,
         name: &str,
         params: &CreateParams,
@@ -110,8 +111,8 @@ impl VolumeState {
                 }
             }
         }
-        match self.create_via_staging(node, parent, name, params) {
-            // Objects cannot be moved into a subvolume, or below a quota of its own.
+        match self.create_via_staging(node, dir, parent, name, params) {
+            // Objects cannot be moved onto another mount, or below a quota of CephFS.
             Err(VfsError::LeavesVolume) => {
                 self.create_in_place(parent, name, params).map(|key| (key, None))
             }
@@ -123,12 +124,13 @@ impl VolumeState {
     fn create_via_staging(
         &self,
         node: NodeId,
+        dir: &DirRef,
         parent: ParentDirectory<'_>,
         name: &str,
         params: &CreateParams,
     ) -> VfsResult<(FileKey, Option<OwnedFd>)> {
         let temporary_name = new_temporary_name().map_err(os_error("name a new file"))?;
-        let (staging, fd) = self.create_in_staging(node, &temporary_name, params.kind)?;
+        let (staging, fd) = self.create_in_staging(node, dir, &temporary_name, params.kind)?;
         let created = self.initialize_object(&fd, params, parent, CreationSite::Staging(&staging));
         let fd = Some(fd).filter(|_| self.stays_open_when_moved(params.kind));
         let created = created.and_then(|key| {
@@ -221,7 +223,7 @@ impl VolumeState {
             site,
             may_have_acls,
         }
-        .inherit_from(parent);
+        .inherit_from(parent)?;
         let key = self.key_of_new(&target, statx)?;
         if let Some(marker) = params.marker {
             store_marker(&target, marker, key)?;

@@ -38,7 +38,7 @@ impl VolumeState {
 
     /// True for the volume's root and for its copies in subvolumes. The inodes of these copies differ from the root's
     /// only in the upper half ([`RootSubvolume`](super::identity::RootSubvolume)).
-    fn has_internal_directories(&self, dir: FileKey) -> bool {
+    pub(super) fn has_internal_directories(&self, dir: FileKey) -> bool {
         let inode = |key: FileKey| (key.file >> 64) as u32;
         inode(dir) == inode(self.root_key)
     }
@@ -56,8 +56,22 @@ impl VolumeState {
                 || snapshots.is_some_and(has_same_inode))
     }
 
-    /// The directory for files that were unlinked while they are open: the staging directory.
-    pub(super) fn orphan_directory(&self) -> VfsResult<DirRef> {
+    /// The directory for files of `dir` that were unlinked while they are open: the staging directory.
+    pub(super) fn orphan_directory(&self, dir: &DirRef) -> VfsResult<DirRef> {
+        if let Some(staging) = self.subvolume_staging_for(dir)? {
+            let depth = staging.subvolume.components().count();
+            return Ok(DirRef {
+                key: self.key_of_open(staging.fd.as_fd())?,
+                path: staging.subvolume.join(STAGING_DIRECTORY),
+                ancestors: dir
+                    .ancestors
+                    .iter()
+                    .chain([&dir.key])
+                    .take(depth + 1)
+                    .copied()
+                    .collect(),
+            });
+        }
         let root = DirRef { key: self.root_key, path: VolumePath::root(), ancestors: Vec::new() };
         Ok(root.child_dir(STAGING_DIRECTORY, self.key_of_open(self.staging())?))
     }

@@ -1,4 +1,4 @@
-//! Owner, group, mode, POSIX ACLs and `chattr` flags of new objects.
+//! Owner, group, mode, POSIX ACLs, `chattr` flags and the quota project of new objects.
 //!
 //! An object is created with owner-only access, mostly in the staging directory. It inherits nothing by being moved to
 //! its directory, so the server applies what the kernel would have applied there, and removes what was inherited from
@@ -7,20 +7,22 @@
 //! Invariant: after every step, and so after every failure, the object grants no more access than intended.
 
 use std::collections::BTreeSet;
-use std::os::fd::BorrowedFd;
+use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Once;
 
 use parking_lot::Mutex;
 use rustix::fs::{Gid, IFlags, Mode, Statx, Uid, XattrFlags};
 use rustix::io::Errno;
 
+use super::errno::os_error;
 use super::fs_object::FsObject;
 use super::node_staging::NodeStaging;
 use super::open_fd::{FdAccess, reopen};
 use super::posix_acl::{self, ACCESS_ACL_ATTRIBUTE, DEFAULT_ACL_ATTRIBUTE};
+use super::quota::projects;
 use super::volume::{DIRECTORY_MODE, FILE_MODE};
 use crate::unix_rights::{AclEntry, AclTag, UnixRights};
-use crate::{FileKind, UnixOwner};
+use crate::{FileKind, UnixOwner, VfsResult};
 
 /// The flags of `chattr` that are inherited on btrfs, ext4 and others. With `+C`, btrfs overwrites the data of
 /// databases and virtual machines in place.
@@ -80,20 +82,24 @@ enum GroupInheritance {
 }
 
 impl NewObject<'_> {
-    /// Gives the object its mode and what it inherits from `parent`. A failure is only logged, because SMB clients can
+    /// Gives the object its mode and what it inherits from `parent`. Most failures are only logged, because SMB clients can
     /// still use the object. Returns false if the object is certainly unchanged.
-    pub(super) fn inherit_from(&self, parent: ParentDirectory<'_>) -> bool {
+    pub(super) fn inherit_from(&self, parent: ParentDirectory<'_>) -> VfsResult<bool> {
         let report = |property: &str, result: Result<bool, Errno>| {
             result.unwrap_or_else(|errno| {
                 tracing::warn!(%errno, "cannot set the {property} of a new file or directory");
                 true
             })
         };
-        let flags_changed = report("chattr flags", self.inherit_flags(parent.fd));
+        let flags_changed = match self.inherit_flags(parent.fd) {
+            // The space that the object has reserved exceeds the quota of its project.
+            Err(errno @ (Errno::NOSPC | Errno::DQUOT)) => return Err(os_error("create")(errno)),
+            result => report("chattr flags or project", result),
+        };
         let permissions_changed =
             report("group, mode or POSIX ACL", self.inherit_permissions(parent));
         let owner_changed = report("owner", self.give_to_owner(parent.statx));
-        flags_changed || permissions_changed || owner_changed
+        Ok(flags_changed || permissions_changed || owner_changed)
     }
 
     /// Only root tries it: with CAP_CHOWN alone, the server would lose its own access to the object.
@@ -128,14 +134,19 @@ impl NewObject<'_> {
             return Ok(false);
         }
         let readable = reopen(parent, FileKind::Directory, FdAccess::ReadOnly)?;
-        let flags = match rustix::fs::ioctl_getflags(readable) {
+        let parent_flags = match rustix::fs::ioctl_getflags(&readable) {
             Err(errno) if NO_CHATTR_FLAGS.contains(&errno) => IFlags::empty(),
-            flags => flags?.intersection(INHERITED_FLAGS),
+            flags => flags?,
         };
+        let has_project = parent_flags.contains(IFlags::PROJECT_INHERIT);
+        if has_project && let Some(project) = projects::inherited_project(readable.as_fd())? {
+            projects::set_project(self.fd, project, self.kind == FileKind::Directory)?;
+        }
+        let flags = parent_flags.intersection(INHERITED_FLAGS);
         if !flags.is_empty() {
             rustix::fs::ioctl_setflags(self.fd, rustix::fs::ioctl_getflags(self.fd)? | flags)?;
         }
-        Ok(!flags.is_empty())
+        Ok(has_project || !flags.is_empty())
     }
 
     fn inherit_permissions(&self, parent: ParentDirectory<'_>) -> Result<bool, Errno> {

@@ -53,11 +53,14 @@ mod sparse;
 mod sparse_bundles;
 mod staging;
 mod streams;
+mod subvolume_staging;
+pub mod subvolumes;
 mod sync_calls;
 mod sync_group;
 #[cfg(test)]
 pub(crate) mod tests;
 mod thread_role;
+mod tree_walk;
 mod unsynced_parent;
 mod volume;
 mod volume_id_file;
@@ -84,11 +87,15 @@ use crate::{DirectoryQuota, QuotaError, RangeCloneId};
 use errno::os_error;
 use file::LocalFile;
 use fs_object::FsObject;
+pub use identity::ID_ATTRIBUTE;
 use names::OwnedEntryRef;
 pub use open_error::VolumeOpenError;
 use open_fd::FdAccess;
 pub use pool::BLOCKING_THREADS_MAX;
+pub use quota::projects;
 use snapshots::{SnapshotMethod, VolumeSnapshots};
+pub use streams::restore_external_streams;
+pub use subvolume_staging::remove_orphans_of_subvolumes;
 use sync_group::SyncGroup;
 pub use thread_role::mark_connection_thread;
 use volume::{StatFields, VolumeState, VolumeView};
@@ -476,20 +483,24 @@ impl Vfs for LocalVolume {
         &self,
         issuer: IoIssuer,
         marker: IntentMarker,
+        dir: &DirRef,
         params: &CreateParams,
     ) -> VfsResult<StagedObject> {
         let params = params.clone();
-        self.run(move |volume| volume.stage(issuer.node, marker, &params)).await
+        let dir = dir.clone();
+        self.run(move |volume| volume.stage(issuer.node, marker, &dir, &params)).await
     }
 
     async fn stage_unmarked(
         &self,
         issuer: IoIssuer,
         name: IntentMarker,
+        dir: &DirRef,
         params: &CreateParams,
     ) -> VfsResult<StagedObject> {
         let params = params.clone();
-        self.run(move |volume| volume.stage_unmarked(issuer.node, name, &params)).await
+        let dir = dir.clone();
+        self.run(move |volume| volume.stage_unmarked(issuer.node, name, &dir, &params)).await
     }
 
     async fn sync_staged(&self, issuer: IoIssuer, staged: &StagedObject) -> VfsResult<()> {
@@ -497,9 +508,9 @@ impl Vfs for LocalVolume {
         if !staged.stable || volume.journaled_device.is_some() {
             return Ok(());
         }
-        let name = staged.marker;
+        let staged = staged.clone();
         let state = Arc::clone(volume);
-        volume.pool.sync(move || state.sync_staged(issuer.node, name)).await
+        volume.pool.sync(move || state.sync_staged(issuer.node, &staged)).await
     }
 
     async fn publish_staged(
@@ -598,8 +609,9 @@ impl Vfs for LocalVolume {
         .await
     }
 
-    async fn orphan_directory(&self, _issuer: IoIssuer) -> VfsResult<DirRef> {
-        self.run(|volume| volume.orphan_directory()).await
+    async fn orphan_directory(&self, _issuer: IoIssuer, dir: &DirRef) -> VfsResult<DirRef> {
+        let dir = dir.clone();
+        self.run(move |volume| volume.orphan_directory(&dir)).await
     }
 
     async fn remove(&self, _issuer: IoIssuer, entry: EntryRef<'_>) -> VfsResult<RemoveResult> {

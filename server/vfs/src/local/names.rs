@@ -28,6 +28,15 @@ pub(super) struct OwnedEntryRef {
     pub(super) key: FileKey,
 }
 
+/// The file whose name a rename or link takes.
+struct ReplacedEntry<'a> {
+    dir: &'a DirRef,
+    /// The descriptor of `dir`.
+    fd: BorrowedFd<'a>,
+    name: &'a str,
+    key: FileKey,
+}
+
 impl VolumeState {
     /// Fails for names that clients may not create in `dir`.
     pub(super) fn check_new_name(&self, dir: &DirRef, name: &str) -> VfsResult<()> {
@@ -100,7 +109,8 @@ impl VolumeState {
                 Err(VfsError::IsADirectory)
             }
             (Some((replaced, _)), RenameMode::Replace(_)) => {
-                self.rename_replacing(old.as_fd(), &from.name, new.as_fd(), name, kind, replaced)?;
+                let target = ReplacedEntry { dir, fd: new.as_fd(), name, key: replaced };
+                self.rename_replacing(old.as_fd(), &from.name, kind, &target)?;
                 Ok(RenameResult::Moved)
             }
             (None, _) | (Some(_), RenameMode::NeverReplace | RenameMode::Exclusive) => {
@@ -122,25 +132,28 @@ impl VolumeState {
         Ok(renamed)
     }
 
-    /// Renames an object of this `kind` over the file `replaced`, and removes that file's streams with its last link.
+    /// Renames an object of this `kind` over a file, and removes that file's streams with its last link.
     fn rename_replacing(
         &self,
         old: BorrowedFd<'_>,
         from: &str,
-        new: BorrowedFd<'_>,
-        name: &str,
         kind: Option<FileKind>,
-        replaced: FileKey,
+        target: &ReplacedEntry<'_>,
     ) -> VfsResult<()> {
-        self.avoid_silly_rename(new)?;
-        let is_last_link = is_only_link(new, name)?;
+        self.avoid_silly_rename(target.fd)?;
+        let is_last_link = is_only_link(target.fd, target.name)?;
         match kind {
-            Some(FileKind::Directory) => self.replace_by_directory(old, from, new, name),
-            _ => rustix::fs::renameat(old, &*encode_name(from), new, &*encode_name(name)),
+            Some(FileKind::Directory) => self.replace_by_directory(old, from, target)?,
+            _ => rustix::fs::renameat(
+                old,
+                &*encode_name(from),
+                target.fd,
+                &*encode_name(target.name),
+            )
+            .map_err(os_error("rename"))?,
         }
-        .map_err(os_error("rename"))?;
         if is_last_link {
-            self.remove_streams_of_replaced(replaced);
+            self.remove_streams_of_replaced(target.key);
         }
         Ok(())
     }
@@ -151,19 +164,23 @@ impl VolumeState {
         &self,
         old: BorrowedFd<'_>,
         from: &str,
-        new: BorrowedFd<'_>,
-        name: &str,
-    ) -> Result<(), Errno> {
-        let temporary_name = new_temporary_name()?;
-        rustix::fs::renameat(new, &*encode_name(name), self.staging(), &*temporary_name)?;
-        let moved = move_without_replacing(old, from, new, name, FileKind::Directory);
-        match moved {
-            Ok(()) => remove_leftover(self.staging(), &temporary_name, FileKind::File),
-            Err(_) => {
-                move_without_replacing(self.staging(), &temporary_name, new, name, FileKind::File)?
+        &ReplacedEntry { dir, fd: new, name, .. }: &ReplacedEntry<'_>,
+    ) -> VfsResult<()> {
+        let of_subvolume = self.subvolume_staging_for(dir)?;
+        let staging = of_subvolume.as_ref().map_or(self.staging(), |it| it.fd.as_fd());
+        let replace = || {
+            let temporary_name = new_temporary_name()?;
+            rustix::fs::renameat(new, &*encode_name(name), staging, &*temporary_name)?;
+            let moved = move_without_replacing(old, from, new, name, FileKind::Directory);
+            match moved {
+                Ok(()) => remove_leftover(staging, &temporary_name, FileKind::File),
+                Err(_) => {
+                    move_without_replacing(staging, &temporary_name, new, name, FileKind::File)?
+                }
             }
-        }
-        moved
+            moved
+        };
+        replace().map_err(os_error("rename"))
     }
 
     /// On NFS, waits for this host's pending closes before a name in `dir` is removed. A file that is still open would
@@ -273,7 +290,8 @@ impl VolumeState {
             }
             (Some((_, Some(FileKind::Directory))), _) => Err(VfsError::IsADirectory),
             (Some((replaced, _)), _) => {
-                self.link_replacing(old.as_fd(), &from.name, new.as_fd(), name, replaced)
+                let target = ReplacedEntry { dir, fd: new.as_fd(), name, key: replaced };
+                self.link_replacing(old.as_fd(), &from.name, &target)
             }
         };
         linked?;
@@ -294,18 +312,18 @@ impl VolumeState {
         &self,
         old: BorrowedFd<'_>,
         from: &str,
-        new: BorrowedFd<'_>,
-        name: &str,
-        replaced: FileKey,
+        &ReplacedEntry { dir, fd: new, name, key: replaced }: &ReplacedEntry<'_>,
     ) -> VfsResult<()> {
+        let of_subvolume = self.subvolume_staging_for(dir)?;
+        let staging = of_subvolume.as_ref().map_or(self.staging(), |it| it.fd.as_fd());
         let temporary_name = new_temporary_name().map_err(os_error("create a link"))?;
         self.avoid_silly_rename(new)?;
         let is_last_link = is_only_link(new, name)?;
-        link(old, from, self.staging(), &temporary_name)?;
+        link(old, from, staging, &temporary_name)?;
         if let Err(errno) =
-            rustix::fs::renameat(self.staging(), &*temporary_name, new, &*encode_name(name))
+            rustix::fs::renameat(staging, &*temporary_name, new, &*encode_name(name))
         {
-            remove_leftover(self.staging(), &temporary_name, FileKind::File);
+            remove_leftover(staging, &temporary_name, FileKind::File);
             return Err(os_error("put a link in place")(errno));
         }
         if is_last_link {
@@ -347,6 +365,9 @@ impl VolumeState {
         let flags = match kind {
             Some(FileKind::Directory) => {
                 self.close_queues.wait_for_closes(dir.as_fd())?;
+                if self.is_btrfs && self.has_internal_directories(entry.key) {
+                    super::subvolume_staging::remove_if_unused(dir.as_fd(), &entry.name)?;
+                }
                 AtFlags::REMOVEDIR
             }
             _ => AtFlags::empty(),

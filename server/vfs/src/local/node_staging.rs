@@ -27,11 +27,12 @@ use super::hidden_directories::chown_to_volume_owner;
 use super::inheritance::has_chattr_flags;
 use super::metadata::now;
 use super::names::{NoReplaceResult, move_by_links, rename_no_replace};
+use super::subvolume_staging::SubvolumeStaging;
 use super::sync_calls;
 use super::volume::{DIRECTORY_MODE, VolumeState, kind_of, last_write, open_beneath};
 use super::walk::for_each_name;
 use crate::byte_names::encode_name;
-use crate::{FileKind, VfsError, VfsResult};
+use crate::{DirRef, FileKind, VfsError, VfsResult, VolumePath};
 use journal_flush::JournalFlushers;
 pub(super) use renewal::StagingRenewal;
 
@@ -56,6 +57,8 @@ pub(super) enum FlushTiming {
 #[derive(Debug)]
 pub(super) struct NodeStaging {
     fd: StorageFd,
+    /// The btrfs subvolume that it is in, or the root of the volume.
+    pub(super) subvolume: VolumePath,
     /// The file system has the flags of `chattr`.
     pub(super) has_chattr_flags: bool,
     /// The file system has refused `RENAME_NOREPLACE`, and hard links have worked instead.
@@ -113,43 +116,67 @@ impl NodeStaging {
 }
 
 impl VolumeState {
-    /// The staging directory of a node. It is created if it is missing.
-    pub(super) fn staging_of(&self, node: NodeId) -> VfsResult<Arc<NodeStaging>> {
-        const OPERATION: &str = "open the node's staging directory";
+    /// The staging directory of a node, within that of a subvolume or else of the volume. It is created if it is missing.
+    pub(super) fn staging_of(
+        &self,
+        node: NodeId,
+        within: Option<SubvolumeStaging>,
+    ) -> VfsResult<Arc<NodeStaging>> {
+        if let Some(SubvolumeStaging { subvolume, fd }) = within {
+            return self.open_node_staging(node, fd.as_fd(), subvolume);
+        }
         if let Some(staging) = self.node_stagings.lock().get(&node) {
             return Ok(Arc::clone(staging));
         }
-        let name = staging_name(node);
-        match rustix::fs::mkdirat(self.staging(), &name, DIRECTORY_MODE) {
-            Ok(()) => chown_to_volume_owner(self.staging(), &name).map_err(os_error(OPERATION))?,
-            Err(Errno::EXIST) => {}
-            Err(errno) => return Err(os_error(OPERATION)(errno)),
-        }
-        // A file that is synced in the directory must not depend on a name that is not stable.
-        sync_calls::fsync(self.staging())?;
-        let fd = open_directory(self.staging(), &name).map_err(os_error(OPERATION))?;
-        let statx = FsObject::Open(fd.as_fd()).statx().map_err(os_error(OPERATION))?;
-        let staging = Arc::new(NodeStaging {
-            has_chattr_flags: has_chattr_flags(fd.as_fd()),
-            fd: self.close_queues.adopt(fd, &statx),
-            moves_by_links: AtomicBool::new(false),
-            links_files: self.has_metadata_in_memory,
-            journal_flushers: self.profile.is_cephfs().then(JournalFlushers::default),
-        });
+        let staging = self.open_node_staging(node, self.staging(), VolumePath::root())?;
         self.node_stagings.lock().insert(node, Arc::clone(&staging));
         Ok(staging)
     }
 
-    /// Creates and opens an empty object in the staging directory of a node.
+    fn open_node_staging(
+        &self,
+        node: NodeId,
+        parent: BorrowedFd<'_>,
+        subvolume: VolumePath,
+    ) -> VfsResult<Arc<NodeStaging>> {
+        const OPERATION: &str = "open the node's staging directory";
+        let name = staging_name(node);
+        let is_new = match rustix::fs::mkdirat(parent, &name, DIRECTORY_MODE) {
+            Err(Errno::EXIST) => false,
+            created => {
+                let owned = created.and_then(|()| chown_to_volume_owner(parent, &name));
+                owned.map_err(os_error(OPERATION))?;
+                true
+            }
+        };
+        // A file that is synced in the directory must not depend on a name that is not stable. A subvolume's directory is opened
+        // for each create, and btrfs logs the new ancestors of a file with it.
+        if is_new || subvolume.is_root() {
+            sync_calls::fsync(parent)?;
+        }
+        let fd = open_directory(parent, &name).map_err(os_error(OPERATION))?;
+        let statx = FsObject::Open(fd.as_fd()).statx().map_err(os_error(OPERATION))?;
+        Ok(Arc::new(NodeStaging {
+            has_chattr_flags: has_chattr_flags(fd.as_fd()),
+            fd: self.close_queues.adopt(fd, &statx),
+            subvolume,
+            moves_by_links: AtomicBool::new(false),
+            links_files: self.has_metadata_in_memory,
+            journal_flushers: self.profile.is_cephfs().then(JournalFlushers::default),
+        }))
+    }
+
+    /// Creates and opens an empty object in a staging directory of a node, from which it can be moved to `dir`.
     pub(super) fn create_in_staging(
         &self,
         node: NodeId,
+        dir: &DirRef,
         name: &str,
         kind: FileKind,
     ) -> VfsResult<(Arc<NodeStaging>, OwnedFd)> {
         let _no_renewal = self.renew_staging_if_due(node);
         let attempt = || {
-            let staging = self.staging_of(node)?;
+            let staging = self.staging_of(node, self.subvolume_staging_for(dir)?)?;
             create_empty(staging.fd(), name, kind).map(|fd| (staging, fd))
         };
         match attempt() {
@@ -168,27 +195,23 @@ impl VolumeState {
         drop(removed);
     }
 
-    /// Calls `visit` with the staging directory, and then with the directory of each node.
+    /// Calls `visit` with the staging directory of the volume and of each subvolume, and with the directory of each node in them.
     pub(super) fn for_each_staging(
         &self,
         mut visit: impl FnMut(BorrowedFd<'_>) -> VfsResult<()>,
     ) -> VfsResult<()> {
-        visit(self.staging())?;
-        self.for_each_node_staging(visit)
+        self.for_each_top_staging(|staging| {
+            visit(staging)?;
+            for_each_node_staging(staging, &mut visit)
+        })
     }
 
-    fn for_each_node_staging(
+    fn for_each_top_staging(
         &self,
         mut visit: impl FnMut(BorrowedFd<'_>) -> VfsResult<()>,
     ) -> VfsResult<()> {
-        for name in names_in(self.staging(), |name| name.starts_with(NODE_STAGING_PREFIX))? {
-            match open_directory(self.staging(), &name) {
-                Ok(directory) => visit(directory.as_fd())?,
-                Err(Errno::NOENT | Errno::NOTDIR) => {}
-                Err(errno) => return Err(os_error("open a staging directory")(errno)),
-            }
-        }
-        Ok(())
+        visit(self.staging())?;
+        self.for_each_subvolume_staging(visit)
     }
 
     /// Removes the leftovers of interrupted creates. Other nodes may be creating objects meanwhile, so an object has to
@@ -197,16 +220,31 @@ impl VolumeState {
         let is_stale = |statx: &Statx| last_write(statx).0.saturating_add(STALE_AGE) < now().0;
         let is_in_place =
             |statx: &Statx| kind_of(statx) == Some(FileKind::File) && statx.stx_nlink > 1;
-        let shared =
-            remove_from(self.staging(), |name| name.starts_with(TEMPORARY_PREFIX), is_stale);
-        let per_node = self.for_each_node_staging(|directory| {
-            let is_object = |name: &str| !matches!(name, "." | "..");
-            remove_from(directory, is_object, |statx| is_stale(statx) || is_in_place(statx))
+        let searched = self.for_each_top_staging(|staging| {
+            let shared = remove_from(staging, |name| name.starts_with(TEMPORARY_PREFIX), is_stale);
+            shared.and(for_each_node_staging(staging, |directory| {
+                let is_object = |name: &str| !matches!(name, "." | "..");
+                remove_from(directory, is_object, |statx| is_stale(statx) || is_in_place(statx))
+            }))
         });
-        if let Err(error) = shared.and(per_node) {
+        if let Err(error) = searched {
             tracing::warn!(%error, "cannot search for the remains of interrupted creates");
         }
     }
+}
+
+fn for_each_node_staging(
+    staging: BorrowedFd<'_>,
+    mut visit: impl FnMut(BorrowedFd<'_>) -> VfsResult<()>,
+) -> VfsResult<()> {
+    for name in names_in(staging, |name| name.starts_with(NODE_STAGING_PREFIX))? {
+        match open_directory(staging, &name) {
+            Ok(directory) => visit(directory.as_fd())?,
+            Err(Errno::NOENT | Errno::NOTDIR) => {}
+            Err(errno) => return Err(os_error("open a staging directory")(errno)),
+        }
+    }
+    Ok(())
 }
 
 fn staging_name(node: NodeId) -> String {

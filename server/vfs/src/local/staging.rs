@@ -6,6 +6,7 @@
 //! A marker is bound to the object that carries it, so that it is invalid on a copy of the file.
 
 use std::os::fd::{AsFd, OwnedFd};
+use std::sync::Arc;
 
 use holdfast_proto::types::{FileKey, NodeId};
 use rustix::fs::{Mode, OFlags, XattrFlags};
@@ -35,25 +36,31 @@ impl VolumeState {
         &self,
         node: NodeId,
         marker: IntentMarker,
+        dir: &DirRef,
         params: &CreateParams,
     ) -> VfsResult<StagedObject> {
-        self.stage_as(node, marker, &CreateParams { marker: Some(marker), ..params.clone() })
+        self.stage_as(node, marker, dir, &CreateParams { marker: Some(marker), ..params.clone() })
     }
 
     pub(super) fn stage_unmarked(
         &self,
         node: NodeId,
         name: IntentMarker,
+        dir: &DirRef,
         params: &CreateParams,
     ) -> VfsResult<StagedObject> {
         let staged =
-            self.stage_as(node, name, &CreateParams { stable: false, ..params.clone() })?;
+            self.stage_as(node, name, dir, &CreateParams { stable: false, ..params.clone() })?;
         Ok(StagedObject { stable: params.stable, ..staged })
     }
 
-    pub(super) fn sync_staged(&self, node: NodeId, name: IntentMarker) -> VfsResult<()> {
-        let fd = open_staged(&*self.staging_of(node)?, name, OFlags::RDONLY)?;
-        sync_calls::fsync(fd)
+    pub(super) fn sync_staged(&self, node: NodeId, staged: &StagedObject) -> VfsResult<()> {
+        let staging = self.staging_with(node, staged)?;
+        sync_calls::fsync(open_staged(&staging, staged.marker, OFlags::RDONLY)?)
+    }
+
+    fn staging_with(&self, node: NodeId, staged: &StagedObject) -> VfsResult<Arc<NodeStaging>> {
+        self.staging_of(node, self.subvolume_staging(staged.subvolume.clone())?)
     }
 
     /// Creates an object that is named after `marker`. Only the marker in `params` is stored with it.
@@ -61,13 +68,14 @@ impl VolumeState {
         &self,
         node: NodeId,
         marker: IntentMarker,
+        dir: &DirRef,
         params: &CreateParams,
     ) -> VfsResult<StagedObject> {
         let name = staged_name(marker);
-        let (staging, fd) = match self.create_in_staging(node, &name, params.kind) {
+        let (staging, fd) = match self.create_in_staging(node, dir, &name, params.kind) {
             Err(VfsError::AlreadyExists) => {
                 self.discard_staged(node, marker)?;
-                self.create_in_staging(node, &name, params.kind)?
+                self.create_in_staging(node, dir, &name, params.kind)?
             }
             other => other?,
         };
@@ -86,6 +94,7 @@ impl VolumeState {
                 mode: params.mode,
                 owner: params.owner,
                 stable: params.stable,
+                subvolume: staging.subvolume.clone(),
             })
         };
         let staged = complete();
@@ -107,7 +116,7 @@ impl VolumeState {
         self.check_new_name(dir, name)?;
         let (fd, statx) = self.open_dir_with_stat(dir)?;
         let parent = ParentDirectory { fd: fd.as_fd(), statx: &statx };
-        let staging = self.staging_of(node)?;
+        let staging = self.staging_with(node, staged)?;
         let stays_open = self.stays_open_when_moved(staged.kind);
         let access =
             if stays_open && !self.has_metadata_in_memory { OFlags::RDWR } else { OFlags::RDONLY };
@@ -150,7 +159,7 @@ impl VolumeState {
             site,
             may_have_acls: self.may_have_posix_acl(statx),
         };
-        if object.inherit_from(parent)
+        if object.inherit_from(parent)?
             && staged.stable
             && self.journaled_device != Some(device_of(statx))
         {

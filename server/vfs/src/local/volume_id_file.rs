@@ -16,7 +16,6 @@ use rustix::fs::{AtFlags, CWD, Mode, OFlags, XattrFlags};
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
-use super::create;
 use super::file_system::profile_of;
 use super::fs_object::FsObject;
 use super::hidden_directories::open_staging;
@@ -24,6 +23,7 @@ use super::identity::{FileIdScheme, has_birth_time, has_stored_id};
 use super::names::move_without_replacing;
 use super::profile::FileSystemProfile;
 use super::volume::{open_beneath, retry};
+use super::{create, subvolume_staging};
 use crate::FileKind;
 use crate::name_rules::{STAGING_DIRECTORY, STREAMS_DIRECTORY};
 
@@ -151,6 +151,9 @@ impl VolumeIdFile {
         VolumeIdFile { cluster, volume, random_id, adopted: true, id_scheme }.replace(root)?;
         if previous.is_some_and(|previous| previous.cluster != cluster) {
             create::remove_orphans(open_staging(root_fd.as_fd())?.as_fd());
+            if let Err(error) = subvolume_staging::remove_orphans_of_subvolumes(root) {
+                tracing::warn!(%error, "cannot search subvolumes for files that have lost their names");
+            }
         }
         Ok(())
     }

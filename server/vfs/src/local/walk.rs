@@ -15,9 +15,11 @@ use super::errno::os_error;
 use super::fs_object::FsObject;
 use super::in_memory;
 use super::reparse::{self, reparse_point};
+use super::subvolumes::is_subvolume_root;
 use super::volume::{StatFields, VolumeState, kind_of, open_beneath, retry_if_removed};
 use crate::byte_names::decode_name;
 use crate::name_cache::MissPolicy;
+use crate::name_rules::STAGING_DIRECTORY;
 use crate::unix_rights::StrictPermissions;
 use crate::unix_rights::{parent_descriptor_for, share_root_descriptor};
 use crate::{
@@ -461,11 +463,12 @@ pub(super) fn for_each_name_from(
     })
 }
 
-/// True if a directory has no entries and can be removed.
+/// True if a directory has no entries and can be removed. The staging directory of a subvolume is removed with it.
 pub(super) fn is_empty(dir: BorrowedFd<'_>) -> VfsResult<bool> {
     let mut is_empty = true;
     for_each_entry(dir, 0, |name| {
-        is_empty = matches!(name.to_bytes(), b"." | b"..");
+        is_empty = matches!(name.to_bytes(), b"." | b"..")
+            || name.to_bytes() == STAGING_DIRECTORY.as_bytes() && is_subvolume_root(dir);
         is_empty
     })?;
     Ok(is_empty)

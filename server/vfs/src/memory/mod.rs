@@ -259,6 +259,7 @@ impl Vfs for MemoryVolume {
         &self,
         issuer: IoIssuer,
         marker: IntentMarker,
+        _dir: &DirRef,
         params: &CreateParams,
     ) -> VfsResult<StagedObject> {
         let params = params.clone();
@@ -270,6 +271,7 @@ impl Vfs for MemoryVolume {
         &self,
         issuer: IoIssuer,
         name: IntentMarker,
+        _dir: &DirRef,
         params: &CreateParams,
     ) -> VfsResult<StagedObject> {
         let params = params.clone();
@@ -406,7 +408,7 @@ impl Vfs for MemoryVolume {
         .await
     }
 
-    async fn orphan_directory(&self, _issuer: IoIssuer) -> VfsResult<DirRef> {
+    async fn orphan_directory(&self, _issuer: IoIssuer, _dir: &DirRef) -> VfsResult<DirRef> {
         Ok(self.store.with_state(|state| state.orphan_directory()))
     }
 

@@ -227,6 +227,7 @@ impl StorageState {
             mode: params.mode,
             owner: params.owner,
             stable: params.stable,
+            subvolume: crate::VolumePath::root(),
         })
     }
 

@@ -211,7 +211,8 @@ async fn a_staged_create_is_stable_after_one_sync_of_the_directory() {
         CreateParams { stable: true, ..CreateParams::new(FileKind::File, FileAttributes::HIDDEN) };
     for (marker, synced) in [(1, true), (2, false)] {
         let name = format!("file{marker}");
-        let staged = fixture.vfs.stage(ISSUER, IntentMarker(marker), &new).await.unwrap();
+        let staged =
+            fixture.vfs.stage(ISSUER, IntentMarker(marker), &fixture.root, &new).await.unwrap();
         fixture.vfs.publish_staged(ISSUER, &staged, &fixture.root, &name).await.unwrap();
         if synced {
             fixture.vfs.sync_dir(ISSUER, &fixture.root).await.unwrap();

@@ -171,18 +171,20 @@ impl Vfs for DefectiveVolume {
         &self,
         issuer: IoIssuer,
         marker: IntentMarker,
+        dir: &DirRef,
         new: &CreateParams,
     ) -> VfsResult<StagedObject> {
-        self.inner.stage(issuer, marker, new).await
+        self.inner.stage(issuer, marker, dir, new).await
     }
 
     async fn stage_unmarked(
         &self,
         issuer: IoIssuer,
         name: IntentMarker,
+        dir: &DirRef,
         params: &CreateParams,
     ) -> VfsResult<StagedObject> {
-        self.inner.stage_unmarked(issuer, name, params).await
+        self.inner.stage_unmarked(issuer, name, dir, params).await
     }
 
     async fn sync_staged(&self, issuer: IoIssuer, staged: &StagedObject) -> VfsResult<()> {
@@ -271,8 +273,8 @@ impl Vfs for DefectiveVolume {
         self.inner.link(issuer, target, dir, name, mode).await
     }
 
-    async fn orphan_directory(&self, issuer: IoIssuer) -> VfsResult<DirRef> {
-        self.inner.orphan_directory(issuer).await
+    async fn orphan_directory(&self, issuer: IoIssuer, dir: &DirRef) -> VfsResult<DirRef> {
+        self.inner.orphan_directory(issuer, dir).await
     }
 
     async fn remove(&self, issuer: IoIssuer, target: EntryRef<'_>) -> VfsResult<RemoveResult> {

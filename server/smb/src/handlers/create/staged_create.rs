@@ -58,7 +58,12 @@ pub(super) async fn run(
     let staged = ctx
         .namespace()
         .await?
-        .stage_unmarked(ctx.node.issuer(), IntentMarker(u128::from_le_bytes(name.0)), &params)
+        .stage_unmarked(
+            ctx.node.issuer(),
+            IntentMarker(u128::from_le_bytes(name.0)),
+            &resolved.parent,
+            &params,
+        )
         .await;
     let object = match staged {
         Ok(object) => object,

@@ -173,7 +173,7 @@ async fn create_file(
             Ok(Some(_)) => return Ok(CreateStepResult::NameChanged),
             Err(error) => return name_changed_or_error(error),
         }
-        let staged = vfs.stage(issuer, intent_marker(intent), params).await?;
+        let staged = vfs.stage(issuer, intent_marker(intent), &resolved.parent, params).await?;
         match vfs.publish_staged(issuer, &staged, &resolved.parent, &resolved.name).await {
             Ok(file) => file,
             Err(error) => {
@@ -181,7 +181,7 @@ async fn create_file(
                 if error != VfsError::LeavesVolume {
                     return name_changed_or_error(error);
                 }
-                // Nothing can be moved into a subvolume, or below a quota of its own. So the file is
+                // Nothing can be moved onto another mount, or below a quota of CephFS. So the file is
                 // created there, and gets its intent marker a moment after its name.
                 let params =
                     &CreateParams { marker: Some(intent_marker(intent)), ..params.clone() };

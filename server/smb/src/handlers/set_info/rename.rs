@@ -325,7 +325,8 @@ async fn orphan_location(
     if lookup.replace.is_none() || lookup.to.is_stream() || !is_supported {
         return Ok(None);
     }
-    let directory = ctx.namespace().await?.orphan_directory(ctx.node.issuer()).await?;
+    let parent = locations::parent_dir(&lookup.to)?;
+    let directory = ctx.namespace().await?.orphan_directory(ctx.node.issuer(), &parent).await?;
     // No watch must report this name, so the location has no ancestors.
     Ok(Some(FileLocation { ancestors: [].into(), ..locations::child(&directory, ORPHAN_PREFIX) }))
 }

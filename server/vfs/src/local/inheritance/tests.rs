@@ -70,7 +70,7 @@ fn create_from(scratch: &ScratchDirectory, new: CreateParams) -> UnixRights {
         ["nameless", "aside", "staged", "in-place"].map(|way| format!("{way}-{kind:?}-{mode:?}"));
     volume.create_exclusive(node, &dir, &names[0], &new).unwrap();
     volume.create_exclusive(node, &dir, &names[1], &stable).unwrap();
-    let staged = volume.stage(node, IntentMarker(1), &stable).unwrap();
+    let staged = volume.stage(node, IntentMarker(1), &dir, &stable).unwrap();
     volume.publish_staged(node, &staged, &dir, &names[2]).unwrap();
     let (fd, statx) = volume.open_dir_with_stat(&dir).unwrap();
     volume

@@ -30,13 +30,13 @@ fn creates_change_no_staging_directory_but_that_of_their_node() {
     let scratch = ScratchDirectory::new();
     let (volume, root) = scratch.volume_state_with_root();
     for node in [LOST, SURVIVOR] {
-        volume.staging_of(node).unwrap();
+        volume.staging_of(node, None).unwrap();
     }
     let others = ["", "staging-1"].map(|name| in_staging(&scratch, name));
     others.iter().for_each(|path| backdate(path));
     for kind in [FileKind::File, FileKind::Directory] {
         volume.create_exclusive(SURVIVOR, &root, &format!("a{kind:?}"), &new(kind)).unwrap();
-        let staged = volume.stage(SURVIVOR, MARKER, &new(kind)).unwrap();
+        let staged = volume.stage(SURVIVOR, MARKER, &root, &new(kind)).unwrap();
         volume.publish_staged(SURVIVOR, &staged, &root, &format!("b{kind:?}")).unwrap();
     }
     for path in others {
@@ -49,7 +49,8 @@ fn a_takeover_discards_what_a_lost_node_has_staged() {
     for kind in [FileKind::File, FileKind::Directory] {
         for is_older_program in [false, true] {
             let scratch = ScratchDirectory::new();
-            let _ = scratch.volume_state_with_root().0.stage(LOST, MARKER, &new(kind)).unwrap();
+            let (lost, root) = scratch.volume_state_with_root();
+            let _ = lost.stage(LOST, MARKER, &root, &new(kind)).unwrap();
             if is_older_program {
                 let staged = in_staging(&scratch, "staging-1").join(STAGED_NAME);
                 fs::rename(staged, in_staging(&scratch, STAGED_NAME)).unwrap();
@@ -66,8 +67,8 @@ fn a_takeover_discards_what_a_lost_node_has_staged() {
 fn a_file_that_a_lost_node_has_half_moved_ends_with_one_name() {
     for is_taken_over_by_older_program in [false, true] {
         let scratch = ScratchDirectory::new();
-        let staged =
-            scratch.volume_state_with_root().0.stage(LOST, MARKER, &new(FileKind::File)).unwrap();
+        let (lost, root) = scratch.volume_state_with_root();
+        let staged = lost.stage(LOST, MARKER, &root, &new(FileKind::File)).unwrap();
         let path = scratch.path().join("file");
         fs::hard_link(in_staging(&scratch, "staging-1").join(STAGED_NAME), &path).unwrap();
         let (volume, root) = scratch.volume_state_with_root();
@@ -86,7 +87,7 @@ fn a_file_that_a_lost_node_has_half_moved_ends_with_one_name() {
 fn only_old_remains_of_interrupted_creates_are_removed() {
     let scratch = ScratchDirectory::new();
     let (volume, _) = scratch.volume_state_with_root();
-    volume.staging_of(LOST).unwrap();
+    volume.staging_of(LOST, None).unwrap();
     let of_intent = format!("staging-1/{STAGED_NAME}");
     let removed = ["new-1", "staging-1/new-1", &of_intent].map(|name| in_staging(&scratch, name));
     let young = ["new-2", "staging-1/new-2"].map(|name| in_staging(&scratch, name));
@@ -106,7 +107,7 @@ fn only_old_remains_of_interrupted_creates_are_removed() {
 fn a_staging_directory_that_was_removed_is_created_again() {
     let scratch = ScratchDirectory::new();
     let (volume, root) = scratch.volume_state_with_root();
-    volume.staging_of(LOST).unwrap();
+    volume.staging_of(LOST, None).unwrap();
     fs::remove_dir(in_staging(&scratch, "staging-1")).unwrap();
     volume.create_exclusive(LOST, &root, "a", &new(FileKind::Directory)).unwrap();
     assert!(scratch.path().join("a").is_dir());
@@ -116,7 +117,7 @@ fn a_staging_directory_that_was_removed_is_created_again() {
 fn a_move_by_links_replaces_nothing() {
     let scratch = ScratchDirectory::new();
     let (volume, root) = scratch.volume_state_with_root();
-    volume.staging_of(LOST).unwrap().moves_by_links.store(true, Ordering::Relaxed);
+    volume.staging_of(LOST, None).unwrap().moves_by_links.store(true, Ordering::Relaxed);
     for kind in [FileKind::File, FileKind::Directory] {
         let name = format!("{kind:?}");
         let create = || volume.create_exclusive(LOST, &root, &name, &new(kind));
@@ -132,7 +133,7 @@ fn on_cephfs_the_staging_directory_is_renewed_unless_it_has_an_object() {
     let scratch = ScratchDirectory::new();
     let (mut volume, root) = scratch.volume_state_with_root();
     volume.profile = FileSystemProfile::CephKernel;
-    let staged = volume.stage(SURVIVOR, MARKER, &new(FileKind::File)).unwrap();
+    let staged = volume.stage(SURVIVOR, MARKER, &root, &new(FileKind::File)).unwrap();
     let first = fs::File::open(in_staging(&scratch, "staging-2")).unwrap();
     let create_until_renewal = |prefix: &str| {
         let params = CreateParams::new(FileKind::Directory, FileAttributes::NONE);

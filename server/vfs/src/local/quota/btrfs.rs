@@ -7,14 +7,13 @@ use rustix::ioctl::{Opcode, opcode};
 
 use super::storage_error;
 use crate::local::btrfs_ioctl::{IOCTL_GROUP, SUBVOLUME_INODE, ioctl};
+use crate::local::subvolumes;
 use crate::{DirectoryQuota, QuotaError};
 
 const SUPER_MAGIC: u32 = 0x9123_683e;
 /// BTRFS_QGROUP_LIMIT_MAX_RFER.
 const LIMIT_REFERENCED: u64 = 1;
 
-/// Words: subvolume id, inode number, and a path.
-const INO_LOOKUP: Opcode = opcode::read_write::<[u64; 512]>(IOCTL_GROUP, 18);
 /// Words 2 and 3 are the UUID of the file system.
 const FS_INFO: Opcode = opcode::read::<[u64; 128]>(IOCTL_GROUP, 31);
 /// Words: quota group (0 for that of the subvolume), flags, and four limits.
@@ -27,8 +26,7 @@ pub(super) fn contains(directory: &OwnedFd) -> Result<bool, QuotaError> {
 /// Reads the quota from sysfs, which needs no privileges.
 pub(super) fn quota(directory: &OwnedFd) -> Result<DirectoryQuota, QuotaError> {
     require_subvolume(directory)?;
-    let subvolume =
-        ioctl::<INO_LOOKUP>(directory, &[0, SUBVOLUME_INODE]).map_err(storage_error)?[0];
+    let subvolume = subvolumes::id_of(directory).map_err(storage_error)?;
     let info = ioctl::<FS_INFO>(directory, &[]).map_err(storage_error)?;
     let mut uuid = format!("{:016x}{:016x}", u64::from_be(info[2]), u64::from_be(info[3]));
     for position in [8, 13, 18, 23] {

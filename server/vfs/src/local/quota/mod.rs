@@ -1,6 +1,7 @@
-//! Quotas of directory trees on CephFS and btrfs.
+//! Quotas of directory trees on CephFS, btrfs and XFS.
 
 mod btrfs;
+pub mod projects;
 
 use std::os::fd::{AsFd, OwnedFd};
 
@@ -22,6 +23,9 @@ impl VolumeState {
         let directory = self.open_quota_directory(path)?;
         if btrfs::contains(&directory)? {
             return btrfs::quota(&directory);
+        }
+        if self.has_metadata_in_memory {
+            return projects::quota(&directory, self.root())?.ok_or(QuotaError::Unsupported);
         }
         let used = number_attribute(&directory, CEPH_USAGE)?.ok_or(QuotaError::Unsupported)?;
         let limit = number_attribute(&directory, CEPH_LIMIT)?.filter(|limit| *limit > 0);

@@ -33,7 +33,7 @@ pub(super) fn stream_directory_path(owner: u128) -> String {
     format!("{STREAMS_DIRECTORY}/{owner:032x}")
 }
 
-fn stream_file_path(pointer: &StreamPointer) -> String {
+pub(super) fn stream_file_path(pointer: &StreamPointer) -> String {
     format!("{}/{:016x}", stream_directory_path(pointer.owner), pointer.id)
 }
 

@@ -26,7 +26,7 @@ use crate::local::metadata::now;
 use crate::local::open_fd::try_lock_file;
 use crate::local::volume::{FILE_MODE, VolumeState, VolumeView, last_write, open_beneath, retry};
 use crate::local::walk::for_each_name;
-use crate::name_rules::{DOCTOR_DIRECTORY, STREAMS_DIRECTORY};
+use crate::name_rules::{BACKUP_DIRECTORY, DOCTOR_DIRECTORY, STREAMS_DIRECTORY};
 use crate::{VfsError, VfsResult};
 
 /// Attribute in which a directory of streams records the path of its file.
@@ -181,7 +181,8 @@ impl VolumeState {
         let proc_path = FsObject::Open(opened.as_fd()).proc_path();
         for entry in std::fs::read_dir(OsStr::from_bytes(&proc_path)).map_err(read_error)? {
             let name = entry.map_err(read_error)?.file_name();
-            if dir.as_os_str().is_empty() && self.is_internal_name(&name) {
+            let is_internal = dir.as_os_str().is_empty() && self.is_internal_name(&name);
+            if is_internal || dir.join(&name) == Path::new(BACKUP_DIRECTORY) {
                 continue;
             }
             let flags = OFlags::PATH | OFlags::NOFOLLOW;
