@@ -5,6 +5,7 @@ mod address;
 mod announce;
 mod apply;
 mod audit;
+mod backup;
 mod certificates;
 mod cluster;
 mod config;
@@ -43,9 +44,12 @@ mod share;
 mod share_access;
 mod share_overlap;
 mod snapshot;
+mod snapshot_restore;
 mod status;
 mod status_warnings;
+mod subprocess;
 mod token;
+mod tree_copy;
 #[cfg(test)]
 mod usage_errors_tests;
 mod usage_hints;
@@ -53,6 +57,7 @@ mod user;
 mod user_import;
 mod verify;
 mod volume;
+mod volume_job;
 mod why;
 
 use std::ffi::OsString;
@@ -124,7 +129,7 @@ enum TopLevelCommand {
     /// Mount and unmount volumes for this host's node
     #[command(long_about = mount_helper::LONG_ABOUT)]
     MountHelper(mount_helper::MountHelperArguments),
-    /// Send notifications and run scrubs, beside this host's node
+    /// Send notifications, and run scrubs and backups, beside this host's node
     #[command(subcommand)]
     Maintenance(maintenance::MaintenanceCommand),
     /// DRBD's fence-peer handler: waits until the cluster lets this host write without its peer
@@ -171,16 +176,19 @@ enum TopLevelCommand {
     /// Give users and groups privileges, such as those of a backup program
     #[command(subcommand)]
     Privilege(privilege::PrivilegeCommand),
-    /// Create and delete snapshots of volumes, by hand or by schedule
+    /// Create, delete and restore snapshots of volumes, by hand or by schedule
     #[command(subcommand, long_about = snapshot::LONG_ABOUT)]
     Snapshot(snapshot::SnapshotCommand),
+    /// Copy a volume to another site, and restore it from there
+    #[command(subcommand, long_about = backup::LONG_ABOUT, after_help = backup::EXAMPLES)]
+    Backup(backup::BackupCommand),
     /// Manage tokens for the web console
     #[command(subcommand, long_about = console::LONG_ABOUT)]
     Console(console::ConsoleCommand),
     /// Choose what the nodes write to their audit logs
     #[command(subcommand, long_about = audit::LONG_ABOUT)]
     Audit(audit::AuditCommand),
-    /// Show and move volumes that one host mounts at a time
+    /// Show, move and enlarge volumes that one host mounts at a time
     #[command(subcommand, long_about = volume::LONG_ABOUT)]
     Volume(volume::VolumeCommand),
     /// Manage addresses that move between nodes
@@ -265,6 +273,7 @@ fn run_command(command: TopLevelCommand) -> ExitCode {
         TopLevelCommand::Acl(command) => acl::run(command),
         TopLevelCommand::Privilege(command) => privilege::run(command),
         TopLevelCommand::Snapshot(command) => snapshot::run(command),
+        TopLevelCommand::Backup(command) => backup::run(command),
         TopLevelCommand::Console(command) => console::run(command),
         TopLevelCommand::PassListener { socket } => holdfast_chaos::pass_listener(&socket),
         TopLevelCommand::Config(command) => config::run(command),

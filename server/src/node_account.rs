@@ -37,6 +37,10 @@ impl NodeAccount {
         NodeAccount { user, group, supplementary_groups }
     }
 
+    pub fn root() -> NodeAccount {
+        NodeAccount { user: 0, group: 0, supplementary_groups: Vec::new() }
+    }
+
     pub fn user_id(&self) -> u32 {
         self.user
     }

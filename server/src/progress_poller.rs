@@ -10,11 +10,14 @@ use tokio::time::sleep;
 const STATUS_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How often progress is printed.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
+/// The same for work that can take hours.
+const SLOW_PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A wait with a time limit, which prints progress.
 pub struct ProgressPoller {
     started_at: Duration,
     timeout: Duration,
+    interval: Duration,
     last_printed: Duration,
 }
 
@@ -24,8 +27,14 @@ impl ProgressPoller {
         ProgressPoller {
             started_at: HostClock.boot(),
             timeout: Duration::from_secs(seconds),
+            interval: PROGRESS_INTERVAL,
             last_printed: Duration::ZERO,
         }
+    }
+
+    /// Starts a wait for work whose duration depends on the amount of data, or on people.
+    pub fn without_limit() -> ProgressPoller {
+        ProgressPoller { interval: SLOW_PROGRESS_INTERVAL, ..ProgressPoller::start(u64::MAX) }
     }
 
     /// Time since the wait began.
@@ -44,9 +53,16 @@ impl ProgressPoller {
         sleep(STATUS_POLL_INTERVAL).await;
     }
 
+    /// Like [`ProgressPoller::pause`], for a thread that may block.
+    pub fn block(&mut self, state_text: &str) {
+        self.report(state_text);
+        #[expect(clippy::disallowed_methods, reason = "commands are not simulated")]
+        std::thread::sleep(STATUS_POLL_INTERVAL);
+    }
+
     /// Prints `state_text`, unless progress was printed a moment ago.
     pub fn report(&mut self, state_text: &str) {
-        if self.elapsed() >= self.last_printed + PROGRESS_INTERVAL {
+        if self.elapsed() >= self.last_printed + self.interval {
             self.last_printed = self.elapsed();
             println!("{:.0} s: {state_text}", self.elapsed().as_secs_f64());
         }

@@ -3,7 +3,8 @@
 mod host_options;
 mod new_directory;
 mod policy_options;
-mod subvolume;
+pub mod quota;
+mod snapshot_options;
 
 use std::path::Path;
 
@@ -105,7 +106,7 @@ pub struct AddShareArguments {
     /// Directory within the volume [default: the whole volume]
     #[arg(long, default_value = "", hide_default_value = true)]
     path: String,
-    /// Create that directory if it is missing. It belongs to the node's user. On btrfs with --size-limit, it is a subvolume
+    /// Create that directory if it is missing. It belongs to the node's user. On btrfs with --size-limit or --snapshot-every, it is a subvolume
     #[arg(long, requires = "path")]
     create_directory: bool,
     /// Description that clients show
@@ -153,6 +154,8 @@ pub struct AddShareArguments {
     fencing: FencingMode,
     #[command(flatten)]
     policy: PolicyOptions,
+    #[command(flatten)]
+    snapshots: snapshot_options::SnapshotOptions,
     #[command(flatten)]
     node: NodeSelector,
 }
@@ -314,19 +317,25 @@ async fn add(arguments: AddShareArguments) -> CommandResult {
         && arguments.create_directory
         && reason.starts_with(MISSING_DIRECTORY)
     {
-        let has_limit = share.policy.as_ref().is_some_and(|policy| policy.size_limit.is_some());
-        account.run(|| new_directory::create(volume, &share.path, has_limit)).map_err(|error| {
-            let directory = directory_access::directory_of(volume, &share);
-            anyhow!("user {account} cannot create {}: {error}", directory.display())
-        })?;
+        let as_subvolume = quota::limit_of(&share).is_some() || arguments.snapshots.has_schedule();
+        account.run(|| new_directory::create(volume, &share.path, as_subvolume)).map_err(
+            |error| {
+                let directory = directory_access::directory_of(volume, &share);
+                anyhow!("user {account} cannot create {}: {error}", directory.display())
+            },
+        )?;
         added = put_new_share(&mut client, &share, may_omit_links).await;
     }
     if let Err(error) = added {
-        subvolume::remedy(error, &arguments.node, &share).await?;
+        quota::remedy(error, &arguments.node, &share).await?;
         put_new_share(&mut client, &share, may_omit_links).await?;
     }
     verify_options(&mut client, &share).await?;
     println!("Share \"{}\" is added.", arguments.name);
+    if quota::limit_of(&share).is_some() {
+        enforce_limit(&mut client, &arguments.node, &share).await?;
+    }
+    arguments.snapshots.apply(&arguments.node, share.volume).await?;
     share_overlap::warn(&mut client, Some(&share.name)).await;
     let status = client.status().await?;
     let is_elsewhere = |it: &pb::MovingVolume| it.volume == share.volume && it.owner != status.node;
@@ -397,7 +406,7 @@ async fn explain_mac_metadata(volume: &Path, path: &str) -> CommandResult {
     }
 }
 
-async fn find_share(client: &mut AdminClient, name: &str) -> anyhow::Result<pb::Share> {
+pub async fn find_share(client: &mut AdminClient, name: &str) -> anyhow::Result<pb::Share> {
     let requested = FoldedName::new(name);
     let mut shares = client.shares().await?.into_iter();
     let share = shares.find(|share| FoldedName::new(&share.name) == requested);
@@ -406,10 +415,16 @@ async fn find_share(client: &mut AdminClient, name: &str) -> anyhow::Result<pb::
 
 async fn remove(name: &str, node: &NodeSelector) -> CommandResult {
     let mut client = node.connect().await?;
+    let limited =
+        find_share(&mut client, name).await.ok().filter(|it| quota::limit_of(it).is_some());
+    let without_limit = limited.map(|share| pb::Share { policy: None, ..share });
     if let Err(error) = client.remove_share(name).await {
-        let Ok(share) = find_share(&mut client, name).await else { return Err(error.into()) };
-        subvolume::remedy(error, node, &pb::Share { policy: None, ..share }).await?;
+        let Some(share) = &without_limit else { return Err(error.into()) };
+        quota::remedy(error, node, share).await?;
         client.remove_share(name).await?;
+    }
+    if let Some(share) = &without_limit {
+        quota::update_project(&mut client, node, share).await?;
     }
     print_success(format_args!("Share \"{name}\" is removed."))
 }
@@ -419,16 +434,33 @@ async fn set(arguments: SetShareArguments) -> CommandResult {
     let mut client = node.connect().await?;
     let share = find_share(&mut client, &name).await?;
     let mut share = changes.apply_to(share);
+    let names_limit = policy.names_size_limit();
     share.policy = Some(policy.apply_to(share.policy.unwrap_or_default()));
     if let Err(error) = client.put_share(pb::Put::Change, share.clone()).await {
-        subvolume::remedy(error, &node, &share).await?;
+        quota::remedy(error, &node, &share).await?;
         client.put_share(pb::Put::Change, share.clone()).await?;
     }
     verify_options(&mut client, &share).await?;
+    if names_limit {
+        enforce_limit(&mut client, &node, &share).await?;
+    }
     share_overlap::warn(&mut client, Some(&name)).await;
     print_success(format_args!(
         "Share \"{name}\" is changed, for clients that connect to it from now on."
     ))
+}
+
+/// Sets a quota that the node cannot, and warns if the storage still has none.
+async fn enforce_limit(
+    client: &mut AdminClient,
+    node: &NodeSelector,
+    share: &pb::Share,
+) -> CommandResult {
+    quota::update_project(client, node, share).await?;
+    if quota::limit_of(share).is_some() && !client.share_quota(share.name.clone()).await?.enforced {
+        eprintln!("holdfast: {UNENFORCED_LIMIT_WARNING}");
+    }
+    Ok(())
 }
 
 /// Reports options that have no effect. A node of an earlier release ignores the fields that it does not know, and reports success.
@@ -445,10 +477,6 @@ async fn verify_options(client: &mut AdminClient, requested: &pb::Share) -> Comm
             && (stored.policy.is_some() || policy_options::describe(requested).is_empty())
     };
     if stored.is_some_and(is_stored) {
-        let has_limit = requested.policy.as_ref().is_some_and(|policy| policy.size_limit.is_some());
-        if has_limit && !client.share_quota(requested.name.clone()).await?.enforced {
-            eprintln!("holdfast: {UNENFORCED_LIMIT_WARNING}");
-        }
         return Ok(());
     }
     Err(anyhow!(

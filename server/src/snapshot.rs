@@ -14,8 +14,9 @@ use holdfast_cli::{CommandResult, block_on};
 use serde_json::json;
 
 use crate::listing::{ListFormat, TableColumns};
+use crate::snapshot_restore::{self, RestoreSnapshotArguments};
 
-pub const LONG_ABOUT: &str = "Create and delete snapshots of volumes, by hand or by schedule.\n\n\
+pub const LONG_ABOUT: &str = "Create, delete and restore snapshots of volumes, by hand or by schedule.\n\n\
     Clients see snapshots as previous versions. CephFS and btrfs need no configuration. Other storage needs a \
     snapshot_command in the [[volume]] of each node.";
 
@@ -39,6 +40,9 @@ pub enum SnapshotCommand {
         #[command(flatten)]
         volume: VolumeSelector,
     },
+    /// Put all files of a share back to what they were in a snapshot
+    #[command(long_about = snapshot_restore::LONG_ABOUT, after_help = snapshot_restore::EXAMPLE)]
+    Restore(RestoreSnapshotArguments),
     /// Create snapshots regularly. A volume can have one schedule for each interval
     Schedule {
         /// The interval, such as 15m, 1h or 7d. Days begin at midnight UTC
@@ -111,84 +115,76 @@ const SET_COLUMNS: TableColumns<'static, pb::ShadowCopySet> = &[
 ];
 
 pub fn run(command: SnapshotCommand) -> CommandResult {
-    block_on(async {
-        match command {
-            SnapshotCommand::Create(volume) => {
-                print_success(volume.change(Change::Create(pb::Done {})).await?)
-            }
-            SnapshotCommand::Delete { name, yes, volume } => {
-                confirm(&format!("Snapshot {name} will be deleted permanently."), yes)?;
-                volume.change(Change::Delete(name.clone())).await?;
-                print_success(format_args!("Snapshot {name} is deleted."))
-            }
-            SnapshotCommand::Schedule { every, keep, volume } => {
-                volume.set_schedule(every, keep).await?;
-                print_success(format_args!(
-                    "A snapshot is taken every {}, and the newest {keep} are kept.",
-                    format_interval(every)
-                ))
-            }
-            SnapshotCommand::Unschedule { every, volume } => {
-                volume.set_schedule(every, 0).await?;
-                print_success("The schedule is removed. Its snapshots stay until you delete them.")
-            }
-            SnapshotCommand::DeleteSet { id, yes, node } => {
-                confirm(
-                    "The set will be deleted permanently. A backup that reads it will fail.",
-                    yes,
-                )?;
-                send(
-                    &node,
-                    pb::ChangeSnapshotsRequest {
-                        change: Some(Change::DeleteSet(id)),
-                        ..Default::default()
-                    },
-                )
-                .await?;
-                print_success("The shadow copy set is deleted.")
-            }
-            SnapshotCommand::List(ListArguments { format, node }) => {
-                format.print_columns(
-                    &node.connect().await?.list_snapshots().await?.snapshots,
+    match command {
+        SnapshotCommand::Create(volume) => {
+            print_success(volume.change(Change::Create(pb::Done {}))?)
+        }
+        SnapshotCommand::Delete { name, yes, volume } => {
+            confirm(&format!("Snapshot {name} will be deleted permanently."), yes)?;
+            volume.change(Change::Delete(name.clone()))?;
+            print_success(format_args!("Snapshot {name} is deleted."))
+        }
+        SnapshotCommand::Restore(arguments) => snapshot_restore::run(arguments),
+        SnapshotCommand::Schedule { every, keep, volume } => {
+            volume.set_schedule(every, keep)?;
+            print_success(format_args!(
+                "A snapshot is taken every {}, and the newest {keep} are kept.",
+                format_interval(every)
+            ))
+        }
+        SnapshotCommand::Unschedule { every, volume } => {
+            volume.set_schedule(every, 0)?;
+            print_success("The schedule is removed. Its snapshots stay until you delete them.")
+        }
+        SnapshotCommand::DeleteSet { id, yes, node } => {
+            confirm("The set will be deleted permanently. A backup that reads it will fail.", yes)?;
+            block_on(change(&node, 0, Change::DeleteSet(id)))?;
+            print_success("The shadow copy set is deleted.")
+        }
+        SnapshotCommand::List(ListArguments { format, node }) => {
+            format.print_columns(
+                    &list(&node)?.snapshots,
                     |it| json!({ "name": it.name, "volume": it.volume, "status": it.status, "origin": it.origin, "path": it.path }),
                     SNAPSHOT_COLUMNS,
                 );
-                Ok(())
-            }
-            SnapshotCommand::ListSchedules(ListArguments { format, node }) => {
-                format.print_columns(
-                    &node.connect().await?.list_snapshots().await?.schedules,
+            Ok(())
+        }
+        SnapshotCommand::ListSchedules(ListArguments { format, node }) => {
+            format.print_columns(
+                    &list(&node)?.schedules,
                     |it| json!({ "volume": it.volume, "interval_seconds": it.interval_seconds, "keep": it.keep, "due": it.due }),
                     SCHEDULE_COLUMNS,
                 );
-                Ok(())
-            }
-            SnapshotCommand::ListSets(ListArguments { format, node }) => {
-                format.print_columns(
-                    &node.connect().await?.list_snapshots().await?.sets,
+            Ok(())
+        }
+        SnapshotCommand::ListSets(ListArguments { format, node }) => {
+            format.print_columns(
+                    &list(&node)?.sets,
                     |it| json!({ "id": it.id, "client": it.client, "status": it.status, "shares": it.shares }),
                     SET_COLUMNS,
                 );
-                Ok(())
-            }
+            Ok(())
         }
-    })
+    }
+}
+
+fn list(node: &NodeSelector) -> anyhow::Result<pb::SnapshotList> {
+    block_on(async { Ok(node.connect().await?.list_snapshots().await?) })
 }
 
 impl VolumeSelector {
-    async fn set_schedule(&self, interval_seconds: u64, keep: u32) -> anyhow::Result<()> {
-        self.change(Change::Schedule(pb::SnapshotRetention { interval_seconds, keep }))
-            .await
-            .map(drop)
+    fn set_schedule(&self, interval_seconds: u64, keep: u32) -> anyhow::Result<()> {
+        self.change(Change::Schedule(pb::SnapshotRetention { interval_seconds, keep })).map(drop)
     }
 
-    async fn change(&self, change: Change) -> anyhow::Result<String> {
-        send(&self.node, pb::ChangeSnapshotsRequest { volume: self.volume, change: Some(change) })
-            .await
+    fn change(&self, requested: Change) -> anyhow::Result<String> {
+        block_on(change(&self.node, self.volume, requested))
     }
 }
 
-async fn send(node: &NodeSelector, request: pb::ChangeSnapshotsRequest) -> anyhow::Result<String> {
+/// Returns the name of a snapshot that the change has created.
+pub async fn change(node: &NodeSelector, volume: u64, change: Change) -> anyhow::Result<String> {
+    let request = pb::ChangeSnapshotsRequest { volume, change: Some(change) };
     let mut client =
         AdminClient::connect_with_timeout(&node.data_directory()?, REPLY_TIMEOUT).await?;
     let mut reply = pin!(client.change_snapshots(request));

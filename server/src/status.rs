@@ -323,7 +323,19 @@ fn maintenance_json(report: &pb::MaintenanceReport) -> Value {
             "not_compared": json::nonempty(&scrub.not_compared),
         })
     };
+    let backup_json = |backup: &pb::Backup| {
+        json!({
+            "volume": backup.volume,
+            "target": backup.target,
+            "interval_seconds": backup.interval_seconds,
+            "copied": json::nonzero(backup.copied_micros),
+            "sent_bytes": backup.sent_bytes,
+            "duration_millis": backup.duration_millis,
+            "failure": json::nonempty(&backup.failure),
+        })
+    };
     json!({
+        "backups": report.backups.iter().filter(|it| it.is_scheduled()).map(backup_json).collect::<Value>(),
         "notifies": report.notifier.is_some(),
         "notification_failure": report.notifier.as_ref().and_then(|it| json::nonempty(&it.failure)),
         "scrubs": json::array(&report.scrubs, scrub_json),

@@ -66,10 +66,13 @@ fn format_volume_conditions(status: &pb::StatusReply) -> String {
     text
 }
 
-/// The latest scrubs, and the hosts that can send notifications.
+/// The latest scrubs and backups, and the hosts that can send notifications.
 fn format_maintenance(status: &pb::StatusReply) -> String {
     let scrub_line = |scrub: &pb::Scrub| format!("scrub     {}\n", printable(&scrub.summary()));
     let mut text: String = status.latest_scrubs().map(scrub_line).collect();
+    for backup in status.latest_backups().filter(|backup| backup.is_scheduled()) {
+        text += &format!("backup    {}\n", printable(&backup.summary()));
+    }
     let working = status.notifiers().filter(|(_, notifier)| notifier.failure.is_empty());
     let working: Vec<String> = working.map(|(node, _)| node.to_string()).collect();
     if !working.is_empty() {

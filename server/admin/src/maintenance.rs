@@ -8,12 +8,15 @@ use parking_lot::Mutex;
 use prost::Message;
 use tonic::Status;
 
+use crate::policy_values::format_interval;
 use crate::{format_timestamp, pb};
 
 /// A service that has been silent for longer counts as stopped. One delivery must fit into this time.
 const REPORT_LIFETIME: Duration = Duration::from_secs(60);
 /// The report travels with every contact between two nodes.
 const REPORT_BYTES_MAX: usize = 64 << 10;
+/// Even with a short interval, a failover must not make a backup overdue.
+const BACKUP_PATIENCE_MIN: Duration = Duration::from_secs(60);
 
 /// What this host's service has reported last. Times are on the boot clock.
 #[derive(Default)]
@@ -44,13 +47,91 @@ impl pb::StatusReply {
 
     /// The latest scrub of each moving volume that any reached host knows of.
     pub fn latest_scrubs(&self) -> impl Iterator<Item = &pb::Scrub> {
-        let reports = self.nodes.iter().filter_map(|node| node.maintenance.as_ref());
-        let mut scrubs: Vec<&pb::Scrub> = reports.flat_map(|report| &report.scrubs).collect();
+        let mut scrubs: Vec<&pb::Scrub> = self.reports().flat_map(|it| &it.scrubs).collect();
         scrubs.retain(|scrub| self.moving_volumes.iter().any(|it| it.volume == scrub.volume));
-        scrubs.sort_by_key(|scrub| scrub.finished_micros);
-        let latest: BTreeMap<u64, &pb::Scrub> =
-            scrubs.into_iter().map(|scrub| (scrub.volume, scrub)).collect();
-        latest.into_values()
+        latest_of_each_volume(scrubs)
+    }
+
+    /// The same for backups, also those that have been turned off.
+    pub fn latest_backups(&self) -> impl Iterator<Item = &pb::Backup> {
+        latest_of_each_volume(self.reports().flat_map(|report| &report.backups).collect())
+    }
+
+    fn reports(&self) -> impl Iterator<Item = &pb::MaintenanceReport> {
+        self.nodes.iter().filter_map(|node| node.maintenance.as_ref())
+    }
+}
+
+/// A result of maintenance, which a later one of the same volume supersedes.
+pub trait VolumeRecord {
+    fn volume(&self) -> u64;
+    fn time_micros(&self) -> u64;
+}
+
+impl VolumeRecord for pb::Scrub {
+    fn volume(&self) -> u64 {
+        self.volume
+    }
+
+    fn time_micros(&self) -> u64 {
+        self.finished_micros
+    }
+}
+
+impl VolumeRecord for pb::Backup {
+    fn volume(&self) -> u64 {
+        self.volume
+    }
+
+    fn time_micros(&self) -> u64 {
+        self.updated_micros
+    }
+}
+
+fn latest_of_each_volume<R: VolumeRecord>(mut records: Vec<&R>) -> impl Iterator<Item = &R> {
+    records.sort_by_key(|record| record.time_micros());
+    let latest: BTreeMap<u64, &R> = records.into_iter().map(|it| (it.volume(), it)).collect();
+    latest.into_values()
+}
+
+impl pb::Backup {
+    pub fn is_scheduled(&self) -> bool {
+        self.interval_seconds > 0
+    }
+
+    /// True if two intervals have passed without a complete copy. `now` is on the wall clock.
+    pub fn is_overdue(&self, now: Duration) -> bool {
+        let since = Duration::from_micros(self.copied_micros.max(self.configured_micros));
+        let patience = Duration::from_secs(self.interval_seconds).saturating_mul(2);
+        self.is_scheduled() && now > since.saturating_add(patience.max(BACKUP_PATIENCE_MIN))
+    }
+
+    /// How old the data at the other site is, as a phrase.
+    pub fn latest_copy(&self) -> String {
+        match self.copied_micros {
+            0 => "there is no complete copy yet".to_owned(),
+            time => {
+                format!("the latest copy is of {}", format_timestamp(Duration::from_micros(time)))
+            }
+        }
+    }
+
+    pub fn summary(&self) -> String {
+        let interval = format_interval(self.interval_seconds);
+        let mut text = format!(
+            "volume {} to {} every {interval}: {}",
+            self.volume,
+            self.target,
+            self.latest_copy()
+        );
+        if self.copied_micros > 0 {
+            let seconds = Duration::from_millis(self.duration_millis).as_secs_f64();
+            text += &format!(" ({} sent in {seconds:.1} s)", format_bytes(self.sent_bytes));
+        }
+        if !self.failure.is_empty() {
+            text += &format!("; FAILED: {}", self.failure);
+        }
+        text
     }
 }
 
@@ -89,10 +170,22 @@ mod tests {
     }
 
     #[test]
+    fn a_backup_is_overdue_after_two_intervals_without_a_copy() {
+        let hours = |count: u64| Duration::from_secs(3600 * count);
+        let mut backup = pb::Backup { interval_seconds: 3600, ..Default::default() };
+        assert!(!backup.is_overdue(hours(2)) && backup.is_overdue(hours(3)));
+        backup.copied_micros = hours(2).as_micros() as u64;
+        assert!(!backup.is_overdue(hours(4)) && backup.is_overdue(hours(5)));
+        backup.interval_seconds = 0;
+        assert!(!backup.is_overdue(hours(5)));
+    }
+
+    #[test]
     fn the_newest_scrub_counts_whichever_host_knows_of_it() {
         let node = |finished_micros| {
             let scrub = |volume| pb::Scrub { volume, finished_micros, ..Default::default() };
-            let report = pb::MaintenanceReport { scrubs: vec![scrub(1), scrub(2)], notifier: None };
+            let report =
+                pb::MaintenanceReport { scrubs: vec![scrub(1), scrub(2)], ..Default::default() };
             pb::Node { maintenance: Some(report), ..Default::default() }
         };
         let status = pb::StatusReply {

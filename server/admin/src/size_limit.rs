@@ -11,6 +11,9 @@ use holdfast_proto::types::{FoldedName, VolumeId};
 use holdfast_vfs::{QuotaError, VfsError, VolumePath};
 use tonic::{Code, Status};
 
+/// XFS rounds a limit up to whole blocks.
+const BLOCK_BYTES_MAX: u64 = 64 << 10;
+
 /// The directory of one or more shares.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct QuotaDirectory {
@@ -48,6 +51,17 @@ impl QuotaDirectory {
             "size limit of \"/{}\" in volume {}: {error}",
             self.path, self.volume.0
         ))
+    }
+}
+
+/// True if the storage has the quota that the share's limit asks for.
+pub(super) async fn is_enforced(node: &Node, share: &ShareSettings) -> Result<bool, Status> {
+    let directory = QuotaDirectory::of(share);
+    let requested = share.policy.size_limit.unwrap_or(u64::MAX).saturating_add(BLOCK_BYTES_MAX);
+    match directory.limit(node).await {
+        Ok(limit) => Ok(limit.is_some_and(|limit| limit < requested)),
+        Err(QuotaError::Unsupported) => Ok(false),
+        Err(error) => Err(directory.failure(&error)),
     }
 }
 

@@ -146,7 +146,9 @@ fn build_status(
             node.peer_address = address.to_string();
         }
     }
+    let used_ids = members.iter().map(|member| member.node).chain(state.removed_nodes());
     pb::StatusReply {
+        next_node_id: used_ids.max().map_or(0, |id| id.0 + 1),
         node: incarnation.node.0,
         incarnation: incarnation.number.0,
         serving: view.is_serving(),

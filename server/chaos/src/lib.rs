@@ -25,7 +25,7 @@ mod running_cluster;
 mod schedule;
 mod scheduled_fault;
 mod scratch_cluster;
-mod shell;
+pub mod shell;
 mod spelling;
 mod test_cluster;
 mod test_share;

@@ -7,6 +7,7 @@
 mod check;
 mod driver;
 mod emulated;
+mod evictable_lock;
 mod helper;
 mod host;
 mod risks;
@@ -21,6 +22,7 @@ use serde::{Deserialize, Serialize};
 
 pub use check::check;
 pub use emulated::EmulatedDevice;
+pub use evictable_lock::EvictableLock;
 pub use helper::{HelperDevice, drbd_fence_peer, serve};
 pub use host::program::Program;
 pub use risks::find_risks;

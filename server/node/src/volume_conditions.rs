@@ -9,6 +9,8 @@ use parking_lot::Mutex;
 
 /// An older measurement says nothing about the free space.
 const MEASUREMENT_AGE_MAX: Duration = Duration::from_secs(60);
+/// Scheduled work on snapshots that lasts longer is reported, and goes on.
+const SNAPSHOT_PASS_MAX: Duration = Duration::from_secs(60);
 
 /// The condition of one volume.
 #[derive(Clone, Default, Debug)]
@@ -24,6 +26,8 @@ pub struct VolumeCondition {
 pub struct VolumeConditions {
     measurements: Mutex<BTreeMap<VolumeId, (VolumeStatistics, Duration)>>,
     snapshot_failures: Mutex<BTreeMap<VolumeId, String>>,
+    /// When the running pass over each volume's schedules has begun.
+    snapshot_passes: Mutex<BTreeMap<VolumeId, Duration>>,
 }
 
 impl VolumeConditions {
@@ -40,12 +44,45 @@ impl VolumeConditions {
         };
     }
 
+    /// Records when a pass over the schedules has begun, or with `None` that it has ended.
+    pub fn set_snapshot_pass(&self, volume: VolumeId, started_at: Option<Duration>) {
+        let mut passes = self.snapshot_passes.lock();
+        match started_at {
+            Some(time) => passes.insert(volume, time),
+            None => passes.remove(&volume),
+        };
+    }
+
+    fn overdue_snapshot(&self, volume: VolumeId, now: Duration) -> Option<String> {
+        let started_at = *self.snapshot_passes.lock().get(&volume)?;
+        (now > started_at + SNAPSHOT_PASS_MAX).then(|| {
+            "a snapshot is overdue, because the storage or the snapshot command has not answered for a minute".to_owned()
+        })
+    }
+
     pub fn get(&self, volume: VolumeId, now: Duration) -> VolumeCondition {
         let measurement = self.measurements.lock().get(&volume).copied();
         let recent = measurement.filter(|(_, time)| now <= *time + MEASUREMENT_AGE_MAX);
+        let failure = self.snapshot_failures.lock().get(&volume).cloned();
         VolumeCondition {
             space: recent.map(|(space, _)| space),
-            snapshot_failure: self.snapshot_failures.lock().get(&volume).cloned(),
+            snapshot_failure: failure.or_else(|| self.overdue_snapshot(volume, now)),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_snapshot_that_hangs_is_reported_until_it_ends() {
+        let conditions = VolumeConditions::default();
+        let failure_at = |now| conditions.get(VolumeId(1), now).snapshot_failure;
+        conditions.set_snapshot_pass(VolumeId(1), Some(Duration::ZERO));
+        assert_eq!(failure_at(SNAPSHOT_PASS_MAX), None);
+        assert!(failure_at(2 * SNAPSHOT_PASS_MAX).unwrap().contains("overdue"));
+        conditions.set_snapshot_pass(VolumeId(1), None);
+        assert_eq!(failure_at(2 * SNAPSHOT_PASS_MAX), None);
     }
 }

@@ -1,7 +1,8 @@
-//! `holdfast maintenance`: the service beside each node that sends notifications and runs scrubs.
+//! `holdfast maintenance`: the service beside each node that sends notifications, and runs scrubs and backups.
 //!
 //! The service is a separate process, so that it can report the end of its node, and so that the node needs no root.
 
+mod backup;
 mod incident;
 mod message;
 mod notifier;
@@ -21,16 +22,17 @@ use holdfast_host::data_directory::DataDirectory;
 use holdfast_input::printable;
 use tokio::time::sleep;
 
+use self::backup::BackupScheduler;
 use self::notifier::Notifier;
 use self::scrub::ScrubScheduler;
 pub use self::state_directory::StateDirectory;
 use crate::mount_helper;
 use crate::serve::log_to_stderr;
 
-const SERVE_HELP: &str = "Send notifications, and run the scheduled scrubs.\n\n\
+const SERVE_HELP: &str = "Send notifications, and run the scheduled scrubs and backups.\n\n\
     Runs as root beside `holdfast serve`; the package starts it as holdfast-maintenance.service. Its settings are in the \
     section [maintenance], and a change takes effect without a restart. Give all hosts the same ones: they agree on \
-    which of them sends a message. See docs/notifications.md and docs/scrubs.md.";
+    which of them sends a message. See docs/notifications.md, docs/scrubs.md and docs/offsite-backup.md.";
 
 const POLL_INTERVAL_MAX: Duration = Duration::from_secs(5);
 /// A node replies within a few seconds even if other nodes do not.
@@ -38,7 +40,7 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(12);
 
 #[derive(Subcommand)]
 pub enum MaintenanceCommand {
-    /// Send notifications, and run the scheduled scrubs
+    /// Send notifications, and run the scheduled scrubs and backups
     #[command(long_about = SERVE_HELP)]
     Serve(MaintenanceArguments),
     /// Send a test message from this host, in each way that [maintenance] names
@@ -74,12 +76,12 @@ fn load_config(file: &Path) -> anyhow::Result<NodeConfig> {
     Ok(config)
 }
 
-async fn connect(config: &NodeConfig) -> Result<AdminClient, AdminError> {
+pub async fn connect(config: &NodeConfig) -> Result<AdminClient, AdminError> {
     let directory = DataDirectory::at(&config.data_directory);
     AdminClient::connect_with_timeout(&directory, STATUS_TIMEOUT).await
 }
 
-async fn read_status(config: &NodeConfig) -> Result<pb::StatusReply, AdminError> {
+pub async fn read_status(config: &NodeConfig) -> Result<pb::StatusReply, AdminError> {
     connect(config).await?.status().await
 }
 
@@ -88,6 +90,7 @@ async fn serve(file: &Path, state: &StateDirectory) -> CommandResult {
     state.create()?;
     let mut notifier = Notifier::resume(state);
     let mut scheduler = ScrubScheduler::default();
+    let mut backups = BackupScheduler::default();
     let mut logged_problems = Vec::new();
     loop {
         // A slip in the file must not silence the service, so the last good settings stay in force.
@@ -95,10 +98,11 @@ async fn serve(file: &Path, state: &StateDirectory) -> CommandResult {
         let status = read_status(&config).await;
         notifier.poll(&config, status.as_ref()).await;
         let scheduled = status.as_ref().map_or(Ok(()), |it| scheduler.poll(&config, state, it));
+        let copied = status.as_ref().map_or(Ok(()), |it| backups.poll(file, &config, state, it));
         let has_joined = status.is_ok_and(|status| !status.nodes.is_empty());
         let reported = if has_joined { report(&config, state, &notifier).await } else { Ok(()) };
 
-        let errors = [reloaded, scheduled, reported].into_iter().filter_map(Result::err);
+        let errors = [reloaded, scheduled, copied, reported].into_iter().filter_map(Result::err);
         let problems: Vec<String> = errors.map(|error| error.to_string()).collect();
         for problem in problems.iter().filter(|problem| !logged_problems.contains(*problem)) {
             tracing::error!("{problem}");
@@ -117,6 +121,7 @@ async fn report(
     let report = pb::MaintenanceReport {
         notifier: config.maintenance.notifies().then(|| notifier.candidacy()),
         scrubs: state.scrubs(),
+        backups: state.backups(),
     };
     let reported = async { connect(config).await?.report_maintenance(report).await };
     reported.await.map_err(|error| anyhow!("the node does not take this host's report: {error}"))

@@ -4,7 +4,6 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
-use holdfast_admin::moving_volumes::state;
 use holdfast_admin::pb;
 use holdfast_cli::{CommandResult, block_on};
 use holdfast_cluster::clock::HostClock;
@@ -16,6 +15,7 @@ use holdfast_mounter::scrub::{self, ScrubOutcome};
 
 use super::{MaintenanceArguments, StateDirectory, read_status};
 use crate::mount_helper::moving_volumes;
+use crate::volume_job::served_epoch;
 
 pub const LONG_ABOUT: &str = "Check every block of a moving volume with btrfs.\n\n\
     Run this as root on the owner. It checks the checksums of the owner's copy while clients go on working. If they are \
@@ -40,19 +40,14 @@ pub fn run_command(volume: u64, arguments: &MaintenanceArguments) -> CommandResu
     Ok(())
 }
 
-/// The epoch of this node's grant, if it serves the volume.
-fn own_epoch(status: &pb::StatusReply, volume: u64) -> Option<u64> {
-    let found = status.moving_volumes.iter().find(|it| it.volume == volume)?;
-    (found.state == state::SERVED && found.owner == status.node).then_some(found.epoch)
-}
-
 fn scrub_and_record(
     config: &NodeConfig,
     state: &StateDirectory,
     id: u64,
     announce: impl Fn(&str),
 ) -> anyhow::Result<pb::Scrub> {
-    let read_epoch = || block_on(async { Ok(own_epoch(&read_status(config).await?, id)) });
+    let read_epoch =
+        || block_on(async { Ok(served_epoch(config, &read_status(config).await?, id)) });
     let volume = moving_volumes(config).into_iter().find(|volume| volume.id == id);
     let volume = volume.with_context(|| format!("this host has no device of a volume {id}"))?;
     let epoch = read_epoch()?.with_context(|| {
@@ -107,7 +102,7 @@ impl ScrubScheduler {
             return Ok(());
         }
         let mut owned = moving_volumes(config);
-        owned.retain(|volume| own_epoch(status, volume.id).is_some());
+        owned.retain(|volume| served_epoch(config, status, volume.id).is_some());
         for volume in owned {
             if is_due(config, state, &volume)? {
                 let config = config.clone();

@@ -3,12 +3,12 @@
 use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::bail;
 use clap::Args;
-use holdfast_admin::pb;
+use holdfast_admin::{VolumeRecord, pb};
 use holdfast_cli::CommandResult;
 use holdfast_host::data_directory::{with_path, write_atomically};
 use holdfast_host::notification::Delivery;
@@ -22,12 +22,14 @@ const INCIDENT_FILE: &str = "incident.json";
 const FAILURE_FILE: &str = "delivery-failure";
 /// An encoded `MaintenanceReport`, with only its scrubs.
 const SCRUBS_FILE: &str = "scrubs";
+/// The same with its backups.
+const BACKUPS_FILE: &str = "backups";
 /// Empty. Locked during a scrub, and created at the first start.
 const SCRUB_LOCK_FILE: &str = "scrub.lock";
 
 #[derive(Args, Clone)]
 pub struct StateDirectory {
-    /// Where this host records its notifications and scrubs
+    /// Where this host records its notifications, scrubs and backups
     #[arg(
         long = "state-directory",
         id = "state_directory",
@@ -38,7 +40,11 @@ pub struct StateDirectory {
 }
 
 impl StateDirectory {
-    pub(super) fn create(&self) -> CommandResult {
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    pub fn create(&self) -> CommandResult {
         let created = DirBuilder::new().recursive(true).mode(0o700).create(&self.path);
         let created = created.and_then(|()| self.open_scrub_lock());
         created
@@ -86,23 +92,46 @@ impl StateDirectory {
 
     /// The latest scrub of each volume.
     pub(super) fn scrubs(&self) -> Vec<pb::Scrub> {
-        self.read(SCRUBS_FILE, |bytes| Ok(pb::MaintenanceReport::decode(bytes)?.scrubs))
+        self.read_report(SCRUBS_FILE).scrubs
     }
 
-    /// Keeps `scrub` unless a later one of its volume is known.
     pub(super) fn record_scrub(&self, scrub: &pb::Scrub) -> CommandResult {
+        self.keep_latest(SCRUBS_FILE, scrub, |report| &mut report.scrubs)
+    }
+
+    /// The latest record of each volume's backup.
+    pub fn backups(&self) -> Vec<pb::Backup> {
+        self.read_report(BACKUPS_FILE).backups
+    }
+
+    pub fn record_backup(&self, backup: &pb::Backup) -> CommandResult {
+        self.keep_latest(BACKUPS_FILE, backup, |report| &mut report.backups)
+    }
+
+    fn read_report(&self, name: &str) -> pb::MaintenanceReport {
+        self.read(name, |bytes| Ok(pb::MaintenanceReport::decode(bytes)?))
+    }
+
+    /// Adds `record` to its list in the file `name`, unless a later one of its volume is there.
+    fn keep_latest<R: VolumeRecord + Clone>(
+        &self,
+        name: &str,
+        record: &R,
+        list: fn(&mut pb::MaintenanceReport) -> &mut Vec<R>,
+    ) -> CommandResult {
         let directory = File::open(&self.path).map_err(|error| with_path(&self.path, &error))?;
         directory.lock()?;
-        let mut scrubs = self.scrubs();
-        let supersedes = |known: &pb::Scrub| {
-            known.volume == scrub.volume && known.finished_micros >= scrub.finished_micros
+        let mut report = self.read_report(name);
+        let records = list(&mut report);
+        let supersedes = |known: &R| {
+            known.volume() == record.volume() && known.time_micros() >= record.time_micros()
         };
-        if scrubs.iter().any(supersedes) {
+        if records.iter().any(supersedes) {
             return Ok(());
         }
-        scrubs.retain(|known| known.volume != scrub.volume);
-        scrubs.push(scrub.clone());
-        self.write(SCRUBS_FILE, &pb::MaintenanceReport { scrubs, notifier: None }.encode_to_vec())
+        records.retain(|known| known.volume() != record.volume());
+        records.push(record.clone());
+        self.write(name, &report.encode_to_vec())
     }
 
     /// When the service first ran on this host, as a time since the Unix epoch.

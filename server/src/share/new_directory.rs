@@ -5,20 +5,19 @@ use std::path::Path;
 
 use anyhow::{anyhow, bail};
 use holdfast_proto::types::FoldedName;
+use holdfast_vfs::local::subvolumes;
 use holdfast_vfs::name_rules::{STAGING_DIRECTORY, is_internal_directory};
 use holdfast_vfs::{VolumePath, check_name};
 use rustix::fs::{CWD, Dir, Mode, OFlags, fsync, mkdirat, openat};
 use rustix::io::Errno;
-
-use super::subvolume;
 
 /// With this mode, a directory of the node's user is open to all users of its share.
 const MODE: Mode = Mode::from_raw_mode(0o755);
 const OPEN_FLAGS: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC);
 
 /// Creates `path` and its missing parents in the volume at `volume`, and makes them stable. Follows no symbolic link, as a
-/// node does not. The calling thread must have the node's ids. With `needs_quota`, the directory is a subvolume on btrfs.
-pub(super) fn create(volume: &Path, path: &str, needs_quota: bool) -> anyhow::Result<()> {
+/// node does not. The calling thread must have the node's ids. With `as_subvolume`, the directory is a subvolume on btrfs.
+pub(super) fn create(volume: &Path, path: &str, as_subvolume: bool) -> anyhow::Result<()> {
     let path = VolumePath::parse(path)?;
     for name in path.components() {
         check_name(name).map_err(|error| anyhow!("\"{name}\": {error}"))?;
@@ -31,7 +30,7 @@ pub(super) fn create(volume: &Path, path: &str, needs_quota: bool) -> anyhow::Re
     open_child(&directory, STAGING_DIRECTORY)
         .map_err(|error| anyhow!("the volume is not mounted at {}: {error}", volume.display()))?;
     let subvolume =
-        (needs_quota && subvolume::is_on_btrfs(volume)).then(|| volume.join(path.as_str()));
+        (as_subvolume && subvolumes::is_on_btrfs(volume)).then(|| volume.join(path.as_str()));
     let mut names = path.components().peekable();
     while let Some(name) = names.next() {
         let subvolume = subvolume.as_deref().filter(|_| names.peek().is_none());
@@ -59,7 +58,7 @@ fn create_child(parent: &OwnedFd, name: &str, subvolume: Option<&Path>) -> anyho
         }
     }
     match subvolume {
-        Some(path) => subvolume::create(path)?,
+        Some(path) => subvolumes::create(path)?,
         None => mkdirat(parent, name, MODE)?,
     }
     fsync(parent)?;

@@ -50,7 +50,7 @@ fn merge_dfs_links(mut links: Vec<pb::DfsLink>, changes: Vec<pb::DfsLink>) -> Ve
 #[derive(Args)]
 #[group(skip)]
 pub(super) struct PolicyOptions {
-    /// The size of the disk that clients see, such as 500GiB. On CephFS and btrfs, a quota enforces it
+    /// The size of the disk that clients see, such as 500GiB. On CephFS, btrfs and XFS, a quota enforces it
     #[arg(long, group = "ShareChanges", value_name = "SIZE|none", value_parser = |text: &str| parse_optional(text, parse_size))]
     size_limit: Option<OptionalNumber<u64>>,
     /// Show each user only a subdirectory with that user's name, which is created on first use
@@ -113,6 +113,10 @@ pub(super) struct PolicyOptions {
 }
 
 impl PolicyOptions {
+    pub fn names_size_limit(&self) -> bool {
+        self.size_limit.is_some()
+    }
+
     pub(super) fn apply_to(self, old: pb::SharePolicy) -> pb::SharePolicy {
         let list = |new: Option<Vec<String>>, old| match new {
             Some(items) if items == [NONE] => Vec::new(),

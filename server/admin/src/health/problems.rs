@@ -164,7 +164,7 @@ pub(super) fn warnings(status: &pb::StatusReply, now: Duration) -> Vec<Problem> 
     problems.extend(others.filter_map(node_out_of_service));
     problems.extend(voters::problems(status, now));
     problems.extend(volumes::problems(status));
-    problems.extend(maintenance::problems(status));
+    problems.extend(maintenance::problems(status, now));
     problems.extend(reported_troubles(status).map(|(node, trouble)| reported(node, trouble)));
     problems.extend(status.fencing_failures.iter().map(failed_fence));
     let unassigned = status.addresses.iter().filter(|address| address.node == 0);

@@ -92,8 +92,6 @@ impl AdminService {
         let share = state.share_by_name(name).ok_or_else(|| {
             refusal_status(CommandRefusal::NotFound, &format!("share \"{name}\""))
         })?;
-        Ok(pb::ShareQuotaReply {
-            enforced: size_limit::is_enforceable(node, &share.settings).await?,
-        })
+        Ok(pb::ShareQuotaReply { enforced: size_limit::is_enforced(node, &share.settings).await? })
     }
 }

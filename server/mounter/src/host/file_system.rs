@@ -13,6 +13,7 @@ use rustix::mount::{FsOpenFlags, MountFlags, UnmountFlags};
 
 use super::mount_table::{Mount, MountTable};
 use super::{Context, block_device, ioctl, processes, retry_briefly};
+use crate::EvictableLock;
 
 /// The options of mount(8) that are flags of the system call: the flag, the option that sets it, and the one that clears it.
 const FLAG_OPTIONS: [(MountFlags, &str, &str); 12] = [
@@ -34,8 +35,8 @@ const FSTAB_OPTIONS: [&str; 7] = ["", "defaults", "auto", "noauto", "nofail", "n
 const ABSENT_ATTRIBUTE: &str = "user.holdfast.probe";
 const KERNEL_LOG: &str = "/dev/kmsg";
 const KERNEL_MESSAGES_MAX: usize = 4;
-/// The program of a cancelled scrub gets this many rounds of [`retry_briefly`] to exit.
-const ROUNDS_AFTER_SCRUB: usize = 15;
+/// The programs of a cancelled scrub or backup get this many rounds of [`retry_briefly`] to exit.
+const ROUNDS_AFTER_CANCEL: usize = 15;
 
 /// Removes symbolic links, as the mount table does. A path that does not exist is returned as it is.
 pub fn resolve(mount_point: &Path) -> PathBuf {
@@ -240,7 +241,7 @@ fn is_on_top(mount: &Mount) -> bool {
 }
 
 pub fn unmount(mount_point: &Path) -> Result<(), DeviceError> {
-    let rounds = if cancel_scrub(mount_point) { ROUNDS_AFTER_SCRUB } else { 1 };
+    let rounds = if cancel_jobs(mount_point) { ROUNDS_AFTER_CANCEL } else { 1 };
     let attempt = || retry_briefly(|| rustix::mount::unmount(mount_point, UnmountFlags::NOFOLLOW));
     let mut results = (0..rounds).map(|_| attempt());
     match results.find(|result| *result != Err(Errno::BUSY)).unwrap_or(Err(Errno::BUSY)) {
@@ -258,12 +259,18 @@ pub fn unmount(mount_point: &Path) -> Result<(), DeviceError> {
 
 /// Removes the mount from the table. The file system lives on until its last file is closed.
 pub fn unmount_lazily(mount_point: &Path) -> Result<(), DeviceError> {
-    cancel_scrub(mount_point);
+    cancel_jobs(mount_point);
     let flags = UnmountFlags::DETACH | UnmountFlags::NOFOLLOW;
     rustix::mount::unmount(mount_point, flags).cannot("unmount", mount_point)
 }
 
-/// A scrub would keep btrfs and its device in use for hours. True if one was running.
+/// A scrub, backup or restoration would keep the file system and its device in use for hours. True if one was running.
+fn cancel_jobs(mount_point: &Path) -> bool {
+    let evicted = EvictableLock::evict(&EvictableLock::path_for_volume(mount_point));
+    let evicted = evicted.inspect_err(|error| tracing::warn!(%error, "cannot end a backup"));
+    cancel_scrub(mount_point) | evicted.unwrap_or(false)
+}
+
 fn cancel_scrub(mount_point: &Path) -> bool {
     let table = MountTable::read().ok();
     let mount = table.as_ref().and_then(|table| table.top_at(mount_point));

@@ -38,7 +38,9 @@ async fn maintain_volume(node: &Arc<Node>, volume: VolumeId) {
             node.volume_conditions.set_snapshot_failure(volume, None);
             continue;
         }
+        node.volume_conditions.set_snapshot_pass(volume, Some(node.clock.boot()));
         let failures = make_pass(node, volume, &mut last_intervals).await;
+        node.volume_conditions.set_snapshot_pass(volume, None);
         // A single failure, as during an election, needs no administrator.
         let is_retry = delay > POLL_INTERVAL;
         let lasting_failure = failures.last().filter(|_| is_retry).map(ToString::to_string);

@@ -1,0 +1,260 @@
+"""`holdfast backup` between two btrfs images, through an sshd of its own on loopback."""
+
+import contextlib
+import json
+import os
+import re
+import struct
+import subprocess
+from pathlib import Path
+
+import pytest
+from holdclient import Client
+
+from .file_changes import create_old_file, create_tree, describe_tree, differences
+from .loop_node import empty_loop_node, loop_node, run
+from .three_nodes import free_ports, until
+
+pytestmark = pytest.mark.root
+
+SUBVOLUME = ("--path", "data", "--create-directory", "--size-limit", "900MiB")
+VOLUME_BYTES = 2 << 30
+ODD_PATH = "a b/$(x) 'y'"
+
+
+class OtherSite:
+    def __init__(self, program, directory, exits, image_bytes):
+        self.program, self.directory = program, directory
+        self.disk, self.keys = directory / "disk", directory / "authorized_keys"
+        self.copies_directory = self.disk / "files"
+        (self.port,) = free_ports(1)
+        self.destination = f"ssh://root@127.0.0.1:{self.port}"
+        self.sshd = None
+        run("truncate", "--size", image_bytes, directory / "image")
+        run("mkfs.btrfs", "-q", directory / "image")
+        self.disk.mkdir()
+        run("mount", "-o", "loop", directory / "image", self.disk)
+        exits.callback((directory / "image").unlink)
+        exits.callback(run, "umount", "--lazy", self.disk)
+        exits.callback(self.stop)
+        for key in ("host", "admin"):
+            run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", directory / key)
+        self.keys.write_text((directory / "admin.pub").read_text())
+        # The administrator's own logon, without root's files on this machine.
+        options = f"-F none -i {directory}/admin -oUserKnownHostsFile={directory}/known -oStrictHostKeyChecking=no"
+        (directory / "ssh").write_text(f'#!/bin/sh\nexec /usr/bin/ssh {options} "$@"\n')
+        (directory / "ssh").chmod(0o755)
+        self.administrator = os.environ | {"PATH": f"{directory}:{os.environ['PATH']}"}
+        self.start()
+
+    def start(self):
+        settings = [f"ListenAddress=127.0.0.1:{self.port}", f"AuthorizedKeysFile={self.keys}", "StrictModes=no"]
+        settings += ["PidFile=none", "UsePAM=no", "PasswordAuthentication=no"]
+        Path("/run/sshd").mkdir(exist_ok=True)
+        line = ["/usr/sbin/sshd", "-De", "-f", os.devnull, "-h", self.directory / "host"]
+        with (self.directory / "sshd.log").open("w") as log:
+            self.sshd = subprocess.Popen([*line, *(f"-o{it}" for it in settings)], stderr=log)
+        until("sshd listens", lambda: "listening" in (self.directory / "sshd.log").read_text())
+
+    def stop(self):
+        self.sshd.terminate()
+        self.sshd.wait()
+
+    def copies(self):
+        return sorted(path.name for path in self.copies_directory.glob("2*"))
+
+
+class Backup:
+    def __init__(self, node, site):
+        self.node, self.site = node, site
+        self.recovery_key = node.directory / "recovery.key"
+        self.state = ("--state-directory", node.directory / "state")
+        self.directory = node.volume / ".holdfast/backup"
+
+    def set_up(self, every="1h"):
+        options = ("--every", every, "--recovery-key", self.recovery_key, "--yes", *self.state)
+        key = self.node.command("backup", "set", self.site.destination, *options).split()[-1]
+        site = self.site
+        run(site.program, "backup", "accept", site.copies_directory, "--key", key, "--authorized-keys", site.keys)
+
+    def attempt(self, *options):
+        return self.node.attempt("backup", "run", *self.state, *options)
+
+    def copy(self, *options):
+        """The bytes that were sent, and the seconds."""
+        done = self.attempt(*options)
+        assert done.returncode == 0, done.stdout
+        size, unit, seconds = re.search(r"complete: ([\d.]+) (\w+) sent in ([\d.]+) s", done.stdout).groups()
+        return float(size) * {"KiB": 1 << 10, "MiB": 1 << 20, "GiB": 1 << 30}.get(unit, 1), float(seconds)
+
+    def snapshots(self):
+        return list(self.directory.glob("*-*"))
+
+    def request(self, line, data=b""):
+        """Uses the cluster's key as an attacker on the cluster could."""
+        options = ["-F", "none", "-i", "key", "-oUserKnownHostsFile=known_hosts", "-oIdentitiesOnly=yes"]
+        command = ["ssh", *options, self.site.destination, line]
+        return subprocess.run(command, cwd=self.directory, input=data, capture_output=True)
+
+    def restore(self, node, *options):
+        source = (self.site.destination, self.site.copies_directory)
+        settings = ("--settings", node.directory / "settings.toml", "--state-directory", node.directory / "state")
+        return node.attempt("backup", "restore", *source, *settings, "--yes", *options, env=self.site.administrator)
+
+
+@pytest.fixture
+def backup(program, tmp_path_factory, request):
+    with contextlib.ExitStack() as exits:
+        site = OtherSite(program, tmp_path_factory.mktemp("site"), exits, getattr(request, "param", VOLUME_BYTES))
+        node = loop_node(program, tmp_path_factory.mktemp("fs"), "btrfs", *SUBVOLUME, image_bytes=VOLUME_BYTES)
+        backup = Backup(exits.enter_context(node), site)
+        backup.set_up()
+        yield backup
+
+
+def connect(node, share="data"):
+    return node.connect(Client("jane", "secret", share, node.port))
+
+
+def test_a_new_cluster_gets_all_files_users_and_limits(backup, program, tmp_path_factory):
+    old = backup.node
+    old.command("share", "add", "plain", "--path", "plain", "--create-directory")
+    old.command("share", "add", "odd", "--path", ODD_PATH, "--create-directory", "--size-limit", "50MiB")
+    shares = ("data", "plain", "odd")
+    for share in shares:
+        create_tree(connect(old, share))
+    backup.copy()
+    for share in shares:
+        old.command("acl", "set", f"{share}/tree/sub dir", "--read", "Everyone")
+        create_old_file(connect(old, share), r"tree\later")
+    old.command("snapshot", "create")
+    backup.copy()
+    assert not list(old.volume.glob(".holdfast-snapshots/*/.holdfast/backup/*-*/*")), "a snapshot has the backup's"
+    newest = backup.site.copies_directory / backup.site.copies()[-1]
+    assert b"jane" not in (newest / "settings.toml.age").read_bytes()
+    assert "has the share" in backup.restore(old, "--without-settings").stdout
+
+    with empty_loop_node(program, tmp_path_factory.mktemp("fs"), "btrfs") as new:
+        run("age-keygen", "-o", new.directory / "other.key")
+        assert "does not decrypt" in backup.restore(new, "--recovery-key", new.directory / "other.key").stdout
+        restored = backup.restore(new, "--recovery-key", backup.recovery_key)
+        assert restored.returncode == 0, restored.stdout
+        assert "has files" in backup.restore(new, "--without-settings").stdout
+        new.command("cluster", "import", new.directory / "settings.toml", "--yes")
+        for share in shares:
+            assert differences(describe_tree(connect(old, share)), describe_tree(connect(new, share))) == []
+        limits = run("btrfs", "qgroup", "show", "--raw", "-r", new.volume)
+        assert str(900 << 20) in limits and str(50 << 20) in limits
+        assert not (new.volume / ".holdfast/backup/settings.json").exists()
+
+
+def test_the_size_of_a_copy_follows_the_change(backup):
+    data, rows = backup.node.volume / "data", []
+    for count in (2_000, 20_000):
+        files = [data / f"{number // 100}/{number}" for number in range(count)]
+        for file in files:
+            file.parent.mkdir(exist_ok=True)
+            file.write_bytes(os.urandom(16 << 10))
+        full = backup.copy("--full")
+        for file in files[::100]:
+            file.write_bytes(os.urandom(16 << 10))
+        rows.append((count, full, backup.copy()))
+    for count, (full_bytes, full_seconds), (sent, seconds) in rows:
+        print(f"{count} files: all {full_bytes / 2**20:.1f} MiB in {full_seconds} s;", end=" ")
+        print(f"1 % changed {sent / 2**20:.2f} MiB in {seconds} s")
+        assert sent < 0.02 * full_bytes
+    assert len(backup.snapshots()) == 2
+
+
+def crc32c(data):
+    crc = 0
+    for byte in data:
+        crc ^= byte
+        for _ in range(8):
+            crc = crc >> 1 ^ (0x82F63B78 if crc & 1 else 0)
+    return crc
+
+
+def stream_of(name, *commands):
+    """A stream of `btrfs send`. Each command is its number, and its attributes by their numbers."""
+    subvol = (1, {15: name.encode(), 1: os.urandom(16), 2: bytes(7) + b"\1"})
+    stream = b"btrfs-stream\0" + struct.pack("<I", 1)
+    for number, attributes in (subvol, *commands, (21, {})):
+        body = b"".join(struct.pack("<HH", kind, len(value)) + value for kind, value in attributes.items())
+        stream += (
+            struct.pack("<IHI", len(body), number, crc32c(struct.pack("<IHI", len(body), number, 0) + body)) + body
+        )
+    return stream
+
+
+def test_the_key_of_the_cluster_cannot_touch_a_copy(backup):
+    create_tree(connect(backup.node))
+    backup.copy()
+    (copy,) = backup.site.copies()
+    top = backup.site.copies_directory
+    victim = top / "victim"
+    victim.write_text("stays")
+    before = run("find", top / copy, "-printf", "%P %s %T@\n")
+    mknod, symlink, rename, unlink = 5, 8, 9, 11
+    path, path_to, link_target, inode, mode, device = 15, 16, 17, 3, 5, 8
+
+    assert backup.request("receive 9-1", stream_of("9-1")).returncode == 0, "the streams of this test are wrong"
+    for commands in [
+        [(unlink, {path: b"../../../victim"})],
+        [(rename, {path: f"../../../{copy}".encode(), path_to: b"stolen"})],
+        [(symlink, {path: b"up", inode: bytes(8), link_target: bytes(top)}), (unlink, {path: b"up/victim"})],
+        [(mknod, {path: b"disk", inode: bytes(8), mode: struct.pack("<Q", 0o60600), device: struct.pack("<Q", 0x7FF)})],
+    ]:
+        assert backup.request("receive 9-2", stream_of("9-2", *commands)).returncode == 1, commands
+    for line in (f"rm {victim}", f"cat {victim}", f"receive ../{copy}", "list; id", ""):
+        done = backup.request(line)
+        assert done.returncode == 1 and not done.stdout, line
+
+    link = stream_of("9-3", (symlink, {path: b"up", inode: bytes(8), link_target: bytes(top)}))
+    assert backup.request("receive 9-3", link).returncode == 0
+    manifest = json.loads((top / copy / "manifest.json").read_text()) | {"settings_bytes": 0}
+    manifest["parts"] = [{"path": "", "name": "9-3"}, {"path": "up/planted", "name": "9-3"}]
+    assert backup.request("commit", json.dumps(manifest).encode() + b"\n").returncode == 1
+
+    assert victim.read_text() == "stays" and not (top / "planted").exists()
+    assert backup.site.copies() == [copy] and run("find", top / copy, "-printf", "%P %s %T@\n") == before
+    backup.copy()
+
+
+def test_a_stream_that_ends_early_never_counts(backup):
+    stream = stream_of("9-1", (3, {15: b"file", 3: bytes(8)}))
+    for length in (0, 17, len(stream) - 20, len(stream) - 10):
+        assert backup.request("receive 9-1", stream[:length]).returncode == 1, length
+    assert b"9-1" not in backup.request("list").stdout
+    manifest = {"version": 1, "cluster_name": "", "volume": 1, "taken_micros": 1, "node_user": 0, "node_group": 0}
+    manifest |= {"settings_bytes": 0, "parts": [{"path": "", "name": "9-1"}]}
+    assert backup.request("commit", json.dumps(manifest).encode() + b"\n").returncode == 1
+    assert backup.site.copies() == []
+
+
+@pytest.mark.parametrize("backup", [200 << 20], indirect=True)
+def test_a_full_or_absent_target_is_reported_and_costs_no_snapshots(backup):
+    node, site = backup.node, backup.site
+    backup.copy()
+    (node.volume / "data/large").write_bytes(os.urandom(250 << 20))
+    for _ in range(3):
+        failed = backup.attempt()
+        assert failed.returncode == 1 and "No space left" in failed.stdout, failed.stdout
+    (node.volume / "data/large").unlink()
+    site.stop()
+    assert "Connection refused" in backup.attempt().stdout
+    assert len(backup.snapshots()) == 2 and len(site.copies()) == 1
+
+    line = [node.program, "maintenance", "serve", *backup.state, "--config", node.config]
+    with subprocess.Popen(line, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as service:
+        try:
+            until("the status warns", lambda: "backup of volume 1 fails" in node.attempt("status", "--check").stdout)
+            site.start()
+            backup.set_up(every="2s")
+            until("the schedule makes copies", lambda: len(site.copies()) >= 3)
+            assert "the latest copy is of" in node.command("status")
+            node.command("backup", "stop", *backup.state)
+            until("the status forgets the backup", lambda: "backup " not in node.command("status"))
+        finally:
+            service.kill()
+    assert not backup.snapshots()
