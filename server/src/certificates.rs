@@ -44,9 +44,10 @@ pub const LONG_ABOUT: &str = "Create and replace the certificates with which nod
 pub const EXAMPLES: &str = "New cluster, with the configuration files of all nodes on this host:\n  \
     holdfast cluster init --config node1.toml --authority AUTHORITY\n  \
     holdfast cluster init --config node2.toml --authority AUTHORITY\n\n\
-    A node on another host: issue its certificate, and copy the directory there:\n  \
+    A node on another host: issue its certificate, and copy the files there:\n  \
     holdfast cluster certificates issue --authority AUTHORITY --node 2 --out node2\n  \
-    scp -pr node2 root@host2:/etc/holdfast/certificates\n\n\
+    scp -p node2/* root@host2:/etc/holdfast/certificates/\n  \
+    ssh root@host2 chown -R holdfast: /etc/holdfast/certificates\n\n\
     Or use a token. Node 1 must run, and the CA must be on its host:\n  \
     holdfast cluster certificates token --authority AUTHORITY --node 2 --config node1.toml\n  \
     holdfast cluster init --config node2.toml --token    # on the new node's host; asks for the token\n\n\

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{anyhow, bail};
 use clap::{Subcommand, ValueEnum};
 use holdfast_cli::argument_values::parse_volume_id;
-use holdfast_cli::confirmation::confirm_on_terminal;
+use holdfast_cli::confirmation::{confirm, confirm_on_terminal};
 use holdfast_cli::node_selector::{ConfigFileArgument, NodeSelector, print_success};
 use holdfast_cli::{CommandResult, block_on};
 use holdfast_cluster::clock::HostClock;
@@ -20,6 +20,7 @@ use super::certificates::{self, CertificatesCommand};
 use super::config::describe_initial_members;
 use super::recover::{self, RecoverArguments};
 use super::settings::{self, ExportSettingsArguments, ImportSettingsArguments};
+use super::shutdown::{self, ShutdownArguments};
 use super::{next_steps, token};
 
 /// Commands for a cluster as a whole.
@@ -30,7 +31,8 @@ pub enum ClusterCommand {
         long_about = "Create the data directory of a node.\n\n\
             Run this once for each node, with its configuration file. For the first node of a new cluster, leave out \
             --cluster-id: the command prints the id of the new cluster. Pass this id for every other node. Then start \
-            the nodes with `holdfast serve`. The data directory must be empty, or not exist.\n\n\
+            the nodes with `holdfast serve`. The data directory must be empty, or not exist. Until the node has \
+            first run, the command can be repeated, and keeps the cluster's id.\n\n\
             All nodes of a new cluster must list the same [[cluster.peer]] entries. The cluster is bootstrapped with these \
             nodes.\n\n\
             If the configuration files name certificates, use --authority instead of --cluster-id. That creates the CA, \
@@ -97,13 +99,17 @@ pub enum ClusterCommand {
     /// Continue with one node after most nodes are lost for good
     #[command(long_about = recover::LONG_ABOUT)]
     Recover(RecoverArguments),
+    /// End the service of all nodes, so that the hosts can be turned off in any order
+    #[command(long_about = shutdown::LONG_ABOUT)]
+    Shutdown(ShutdownArguments),
     /// Take over a volume that has no volume id file, or that of another cluster
     #[command(
         long_about = "Take over a volume that has no volume id file, or that of another cluster.\n\n\
             The volume id file .holdfast/volume identifies each volume. A node that does not find that of its \
             cluster serves nothing, because the storage may not be mounted. `holdfast status` names the volume. Run \
             this command on the waiting node. It shows what the node has found, and asks if it runs on a terminal. \
-            Then it writes a new id file, and every node that finds it continues.\n\n\
+            Then it writes a new id file, and every node that finds it continues. For a moving volume, this does \
+            what `holdfast volume force` does for this host's copy.\n\n\
             Check first that the right storage is mounted. If you take over an empty mount point, clients see no \
             files.\n\n\
             DANGER: if the volume belongs to another cluster, make sure that no node of that cluster runs, or ever \
@@ -139,6 +145,7 @@ pub fn run(command: ClusterCommand) -> CommandResult {
         }
         ClusterCommand::Certificates(command) => certificates::run(command),
         ClusterCommand::Recover(arguments) => block_on(recover::run(arguments)),
+        ClusterCommand::Shutdown(arguments) => block_on(shutdown::run(arguments)),
         ClusterCommand::Export(arguments) => block_on(settings::export(arguments)),
         ClusterCommand::Import(arguments) => block_on(settings::import(arguments)),
         ClusterCommand::AdoptVolume { volume, yes, node } => {
@@ -159,6 +166,16 @@ pub fn run(command: ClusterCommand) -> CommandResult {
 async fn adopt_volume(volume: u64, is_confirmed: bool, node: NodeSelector) -> CommandResult {
     let mut client = node.connect().await?;
     let status = client.status().await?;
+    if let Some(moving) =
+        status.moving_volumes.iter().find(|it| it.volume == volume && it.is_down())
+    {
+        let prompt = format!(
+            "{}\n\nAre all nodes of any other cluster on this device switched off?",
+            super::volume::describe_loss(moving, status.node)
+        );
+        confirm(&prompt, is_confirmed)?;
+        return super::volume::force_onto(&mut client, moving, status.node).await;
+    }
     let mut adoptable = status.missing_volumes.iter().chain(&status.volumes_with_other_storage);
     let Some(missing) = adoptable.find(|missing| missing.volume == volume) else {
         bail!(
@@ -198,7 +215,10 @@ async fn init(
     options: InitOptions,
 ) -> CommandResult {
     let config = NodeConfig::load(&file)?;
-    if !options.join {
+    let directory = DataDirectory::at(&config.data_directory);
+    // Other nodes may have been given the id of an earlier run.
+    let earlier_id = directory.unused_cluster_id(config.id).await?;
+    if !options.join && earlier_id.is_none() {
         // Checked before a token is used up or a CA is created.
         let existing_cluster =
             existing_cluster_argument(cluster_id, authority.as_deref(), options.token);
@@ -211,15 +231,19 @@ async fn init(
     };
     let issuer = certificates::issuer_for_init(&config, authority.as_deref(), cluster_id)?;
     let existing_cluster = cluster_id.or(issuer.as_ref().map(|issuer| issuer.cluster_id()));
+    if directory.is_unused() && earlier_id.zip(existing_cluster).is_none_or(|(old, new)| old == new)
+    {
+        directory.discard_unused()?;
+    }
     if options.join && existing_cluster.is_none() {
         bail!(
             "name the cluster to join with --cluster-id, --authority or --token. `holdfast status` on one of \
              its nodes shows its id"
         );
     }
-    let id = existing_cluster.unwrap_or_else(|| new_cluster_id(&HostRandom));
+    let id = existing_cluster.or(earlier_id).unwrap_or_else(|| new_cluster_id(&HostRandom));
     let mode = if options.join { InitMode::Join } else { InitMode::Bootstrap };
-    DataDirectory::at(&config.data_directory).initialize(&config, id, &name, mode).await?;
+    directory.initialize(&config, id, &name, mode).await?;
     println!("Node {} of cluster {id}: {}", config.id.0, config.data_directory.display());
     if let (Some(issuer), Some(directory)) = (&issuer, &config.certificates) {
         issuer.issue(

@@ -14,6 +14,7 @@ mod core_dumps;
 mod directory_access;
 mod doctor;
 mod domain;
+mod drbd_resource;
 mod fence_findings;
 mod fencing;
 mod file;
@@ -43,6 +44,7 @@ mod setup;
 mod share;
 mod share_access;
 mod share_overlap;
+mod shutdown;
 mod snapshot;
 mod snapshot_restore;
 mod status;
@@ -105,6 +107,9 @@ enum TopLevelCommand {
     /// Make this host a node of the cluster that `holdfast setup` has created
     #[command(long_about = setup::JOIN_HELP)]
     Join(setup::JoinArguments),
+    /// Add hosts to that cluster later, or replace one
+    #[command(long_about = setup::INVITE_HELP, after_help = setup::INVITE_EXAMPLES)]
+    Invite(setup::InviteArguments),
     /// Test a failover of this cluster with its real fence
     #[command(long_about = drill::LONG_ABOUT, after_help = drill::AFTER_HELP)]
     Drill(drill::DrillArguments),
@@ -263,6 +268,7 @@ fn run_command(command: TopLevelCommand) -> ExitCode {
         TopLevelCommand::Fault(arguments) => fault_command::run(&arguments),
         TopLevelCommand::Setup(arguments) => setup::run_setup(arguments),
         TopLevelCommand::Join(arguments) => setup::run_join(arguments),
+        TopLevelCommand::Invite(arguments) => setup::run_invite(&arguments),
         TopLevelCommand::MountHelper(arguments) => mount_helper::run(&arguments),
         TopLevelCommand::Maintenance(command) => maintenance::run(command),
         TopLevelCommand::MdsClient => holdfast_host::fence::run_mds_client().map_err(Into::into),

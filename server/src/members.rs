@@ -2,8 +2,8 @@
 
 use anyhow::bail;
 use clap::Args;
-use holdfast_admin::pb;
 use holdfast_admin::pb::change_members_request::Change;
+use holdfast_admin::{AdminClient, pb};
 use holdfast_cli::CommandResult;
 use holdfast_cli::argument_values::{
     parse_new_node_id, parse_node_address, parse_node_id, parse_seconds,
@@ -14,6 +14,7 @@ use holdfast_cluster::peer_address::PeerAddress;
 use crate::progress_poller::ProgressPoller;
 
 pub const ADD_HELP: &str = "Add a new node to the running cluster.\n\n\
+    If `holdfast setup` has created the cluster, `holdfast invite` does all of the following for you.\n\n\
     First create the data directory of the new node with `holdfast cluster init --join`, and start it with \
     `holdfast serve`. It waits there until you add it. The new node first receives the state of the cluster, and then \
     votes. Clients notice nothing. If this command is interrupted, run it again: it continues.\n\n\
@@ -36,7 +37,8 @@ pub const REMOVE_HELP: &str = "Remove a node from the cluster for good.\n\n\
 pub const REPLACE_HELP: &str = "Replace a node by a new one, in one step.\n\n\
     Use this if the disk or the host of a node was lost, or is to be exchanged. Create and start the new node, with a \
     new number, as `holdfast node add --help` describes. It first receives the state of the cluster. Then it votes \
-    instead of the old node, so that the cluster never needs more nodes than before.\n\n\
+    instead of the old node, so that the cluster never needs more nodes than before. A node at the address of \
+    the old one is added after the removal of that.\n\n\
     The old node must no longer serve clients: drain it, or, if it is lost, fence it.";
 
 /// The node to add.
@@ -100,13 +102,48 @@ pub async fn remove(arguments: RemoveNodeArguments) -> CommandResult {
 
 pub async fn replace(arguments: ReplaceNodeArguments) -> CommandResult {
     let ReplaceNodeArguments { old, new, address, common } = arguments;
+    let mut client = common.node.connect().await?;
+    for change in steps_of_replacement(&client.status().await?, old, new, &address) {
+        carry_out(&mut client, change, common.wait).await?;
+    }
+    Ok(())
+}
+
+/// No two members may have one address, so a node at the address of the old one is added after the removal of that.
+pub fn steps_of_replacement(
+    status: &pb::StatusReply,
+    old: u64,
+    new: u64,
+    address: &PeerAddress,
+) -> Vec<Change> {
+    let is_joint = match status.nodes.iter().find(|node| node.id == old) {
+        Some(node) => old == new || member_address(node).ok().as_ref() != Some(address),
+        // A repetition, unless the old node has never been a member.
+        None => old >= status.next_node_id,
+    };
     let address = address.to_string();
-    run_to_completion(Change::Replace(pb::ReplaceMember { old, new, address }), common).await
+    match is_joint {
+        true => vec![Change::Replace(pb::ReplaceMember { old, new, address })],
+        false => vec![
+            Change::Remove(pb::RemoveMember { node: old }),
+            Change::Add(pb::AddMember { node: new, address }),
+        ],
+    }
+}
+
+/// The address or name by which the other members know a node.
+pub fn member_address(node: &pb::Node) -> anyhow::Result<PeerAddress> {
+    let (host, port) = node.peer_address.rsplit_once(':').unwrap_or_default();
+    let host = if node.dns_name.is_empty() { host } else { &node.dns_name };
+    Ok(format!("{host}:{port}").parse()?)
 }
 
 async fn run_to_completion(change: Change, common: MemberChangeOptions) -> CommandResult {
-    let MemberChangeOptions { wait, node } = common;
-    let mut client = node.connect().await?;
+    carry_out(&mut common.node.connect().await?, change, common.wait).await
+}
+
+/// Waits at most `wait` seconds for a change.
+pub async fn carry_out(client: &mut AdminClient, change: Change, wait: u64) -> CommandResult {
     let mut progress = ProgressPoller::start(wait);
     loop {
         let request = pb::ChangeMembersRequest { change: Some(change.clone()) };

@@ -171,28 +171,41 @@ async fn drain(arguments: DrainArguments) -> CommandResult {
     let DrainArguments { number, force, wait, node } = arguments;
     let mut client = node.connect().await?;
     let mut progress = ProgressPoller::start(wait);
-    let mut has_warned = false;
+    let request = pb::DrainNodeRequest { node: number, force };
+    let warn = |warning: &str| eprintln!("warning: {warning}");
+    drain_until_done(&mut client, request, &mut progress, warn).await?;
+    print_success(format_args!(
+        "Node {number} is drained after {:.2} s. `holdfast node resume {number}` or a restart puts it back into service",
+        progress.elapsed().as_secs_f64()
+    ))
+}
+
+/// Calls `on_quorum_risk` at most once, if the node must not be stopped afterwards.
+pub async fn drain_until_done(
+    client: &mut AdminClient,
+    request: pb::DrainNodeRequest,
+    progress: &mut ProgressPoller,
+    on_quorum_risk: impl FnOnce(&str),
+) -> CommandResult {
+    let number = request.node;
+    let mut on_quorum_risk = Some(on_quorum_risk);
     loop {
-        let reply = drain_once(&mut client, number, force).await?;
-        if !has_warned && !reply.warning.is_empty() {
-            eprintln!("warning: {}", reply.warning);
-            has_warned = true;
+        let reply = client.drain_node(request).await?;
+        if let Some(warn) = on_quorum_risk.take_if(|_| !reply.warning.is_empty()) {
+            warn(&reply.warning);
         }
         if reply.drained {
             for client in &reply.cut_off_clients {
                 eprintln!("warning: cut off {}", printable(client));
             }
-            return print_success(format_args!(
-                "Node {number} is drained after {:.2} s. `holdfast node resume \
-                 {number}` or a restart puts it back into service",
-                progress.elapsed().as_secs_f64()
-            ));
+            return Ok(());
         }
         let state_text = describe_drain(&reply);
         if progress.has_timed_out() {
             bail!(
-                "node {number} is not drained after {wait} s: {state_text}. It continues to drain; `holdfast \
-                 node resume {number}` cancels that"
+                "node {number} is not drained after {} s: {state_text}. It continues to drain; `holdfast \
+                 node resume {number}` cancels that",
+                progress.elapsed().as_secs()
             );
         }
         progress.pause(&state_text).await;
@@ -235,12 +248,4 @@ fn confirm_off_prompt(node: &pb::Node) -> String {
 
 fn describe_node(node: &pb::Node) -> String {
     format!("node {} (\"{}\" at {})", node.id, node.name, node.peer_address)
-}
-
-async fn drain_once(
-    client: &mut AdminClient,
-    node: u64,
-    force: bool,
-) -> anyhow::Result<pb::DrainNodeReply> {
-    Ok(client.drain_node(pb::DrainNodeRequest { node, force }).await?)
 }

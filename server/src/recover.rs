@@ -30,6 +30,7 @@ pub const LONG_ABOUT: &str = "Continue with one node after most nodes are lost f
     whose log ends last: the command shows that before it asks. The node becomes the only member of its cluster. \
     Users, shares, settings and the persistent handles in its log are kept. The other nodes are removed for good, and \
     new volume id files keep them away from the volumes. Then start the node, and add new ones with `holdfast node add`.\n\n\
+    On the only node of a cluster, this records a new address from the configuration file instead, and loses nothing.\n\n\
     DANGER: switch the hosts of all other nodes off first. If one of them still serves clients, files are destroyed.";
 
 /// The surviving node.
@@ -72,6 +73,11 @@ async fn recover(
 ) -> CommandResult {
     let others = survivor.other_nodes();
     if others.is_empty() {
+        let address = config.peer_listen.to_string();
+        if survivor.address().is_some_and(|logged| logged != address) {
+            println!("Node {} gets the address {address}.", config.id.0);
+            return Ok(survivor.change_address(address).await?);
+        }
         survivor.close().await?;
         return Err(RecoveryError::OnlyMember(config.id).into());
     }

@@ -113,11 +113,15 @@ pub async fn fetch_certificate(config: &NodeConfig) -> anyhow::Result<Guid> {
                     \"/etc/holdfast/certificates\" to [cluster]"
         );
     };
+    // An earlier run has used its token up.
     if fs::exists(directory.identity_path())? {
-        bail!(
-            "{}: there is a certificate already; pass --cluster-id in place of --token",
-            directory.identity_path().display()
-        );
+        let identity = Zeroizing::new(directory.read()?.0);
+        return cluster_of(&identity, config.id).map_err(|name| {
+            anyhow!(
+                "{} is the certificate of {name}: move it away",
+                directory.identity_path().display()
+            )
+        });
     }
     let token: JoinToken = read_token()?.parse()?;
     if token.invited_host.is_some() {
@@ -125,20 +129,24 @@ pub async fn fetch_certificate(config: &NodeConfig) -> anyhow::Result<Guid> {
     }
     let renewal = "`holdfast cluster certificates token` makes another one";
     let parcel = CertificateParcel::from_bytes(&redeem(&token, renewal).await?)?;
-    let names = parse_pem_certificates(parcel.identity.as_bytes())?
-        .into_iter()
-        .next()
-        .map(|own| own.dns_names);
-    let name = names.unwrap_or_default().into_iter().next().unwrap_or_default();
-    match parse_peer_name(&name) {
-        Some((node, cluster_id)) if node == config.id => {
-            directory.install_parcel(&parcel)?;
-            Ok(cluster_id)
-        }
-        _ => Err(anyhow!(
+    let cluster_id = cluster_of(&parcel.identity, config.id).map_err(|name| {
+        anyhow!(
             "the token is for {name}, but the configuration is for node {}. Create another token",
             config.id.0
-        )),
+        )
+    })?;
+    directory.install_parcel(&parcel)?;
+    Ok(cluster_id)
+}
+
+/// The cluster in which the certificate `identity` speaks for `node`. The error is the name that it has instead.
+fn cluster_of(identity: &str, node: NodeId) -> Result<Guid, String> {
+    let certificates = parse_pem_certificates(identity.as_bytes()).unwrap_or_default();
+    let name = certificates.into_iter().next().and_then(|own| own.dns_names.into_iter().next());
+    let name = name.unwrap_or_else(|| "no node".to_owned());
+    match parse_peer_name(&name) {
+        Some((named, cluster_id)) if named == node => Ok(cluster_id),
+        _ => Err(name),
     }
 }
 

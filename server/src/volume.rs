@@ -1,5 +1,8 @@
 //! `holdfast volume`: shows and moves volumes that one host mounts at a time.
 
+mod disk_replacement;
+mod growth;
+
 use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
 use holdfast_admin::moving_volumes::state;
@@ -12,11 +15,13 @@ use holdfast_cli::{CommandResult, block_on, json};
 use holdfast_input::printable;
 use serde_json::{Value, json};
 
+use self::disk_replacement::ReplaceDiskArguments;
+use self::growth::GrowVolumeArguments;
 use super::listing::{ListFormat, TableColumns};
 use super::maintenance::{MaintenanceArguments, scrub};
 use super::progress_poller::ProgressPoller;
 
-pub const LONG_ABOUT: &str = "Show and move volumes that one host mounts at a time.\n\n\
+pub const LONG_ABOUT: &str = "Show, move and enlarge volumes that one host mounts at a time.\n\n\
     A volume moves if its section in the configuration file has [volume.device]. One node mounts and serves it. If that \
     node is lost, drained or stopped, a standby takes over, and clients reclaim their handles there. See \
     docs/moving-volumes.md.";
@@ -58,6 +63,12 @@ pub enum VolumeCommand {
         #[command(flatten)]
         host: MaintenanceArguments,
     },
+    /// Give this host's copy of a mirror a new disk
+    #[command(long_about = disk_replacement::LONG_ABOUT)]
+    ReplaceDisk(ReplaceDiskArguments),
+    /// Enlarge a moving volume to the size of its disks
+    #[command(long_about = growth::LONG_ABOUT)]
+    Grow(GrowVolumeArguments),
     /// Serve a volume from a copy that is out of date
     #[command(long_about = FORCE_HELP)]
     Force {
@@ -95,6 +106,8 @@ pub fn run(command: VolumeCommand) -> CommandResult {
         }),
         VolumeCommand::Move { target, to } => block_on(move_volume(&target, to)),
         VolumeCommand::Scrub { volume, host } => scrub::run_command(volume, &host),
+        VolumeCommand::ReplaceDisk(arguments) => block_on(disk_replacement::run(&arguments)),
+        VolumeCommand::Grow(arguments) => block_on(growth::run(&arguments)),
         VolumeCommand::Force { target, owner, accept_data_loss } => {
             block_on(force(&target, owner, accept_data_loss))
         }
@@ -116,12 +129,35 @@ async fn force(target: &VolumeSelector, owner: u64, accept_data_loss: bool) -> C
     if !accept_data_loss {
         bail!("{} To go on, add --accept-data-loss", describe_loss(&volume, owner));
     }
-    client.change_volume(&volume, Action::Force, owner).await?;
     println!("{}", describe_loss(&volume, owner));
-    wait_until_served(&mut client, volume.volume, owner).await
+    force_onto(&mut client, &volume, owner).await
 }
 
-async fn find(client: &mut AdminClient, id: u64) -> anyhow::Result<pb::MovingVolume> {
+pub async fn force_onto(
+    client: &mut AdminClient,
+    volume: &pb::MovingVolume,
+    owner: u64,
+) -> CommandResult {
+    client.change_volume(volume, Action::Force, owner).await?;
+    wait_until_served(client, volume.volume, owner).await
+}
+
+/// Waits for as long as the copy of `node` takes to catch up, and prints what keeps it from being a standby.
+pub async fn wait_for_standby(client: &mut AdminClient, id: u64, node: u64) -> CommandResult {
+    let mut progress = ProgressPoller::without_limit();
+    loop {
+        let volumes = client.status().await?.moving_volumes;
+        let volume = volumes.iter().find(|volume| volume.volume == id);
+        let host = volume.and_then(|volume| volume.hosts.iter().find(|host| host.node == node));
+        if host.is_some_and(|host| host.can_take && host.obstacle.is_empty()) {
+            return print_success(format_args!("Node {node} has a current copy of volume {id}."));
+        }
+        let obstacle = host.map_or("it has not reported its device yet", |host| &host.obstacle);
+        progress.pause(&format!("node {node}: {}", printable(obstacle))).await;
+    }
+}
+
+pub async fn find(client: &mut AdminClient, id: u64) -> anyhow::Result<pb::MovingVolume> {
     let found = client.moving_volumes().await?.into_iter().find(|volume| volume.volume == id);
     found.with_context(|| {
         format!("there is no moving volume {id}: `holdfast volume list` shows them")
@@ -131,14 +167,23 @@ async fn find(client: &mut AdminClient, id: u64) -> anyhow::Result<pb::MovingVol
 async fn move_volume(target: &VolumeSelector, to: Option<u64>) -> CommandResult {
     let mut client = target.node.connect().await?;
     let volume = find(&mut client, target.volume).await?;
+    move_to(&mut client, &volume, to).await
+}
+
+/// Without `to`, any standby gets the volume.
+pub async fn move_to(
+    client: &mut AdminClient,
+    volume: &pb::MovingVolume,
+    to: Option<u64>,
+) -> CommandResult {
     let Some(to) = to.or_else(|| volume.standbys().next()) else {
         let obstacles = volume.hosts.iter().filter(|host| host.node != volume.owner);
         let obstacles: String =
             obstacles.map(|host| format!(". Node {}: {}", host.node, host.obstacle)).collect();
         bail!("no other node can take volume {}{}", volume.volume, printable(&obstacles));
     };
-    client.change_volume(&volume, Action::Move, to).await?;
-    wait_until_served(&mut client, volume.volume, to).await
+    client.change_volume(volume, Action::Move, to).await?;
+    wait_until_served(client, volume.volume, to).await
 }
 
 async fn wait_until_served(client: &mut AdminClient, id: u64, node: u64) -> CommandResult {
@@ -166,7 +211,7 @@ async fn wait_until_served(client: &mut AdminClient, id: u64, node: u64) -> Comm
     }
 }
 
-fn describe_loss(volume: &pb::MovingVolume, node: u64) -> String {
+pub fn describe_loss(volume: &pb::MovingVolume, node: u64) -> String {
     let data = match volume.hosts.iter().any(|host| host.node == node && host.copy_outdated) {
         true => format!(
             "Everything that was written to volume {} since the copy of node {node} fell behind is lost, and the other \

@@ -190,7 +190,10 @@ fn problem_of(state: &ClusterState, volume: &MovingVolume) -> Option<String> {
         let obstacle = obstacle.trim_end_matches('.');
         format!("Volume {id} is at risk on its owner, node {}: {obstacle}.", owner.0)
     });
-    if state.standbys(volume).next().is_some() {
+    // The administrator of a single server knows that it has no standby.
+    let has_always_been_alone =
+        state.nodes().count() == 1 && state.removed_nodes().next().is_none();
+    if has_always_been_alone || state.standbys(volume).next().is_some() {
         return risk;
     }
     let remedy = match obstacles.is_empty() {

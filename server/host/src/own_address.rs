@@ -1,11 +1,16 @@
 //! The IP address at which a node listens for other nodes, if its configuration has a DNS name. Lookups block.
 
 use std::io;
-use std::net::{IpAddr, SocketAddr, ToSocketAddrs, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs, UdpSocket};
 
 use holdfast_cluster::peer_address::PeerAddress;
 
 use crate::config::NodeConfig;
+
+const DEBIAN_HOST_ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 0, 1, 1);
+/// An address for documentation (RFC 5737), to which only the default route leads. Nothing is sent there.
+pub const DISTANT_ADDRESS: SocketAddr =
+    SocketAddr::new(IpAddr::V4(Ipv4Addr::new(198, 51, 100, 1)), 1);
 
 /// Why a name leads to no usable address.
 #[derive(Debug, thiserror::Error)]
@@ -135,6 +140,14 @@ fn locate(
             Err(error) => failure = Some(error),
         }
     }
+    // A node that waits to be added may know no other member.
+    let is_alone = members.iter().all(|member| member == own);
+    if is_alone
+        && found[0].ip() == DEBIAN_HOST_ADDRESS
+        && let Ok(source) = network.source_towards(DISTANT_ADDRESS)
+    {
+        return Ok(SocketAddr::new(source, found[0].port()));
+    }
     failure.map_or(Ok(found[0]), Err)
 }
 
@@ -196,5 +209,15 @@ mod tests {
         assert!(located(&records[..1], None).starts_with("cannot resolve c"));
         let one_host = [("a", "127.0.0.1"), ("b", "127.0.0.2"), ("c", "127.0.0.3")];
         assert_eq!(located(&one_host, None), "127.0.0.1:7");
+    }
+
+    #[test]
+    fn a_node_without_other_members_leaves_debians_loopback_address_only() {
+        let members = ["a:7".parse().unwrap()];
+        for (record, expected) in [("127.0.1.1", "192.0.2.1:7"), ("127.0.0.1", "127.0.0.1:7")] {
+            let network = TestNetwork { records: &[("a", record)] };
+            let found = locate(&network, &members[0], &members, None).unwrap();
+            assert_eq!(found.to_string(), expected);
+        }
     }
 }

@@ -1,28 +1,33 @@
 //! The options of `holdfast setup`, and the questions for those that are missing.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
 use clap::Args;
 use holdfast_cli::confirmation::ask;
 use holdfast_cluster::peer_address::{DnsName, PeerHost};
+use holdfast_host::addresses::InterfaceSource;
+use holdfast_host::addresses::linux::HostInterfaces;
 use holdfast_host::cluster_identity::{DEFAULT_NAME, new_cluster_id};
 use holdfast_host::config::{NODES_MAX, parse_mail_address};
 use holdfast_host::data_directory::DataDirectory;
-use holdfast_host::own_address::{is_address_of_this_host, source_address_towards};
+use holdfast_host::own_address::{
+    DISTANT_ADDRESS, is_address_of_this_host, source_address_towards,
+};
 use holdfast_host::random::HostRandom;
 use serde::{Deserialize, Serialize};
 
 use super::fence_choice::{FenceChoice, FenceOptions};
-use super::mirror;
 use super::plan::{ClusterPlan, DATA_DIRECTORY, PlannedHost, host_name};
 use super::storage::StorageKind;
 use super::storage_choice::{StorageChoice, StorageOptions};
+use super::{mirror, root_service};
 use crate::cluster::parse_cluster_name;
 use crate::node_account::NodeAccount;
 
-const DEFAULT_AUTHORITY: &str = "/root/authority";
+pub const DEFAULT_AUTHORITY: &str = "/root/authority";
 /// With fewer nodes, the loss of one ends the quorum.
 const NODES_MIN: usize = 3;
 
@@ -34,6 +39,14 @@ pub struct SetupChoices {
     /// Address or DNS name of a host that only votes, and needs no storage
     #[arg(long, value_name = "HOST")]
     arbiter: Option<String>,
+    /// Begin with this server alone. `holdfast invite` adds other hosts later
+    #[arg(long, conflicts_with_all = ["peer", "arbiter"])]
+    #[serde(default)]
+    alone: bool,
+    /// Run the nodes as root, so that they can serve existing files of other Unix users
+    #[arg(long)]
+    #[serde(default)]
+    as_root: bool,
     /// Address or DNS name by which the other hosts reach this one [default: the address of the route to them, or this
     /// host's name if they have names and it resolves to that address]
     #[arg(long, value_name = "HOST")]
@@ -89,11 +102,14 @@ impl SetupChoices {
                 (volume, self.fence.choose(&storage, storage_hosts)?, None)
             }
         };
-        if matches!(fence, FenceChoice::Drbd(_)) && !has_two_servers {
+        if matches!(fence, FenceChoice::Drbd(_)) && !has_two_servers && !other_hosts.is_empty() {
             bail!("DRBD has two copies: name one --peer, and an --arbiter");
         }
         let account = NodeAccount::of(&DataDirectory::at(DATA_DIRECTORY));
-        let owner_ids = fence.is_device().then(|| (account.user_id(), account.group_id()));
+        let runs_as_root = self.as_root
+            || !fence.is_device() && root_service::offer(Path::new(&volume), &account)?;
+        let owner_ids =
+            (fence.is_device() && !runs_as_root).then(|| (account.user_id(), account.group_id()));
         Ok(ClusterPlan {
             id: new_cluster_id(&HostRandom).0,
             name: self.name()?,
@@ -105,22 +121,42 @@ impl SetupChoices {
             interface: self.interface.clone(),
             mirror,
             mail: self.mail.clone(),
+            runs_as_root,
         })
     }
 
-    fn other_hosts(&self) -> anyhow::Result<Vec<PlannedHost>> {
+    /// True if these options name the other hosts, and repeat or omit all others.
+    pub fn corrects_hosts_of(&self, earlier: &SetupChoices) -> bool {
+        let without_hosts =
+            |it: &SetupChoices| SetupChoices { peer: Vec::new(), arbiter: None, ..it.clone() };
+        let others = without_hosts(self);
+        !self.peer.is_empty()
+            && (others == without_hosts(earlier) || others == SetupChoices::default())
+    }
+
+    pub fn take_hosts_of(&mut self, corrected: &SetupChoices) {
+        self.peer.clone_from(&corrected.peer);
+        self.arbiter.clone_from(&corrected.arbiter);
+    }
+
+    pub fn other_hosts(&self) -> anyhow::Result<Vec<PlannedHost>> {
         let parse_all = |answer: &str| {
             let names = answer.split([' ', ',']).filter(|name| !name.is_empty());
             let hosts = names.map(parse_other_host).collect::<anyhow::Result<Vec<_>>>()?;
             Some(hosts).filter(|hosts| !hosts.is_empty()).context("name at least one host")
         };
+        let parse_answer =
+            |answer: &str| if answer == "none" { Ok(Vec::new()) } else { parse_all(answer) };
+        let question = "Addresses or names of the other hosts that serve clients, or \"none\" to add them later";
         let peers = match self.peer.is_empty() {
-            true => {
-                ask("Addresses or names of the other hosts that serve clients", None, parse_all)?
-                    .context("name the other hosts with --peer")?
-            }
+            true if self.alone => Vec::new(),
+            true => ask(question, None, parse_answer)?
+                .context("name the other hosts with --peer, or begin --alone")?,
             false => parse_all(&self.peer.join(","))?,
         };
+        if peers.is_empty() {
+            return Ok(Vec::new());
+        }
         let with_arbiter = |name: &str| {
             let arbiter = Some(name).filter(|name| !name.is_empty());
             number_hosts(peers.clone(), arbiter.map(parse_other_host).transpose()?)
@@ -142,7 +178,7 @@ impl SetupChoices {
             }
             // `Installation::prepare` checks that a name leads to this host.
             Some(address) => Ok(first_host_at(address.clone())),
-            None => default_first_host(other_hosts.first().context("there is no other host")?),
+            None => other_hosts.first().map_or_else(sole_first_host, default_first_host),
         }
     }
 
@@ -156,7 +192,7 @@ impl SetupChoices {
     }
 }
 
-fn parse_other_host(text: &str) -> anyhow::Result<PeerHost> {
+pub fn parse_other_host(text: &str) -> anyhow::Result<PeerHost> {
     let host = first_host_at(text.parse()?);
     if is_address_of_this_host(host.resolve()?.ip()) {
         bail!("{} is an address of this host: name only the other hosts", host.address);
@@ -202,6 +238,17 @@ fn default_first_host(peer: &PlannedHost) -> anyhow::Result<PlannedHost> {
         }
     }
     Ok(first_host_at(PeerHost::Ip(source)))
+}
+
+/// The address of the default route, or else the host's only one that other hosts can reach.
+fn sole_first_host() -> anyhow::Result<PlannedHost> {
+    let mut own: Vec<IpAddr> = HostInterfaces.all()?.into_iter().map(|it| it.address).collect();
+    own.retain(|address| address.is_ipv4() && !address.is_loopback());
+    let only = own.first().copied().filter(|_| own.len() == 1);
+    let address = source_address_towards(DISTANT_ADDRESS).ok().or(only);
+    let address = address
+        .context("name the address at which later hosts will reach this one, with --address")?;
+    Ok(first_host_at(PeerHost::Ip(address)))
 }
 
 fn name_in_domain_of(host_name: &str, peer: &DnsName) -> String {

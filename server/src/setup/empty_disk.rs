@@ -1,4 +1,4 @@
-//! Decides whether `setup` and `join` may format a disk.
+//! Decides whether `setup`, `join` and `volume replace-disk` may format a disk.
 
 use std::fmt;
 use std::fs;
@@ -88,8 +88,7 @@ impl Disk {
         claimed.map(drop).map_err(|error| anyhow!("{self} is in use, or cannot be opened: {error}"))
     }
 
-    /// Fails if the disk has a signature for which `is_own` is false.
-    pub fn check_blank(&self, is_own: impl Fn(&Signature) -> bool) -> anyhow::Result<()> {
+    pub fn signatures(&self) -> anyhow::Result<Vec<Signature>> {
         #[derive(Deserialize, Default)]
         struct Listing {
             signatures: Vec<Signature>,
@@ -105,7 +104,12 @@ impl Disk {
             "" => Listing::default(),
             json => serde_json::from_str(json).context("wipefs")?,
         };
-        match listing.signatures.iter().find(|signature| !is_own(signature)) {
+        Ok(listing.signatures)
+    }
+
+    /// Fails if the disk has a signature for which `is_own` is false.
+    pub fn check_blank(&self, is_own: impl Fn(&Signature) -> bool) -> anyhow::Result<()> {
+        match self.signatures()?.iter().find(|signature| !is_own(signature)) {
             None => Ok(()),
             Some(Signature { kind, .. }) => bail!(
                 "{self} is not empty: it has a signature of {kind}. Name another disk. If nothing on this one is needed, \

@@ -29,6 +29,7 @@ use rustix::net::netdevice;
 use super::mirror::MirrorHalf;
 use super::plan::{CERTIFICATE_DIRECTORY, DATA_DIRECTORY, HostFacts, VOLUME, host_name};
 use super::record::{NodeOrigin, SetupLock, SetupRecord};
+use super::root_service;
 use super::service::{MOUNT_ORDER_FILE, needs_mount_order};
 use super::storage::StorageKind;
 use crate::cluster::make_certificate_directory;
@@ -55,6 +56,19 @@ pub fn ensure_host_is_unused() -> CommandResult {
         );
     }
     ensure_configuration_is_replaceable(None)
+}
+
+/// Fails if the configuration file has anything that `record` does not.
+pub fn ensure_configuration_is_planned(record: &SetupRecord) -> CommandResult {
+    ensure_configuration_is_replaceable(Some(&planned_configuration(record)?))
+}
+
+fn planned_configuration(record: &SetupRecord) -> anyhow::Result<String> {
+    let plan = &record.plan;
+    let host = record.host()?;
+    let named = plan.interface.as_deref().filter(|_| !host.is_arbiter);
+    let interface = find_interface(plan.listen_address(host)?.ip(), named)?;
+    Ok(plan.configuration(host, &HostFacts { host_name: host_name()?, interface }))
 }
 
 /// Only the package's example may be overwritten, and `own_text`, which an interrupted run has written.
@@ -96,15 +110,13 @@ impl Installation<'_> {
     ) -> anyhow::Result<Installation<'_>> {
         let plan = &record.plan;
         let host = record.host()?;
-        let interface = find_interface(
-            plan.listen_address(host)?.ip(),
-            plan.interface.as_deref().filter(|_| !host.is_arbiter),
-        )?;
-        let host_name = host_name()?;
-        let config_text = plan.configuration(host, &HostFacts { host_name, interface });
+        let config_text = planned_configuration(record)?;
         let config = parse_planned(&config_text)?;
         ensure_configuration_is_replaceable(Some(&config_text))?;
-        let account = NodeAccount::of(&DataDirectory::at(DATA_DIRECTORY));
+        let account = match plan.runs_as_root && !host.is_arbiter {
+            true => NodeAccount::root(),
+            false => NodeAccount::of(&DataDirectory::at(DATA_DIRECTORY)),
+        };
         let storage = (!host.is_arbiter && !plan.fence.is_device())
             .then(|| StorageKind::at(plan.volume_path()))
             .transpose()?;
@@ -128,6 +140,10 @@ impl Installation<'_> {
             anyhow!("{error}\nFix that on this host, and run this command again.")
         })?;
         Ok(installation)
+    }
+
+    fn runs_as_root(&self) -> bool {
+        self.record.plan.runs_as_root && !self.config.is_arbiter()
     }
 
     /// The directory of the CA, if this is the first node.
@@ -189,26 +205,16 @@ impl Installation<'_> {
         Ok(())
     }
 
-    /// An entry at the top of shared storage that the node's user cannot change.
-    fn find_foreign_entry(&self) -> Option<PathBuf> {
-        self.storage.as_ref().filter(|_| self.account.is_below_this_process())?;
-        let entries = fs::read_dir(self.record.plan.volume_path()).ok()?.flatten();
-        let is_foreign = |entry: &fs::DirEntry| {
-            entry.file_name() != "lost+found"
-                && entry.metadata().is_ok_and(|it| it.uid() != self.account.user_id())
-        };
-        entries.into_iter().find(is_foreign).map(|entry| entry.path())
-    }
-
     /// What will not work as the administrator may expect.
     fn warnings(&self) -> String {
         let mut text = String::new();
-        if let Some(entry) = self.find_foreign_entry() {
+        let shared_volume = self.storage.as_ref().map(|_| self.record.plan.volume_path());
+        if let Some(problem) =
+            shared_volume.and_then(|it| root_service::describe_foreign_files(it, &self.account))
+        {
             text += &format!(
-                "\nwarning: files such as {} belong to other users than {}, so clients may be denied them. To serve them \
-                 as they are, run the nodes as root: see \"The node's user\" in docs/setup.md.\n",
-                printable(&entry.to_string_lossy()),
-                self.account
+                "\nwarning: {problem} To serve them as they are, pass --as-root to `holdfast setup`, or see \"The node's \
+                 user\" in docs/setup.md.\n"
             );
         }
         if !self.record.plan.mail.is_empty() && !Path::new(SENDMAIL).exists() {
@@ -292,6 +298,10 @@ impl Installation<'_> {
             "  - write {DEFAULT_CONFIG_FILE} and the node's certificate\n  \
              - create the data directory {DATA_DIRECTORY}\n"
         );
+        if self.runs_as_root() {
+            text +=
+                &format!("  - write {}, so that the node runs as root\n", root_service::USER_FILE);
+        }
         if needs_mount_order(&self.config) {
             text += &format!(
                 "  - write {MOUNT_ORDER_FILE}, so that the node stops before its storage is unmounted\n"
@@ -302,6 +312,9 @@ impl Installation<'_> {
 
     /// The record must have been saved, so that a repetition uses the same cluster id.
     pub fn carry_out(self, lock: &SetupLock) -> CommandResult {
+        if self.runs_as_root() {
+            root_service::install()?;
+        }
         if let Some(mirror) = &self.mirror {
             mirror.create(self.record.plan.volume_path(), &self.account)?;
             check_devices(&self.config)?;
@@ -319,8 +332,8 @@ impl Installation<'_> {
         let plan = &self.record.plan;
         let directory = DataDirectory::at(DATA_DIRECTORY);
         directory.discard_unused()?;
-        let created =
-            directory.initialize(&self.config, plan.cluster_id(), &plan.name, InitMode::Bootstrap);
+        let mode = if self.record.joins_later { InitMode::Join } else { InitMode::Bootstrap };
+        let created = directory.initialize(&self.config, plan.cluster_id(), &plan.name, mode);
         block_on(async { Ok(created.await?) })
     }
 

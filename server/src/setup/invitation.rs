@@ -17,8 +17,8 @@ use crate::token::{self, TOKEN_HOURS};
 
 const FIRST_USE: &str = "  holdfast user add NAME\n  \
     holdfast share add NAME --path NAME --create-directory\n  \
-    holdfast address add ADDRESS    # a free address, at which clients connect\n  \
-    holdfast drill                  # tests a failover";
+    holdfast address add ADDRESS    # a free address, at which clients connect";
+const DRILL: &str = "  holdfast drill                  # tests a failover";
 
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -27,6 +27,9 @@ struct Invitation {
     node: u64,
     /// The bytes of a certificate parcel.
     certificate: Vec<u8>,
+    /// The cluster runs already.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_late: bool,
 }
 
 /// Redeems a token of `holdfast setup`. A token for another host is refused before it is used up.
@@ -41,9 +44,12 @@ pub async fn accept(token: &JoinToken) -> anyhow::Result<SetupRecord> {
             "this token is for the host {host}, and this host does not have that address. The token is still valid"
         );
     }
-    let renewal = format!("For a new one, run `holdfast setup` on {} again", token.address.ip());
+    let renewal = format!(
+        "For a new one, run `holdfast setup` or `holdfast invite` on {} again",
+        token.address.ip()
+    );
     let parcel = token::redeem(token, &renewal).await?;
-    let Invitation { plan, node, certificate } = serde_json::from_slice(&parcel).map_err(|_| {
+    let Invitation { plan, node, certificate, is_late } = serde_json::from_slice(&parcel).map_err(|_| {
         anyhow!(
             "the first host has another version of Holdfast. Install the same one here. {renewal}"
         )
@@ -55,6 +61,7 @@ pub async fn accept(token: &JoinToken) -> anyhow::Result<SetupRecord> {
         origin,
         certificate: Some(certificate),
         disk: None,
+        joins_later: is_late,
         is_installed: false,
     })
 }
@@ -67,20 +74,32 @@ pub fn next_steps(
     absent_hosts: &[PlannedHost],
     standby: Option<&PlannedHost>,
 ) -> anyhow::Result<String> {
+    if record.joins_later {
+        let inviter = &record.plan.first_host.address;
+        return Ok(format!(
+            "This host is a member. `holdfast invite` on {inviter} shows the remaining steps.\n"
+        ));
+    }
+    if record.plan.other_hosts.is_empty() {
+        return Ok(format!(
+            "Next:\n{FIRST_USE}\n\nThis server has no standby until you add other hosts with `holdfast invite`. That \
+             needs the CA's directory: keep it in a safe place, because its key can issue node certificates.\n"
+        ));
+    }
     if absent_hosts.is_empty() {
         // The hosts that were set up earlier were examined by themselves, and an arbiter cannot test the storage.
         let doctor = if config.is_arbiter() { "  holdfast doctor\n" } else { "" };
         let drill_host = standby.map(|host| format!("; run it on the standby, {}", host.address));
         let drill_host = drill_host.unwrap_or_default();
         return Ok(format!(
-            "All hosts are set up. Next, on a host with storage:\n{doctor}{FIRST_USE}{drill_host}\n\n\
+            "All hosts are set up. Next, on a host with storage:\n{doctor}{FIRST_USE}\n{DRILL}{drill_host}\n\n\
              Move the CA's directory from {} to a safe place: its key can issue node certificates.\n",
             record.plan.first_host.address
         ));
     }
     match &record.origin {
         NodeOrigin::Setup(choices) => {
-            invite(&record.plan, &choices.authority(), config, absent_hosts)
+            issue_tokens(&record.plan, &choices.authority(), config, absent_hosts, false)
         }
         NodeOrigin::Token(_) => {
             let addresses: Vec<String> =
@@ -93,11 +112,13 @@ pub fn next_steps(
     }
 }
 
-fn invite(
+/// Returns the commands for `hosts`. `is_late` says that the cluster runs already.
+pub fn issue_tokens(
     plan: &ClusterPlan,
     authority: &Path,
     config: &NodeConfig,
     hosts: &[PlannedHost],
+    is_late: bool,
 ) -> anyhow::Result<String> {
     let authority = CertificateAuthority::open(authority).map_err(|error| {
         anyhow!("{error}. Tokens need the cluster's CA: put its directory back")
@@ -113,7 +134,7 @@ fn invite(
     for host in hosts {
         let certificate = authority.issue_parcel(host.id(), NODE_VALIDITY_DAYS, &HostClock)?;
         let certificate = certificate.to_bytes().to_vec();
-        let invitation = Invitation { plan: plan.clone(), node: host.node, certificate };
+        let invitation = Invitation { plan: plan.clone(), node: host.node, certificate, is_late };
         let mut token = JoinToken::new(own_address, &HostRandom);
         token.invited_host = Some(host.resolve()?.ip());
         token::store_parcel(

@@ -4,12 +4,14 @@
 //! alone, so that DRBD later copies only those blocks instead of the whole disk.
 
 use std::fs;
+use std::net::SocketAddr;
 use std::os::unix::fs::chown;
 use std::path::Path;
 use std::{fmt, io};
 
 use anyhow::{Context, bail};
 use clap::ValueEnum;
+use holdfast_admin::drill::MIRROR_PORT;
 use holdfast_cli::CommandResult;
 use holdfast_cli::confirmation::ask;
 use holdfast_cluster::ports::RandomSource;
@@ -20,16 +22,17 @@ use holdfast_mounter::Program;
 use serde::{Deserialize, Serialize};
 
 use super::empty_disk::{Disk, Signature};
-use super::plan::host_name;
+use super::plan::{ClusterPlan, host_name};
 use super::record::SetupRecord;
+use crate::drbd_resource::{DrbdResource, RESOURCE_DIRECTORY, disk_bytes_for, drbd, host_line};
 use crate::node_account::NodeAccount;
 
 pub const RESOURCE: &str = "r0";
-const RESOURCE_DIRECTORY: &str = "/etc/drbd.d";
 const RESOURCE_FILE: &str = "/etc/drbd.d/r0.res";
 const MINOR: &str = "0";
 const DEVICE: &str = "/dev/drbd0";
-const PORT: u16 = 7789;
+/// DRBD needs a peer, so a server that has none yet connects to this port of its own, where nothing listens.
+const NO_PEER_PORT: u16 = 7788;
 const MEBIBYTE: u64 = 1 << 20;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, ValueEnum)]
@@ -97,6 +100,17 @@ impl MirrorPlan {
         })
     }
 
+    /// The plan for a server that joins later. Its disk must hold the device, which may have grown.
+    pub fn for_later_server(&self) -> anyhow::Result<MirrorPlan> {
+        let first_disk_bytes = disk_bytes_for(DrbdResource::named(RESOURCE).size()?);
+        Ok(MirrorPlan { first_disk_bytes, ..self.clone() })
+    }
+
+    /// Project quotas enforce the size limits of shares on XFS.
+    pub fn mount_options(&self) -> Option<&'static str> {
+        (self.file_system == FileSystem::Xfs).then_some("prjquota")
+    }
+
     /// The size that both copies begin with. DRBD's metadata takes one bit for each 4 KiB, and less than 1 MiB more.
     fn initial_bytes(&self) -> u64 {
         let without_bitmap = self.first_disk_bytes - self.first_disk_bytes / (8 * 4096);
@@ -127,6 +141,8 @@ pub struct MirrorHalf {
     is_resumed: bool,
     /// The first host creates the file system.
     is_first: bool,
+    /// The volume exists already, and DRBD fills this copy from the other one.
+    is_late: bool,
     /// The file system gets the cluster's id as its UUID, by which a repetition recognizes it.
     uuid: String,
     resource_text: String,
@@ -151,13 +167,18 @@ impl MirrorHalf {
         let disk = Disk::at(&path)?;
         let stable_path = disk.stable_path();
         let half = MirrorHalf {
-            resource_text: resource_text(record, &plan, &stable_path)?,
+            resource_text: resource_text(
+                &plan,
+                &stable_path,
+                &MirrorEnds::of(&record.plan, record.node)?,
+            ),
             is_resumed: record.disk.as_ref() == Some(&stable_path),
             uuid: record.plan.cluster_id().to_string(),
             plan,
             disk,
             stable_path,
             is_first,
+            is_late: record.joins_later,
         };
         half.check(record.disk.is_some())?;
         Ok(Some(half))
@@ -171,8 +192,8 @@ impl MirrorHalf {
         self.check_blank()?;
         if self.disk.size < self.plan.first_disk_bytes {
             bail!(
-                "{} is smaller than the first host's disk, which has {} bytes ({}). Name a larger one, or start over on \
-                 the host with the smaller disk",
+                "{} is too small for the copy of the other server, which needs {} bytes ({}). Name a larger one, or start \
+                 over on the host with the smaller disk",
                 self.disk,
                 self.plan.first_disk_bytes,
                 format_bytes(self.plan.first_disk_bytes)
@@ -202,7 +223,7 @@ impl MirrorHalf {
     pub fn describe(&self) -> String {
         format!(
             "  - FORMAT {} as one copy of a mirror with {}\n  \
-             - write {RESOURCE_FILE}; the two servers need TCP port {PORT} for it\n",
+             - write {RESOURCE_FILE}; the two servers need TCP port {MIRROR_PORT} for it\n",
             self.disk,
             self.plan.file_system.name()
         )
@@ -218,6 +239,16 @@ impl MirrorHalf {
         Disk::at(&self.stable_path)?.check_unused()?;
         self.check_blank()?;
         self.change_metadata(&["create-md"])?;
+        if !self.is_late {
+            self.begin_in_sync(mount_point, owner)?;
+        }
+        let file = Path::new(RESOURCE_FILE);
+        write_atomically(file, self.resource_text.as_bytes(), 0o640)
+            .and_then(|()| chown(file, None, Some(owner.group_id())))
+            .map_err(|error| with_path(file, &error).into())
+    }
+
+    fn begin_in_sync(&self, mount_point: &Path, owner: &NodeAccount) -> CommandResult {
         drbd("drbdsetup", &["new-resource", RESOURCE])?.run()?;
         drbd("drbdsetup", &["new-minor", RESOURCE, MINOR, "0"])?.run()?;
         self.attach()?;
@@ -228,11 +259,7 @@ impl MirrorHalf {
         if self.is_first {
             self.create_file_system(mount_point, owner)?;
         }
-        drbd("drbdsetup", &["down", RESOURCE])?.run()?;
-        let file = Path::new(RESOURCE_FILE);
-        write_atomically(file, self.resource_text.as_bytes(), 0o640)
-            .and_then(|()| chown(file, None, Some(owner.group_id())))
-            .map_err(|error| with_path(file, &error).into())
+        DrbdResource::named(RESOURCE).take_down()
     }
 
     fn change_metadata(&self, command: &[&str]) -> CommandResult {
@@ -255,11 +282,13 @@ impl MirrorHalf {
         drbd("drbdsetup", &["primary", MINOR])?.run()?;
         self.plan.file_system.mkfs(&self.uuid)?.run()?;
         // A mount in a namespace of its own does not outlast an interruption.
-        let script = r#"mount -t "$1" "$2" "$3"; chown "$4" "$3"; umount "$3""#;
+        let script = r#"mount -t "$1" -o "$5" "$2" "$3"; chown "$4" "$3"; umount "$3""#;
         let ids = format!("{}:{}", owner.user_id(), owner.group_id());
         let name = self.plan.file_system.name();
         let directory = mount_point.to_string_lossy();
-        let arguments = ["--mount", "sh", "-ec", script, "sh", name, DEVICE, &directory, &ids];
+        let options = self.plan.mount_options().unwrap_or("defaults");
+        let arguments =
+            ["--mount", "sh", "-ec", script, "sh", name, DEVICE, &directory, &ids, options];
         Program::system("unshare", "util-linux", &arguments)?.time_limit(None).run()?;
         // udev examines the new file system, and DRBD cannot be demoted meanwhile.
         if let Ok(settle) = Program::system("udevadm", "udev", &["settle"]) {
@@ -269,30 +298,66 @@ impl MirrorHalf {
     }
 }
 
-fn drbd(program: &str, arguments: &[&str]) -> anyhow::Result<Program> {
-    Ok(Program::system(program, "drbd-utils", arguments)?.time_limit(None))
-}
-
 fn has_resource_files() -> io::Result<bool> {
     let directory = Path::new(RESOURCE_DIRECTORY);
     let mut entries = fs::read_dir(directory).map_err(|error| with_path(directory, &error))?;
     Ok(entries.any(|it| it.is_ok_and(|it| it.path().extension().is_some_and(|it| it == "res"))))
 }
 
-/// DRBD finds its own section by the host's name. The other section's name means nothing to it.
-fn resource_text(record: &SetupRecord, plan: &MirrorPlan, disk: &str) -> anyhow::Result<String> {
-    let own_name = host_name()?;
-    let mut hosts = String::new();
-    for host in record.plan.hosts().filter(|host| !host.is_arbiter) {
-        let is_own = host.node == record.node;
-        let mut address = if is_own { record.plan.listen_address(host)? } else { host.resolve()? };
-        address.set_port(PORT);
-        let name = if is_own { own_name.clone() } else { format!("peer-of-{own_name}") };
-        let family = if address.is_ipv6() { "ipv6 " } else { "" };
-        hosts += &format!("    on \"{name}\" {{ address {family}{address}; }}\n");
+/// The two ends of the mirror, as the server on which this process runs sees them.
+pub struct MirrorEnds {
+    own_name: String,
+    own: SocketAddr,
+    peer: SocketAddr,
+}
+
+impl MirrorEnds {
+    pub fn of(plan: &ClusterPlan, own_node: u64) -> anyhow::Result<MirrorEnds> {
+        let servers = plan.hosts().filter(|host| !host.is_arbiter);
+        let own =
+            servers.clone().find(|host| host.node == own_node).context("this host is no server")?;
+        let own = SocketAddr::new(plan.listen_address(own)?.ip(), MIRROR_PORT);
+        let peer = match servers.clone().find(|host| host.node != own_node) {
+            Some(host) => SocketAddr::new(host.resolve()?.ip(), MIRROR_PORT),
+            None => SocketAddr::new(own.ip(), NO_PEER_PORT),
+        };
+        Ok(MirrorEnds { own_name: host_name()?, own, peer })
     }
+
+    /// DRBD finds its own section by the host's name. The other section's name means nothing to it.
+    fn lines(&self) -> String {
+        host_line(&self.own_name, self.own)
+            + &host_line(&format!("peer-of-{}", self.own_name), self.peer)
+    }
+
+    /// The text of the resource's file with these ends. Fails if an administrator has given the mirror a network of its own.
+    pub fn edited_file(&self) -> anyhow::Result<String> {
+        let text = DrbdResource::named(RESOURCE).read_file()?;
+        let is_host = |line: &&str| line.trim_start().starts_with("on ");
+        let present: String =
+            text.lines().filter(is_host).map(|line| format!("{line}\n")).collect();
+        let has_no_peer = present.contains(&format!(":{NO_PEER_PORT};"));
+        let is_own = has_no_peer || present.starts_with(&host_line(&self.own_name, self.own));
+        if !is_own || !text.contains(&present) {
+            bail!(
+                "the hosts in {RESOURCE_FILE} have been edited. Set the new server up by hand: see docs/drbd.md"
+            );
+        }
+        Ok(text.replace(&present, &self.lines()))
+    }
+
+    /// Has this host's running resource connect to the peer.
+    pub fn apply(&self) -> CommandResult {
+        let resource = DrbdResource::named(RESOURCE);
+        resource.write_file(&self.edited_file()?)?;
+        resource.disconnect_unless(self.own, self.peer)
+    }
+}
+
+fn resource_text(plan: &MirrorPlan, disk: &str, ends: &MirrorEnds) -> String {
+    let hosts = ends.lines();
     let secret = &plan.secret;
-    Ok(format!(
+    format!(
         r#"# Written by Holdfast for this host. docs/drbd.md explains the settings.
 resource {RESOURCE} {{
     device {DEVICE};
@@ -307,7 +372,7 @@ resource {RESOURCE} {{
     handlers {{ fence-peer "/usr/bin/holdfast drbd-fence-peer"; }}
 {hosts}}}
 "#
-    ))
+    )
 }
 
 #[cfg(test)]
@@ -324,9 +389,7 @@ mod tests {
                 secret: "hidden".to_owned(),
                 generation: 0,
             };
-            // The formula of DRBD's manual, in sectors.
-            let metadata = (first_disk_bytes / 512).div_ceil(1 << 18) * 8 + 72;
-            let spare = first_disk_bytes - metadata * 512 - plan.initial_bytes();
+            let spare = first_disk_bytes - disk_bytes_for(plan.initial_bytes());
             assert!(spare < 2 * MEBIBYTE, "{first_disk_bytes}");
             assert!(!format!("{plan:?}").contains("hidden"));
         }

@@ -4,13 +4,17 @@
 //! with the same cluster instead of creating a second one.
 
 mod choices;
+mod correction;
 mod empty_disk;
 mod fence_choice;
 mod installation;
 mod invitation;
+mod invite;
 mod mirror;
 mod plan;
+mod port_test;
 mod record;
+mod root_service;
 mod service;
 mod storage;
 mod storage_choice;
@@ -30,6 +34,8 @@ use holdfast_host::config::NodeConfig;
 use crate::doctor::{self, ExaminationScope};
 use crate::token;
 use choices::SetupChoices;
+pub use empty_disk::Disk;
+pub use invite::{INVITE_EXAMPLES, INVITE_HELP, InviteArguments, run_invite};
 use mirror::MirrorHalf;
 use record::{NodeOrigin, SetupLock, SetupRecord};
 
@@ -38,13 +44,16 @@ pub const SETUP_HELP: &str = "Create a cluster, with this host as its first node
     makes a mirror itself. It asks for what it cannot find out, shows what it will do, writes the configuration, creates the CA and the data directory, gives the volume \
     to the node's user, starts the service and runs `holdfast doctor`. It then prints a `holdfast join` command for \
     each other host.\n\n\
-    Run it again to continue after an interruption, or to get new tokens for the hosts that have not joined. It \
+    Run it again to continue after an interruption, or to get new tokens for the hosts that have not joined. Until \
+    another host has joined, --peer and --arbiter can be corrected that way. It \
     overwrites no configuration, data directory or volume of another cluster. Without a terminal it asks nothing, and \
     needs --yes.\n\n\
     The exit status is 1 if the node was not set up, or if a test of `holdfast doctor` has failed.";
 
 pub const SETUP_EXAMPLES: &str = "Two servers with an empty disk each, and an arbiter:\n  \
     holdfast setup --peer 192.0.2.2 --arbiter 192.0.2.3 --disk /dev/sdb --mail admin@example.org\n\n\
+    One server, to which `holdfast invite` adds the others later:\n  \
+    holdfast setup --alone --disk /dev/sdb\n\n\
     Three hosts on CephFS, which is mounted at /srv/holdfast:\n  \
     holdfast setup --peer 192.0.2.2 --peer 192.0.2.3\n\n\
     Two hosts and an arbiter, with power switches:\n  \
@@ -55,9 +64,10 @@ pub const SETUP_EXAMPLES: &str = "Two servers with an empty disk each, and an ar
 pub const JOIN_HELP: &str = "Make this host a node of the cluster that `holdfast setup` has created.\n\n\
     Run this as root, after the package is installed and any shared storage is mounted. The token fetches the node's settings \
     and certificate from the first host. It works once, within a day, and only on the host for which it was made. The \
-    command shows what it will do, writes the configuration, starts the service and runs `holdfast doctor`.\n\n\
-    Run it again to continue after an interruption. To add a host to a cluster later, see \
-    `holdfast node add --help`.\n\n\
+    command tests the ports in both directions, shows what it will do, writes the configuration, starts the service and runs \
+    `holdfast doctor`.\n\n\
+    Run it again to continue after an interruption. To add a host to a cluster later, get its token from \
+    `holdfast invite`.\n\n\
     The exit status is 1 if the node was not set up, or if a test of `holdfast doctor` has failed.";
 
 #[derive(Args)]
@@ -71,7 +81,7 @@ pub struct SetupArguments {
 
 #[derive(Args)]
 pub struct JoinArguments {
-    /// The token that `holdfast setup` has printed for this host. Other users of the host can read arguments; without
+    /// The token that `holdfast setup` or `holdfast invite` has printed for this host. Other users of the host can read arguments; without
     /// this one, the token is asked for, or read from standard input
     token: Option<String>,
     /// The empty disk that becomes this server's copy, if `holdfast setup` had --disk. It is formatted
@@ -85,8 +95,21 @@ pub struct JoinArguments {
 pub fn run_setup(arguments: SetupArguments) -> CommandResult {
     let lock = SetupLock::acquire()?;
     let record = match SetupRecord::load(&lock)? {
-        Some(record) => {
-            ensure_same_choices(&record, &arguments.choices)?;
+        Some(mut record) => {
+            match &record.origin {
+                NodeOrigin::Setup(earlier)
+                    if **earlier != arguments.choices
+                        && arguments.choices.corrects_hosts_of(earlier) =>
+                {
+                    correction::correct_hosts(
+                        &mut record,
+                        &arguments.choices,
+                        &lock,
+                        arguments.yes,
+                    )?;
+                }
+                _ => ensure_same_choices(&record, &arguments.choices)?,
+            }
             record
         }
         None => {
@@ -175,6 +198,7 @@ fn complete(
         // It is saved only after the confirmation.
         record.disk = mirror.as_ref().map(|half| half.stable_path.clone());
         let installation = installation::Installation::prepare(&record, mirror)?;
+        block_on(port_test::check_before_installation(&record))?;
         print!("{}", installation.describe());
         confirm("Set up this host?", is_confirmed)?;
         record.save(lock)?;
@@ -192,7 +216,9 @@ fn complete(
     let severity = doctor::report_after_setup(&config, scope)?;
     println!("\nNode {} is set up and running.", record.node);
     let standby = block_on(async { Ok(service::find_standby(&config, &record.plan).await) })?;
-    let has_failed = severity == Severity::Fail;
+    let firewalls = block_on(port_test::find_firewalls(&record, &config))?;
+    firewalls.iter().for_each(|problem| println!("FAIL  firewall: {problem}."));
+    let has_failed = severity == Severity::Fail || !firewalls.is_empty();
     if !(has_failed && absent_hosts.is_empty()) {
         print!("{}", invitation::next_steps(&record, &config, &absent_hosts, standby)?);
     }

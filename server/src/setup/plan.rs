@@ -62,6 +62,9 @@ pub struct ClusterPlan {
     /// The recipients of notifications.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub mail: Vec<String>,
+    /// The nodes run as root, so that they can serve the files of other users.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub runs_as_root: bool,
 }
 
 /// What a node's configuration takes from its own host.
@@ -114,6 +117,9 @@ impl ClusterPlan {
         }
         text += &format!("\n[[volume]]\nid = {}\npath = {}\n", VOLUME.0, quoted(&self.volume));
         text += &self.fence.to_toml();
+        if let Some(options) = self.mirror.as_ref().and_then(MirrorPlan::mount_options) {
+            text += &format!("mount_options = \"{options}\"\n");
+        }
         text + &format!("\n[addresses]\ninterface = {}\n", quoted(&facts.interface))
     }
 }
@@ -144,6 +150,7 @@ pub mod tests {
             interface: None,
             mirror: None,
             mail: vec!["root".to_owned()],
+            runs_as_root: false,
         }
     }
 

@@ -41,7 +41,7 @@ impl SetupLock {
         match directory.try_lock() {
             Ok(()) => Ok(SetupLock { _directory: directory }),
             Err(TryLockError::WouldBlock) => {
-                bail!("`holdfast setup` or `holdfast join` is running on this host already")
+                bail!("`holdfast setup`, `join` or `invite` is running on this host already")
             }
             Err(TryLockError::Error(error)) => Err(with_path(Path::new(DIRECTORY), &error).into()),
         }
@@ -67,6 +67,9 @@ pub struct SetupRecord {
     /// The disk that the administrator has given up for a new mirror.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk: Option<String>,
+    /// The node does not found the cluster, but waits until `holdfast invite` adds it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub joins_later: bool,
     /// The configuration, certificate and data directory are complete. From then on the node may have voted, so none of them is
     /// ever made anew.
     pub is_installed: bool,
@@ -76,7 +79,15 @@ impl SetupRecord {
     pub fn for_first_node(plan: ClusterPlan, choices: SetupChoices) -> SetupRecord {
         let node = plan.first_host.node;
         let origin = NodeOrigin::Setup(Box::new(choices));
-        SetupRecord { plan, node, origin, certificate: None, disk: None, is_installed: false }
+        SetupRecord {
+            plan,
+            node,
+            origin,
+            certificate: None,
+            disk: None,
+            joins_later: false,
+            is_installed: false,
+        }
     }
 
     pub fn load(_lock: &SetupLock) -> anyhow::Result<Option<SetupRecord>> {

@@ -22,6 +22,7 @@ use holdfast_host::own_address;
 use super::plan::{ClusterPlan, PlannedHost};
 use super::storage::DEFAULT_VOLUME;
 use crate::progress_poller::ProgressPoller;
+use crate::volume::force_onto;
 
 const START_TIMEOUT_SECONDS: u64 = 60;
 /// How long a complete cluster may take to elect a leader and to test its storage. `doctor` then reports what is wrong.
@@ -42,7 +43,7 @@ pub async fn ensure_no_node_listens(plan: &ClusterPlan) -> CommandResult {
     Ok(())
 }
 
-async fn listens(host: &PlannedHost) -> bool {
+pub async fn listens(host: &PlannedHost) -> bool {
     reachability::probe(host.id(), &host.peer_address()).await.connected.is_ok()
 }
 
@@ -81,14 +82,24 @@ fn order_after_mounts(config: &NodeConfig) -> CommandResult {
             run_program("systemd-escape", &["--path", "--suffix=mount", &mount_point])?
         );
     }
-    let file = Path::new(MOUNT_ORDER_FILE);
     if units.is_empty() {
-        return Ok(());
+        Ok(())
+    } else {
+        write_drop_in(MOUNT_ORDER_FILE, &format!("[Unit]\n{units}"))
     }
+}
+
+/// `systemctl enable` makes systemd read the file.
+pub fn write_drop_in(file: &str, text: &str) -> CommandResult {
+    let file = Path::new(file);
     file.parent()
         .map_or(Ok(()), fs::create_dir_all)
-        .and_then(|()| write_atomically(file, format!("[Unit]\n{units}").as_bytes(), 0o644))
+        .and_then(|()| write_atomically(file, text.as_bytes(), 0o644))
         .map_err(|error| with_path(file, &error).into())
+}
+
+pub fn stop() -> CommandResult {
+    run_program("systemctl", &["stop", "holdfast", "holdfast-mount"]).map(drop)
 }
 
 /// Returns the program's standard output.
@@ -109,19 +120,60 @@ pub async fn wait_for_node(
     plan: &ClusterPlan,
 ) -> anyhow::Result<Vec<PlannedHost>> {
     let directory = DataDirectory::at(&config.data_directory);
-    let status = wait_until_running(config, &directory).await?;
-    // A node that has joined once is set up, even if it is down now.
-    let has_joined = |host: &PlannedHost| {
-        status.nodes.iter().any(|node| node.id == host.node && node.incarnation != 0)
-    };
+    let mut status = wait_until_running(config, &directory).await?;
+    let mut progress = ProgressPoller::without_limit();
+    while status.waits_to_be_added {
+        let inviter = &plan.first_host.address;
+        progress
+            .pause(&format!(
+                "waiting for `holdfast invite` on {inviter}. If that has ended, run it again"
+            ))
+            .await;
+        status = wait_until_running(config, &directory).await?;
+    }
+    // A node that has joined once is set up, even if it is down now, or has been replaced.
+    let has_joined =
+        |host: &PlannedHost| match status.nodes.iter().find(|node| node.id == host.node) {
+            Some(node) => node.incarnation != 0,
+            None => host.node < status.next_node_id,
+        };
     let others = plan.hosts().filter(|host| host.id() != config.id && !has_joined(host));
     let absent =
         join_all(others.map(async |host| (!listens(host).await).then(|| host.clone()))).await;
     let absent: Vec<PlannedHost> = absent.into_iter().flatten().collect();
     if absent.is_empty() {
+        if plan.other_hosts.is_empty() && plan.mirror.is_some() {
+            serve_sole_copy(config, &directory).await?;
+        }
         wait_until_settled(config, &directory).await;
     }
     Ok(absent)
+}
+
+/// A new cluster serves a mirror only after DRBD has compared both copies. This one has just been made, and has no other.
+async fn serve_sole_copy(config: &NodeConfig, directory: &DataDirectory) -> CommandResult {
+    let mut progress = ProgressPoller::start(SETTLE_TIMEOUT_SECONDS);
+    loop {
+        let status = read_status(directory).await?;
+        let obstacle = match status.moving_volumes.first() {
+            Some(volume) if volume.epoch > 0 || status.next_node_id > config.id.0 + 1 => {
+                return Ok(());
+            }
+            Some(volume) => {
+                match force_onto(&mut AdminClient::connect(directory).await?, volume, config.id.0)
+                    .await
+                {
+                    Ok(()) => return Ok(()),
+                    Err(error) => error.to_string(),
+                }
+            }
+            None => health::assess(&status, HostClock.wall()).headline,
+        };
+        if progress.has_timed_out() {
+            bail!("the volume is not served: {obstacle}");
+        }
+        progress.pause(&obstacle).await;
+    }
 }
 
 /// The server that does not own the moving volume. `None` for a shared volume, and while the owner is unknown.

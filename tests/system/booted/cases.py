@@ -4,7 +4,7 @@ import enum
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from . import btrfs, checks, guided_setup, outages, stale_copies, transitions
+from . import btrfs, checks, guided_setup, life_cycle, offsite, outages, stale_copies, transitions
 from . import single_faults as faults
 from .single_faults import HELPER, NODE
 from .site import Device
@@ -112,6 +112,25 @@ CASES = [
     Case("standby disk", "is reported", "serving", BTRFS, guided_setup.lost_disk_is_reported),
     Case("empty disks", "are set up", "starting", BTRFS, guided_setup.setup_with_slips_and_interruptions,
          start=Start.EMPTY_DISKS),
+    Case("firewalls", "are named", "starting", BTRFS, guided_setup.setup_with_wrong_address_and_firewalls,
+         start=Start.EMPTY_DISKS),
+    Case("foreign files", "are served", "starting", DRBD, guided_setup.setup_on_files_of_other_users,
+         start=Start.EMPTY_DISKS),
+    Case("lost hosts", "are reported", "serving", BTRFS, guided_setup.lost_hosts_are_reported),
+    Case("full volume", "is reported", "serving", BTRFS, guided_setup.full_volume_and_overdue_snapshot_are_reported),
+
+    Case("single server", "gets company", "serving", BTRFS, life_cycle.single_server_gets_company,
+         start=Start.EMPTY_DISKS),
+    Case("running server", "is replaced", "serving", BTRFS, life_cycle.running_server_is_replaced),
+    Case("lost server", "is replaced", "serving", BTRFS, life_cycle.lost_server_is_installed_anew),
+    Case("lost arbiter", "is replaced", "serving", BTRFS, life_cycle.lost_arbiter_is_installed_anew),
+    Case("both disks", "are replaced", "serving", BTRFS, life_cycle.disks_are_replaced_by_larger_ones),
+    Case("both disks", "grow", "serving", DRBD, life_cycle.disks_grow_in_place),
+    Case("all hosts", "are turned off", "stopping", BTRFS, life_cycle.everything_is_turned_off_and_on, OUTAGE),
+
+    Case("share", "is restored", "serving", BTRFS, offsite.share_is_overwritten_and_servers_are_destroyed),
+    Case("backup", "is interrupted", "moving", BTRFS, offsite.copy_is_interrupted_by_failovers),
+    Case("backup", "is overdue", "serving", BTRFS, offsite.overdue_copy_is_reported),
 
     Case("drill", "passes", "serving", BOTH + BTRFS, checks.manual_failover_test),
     Case("drill", "has no fit standby", "serving", DRBD, checks.drill_with_unfit_standby),

@@ -24,11 +24,12 @@ class Disk:
     # The content, on this machine.
     file: Path
     run_on_host: Callable[[str], str]
+    size: int = SIZE
 
     def create_if_missing(self) -> None:
         if not self.file.exists():
             with self.file.open("xb") as content:
-                content.truncate(SIZE)
+                content.truncate(self.size)
 
     def hang(self) -> None:
         """Requests wait until the next change, which then decides their result."""

@@ -3,20 +3,27 @@
 import re
 import time
 
-from . import timeline
+from ..file_changes import create_tree, describe_tree, encrypt_tree
+from . import network, timeline
+from .btrfs import smbclient
+from .commands import interrupt_at_call, prepare_interruption
 from .host import Host
-from .installation import DATA_DIRECTORY, RESOURCE_FILE, join_command, prepare_storage, setup_command
+from .installation import (
+    DATA_DIRECTORY,
+    RESOURCE_FILE,
+    add_share,
+    join_command,
+    prepare_member,
+    prepare_storage,
+    setup_command,
+)
+from .site import MOUNT_POINT
 from .trial import Trial
 from .waiting import wait_until
-from .writer import PASSWORD
+from .writer import PASSWORD, connected, serves
 
 DISK = "/dev/sdb"
 MESSAGE_LIMIT = 120
-# Stands before the real program in the search path, and kills `holdfast` at its first call with this word.
-INTERRUPTING_DRBDSETUP = """#!/bin/sh
-/usr/sbin/drbdsetup "$@" || exit
-if [ "$1" = {word} ]; then rm /usr/local/sbin/drbdsetup; kill -KILL $PPID; fi
-"""
 
 
 def expect_refusal(trial: Trial, host: Host, command: str, cause: str) -> None:
@@ -39,11 +46,6 @@ def check_refusals(trial: Trial, host: Host, command: str) -> None:
         host.run(f"udevadm settle; {undo}")
 
 
-def interrupt(host: Host, command: str, word: str) -> None:
-    host.write_file("/usr/local/sbin/drbdsetup", INTERRUPTING_DRBDSETUP.format(word=word).encode(), "755")
-    assert host.attempt(command).status == 137, f"`{command}` was not interrupted"
-
-
 def setup_with_slips_and_interruptions(trial: Trial) -> None:
     """The first host answers questions and chooses XFS. The second one has a larger disk, with old data."""
     site = trial.site
@@ -57,7 +59,7 @@ def setup_with_slips_and_interruptions(trial: Trial) -> None:
 
     answers = [first.address, second.address, "", site.arbiter.address, "7", "1", "/dev/ubda", DISK]
     answers += ["zfs", "xfs", "FILES", "y", "yes"]
-    first.write_file("/usr/local/sbin/drbdsetup", INTERRUPTING_DRBDSETUP.format(word="primary").encode(), "755")
+    prepare_interruption(first, "drbdsetup", "primary")
     typed = "".join(f"{answer}\n" for answer in answers).encode()
     asked = first.attempt("script --quiet --command 'holdfast setup' /dev/null", typed).output
     for hint in (
@@ -70,11 +72,11 @@ def setup_with_slips_and_interruptions(trial: Trial) -> None:
         "Formatting",
     ):
         trial.check(hint in asked, f"the questions lack {hint}: {asked}")
-    interrupt(first, "holdfast setup --yes", "down")
+    interrupt_at_call(first, "holdfast setup --yes", "drbdsetup", "down")
     output = first.run("holdfast setup --yes")
     trial.check(first.run(f"stat --format %a {RESOURCE_FILE}") == "640", "others can read the secret")
 
-    interrupt(second, join_command(output, second), "new-current-uuid")
+    interrupt_at_call(second, join_command(output, second), "drbdsetup", "new-current-uuid")
     second.run("holdfast join --yes")
     trial.check("All hosts are set up" in site.arbiter.run(join_command(output, site.arbiter)), "the last join fails")
     owner, standby = site.roles()
@@ -85,6 +87,66 @@ def setup_with_slips_and_interruptions(trial: Trial) -> None:
     trial.start_client()
     trial.check("PASSED" in standby.run("holdfast drill --yes"), "the drill fails")
     trial.check("already" in first.run("holdfast setup --yes"), "a further run formats again")
+    check_project_quota(trial)
+
+
+def check_project_quota(trial: Trial) -> None:
+    """The limit is given to a share that has files, and holds on the other server, too."""
+    owner, standby = trial.site.roles()
+    with connected() as client:
+        create_tree(client)
+        output = owner.run("holdfast share set projects --size-limit 20MiB")
+        trial.check("NOT enforced" not in output, output)
+        encrypt_tree(client, describe_tree(client))
+        create_tree(client, "limited")
+    owner.run("holdfast volume move 1")
+    trial.expect_service()
+    upload = smbclient("put - large", bytes(30 << 20))
+    trial.check("DISK_FULL" in upload, f"the size limit does not hold: {upload}")
+    standby.run("holdfast share set projects --size-limit none")
+    upload = smbclient("put - large", bytes(30 << 20))
+    trial.check("NT_STATUS" not in upload, f"the size limit stays: {upload}")
+
+
+def setup_with_wrong_address_and_firewalls(trial: Trial) -> None:
+    site = trial.site
+    first, second = site.servers
+    prepare_storage(site, trial.release)
+    right = setup_command(site, trial.release)
+    first.run(right.replace(second.address, "192.0.2.22"))
+    output = first.run(right)
+    join = join_command(output, second)
+    for host, port, remedy in [
+        (second, 14451, "Open TCP port 14451 for 192.0.2.1 in this host's firewall"),
+        (first, 7789, "Open TCP port 7789 in the firewall of 192.0.2.1"),
+        (second, 445, "Open TCP port 445 in this host's firewall"),
+    ]:
+        network.block_incoming(host.number, port)
+        result = second.attempt(join)
+        network.unblock_ports()
+        trial.check(result.status == 1 and remedy in result.output, f"join misses the firewall at {port}: {result}")
+    second.run(join)
+    site.arbiter.run(join_command(output, site.arbiter))
+    refused = first.attempt(right.replace(second.address, "192.0.2.22"))
+    trial.check(refused.status == 1 and "invite --replace" in refused.output, f"a cluster is set up again: {refused}")
+    add_share(site, trial.release)
+    trial.start_client()
+
+
+def setup_on_files_of_other_users(trial: Trial) -> None:
+    host = trial.site.servers[0]
+    host.boot()
+    prepare_member(host, trial.release)
+    host.run(f"""mkfs.xfs -q {DISK}; mkdir -p {MOUNT_POINT}; mount {DISK} {MOUNT_POINT}; cd {MOUNT_POINT}
+        mkdir -m 700 projects; echo private >projects/old; chown -R 1234:1234 projects""")
+    line = f"script --quiet --return --command 'holdfast setup --alone --address {host.address} --name FILES' /dev/null"
+    asked = host.run(line, b"yes\nyes\n")
+    trial.check("projects belong to other users" in asked, f"setup does not notice the files: {asked}")
+    add_share(trial.site, trial.release, host)
+    wait_until("the server serves", serves, 60)
+    with connected() as client:
+        trial.check(client.open("old", lease=0).read(0, 7) == b"private", "the file is not served")
+    trial.check(host.run(f"stat --format %u {MOUNT_POINT}/projects/old") == "1234", "the file has lost its owner")
 
 
 def subjects(hosts: list[Host]) -> list[str]:
@@ -101,13 +163,42 @@ def expect_mail(trial: Trial, count: int, pattern: str) -> None:
     trial.check(len(subjects(members)) == count, f"not {count} mails: {subjects(members)}")
 
 
-def lost_disk_is_reported(trial: Trial) -> None:
-    site = trial.site
-    # The set-up itself may have caused messages.
+def empty_mailboxes(trial: Trial) -> None:
+    """The set-up itself may have caused messages."""
+    members = trial.site.members
     over = "! grep -q topics /var/lib/holdfast-maintenance/incident.json"
-    wait_until("no incident is open", lambda: all(host.succeeds(over) for host in site.members), MESSAGE_LIMIT, 3)
-    for host in site.members:
+    wait_until("no incident is open", lambda: all(host.succeeds(over) for host in members), MESSAGE_LIMIT, 3)
+    for host in members:
         host.run("rm -f /var/mail/root")
+
+
+def lost_hosts_are_reported(trial: Trial) -> None:
+    for host, problem in ((trial.arbiter, "the arbiter, does not answer"), (trial.standby, "no standby|does not run")):
+        empty_mailboxes(trial)
+        host.cut_power()
+        expect_mail(trial, 1, f"WARNING: .*({problem})")
+        host.boot()
+        expect_mail(trial, 2, "OK: all problems are over")
+
+
+def full_volume_and_overdue_snapshot_are_reported(trial: Trial) -> None:
+    owner = trial.owner
+    empty_mailboxes(trial)
+    owner.run(f"""set -- $(df --output=used,avail --block-size=1 {MOUNT_POINT} | tail -1)
+        fallocate --length $(($2 - ($1 + $2) / 12)) {MOUNT_POINT}/filler; sync --file-system {MOUNT_POINT}""")
+    expect_mail(trial, 1, "WARNING: volume 1 is nearly full")
+    owner.run(f"rm {MOUNT_POINT}/filler; sync --file-system {MOUNT_POINT}")
+    expect_mail(trial, 2, "OK: all problems are over")
+    empty_mailboxes(trial)
+    owner.run(f"holdfast snapshot schedule --every 10s --keep 2; chattr +i {MOUNT_POINT}/.holdfast-snapshots")
+    expect_mail(trial, 1, "WARNING: snapshots of volume 1 fail")
+    owner.run(f"chattr -i {MOUNT_POINT}/.holdfast-snapshots")
+    expect_mail(trial, 2, "OK: all problems are over")
+    owner.run("holdfast snapshot unschedule --every 10s")
+
+
+def lost_disk_is_reported(trial: Trial) -> None:
+    empty_mailboxes(trial)
     trial.arbiter.run("holdfast maintenance test-notification")
     expect_mail(trial, 1, "TEST")
     trial.standby.data_disk.fail()

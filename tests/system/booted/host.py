@@ -48,6 +48,8 @@ class Result:
 class Host:
     def __init__(self, number: int, image: Image, directory: Path, has_data_disk: bool) -> None:
         self.number = number
+        # The id of its node, which changes when the host replaces another one.
+        self.node = number
         self.name = f"host{number}"
         self.address = Network.LAN.address(number)
         self.image = image
@@ -55,7 +57,9 @@ class Host:
         self.system_disk = directory / f"{self.name}.system"
         self.log_disk = Disk("log", "/dev/ubdb", directory / f"{self.name}.log", self.run)
         self.data_disk = Disk("data", "/dev/ubdc", directory / f"{self.name}.data", self.run)
-        self.disks = [self.log_disk, self.data_disk] if has_data_disk else [self.log_disk]
+        # Empty, larger than the data disk, and without a mapping.
+        self.spare_disk = Disk("spare", "/dev/ubdd", directory / f"{self.name}.spare", self.run, 768 << 20)
+        self.disks = [self.log_disk, self.data_disk, self.spare_disk] if has_data_disk else [self.log_disk]
         self.kernel: subprocess.Popen | None = None
         self.is_frozen = False
         network.add_ports(number)
@@ -193,6 +197,12 @@ class Host:
 
     def write_file(self, path: str, content: bytes, mode: str = "644") -> None:
         self.run(f"cat >{path}; chmod {mode} {path}", content)
+
+    def destroy(self) -> None:
+        """The next boot is that of a new host."""
+        self.cut_power()
+        for file in (self.system_disk, *(disk.file for disk in self.disks)):
+            file.unlink()
 
     def signal_unit(self, unit: str, name: str) -> None:
         self.run(f"systemctl kill --kill-whom=main --signal={name} {unit}")

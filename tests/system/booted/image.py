@@ -9,7 +9,7 @@ from pathlib import Path
 SUITE = "trixie"
 PACKAGES = (
     "systemd-sysv udev dbus kmod ifupdown iproute2 procps psmisc socat dmsetup e2fsprogs xfsprogs "
-    "btrfs-progs dma drbd-utils open-iscsi tgt user-mode-linux"
+    "age btrfs-progs dma drbd-utils open-iscsi openssh-server tgt user-mode-linux"
 ).split()
 GUEST_FILES = Path(__file__).parent / "guest"
 # These only cost time in each boot.
@@ -70,7 +70,7 @@ def configure(tree: Path) -> None:
     units = [unit.name for unit in GUEST_FILES.glob("*.service")]
     for unit in units:
         shutil.copy(GUEST_FILES / unit, tree / "etc/systemd/system")
-    for action in (["enable", *units], ["disable", "tgt"], ["mask", *MASKED_UNITS]):
+    for action in (["enable", *units], ["disable", "tgt", "ssh"], ["mask", *MASKED_UNITS]):
         subprocess.run(["chroot", tree, "systemctl", "--quiet", *action], check=True, capture_output=True)
     (tree / "etc/fstab").write_text("/dev/ubda / ext4 errors=remount-ro 0 0\n")
     # Each host gets an identity of its own at its first boot, and knows nothing of this machine's network.

@@ -68,8 +68,8 @@ def join_command(setup_output: str, host: Host) -> str:
     return f"{command[0]} --yes"
 
 
-def add_share(site: Site, release: Release) -> None:
-    owner, _ = site.roles()
+def add_share(site: Site, release: Release, sole_server: Host | None = None) -> None:
+    owner = sole_server or site.roles()[0]
     commands = release.block("first-cluster.md", "holdfast user add")
     if site.device is Device.BTRFS:
         commands = commands.replace("--create-directory", f"--create-directory --size-limit {SIZE_LIMIT_MIB}MiB")

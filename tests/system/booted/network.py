@@ -5,7 +5,7 @@ import ctypes
 import enum
 import os
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from . import timeline
 
@@ -87,11 +87,18 @@ def set_switch(is_on: bool) -> None:
 def block_port(number: int, tcp_port: int) -> None:
     """Lets the switch drop the host's packets from and to a TCP port, until `unblock_ports`."""
     timeline.info("port %d of host%d is blocked", tcp_port, number)
-    rules = "\n".join(
-        f"{interface} {Network.LAN.port(number)} tcp {end} {tcp_port} drop"
-        for interface in ("iifname", "oifname")
-        for end in ("sport", "dport")
-    )
+    ends = [(interface, end) for interface in ("iifname", "oifname") for end in ("sport", "dport")]
+    drop(f"{interface} {Network.LAN.port(number)} tcp {end} {tcp_port}" for interface, end in ends)
+
+
+def block_incoming(number: int, tcp_port: int) -> None:
+    """As the host's own firewall would: its own connections pass."""
+    timeline.info("host%d accepts no connections at port %d", number, tcp_port)
+    drop([f"oifname {Network.LAN.port(number)} tcp dport {tcp_port}"])
+
+
+def drop(conditions: Iterable[str]) -> None:
+    rules = "\n".join(f"{condition} drop" for condition in conditions)
     table = f"table bridge faults {{\nchain forward {{\ntype filter hook forward priority 0\n{rules}\n}}\n}}\n"
     subprocess.run(["nft", "--file", "-"], input=table, text=True, check=True)
 

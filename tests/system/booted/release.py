@@ -12,7 +12,7 @@ from . import REPOSITORY
 
 PREVIOUS_COMMIT = "7f5044a8"
 CODE_BLOCK = re.compile(r"^```\w*\n(.*?)^```$", re.MULTILINE | re.DOTALL)
-SETUP_PAGES = ("drbd.md", "shared-disk.md", "first-cluster.md")
+SETUP_PAGES = ("drbd.md", "shared-disk.md", "first-cluster.md", "hosts.md", "offsite-backup.md")
 
 
 def output_of(*command: str | Path) -> str:

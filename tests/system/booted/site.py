@@ -75,7 +75,7 @@ def boot(*hosts: Host) -> None:
 
 
 class Site:
-    """Hosts 1 and 2 are the servers, and host 3 is the arbiter. The number of a host is that of its node."""
+    """Hosts 1 and 2 are the servers, and host 3 is the arbiter. At first, the number of a host is that of its node."""
 
     def __init__(self, device: Device, image: Image, directory: Path) -> None:
         self.device = device
@@ -124,12 +124,12 @@ class Site:
         return self.await_volume("the volume is served, and has a standby", lambda it: it.is_served and it.standbys)
 
     def await_owner(self, host: Host) -> Volume:
-        return self.await_volume(f"{host.name} serves", lambda it: it.is_served and it.owner == host.number)
+        return self.await_volume(f"{host.name} serves", lambda it: it.is_served and it.owner == host.node)
 
     def roles(self) -> tuple[Host, Host]:
         """The owner and the standby, as soon as there are both."""
         first, second = self.servers
-        return (first, second) if self.await_standby().owner == first.number else (second, first)
+        return (first, second) if self.await_standby().owner == first.node else (second, first)
 
     def is_healthy(self) -> bool:
         answers = (self.query(host, "status --check") for host in reversed(self.members))

@@ -41,12 +41,11 @@ def expect_no_service(hosts: list[Host]) -> None:
     assert not is_served, "an older copy is served, and nobody has accepted the loss"
 
 
-def force_standby(trial: Trial) -> None:
+def force_standby(trial: Trial, command: str, consent: str) -> None:
     """The client is told by the loss of its handle."""
-    force = f"holdfast volume force 1 --node {trial.standby.number}"
-    refusal = trial.standby.attempt(force)
-    assert refusal.status != 0 and "--accept-data-loss" in refusal.output, f"force asks for no consent: {refusal}"
-    trial.standby.run(f"{force} --accept-data-loss")
+    refusal = trial.standby.attempt(command)
+    assert refusal.status != 0 and consent in refusal.output, f"`{command}` asks for no consent: {refusal}"
+    trial.standby.run(f"{command} {consent}")
     wait_until("the client learns that its handle is closed", lambda: trial.writer.error, 90)
     trial.dismiss_client()
 
@@ -61,7 +60,7 @@ def only_current_disk_is_replaced(trial: Trial) -> None:
     trial.owner.attempt("drbdadm adjust r0")
     expect_no_service(trial.site.servers)
     trial.expect_report(time.monotonic(), "volume 1")
-    force_standby(trial)
+    force_standby(trial, f"holdfast volume force 1 --node {trial.standby.number}", "--accept-data-loss")
     trial.follow_advice(trial.owner)
     trial.start_client()
 
@@ -71,7 +70,7 @@ def older_copy_is_forced(trial: Trial) -> None:
     leave_standby_behind(trial)
     trial.standby.boot()
     expect_no_service([trial.standby])
-    force_standby(trial)
+    force_standby(trial, "holdfast cluster adopt-volume 1", "--yes")
     trial.owner.boot()
     trial.site.await_health()
     trial.start_client()

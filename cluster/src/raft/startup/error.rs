@@ -34,7 +34,7 @@ pub enum StartError {
     #[error(
         "the other nodes connect to node {node} at {logged}, but its configuration file says \
          {configured}: restore cluster.listen. To give a node another address, replace it by one \
-         with another id (`holdfast node replace`)"
+         with another id (`holdfast node replace`). If it is the only node, run `holdfast cluster recover`"
     )]
     OtherAddress { node: NodeId, logged: String, configured: String },
     #[error("the timers cannot be used: {0}")]

@@ -44,6 +44,8 @@ pub enum RecoveryError {
     NoServer(NodeId),
     #[error("node {0} is the only member already: there is nothing to recover. Start it")]
     OnlyMember(NodeId),
+    #[error("node {0} is not the only member, so it keeps its address")]
+    NotAlone(NodeId),
     #[error("the other nodes cannot be removed: {0}")]
     Refused(String),
 }
@@ -145,7 +147,7 @@ impl SurvivingNode {
     /// # Errors
     /// See [`RecoveryError`]. Nothing is changed then, unless the log fails.
     pub async fn take_over(
-        mut self,
+        self,
         volume_ids: &BTreeMap<VolumeId, Guid>,
         random: &dyn RandomSource,
     ) -> Result<(), RecoveryError> {
@@ -156,6 +158,32 @@ impl SurvivingNode {
         let peer = self.members.get(&node.0).filter(|peer| !peer.arbiter).cloned();
         let peer = peer.ok_or(RecoveryError::NoServer(node))?;
         let commands = self.recovery_entries(volume_ids, random)?;
+        self.continue_alone(peer, &commands).await
+    }
+
+    /// The address at which other members would connect to this node.
+    pub fn address(&self) -> Option<&str> {
+        self.members.get(&self.node().0).map(|peer| peer.addr.as_str())
+    }
+
+    /// Gives the only member of a cluster another address. No other node could know the old one.
+    ///
+    /// # Errors
+    /// The node has companions, or the log fails.
+    pub async fn change_address(self, address: String) -> Result<(), RecoveryError> {
+        if self.members.len() != 1 || !self.other_nodes().is_empty() {
+            return Err(RecoveryError::NotAlone(self.node()));
+        }
+        self.continue_alone(PeerNode { addr: address, arbiter: false }, &[]).await
+    }
+
+    /// Appends a membership of this node alone, and `commands`.
+    async fn continue_alone(
+        mut self,
+        peer: PeerNode,
+        commands: &[StateEntry],
+    ) -> Result<(), RecoveryError> {
+        let node = self.node();
         let members =
             Membership::new(vec![BTreeSet::from([node.0])], BTreeMap::from([(node.0, peer)]));
         let members = members.map_err(|error| RecoveryError::Refused(error.to_string()))?;

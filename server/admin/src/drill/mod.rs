@@ -20,6 +20,8 @@ use crate::addresses;
 use crate::pb::{self, drill_step_reply::Outcome};
 use crate::service::JoinedNode;
 
+/// The port of the DRBD resource that `holdfast setup` writes. `holdfast join` has other members test it.
+pub const MIRROR_PORT: u16 = 7789;
 /// Shorter than the timeout of the admin client.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -85,12 +87,20 @@ fn canary_directory(
 /// Connects without sending anything. The error is for administrators.
 pub(crate) async fn connect_as_client(joined: &JoinedNode, address: &str) -> Result<(), String> {
     let address = address.parse().ok();
-    let address = address.filter(|address| is_client_address(&joined.cluster.state(), *address));
+    let state = joined.cluster.state();
+    let address =
+        address.filter(|it| is_client_address(&state, *it) || is_mirror_address(&state, *it));
     let address: SocketAddr = address.ok_or("the cluster serves no clients at that address")?;
     match timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
         Ok(connected) => connected.map(drop).map_err(|error| error.to_string()),
         Err(_) => Err(format!("no answer in {} s", CONNECT_TIMEOUT.as_secs())),
     }
+}
+
+fn is_mirror_address(state: &ClusterState, address: SocketAddr) -> bool {
+    let mut peers =
+        state.nodes().filter_map(|(_, node)| node.identity.peer_address.parse::<SocketAddr>().ok());
+    address.port() == MIRROR_PORT && peers.any(|peer| peer.ip() == address.ip())
 }
 
 /// True for the SMB port of a node, at a floating address or at an address of that node.

@@ -10,7 +10,7 @@ use holdfast_cluster::kv::SledStore;
 use holdfast_cluster::raft::startup::data_directory::{
     BootstrapConfig, DataDirectoryRecord, DirectoryRecordError,
 };
-use holdfast_proto::types::Guid;
+use holdfast_proto::types::{Guid, NodeId};
 
 use super::{
     DataDirectory, DataDirectoryLock, DirectoryLockError, chown_to_directory_owner,
@@ -141,6 +141,28 @@ impl DataDirectory {
         }
     }
 
+    /// True if the directory has been created, in whole or in part, and no node has run in it.
+    pub fn is_unused(&self) -> bool {
+        self.lock_file().exists() && self.pid_file().try_exists().is_ok_and(|exists| !exists)
+    }
+
+    /// The cluster for which an unused directory was created for `node`. None if its creation was not completed.
+    pub async fn unused_cluster_id(
+        &self,
+        node: NodeId,
+    ) -> Result<Option<Guid>, DataDirectoryError> {
+        if !self.is_unused() || self.check_initialized().is_err() {
+            return Ok(None);
+        }
+        let _lock = DataDirectoryLock::acquire(self)?;
+        match DataDirectoryRecord::open(self.open_stores().await?.kv).await {
+            Ok(record) if record.node() != node => {
+                Err(DataDirectoryError::NotEmpty(self.path().to_owned()))
+            }
+            record => Ok(record.ok().map(|record| record.cluster_id())),
+        }
+    }
+
     /// Removes what an interrupted [`DataDirectory::initialize`] has left.
     ///
     /// # Errors
@@ -162,6 +184,22 @@ impl DataDirectory {
             }
         }
         fs::remove_file(self.lock_file()).map_err(io)
+    }
+
+    /// Empties the directory of a node that has run, but has never been part of a quorum, so that no cluster relies on its votes.
+    pub fn forget_first_run(&self) -> Result<(), DataDirectoryError> {
+        let _lock = DataDirectoryLock::acquire(self)?;
+        let remove_all = || {
+            for entry in fs::read_dir(self.path())? {
+                match entry? {
+                    entry if entry.file_name() == "lost+found" => {}
+                    entry if entry.file_type()?.is_dir() => fs::remove_dir_all(entry.path())?,
+                    entry => fs::remove_file(entry.path())?,
+                }
+            }
+            Ok(())
+        };
+        remove_all().map_err(|error| DataDirectoryError::Io { path: self.path().to_owned(), error })
     }
 
     /// Checks that this data directory was created, without changing anything in it.
@@ -235,7 +273,7 @@ impl DataDirectory {
         }
         let text = |members: &mut dyn Iterator<Item = (_, String)>| {
             members
-                .map(|(id, at): (holdfast_proto::types::NodeId, _)| format!("{} at {at}", id.0))
+                .map(|(id, at): (NodeId, _)| format!("{} at {at}", id.0))
                 .collect::<Vec<_>>()
                 .join(", ")
         };
