@@ -280,6 +280,7 @@ impl MirrorHalf {
     fn create_file_system(&self, mount_point: &Path, owner: &NodeAccount) -> CommandResult {
         self.attach()?;
         drbd("drbdsetup", &["primary", MINOR])?.run()?;
+        wait_for_udev()?;
         self.plan.file_system.mkfs(&self.uuid)?.run()?;
         // A mount in a namespace of its own does not outlast an interruption.
         let script = r#"mount -t "$1" -o "$5" "$2" "$3"; chown "$4" "$3"; umount "$3""#;
@@ -290,12 +291,16 @@ impl MirrorHalf {
         let arguments =
             ["--mount", "sh", "-ec", script, "sh", name, DEVICE, &directory, &ids, options];
         Program::system("unshare", "util-linux", &arguments)?.time_limit(None).run()?;
-        // udev examines the new file system, and DRBD cannot be demoted meanwhile.
-        if let Ok(settle) = Program::system("udevadm", "udev", &["settle"]) {
-            settle.time_limit(None).run()?;
-        }
-        Ok(())
+        wait_for_udev()
     }
+}
+
+/// While udev examines a changed device, that can be neither formatted nor demoted.
+fn wait_for_udev() -> CommandResult {
+    if let Ok(settle) = Program::system("udevadm", "udev", &["settle"]) {
+        settle.time_limit(None).run()?;
+    }
+    Ok(())
 }
 
 fn has_resource_files() -> io::Result<bool> {
