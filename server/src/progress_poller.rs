@@ -10,7 +10,7 @@ use tokio::time::sleep;
 const STATUS_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How often progress is printed.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
-/// The same for work that can take hours.
+/// How often progress is printed for work that can take hours.
 const SLOW_PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A wait with a time limit, which prints progress.

@@ -14,7 +14,7 @@ const INVALID_COMMAND_LINES: &[(&str, &str, &str)] = &[
     ("restart", "unrecognized subcommand 'restart'", "`systemctl restart holdfast`"),
     ("logs", "unrecognized subcommand 'logs'", "`journalctl -u holdfast`"),
     ("version", "unrecognized subcommand 'version'", "`holdfast --version`"),
-    ("backup", "unrecognized subcommand 'backup'", "`holdfast cluster export FILE`"),
+    ("backup", "Copy a volume to another site", "holdfast cluster export FILE"),
     ("restore f", "unrecognized subcommand 'restore'", "`holdfast cluster import FILE`"),
     ("cluster join", "unrecognized subcommand 'join'", "`holdfast cluster init --join`"),
     ("-v", "unexpected argument '-v'", "`holdfast --help`"),

@@ -105,11 +105,9 @@ fn hint_for_subcommand(path: &[&str], rejected: &str) -> Option<&'static str> {
         ([], "version") => {
             "`holdfast --version` shows it; `holdfast status` shows the versions of all nodes"
         }
-        ([], "backup") => {
-            "`holdfast cluster export FILE` writes users, shares and settings to a file"
-        }
         ([], "restore") => {
-            "`holdfast cluster import FILE` reads the file of `holdfast cluster export`"
+            "`holdfast snapshot restore` puts a share back, `holdfast backup restore` a volume from another site, and \
+             `holdfast cluster import FILE` the settings of `holdfast cluster export`"
         }
         (["cluster"], "join") | ([] | ["cluster"], "add-node") => {
             "prepare the new node with `holdfast cluster init --join`; then `holdfast node add` adds it"

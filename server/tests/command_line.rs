@@ -76,7 +76,7 @@ fn wrong_settings_are_reported_with_file_line_and_remedy() {
 }
 
 #[test]
-fn a_data_directory_is_created_only_by_init_and_only_once() {
+fn a_data_directory_is_created_only_by_init_and_for_one_cluster() {
     let scratch = TestDirectory::new();
     let first = scratch.write_config(1);
     let second = scratch.write_config(2);
@@ -88,8 +88,9 @@ fn a_data_directory_is_created_only_by_init_and_only_once() {
     assert!(init.status.success(), "{}", String::from_utf8_lossy(&init.stderr));
     let printed = String::from_utf8_lossy(&init.stdout).into_owned();
     let id = printed.split("--cluster-id ").nth(1).unwrap().split_whitespace().next().unwrap();
+    let other_id = "5b0c9a52-7d1e-4c36-9f08-3e6a41d2b7c4";
     assert_failure(
-        &holdfast(&["cluster", "init", "--config", path_str(&first)]),
+        &holdfast(&["cluster", "init", "--config", path_str(&first), "--cluster-id", other_id]),
         "the data directory is not empty",
     );
     let joined = holdfast(&["cluster", "init", "--config", path_str(&second), "--cluster-id", id]);

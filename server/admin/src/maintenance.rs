@@ -52,7 +52,7 @@ impl pb::StatusReply {
         latest_of_each_volume(scrubs)
     }
 
-    /// The same for backups, also those that have been turned off.
+    /// The latest record of each volume's backup, also of one that has been turned off.
     pub fn latest_backups(&self) -> impl Iterator<Item = &pb::Backup> {
         latest_of_each_volume(self.reports().flat_map(|report| &report.backups).collect())
     }

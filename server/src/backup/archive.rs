@@ -17,7 +17,7 @@ const RECENT: Duration = Duration::from_secs(48 * 60 * 60);
 const NAME_PATTERN: &str = "0000-00-00_00.00.00";
 const DATE_LENGTH: usize = 10;
 
-/// Such as `2026-12-24_18.00.00`, in UTC. Names sort by their time.
+/// The name of a copy, such as `2026-12-24_18.00.00`, in UTC. Names sort by their time.
 pub fn copy_name(time: Duration) -> String {
     let second = time.as_secs() % 86_400;
     format!("{}_{:02}.{:02}.{:02}", format_date(time), second / 3600, second / 60 % 60, second % 60)

@@ -39,7 +39,9 @@ pub const EXAMPLES: &str = "On the host that serves the volume, then at the othe
     holdfast backup accept /srv/backup/files --key KEY\n  \
     holdfast backup run\n\n\
     On a new cluster, after the loss of the old one:\n  \
-    holdfast backup restore root@backup.example.org /srv/backup/files --recovery-key /root/recovery.key";
+    holdfast backup restore root@backup.example.org /srv/backup/files --recovery-key /root/recovery.key\n\n\
+    To save only users, shares and settings, on any storage:\n  \
+    holdfast cluster export FILE";
 
 #[derive(Subcommand)]
 pub enum BackupCommand {

@@ -22,7 +22,7 @@ const INCIDENT_FILE: &str = "incident.json";
 const FAILURE_FILE: &str = "delivery-failure";
 /// An encoded `MaintenanceReport`, with only its scrubs.
 const SCRUBS_FILE: &str = "scrubs";
-/// The same with its backups.
+/// An encoded `MaintenanceReport`, with only its backups.
 const BACKUPS_FILE: &str = "backups";
 /// Empty. Locked during a scrub, and created at the first start.
 const SCRUB_LOCK_FILE: &str = "scrub.lock";

@@ -139,8 +139,8 @@ def setup_on_files_of_other_users(trial: Trial) -> None:
     prepare_member(host, trial.release)
     host.run(f"""mkfs.xfs -q {DISK}; mkdir -p {MOUNT_POINT}; mount {DISK} {MOUNT_POINT}; cd {MOUNT_POINT}
         mkdir -m 700 projects; echo private >projects/old; chown -R 1234:1234 projects""")
-    line = f"script --quiet --return --command 'holdfast setup --alone --address {host.address} --name FILES' /dev/null"
-    asked = host.run(line, b"yes\nyes\n")
+    setup = f"holdfast setup --alone --no-fence --address {host.address} --name FILES"
+    asked = host.run(f"script --quiet --return --command '{setup}' /dev/null", b"yes\nyes\n")
     trial.check("projects belong to other users" in asked, f"setup does not notice the files: {asked}")
     add_share(trial.site, trial.release, host)
     wait_until("the server serves", serves, 60)
