@@ -281,6 +281,8 @@ impl MirrorHalf {
         self.attach()?;
         drbd("drbdsetup", &["primary", MINOR])?.run()?;
         wait_for_udev()?;
+        // mkfs.btrfs would take the file system of an earlier attempt, which has the same UUID, for a second device.
+        Program::system("wipefs", "util-linux", &["--all", DEVICE])?.time_limit(None).run()?;
         self.plan.file_system.mkfs(&self.uuid)?.run()?;
         // A mount in a namespace of its own does not outlast an interruption.
         let script = r#"mount -t "$1" -o "$5" "$2" "$3"; chown "$4" "$3"; umount "$3""#;

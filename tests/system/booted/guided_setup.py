@@ -134,11 +134,12 @@ def setup_with_wrong_address_and_firewalls(trial: Trial) -> None:
 
 
 def setup_on_files_of_other_users(trial: Trial) -> None:
+    """Only the Unix user "jane" and root can enter the directory."""
     host = trial.site.servers[0]
     host.boot()
     prepare_member(host, trial.release)
     host.run(f"""mkfs.xfs -q {DISK}; mkdir -p {MOUNT_POINT}; mount {DISK} {MOUNT_POINT}; cd {MOUNT_POINT}
-        mkdir -m 700 projects; echo private >projects/old; chown -R 1234:1234 projects""")
+        mkdir -m 700 projects; echo private >projects/old; useradd --uid 1234 jane; chown -R jane: projects""")
     setup = f"holdfast setup --alone --no-fence --address {host.address} --name FILES"
     asked = host.run(f"script --quiet --return --command '{setup}' /dev/null", b"yes\nyes\n")
     trial.check("projects belong to other users" in asked, f"setup does not notice the files: {asked}")
