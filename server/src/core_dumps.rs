@@ -3,7 +3,9 @@
 
 use std::fs;
 use std::io;
+use std::path::Path;
 
+use holdfast_mounts::{MountEntry, MountTable};
 use rustix::process::{
     DumpableBehavior, Resource, Rlimit, getrlimit, set_dumpable_behavior, setrlimit,
 };
@@ -16,7 +18,7 @@ use rustix::process::{
 pub fn disable() -> io::Result<()> {
     setrlimit(Resource::Core, Rlimit { current: Some(0), ..getrlimit(Resource::Core) })?;
     // A program that collects dumps is started whatever the limit is.
-    match proc_has_hidepid(&fs::read_to_string("/proc/self/mountinfo")?) {
+    match proc_has_hidepid(&MountTable::mounted().map_err(io::Error::other)?) {
         // `/proc` would hide a process that cannot be dumped from the other nodes of this host,
         // which have to see it end. So dumps are allowed, but contain no memory.
         true => fs::write("/proc/self/coredump_filter", "0"),
@@ -26,10 +28,9 @@ pub fn disable() -> io::Result<()> {
 
 /// True if `/proc` shows a process only to users who may trace it. A process that cannot be dumped
 /// cannot be traced, either.
-fn proc_has_hidepid(mounts: &str) -> bool {
-    let proc_mounts =
-        mounts.lines().filter(|line| line.contains(" /proc ") && line.contains(" - proc "));
-    let mut options = proc_mounts.flat_map(|line| line.split([' ', ',']));
+fn proc_has_hidepid(mounts: &MountTable) -> bool {
+    let is_proc = |it: &&MountEntry| it.fs_type == "proc" && it.mount_point == Path::new("/proc");
+    let mut options = mounts.entries().iter().filter(is_proc).flat_map(|mount| &mount.options);
     options.any(
         |option| matches!(option.strip_prefix("hidepid="), Some(value) if value != "0" && value != "off"),
     )
@@ -42,9 +43,9 @@ mod tests {
     #[test]
     fn hidden_processes_are_detected_from_the_mount_options() {
         let proc = "23 28 0:22 / /proc rw,nosuid,nodev,noexec,relatime shared:14 - proc proc rw";
-        assert!(!proc_has_hidepid(proc));
-        assert!(!proc_has_hidepid(&format!("{proc},hidepid=off")));
-        assert!(proc_has_hidepid(&format!("{proc},gid=4,hidepid=invisible")));
-        assert!(proc_has_hidepid(&format!("{proc},hidepid=2")));
+        let hides =
+            |more: &str| proc_has_hidepid(&MountTable::parse_mountinfo(&format!("{proc}{more}")));
+        assert!(!hides("") && !hides(",hidepid=off"));
+        assert!(hides(",gid=4,hidepid=invisible") && hides(",hidepid=2"));
     }
 }

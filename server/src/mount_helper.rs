@@ -14,7 +14,7 @@ use holdfast_device::DeviceKind;
 use holdfast_host::config::NodeConfig;
 use holdfast_host::data_directory::DataDirectory;
 use holdfast_host::fence::unfence;
-use holdfast_host::mounts::{self, MountTable, RemountRequest, UnmountMode};
+use holdfast_host::mounts::{self, RemountRequest, UnmountMode};
 use holdfast_mounter::{MovingVolume, NodeIds, Risk, SOCKET, check_configuration_access};
 use holdfast_proto::types::VolumeId;
 use tokio::signal::unix::{SignalKind, signal};
@@ -178,7 +178,7 @@ async fn serve_request(
 }
 
 async fn remount(config: &NodeConfig, volume: VolumeId, path: &Path) -> anyhow::Result<()> {
-    MountTable::check_fstab(path)?;
+    mounts::check_fstab(path)?;
     tracing::info!(path = %path.display(), "remounting volume {}", volume.0);
     match config.fence.unfence_command(volume) {
         None => mounts::unmount(path, UnmountMode::Detach).await?,

@@ -46,11 +46,12 @@ const PRODUCT_CRATES: &[&str] = &[
     "holdfast_device",
     "holdfast_vfs",
     "holdfast_input",
+    "holdfast_mounts",
     "holdfast_cluster",
     "holdfast_machine",
 ];
 const COMMAND_LINE_CRATES: &[&str] = PRODUCT_CRATES.split_at(6).0;
-const SERVER_CRATES: &[&str] = PRODUCT_CRATES.split_at(15).0;
+const SERVER_CRATES: &[&str] = PRODUCT_CRATES.split_at(16).0;
 
 /// The top-level modules of a crate, from the lowest layer to the highest. A module imports from no higher layer.
 /// [`OTHER_MODULES`] stands for the root of the crate and all modules that are not named. Cargo keeps the order of the crates

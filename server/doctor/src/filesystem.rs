@@ -1,9 +1,9 @@
 //! Evaluates a file system by its type and options.
 
+use holdfast_mounts::MountEntry;
 use holdfast_vfs::MountReport;
 
 use super::finding::DoctorFinding;
-pub use holdfast_vfs::mount_table::{MountInfo, mount_of};
 
 /// Groups of file systems that are evaluated alike.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -48,7 +48,7 @@ fn classify(kind: &str) -> FileSystemClass {
 }
 
 /// An option with which a mount claims durability that the medium does not have.
-fn unsafe_sync_option(mount: &MountInfo) -> Option<&str> {
+fn unsafe_sync_option(mount: &MountEntry) -> Option<&str> {
     const UNSAFE_OPTIONS: [&str; 3] = ["nobarrier", "barrier=0", "volatile"];
     mount.options.iter().map(String::as_str).find(|option| UNSAFE_OPTIONS.contains(option))
 }
@@ -88,7 +88,7 @@ const HARMFUL_OPTIONS: [HarmfulOption; 8] = [
     HarmfulOption { option: "localflocks", kinds: &["gfs2", "ocfs2"], consequence: LOCAL_LOCKS },
 ];
 
-fn harmful_option(mount: &MountInfo) -> Option<&'static HarmfulOption> {
+fn harmful_option(mount: &MountEntry) -> Option<&'static HarmfulOption> {
     let is_set = |harmful: &&HarmfulOption| {
         harmful.kinds.contains(&mount.fs_type.as_str())
             && mount.options.iter().any(|option| option == harmful.option)
@@ -103,7 +103,7 @@ fn has_persistent_write_back(kind: &str) -> bool {
     KINDS.contains(&kind.to_ascii_lowercase().as_str())
 }
 
-fn describe_mount(mount: &MountInfo) -> String {
+fn describe_mount(mount: &MountEntry) -> String {
     format!("{} ({})", mount.fs_type, mount.source)
 }
 
@@ -118,7 +118,7 @@ fn unsafe_sync_finding(finding: DoctorFinding, option: &str) -> DoctorFinding {
 }
 
 /// Evaluates the file system that contains a node's log.
-pub fn evaluate_log(mount: &MountInfo) -> DoctorFinding {
+pub fn evaluate_log(mount: &MountEntry) -> DoctorFinding {
     let finding = DoctorFinding::ok("log: file system", describe_mount(mount));
     const REMEDY: &str = "put the data directory ([node] folder) on a disk of this host";
     match classify(&mount.fs_type) {
@@ -147,7 +147,7 @@ pub fn evaluate_log(mount: &MountInfo) -> DoctorFinding {
 /// `is_fenced_by_command` is set if the site's fence command fences every node.
 pub fn evaluate_volume(
     subject: &str,
-    mount: &MountInfo,
+    mount: &MountEntry,
     is_fenced_by_command: bool,
 ) -> DoctorFinding {
     let finding = DoctorFinding::ok(format!("{subject}: file system"), describe_mount(mount));
@@ -198,7 +198,7 @@ pub fn evaluate_caches(subject: &str, report: MountReport) -> Option<DoctorFindi
 }
 
 /// Reports what watching clients do not notice, if other hosts can mount the file system, too.
-pub fn evaluate_watches(subject: &str, mount: &MountInfo) -> Option<DoctorFinding> {
+pub fn evaluate_watches(subject: &str, mount: &MountEntry) -> Option<DoctorFinding> {
     const SHARED_DISKS: [&str; 2] = ["gfs2", "ocfs2"];
     let is_shared = classify(&mount.fs_type) == FileSystemClass::Remote
         || SHARED_DISKS.contains(&mount.fs_type.as_str());
@@ -215,6 +215,8 @@ pub fn evaluate_watches(subject: &str, mount: &MountInfo) -> Option<DoctorFindin
 mod tests {
     use std::path::Path;
 
+    use holdfast_mounts::MountTable;
+
     use super::super::finding::Severity;
     use super::*;
 
@@ -226,43 +228,33 @@ mod tests {
 33 22 0:41 / /srv/layer rw - overlay overlay rw,lowerdir=/l,upperdir=/u,volatile
 34 22 254:2 / /srv/read ro,relatime - ext4 /dev/vdc rw
 35 22 0:50 / /srv/far rw - fuse.sshfs host:/ rw
-36 22 0:51 / /tmp rw - ext4 /dev/vdd rw
 ";
 
-    fn at(path: &str) -> MountInfo {
-        mount_of(MOUNTS, Path::new(path)).unwrap()
+    fn mount_of(mountinfo: &str, path: &str) -> MountEntry {
+        MountTable::parse_mountinfo(mountinfo).entry_containing(Path::new(path)).unwrap().clone()
     }
 
-    #[test]
-    fn a_path_lies_on_the_nearest_mount() {
-        assert_eq!(at("/etc").fs_type, "ext4");
-        assert_eq!(at("/srv/a b/x").fs_type, "nfs4");
-        assert_eq!(at("/srv/a b/x").source, "files:/export");
-        assert_eq!(at("/srv/a").source, "/dev/vda", "whole components");
-        assert_eq!(at("/tmp/x").source, "/dev/vdd", "the later one");
-        assert_eq!(at("/srv/fast").device, (254, 1));
-        assert_eq!(mount_of("", Path::new("/")), None);
-        assert_eq!(mount_of("nonsense\n - \n", Path::new("/")), None);
+    fn at(path: &str) -> MountEntry {
+        mount_of(MOUNTS, path)
     }
 
     #[test]
     fn a_log_needs_a_disk() {
-        let memory =
-            mount_of(&MOUNTS.replace("36 22 0:51 / /tmp", "36 22 0:51 / /x"), Path::new("/tmp"));
+        let memory = at("/tmp");
         assert_eq!(evaluate_log(&at("/etc")).level, Severity::Ok);
-        assert_eq!(evaluate_log(&memory.clone().unwrap()).level, Severity::Fail);
+        assert_eq!(evaluate_log(&memory).level, Severity::Fail);
         assert_eq!(evaluate_log(&at("/srv/layer")).level, Severity::Fail);
         assert_eq!(evaluate_log(&at("/srv/fast")).level, Severity::Fail);
         assert_eq!(evaluate_log(&at("/srv/a b")).level, Severity::Warn);
         assert_eq!(evaluate_log(&at("/srv/far")).level, Severity::Warn);
-        assert_eq!(evaluate_volume("v", &memory.unwrap(), false).level, Severity::Fail);
+        assert_eq!(evaluate_volume("v", &memory, false).level, Severity::Fail);
     }
 
     #[test]
     fn mount_options_that_break_fences_or_locks_are_reported() {
         let evaluate = |kind: &str, options: &str| {
             let line = format!("31 22 0:40 / /srv rw,relatime - {kind} source rw,{options}");
-            evaluate_volume("v", &mount_of(&line, Path::new("/srv")).unwrap(), true)
+            evaluate_volume("v", &mount_of(&line, "/srv"), true)
         };
         for (kind, option) in [
             ("ceph", "recover_session=clean"),

@@ -9,16 +9,15 @@ use holdfast_cluster::clock::HostClock;
 use holdfast_cluster::disk::{Disk, LocalDisk};
 use holdfast_host::config::NodeConfig;
 use holdfast_host::data_directory::{DataDirectory, is_id_file_missing};
+use holdfast_mounts::{MountEntry, MountTable};
 use holdfast_proto::types::VolumeId;
 use holdfast_vfs::local::LocalVolume;
 use holdfast_vfs::name_rules::DOCTOR_DIRECTORY;
 use holdfast_vfs::{IoIssuer, Vfs};
 
-use super::filesystem::{self, MountInfo};
+use super::filesystem;
 use super::sync::{self, SyncLimits};
 use super::{DoctorFinding, Severity, clock, mac_metadata, space};
-
-const MOUNTS: &str = "/proc/self/mountinfo";
 
 /// Examines this host. `is_trial_cluster` is set if no important data depends on the cluster.
 /// Storage that loses data is then only a warning.
@@ -168,13 +167,13 @@ fn failed_test(check: &str, path: &Path, why: &str) -> DoctorFinding {
 }
 
 /// The mount that contains a path; none if the kernel's list does not show it.
-fn mount_of(path: &Path) -> Option<MountInfo> {
+fn mount_of(path: &Path) -> Option<MountEntry> {
     let path: PathBuf = path.canonicalize().ok()?;
-    filesystem::mount_of(&fs::read_to_string(MOUNTS).ok()?, &path)
+    MountTable::mounted().ok()?.entry_containing(&path).cloned()
 }
 
 /// True if the block device reports a volatile write cache. A partition uses the queue of its disk.
-fn has_volatile_cache(mount: &MountInfo) -> bool {
+fn has_volatile_cache(mount: &MountEntry) -> bool {
     let (major, minor) = mount.device;
     let device = format!("/sys/dev/block/{major}:{minor}");
     let read = |queue: &str| fs::read_to_string(format!("{device}/{queue}/write_cache")).ok();

@@ -16,8 +16,8 @@ use holdfast_cluster::ports::Clock;
 use holdfast_doctor::reachability;
 use holdfast_host::config::NodeConfig;
 use holdfast_host::data_directory::{DataDirectory, with_path, write_atomically};
-use holdfast_host::mounts::MountTable;
 use holdfast_host::own_address;
+use holdfast_mounts::MountTable;
 
 use super::plan::{ClusterPlan, PlannedHost};
 use super::storage::DEFAULT_VOLUME;

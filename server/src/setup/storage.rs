@@ -4,7 +4,7 @@ use std::fmt;
 use std::path::Path;
 
 use anyhow::{anyhow, bail};
-use holdfast_host::mounts::{MountEntry, MountTable};
+use holdfast_mounts::{MountEntry, MountTable};
 
 pub const DEFAULT_VOLUME: &str = "/srv/holdfast";
 
@@ -94,8 +94,8 @@ mod tests {
     use super::*;
 
     fn kind(mounted: &str, configured: &str) -> StorageKind {
-        let fstab = MountTable::parse(configured);
-        StorageKind::of(&MountTable::parse(mounted).entries()[0], fstab.entries().first())
+        let fstab = MountTable::parse_fstab(configured);
+        StorageKind::of(&MountTable::parse_fstab(mounted).entries()[0], fstab.entries().first())
     }
 
     #[test]
@@ -114,8 +114,9 @@ mod tests {
 
     #[test]
     fn a_volume_is_proposed_only_if_there_is_no_other_candidate() {
-        let found =
-            |mounts: &str| find_volume(&MountTable::parse(&format!("/dev/a / ext4 rw\n{mounts}")));
+        let found = |mounts: &str| {
+            find_volume(&MountTable::parse_fstab(&format!("/dev/a / ext4 rw\n{mounts}")))
+        };
         assert_eq!(found(""), None);
         assert_eq!(found("s:/ /data nfs4 rw").as_deref(), Some("/data"));
         assert_eq!(found("s:/ /data nfs4 rw\ns:/h /home nfs4 rw"), None);

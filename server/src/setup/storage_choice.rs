@@ -5,7 +5,7 @@ use std::path::Path;
 use anyhow::{Context, anyhow, bail};
 use clap::{Args, ValueEnum};
 use holdfast_cli::confirmation::ask;
-use holdfast_host::mounts::MountTable;
+use holdfast_mounts::MountTable;
 use serde::{Deserialize, Serialize};
 
 use super::choices::parse_absolute_path;

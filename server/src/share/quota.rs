@@ -6,9 +6,9 @@ use anyhow::{Context, anyhow, bail};
 use holdfast_admin::{AdminClient, AdminError, pb};
 use holdfast_cli::CommandResult;
 use holdfast_cli::node_selector::NodeSelector;
-use holdfast_host::mounts::MountTable;
 use holdfast_input::printable;
 use holdfast_mounter::Program;
+use holdfast_mounts::MountTable;
 use holdfast_proto::types::VolumeId;
 use holdfast_vfs::QuotaError;
 use holdfast_vfs::local::{projects, subvolumes};
@@ -84,9 +84,9 @@ pub(super) async fn update_project(
     };
     let directory = directory_of(&volume, share);
     let mounts = MountTable::mounted()?;
-    let mount = mounts.entry_containing(&directory).filter(|mount| {
-        mount.fs_type == "xfs" && mount.options.iter().any(|option| option == "prjquota")
-    });
+    let mount = mounts
+        .entry_containing(&directory)
+        .filter(|mount| mount.fs_type == "xfs" && mount.has_option("prjquota"));
     // The root of a volume has the server's own directories, whose files must move to and from all projects.
     let Some(mount) = mount.filter(|_| directory != volume) else { return Ok(()) };
     let shares = client.shares().await?;

@@ -9,8 +9,8 @@ use holdfast_cli::argument_values::parse_volume_id;
 use holdfast_cli::node_selector::{NodeSelector, print_success};
 use holdfast_device::DeviceKind;
 use holdfast_doctor::format_bytes;
-use holdfast_host::mounts::{MountEntry, MountTable};
 use holdfast_mounter::Program;
+use holdfast_mounts::{MountEntry, MountTable};
 use holdfast_proto::types::VolumeId;
 
 use crate::drbd_resource::DrbdResource;

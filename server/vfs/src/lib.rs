@@ -32,7 +32,7 @@ pub mod local;
 pub mod mac_metadata;
 #[cfg(any(test, feature = "memory"))]
 pub mod memory;
-pub mod mount_table;
+mod mount_report;
 pub mod name_rules;
 pub mod name_translation;
 pub mod short_names;
@@ -78,7 +78,7 @@ pub use file::VfsFile;
 pub use host_change::{HostChange, HostChangeKind, WatchScope};
 pub use issuer::IoIssuer;
 pub use lock_wait::{LockHolder, LockHolderSource, StorageLock};
-pub use mount_table::MountReport;
+pub use mount_report::MountReport;
 pub use name_filter::NameFilter;
 pub use name_rules::{NameError, check_name, check_stream_name, is_stream};
 pub use path::{DirRef, FileRef, MAX_DEPTH, VolumePath};

@@ -1,5 +1,7 @@
 //! The error of fence methods and of their checks.
 
+use holdfast_mounts::UnreadableTable;
+
 use crate::config::InvalidSetting;
 use crate::mounts::MountError;
 
@@ -17,6 +19,12 @@ pub(super) use method_error;
 
 impl From<InvalidSetting> for FenceMethodError {
     fn from(error: InvalidSetting) -> FenceMethodError {
+        FenceMethodError(error.to_string())
+    }
+}
+
+impl From<UnreadableTable> for FenceMethodError {
+    fn from(error: UnreadableTable) -> FenceMethodError {
         FenceMethodError(error.to_string())
     }
 }

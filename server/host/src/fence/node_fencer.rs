@@ -25,7 +25,7 @@ use super::missing;
 use super::same_host::SameHostFencer;
 use super::watchdog_device::{self, WatchdogFencer};
 use crate::config::{FenceCommand, FencePolicy, FenceSettings, WatchdogSettings};
-use crate::mounts::MountTable;
+use crate::mounts;
 
 /// How often the fence methods are checked while they work.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
@@ -132,7 +132,7 @@ impl NodeFencer {
         for (path, command) in &self.unfence_commands {
             if let Err(problem) = command.check_program_for_root() {
                 problems.push(problem.to_string());
-            } else if let Err(problem) = MountTable::check_fstab(path) {
+            } else if let Err(problem) = mounts::check_fstab(path) {
                 problems.push(problem.to_string());
             }
         }

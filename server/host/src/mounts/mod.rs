@@ -2,19 +2,20 @@
 
 mod remount;
 mod request;
-mod table;
 
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 
+use holdfast_mounts::{MountTable, UnreadableTable};
 pub use remount::{UnmountMode, mount, unmount};
 pub use request::RemountRequest;
-pub use table::{MountEntry, MountTable};
 
 /// Why a mount table cannot be read, or a volume cannot be unmounted or mounted.
 #[derive(Debug, thiserror::Error)]
 pub enum MountError {
+    #[error(transparent)]
+    Table(#[from] UnreadableTable),
     #[error("{}: {error}", path.display())]
     Io { path: PathBuf, error: io::Error },
     #[error(
@@ -38,5 +39,13 @@ pub enum MountError {
 impl MountError {
     fn io(path: impl AsRef<Path>, error: io::Error) -> MountError {
         MountError::Io { path: path.as_ref().to_owned(), error }
+    }
+}
+
+/// Fails if the mount helper could not mount `path`.
+pub fn check_fstab(path: &Path) -> Result<(), MountError> {
+    match MountTable::fstab()?.entry_at(path) {
+        Some(_) => Ok(()),
+        None => Err(MountError::MissingInFstab(path.to_owned())),
     }
 }

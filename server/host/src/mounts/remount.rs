@@ -6,9 +6,10 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use holdfast_mounts::MountTable;
 use tokio::time::sleep;
 
-use super::{MountError, MountTable};
+use super::MountError;
 use crate::process::{ProcessHandle, process_start_time};
 
 const SEARCH_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";

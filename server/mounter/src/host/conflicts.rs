@@ -196,7 +196,9 @@ mod tests {
             has_journal: true,
         };
         let count = |line: &str| {
-            in_fstab(&placement(), &mount_table::parse_fstab(line), &[], Some(&superblock)).len()
+            let lines =
+                mount_table::automatic_mounts_in(&holdfast_mounts::MountTable::parse_fstab(line));
+            in_fstab(&placement(), &lines, &[], Some(&superblock)).len()
         };
         for line in
             ["/dev/absent /a xfs", "UUID=AB-12 /a xfs", "LABEL=data /a xfs", "x /srv/data/ xfs"]

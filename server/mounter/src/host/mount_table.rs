@@ -1,15 +1,9 @@
-//! Parses /proc/self/mountinfo and /etc/fstab, without touching a mount.
+//! What the drivers need to know of the mounts and of /etc/fstab. The enumeration of faults has its own version of this module.
 
-use std::fs;
-use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use holdfast_device::DeviceError;
-
-use super::Context;
-
-const MOUNTINFO: &str = "/proc/self/mountinfo";
-const FSTAB: &str = "/etc/fstab";
+use holdfast_mounts::{MountEntry, UnreadableTable};
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Mount {
@@ -26,35 +20,28 @@ pub struct MountTable(pub Vec<Mount>);
 
 impl MountTable {
     pub fn read() -> Result<MountTable, DeviceError> {
-        let bytes = fs::read(MOUNTINFO).cannot("read", MOUNTINFO)?;
-        Ok(MountTable::parse(&String::from_utf8_lossy(&bytes)))
+        Ok(MountTable::of(&holdfast_mounts::MountTable::mounted().map_err(device_error)?))
     }
 
-    pub fn parse(text: &str) -> MountTable {
-        MountTable(text.lines().filter_map(parse_mount).collect())
+    pub fn parse(mountinfo: &str) -> MountTable {
+        MountTable::of(&holdfast_mounts::MountTable::parse_mountinfo(mountinfo))
+    }
+
+    fn of(table: &holdfast_mounts::MountTable) -> MountTable {
+        let mount = |entry: &MountEntry| Mount {
+            device: rustix::fs::makedev(entry.device.0, entry.device.1),
+            mount_point: entry.mount_point.clone(),
+            fs_type: entry.fs_type.clone(),
+            source: entry.source.clone(),
+            is_writable: !["ro", "emergency_ro", "shutdown"].iter().any(|it| entry.has_option(it)),
+        };
+        MountTable(table.entries().iter().map(mount).collect())
     }
 
     /// Of several mounts at `path`, the last one hides the others.
     pub fn top_at(&self, path: &Path) -> Option<&Mount> {
         self.0.iter().rfind(|mount| mount.mount_point == path)
     }
-}
-
-fn parse_mount(line: &str) -> Option<Mount> {
-    let (of_mount, of_file_system) = line.split_once(" - ")?;
-    let of_mount: Vec<&str> = of_mount.split(' ').collect();
-    let of_file_system: Vec<&str> = of_file_system.split(' ').collect();
-    let [_, _, device, _, mount_point, mount_options, ..] = of_mount[..] else { return None };
-    let [fs_type, source, fs_options, ..] = of_file_system[..] else { return None };
-    let (major, minor) = device.split_once(':')?;
-    let mut options = mount_options.split(',').chain(fs_options.split(','));
-    Some(Mount {
-        device: rustix::fs::makedev(major.parse().ok()?, minor.parse().ok()?),
-        mount_point: unescape(mount_point).into(),
-        fs_type: fs_type.to_owned(),
-        source: unescape(source),
-        is_writable: !options.any(|option| matches!(option, "ro" | "emergency_ro" | "shutdown")),
-    })
 }
 
 /// A line of /etc/fstab that is mounted without an administrator's command.
@@ -65,30 +52,22 @@ pub struct AutomaticMount {
 }
 
 pub fn automatic_mounts() -> Result<Vec<AutomaticMount>, DeviceError> {
-    match fs::read(FSTAB) {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
-        bytes => Ok(parse_fstab(&String::from_utf8_lossy(&bytes.cannot("read", FSTAB)?))),
-    }
+    Ok(automatic_mounts_in(&holdfast_mounts::MountTable::fstab().map_err(device_error)?))
 }
 
-pub fn parse_fstab(text: &str) -> Vec<AutomaticMount> {
-    let parse_line = |line: &str| {
-        let mut fields = line.split_ascii_whitespace();
-        let source = fields.next().filter(|source| !source.starts_with('#'))?;
-        let mount_point = fields.next()?;
-        let options: Vec<&str> = fields.nth(1).unwrap_or_default().split(',').collect();
-        // systemd mounts an automount point at the first access, whatever `noauto` says.
-        let is_automatic = !options.contains(&"noauto") || options.contains(&"x-systemd.automount");
-        is_automatic.then(|| AutomaticMount {
-            source: unescape(source).replace('"', ""),
-            mount_point: unescape(mount_point).into(),
-        })
+pub fn automatic_mounts_in(fstab: &holdfast_mounts::MountTable) -> Vec<AutomaticMount> {
+    // systemd mounts an automount point at the first access, whatever `noauto` says.
+    let is_automatic =
+        |it: &&MountEntry| !it.has_option("noauto") || it.has_option("x-systemd.automount");
+    let mount = |entry: &MountEntry| AutomaticMount {
+        source: entry.source.replace('"', ""),
+        mount_point: entry.mount_point.clone(),
     };
-    text.lines().filter_map(parse_line).collect()
+    fstab.entries().iter().filter(is_automatic).map(mount).collect()
 }
 
-fn unescape(field: &str) -> String {
-    field.replace("\\040", " ").replace("\\011", "\t").replace("\\012", "\n").replace("\\134", "\\")
+fn device_error(table: UnreadableTable) -> DeviceError {
+    DeviceError(format!("Cannot read {table}."))
 }
 
 #[cfg(test)]
@@ -112,10 +91,10 @@ mod tests {
 
     #[test]
     fn only_lines_that_mount_by_themselves_count() {
-        let lines = parse_fstab(
+        let lines = automatic_mounts_in(&holdfast_mounts::MountTable::parse_fstab(
             "# /dev/a /a xfs defaults\n/dev/b /b xfs noauto 0 0\nLABEL=\"c\" /c xfs\n\n\
              /dev/d /d xfs noauto,x-systemd.automount\n",
-        );
+        ));
         let sources: Vec<&str> = lines.iter().map(|line| line.source.as_str()).collect();
         assert_eq!(sources, ["LABEL=c", "/dev/d"]);
     }

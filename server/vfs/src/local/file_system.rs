@@ -11,9 +11,10 @@ use std::os::fd::BorrowedFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+use holdfast_mounts::{MOUNTINFO, MountTable};
 use parking_lot::Mutex;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use rustix::fs::{FileType, OFlags, Statx, makedev};
+use rustix::fs::{FileType, OFlags, Statx, major, makedev, minor};
 use rustix::io::Errno;
 
 use super::errno::os_error;
@@ -21,10 +22,8 @@ use super::fs_object::FsObject;
 use super::profile::FileSystemProfile;
 use super::volume::VolumeState;
 use crate::hash::fnv1a;
-use crate::mount_table::mount_of;
 use crate::{MountReport, SetTimes, VfsResult, VolumePath, VolumeStatistics};
 
-const MOUNTINFO_PATH: &str = "/proc/self/mountinfo";
 const DISK_UUID_DIRECTORY: &str = "/dev/disk/by-uuid";
 
 /// Ids and types of mounted file systems, valid until the mount table changes.
@@ -78,7 +77,7 @@ impl MountCache {
     fn invalidate_if_changed(&mut self) -> Result<(), Errno> {
         let table = match self.table.take() {
             Some(table) => table,
-            None => File::open(MOUNTINFO_PATH)
+            None => File::open(MOUNTINFO)
                 .map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::IO))?,
         };
         let mut poll_fds = [PollFd::new(&table, PollFlags::PRI)];
@@ -94,30 +93,20 @@ impl MountCache {
     }
 }
 
-fn read_mount_table() -> Result<String, Errno> {
-    let table = std::fs::read(MOUNTINFO_PATH);
-    let table = table.map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::IO))?;
-    // The name of any mount point may be in another encoding.
-    Ok(String::from_utf8_lossy(&table).into_owned())
+fn read_mount_table() -> Result<MountTable, Errno> {
+    MountTable::mounted().map_err(|it| Errno::from_io_error(&it.error).unwrap_or(Errno::IO))
 }
 
 /// The source from which a device is mounted.
 fn mount_source(device: u64) -> Result<Option<String>, Errno> {
-    let table = read_mount_table()?;
-    let Some(source) = table.lines().find_map(|line| mount_source_in_line(line, device)) else {
-        return Ok(None);
-    };
-    Ok(Some(uuid_of(device).unwrap_or_else(|| source.to_owned())))
+    let listed = listed_source(&read_mount_table()?, device);
+    Ok(listed.map(|source| uuid_of(device).unwrap_or(source)))
 }
 
-/// The type and the source in a line of the mount table, if the line is about this device.
-fn mount_source_in_line(line: &str, device: u64) -> Option<&str> {
-    let number = line.split(' ').nth(2)?;
-    let (major, minor) = number.split_once(':')?;
-    let is_device = makedev(major.parse().ok()?, minor.parse().ok()?) == device;
-    // Optional fields end with a dash; then come the kind, the source and the options.
-    let (_, rest) = line.split_once(" - ").filter(|_| is_device)?;
-    Some(rest.rsplit_once(' ').map_or(rest, |(source, _)| source))
+/// The type and the source of a device's mount. Another spelling would change the ids of files.
+fn listed_source(table: &MountTable, device: u64) -> Option<String> {
+    let mount = table.entry_of_device((major(device), minor(device)))?;
+    Some(format!("{} {}", mount.fs_type, mount.escaped_source))
 }
 
 /// The UUID of the disk's file system, if it is listed in [`DISK_UUID_DIRECTORY`].
@@ -143,8 +132,8 @@ pub(super) fn profile_of(
             return Ok(cached.clone());
         }
         let table = read_mount_table()?;
-        let source = table.lines().find_map(|line| mount_source_in_line(line, device));
-        let mount_type = source.and_then(|source| source.split(' ').next()).map(str::to_owned);
+        let mount = table.entry_of_device((major(device), minor(device)));
+        let mount_type = mount.map(|mount| mount.fs_type.clone());
         cache.types.insert(device, mount_type.clone());
         Ok(mount_type)
     })
@@ -190,11 +179,14 @@ impl VolumeState {
 
     /// Checks the mount of the volume's root against the requirements of its profile.
     pub(super) fn inspect_mount(&self) -> VfsResult<MountReport> {
-        Ok(self.profile.inspect(self.query_mount_table(mount_of)?.as_ref()))
+        self.query_mount_table(|table, root| self.profile.inspect(table.entry_containing(root)))
     }
 
     /// Calls `query` with the mount table and the path of the volume's root.
-    pub(super) fn query_mount_table<T>(&self, query: fn(&str, &Path) -> T) -> VfsResult<T> {
+    pub(super) fn query_mount_table<T>(
+        &self,
+        query: impl FnOnce(&MountTable, &Path) -> T,
+    ) -> VfsResult<T> {
         const OPERATION: &str = "read the mount table";
         let root = rustix::fs::readlink(FsObject::Open(self.root()).proc_path(), Vec::new());
         let root = root.map_err(os_error(OPERATION))?;
@@ -230,11 +222,14 @@ mod tests {
 
     #[test]
     fn a_file_system_without_an_id_is_identified_by_its_mount_source() {
-        let disk = "36 35 8:17 / /srv/photos rw,noatime shared:1 - xfs /dev/sdb1 rw,attr2";
-        let export = "40 35 0:52 /a /srv/a rw - nfs4 files:/export rw,vers=4.2";
-        assert_eq!(mount_source_in_line(disk, makedev(8, 17)), Some("xfs /dev/sdb1"));
-        assert_eq!(mount_source_in_line(export, makedev(0, 52)), Some("nfs4 files:/export"));
-        assert_eq!(mount_source_in_line(export, makedev(8, 17)), None);
+        let table = MountTable::parse_mountinfo(
+            "36 35 8:17 / /srv/photos rw,noatime shared:1 - xfs /dev/sdb1 rw,attr2\n\
+             40 35 0:52 /a /srv/a rw - nfs4 files:/my\\040export rw,vers=4.2",
+        );
+        let source = |major, minor| listed_source(&table, makedev(major, minor));
+        assert_eq!(source(8, 17).unwrap(), "xfs /dev/sdb1");
+        assert_eq!(source(0, 52).unwrap(), "nfs4 files:/my\\040export");
+        assert_eq!(source(8, 18), None);
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! Makes every name of a volume stable, when it is not known which directories have changed.
 
+use holdfast_mounts::MountTable;
 use rustix::fs::{Mode, OFlags, Timespec, Timestamps, UTIME_NOW};
 use rustix::io::Errno;
 
@@ -8,7 +9,6 @@ use super::node_staging::open_directory;
 use super::sync_calls;
 use super::volume::VolumeState;
 use crate::VfsResult;
-use crate::mount_table::mount_points_beneath;
 
 impl VolumeState {
     /// A change that is synced commits all earlier ones in the same journal. That also reaches the journal of a file server, where
@@ -23,7 +23,7 @@ impl VolumeState {
         if touched.is_err() || self.journaled_device.is_none() {
             sync_calls::syncfs(&hidden)?;
         }
-        for mount_point in self.query_mount_table(mount_points_beneath)? {
+        for mount_point in self.query_mount_table(MountTable::mount_points_beneath)? {
             let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
             match rustix::fs::openat(self.root(), &mount_point, flags, Mode::empty()) {
                 Ok(mounted) => sync_calls::syncfs(&mounted)?,

@@ -10,13 +10,13 @@ mod tests;
 use std::ops::RangeInclusive;
 use std::os::fd::BorrowedFd;
 
+use holdfast_mounts::MountEntry;
 use holdfast_proto::types::FileTime;
 use rustix::fs::OFlags;
 use rustix::io::Errno;
 
 use super::volume::retry;
 use crate::MountReport;
-use crate::mount_table::MountInfo;
 
 /// Types of file systems in `statfs`.
 const CEPH_MAGIC: u64 = 0x00c3_6400;
@@ -137,7 +137,7 @@ impl FileSystemProfile {
     }
 
     /// Checks a mount against this profile's requirements. May block.
-    pub(super) fn inspect(self, mount: Option<&MountInfo>) -> MountReport {
+    pub(super) fn inspect(self, mount: Option<&MountEntry>) -> MountReport {
         let (problems, remedy) = match self {
             FileSystemProfile::CephKernel | FileSystemProfile::CephFuse => {
                 (None, CEPH_REMEDY.to_owned())
@@ -150,7 +150,7 @@ impl FileSystemProfile {
     }
 }
 
-fn nfs_problems(mount: &MountInfo) -> Vec<String> {
+fn nfs_problems(mount: &MountEntry) -> Vec<String> {
     let mut problems = Vec::new();
     if !mount.has_option("lookupcache=none") {
         problems.push("lookupcache is not none".to_owned());

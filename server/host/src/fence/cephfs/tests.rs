@@ -250,7 +250,7 @@ async fn a_fence_that_cannot_work_is_reported_without_changing_anything() {
 
 #[test]
 fn a_mount_whose_client_comes_back_by_itself_is_refused() {
-    let check = |line: &str| check_mount_entry(&MountTable::parse(line), Path::new("/srv/v"));
+    let check = |line: &str| check_mount_entry(&MountTable::parse_fstab(line), Path::new("/srv/v"));
     assert_eq!(check(":/ /srv/v ceph name=x,recover_session=no"), Ok(()));
     assert_eq!(check("none /srv/v fuse.ceph ceph.client_reconnect_stale=false"), Ok(()));
     assert!(matches!(check(":/ /srv ceph rw"), Err(UnusableMount::Broken(_))));

@@ -6,7 +6,7 @@ use std::io::Read;
 use std::ops::RangeInclusive;
 use std::path::Path;
 
-use crate::mount_table::MountInfo;
+use holdfast_mounts::MountEntry;
 
 /// The client treats the seconds of a Unix time as unsigned.
 pub(super) const TIME_RANGE_SECONDS: RangeInclusive<i64> = 0..=i64::MAX;
@@ -31,7 +31,7 @@ const CACHING_TRANSLATORS: [(&str, &str); 8] = [
 
 /// The caches that are on. What `.meta` does not show, as in a bind mount of a subdirectory, is left to the coherence
 /// test.
-pub(super) fn problems(mount: &MountInfo) -> Vec<String> {
+pub(super) fn problems(mount: &MountEntry) -> Vec<String> {
     let meta = mount.mount_point.join(".meta");
     // The FUSE translator is called "master" before GlusterFS 10.
     let fuse =
@@ -81,7 +81,7 @@ fn read_meta(path: &Path) -> String {
 }
 
 /// The options and commands that switch all caches off.
-pub(super) fn remedy(mount: Option<&MountInfo>) -> String {
+pub(super) fn remedy(mount: Option<&MountEntry>) -> String {
     // The source is SERVER:VOLUME or SERVER:/VOLUME, perhaps followed by a subdirectory.
     let path = mount.and_then(|mount| mount.source.rsplit_once(':')).map(|(_, path)| path);
     let volume = path.and_then(|path| path.split('/').find(|name| !name.is_empty()));

@@ -4,13 +4,13 @@ use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
+use holdfast_mounts::MountTable;
 use holdfast_proto::types::VolumeId;
 use tempfile::TempDir;
 
 use super::super::file::{self, LocalFile};
 use super::super::volume::{VolumeState, VolumeView};
 use super::*;
-use crate::mount_table::mount_of;
 use crate::{FileRef, OpenAccess, SetTimes, VfsFile, VfsResult, VolumePath};
 
 /// Opens a new file of 7 bytes in a volume that has this profile.
@@ -25,9 +25,9 @@ fn open_with(profile: FileSystemProfile, root: &Path) -> VfsResult<LocalFile> {
     file::open(&volume, &FileRef { path, key }, OpenAccess::READ_WRITE)
 }
 
-fn mount(point: &Path, mount_type: &str, options: &str) -> MountInfo {
+fn mount(point: &Path, mount_type: &str, options: &str) -> MountEntry {
     let line = format!("31 22 0:40 / {} rw - {mount_type} host:/files {options}", point.display());
-    mount_of(&line, point).unwrap()
+    MountTable::parse_mountinfo(&line).entries()[0].clone()
 }
 
 #[test]

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use holdfast_mounts::MountTable;
 use holdfast_proto::types::FileTime;
 use rustix::fs::{AtFlags, OFlags};
 use rustix::io::Errno;
@@ -13,7 +14,6 @@ use super::{VolumeSnapshots, btrfs};
 use crate::local::btrfs_ioctl::SUBVOLUME_INODE;
 use crate::local::errno::os_error;
 use crate::local::volume::{BTRFS_MAGIC, DIRECTORY_MODE, VolumeState, has_file_system_type};
-use crate::mount_table::mount_points_beneath;
 use crate::{
     IoIssuer, SnapshotAccess, SnapshotError, SnapshotPattern, SnapshotProgram, SnapshotProvider,
     VolumePath,
@@ -133,7 +133,7 @@ impl SnapshotProvider for LocalProvider {
             .snapshots
             .volume
             .pool
-            .run(move || volume.query_mount_table(mount_points_beneath))
+            .run(move || volume.query_mount_table(MountTable::mount_points_beneath))
             .await?;
         mounts.retain(|mount| !mount.starts_with(self.snapshots.pattern.hidden_directory()));
         let directory = Path::new(directory.as_str());
