@@ -9,7 +9,6 @@ mod built_in_names;
 mod host_checks;
 mod input_files;
 mod limits;
-mod node_user;
 mod overlapping_shares;
 mod service;
 mod settings_import;

@@ -72,13 +72,9 @@ impl TestHost {
         host
     }
 
-    /// A host on which the data directory belongs to [`NODE_USER`], as after the installation of
-    /// the package. None unless the test runs as root.
-    pub fn of_another_user() -> Option<TestHost> {
-        if !rustix::process::geteuid().is_root() {
-            eprintln!("not run: it takes root");
-            return None;
-        }
+    /// A host on which the data directory belongs to [`NODE_USER`], as after the installation of the package. Needs root.
+    #[allow(dead_code, reason = "only the tests in node_user.rs have a harness that can skip")]
+    pub fn of_another_user() -> TestHost {
         let mut host = TestHost::new();
         host.node_user = Some(NODE_USER);
         fs::set_permissions(host.directory.path(), Permissions::from_mode(0o755)).unwrap();
@@ -87,7 +83,7 @@ impl TestHost {
         // The build directory may be closed to other users.
         let copy = host.command("cp").args([&program(), "holdfast"]).output();
         assert_success(copy.unwrap());
-        Some(host)
+        host
     }
 
     /// A host whose node serves.

@@ -18,8 +18,6 @@ mod passthrough;
 mod process_io;
 mod reply;
 mod storage;
-#[cfg(test)]
-mod tests;
 mod unsynced;
 
 pub use fence_socket::{CutOffArguments, cut_off};

@@ -12,7 +12,7 @@ mod command;
 mod leftovers;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use command::{ip, ip_all, ip_batch, run};
@@ -244,6 +244,12 @@ impl TestNetwork {
         format!("{NAMESPACE_PREFIX}{}-switch", std::process::id())
     }
 
+    /// The files that show a node's namespace and the host's interface, while they exist.
+    pub fn kernel_objects(&self, node: u64) -> [PathBuf; 2] {
+        let interface = Path::new("/sys/class/net").join(&self.host_interface);
+        [namespace_path(&self.namespace(node)).into(), interface]
+    }
+
     fn namespace(&self, node: u64) -> String {
         format!("{NAMESPACE_PREFIX}{}-node{node}", std::process::id())
     }
@@ -296,97 +302,4 @@ fn free_range() -> anyhow::Result<u8> {
         !used.contains(&start) && !routed.contains(&start)
     };
     (1..=250).find(is_free).context("no range in 198.18.0.0/16 is free")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use std::io::{Read, Write};
-    use std::net::TcpStream;
-    use std::process::{Child, Command};
-    use std::time::Duration;
-
-    /// An echo server, killed when it is dropped.
-    struct EchoServer(Child);
-
-    impl Drop for EchoServer {
-        fn drop(&mut self) {
-            self.0.kill().unwrap();
-            self.0.wait().unwrap();
-        }
-    }
-
-    /// Starts an echo server in a node's namespace.
-    fn echo(network: &TestNetwork, node: u64, port: u16) -> EchoServer {
-        let argv = network.nsenter_prefix(node);
-        let program = "import socket,sys\n\
-            s=socket.socket(); s.setsockopt(socket.SOL_SOCKET,socket.SO_REUSEADDR,1)\n\
-            s.bind(('',int(sys.argv[1]))); s.listen()\n\
-            while True:\n c,_=s.accept()\n while (d:=c.recv(99)): c.sendall(d)";
-        let child = Command::new(&argv[0])
-            .args(&argv[1..])
-            .args(["python3", "-c", program, &port.to_string()])
-            .spawn()
-            .unwrap();
-        EchoServer(child)
-    }
-
-    #[test]
-    fn a_path_is_cut_and_restored_without_remains() {
-        if !rustix::process::geteuid().is_root() {
-            println!("not run: it takes root");
-            return;
-        }
-        let network = TestNetwork::new(2).unwrap();
-        let _echo = echo(&network, 2, 7007);
-        let address = network.address(2, 7007);
-        let mut stream = loop {
-            match TcpStream::connect_timeout(&address, Duration::from_secs(1)) {
-                Ok(stream) => break stream,
-                Err(_) => std::thread::yield_now(),
-            }
-        };
-        let mut probe = 0;
-        let mut is_echoed = |wait: u64| {
-            // Answers to earlier questions may arrive late.
-            probe += 1;
-            stream.set_read_timeout(Some(Duration::from_millis(wait))).unwrap();
-            stream.write_all(&[probe]).unwrap();
-            let mut answer = [0; 64];
-            loop {
-                match stream.read(&mut answer) {
-                    Ok(length) if answer[..length].contains(&probe) => return true,
-                    Ok(length) if length > 0 => {}
-                    _ => return false,
-                }
-            }
-        };
-        assert!(is_echoed(1_000));
-        let here = NetworkEndpoint::Clients;
-        let there = NetworkEndpoint::Node(2);
-        for path_to_cut in [(here, there), (there, here)] {
-            network.cut(&[path_to_cut]).unwrap();
-            assert!(!is_echoed(300), "{path_to_cut:?} is cut");
-            network.heal().unwrap();
-            assert!(is_echoed(5_000), "{path_to_cut:?} is whole again");
-        }
-        // Nodes reach each other at their loopback addresses.
-        let argv = network.nsenter_prefix(1);
-        let connects = "import socket; socket.create_connection(('127.0.0.2',7007),2)";
-        let connects = || {
-            let mut command = Command::new(&argv[0]);
-            command.args(&argv[1..]).args(["python3", "-c", connects]);
-            command.stderr(std::process::Stdio::null()).status().unwrap().success()
-        };
-        assert!(connects());
-        network.cut(&[(NetworkEndpoint::Node(2), NetworkEndpoint::Node(1))]).unwrap();
-        assert!(!connects());
-        let made = [
-            namespace_path(&network.namespace(1)),
-            format!("/sys/class/net/{}", network.host_interface),
-        ];
-        assert!(made.iter().all(|made| Path::new(made).exists()));
-        drop(network);
-        assert!(!made.iter().any(|made| Path::new(made).exists()));
-    }
 }

@@ -5,7 +5,8 @@ use std::io::{ErrorKind, Write};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::PathBuf;
 
-use super::{LayeredStorage, OperationOutcome};
+use holdfast_tests::layer::{LayeredStorage, LostChanges, OperationOutcome};
+use holdfast_tests::random::SeededRandom;
 
 fn scratch(name: &str) -> PathBuf {
     let path = std::env::temp_dir().join(format!("holdfast-layer-{name}-{}", std::process::id()));
@@ -13,19 +14,13 @@ fn scratch(name: &str) -> PathBuf {
     path
 }
 
-/// None if this process may not mount. The test then ends.
-fn storage(root: &std::path::Path) -> Option<LayeredStorage> {
-    if !rustix::process::geteuid().is_root() || File::open("/dev/fuse").is_err() {
-        println!("not run: it takes root and /dev/fuse");
-        return None;
-    }
-    Some(LayeredStorage::with_fence_socket(&root.join("beneath"), root).unwrap())
+fn storage(root: &std::path::Path) -> LayeredStorage {
+    LayeredStorage::with_fence_socket(&root.join("beneath"), root).unwrap()
 }
 
-#[test]
-fn the_layer_passes_file_operations_on() {
+pub fn the_layer_passes_file_operations_on() {
     let root = scratch("passes");
-    let Some(storage) = storage(&root) else { return };
+    let storage = storage(&root);
     storage.mount_for_new_process(1).unwrap();
     storage.mount_for_new_process(2).unwrap();
     let one = storage.mount_point(1);
@@ -70,10 +65,9 @@ fn the_layer_passes_file_operations_on() {
     fs::remove_dir_all(&root).unwrap();
 }
 
-#[test]
-fn held_writes_of_a_fenced_node_are_refused_and_other_nodes_continue() {
+pub fn held_writes_of_a_fenced_node_are_refused_and_other_nodes_continue() {
     let root = scratch("cuts");
-    let Some(storage) = storage(&root) else { return };
+    let storage = storage(&root);
     let process_io = storage.mount_for_new_process(1).unwrap();
     process_io.set_pid(11);
     storage.mount_for_new_process(2).unwrap();
@@ -110,20 +104,18 @@ fn held_writes_of_a_fenced_node_are_refused_and_other_nodes_continue() {
 }
 
 /// A directory behind a layer that tracks unsynced changes.
-fn crashable_storage(root: &std::path::Path) -> Option<(LayeredStorage, PathBuf)> {
-    storage(root)?;
+fn crashable_storage(root: &std::path::Path) -> (LayeredStorage, PathBuf) {
     let storage =
         LayeredStorage::crashable_in_place(&root.join("beneath"), &root.join("layer")).unwrap();
     storage.mount_for_new_process(1).unwrap();
     let point = storage.mount_point(1);
-    Some((storage, point))
+    (storage, point)
 }
 
 /// Simulates a power failure, and mounts the directory for the next process.
-fn cut_power(storage: &LayeredStorage, survival_percent: u64) -> super::LostChanges {
+fn cut_power(storage: &LayeredStorage, survival_percent: u64) -> LostChanges {
     storage.process_io(1).unwrap().freeze().cut_off();
-    let lost =
-        storage.lose_unsynced(&mut crate::random::SeededRandom::new(3), survival_percent).unwrap();
+    let lost = storage.lose_unsynced(&mut SeededRandom::new(3), survival_percent).unwrap();
     storage.mount_for_new_process(1).unwrap();
     lost
 }
@@ -132,10 +124,9 @@ fn sync(path: &std::path::Path) {
     File::open(path).unwrap().sync_all().unwrap();
 }
 
-#[test]
-fn a_power_cut_leaves_what_was_synced() {
+pub fn a_power_cut_leaves_what_was_synced() {
     let root = scratch("power");
-    let Some((storage, point)) = crashable_storage(&root) else { return };
+    let (storage, point) = crashable_storage(&root);
     let at = |name: &str| point.join(name);
     fs::create_dir(at("dir")).unwrap();
     fs::write(at("dir/kept"), [1; 2000]).unwrap();
@@ -191,10 +182,9 @@ fn a_power_cut_leaves_what_was_synced() {
     fs::remove_dir_all(&root).unwrap();
 }
 
-#[test]
-fn a_socket_and_a_lock_work_beneath_a_layer() {
+pub fn a_socket_and_a_lock_work_beneath_a_layer() {
     let root = scratch("sockets");
-    let Some((storage, point)) = crashable_storage(&root) else { return };
+    let (storage, point) = crashable_storage(&root);
     let socket = point.join("socket");
     let listener = std::os::unix::net::UnixListener::bind(&socket).unwrap();
     std::os::unix::net::UnixStream::connect(&socket).unwrap();
@@ -210,10 +200,9 @@ fn a_socket_and_a_lock_work_beneath_a_layer() {
     fs::remove_dir_all(&root).unwrap();
 }
 
-#[test]
-fn a_lock_of_one_node_blocks_the_others() {
+pub fn a_lock_of_one_node_blocks_the_others() {
     let root = scratch("locks");
-    let Some(storage) = storage(&root) else { return };
+    let storage = storage(&root);
     storage.mount_for_new_process(1).unwrap();
     storage.mount_for_new_process(2).unwrap();
     File::create(root.join("beneath/file")).unwrap();

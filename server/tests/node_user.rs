@@ -1,9 +1,32 @@
 //! Commands that root runs for a node of another user, as with the package.
 
+#![allow(clippy::disallowed_methods, reason = "it waits for real processes")]
+
+#[allow(dead_code, reason = "the other tests of administration use the rest")]
+#[path = "administration/support.rs"]
+mod support;
+#[path = "../../tests/as_root/trial.rs"]
+mod trial;
+
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, chown};
+use std::process::ExitCode;
+
+use libtest_mimic::Arguments;
 
 use crate::support::{NODE_USER, TestHost, assert_failure, assert_success, program, wait_until};
+use crate::trial::trial;
+
+fn main() -> ExitCode {
+    let is_root = rustix::process::geteuid().is_root();
+    let trials = vec![
+        trial(root_leaves_nothing_that_the_node_cannot_use, is_root),
+        trial(what_root_has_left_before_is_named_with_its_remedy, is_root),
+        trial(the_directory_of_a_share_is_judged_for_the_nodes_user, is_root),
+        trial(why_denies_what_the_nodes_user_cannot_do, is_root),
+    ];
+    libtest_mimic::run(&Arguments::from_args(), trials).exit_code()
+}
 
 fn give_volume_to(host: &TestHost, user: u32) {
     chown(host.path("volume"), Some(user), Some(user)).unwrap();
@@ -14,9 +37,8 @@ fn doctor(host: &TestHost) -> String {
     String::from_utf8(host.run("doctor --trials").stdout).unwrap()
 }
 
-#[test]
 fn root_leaves_nothing_that_the_node_cannot_use() {
-    let Some(mut host) = TestHost::of_another_user() else { return };
+    let mut host = TestHost::of_another_user();
     let report = doctor(&host);
     assert_eq!(fs::read_dir(host.path("volume")).unwrap().count(), 0, "{report}");
     assert!(report.contains("volume 1: permissions") && report.contains("run `chown "), "{report}");
@@ -34,9 +56,8 @@ fn root_leaves_nothing_that_the_node_cannot_use() {
     assert_eq!(assert_success(foreign), "");
 }
 
-#[test]
 fn what_root_has_left_before_is_named_with_its_remedy() {
-    let Some(mut host) = TestHost::of_another_user() else { return };
+    let mut host = TestHost::of_another_user();
     give_volume_to(&host, NODE_USER);
     assert_success(host.command("mkdir").args(["-m", "700", "volume/.holdfast"]).output().unwrap());
     host.start();
@@ -50,9 +71,8 @@ fn what_root_has_left_before_is_named_with_its_remedy() {
     wait_until("the node names the file", || host.read("node.log").contains("of-root: user id"));
 }
 
-#[test]
 fn the_directory_of_a_share_is_judged_for_the_nodes_user() {
-    let Some(mut host) = TestHost::of_another_user() else { return };
+    let mut host = TestHost::of_another_user();
     give_volume_to(&host, NODE_USER);
     host.start();
     host.wait_for_status(", serving,");
@@ -69,9 +89,8 @@ fn the_directory_of_a_share_is_judged_for_the_nodes_user() {
     assert!(warning.contains("no client can add files"), "{warning}");
 }
 
-#[test]
 fn why_denies_what_the_nodes_user_cannot_do() {
-    let Some(mut host) = TestHost::of_another_user() else { return };
+    let mut host = TestHost::of_another_user();
     give_volume_to(&host, NODE_USER);
     host.start();
     host.wait_for_status(", serving,");
