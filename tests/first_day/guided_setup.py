@@ -116,7 +116,7 @@ def check_interruptions(host, line, restore):
             kills += 1
             repeated = host.run(f"{line} --yes", check=False)
             # A command that is killed before it has saved what its token has fetched needs a new token.
-            if "run `holdfast setup` on 192.0.2.1 again" in repeated.stderr and (call, number) == ("fsync", 1):
+            if "`holdfast invite` on 192.0.2.1 again" in repeated.stderr and (call, number) == ("fsync", 1):
                 continue
             assert "`systemctl enable" in repeated.stderr, (call, number, repeated)
             assert node_files(host) == complete, (call, number, node_files(host))
