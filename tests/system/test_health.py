@@ -1,12 +1,11 @@
 """`status --check` on every running host names a part that has failed, and is OK again after the repair."""
 
-import http.client
 import json
 import signal
 
 import pytest
 
-from .three_nodes import METRICS_TOKEN, NODES, three_nodes
+from .three_nodes import NODES, three_nodes
 
 SERVERS = (1, 2)
 ARBITER = 3
@@ -17,15 +16,6 @@ DETECTION_SECONDS = 30
 def cluster(program, tmp_path, request):
     with three_nodes(program, tmp_path, isolated=bool(request.node.get_closest_marker("root"))) as cluster:
         yield cluster
-
-
-def metrics(cluster, node) -> dict[str, float]:
-    connection = http.client.HTTPConnection(f"127.0.0.{node}", cluster.metrics_port, timeout=30)
-    connection.request("GET", "/metrics", headers={"Authorization": f"Bearer {METRICS_TOKEN}"})
-    lines = connection.getresponse().read().decode().splitlines()
-    connection.close()
-    samples = (line.rpartition(" ") for line in lines if not line.startswith("#"))
-    return {name: float(value) for name, _, value in samples}
 
 
 def test_a_dead_arbiter_is_named_by_status_metrics_doctor_and_drain(cluster):
@@ -41,7 +31,7 @@ def test_a_dead_arbiter_is_named_by_status_metrics_doctor_and_drain(cluster):
     contact = status["nodes"][2]["contact"]
     assert contact["state"] == "lost"
     assert contact["last_reply"] < status["voters"]["no_tolerable_loss_since"] == contact["failing_since"]
-    samples = metrics(cluster, 1)
+    samples = cluster.metrics(1)
     assert samples['holdfast_voter_reached{id="3"}'] == samples["holdfast_tolerable_losses"] == 0
     checks = json.loads(cluster.run(1, "doctor", "--json", "--trials").stdout)["checks"]
     verdicts = {check["check"]: check["verdict"] for check in checks}

@@ -2,6 +2,7 @@
 
 import collections
 import contextlib
+import http.client
 import json
 import os
 import re
@@ -136,6 +137,14 @@ class ThreeNodes:
 
     def status(self, node: int) -> dict:
         return json.loads(self.administer(node, "status", "--json").stdout)
+
+    def metrics(self, node: int) -> dict[str, float]:
+        connection = http.client.HTTPConnection(f"127.0.0.{node}", self.metrics_port, timeout=30)
+        connection.request("GET", "/metrics", headers={"Authorization": f"Bearer {METRICS_TOKEN}"})
+        lines = connection.getresponse().read().decode().splitlines()
+        connection.close()
+        samples = (line.rpartition(" ") for line in lines if not line.startswith("#"))
+        return {name: float(value) for name, _, value in samples}
 
     def await_verdict(self, nodes, label: str, finding: str = "", seconds: float = PATIENCE_SECONDS) -> None:
         """Waits until `status --check` has this verdict, and its exit status, on each of the nodes.

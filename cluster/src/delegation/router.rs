@@ -55,6 +55,8 @@ impl CommandRouter<'_> {
         self.claim_if_useful(&command).await;
         let mut deadline = Instant::now() + limit;
         let replica = &self.submitter.replica;
+        // After a recording, the log has the file, which would hide why it was recorded.
+        let mut recording_reason = None;
         loop {
             // Created before the decision, so that an end in between is not missed.
             let work_ended = replica.delegated_work_ended.notified();
@@ -80,19 +82,16 @@ impl CommandRouter<'_> {
                     command
                 }
                 CommandRoute::Abandoned => return Err(SubmitError::Ended),
-                CommandRoute::RecordFirst(command, files) => {
+                CommandRoute::RecordFirst(command, files, reason) => {
+                    recording_reason.get_or_insert(reason);
                     self.record_files(files).await?;
                     deadline = Instant::now() + limit;
                     command
                 }
-                CommandRoute::SubmitToLog(command, footprint) => {
+                CommandRoute::SubmitToLog(command, footprint, reason) => {
+                    replica.routes.count_logged(recording_reason.unwrap_or(reason));
                     let pin = FootprintPin { submitter: self.submitter, footprint };
-                    if pin.is_blocked_by_storage_step() {
-                        Box::pin(self.unless_ended(pin.wait_for_storage_steps())).await?;
-                        deadline = Instant::now() + limit;
-                    }
-                    while let Some((file, holder)) = pin.claim_to_recall() {
-                        Box::pin(self.recall_claim(file, holder, limit)).await?;
+                    if self.remove_obstacles(&pin, limit).await? {
                         deadline = Instant::now() + limit;
                     }
                     let remaining = deadline.saturating_duration_since(Instant::now());
@@ -118,6 +117,23 @@ impl CommandRouter<'_> {
                 return Err(SubmitError::Unknown);
             }
         }
+    }
+
+    /// Waits for the storage steps and recalls the claims that are in the way of a pinned command. True if there were any.
+    async fn remove_obstacles(
+        &self,
+        pin: &FootprintPin<'_>,
+        limit: Duration,
+    ) -> Result<bool, SubmitError> {
+        let mut has_waited = pin.is_blocked_by_storage_step();
+        if has_waited {
+            Box::pin(self.unless_ended(pin.wait_for_storage_steps())).await?;
+        }
+        while let Some((file, holder)) = pin.claim_to_recall() {
+            Box::pin(self.recall_claim(file, holder, limit)).await?;
+            has_waited = true;
+        }
+        Ok(has_waited)
     }
 
     /// Requests a delegation that is likely to serve this CREATE and further ones, and waits for the outcome.

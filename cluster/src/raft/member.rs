@@ -32,6 +32,7 @@ use crate::command::{Command, DutyId, NodeIncarnation, SubmitId};
 use crate::command::{FileLocation, LocatedDirectory, OpenTerms};
 use crate::delegation::claiming;
 use crate::delegation::machine::CreateTarget;
+use crate::delegation::machine::RouteCounters;
 use crate::delegation::router::CommandRouter;
 use crate::durations::DurationHistogram;
 use crate::handle::{Cluster, NodeLease, SubmitError};
@@ -136,6 +137,10 @@ impl ClusterMember {
     /// How long commands of this node took until they were applied here.
     pub fn commit_latencies(&self) -> Arc<DurationHistogram> {
         self.submitter.commit_latencies.clone()
+    }
+
+    pub fn route_counters(&self) -> Arc<RouteCounters> {
+        self.submitter.replica.routes.clone()
     }
 
     /// How long the syncs of this node's log took.
@@ -334,7 +339,7 @@ impl Cluster for ClusterMember {
         self.router().await_delegation(create, SUBMIT_TIMEOUT).await?;
         Ok(self
             .replica
-            .delegated_satisfies(|machine| machine.may_create_without_log(terms, location)))
+            .delegated_satisfies(|machine| machine.check_creation(terms, location).is_ok()))
     }
 
     fn record_listing(&self, listed: &LocatedDirectory, subdirectories: &[(FileKey, String)]) {

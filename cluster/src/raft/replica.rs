@@ -17,7 +17,7 @@ use tokio::sync::{Notify, mpsc, oneshot};
 use crate::change::{ChangeFeed, DirectoryChange};
 use crate::command::{Command, NodeIncarnation, SubmitId};
 use crate::delegation::machine::{
-    CommandFootprint, CommandRoute, DelegatedMachine, DelegationPolicy,
+    CommandFootprint, CommandRoute, DelegatedMachine, DelegationPolicy, LogReason, RouteCounters,
 };
 use crate::effect::{Effect, EffectId};
 use crate::outcome::Outcome;
@@ -82,6 +82,7 @@ pub struct LocalReplica {
     pub changes: ChangeFeed,
     /// Paces the appends to followers while this node leads.
     pub pacer: Arc<ReplicationPacer>,
+    pub routes: Arc<RouteCounters>,
 }
 
 #[derive(Default)]
@@ -127,6 +128,7 @@ impl LocalReplica {
             snapshot_installed: Notify::new(),
             changes: ChangeFeed::default(),
             pacer: Arc::default(),
+            routes: Arc::default(),
         };
         (Arc::new(replica), rx)
     }
@@ -240,11 +242,16 @@ impl LocalReplica {
     pub fn decide(&self, command: Command, now: Duration) -> CommandRoute {
         let mut delegated = self.delegated.lock();
         let Some(machine) = delegated.as_mut() else {
-            return CommandRoute::SubmitToLog(command, CommandFootprint::default());
+            return CommandRoute::SubmitToLog(
+                command,
+                CommandFootprint::default(),
+                LogReason::DelegationOff,
+            );
         };
         let ends_step = machine.ends_delegated_storage_step(&command);
         let (decision, applied) = machine.decide(command, now);
         if let Some(applied) = applied {
+            self.routes.count_delegated();
             machine.publish_decision(&mut self.published.write());
             drop(delegated);
             self.maintenance_due.notify_one();

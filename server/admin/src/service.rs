@@ -30,7 +30,7 @@ pub(crate) use self::settings_files::run_blocking;
 use self::share_settings::share_to_proto;
 pub use self::views::{AdoptError, JoinedNode, NodeView, VolumesView};
 use super::audit::AdminAction;
-use super::monitoring::LogLatencies;
+use super::monitoring::LogMetrics;
 use super::names::check_group_name;
 use super::pb::admin_server::Admin;
 use super::refusals::{refusal_status, share_removal_status, submit_error_status};
@@ -119,8 +119,8 @@ impl AdminService {
     }
 
     /// The node's request metrics and log latencies.
-    pub(super) fn counts(&self) -> (MetricsSnapshot, LogLatencies) {
-        let counts = |it: &JoinedNode| (it.node.metrics.read(), it.log_latencies.clone());
+    pub(super) fn counts(&self) -> (MetricsSnapshot, LogMetrics) {
+        let counts = |it: &JoinedNode| (it.node.metrics.read(), it.log_metrics.clone());
         self.joined.get().map(counts).unwrap_or_default()
     }
 

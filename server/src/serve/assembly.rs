@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::{anyhow, bail};
 use async_trait::async_trait;
-use holdfast_admin::monitoring::{self, LogLatencies};
+use holdfast_admin::monitoring::{self, LogMetrics};
 use holdfast_admin::{
     AdminPeerResponder, AdminService, JoinedNode, LatestMaintenanceReport, MemberContacts,
     NodeView, PreJoinState, ServeError,
@@ -469,14 +469,17 @@ fn joined_node(
     let view =
         LocalNodeView { raft_node: raft_node.clone(), node: node.clone(), clock, credentials };
     let cluster: Arc<dyn Cluster> = raft_node.clone();
-    let log_latencies =
-        LogLatencies { commits: raft_node.commit_latencies(), syncs: raft_node.sync_latencies() };
+    let log_metrics = LogMetrics {
+        commits: raft_node.commit_latencies(),
+        syncs: raft_node.sync_latencies(),
+        routes: raft_node.route_counters(),
+    };
     JoinedNode {
         cluster,
         view: Arc::new(view),
         node: node.clone(),
         path_limits,
-        log_latencies,
+        log_metrics,
         contacts: MemberContacts::default(),
         canary: Arc::default(),
         maintenance: LatestMaintenanceReport::default(),

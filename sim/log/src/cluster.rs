@@ -135,19 +135,21 @@ impl LogCluster {
                     self.route(node, Command::BreakDirectoryLeases { dir }, Delivery::Immediate)
                 })
             }
-            CommandRoute::RecordFirst(command, files) => match self.record(node, &files, None)? {
-                RecordResult::Recorded => self.route(node, command, delivery),
-                RecordResult::Postponed => {
-                    delegated_decisions::check_wait(&before, &self.log.state)
+            CommandRoute::RecordFirst(command, files, _) => {
+                match self.record(node, &files, None)? {
+                    RecordResult::Recorded => self.route(node, command, delivery),
+                    RecordResult::Postponed => {
+                        delegated_decisions::check_wait(&before, &self.log.state)
+                    }
                 }
-            },
-            CommandRoute::SubmitToLog(_, footprint)
+            }
+            CommandRoute::SubmitToLog(_, footprint, _)
                 if machine.is_blocked_by_storage_step(&footprint) =>
             {
                 machine.unpin(&footprint);
                 delegated_decisions::check_wait(&before, &self.log.state)
             }
-            CommandRoute::SubmitToLog(command, footprint) => {
+            CommandRoute::SubmitToLog(command, footprint, _) => {
                 delegated_decisions::check_submit(&before, &self.log.state, &command)?;
                 self.recall_claims(node, &footprint)?;
                 self.submit(node, command, footprint, delivery)

@@ -88,7 +88,7 @@ impl DelegatedMachine {
             return None;
         };
         let scope = self.scope_at(location)?;
-        let is_useful = self.allows_create(terms)
+        let is_useful = self.check_open(terms).is_ok()
             && !terms.durability.survives_node()
             && !terms.create_options.contains(CreateOptions::DELETE_ON_CLOSE)
             && self.claims.held.get(file) != Some(&scope)

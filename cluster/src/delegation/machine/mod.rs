@@ -17,8 +17,10 @@
 
 mod claims;
 mod directories;
+mod eligibility;
 mod footprint;
 mod listings;
+mod log_reason;
 mod pins;
 mod promises;
 mod recording_schedule;
@@ -38,6 +40,7 @@ use claims::ClaimTable;
 pub use claims::{ClaimAttempt, ClaimResult};
 use directories::DirectoryUsage;
 pub use footprint::CommandFootprint;
+pub use log_reason::{LogReason, RouteCounters};
 use pins::PinCounts;
 pub use promises::PromiseUpdate;
 use recording_schedule::RecordingSchedule;

@@ -150,7 +150,7 @@ impl DelegatedMachine {
     }
 
     fn may_bypass_log(&self, create: CreateTarget<'_>) -> bool {
-        self.allows_terms(create.terms)
+        self.check_terms(create.terms).is_ok()
             && !create.terms.durability.survives_node()
             && !create.location.is_stream()
     }

@@ -4,18 +4,16 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_proto::types::{CreateOptions, FileKey, OpenId, ShareId};
+use holdfast_proto::types::{FileKey, OpenId};
 
 use super::footprint::{CommandFootprint, FootprintResource};
+use super::log_reason::{LogReason, require};
 use super::{DelegatedMachine, OPENS_MAX, PromiseUpdate};
-use crate::command::{Command, DutyId, FileLocation, OpenDurability, OpenTerms, SubmitId};
+use crate::command::{Command, DutyId, FileLocation, SubmitId};
 use crate::outcome::{CommandRefusal, DutyKind, Outcome};
 use crate::planted::{self, PlantedBug};
 use crate::sometimes;
-use crate::state::{
-    ApplyResult, CommandEntry, DelegatedStep, DelegationScope, FileState, Open, PathLookup,
-    TransientOpen,
-};
+use crate::state::{ApplyResult, CommandEntry, DelegatedStep, PathLookup, TransientOpen};
 
 /// Set in the sequence numbers of delegated commands, so that they differ from those of submits to the log.
 const DELEGATED_SEQUENCE_BIT: u64 = 1 << 63;
@@ -31,9 +29,9 @@ pub enum CommandRoute {
         promise_update: Option<PromiseUpdate>,
     },
     /// The command has to be decided in the log. Its footprint is pinned until [`DelegatedMachine::unpin`].
-    SubmitToLog(Command, CommandFootprint),
+    SubmitToLog(Command, CommandFootprint, LogReason),
     /// The state of these files has to be recorded in the log first.
-    RecordFirst(Command, BTreeSet<FileKey>),
+    RecordFirst(Command, BTreeSet<FileKey>, LogReason),
     /// A file of the command is being recorded. Retry later.
     AwaitRecording(Command),
     /// A delegated storage step must end first. Retry later.
@@ -71,16 +69,26 @@ impl DelegatedMachine {
         }
         let is_frozen = footprint.files().any(|file| self.is_frozen(file));
         let awaits_recording = planted::suppress(PlantedBug::DecidedWhileRecorded, is_frozen);
-        if !awaits_recording && let Some(step) = self.try_step(&entry, &footprint) {
-            for name in &footprint.names {
-                self.record_use_at(&name.location, name.directory, now);
+        let tried = match awaits_recording {
+            true => Err(LogReason::StateInLog),
+            false => self.try_step(&entry, &footprint),
+        };
+        let step = match tried {
+            Ok(step) => step,
+            Err(reason) => {
+                return (
+                    self.route_to_log(entry.command, footprint, awaits_recording, reason),
+                    None,
+                );
             }
-            if let Command::BeginCreate { location, .. } = &entry.command {
-                self.record_growth_at(location, now);
-            }
-            return self.commit_step(&entry.command, step, now);
+        };
+        for name in &footprint.names {
+            self.record_use_at(&name.location, name.directory, now);
         }
-        (self.route_to_log(entry.command, footprint, awaits_recording), None)
+        if let Command::BeginCreate { location, .. } = &entry.command {
+            self.record_growth_at(location, now);
+        }
+        self.commit_step(&entry.command, step, now)
     }
 
     /// Pins the footprint of a command for the log, unless delegated state is in its way.
@@ -89,6 +97,7 @@ impl DelegatedMachine {
         command: Command,
         footprint: CommandFootprint,
         awaits_recording: bool,
+        reason: LogReason,
     ) -> CommandRoute {
         let files = footprint.files().filter(|file| self.delegated.file(*file).is_some());
         let directories = footprint.parents().filter(|dir| self.is_delegated_directory(*dir));
@@ -106,7 +115,7 @@ impl DelegatedMachine {
         } else if awaits_recording || footprint.parents().any(|dir| self.is_frozen(dir)) {
             CommandRoute::AwaitRecording(command)
         } else if !delegated_files.is_empty() {
-            CommandRoute::RecordFirst(command, delegated_files)
+            CommandRoute::RecordFirst(command, delegated_files, reason)
         } else {
             if let Command::BeginRename { open, .. } = &command
                 && footprint.names.iter().any(|name| name.directory.is_some())
@@ -114,7 +123,7 @@ impl DelegatedMachine {
                 self.record_directory_rename(open.open);
             }
             self.submitted_pins.add(&footprint);
-            CommandRoute::SubmitToLog(command, footprint)
+            CommandRoute::SubmitToLog(command, footprint, reason)
         }
     }
 
@@ -173,36 +182,41 @@ impl DelegatedMachine {
         }
     }
 
-    /// Applies `entry` to a copy of the delegated state. `None` if the log must decide the command.
+    /// Applies `entry` to a copy of the delegated state, unless the log must decide the command.
     fn try_step(
         &self,
         entry: &CommandEntry,
         footprint: &CommandFootprint,
-    ) -> Option<DelegatedStep> {
-        // One step takes at most one id of each kind for each open.
-        let has_ids = self.remaining_ids() > 2 * OPENS_MAX as u64;
+    ) -> Result<DelegatedStep, LogReason> {
+        self.check_command(&entry.command, footprint)?;
         let is_exclusive = footprint.names.iter().all(|name| self.holds_exclusively(name));
-        let is_delegated = has_ids
-            && self.is_eligible(&entry.command, footprint)
-            && (is_exclusive || self.is_covered_by_claim(footprint))
-            && self.claim_to_recall(footprint).is_none()
-            && !footprint.resources.iter().any(|resource| self.is_or_may_be_in_log(resource));
-        if !is_delegated {
-            return None;
-        }
+        require!(is_exclusive || self.is_covered_by_claim(footprint), NotDelegated);
+        require!(self.claim_to_recall(footprint).is_none(), NotDelegated);
+        require!(!footprint.resources.iter().any(|it| self.is_or_may_be_in_log(it)), StateInLog);
+        // One step takes at most one id of each kind for each open.
+        require!(self.remaining_ids() > 2 * OPENS_MAX as u64, Limit);
         let step = self.delegated.try_apply_delegated(&self.replicated, self.applied_index, entry);
-        // A directory that is being opened in the log may get a lease before the storage step ends.
-        let is_pinned = |dir| self.is_pinned(&FootprintResource::File(dir));
+        let checked = self.check_step(&step, footprint);
+        sometimes!("local_step_is_dropped", checked.is_err());
+        checked.map(|()| step)
+    }
+
+    /// Whether the result of a tried command may stay outside the log.
+    fn check_step(
+        &self,
+        step: &DelegatedStep,
+        footprint: &CommandFootprint,
+    ) -> Result<(), LogReason> {
+        require!(!step.needs_log, SharedState);
         let holds_names =
             || footprint.names.iter().all(|name| self.is_delegated_here(&name.location));
-        let must_drop = step.needs_log
-            || planted::suppress(PlantedBug::ClaimChangesDirectory, step.concerns_directory)
-                && !holds_names()
-            || !self.can_keep_promises(&step)
-            || !step.written_files.is_subset(&footprint.files().collect())
-            || step.begins_storage_step && footprint.parents().any(is_pinned);
-        sometimes!("local_step_is_dropped", must_drop);
-        (!must_drop).then_some(step)
+        require!(!step.concerns_directory || holds_names(), NotDelegated, unless ClaimChangesDirectory);
+        require!(self.can_keep_promises(step), Deletion);
+        require!(step.written_files.is_subset(&footprint.files().collect()), SharedState);
+        // A directory that is being opened in the log may get a lease before the storage step ends.
+        let is_pinned = |dir| self.is_pinned(&FootprintResource::File(dir));
+        require!(!step.begins_storage_step || !footprint.parents().any(is_pinned), StateInLog);
+        Ok(())
     }
 
     /// Makes the result of `step` the delegated state.
@@ -229,128 +243,12 @@ impl DelegatedMachine {
         )
     }
 
-    /// Whether this kind of command may be decided under a delegation at all. Covers the guarantees that need the log
-    /// but that the resulting state does not show; [`DelegatedStep::needs_log`] covers the others.
-    fn is_eligible(&self, command: &Command, footprint: &CommandFootprint) -> bool {
-        match command {
-            Command::OpenFile { terms, file, directory: true, .. } => {
-                self.is_wide()
-                    && self.allows_create(terms)
-                    && !terms.durability.survives_node()
-                    && !self.may_have_entries_in_log(*file)
-                    // The end of a step would have to break the lease, and only the log does that in the same entry.
-                    && (terms.lease.is_none() || !self.delegated.has_storage_steps_in(*file))
-            }
-            Command::OpenFile { terms, file, location, directory: false } => {
-                let is_claimed = || {
-                    // A claim says nothing about the name, which other nodes look up without a recall.
-                    let deletes = terms.create_options.contains(CreateOptions::DELETE_ON_CLOSE);
-                    self.holds_claim_at(*file, location)
-                        && !planted::suppress(PlantedBug::ClaimDeletesOnClose, deletes)
-                };
-                // The step would be dropped, unless a delegated open is in its way.
-                let is_futile = terms.durability.survives_node()
-                    && self.delegated.file(*file).is_none()
-                    && !planted::is(PlantedBug::PersistentDecidedAlone);
-                !is_futile
-                    && self.allows_create(terms)
-                    && (self.is_delegated_here(location) || is_claimed())
-            }
-            Command::BeginCreate { terms, location, target: Some(_), directory, .. } => {
-                !directory && self.allows_storage_step(terms, location)
-            }
-            Command::BeginCreate { terms, location, directory, staged, .. } => {
-                // Other nodes must stay out of a new directory until its create has ended.
-                let covers_content = || {
-                    self.delegation_of_name(location)
-                        .is_some_and(|(_, it)| it.scope == DelegationScope::Tree)
-                };
-                staged.is_none()
-                    && self.may_create_without_log(terms, location)
-                    && (!directory
-                        || planted::assume(PlantedBug::DirectoryBornUndelegated, covers_content()))
-            }
-            Command::BeginRename { open, to, link, .. } => {
-                let is_plain_file = |(_, file, open): (_, &FileState, &Open)| {
-                    !file.is_directory() && self.may_change_names_on(open.share)
-                };
-                !link
-                    && self.is_delegated_here(to)
-                    && self.delegated.open_with_file(open.open).is_some_and(is_plain_file)
-            }
-            Command::SetDeletePending { open, .. } => {
-                self.delegated.open(open.open).is_some_and(|open| self.may_delete_on(open.share))
-            }
-            Command::EndSession { .. }
-            | Command::ReconnectOpen { .. }
-            | Command::ReservePath { .. } => false,
-            _ => footprint.files().any(|file| self.delegated.file(file).is_some()),
-        }
-    }
-
-    /// Whether this node's delegations cover the creation of a file with these terms.
-    pub fn may_create_without_log(&self, terms: &OpenTerms, location: &FileLocation) -> bool {
-        self.allows_storage_step(terms, location) && self.may_change_names_on(terms.share)
-    }
-
-    /// Whether a CREATE may create or overwrite its file without the log. No deletion can be promised before the file exists.
-    fn allows_storage_step(&self, terms: &OpenTerms, location: &FileLocation) -> bool {
-        let needs_promise = terms.create_options.contains(CreateOptions::DELETE_ON_CLOSE)
-            && self.is_continuously_available(terms.share);
-        self.allows_create(terms)
-            && self.is_delegated_here(location)
-            && !terms.durability.survives_node()
-            && !needs_promise
-    }
-
-    /// Whether names on this share may change without the log. On a continuously available one, other nodes must make them
-    /// stable if this node fails before its sync. Before version 23, they only do that for the steps in the log.
-    fn may_change_names_on(&self, share: ShareId) -> bool {
-        self.is_wide() || !self.is_continuously_available(share)
-    }
-
-    /// Whether a command or a record about a name in `dir` is on its way to the log.
-    fn may_have_entries_in_log(&self, dir: FileKey) -> bool {
-        self.is_pinned(&FootprintResource::Listing(dir))
-            || self
-                .recording
-                .iter()
-                .any(|file| self.directories_of(*file).any(|parent| parent == dir))
-    }
-
     /// Whether a delegated step is creating or deleting the directory of `location`.
     fn is_beneath_storage_step(&self, location: &FileLocation) -> bool {
         self.delegated.is_guarded(location, location.parent)
     }
 
-    /// Whether the terms, the limit of opens and the state of the session allow one more delegated open.
-    pub(super) fn allows_create(&self, terms: &OpenTerms) -> bool {
-        self.allows_terms(terms)
-            && self.delegated.open_count() < OPENS_MAX
-            && !self.is_pinned(&FootprintResource::Session(terms.session))
-    }
-
-    /// Whether a CREATE with these terms depends on no other node's state, and the settings of its share allow it to
-    /// bypass the log.
-    pub(super) fn allows_terms(&self, terms: &OpenTerms) -> bool {
-        let has_hard_links = terms.has_hard_links && !planted::is(PlantedBug::SecondNameUnnoticed);
-        let share = self.replicated.share(terms.share);
-        let is_recorded_first = terms.durability != OpenDurability::None
-            && share.is_some_and(|share| share.settings.record_durable_first);
-        let must_log_deletion = terms.create_options.contains(CreateOptions::DELETE_ON_CLOSE)
-            && !self.may_delete_on(terms.share);
-        !has_hard_links
-            && !terms.replay
-            && terms.app_instance.is_none()
-            && !is_recorded_first
-            && !must_log_deletion
-    }
-
-    pub(super) fn is_continuously_available(&self, share: ShareId) -> bool {
-        self.replicated.share(share).is_some_and(|share| share.settings.continuously_available)
-    }
-
-    fn is_pinned(&self, resource: &FootprintResource) -> bool {
+    pub(super) fn is_pinned(&self, resource: &FootprintResource) -> bool {
         self.submitted_pins.contains(resource) || self.waiting_pins.contains(resource)
     }
 

@@ -148,7 +148,7 @@ fn close(machine: &mut DelegatedMachine, open: OpenId, now: Duration) {
 /// The files that have to be recorded before a command is decided.
 fn files_to_record_for(machine: &mut DelegatedMachine, command: Command) -> BTreeSet<FileKey> {
     match machine.decide(command, millis(1000)).0 {
-        CommandRoute::RecordFirst(_, files) => files,
+        CommandRoute::RecordFirst(_, files, _) => files,
         _ => BTreeSet::new(),
     }
 }
@@ -266,7 +266,7 @@ fn decide_delegated(machine: &mut DelegatedMachine, command: Command) -> Outcome
 }
 
 fn is_routed_to_log(machine: &mut DelegatedMachine, command: Command) -> bool {
-    let CommandRoute::SubmitToLog(_, footprint) = machine.decide(command, millis(1000)).0 else {
+    let CommandRoute::SubmitToLog(_, footprint, _) = machine.decide(command, millis(1000)).0 else {
         return false;
     };
     machine.unpin(&footprint);
@@ -585,7 +585,8 @@ fn a_file_on_its_way_to_the_log_stays_there_when_its_directory_is_delegated() {
         Command::RecordFiles { files: Vec::new(), returned_directory: Some(DIR) },
     );
     let open = durable_open(&machine, false);
-    let CommandRoute::SubmitToLog(_, footprint) = machine.decide(open.clone(), millis(0)).0 else {
+    let CommandRoute::SubmitToLog(_, footprint, _) = machine.decide(open.clone(), millis(0)).0
+    else {
         panic!("not decided in the log")
     };
     assert_eq!(machine.start_returning_for(&footprint), []);
@@ -602,7 +603,7 @@ fn a_directory_is_opened_only_between_the_storage_steps_that_are_decided_alone()
     else {
         panic!("no intent")
     };
-    let CommandRoute::SubmitToLog(_, footprint) =
+    let CommandRoute::SubmitToLog(_, footprint, _) =
         machine.decide(open_directory(terms.clone()), millis(0)).0
     else {
         panic!("not decided in the log")

@@ -17,7 +17,7 @@ use subtle::ConstantTimeEq;
 
 use super::http::{self, respond, text_response};
 use super::service::AdminService;
-pub use page::LogLatencies;
+pub use page::LogMetrics;
 pub use takeovers::measure_takeovers;
 
 /// Maximum concurrent connections. Further ones wait in the listen backlog.

@@ -4,6 +4,7 @@ use std::fmt::{self, Debug};
 use std::sync::Arc;
 
 use holdfast_cluster::clock::HostClock;
+use holdfast_cluster::delegated_machine::RouteCounters;
 use holdfast_cluster::durations::{BOUNDS_MICROS, DurationCounts, DurationHistogram};
 use holdfast_cluster::inconsistency;
 use holdfast_cluster::ports::Clock;
@@ -23,12 +24,13 @@ use crate::{health, pb};
 
 pub const CONTENT_TYPE: &str = prometheus_text::CONTENT_TYPE;
 
-/// Latency histograms of the Raft log.
+/// How often this node uses the Raft log, and how long that takes.
 #[derive(Clone, Default)]
-pub struct LogLatencies {
+pub struct LogMetrics {
     /// From the submission of a command until it is applied on this node.
     pub commits: Arc<DurationHistogram>,
     pub syncs: Arc<DurationHistogram>,
+    pub routes: Arc<RouteCounters>,
 }
 
 /// Writes all metrics.
@@ -42,6 +44,7 @@ pub async fn render(service: &AdminService) -> Result<String, Status> {
         counts,
         commits: log.commits.snapshot(),
         syncs: log.syncs.snapshot(),
+        routes: log.routes,
     };
     registry.register_collector(Box::new(page));
     let mut text = String::new();
@@ -58,6 +61,7 @@ struct MetricsPage {
     counts: MetricsSnapshot,
     commits: DurationCounts,
     syncs: DurationCounts,
+    routes: Arc<RouteCounters>,
 }
 
 impl Debug for MetricsPage {
@@ -88,6 +92,7 @@ impl Collector for MetricsPage {
         writer.volume_conditions(&self.status)?;
         writer.moving_volumes(&self.status)?;
         writer.requests(&self.counts)?;
+        writer.routes(&self.routes)?;
         writer.counter(
             "internal_errors",
             "States that the program rules out; each is a bug",
@@ -353,6 +358,20 @@ impl MetricWriter<'_, '_> {
         Ok(())
     }
 
+    fn routes(&mut self, routes: &RouteCounters) -> fmt::Result {
+        let help =
+            "Changes of opens, names, leases and locks that this node has decided without the log";
+        self.counter("delegated_commands", help, routes.delegated())?;
+        let help = "Changes that this node has sent to the log, by the reason why it could not decide them";
+        let mut metric =
+            self.0.encode_descriptor("logged_commands", help, None, MetricType::Counter)?;
+        for (reason, count) in routes.logged() {
+            let labels = [("reason", reason)];
+            metric.encode_family(&labels)?.encode_counter::<NoLabelSet, u64, f64>(&count, None)?;
+        }
+        Ok(())
+    }
+
     fn moving_volumes(&mut self, status: &pb::StatusReply) -> fmt::Result {
         type VolumeGauge = (&'static str, &'static str, fn(&pb::MovingVolume) -> u64);
         const GAUGES: [VolumeGauge; 4] = [
@@ -450,7 +469,14 @@ mod tests {
         let commits = times.snapshot();
         let syncs = DurationCounts::default();
         let mut registry = Registry::with_prefix("holdfast");
-        let metrics = MetricsPage { status, raft_term: Some(5), counts, commits, syncs };
+        let metrics = MetricsPage {
+            status,
+            raft_term: Some(5),
+            counts,
+            commits,
+            syncs,
+            routes: Arc::default(),
+        };
         registry.register_collector(Box::new(metrics));
         let mut page = String::new();
         prometheus_text::encode(&mut page, &registry).unwrap();

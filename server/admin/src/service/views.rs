@@ -16,7 +16,7 @@ use holdfast_node::Node;
 use holdfast_proto::types::{NodeId, VolumeId};
 
 use crate::maintenance::LatestMaintenanceReport;
-use crate::monitoring::LogLatencies;
+use crate::monitoring::LogMetrics;
 use crate::{MemberContacts, drill};
 
 /// What the service needs of a node that has joined its cluster.
@@ -27,7 +27,7 @@ pub struct JoinedNode {
     pub node: Arc<Node>,
     /// Limits for the connections between nodes.
     pub path_limits: PathLimits,
-    pub log_latencies: LogLatencies,
+    pub log_metrics: LogMetrics,
     pub contacts: MemberContacts,
     pub canary: Arc<drill::FenceCanary>,
     pub maintenance: LatestMaintenanceReport,

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::sync::OnceLock;
 
-use holdfast_admin::monitoring::LogLatencies;
+use holdfast_admin::monitoring::LogMetrics;
 use holdfast_admin::{
     AdminService, AdoptError, JoinedNode, NodeView, PreJoinState, VolumesView, serve,
 };
@@ -139,7 +139,7 @@ impl TestNode {
             view: Arc::new(LeaderView),
             node: node.clone(),
             path_limits: PathLimits { heartbeat: second, election: second, lease: second },
-            log_latencies: LogLatencies::default(),
+            log_metrics: LogMetrics::default(),
             contacts: Default::default(),
             canary: Arc::default(),
             maintenance: Default::default(),

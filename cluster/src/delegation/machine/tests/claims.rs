@@ -28,7 +28,7 @@ fn agrees_to_peer(machine: &mut DelegatedMachine) -> bool {
 
 fn open_in_log(machine: &mut DelegatedMachine) -> CommandFootprint {
     match machine.decide(durable_open(machine, false), NOW).0 {
-        CommandRoute::SubmitToLog(_, footprint) => footprint,
+        CommandRoute::SubmitToLog(_, footprint, _) => footprint,
         other => panic!("{other:?}"),
     }
 }

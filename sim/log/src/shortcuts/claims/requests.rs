@@ -119,7 +119,7 @@ impl NodeTask {
     }
 
     fn route_without_submit(&self, command: Command) -> Result<()> {
-        if let CommandRoute::SubmitToLog(_, footprint) = self.route(command)? {
+        if let CommandRoute::SubmitToLog(_, footprint, _) = self.route(command)? {
             self.machine().unpin(&footprint);
         }
         Ok(())
@@ -130,8 +130,8 @@ impl NodeTask {
         loop {
             match self.route(command.clone())? {
                 CommandRoute::Decided { outcome, .. } => return Ok(Some(outcome)),
-                CommandRoute::RecordFirst(_, files) => self.record(&files, None).await?,
-                CommandRoute::SubmitToLog(command, footprint) => {
+                CommandRoute::RecordFirst(_, files, _) => self.record(&files, None).await?,
+                CommandRoute::SubmitToLog(command, footprint, _) => {
                     match self.submit_pinned(command, &footprint).await {
                         Some(Outcome::Refused(CommandRefusal::Delegated)) => {
                             self.recall_directory().await
