@@ -32,6 +32,8 @@ EXAMPLE_CLUSTER_ID = "6f3755a6-d620-4f81-9bae-6b49b0f9287d"
 SKIPPED_SECTIONS = ("Size limit",)
 BLOCK = re.compile(r"^( *)```(\w*)\n(.*?)^\1```$", re.MULTILINE | re.DOTALL)
 # What `holdfast --version` prints is no command.
+# The manual has a placeholder, because nobody should authorize a key that is printed there.
+SSH_KEY = "AAAAC3NzaC1lZDI1NTE5AAAAI" + "A" * 43
 COMMAND = re.compile(r"^ *(?:\$ |\w*# |sudo )?holdfast (?!\d)((?:'[^']*'|[^'#<>|&;\n])*)", re.MULTILINE)
 ANSWERS = {re.compile(r"(?i)password[^\n]*: $|Once more: $"): "secret", re.compile(r'"yes" to continue: $'): "yes"}
 # All hosts are this machine. The only command that the manual runs through SSH reloads a node.
@@ -236,7 +238,7 @@ def printed_commands(page: Path) -> Iterator[list[str]]:
         for line in COMMAND.findall(code.replace("\\\n", "")):
             # A list of placeholders is no value.
             if ",..." not in line:
-                yield shlex.split(line.partition(" -- ")[0].replace("$n", "1"))
+                yield shlex.split(line.partition(" -- ")[0].replace("$n", "1").replace("--key KEY", f"--key {SSH_KEY}"))
 
 
 def test_every_command_of_the_manual_parses(program):

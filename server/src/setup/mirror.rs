@@ -38,9 +38,9 @@ const MEBIBYTE: u64 = 1 << 20;
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, ValueEnum)]
 #[serde(rename_all = "snake_case")]
 pub enum FileSystem {
-    /// For databases and virtual disks
+    /// For databases and virtual disks, whose writes are faster there
     Xfs,
-    /// With snapshots, enforced size limits and scrubs
+    /// For people's files: with snapshots, scrubs and a copy at another site
     Btrfs,
 }
 

@@ -19,8 +19,8 @@ const SETUP_QUESTION: &str = "Where will the files be? See docs/choose.md.\n  \
     3  on a shared disk, such as a SAN's, that you have formatted\n  \
     4  on shared storage, such as CephFS or NFS, that every server has mounted\n\
     Number";
-const FILE_SYSTEM_QUESTION: &str = "XFS suits databases and virtual disks. btrfs has snapshots, enforced size limits and \
-    scrubs.\nFile system";
+const FILE_SYSTEM_QUESTION: &str = "btrfs suits people's files: it has snapshots, scrubs and a copy at another site. XFS \
+    suits databases and virtual disks: their writes are two to three times as fast there.\nFile system";
 
 #[derive(Args, Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct StorageOptions {
