@@ -247,8 +247,14 @@ mod tests {
     use super::*;
 
     const TIMEOUT: Duration = Duration::from_secs(5);
-    const CONFIG: &str = "[node]\nid = 1\nfolder = \"node\"\n[cluster]\nlisten = \"127.0.0.1:1\"\n\
-        [[cluster.peer]]\nid = 1\naddress = \"127.0.0.1:1\"\n[[volume]]\nid = 1\npath = \"volume\"\n";
+    /// The configuration of a sole node, with a port that is free and needs no root.
+    fn config_text() -> String {
+        let address = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+        format!(
+            "[node]\nid = 1\nfolder = \"node\"\n[cluster]\nlisten = \"{address}\"\n\
+             [[cluster.peer]]\nid = 1\naddress = \"{address}\"\n[[volume]]\nid = 1\npath = \"volume\"\n"
+        )
+    }
 
     #[test]
     fn only_errors_that_a_restart_would_repeat_are_permanent() {
@@ -263,7 +269,7 @@ mod tests {
     async fn a_node_with_hanging_storage_reports_it_and_can_be_stopped() {
         let scratch = TempDir::new().unwrap();
         fs::create_dir(scratch.path().join("volume")).unwrap();
-        let config = NodeConfig::parse(&scratch.path().join("node.toml"), CONFIG).unwrap();
+        let config = NodeConfig::parse(&scratch.path().join("node.toml"), &config_text()).unwrap();
         let directory = DataDirectory::at(&config.data_directory);
         directory
             .initialize(&config, Guid([7; 16]), "HOLDFAST", InitMode::Bootstrap)
