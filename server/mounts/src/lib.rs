@@ -53,7 +53,8 @@ impl MountEntry {
         let [_, _, device, _, mount_point, mount_options, ..] = of_mount[..] else { return None };
         let (major, minor) = device.split_once(':')?;
         let mut fields = of_file_system.split(' ');
-        let (fs_type, source) = (fields.next()?, fields.next()?);
+        let fs_type = fields.next()?;
+        let source = fields.next()?;
         let options = [mount_options, fields.next().unwrap_or_default()];
         Some(MountEntry {
             device: (major.parse().ok()?, minor.parse().ok()?),
@@ -64,7 +65,8 @@ impl MountEntry {
     fn from_fstab(line: &str) -> Option<MountEntry> {
         let mut fields = line.split_ascii_whitespace();
         let source = fields.next().filter(|source| !source.starts_with('#'))?;
-        let (mount_point, fs_type) = (fields.next()?, fields.next()?);
+        let mount_point = fields.next()?;
+        let fs_type = fields.next()?;
         Some(MountEntry::new(source, mount_point, fs_type, &[fields.next().unwrap_or_default()]))
     }
 }
