@@ -37,8 +37,8 @@ pub const REMOVE_HELP: &str = "Remove a node from the cluster for good.\n\n\
 pub const REPLACE_HELP: &str = "Replace a node by a new one, in one step.\n\n\
     Use this if the disk or the host of a node was lost, or is to be exchanged. Create and start the new node, with a \
     new number, as `holdfast node add --help` describes. It first receives the state of the cluster. Then it votes \
-    instead of the old node, so that the cluster never needs more nodes than before. A node at the address of \
-    the old one is added after the removal of that.\n\n\
+    instead of the old node, so that the cluster never needs more nodes than before. If both have the same address, \
+    the old node is removed first.\n\n\
     The old node must no longer serve clients: drain it, or, if it is lost, fence it.";
 
 /// The node to add.
@@ -109,7 +109,7 @@ pub async fn replace(arguments: ReplaceNodeArguments) -> CommandResult {
     Ok(())
 }
 
-/// No two members may have one address, so a node at the address of the old one is added after the removal of that.
+/// No two members may have one address, so the old node is removed first if the new one has its address.
 pub fn steps_of_replacement(
     status: &pb::StatusReply,
     old: u64,
