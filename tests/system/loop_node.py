@@ -10,6 +10,8 @@ import time
 IMAGE_BYTES = 300 << 20
 # A limit for a node that hangs, not a demand for speed.
 TIMEOUT_SECONDS = 120
+# With these options, a share on btrfs is a subvolume.
+IN_SUBVOLUME = ("--path", "data", "--create-directory", "--size-limit", "100MiB")
 
 
 def run(*command, **options):

@@ -23,11 +23,9 @@ from .file_changes import (
     set_basic,
     set_info,
 )
-from .loop_node import loop_node, run
+from .loop_node import IN_SUBVOLUME, loop_node, run
 
 pytestmark = pytest.mark.root
-
-IN_SUBVOLUME = ("--path", "data", "--create-directory", "--size-limit", "100MiB")
 
 
 def on_open(change, suffix=""):

@@ -21,18 +21,17 @@ from .file_changes import (
     open_file,
     set_info,
 )
-from .loop_node import loop_node, run
+from .loop_node import IN_SUBVOLUME, loop_node, run
 
 pytestmark = pytest.mark.root
 
-SUBVOLUME = ("--path", "data", "--create-directory", "--size-limit", "100MiB")
 DIRECTORY = {"options": CreateOptions.FILE_DIRECTORY_FILE, **PLAIN}
 STATUS_ACCESS_DENIED = 0xC0000022
 
 
 @pytest.fixture
 def node(program, tmp_path_factory):
-    options = (*SUBVOLUME, "--snapshot-every", "1d", "--snapshot-keep", "3")
+    options = (*IN_SUBVOLUME, "--snapshot-every", "1d", "--snapshot-keep", "3")
     with loop_node(program, tmp_path_factory.mktemp("fs"), "btrfs", *options) as node:
         yield node
 
@@ -97,7 +96,7 @@ def test_a_client_can_remove_a_subvolume_in_its_share(node):
     assert not (node.volume / "data/nested").exists()
 
 
-@pytest.mark.parametrize("share", [SUBVOLUME, SUBVOLUME[:3], ()], ids=["subvolume", "directory", "volume"])
+@pytest.mark.parametrize("share", [IN_SUBVOLUME, IN_SUBVOLUME[:3], ()], ids=["subvolume", "directory", "volume"])
 def test_an_overwritten_share_is_restored_from_a_snapshot(program, tmp_path_factory, share):
     with loop_node(program, tmp_path_factory.mktemp("fs"), "btrfs", *share) as node:
         client = connect(node)

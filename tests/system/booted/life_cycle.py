@@ -7,6 +7,7 @@ from .commands import BackgroundCommand, interrupt_at_call
 from .host import Host
 from .installation import add_share, join_command, prepare_member, prepare_storage
 from .site import MOUNT_POINT, boot, on_each
+from .transitions import fail_over
 from .trial import Trial
 from .waiting import wait_until
 from .writer import Writer, serves
@@ -34,14 +35,6 @@ def invite(trial: Trial, inviter: Host, command: str, new_hosts: list[Host], sec
     trial.site.await_health()
 
 
-def expect_failover(trial: Trial) -> None:
-    owner, standby = trial.site.roles()
-    owner.cut_power()
-    trial.expect_service()
-    trial.site.await_owner(standby)
-    owner.boot()
-
-
 def single_server_gets_company(trial: Trial) -> None:
     site = trial.site
     first, second = site.servers
@@ -59,7 +52,7 @@ def single_server_gets_company(trial: Trial) -> None:
     invite(
         trial, first, command_of(trial, "--peer 192.0.2.2 --arbiter"), [second, site.arbiter], "is a member and votes"
     )
-    expect_failover(trial)
+    fail_over(trial)
     site.await_health()
     trial.verify_client()
     verify_volume(trial)
@@ -81,7 +74,7 @@ def running_server_is_replaced(trial: Trial) -> None:
     site.servers[1] = site.members[1] = new
     invite(trial, first, command_of(trial, "--replace 2"), [new], "is a member and votes")
     old.cut_power()
-    expect_failover(trial)
+    fail_over(trial)
 
 
 def lost_server_is_installed_anew(trial: Trial) -> None:
@@ -91,7 +84,7 @@ def lost_server_is_installed_anew(trial: Trial) -> None:
     install_new_host(trial, second)
     command = command_of(trial, "--replace 2").replace("192.0.2.4", second.address)
     invite(trial, first, command, [second], "not a member any more")
-    expect_failover(trial)
+    fail_over(trial)
 
 
 def lost_arbiter_is_installed_anew(trial: Trial) -> None:
@@ -102,7 +95,7 @@ def lost_arbiter_is_installed_anew(trial: Trial) -> None:
     arbiter.destroy()
     install_new_host(trial, arbiter)
     invite(trial, first, command, [arbiter], "not a member any more")
-    expect_failover(trial)
+    fail_over(trial)
 
 
 def volume_size(host: Host) -> int:
@@ -116,7 +109,7 @@ def grow(trial: Trial, before: int) -> None:
     owner.run(command)
     trial.check(volume_size(owner) >= before + 200, "the volume has not grown")
     trial.site.await_health()
-    expect_failover(trial)
+    fail_over(trial)
 
 
 def disks_are_replaced_by_larger_ones(trial: Trial) -> None:
