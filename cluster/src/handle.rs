@@ -10,7 +10,7 @@ use holdfast_proto::types::{FileKey, NodeId, OpenId};
 use tokio::sync::Notify;
 
 use crate::change::ChangeFeed;
-use crate::command::{Command, DutyId, NodeIncarnation, SubmitId};
+use crate::command::{Command, DutyId, IntentId, NodeIncarnation, SubmitId};
 use crate::command::{FileLocation, LocatedDirectory, OpenTerms};
 use crate::members::{MemberChange, MemberChangeStatus, MemberInfo};
 use crate::outcome::Outcome;
@@ -70,7 +70,9 @@ pub trait Cluster: Send + Sync {
     /// True if the client of a deletion that the storage has carried out may get its response before
     /// [`Command::EndDuty`] is in the log.
     fn may_respond_before_end_duty(&self, duty: DutyId) -> bool;
-
+    /// Forwards the new name of a staged create to the watches of trees, if there are any. False if these need the end of the
+    /// create before its client gets the response.
+    async fn forward_staged_create(&self, intent: IntentId) -> Result<bool, SubmitError>;
     /// Lets this node's next command carry the end of a staged create or duty that has succeeded. If the step is still in
     /// the state when the future resolves, the caller submits its end.
     fn defer_end(&self, step: NameHolder) -> BoxFuture<'static, ()>;

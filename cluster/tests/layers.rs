@@ -46,6 +46,7 @@ const LAYERS: &[&str] = &[
     "raft::type_config",
     "raft::messages",
     "raft::replication_pacing",
+    "raft::change_reports",
     "raft::replica",
     "raft::log_health",
     "raft::storage",

@@ -1,10 +1,11 @@
-"""The log entries that work on a tree takes, alone and with a colleague on another node."""
+"""The log entries that work on a tree takes, alone and with a colleague on another node, who may watch the share."""
 
 import filecmp
 import json
 import pathlib
 import shutil
 import sys
+import time
 from functools import partial
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "clients"))
@@ -12,6 +13,7 @@ from administration import holdfast, volume_of, wait_until
 from devcluster import DevCluster
 from file_controls import set_info
 from runner import new_client
+from smbprotocol.change_notify import ChangeNotifyFlags, FileSystemWatcher
 from smbprotocol.file_info import FileInformationClass
 from smbprotocol.open import CreateDisposition, CreateOptions
 from smbtools import Smbclient, copy_with_rclone
@@ -21,6 +23,10 @@ FILES = 8
 ITEMS = (1 + SUBDIRECTORIES + SUBDIRECTORIES**2) * (1 + FILES)
 ALONE_MAX = 0.02
 WITH_COLLEAGUE_MAX = 0.2
+# While no other entry comes, the leader adds so many for the changes that a watch needs.
+REPORT_ENTRIES_PER_SECOND = 10
+LIST_DIRECTORY = 0x1
+ANY_CHANGE = 0xFFF
 PLAIN = {"persistent": False, "durable": False, "lease": 0}
 
 
@@ -45,15 +51,17 @@ def settled_log_index(cluster):
     return status()["applied"]
 
 
-def check_step(cluster, title, budget, work):
+def check_step(cluster, title, budget, work, entries_per_second=0):
     before = settled_log_index(cluster)
+    started_at = time.monotonic()
     work()
+    budget += entries_per_second * (time.monotonic() - started_at) / ITEMS
     each = (settled_log_index(cluster) - before) / ITEMS
     print(f"  {title}: {each:.3f} entries", flush=True)
     assert each <= budget
 
 
-def check_smbclient(cluster, share, source, names, colleague):
+def check_smbclient(cluster, share, source, names, colleague, company, entries_per_second=0):
     client = Smbclient(cluster.address(1), cluster.port, cluster.user, cluster.password, share)
     download = cluster.dir / "download"
     download.mkdir()
@@ -68,10 +76,11 @@ def check_smbclient(cluster, share, source, names, colleague):
             colleague.open("colleague.txt").close()
         client.do(script, cwd=directory)
 
-    company, budget = ("with a colleague", WITH_COLLEAGUE_MAX) if colleague else ("alone", ALONE_MAX)
+    budget = WITH_COLLEAGUE_MAX if colleague else ALONE_MAX
     for step, script, directory in steps:
         promise = step == "delete" and share == cluster.share
-        check_step(cluster, f"{company}, {share}, {step}", budget + promise, partial(work, script, directory))
+        title = f"{company}, {share}, {step}"
+        check_step(cluster, title, budget + promise, partial(work, script, directory), entries_per_second)
     assert filecmp.cmpfiles(source, download, names, shallow=False)[0] == names
     assert not list(volume_of(cluster).rglob("tree"))
     shutil.rmtree(download)
@@ -109,11 +118,16 @@ def main():
         (volume_of(cluster) / "plain").mkdir()
         holdfast(cluster, "share", "add", "plain", "--path", "plain", "--not-continuously-available")
         for share in (cluster.share, "plain"):
-            check_smbclient(cluster, share, source, names, None)
+            check_smbclient(cluster, share, source, names, None, "alone")
         colleague = new_client(cluster, 2)
         for share in (cluster.share, "plain"):
-            check_smbclient(cluster, share, source, names, colleague)
+            check_smbclient(cluster, share, source, names, colleague, "with a colleague")
         check_other_clients(cluster, source, colleague)
+        root = colleague.open("", access=LIST_DIRECTORY, options=CreateOptions.FILE_DIRECTORY_FILE, **PLAIN)
+        # One request is enough: nodes forward their changes for as long as the directory is open.
+        FileSystemWatcher(root.open).start(ANY_CHANGE, flags=ChangeNotifyFlags.SMB2_WATCH_TREE)
+        for share in (cluster.share, "plain"):
+            check_smbclient(cluster, share, source, names, colleague, "with a watch", REPORT_ENTRIES_PER_SECOND)
 
 
 if __name__ == "__main__":

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from holdclient import ALL_CAPABILITIES, Client, Handle
-from smbprotocol.change_notify import ChangeNotifyFlags, CompletionFilter, SMB2ChangeNotifyRequest
+from smbprotocol.change_notify import CompletionFilter, SMB2ChangeNotifyRequest
 from smbprotocol.connection import Capabilities, Request
 from smbprotocol.open import CreateOptions
 
@@ -53,9 +53,8 @@ def open_directory(client: Client, name: str, **how) -> Handle:
     return client.open(name, **{"access": LIST_DIRECTORY, "options": CreateOptions.FILE_DIRECTORY_FILE, **how})
 
 
-def begin_watch(directory: Handle, is_recursive: bool = False) -> Request:
+def begin_watch(directory: Handle) -> Request:
     request = SMB2ChangeNotifyRequest()
-    request["flags"] = ChangeNotifyFlags.SMB2_WATCH_TREE if is_recursive else 0
     request["output_buffer_length"], request["file_id"] = 4096, directory.open.file_id
     request["completion_filter"] = CompletionFilter.FILE_NOTIFY_CHANGE_FILE_NAME
     tree = directory.client.tree

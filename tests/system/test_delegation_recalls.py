@@ -6,10 +6,9 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from smbprotocol.create_contexts import LeaseState
-from smbprotocol.exceptions import NotifyEnumDir
 
 from .loop_node import IMAGE_BYTES, run
-from .share_clients import VOLATILE, begin_watch, open_directory, sharing_cluster
+from .share_clients import VOLATILE, open_directory, sharing_cluster
 from .three_nodes import PATIENCE_SECONDS, until
 
 BRANCHES = 30
@@ -26,18 +25,16 @@ def warm_up(client, directory):
         client.open(f"{directory}\\{name}", **VOLATILE).close()
 
 
-def test_a_recursive_watch_recalls_all_directories_at_once(program, tmp_path):
+def test_the_rename_of_a_tree_recalls_all_directories_at_once(program, tmp_path):
     with sharing_cluster(program, tmp_path) as cluster:
         for number in range(BRANCHES**2):
             (cluster.nodes.volume / f"tree/{number // BRANCHES}/{number % BRANCHES}").mkdir(parents=True)
-        watcher = cluster.client(2)
-        root = open_directory(watcher, "", **VOLATILE)
+        # Without a client on another node, one delegation would cover the volume.
+        cluster.client(2)
         run(*cluster.smbclient(1, "cd tree; recurse; ls"))
         before = log_length(cluster)
-        watch = begin_watch(root, is_recursive=True)
-        watcher.open("trigger", **VOLATILE).close()
-        with contextlib.suppress(NotifyEnumDir):
-            watcher.connection.receive(watch, timeout=PATIENCE_SECONDS)
+        run(*cluster.smbclient(2, "rename tree moved"))
+        assert (cluster.nodes.volume / "moved").is_dir()
         assert log_length(cluster) - before < RECALL_ENTRIES_MAX
 
 

@@ -5,7 +5,7 @@ import itertools
 
 import pytest
 
-from .share_clients import VOLATILE, begin_watch, open_directory, sharing_cluster
+from .share_clients import VOLATILE, open_directory, sharing_cluster
 from .three_nodes import until
 
 FILES = 20
@@ -35,5 +35,7 @@ def test_each_kind_of_work_names_its_reason(cluster):
     routes = routes_of_creates(cluster, client, lease=0)
     assert routes["persistent_open"] >= FILES and routes["not_delegated"] == 0, routes
 
-    begin_watch(open_directory(cluster.client(2), "", **VOLATILE), is_recursive=True)
-    until("a watch is the reason", lambda: routes_of_creates(cluster, client, **VOLATILE)["not_delegated"] >= FILES)
+    open_directory(cluster.client(2), "", **VOLATILE)
+    until(
+        "another node is the reason", lambda: routes_of_creates(cluster, client, **VOLATILE)["not_delegated"] >= FILES
+    )

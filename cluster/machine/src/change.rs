@@ -2,6 +2,8 @@
 //!
 //! Each replica reports a change once, when it applies the entry, and does not store it. All nodes therefore report the
 //! same changes in the same order. A watch that may have missed changes is notified of that.
+//!
+//! Changes beneath the watch of a tree that have no entry of their own travel in a [`ChangeReport`].
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -9,7 +11,7 @@ use std::sync::{Arc, OnceLock};
 
 use holdfast_proto::types::{CompletionFilter, FileKey};
 
-use crate::command::FileLocation;
+use crate::command::{FileLocation, IntentId, NodeIncarnation};
 use crate::state::DelegationScope;
 
 /// A change, with the names that it concerns.
@@ -25,11 +27,62 @@ pub enum DirectoryChange {
     Modified { location: FileLocation, filter: CompletionFilter },
     /// The directory is delete pending. Watches on it report that, and nothing after it.
     DeletePending { dir: FileKey },
-    /// The delegation of `dir` has ended. Its holder's changes were not reported to other nodes, which had no watches there.
+    /// The delegation of `dir` has ended. Other nodes have learnt only those of its holder's changes that were watched.
     DelegationReturned { dir: FileKey, scope: DelegationScope },
     /// Changes that no node can report exactly, for example because their node has failed. Anything in `parents` may
     /// have had the kinds of change in `filter`. `ancestors` are the directories above `parents`.
     Unknown { parents: BTreeSet<FileKey>, ancestors: BTreeSet<FileKey>, filter: CompletionFilter },
+}
+
+impl DirectoryChange {
+    /// Anything may have changed in the directory `dir`, which is at `location`.
+    pub fn unknown_in(dir: FileKey, location: &FileLocation) -> DirectoryChange {
+        DirectoryChange::Unknown {
+            parents: BTreeSet::from([dir]),
+            ancestors: location.enclosing_directories().chain([dir]).collect(),
+            filter: CompletionFilter::ALL,
+        }
+    }
+
+    /// The directories whose recursive watches may report the change.
+    pub fn enclosing_directories(&self) -> Vec<FileKey> {
+        match self {
+            DirectoryChange::Added { location, .. }
+            | DirectoryChange::Removed { location, .. }
+            | DirectoryChange::Modified { location, .. } => {
+                location.enclosing_directories().collect()
+            }
+            DirectoryChange::Renamed { from, to, .. } => {
+                from.enclosing_directories().chain(to.enclosing_directories()).collect()
+            }
+            DirectoryChange::Unknown { parents, ancestors, .. } => {
+                parents.union(ancestors).copied().collect()
+            }
+            DirectoryChange::DeletePending { .. } | DirectoryChange::DelegationReturned { .. } => {
+                Vec::new()
+            }
+        }
+    }
+}
+
+/// A change whose client gets its response without a log entry that reports it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ForwardedChange {
+    pub change: DirectoryChange,
+    /// The staged create that has made the change, and whose end must not report it again. None for a delegated decision.
+    pub staged_intent: Option<IntentId>,
+}
+
+/// Changes that a node forwards to the leader, which attaches them to its next log entry. They do not affect the state.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ChangeReport {
+    pub sender: NodeIncarnation,
+    /// Grows with each report of the sender, which has one under way at a time. Replicas recognise a repetition by it.
+    pub sequence: u64,
+    pub changes: Vec<ForwardedChange>,
+    /// The trees around the changes that the sender's own clients watch. The sender notifies these clients itself, and needs
+    /// all earlier changes of the trees before that.
+    pub watched_by_sender: BTreeSet<FileKey>,
 }
 
 /// Receives changes in the order of the log.

@@ -269,7 +269,7 @@ planted_bugs! {
     StagedDespiteForeignOpen = "staged-despite-foreign-open",
     /// A create takes one commit although a client caches the listing of its directory.
     StagedDespiteLease = "staged-despite-lease",
-    /// A create takes one commit although a directory above it is watched as a tree.
+    /// A create with one commit is answered before the watch of a tree above it is sure to report it.
     StagedDespiteTreeWatch = "staged-despite-tree-watch",
     /// A stream is created with one commit.
     StagedStream = "staged-stream",
@@ -289,6 +289,8 @@ planted_bugs! {
     EndDeferredInOpenDirectory = "end-deferred-in-open-directory",
     /// A deletion is answered before its end although an open of the directory is on its way to the log.
     EndDeferredBesideOpen = "end-deferred-beside-open",
+    /// A deletion is answered before its end although a client watches a tree around it.
+    EndDeferredInWatchedTree = "end-deferred-in-watched-tree",
     /// A deletion is answered before its end although the file is open by another name.
     EndDeferredForOpenFile = "end-deferred-for-open-file",
     /// The deletion of a directory is answered before its end.
@@ -425,6 +427,18 @@ planted_bugs! {
     DelegatedDirectoryLooksIdle = "delegated-directory-looks-idle",
     /// The watch of a tree is known only to its own node.
     TreeWatchedAlone = "tree-watched-alone",
+    /// The watch of a tree begins before the holders of delegations beneath it know of it.
+    WatchPrecedesHolders = "watch-precedes-holders",
+    /// A delegated change of a name is answered before the leader has it.
+    ResponseOvertakesReport = "response-overtakes-report",
+    /// A holder notifies its own watch of a tree before it has the earlier changes of other nodes.
+    OwnChangeOvertakesReport = "own-change-overtakes-report",
+    /// The holder of a volume notifies its own watch of a tree before the name of an earlier staged create has reached it.
+    VolumeHolderOvertakesCreate = "volume-holder-overtakes-create",
+    /// A holder submits an entry before the leader has its earlier changes.
+    EntryOvertakesReport = "entry-overtakes-report",
+    /// Watches are not notified that forwarded changes may have been lost with a leader.
+    LeaderLossHidesChanges = "leader-loss-hides-changes",
     /// The holder of a directory's name opens the directory without holding that, too.
     DirectoryOpenedWithoutDelegation = "directory-opened-without-delegation",
     /// The holder of a directory opens it for changes without holding its name.

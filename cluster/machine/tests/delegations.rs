@@ -8,7 +8,7 @@ use holdfast_machine::command::*;
 use holdfast_machine::encoding::{decode_snapshot, encode_snapshot};
 use holdfast_machine::outcome::{CommandRefusal, Outcome};
 use holdfast_machine::state::{ClusterState, CommandEntry};
-use holdfast_machine::version::RELEASE_0_3;
+use holdfast_machine::version::{RELEASE_0_3, RELEASE_0_4};
 
 use holdfast_proto::types::*;
 
@@ -57,8 +57,19 @@ fn other_nodes_are_refused_until_the_directory_is_returned() {
 }
 
 #[test]
-fn a_directory_that_others_use_is_not_delegated() {
+fn the_watch_of_a_tree_ends_no_delegation() {
     let mut cluster = TestCluster::new();
+    let watching = cluster.expect_grant(2, cluster.open(2, ROOT, FileLocation::default()));
+    assert_eq!(cluster.submit(1, delegate()), Outcome::Done);
+    assert_eq!(cluster.submit(2, Command::WatchTree { open: watching.open }), Outcome::Done);
+    assert!(cluster.state.is_watched_from_above(&dir(), cluster.incarnation_of(1)));
+    let tree = Command::DelegateTree { dir: key(DIR), location: dir() };
+    assert_eq!(cluster.submit(1, tree), Outcome::Done);
+}
+
+#[test]
+fn release_0_4_delegates_nothing_in_a_watched_tree() {
+    let mut cluster = TestCluster::in_version(RELEASE_0_4);
     let Outcome::Granted(watching) =
         cluster.submit(2, cluster.open(2, ROOT, FileLocation::default()))
     else {

@@ -1,9 +1,11 @@
 //! Compares the encoding of entries and snapshots with fixed bytes. A later version must read what this one wrote, and
 //! what this version does not know is refused.
 
+use holdfast_machine::change::{ChangeReport, DirectoryChange, ForwardedChange};
 use holdfast_machine::command::*;
 use holdfast_machine::encoding::{
-    EncodingError, decode_entry, decode_snapshot, encode_entry, encode_snapshot,
+    EncodingError, decode_entry, decode_entry_with_reports, decode_snapshot, encode_entry,
+    encode_entry_with_reports, encode_snapshot,
 };
 use holdfast_machine::state::{ClusterState, CommandEntry};
 use holdfast_proto::types::*;
@@ -32,6 +34,28 @@ fn a_file_key_keeps_all_its_bits() {
     let made =
         CommandEntry { command: Command::EndCreate { intent: IntentId(1), file }, ..entry() };
     assert_eq!(decode_entry(&encode_entry(&made)).unwrap(), made);
+}
+
+#[test]
+fn an_entry_carries_forwarded_changes_beside_its_command() {
+    let dir = FileKey { volume: VolumeId(3), file: 7 };
+    let from = FileLocation { parent: dir, ancestors: [].into(), path: "a".to_owned() };
+    let to = FileLocation { path: "b".to_owned(), ..from.clone() };
+    let changes = [
+        DirectoryChange::Added { location: from.clone(), directory: false },
+        DirectoryChange::unknown_in(dir, &from),
+        DirectoryChange::Renamed { from, to, directory: false, replaced: true },
+    ];
+    let forwarded = |change| ForwardedChange { change, staged_intent: Some(IntentId(4)) };
+    let reports = vec![ChangeReport {
+        sender: NodeIncarnation { node: NodeId(2), number: Incarnation(5) },
+        sequence: 3,
+        changes: changes.map(forwarded).into(),
+        watched_by_sender: [dir].into(),
+    }];
+    let bytes = encode_entry_with_reports(&entry(), &reports);
+    assert_eq!(decode_entry_with_reports(&bytes), Ok((entry(), reports)));
+    assert_eq!(decode_entry(&bytes), Ok(entry()));
 }
 
 #[test]

@@ -160,6 +160,10 @@ pub async fn submit_until_known(
     submitter: &CommandSubmitter,
     command: &Command,
 ) -> Result<Outcome, SubmitError> {
+    // Once its delegation is returned, the loss of this node no longer tells watches that changes may be missing.
+    if !planted::is(PlantedBug::EntryOvertakesReport) {
+        submitter.wait_until_forwarded().await?;
+    }
     let id = submitter.next_id();
     loop {
         match submitter.submit_as(id, command.clone(), SUBMIT_TIMEOUT).await {

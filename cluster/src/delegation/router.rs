@@ -10,9 +10,10 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::claiming::{self, RETURN_REPLY_TIMEOUT};
 use super::machine::{
-    CommandFootprint, CommandRoute, CreateTarget, DelegatedMachine, PromiseUpdate,
+    CommandFootprint, CommandRoute, CreateTarget, DelegatedMachine, PromiseUpdate, StepChanges,
 };
 use super::recording;
+use crate::change::ForwardedChange;
 use crate::command::{Command, NodeIncarnation, SubmitId};
 use crate::handle::{Cluster, SubmitError};
 use crate::outcome::{CommandRefusal, Outcome};
@@ -53,6 +54,7 @@ impl CommandRouter<'_> {
             self.await_delegation(create, limit).await?;
         }
         self.claim_if_useful(&command).await;
+        self.forward_changes_before(&command, limit).await?;
         let mut deadline = Instant::now() + limit;
         let replica = &self.submitter.replica;
         // After a recording, the log has the file, which would hide why it was recorded.
@@ -63,6 +65,7 @@ impl CommandRouter<'_> {
             let now = self.submitter.clock.boot();
             command = match replica.decide(command, now) {
                 CommandRoute::Decided { outcome, stale_listings, promise_update } => {
+                    self.submitter.start_forwarding();
                     if promise_update.is_some() || !stale_listings.is_empty() {
                         Box::pin(self.complete_in_log(stale_listings, promise_update, limit))
                             .await?;
@@ -119,12 +122,40 @@ impl CommandRouter<'_> {
         }
     }
 
-    /// Waits for the storage steps and recalls the claims that are in the way of a pinned command. True if there were any.
+    /// Forwards the changes of the delegated storage step that `command` ends, if a client watches their tree. Also holds
+    /// `command` back while too many changes are queued.
+    async fn forward_changes_before(
+        &self,
+        command: &Command,
+        limit: Duration,
+    ) -> Result<(), SubmitError> {
+        let replica = &self.submitter.replica;
+        let notified_index = replica.applied_index();
+        let of_step = replica
+            .with_delegated(|machine| machine.take_step_changes(command, notified_index))
+            .flatten();
+        if of_step.is_none() && !replica.outbox.is_full() {
+            return Ok(());
+        }
+        sometimes!("delegated_step_is_forwarded", of_step.is_some());
+        let StepChanges { changes, watched_here } = of_step.unwrap_or_default();
+        let changes =
+            changes.into_iter().map(|change| ForwardedChange { change, staged_intent: None });
+        Box::pin(self.submitter.forward_changes(changes, watched_here, limit)).await
+    }
+
+    /// Waits for the changes that must precede a pinned command, and for the storage steps that are in its way. Recalls the claims
+    /// that are in its way. True if there were steps or claims.
     async fn remove_obstacles(
         &self,
         pin: &FootprintPin<'_>,
         limit: Duration,
     ) -> Result<bool, SubmitError> {
+        let has_queued_changes = !self.submitter.replica.outbox.is_drained();
+        if planted::suppress(PlantedBug::EntryOvertakesReport, has_queued_changes) {
+            let forwarded = Box::pin(timeout(limit, self.submitter.wait_until_forwarded()));
+            forwarded.await.map_err(|_| SubmitError::Unknown)??;
+        }
         let mut has_waited = pin.is_blocked_by_storage_step();
         if has_waited {
             Box::pin(self.unless_ended(pin.wait_for_storage_steps())).await?;

@@ -28,7 +28,7 @@ use super::replica::LocalReplica;
 use super::storage::Raft;
 use super::task_scope::TaskScope;
 use crate::change::ChangeFeed;
-use crate::command::{Command, DutyId, NodeIncarnation, SubmitId};
+use crate::command::{Command, DutyId, IntentId, NodeIncarnation, SubmitId};
 use crate::command::{FileLocation, LocatedDirectory, OpenTerms};
 use crate::delegation::claiming;
 use crate::delegation::machine::CreateTarget;
@@ -357,6 +357,10 @@ impl Cluster for ClusterMember {
         self.replica.delegated_satisfies(|machine| machine.may_respond_before_end_duty(duty))
     }
 
+    async fn forward_staged_create(&self, intent: IntentId) -> Result<bool, SubmitError> {
+        self.submitter.forward_staged_create(intent, SUBMIT_TIMEOUT).await
+    }
+
     fn defer_end(&self, step: NameHolder) -> BoxFuture<'static, ()> {
         match self.state().version() >= STAGED_CREATES {
             true => Box::pin(self.submitter.deferred_ends.offer(step)),
@@ -528,6 +532,11 @@ impl PeerServices for MemberServices {
         pacer.expedite(|follower| follower == from);
         let index = self.submitter.own_read_index().await.unwrap_or(0);
         pacer.expedite(|follower| follower == from);
+        pb::ReadAt { index, ..pb::ReadAt::default() }
+    }
+
+    async fn accept_report(&self, report: Bytes) -> pb::ReadAt {
+        let index = self.submitter.accept_report(&report).await.unwrap_or(0);
         pb::ReadAt { index, ..pb::ReadAt::default() }
     }
 

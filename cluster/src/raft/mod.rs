@@ -4,6 +4,7 @@
 //! - `runtime` runs openraft on tokio and in the simulator; `type_config` and `messages` are its types and their
 //!   encoding.
 //! - `replication_pacing` decides when the leader sends an append.
+//! - `change_reports` holds the changes that travel to the watches of trees without entries of their own.
 //! - `replica` is what the rest of the node uses of the state machine.
 //! - `log_health` reports whether the log is slow or low on space.
 //! - `storage` holds the log, snapshots and the state machine for openraft.
@@ -16,6 +17,7 @@
 //! - `log_monitor` keeps a node from leading if its log is unhealthy or its process stalls (`stalls`).
 //! - `member` is a node that has joined, and `startup` starts one from its data directory.
 
+pub(crate) mod change_reports;
 pub mod config;
 mod incarnations;
 mod leadership_transfer;

@@ -14,7 +14,7 @@ use holdfast_proto::types::{FileKey, NodeId};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Notify, mpsc, oneshot};
 
-use crate::change::{ChangeFeed, DirectoryChange};
+use crate::change::{ChangeFeed, DirectoryChange, ForwardedChange};
 use crate::command::{Command, NodeIncarnation, SubmitId};
 use crate::delegation::machine::{
     CommandFootprint, CommandRoute, DelegatedMachine, DelegationPolicy, LogReason, RouteCounters,
@@ -22,6 +22,7 @@ use crate::delegation::machine::{
 use crate::effect::{Effect, EffectId};
 use crate::outcome::Outcome;
 use crate::planted::{self, PlantedBug};
+use crate::raft::change_reports::{ChangeOutbox, ReportBuffer};
 use crate::raft::replication_pacing::ReplicationPacer;
 use crate::state::{ApplyResult, ClusterState};
 
@@ -80,6 +81,8 @@ pub struct LocalReplica {
     snapshot_installed: Notify,
     /// Passes changes on to the watches of directories.
     pub changes: ChangeFeed,
+    pub outbox: ChangeOutbox,
+    pub report_buffer: ReportBuffer,
     /// Paces the appends to followers while this node leads.
     pub pacer: Arc<ReplicationPacer>,
     pub routes: Arc<RouteCounters>,
@@ -127,6 +130,8 @@ impl LocalReplica {
             snapshots_installed: AtomicU64::new(0),
             snapshot_installed: Notify::new(),
             changes: ChangeFeed::default(),
+            outbox: ChangeOutbox::default(),
+            report_buffer: ReportBuffer::default(),
             pacer: Arc::default(),
             routes: Arc::default(),
         };
@@ -253,6 +258,13 @@ impl LocalReplica {
         if let Some(applied) = applied {
             self.routes.count_delegated();
             machine.publish_decision(&mut self.published.write());
+            // The changes of a storage step were forwarded before its end. The others are queued under the lock, so that the
+            // return of their delegation waits for them.
+            let is_due =
+                |change: &&DirectoryChange| !ends_step && machine.is_watched_by_others(change);
+            for change in applied.changes.iter().filter(is_due).cloned() {
+                self.outbox.push(ForwardedChange { change, staged_intent: None }, BTreeSet::new());
+            }
             drop(delegated);
             self.maintenance_due.notify_one();
             self.notify_delegated_step(applied);

@@ -47,3 +47,4 @@ pub const WIDE_DELEGATION: u32 = 23;
 pub const QUIET_FAILOVER: u32 = 24;
 pub const PROMPT_RECALLS: u32 = 24;
 pub const ADDRESS_MOVES_AT_FENCE: u32 = 24;
+pub const FORWARDED_CHANGES: u32 = 24;

@@ -10,7 +10,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures::future::BoxFuture;
 use holdfast_cluster::change::ChangeFeed;
-use holdfast_cluster::command::{Command, DutyId, NodeIncarnation, SubmitId};
+use holdfast_cluster::command::{Command, DutyId, IntentId, NodeIncarnation, SubmitId};
 use holdfast_cluster::command::{FileLocation, LocatedDirectory, OpenTerms};
 use holdfast_cluster::coverage;
 use holdfast_cluster::disk::sim::SimRandom;
@@ -342,6 +342,10 @@ impl<C: Cluster> Cluster for DelayedCluster<C> {
 
     fn may_respond_before_end_duty(&self, duty: DutyId) -> bool {
         self.inner.may_respond_before_end_duty(duty)
+    }
+
+    async fn forward_staged_create(&self, intent: IntentId) -> Result<bool, SubmitError> {
+        self.inner.forward_staged_create(intent).await
     }
 
     fn defer_end(&self, step: NameHolder) -> BoxFuture<'static, ()> {

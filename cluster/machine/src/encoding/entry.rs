@@ -7,6 +7,7 @@ use prost::Message;
 use super::record::{choice, record};
 use super::value::ProtobufCodec;
 use super::{ENTRY_FORMAT, EncodingError};
+use crate::change::ChangeReport;
 use crate::command::{CoherenceResult, Command, LocatedDirectory, StagedFile, VolumeTrouble};
 use crate::state::CommandEntry;
 
@@ -132,17 +133,30 @@ pub fn command_size(command: &Command) -> usize {
 
 /// Encodes an entry.
 pub fn encode_entry(entry: &CommandEntry) -> Bytes {
+    encode_entry_with_reports(entry, &[])
+}
+
+/// Encodes an entry that carries forwarded changes.
+pub fn encode_entry_with_reports(entry: &CommandEntry, reports: &[ChangeReport]) -> Bytes {
     let message = pb::Entry {
         format: ENTRY_FORMAT,
         elapsed_nanos: entry.elapsed_nanos,
         submit: Some(entry.submit.to_pb()),
         command: Some(entry.command.to_pb()),
+        reports: reports.iter().map(ProtobufCodec::to_pb).collect(),
     };
     message.encode_to_vec().into()
 }
 
 /// Decodes an entry. Anything that this version does not know is an error: the node must stop and not skip the entry.
 pub fn decode_entry(bytes: &[u8]) -> Result<CommandEntry, EncodingError> {
+    decode_entry_with_reports(bytes).map(|(entry, _)| entry)
+}
+
+/// Like [`decode_entry`], with the forwarded changes that the entry carries.
+pub fn decode_entry_with_reports(
+    bytes: &[u8],
+) -> Result<(CommandEntry, Vec<ChangeReport>), EncodingError> {
     let message =
         pb::Entry::decode(bytes).map_err(|error| EncodingError::Malformed(error.to_string()))?;
     if message.format != ENTRY_FORMAT {
@@ -155,8 +169,10 @@ pub fn decode_entry(bytes: &[u8]) -> Result<CommandEntry, EncodingError> {
         submit: ProtobufCodec::from_pb(submit)?,
         command: ProtobufCodec::from_pb(command)?,
     };
-    if encode_entry(&entry) != bytes {
+    let reports = message.reports.into_iter().map(ProtobufCodec::from_pb);
+    let reports = reports.collect::<Result<Vec<_>, _>>()?;
+    if encode_entry_with_reports(&entry, &reports) != bytes {
         return Err(EncodingError::UnknownFields);
     }
-    Ok(entry)
+    Ok((entry, reports))
 }

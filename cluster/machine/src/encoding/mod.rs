@@ -4,6 +4,7 @@
 //! version is therefore an error that stops the node. It is never skipped.
 
 mod address;
+mod change;
 mod entry;
 mod file;
 mod moving_volume;
@@ -16,7 +17,10 @@ mod value;
 mod volume_snapshots;
 mod wait_target;
 
-pub use entry::{command_size, decode_entry, encode_entry};
+pub use change::{decode_change_report, encode_change_report};
+pub use entry::{
+    command_size, decode_entry, decode_entry_with_reports, encode_entry, encode_entry_with_reports,
+};
 pub use snapshot::{decode_snapshot, encode_snapshot};
 
 /// The version of entries that this code writes, and the newest that it reads.

@@ -246,7 +246,7 @@ impl ProtobufCodec for (FileKey, Delegation) {
             request_sequence: delegation.request_sequence,
             first_id: delegation.first_id,
             shared_since: delegation.shared_since,
-            covers_tree: delegation.scope == DelegationScope::Tree,
+            covers_tree: delegation.scope.to_pb(),
         }
     }
     fn from_pb(pb: pb::Delegation) -> Result<(FileKey, Delegation), EncodingError> {
@@ -256,7 +256,7 @@ impl ProtobufCodec for (FileKey, Delegation) {
             request_sequence: pb.request_sequence,
             first_id: pb.first_id,
             shared_since: pb.shared_since,
-            scope: if pb.covers_tree { DelegationScope::Tree } else { DelegationScope::Directory },
+            scope: DelegationScope::from_pb(pb.covers_tree)?,
         };
         Ok((required(pb.dir, "directory")?, delegation))
     }

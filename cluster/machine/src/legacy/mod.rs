@@ -79,6 +79,8 @@ pub(crate) enum LegacyRule {
     MoveForgetsConnections,
     /// Only the loss of a shared delegation breaks directory leases.
     HolderLossSparesLeases,
+    /// Each change beneath the watch of a tree needs its own entry: other nodes hold no delegation there, and no create is staged.
+    TreeWatchNeedsEntries,
 }
 
 impl LegacyRule {
@@ -118,7 +120,8 @@ impl LegacyRule {
             | RevocationAtAnyObstacle
             | AddressAwaitsExpiry
             | MoveForgetsConnections
-            | HolderLossSparesLeases => RELEASE_0_5,
+            | HolderLossSparesLeases
+            | TreeWatchNeedsEntries => RELEASE_0_5,
         }
     }
 }

@@ -191,7 +191,7 @@ impl ClusterState {
                     .or_else(beneath_source)
                     .or_else(|| self.delegation_receiving_foreign_opens(submitter, file, to))
             }
-            Command::WatchTree { open } => {
+            Command::WatchTree { open } if !self.forwards_changes() => {
                 let file = self.file_of_open(open.open)?;
                 self.delegations_in_subtree(file).find(conflicts)
             }
@@ -268,7 +268,7 @@ impl ClusterState {
     }
 
     /// True if `dir` can be delegated to `candidate`, or its delegation renewed: no other node has an open, a storage
-    /// step or a waiting request there, and none watches a tree that contains it.
+    /// step or a waiting request there.
     pub fn can_delegate(
         &self,
         candidate: NodeIncarnation,
@@ -298,7 +298,7 @@ impl ClusterState {
                 self.is_shared_with_others(dir, candidate),
             )
             && self.is_location_stable(candidate, dir, location)
-            && !self.is_watched_from_above(location, candidate)
+            && !self.watch_forbids_delegation(location, candidate)
             && (is_only_user() || planted::is(PlantedBug::DelegatedWhileUsed))
             && !self.has_foreign_waiters(candidate, dir)
             && !self
@@ -309,15 +309,6 @@ impl ClusterState {
         let is_wide = self.version() >= WIDE_DELEGATION;
         self.delegations.len()
             < if is_wide { limits::DELEGATIONS } else { limits::SHARED_DELEGATIONS }
-    }
-
-    /// True if a client on another incarnation than `except` watches a tree that contains `location`.
-    pub(super) fn is_watched_from_above(
-        &self,
-        location: &FileLocation,
-        except: NodeIncarnation,
-    ) -> bool {
-        location.enclosing_directories().any(|dir| self.is_tree_watched_by_others(dir, except))
     }
 
     /// True if a covered storage step beneath `dir` concerns a file that other nodes than `candidate` have open. If it is a
@@ -402,14 +393,6 @@ impl ClusterState {
                 self.duty(id).is_some_and(|record| record.locations().into_iter().any(is_in))
             }
         }
-    }
-
-    /// True if a client on another incarnation than `except` watches `dir` with everything beneath it.
-    fn is_tree_watched_by_others(&self, dir: FileKey, except: NodeIncarnation) -> bool {
-        let is_foreign =
-            |open: &Open| open.bound_to().is_some_and(|(incarnation, _)| incarnation != except);
-        self.file(dir)
-            .is_some_and(|state| state.opens().any(|open| open.watches_tree && is_foreign(open)))
     }
 
     /// True if [`Self::find_foreign_use`] finds nothing. False if there is too much beneath `dir` to check.

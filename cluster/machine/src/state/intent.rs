@@ -126,3 +126,13 @@ pub enum NameHolder {
     Intent(IntentId),
     Duty(crate::command::DutyId),
 }
+
+impl super::ClusterState {
+    /// True until the intent or duty has ended.
+    pub fn has_storage_step(&self, step: NameHolder) -> bool {
+        match step {
+            NameHolder::Intent(id) => self.intent(id).is_some(),
+            NameHolder::Duty(id) => self.duty(id).is_some(),
+        }
+    }
+}

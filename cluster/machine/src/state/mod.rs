@@ -36,6 +36,7 @@ mod takeover;
 mod transient_open;
 mod tree_delegation;
 mod tree_members;
+mod tree_watches;
 mod volume_health;
 mod volume_snapshots;
 mod wait;
@@ -91,6 +92,7 @@ pub use shadow_copy::{SequenceTimer, ShadowCopy, ShadowCopySet, ShadowCopyStatus
 pub(crate) use submit_history::SubmitHistoryParts;
 pub use submit_history::{SubmitHistory, SubmitLookup};
 pub use transient_open::TransientOpen;
+pub use tree_watches::TreeWatch;
 pub use volume_snapshots::{SnapshotCatalog, SnapshotRecord, SnapshotStatus, SnapshotWorker};
 pub use wait::{NameKey, NameReservation, WaitNumber, WaitTarget, WaitingRequest};
 

@@ -50,8 +50,8 @@ impl ClusterState {
         tree.filter(|_| !planted::is(PlantedBug::DirectoryMovesInTree))
     }
 
-    /// True if the tree of `top` can be delegated to `candidate`, or its delegation renewed: no other node holds, uses or watches
-    /// any part of it.
+    /// True if the tree of `top` can be delegated to `candidate`, or its delegation renewed: no other node holds or uses any
+    /// part of it.
     pub fn can_delegate_tree(
         &self,
         candidate: NodeIncarnation,
@@ -71,7 +71,7 @@ impl ClusterState {
             && self.delegated_trees_above(location).all(|tree| tree == top)
             && self.tree_of_member(top).is_none()
             && self.is_location_stable(candidate, top, location)
-            && !self.is_watched_from_above(location, candidate)
+            && !self.watch_forbids_delegation(location, candidate)
             && planted::assume(PlantedBug::TreeOverForeignDelegation, holds_all_within())
             && planted::assume(PlantedBug::TreeDelegatedWhileUsed, is_only_user())
             && !planted::suppress(

@@ -26,16 +26,18 @@ mod promises;
 mod recording_schedule;
 mod requests;
 mod routing;
+mod watched_changes;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_proto::types::FileKey;
 
+use crate::change::DirectoryChange;
 use crate::command::{NodeIncarnation, RecordedFile};
 use crate::planted::{self, PlantedBug};
-use crate::state::{ClusterState, limits};
+use crate::state::{ClusterState, NameHolder, limits};
 use claims::ClaimTable;
 pub use claims::{ClaimAttempt, ClaimResult};
 use directories::DirectoryUsage;
@@ -47,6 +49,7 @@ use recording_schedule::RecordingSchedule;
 pub use requests::CreateTarget;
 use requests::DelegationRequests;
 pub use routing::CommandRoute;
+pub use watched_changes::StepChanges;
 
 /// Maximum number of delegated opens. Further ones are decided in the log. Bounds the time that returning a delegation
 /// takes.
@@ -112,6 +115,9 @@ pub struct DelegatedMachine {
     /// When files with durable opens or pending deletions are due to be recorded in the log.
     recording_schedule: RecordingSchedule,
     claims: ClaimTable,
+    /// What was forwarded about each storage step, so that a repeated attempt to end it reports nothing twice. Some of the steps
+    /// may have ended.
+    forwarded_steps: BTreeMap<NameHolder, Vec<DirectoryChange>>,
     /// This node is about to leave without its storage, so its storage steps may never end.
     are_storage_steps_abandoned: bool,
 }
@@ -142,6 +148,7 @@ impl DelegatedMachine {
             promising: BTreeSet::new(),
             recording_schedule: RecordingSchedule::default(),
             claims: ClaimTable::default(),
+            forwarded_steps: BTreeMap::new(),
             are_storage_steps_abandoned: false,
         };
         machine.update_replicated(replicated, applied_index);

@@ -13,7 +13,9 @@ use crate::command::{Command, DutyId, FileLocation, SubmitId};
 use crate::outcome::{CommandRefusal, DutyKind, Outcome};
 use crate::planted::{self, PlantedBug};
 use crate::sometimes;
-use crate::state::{ApplyResult, CommandEntry, DelegatedStep, PathLookup, TransientOpen};
+use crate::state::{
+    ApplyResult, CommandEntry, DelegatedStep, NameHolder, PathLookup, TransientOpen,
+};
 
 /// Set in the sequence numbers of delegated commands, so that they differ from those of submits to the log.
 const DELEGATED_SEQUENCE_BIT: u64 = 1 << 63;
@@ -143,7 +145,7 @@ impl DelegatedMachine {
         footprint.guarded_directory.is_some_and(|dir| self.delegated.has_storage_steps_in(dir))
     }
 
-    fn next_entry(&mut self, command: Command) -> CommandEntry {
+    pub(super) fn next_entry(&mut self, command: Command) -> CommandEntry {
         self.sequence += 1;
         let submit = SubmitId {
             node: self.incarnation.node,
@@ -173,13 +175,18 @@ impl DelegatedMachine {
     /// Whether `command` ends an intent or a duty that exists only in the delegated state. The log cannot decide such a
     /// command.
     pub fn ends_delegated_storage_step(&self, command: &Command) -> bool {
-        match command {
+        self.delegated_step_ended_by(command).is_some()
+    }
+
+    pub(super) fn delegated_step_ended_by(&self, command: &Command) -> Option<NameHolder> {
+        let step = match command {
             Command::GrantCreate { intent, .. }
             | Command::FailCreate { intent, .. }
-            | Command::EndCreate { intent, .. } => self.delegated.intent(*intent).is_some(),
-            Command::EndDuty { duty, .. } => self.delegated.duty(*duty).is_some(),
-            _ => false,
-        }
+            | Command::EndCreate { intent, .. } => NameHolder::Intent(*intent),
+            Command::EndDuty { duty, .. } => NameHolder::Duty(*duty),
+            _ => return None,
+        };
+        self.delegated.has_storage_step(step).then_some(step)
     }
 
     /// Applies `entry` to a copy of the delegated state, unless the log must decide the command.
@@ -332,8 +339,8 @@ impl DelegatedMachine {
     }
 
     /// Whether CLOSE may be answered before the `EndDuty` of its deletion commits. No client may be able to observe the
-    /// difference: this node holds the parent's delegation, no client has that directory open, and no open of it is in
-    /// flight.
+    /// difference: this node holds the parent's delegation, no client has that directory open or watches a tree around it,
+    /// and no open of it is in flight.
     pub fn may_respond_before_end_duty(&self, duty: DutyId) -> bool {
         let record = self.replicated.duty(duty);
         let Some(DutyKind::Delete { file, location, directory }) =
@@ -345,9 +352,12 @@ impl DelegatedMachine {
         let is_holder = self.is_delegated_here(location);
         let is_open = self.replicated.file(location.parent).is_some();
         let is_being_opened = self.is_pinned(&FootprintResource::File(location.parent));
+        // A later change of another holder could reach the watch before the end.
+        let is_watched = self.replicated.is_in_watched_tree(location);
         let is_unobservable = planted::assume(PlantedBug::EndDeferredWithoutDelegation, is_holder)
             && !planted::suppress(PlantedBug::EndDeferredInOpenDirectory, is_open)
-            && !planted::suppress(PlantedBug::EndDeferredBesideOpen, is_being_opened);
+            && !planted::suppress(PlantedBug::EndDeferredBesideOpen, is_being_opened)
+            && !planted::suppress(PlantedBug::EndDeferredInWatchedTree, is_watched);
         // An open by another name would report the old number of links.
         let is_closed = self.replicated.file(*file).is_some_and(|file| file.open_count() == 0);
         !planted::suppress(PlantedBug::EndDeferredForDirectory, *directory)

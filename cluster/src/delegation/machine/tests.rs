@@ -3,6 +3,7 @@
 
 mod claims;
 mod directories;
+mod watched_changes;
 
 use holdfast_proto::types::*;
 

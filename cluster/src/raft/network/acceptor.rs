@@ -52,6 +52,8 @@ pub trait PeerServices: Send + Sync {
     async fn propose(&self, entry: Bytes) -> pb::Submitted;
     /// The index that a linearizable read of the node `from` must have seen, if this node leads.
     async fn read_index(&self, from: NodeId) -> pb::ReadAt;
+    /// Has the next entry carry an encoded report of changes, if this node leads.
+    async fn accept_report(&self, report: Bytes) -> pb::ReadAt;
     /// Whether this node may serve clients now.
     fn has_node_lease(&self) -> bool;
     /// Renews another node's lease, if this node leads.
@@ -368,6 +370,9 @@ impl RequestHandler {
             }
             FrameBody::ReadIndex(_) => {
                 FrameBody::ReadAt(services.read_index(NodeId(self.peer)).await)
+            }
+            FrameBody::ChangeReport(report) => {
+                FrameBody::ReadAt(services.accept_report(report).await)
             }
             FrameBody::Renew(renew) => {
                 let health = RenewalHealth {

@@ -32,6 +32,7 @@ pub fn decode(bytes: &[u8]) {
             true
         }
         FrameBody::Submit(submit) => crate::encoding::decode_entry(&submit.entry).is_ok(),
+        FrameBody::ChangeReport(report) => crate::encoding::decode_change_report(&report).is_ok(),
         FrameBody::ChangeMembers(change) => decode_member_change(change).is_ok(),
         FrameBody::MembersChanged(changed) => decode_change_status(changed).is_some(),
         FrameBody::Hello(_)

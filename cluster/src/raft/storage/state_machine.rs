@@ -20,6 +20,7 @@ use crate::command::Command;
 use crate::effect::EffectId;
 use crate::gap::{self, Gap};
 use crate::observe::{self, NodeEvent};
+use crate::raft::change_reports::ReportReader;
 use crate::raft::log_health::LogHealth;
 use crate::raft::replica::{AppliedBatch, LocalReplica};
 use crate::raft::type_config::{EmptyResponse, Entry, LogId, StoredMembership, TypeConfig};
@@ -47,6 +48,7 @@ pub struct StateMachine {
     /// The last entry in the last snapshot that was started.
     last_snapshot: u64,
     log_health: Arc<LogHealth>,
+    report_reader: ReportReader,
 }
 
 impl StateMachine {
@@ -71,6 +73,7 @@ impl StateMachine {
             snapshots,
             last_snapshot: 0,
             log_health,
+            report_reader: ReportReader::default(),
         };
         if let Some(saved) = machine.snapshots.load().await? {
             sometimes!("begins_with_a_snapshot");
@@ -96,6 +99,7 @@ impl StateMachine {
 
     fn restore(&mut self, meta: &SnapshotMetaOf<TypeConfig>, state: ClusterState) {
         self.state = state;
+        self.report_reader.record_snapshot();
         self.applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
         let index = self.applied.map_or(0, |id| id.index());
@@ -145,23 +149,31 @@ impl StateMachine {
         let index = entry.log_id.index();
         let term = entry.log_id.committed_leader_id().term;
         match &entry.payload {
-            EntryPayload::Blank => {}
+            EntryPayload::Blank => {
+                self.replica.report_buffer.record_applied(term, &[]);
+                batch.changes.extend(self.report_reader.begin_term(&self.state));
+            }
             EntryPayload::Membership(membership) => {
                 self.membership = StoredMembership::new(Some(entry.log_id), membership.clone());
             }
             EntryPayload::Normal(bytes) => {
-                let decoded = encoding::decode_entry(&bytes.0).map_err(invalid_data);
-                let read = decoded.and_then(|entry| {
+                let decoded = encoding::decode_entry_with_reports(&bytes.0).map_err(invalid_data);
+                let read = decoded.and_then(|(entry, reports)| {
                     self.check_version(entry.command.required_version())?;
-                    Ok(entry)
+                    Ok((entry, reports))
                 });
-                let entry = read.map_err(|error| {
+                let (entry, reports) = read.map_err(|error| {
                     observe::report(NodeEvent::EntryUnreadable { index });
                     invalid_data(format!("log entry {index} cannot be read: {error}{UPGRADE_HINT}"))
                 })?;
+                self.replica.report_buffer.record_applied(term, &reports);
+                for report in reports {
+                    let own = self.replica.incarnation();
+                    batch.changes.extend(self.report_reader.read(report, &self.state, own));
+                }
                 let submit = entry.submit;
                 let is_bootstrap = matches!(entry.command, Command::BootstrapCluster { .. });
-                let applied = match changes_incarnations(&entry.command) {
+                let mut applied = match changes_incarnations(&entry.command) {
                     // The end of a node with very many opens must not hold up heartbeats.
                     true => {
                         batch.incarnations_changed = true;
@@ -181,6 +193,7 @@ impl StateMachine {
                     self.check_cluster(&self.state)?;
                 }
                 batch.outcomes.push((submit, applied.outcome));
+                self.report_reader.correct_step_ends(&mut applied.changes, &self.state);
                 batch.changes.extend(applied.changes);
                 let effects = (0..).zip(applied.effects);
                 batch

@@ -211,6 +211,7 @@ impl ProposerTask {
         }
         let mut commands = Vec::with_capacity(proposals.len());
         let mut result_senders = Vec::with_capacity(proposals.len());
+        let mut reports = self.replica.report_buffer.reports_to_propose(term);
         for QueuedProposal { mut entry, result_sender } in proposals {
             result_senders.push(match GrantedLeases::fence_target(&entry.command) {
                 Some(incarnation) => self.track_fence_result(term, incarnation, result_sender),
@@ -218,7 +219,8 @@ impl ProposerTask {
             });
             entry.elapsed_nanos = self.stopwatch.lock().lap(term, self.clock.boot());
             observe::report(NodeEvent::EntryStamped { entry: &entry });
-            commands.push(CommandBytes(encoding::encode_entry(&entry)));
+            let reports = std::mem::take(&mut reports);
+            commands.push(CommandBytes(encoding::encode_entry_with_reports(&entry, &reports)));
         }
         match self.raft.client_write_many(commands, WriteOption::default()).await {
             Ok(results) => {

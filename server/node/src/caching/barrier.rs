@@ -74,6 +74,16 @@ pub async fn wait_until_replicated(
     wait_without_limit(ctx, &barrier).await
 }
 
+/// Waits until `nodes` have applied what this node has, or are fenced on the volume of `file`.
+pub async fn wait_until_applied_by(
+    ctx: &RequestContext,
+    file: FileKey,
+    nodes: impl IntoIterator<Item = NodeIncarnation>,
+) -> Result<(), RequestFailure> {
+    let index = ctx.node.cluster.applied_index();
+    wait_without_limit(ctx, &GrantBarrier { file, index, nodes: nodes.into_iter().collect() }).await
+}
+
 /// Waits for the I/O that earlier grants on `file` may still be waiting for. A response that depends on such a grant
 /// must not also depend on the size from before that I/O.
 pub async fn wait_for_earlier_grants(

@@ -7,7 +7,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures::future::BoxFuture;
 use holdfast_cluster::command::{
-    ClusterTimers, Command, DutyId, FenceProof, NodeIdentity, NodeIncarnation, SubmitId,
+    ClusterTimers, Command, DutyId, FenceProof, IntentId, NodeIdentity, NodeIncarnation, SubmitId,
 };
 use holdfast_cluster::command::{FileLocation, LocatedDirectory, OpenTerms};
 use holdfast_cluster::effect::{Effect, EffectId};
@@ -350,6 +350,12 @@ impl Cluster for SingleNodeCluster {
     /// This cluster delegates no directory.
     fn may_respond_before_end_duty(&self, _duty: DutyId) -> bool {
         false
+    }
+
+    /// This cluster has no other node to forward to.
+    async fn forward_staged_create(&self, intent: IntentId) -> Result<bool, SubmitError> {
+        let state = self.state();
+        Ok(state.intent(intent).is_none_or(|intent| !state.is_in_watched_tree(&intent.location)))
     }
 
     fn defer_end(&self, _step: NameHolder) -> BoxFuture<'static, ()> {

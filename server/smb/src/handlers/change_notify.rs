@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use holdfast_cluster::command::Command;
 use holdfast_cluster::planted::{self, PlantedBug};
+use holdfast_node::caching::barrier;
 use holdfast_node::change_notify::{
     EarlierSteps, NotifyParameters, NotifyResult, PendingNotify, WatchOutcome,
 };
@@ -74,19 +75,27 @@ pub async fn handle(
     respond(&open, notification)
 }
 
-/// Records in the log that a client watches a directory with everything beneath it. No other node
-/// then holds a delegation there, so all changes reach this node through the log.
+/// Records in the log that a client watches a directory with everything beneath it. All changes
+/// there then reach this node through the log.
 async fn record_tree_watch(ctx: &RequestContext, open: &LocalOpen) -> Result<(), RequestFailure> {
     let command = Command::WatchTree { open: open.open_ref };
     let state = ctx.node.cluster.state();
-    // While an open is disconnected, or served by another node, directories beneath it are delegated although the log has its
-    // watch. The command recalls them.
+    // While an open is disconnected, or served by another node, its watch may not get changes although the log has it.
     let is_new = state
         .open_by_ref(open.open_ref)
         .is_some_and(|found| !found.watches_tree || !ctx.node.watches.is_watching(open));
     let is_supported = command.is_supported_in(state.version());
     drop(state);
-    if is_new && is_supported {
+    if !is_new || !is_supported {
+        return Ok(());
+    }
+    ctx.node.cluster.submit(command.clone()).await?;
+    let mut holders = ctx.node.cluster.state().exclusive_holders_within(open.file);
+    holders.remove(&ctx.node.cluster.incarnation());
+    if !holders.is_empty() && !planted::is(PlantedBug::WatchPrecedesHolders) {
+        barrier::wait_until_applied_by(ctx, open.file, holders).await?;
+        // Some holders have begun to forward sooner than others. This entry carries their changes past the watch before it
+        // begins, so that it reports no change without the later ones.
         ctx.node.cluster.submit(command).await?;
     }
     Ok(())

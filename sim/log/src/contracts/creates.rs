@@ -126,11 +126,12 @@ fn is_observed(step: &LogTransition<'_>, terms: &OpenTerms, location: &FileLocat
         || opens_of(state, dir).any(|open| server_of(open) != Some(step.submitter()))
         || leases_of(state, dir)
             .any(|(id, lease)| !lease.state.is_empty() && Some(id) != parent_lease(terms))
-        || location
-            .ancestors
-            .iter()
-            .flat_map(|above| opens_of(state, *above))
-            .any(|open| open.watches_tree)
+        || !step.has_version(since::FORWARDED_CHANGES)
+            && location
+                .ancestors
+                .iter()
+                .flat_map(|above| opens_of(state, *above))
+                .any(|open| open.watches_tree)
 }
 
 fn denies_deletion(step: &LogTransition<'_>, terms: &OpenTerms, stream: Option<FileKey>) -> bool {

@@ -128,6 +128,7 @@ pub fn needs_recall(step: &LogTransition<'_>) -> bool {
             })
         }
         Command::ReservePath { location, .. } => is_hidden(location, None),
+        Command::WatchTree { .. } if step.has_version(since::FORWARDED_CHANGES) => false,
         Command::WatchTree { open } => state.file_of_open(open.open).is_some_and(|dir| {
             // Old logs have considered only the first delegation.
             let considered =
@@ -229,7 +230,7 @@ fn moves_directory(state: &ClusterState, top: FileKey) -> bool {
     running.chain(waiting).flatten().any(|location| lies_beneath(location, top))
 }
 
-/// True if another node uses the directory, watches it, or may get an open in it without a further submit.
+/// True if another node uses the directory, would miss its changes, or may get an open in it without a further submit.
 fn concerns_others(
     step: &LogTransition<'_>,
     dir: FileKey,
@@ -251,7 +252,8 @@ fn concerns_others(
             .is_some_and(|(location, file, _)| lies_beneath(location, dir) || file == Some(dir)),
     };
     is_used_by_others(state, node, dir, is_inside)
-        || above.any(|open| open.watches_tree && is_foreign(open, node))
+        || !step.has_version(since::FORWARDED_CHANGES)
+            && above.any(|open| open.watches_tree && is_foreign(open, node))
         || waits.any(|(_, wait)| is_about_directory(&wait.command))
         || step.has_version(since::STEP_CONFLICTS)
             && duties.any(|record| is_tree_used_by_others(state, node, record.file()))

@@ -27,6 +27,10 @@ pub fn check_early_responses(cluster: &LogCluster) -> Result<()> {
         ensure!(holder == Some(record.owner), "other nodes can list {path} before its end");
         let is_open = |key| state.opens().any(|(opened, _)| opened == key);
         ensure!(!is_open(location.parent), "a client can list {path} before its end");
+        let is_watched = state.opens().any(|(dir, open)| {
+            open.watches_tree && open.bound_to().is_some() && location.ancestors.contains(&dir)
+        });
+        ensure!(!is_watched, "a watch can report later changes before that of {path}");
         ensure!(!is_open(*file), "a client can count {path} as a link before its end");
         let is_being_opened = cluster.in_flight.iter().any(|(entry, _)| {
             submitter_of(entry.submit) == record.owner

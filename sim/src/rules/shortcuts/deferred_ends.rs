@@ -17,7 +17,7 @@ use crate::rules::{RuleResult, RuleRun, RuleViolation, expect, requests};
 
 const CASES: usize = 36;
 /// Long enough for another node to serve several requests before the end.
-const END_DELAY: Duration = Duration::from_millis(60);
+pub const END_DELAY: Duration = Duration::from_millis(60);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum NameChange {

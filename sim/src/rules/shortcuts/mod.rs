@@ -6,6 +6,7 @@ mod elections;
 mod node_leases;
 mod staged_creates;
 mod takeovers;
+mod tree_watches;
 mod trees;
 
 use std::time::Duration;
@@ -53,7 +54,8 @@ pub async fn check(run: &mut RuleRun, shortcut: Shortcut) -> RuleResult {
         }
         Shortcut::Trees => {
             check_log(CommandFocus::Trees, 60)?;
-            trees::check(run).await
+            trees::check(run).await?;
+            tree_watches::check(run).await
         }
         Shortcut::EarlyElections => elections::check(run).await,
         Shortcut::NodeLeases => {
@@ -116,15 +118,18 @@ fn separate(world: &SimWorld, node: u64, others: &[u64]) {
     }
 }
 
-/// The status with which a request for changes of names ends.
+/// The status with which a request for changes of names and sizes ends.
 async fn watch(client: &RuleClient, file_id: FileId, is_tree: bool) -> RuleResult<NtStatus> {
-    let request = ChangeNotifyRequest {
+    Ok(client.request(watch_request(file_id, is_tree)).await?.0)
+}
+
+fn watch_request(file_id: FileId, is_tree: bool) -> ChangeNotifyRequest {
+    ChangeNotifyRequest {
         flags: if is_tree { ChangeNotifyFlags::WATCH_TREE } else { ChangeNotifyFlags::NONE },
-        output_buffer_length: 4 << 10,
+        output_buffer_length: 16 << 10,
         file_id,
-        completion_filter: CompletionFilter::NAMES,
-    };
-    Ok(client.request(request).await?.0)
+        completion_filter: CompletionFilter::NAMES | CompletionFilter::SIZE,
+    }
 }
 
 /// Waits until `is_done`, which must take no longer than `limit`.

@@ -50,7 +50,7 @@ pub async fn check(run: &mut RuleRun) -> RuleResult {
     Ok(())
 }
 
-/// The response precedes the end of the intent exactly if no client would be notified of that end.
+/// The response precedes the end of the intent unless a client needs that end. The watch of a tree above the directory does not.
 async fn check_order_of_end(
     run: &mut RuleRun,
     creator: &RuleClient,
@@ -83,7 +83,8 @@ async fn check_order_of_end(
         let request = requests::create(&format!("{directory}\\f"), requests::READ_WRITE);
         let open = creator.open(request).await?;
         let has_ended = run.cluster(creator.logon.node)?.state().intents().next().is_none();
-        expect("that the end precedes the response", has_ended, usage != DirectoryUse::Unused)?;
+        let needs_end = matches!(usage, DirectoryUse::Lease | DirectoryUse::Watch);
+        expect("that the end precedes the response", has_ended, needs_end)?;
         creator.close(open.file_id).await
     };
     try_join(observe, create).await?;

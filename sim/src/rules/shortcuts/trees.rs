@@ -15,6 +15,7 @@ use holdfast_proto::types::{AccessMask, CreateOptions, FileId, ShareAccess};
 use holdfast_vfs::VolumePath;
 use tokio::time::sleep;
 
+use super::tree_watches;
 use crate::rules::client::{LogonRequest, RuleClient, SETTLE_TIME};
 use crate::rules::log_budget::log_length;
 use crate::rules::{RuleResult, RuleRun, RuleViolation, expect, requests};
@@ -50,6 +51,7 @@ pub async fn check(run: &mut RuleRun) -> RuleResult {
     let client = run.new_client(&RuleRun::share_name(is_available)).await?;
     // The grant and the return of the volume.
     check_budget(run, &client, is_available, 2).await?;
+    tree_watches::check_volume_holder(run, &client).await?;
     let colleague = check_return_of_volume(run, &client).await?;
     check_budget(run, &client, is_available, ITEMS / 5).await?;
     check_directory_moved_by_host(run, &client, &colleague).await?;

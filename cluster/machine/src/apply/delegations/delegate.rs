@@ -5,7 +5,7 @@ use crate::command::{FileLocation, LocatedDirectory};
 use crate::state::{Delegation, DelegationScope, limits};
 
 impl StateTransition<'_> {
-    /// Refused while another node uses anything in the directory, or watches the tree that it belongs to.
+    /// Refused while another node uses anything in the directory.
     pub(in crate::apply) fn delegate(
         &mut self,
         dir: FileKey,

@@ -51,7 +51,7 @@ impl StateTransition<'_> {
             }
             // Files may have been written through the lost opens, whose close would have broken these leases.
             covered.into_iter().for_each(|dir| self.break_listing_leases(dir, None));
-            self.report_unknown_changes_beneath(dir, &location);
+            self.report_change(DirectoryChange::unknown_in(dir, &location));
             if scope == DelegationScope::Tree {
                 self.report_change(DirectoryChange::DelegationReturned { dir, scope });
             }

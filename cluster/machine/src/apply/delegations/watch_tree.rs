@@ -4,8 +4,7 @@ use crate::apply::*;
 use crate::command::OpenRef;
 
 impl StateTransition<'_> {
-    /// From here on no directory beneath the watched one is delegated to another node, which would not report its
-    /// changes.
+    /// A node that has applied this forwards the changes that it makes beneath the watched directory without the log.
     pub(in crate::apply) fn watch_tree(&mut self, open: OpenRef) -> CommandResult {
         self.owned_open(open, self.submitter())?;
         self.update_open(open.open, |open| open.watches_tree = true);

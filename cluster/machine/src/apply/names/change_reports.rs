@@ -83,18 +83,6 @@ impl StateTransition<'_> {
         self.changes.extend(unknown);
     }
 
-    /// Reports that anything beneath a directory may have changed.
-    pub(in crate::apply) fn report_unknown_changes_beneath(
-        &mut self,
-        dir: FileKey,
-        location: &FileLocation,
-    ) {
-        let ancestors = location.ancestors.iter().copied().chain([location.parent, dir]).collect();
-        let parents = BTreeSet::from([dir]);
-        let filter = CompletionFilter::ALL;
-        self.report_change(DirectoryChange::Unknown { parents, ancestors, filter });
-    }
-
     /// Reports that the file at the location may have been changed or created.
     pub(in crate::apply) fn report_unknown_change_at(&mut self, location: &FileLocation) {
         self.changes.extend(unknown_change([location], CompletionFilter::ALL));

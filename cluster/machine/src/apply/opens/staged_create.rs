@@ -1,7 +1,7 @@
 //! Staged creates: one entry reserves the name and grants the open, because the file exists already without its name.
 //!
 //! The client gets its response once the name is stable, which may be before the intent ends. Invariant: no client can tell.
-//! The end breaks no lease and concerns no watch, and requests that depend on it wait.
+//! The end breaks no lease, requests that depend on it wait, and the creator forwards the new name to the watches of trees.
 
 use std::sync::Arc;
 
@@ -42,15 +42,12 @@ impl ClusterState {
                 && !planted::suppress(PlantedBug::StagedDespiteLease, is_cached())
         };
         let is_tree_watched = |dir: &FileState| {
-            dir.open_count() > SCANNED_OPENS_MAX
-                || planted::suppress(
-                    PlantedBug::StagedDespiteTreeWatch,
-                    dir.opens().any(|open| open.watches_tree),
-                )
+            dir.open_count() > SCANNED_OPENS_MAX || dir.opens().any(|open| open.watches_tree)
         };
+        let mut above = location.ancestors.iter().filter_map(|dir| self.file(*dir));
         !planted::suppress(PlantedBug::StagedStream, location.is_stream())
             && self.file(location.parent).is_none_or(is_unobserved)
-            && !location.ancestors.iter().filter_map(|dir| self.file(*dir)).any(is_tree_watched)
+            && (self.forwards_changes() || !above.any(is_tree_watched))
     }
 
     /// The intent of the staged create of `file`, unless it has ended.

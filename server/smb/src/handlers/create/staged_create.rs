@@ -143,6 +143,23 @@ impl StagedCreate<'_> {
         Box::pin(register_open::register_and_respond_with(ctx, grant, options, known)).await
     }
 
+    /// A watch must report the file before any change that follows the response.
+    async fn report_to_watches(
+        &self,
+        intent: IntentId,
+        grant: &OpenGrant,
+    ) -> Result<(), RequestFailure> {
+        let node = &self.ctx.node;
+        let is_watched = node.watches.is_watched(self.resolved.parent.key);
+        let needs_end = planted::suppress(PlantedBug::StagedDespiteLocalWatch, is_watched)
+            || !planted::is(PlantedBug::StagedDespiteTreeWatch)
+                && !node.cluster.forward_staged_create(intent).await?;
+        if needs_end {
+            node.cluster.submit(Command::EndCreate { intent, file: grant.file }).await?;
+        }
+        Ok(())
+    }
+
     /// Gives the file its name. None if the intent was withdrawn instead, and the request can start again.
     async fn publish(
         &self,
@@ -164,14 +181,7 @@ impl StagedCreate<'_> {
             .await?
             {
                 Ok(CreateStepResult::Done { file, .. }) => {
-                    // A watch must report the file before any change that follows the response.
-                    let is_watched = ctx.node.watches.is_watched(self.resolved.parent.key);
-                    if planted::suppress(PlantedBug::StagedDespiteLocalWatch, is_watched) {
-                        ctx.node
-                            .cluster
-                            .submit(Command::EndCreate { intent, file: grant.file })
-                            .await?;
-                    }
+                    self.report_to_watches(intent, grant).await?;
                     return Ok(Some(file));
                 }
                 Ok(CreateStepResult::NameChanged) => {}
