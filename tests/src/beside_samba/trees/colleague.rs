@@ -1,4 +1,4 @@
-//! A second person who works elsewhere in the share during a measurement.
+//! A second person who watches the share and works elsewhere in it during a measurement.
 
 use std::time::Duration;
 
@@ -20,11 +20,15 @@ pub struct Colleague {
 }
 
 impl Colleague {
-    /// Saves a file in a directory of its own, lists it, reads it and deletes it, again and again.
-    pub async fn start(share: &ShareEndpoint, random: SeededRandom) -> anyhow::Result<Colleague> {
+    /// Watches the whole share. Saves a file in a directory of its own, lists it, reads it and deletes it, again and again.
+    pub async fn start(
+        share: &ShareEndpoint,
+        mut random: SeededRandom,
+    ) -> anyhow::Result<Colleague> {
+        let watcher = WindowsCopyClient::log_on(share, random.fork()).await?;
         let mut client = WindowsCopyClient::log_on(share, random).await?;
         let (stop, mut stopped) = oneshot::channel();
-        let task = tokio::spawn(async move {
+        let work = async move {
             let directory = TreeDirectory::with_one_file();
             // Also ends if the sender is dropped after a failure.
             while stopped.try_recv() == Err(oneshot::error::TryRecvError::Empty) {
@@ -34,6 +38,13 @@ impl Colleague {
                 }
             }
             client.log_off().await
+        };
+        let task = tokio::spawn(async move {
+            tokio::select! {
+                result = watcher.watch_share() => result?,
+                result = work => result?,
+            }
+            watcher.log_off().await
         });
         Ok(Colleague { stop, task })
     }

@@ -12,18 +12,19 @@ use holdfast_proto::info::file::{
     FileBasicInformation, FileDispositionInformation, FileEndOfFileInformation,
 };
 use holdfast_proto::info::{FileInformationClass, Information};
+use holdfast_proto::msg::change_notify::ChangeNotifyFlags;
 use holdfast_proto::msg::create::{
     DurableHandleFlags, DurableHandleRequestV2, LeaseContext, LeaseFlags, LeaseV2,
 };
 use holdfast_proto::msg::query_info::InfoType;
 use holdfast_proto::msg::tree_connect::ShareCapabilities;
 use holdfast_proto::msg::{
-    CloseRequest, CreateRequest, LogoffRequest, QueryDirectoryRequest, ReadRequest, Request,
-    Response, SetInfoRequest, WriteRequest,
+    ChangeNotifyRequest, CloseRequest, CreateRequest, LogoffRequest, QueryDirectoryRequest,
+    ReadRequest, Request, Response, SetInfoRequest, WriteRequest,
 };
 use holdfast_proto::types::{
-    AccessMask, CreateDisposition, CreateOptions, FileId, FileTime, LeaseKey, LeaseState,
-    OplockLevel, SessionId, ShareAccess,
+    AccessMask, CompletionFilter, CreateDisposition, CreateOptions, FileId, FileTime, LeaseKey,
+    LeaseState, OplockLevel, SessionId, ShareAccess,
 };
 use parking_lot::Mutex;
 
@@ -86,6 +87,27 @@ impl WindowsCopyClient {
         self.request(LogoffRequest).await?;
         self.connection.close();
         Ok(())
+    }
+
+    /// Watches the whole share, as Explorer does, until a request fails.
+    pub async fn watch_share(&self) -> anyhow::Result<()> {
+        let open = create_request(TreeStep::Walk, CreateOptions::DIRECTORY_FILE);
+        let Response::Create(root) = self.request(open).await? else {
+            bail!("the response is not that of a CREATE")
+        };
+        let request = Request::from(ChangeNotifyRequest {
+            flags: ChangeNotifyFlags::WATCH_TREE,
+            output_buffer_length: LISTING_BYTES,
+            file_id: root.file_id,
+            completion_filter: CompletionFilter::ALL,
+        });
+        loop {
+            let (status, _) = self.exchange(&request).await?;
+            ensure!(
+                matches!(status, NtStatus::SUCCESS | NtStatus::NOTIFY_ENUM_DIR),
+                "a watch fails with {status}"
+            );
+        }
     }
 
     /// Carries out a step for the directory `name`, which is a copy of `directory`. `parent` is None in the root of the share.
