@@ -121,10 +121,9 @@ fn is_permanent(error: &anyhow::Error) -> bool {
         )
 }
 
-/// The data directory and the locks that this process holds until it exits.
+/// The data directory, which stays locked until this process exits, and the identity of the process.
 struct ProcessResources {
     data_directory: DataDirectory,
-    _data_directory_lock: DataDirectoryLock,
     incarnation_lock: IncarnationLock,
     stamp: ProcessStamp,
     /// Where this process listens for the other nodes.
@@ -135,11 +134,7 @@ async fn serve(config: NodeConfig, snapshots: SnapshotConfig) -> anyhow::Result<
     // `systemctl reload` sends SIGHUP, which would end a node that has no certificates to reload.
     let _hangup = signal(SignalKind::hangup())?;
     let peer_address = listen_address::find(&config).await?;
-    // Other nodes take the released locks as proof that this process has exited. A storage call
-    // that hangs may outlive everything else here, so the locks are leaked and only the exit
-    // releases them.
-    let resources: &'static ProcessResources =
-        Box::leak(Box::new(acquire_resources(&config, peer_address)?));
+    let resources = &acquire_resources(&config, peer_address)?;
     tracing::info!(
         node = config.id.0,
         folder = %config.data_directory.display(),
@@ -192,13 +187,13 @@ fn acquire_resources(
     let stamp = ProcessStamp::of_this_process()?;
     let incarnation_lock = IncarnationLock::create(&data_directory, &stamp, &HostRandom)
         .map_err(|error| anyhow!("{}: {error}", data_directory.incarnation_locks().display()))?;
-    Ok(ProcessResources {
-        data_directory,
-        _data_directory_lock: directory_lock,
-        incarnation_lock,
-        stamp,
-        peer_address,
-    })
+    // Other nodes take the released locks as proof that this process has exited. A storage call that hangs may outlive
+    // everything else in it.
+    let kept = directory_lock.keep_until_exit().and_then(|()| incarnation_lock.keep_until_exit());
+    kept.map_err(|error| {
+        anyhow!("mapping the locks in {}: {error}", data_directory.path().display())
+    })?;
+    Ok(ProcessResources { data_directory, incarnation_lock, stamp, peer_address })
 }
 
 /// The identity with which this incarnation joins.

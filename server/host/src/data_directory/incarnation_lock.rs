@@ -13,6 +13,7 @@ use holdfast_cluster::ports::RandomSource;
 use rustix::fs::{FlockOperation, flock};
 
 use super::DataDirectory;
+use super::lock_mapping::map_permanently;
 use crate::fence::{boot_id, machine_id, process_start_time};
 
 /// The process, and the boot of its host, to which a lock file belongs.
@@ -61,7 +62,7 @@ impl ProcessStamp {
 #[derive(Debug)]
 pub struct IncarnationLock {
     path: PathBuf,
-    _file: File,
+    file: File,
 }
 
 impl IncarnationLock {
@@ -73,11 +74,17 @@ impl IncarnationLock {
     ) -> io::Result<IncarnationLock> {
         let path =
             data_directory.incarnation_locks().join(format!("{:016x}.lock", random.next_u64()));
-        let mut file = OpenOptions::new().write(true).create_new(true).mode(0o644).open(&path)?;
+        let mut file =
+            OpenOptions::new().read(true).write(true).create_new(true).mode(0o644).open(&path)?;
         flock(&file, FlockOperation::NonBlockingLockExclusive)?;
         file.write_all(stamp.to_text().as_bytes())?;
         file.sync_all()?;
-        Ok(IncarnationLock { path, _file: file })
+        Ok(IncarnationLock { path, file })
+    }
+
+    /// Keeps the lock until this process and all of its I/O have ended, even if the value is dropped.
+    pub fn keep_until_exit(&self) -> io::Result<()> {
+        map_permanently(&self.file)
     }
 
     /// Path of the lock file.

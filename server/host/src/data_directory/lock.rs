@@ -8,11 +8,12 @@ use std::path::PathBuf;
 use rustix::fs::{FlockOperation, flock};
 
 use super::DataDirectory;
+use super::lock_mapping::map_permanently;
 
 /// The lock of a data directory. The kernel releases it when the process ends, in whatever way.
 #[derive(Debug)]
 pub struct DataDirectoryLock {
-    _file: File,
+    file: File,
 }
 
 /// Reason why the lock could not be taken.
@@ -32,6 +33,7 @@ impl DataDirectoryLock {
         let path = directory.lock_file();
         // The standard library opens files with O_CLOEXEC, so that no child inherits the lock.
         let file = OpenOptions::new()
+            .read(true)
             .write(true)
             .create(true)
             .truncate(false)
@@ -39,7 +41,7 @@ impl DataDirectoryLock {
             .open(&path)
             .map_err(|error| DirectoryLockError::Io { path: path.clone(), error })?;
         match flock(&file, FlockOperation::NonBlockingLockExclusive) {
-            Ok(()) => Ok(DataDirectoryLock { _file: file }),
+            Ok(()) => Ok(DataDirectoryLock { file }),
             Err(rustix::io::Errno::WOULDBLOCK) => Err(DirectoryLockError::Held {
                 directory: directory.path().to_owned(),
                 who: std::fs::read_to_string(directory.pid_file())
@@ -48,5 +50,10 @@ impl DataDirectoryLock {
             }),
             Err(error) => Err(DirectoryLockError::Io { path, error: error.into() }),
         }
+    }
+
+    /// Keeps the lock until this process and all of its I/O have ended, even if the value is dropped.
+    pub fn keep_until_exit(&self) -> io::Result<()> {
+        map_permanently(&self.file)
     }
 }

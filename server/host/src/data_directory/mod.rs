@@ -9,6 +9,7 @@
 mod incarnation_lock;
 mod init;
 mod lock;
+mod lock_mapping;
 mod owner;
 mod volumes;
 
