@@ -8,6 +8,7 @@ mod load;
 mod pending_auth;
 mod pending_request;
 mod signing_queue;
+pub mod small_messages;
 #[cfg(test)]
 mod tests;
 mod unacked_timeout;
@@ -42,6 +43,11 @@ use unacked_timeout::UnackedTimeout;
 
 /// Maximum number of a connection's users that the log names.
 const USERS_NAMED_MAX: usize = 3;
+/// Maximum number of frames in one write to the socket. With more, the client would idle until all are signed. The
+/// simulation writes each frame by itself, so that its faults can strike between any two.
+const FRAMES_PER_WRITE_MAX: usize = if cfg!(madsim) { 1 } else { 16 };
+/// Maximum size of the frames in one write to the socket, if there are several.
+const BYTES_PER_WRITE_MAX: usize = 1 << 20;
 
 /// Number of a connection, unique within one incarnation of the node.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -54,9 +60,11 @@ pub struct ConnectionGone;
 
 /// One frame for the socket, as pieces that are written one after the other. The first is the
 /// transport prefix.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct OutboundFrame {
     pub pieces: Vec<Bytes>,
+    /// The keys with which the writer still has to sign the frame. Its pieces are then prefix, head and data of one message.
+    pub unsigned: Option<Arc<SessionSecurity>>,
     /// The opens that the frame reveals something about: the gate checks them once more before it
     /// is written.
     pub opens: Vec<OpenRef>,
@@ -126,6 +134,18 @@ pub struct Connection {
 struct ConnectionOutbox {
     frames: VecDeque<OutboundFrame>,
     bytes: usize,
+}
+
+impl ConnectionOutbox {
+    fn take_batch(&mut self) -> Vec<OutboundFrame> {
+        let mut bytes = 0;
+        let has_room = |frame: &&OutboundFrame| {
+            bytes += frame.len();
+            bytes <= BYTES_PER_WRITE_MAX
+        };
+        let fitting = self.frames.iter().take(FRAMES_PER_WRITE_MAX).take_while(has_room).count();
+        self.frames.drain(..fitting.max(1).min(self.frames.len())).collect()
+    }
 }
 
 /// Requests that have started and have no final response yet, by message id, which is also their
@@ -265,7 +285,7 @@ impl Connection {
     pub async fn send_unsolicited(&self, message: Bytes) -> Result<(), ConnectionGone> {
         let (written_tx, written_rx) = oneshot::channel();
         let pieces = vec![transport_prefix(message.len()), message];
-        let frame = OutboundFrame { pieces, opens: Vec::new(), written: Some(written_tx) };
+        let frame = OutboundFrame { pieces, written: Some(written_tx), ..OutboundFrame::default() };
         self.enqueue(frame)?;
         written_rx.await.map_err(|_| ConnectionGone)?;
         if self.unacked_timeout.is_forced() {
@@ -297,22 +317,22 @@ impl Connection {
         Ok(())
     }
 
-    /// Waits for the next frame to write; none once the connection is closed. Only the writer may
+    /// Waits for the next frames to write together, at least one; none once the connection is closed. Only the writer may
     /// call this.
-    pub async fn next_frame(&self) -> Option<OutboundFrame> {
+    pub async fn next_frames(&self) -> Option<Vec<OutboundFrame>> {
         loop {
             if self.is_closed() {
                 return None;
             }
-            let frame = self.outbox.lock().frames.pop_front();
-            match frame {
-                Some(frame) => return Some(frame),
-                None => self.queued.notified().await,
+            let frames = self.outbox.lock().take_batch();
+            if !frames.is_empty() {
+                return Some(frames);
             }
+            self.queued.notified().await;
         }
     }
 
-    /// Records that the writer has written a frame of `bytes` bytes.
+    /// Records that the writer has written frames of `bytes` bytes.
     pub fn record_written(&self, bytes: usize) {
         let mut outbox = self.outbox.lock();
         outbox.bytes = outbox.bytes.saturating_sub(bytes);

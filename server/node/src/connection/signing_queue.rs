@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use subtle::ConstantTimeEq;
 use tokio::sync::oneshot;
 
+use super::small_messages::gains_from_batches;
 use crate::framing::SessionSecurity;
 
 /// Shorter messages are signed sooner than they are passed to another task.
@@ -38,10 +39,9 @@ struct SigningJob {
 }
 
 impl SigningQueue {
-    /// True if a message of this length belongs in the queue. Never in the simulation, where the order of tasks must not
-    /// depend on the processor.
+    /// True if a message of this length belongs in the queue.
     pub fn is_worthwhile(security: &SessionSecurity, length: usize) -> bool {
-        length >= BATCHED_BYTES_MIN && security.signing().gains_from_batches() && !cfg!(madsim)
+        length >= BATCHED_BYTES_MIN && gains_from_batches(security, length)
     }
 
     /// True if a request has the right signature.

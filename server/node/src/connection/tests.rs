@@ -46,8 +46,7 @@ type StartedRequest = (Header, Arc<PendingRequest>);
 /// Begins a READ of 1 MiB, the client's request with this number.
 fn begin_read(connection: &Connection, number: u64) -> StartedRequest {
     let header = Header { credit_charge: 16, ..Header::request(Opcode::READ, number * 16) };
-    let mut request =
-        InboundRequest { header, message: Bytes::new(), protection: InboundProtection::Clear };
+    let mut request = InboundRequest::new(header, Bytes::new(), InboundProtection::Clear);
     (header, connection.register_request(&mut request).unwrap())
 }
 
@@ -67,7 +66,7 @@ fn overload(load: &Arc<NodeLoad>) -> [(Connection, Vec<StartedRequest>); 2] {
 
 fn frame(bytes: usize) -> OutboundFrame {
     let pieces = vec![Bytes::from(vec![0; bytes])];
-    OutboundFrame { pieces, opens: Vec::new(), written: None }
+    OutboundFrame { pieces, ..OutboundFrame::default() }
 }
 
 #[tokio::test]
@@ -80,7 +79,19 @@ async fn a_client_that_does_not_read_loses_its_connection() {
     }
     assert!(connection.is_closed());
     assert_eq!(connection.enqueue(frame(1)), Err(ConnectionGone));
-    assert!(connection.next_frame().await.is_none());
+    assert!(connection.next_frames().await.is_none());
+}
+
+#[tokio::test]
+async fn the_writer_gets_the_waiting_frames_together_up_to_a_limit() {
+    let connection = accepted(&Arc::default());
+    let small = std::iter::repeat_n(10, FRAMES_PER_WRITE_MAX + 1);
+    for bytes in small.chain([BYTES_PER_WRITE_MAX, 10]) {
+        connection.enqueue(frame(bytes)).unwrap();
+    }
+    for expected in [FRAMES_PER_WRITE_MAX, 1, 1, 1] {
+        assert_eq!(connection.next_frames().await.unwrap().len(), expected);
+    }
 }
 
 #[tokio::test]
@@ -90,8 +101,8 @@ async fn reading_pauses_while_the_outbox_is_full() {
     connection.enqueue(frame(limits::OUTBOX_PAUSE + 1)).unwrap();
     let waited = tokio::time::timeout(Duration::from_millis(10), connection.wait_for_capacity());
     assert!(waited.await.is_err());
-    let written = connection.next_frame().await.unwrap();
-    connection.record_written(written.len());
+    let written = connection.next_frames().await.unwrap();
+    connection.record_written(written[0].len());
     connection.wait_for_capacity().await;
 }
 
@@ -121,7 +132,7 @@ async fn reading_is_limited_by_the_size_of_running_requests() {
         connection.wait_for_capacity().await;
         let header = Header::request(Opcode::WRITE, id);
         let message = Bytes::from(vec![0; 8 * limits::CREDIT_UNIT as usize]);
-        let mut request = InboundRequest { header, message, protection: InboundProtection::Clear };
+        let mut request = InboundRequest::new(header, message, InboundProtection::Clear);
         running.push((connection.register_request(&mut request).unwrap(), request));
     }
     let waited = tokio::time::timeout(Duration::from_millis(10), connection.wait_for_capacity());

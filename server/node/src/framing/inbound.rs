@@ -3,6 +3,8 @@
 //! Signatures are checked later for each request, because a related request takes its session from
 //! the one before it.
 
+use std::sync::Arc;
+
 use bytes::{Bytes, BytesMut};
 use holdfast_proto::crypto::Sender;
 use holdfast_proto::frame::compound;
@@ -34,6 +36,8 @@ pub struct InboundRequest {
     /// in memory.
     pub message: Bytes,
     pub protection: InboundProtection,
+    /// The keys with which the signature was already found to be right.
+    pub verified_with: Option<Arc<SessionSecurity>>,
 }
 
 /// Content of a frame.
@@ -46,6 +50,11 @@ pub enum InboundFrame {
 }
 
 impl InboundRequest {
+    /// A request whose signature is yet to be checked.
+    pub fn new(header: Header, message: Bytes, protection: InboundProtection) -> InboundRequest {
+        InboundRequest { header, message, protection, verified_with: None }
+    }
+
     /// True if the header announces a signature.
     pub fn is_signed(&self) -> bool {
         self.header.flags.contains(HeaderFlags::SIGNED)
@@ -68,7 +77,8 @@ impl InboundRequest {
     /// True if the signature is right.
     #[must_use]
     pub fn verify(&self, security: &SessionSecurity) -> bool {
-        security.signing().verify_message(Sender::Client, &self.message)
+        self.verified_with.as_deref().is_some_and(|keys| std::ptr::eq(keys, security))
+            || security.signing().verify_message(Sender::Client, &self.message)
     }
 }
 
@@ -137,7 +147,7 @@ fn requests(
             check_session(&header, session, requests.is_empty())?;
         }
         let message = if is_single { part.message } else { Bytes::copy_from_slice(&part.message) };
-        requests.push(InboundRequest { header, message, protection });
+        requests.push(InboundRequest::new(header, message, protection));
     }
     Ok(InboundFrame::Requests(requests))
 }
@@ -195,7 +205,7 @@ mod tests {
     }
 
     fn open(opcode: Opcode, lengths: &[usize]) -> Result<Vec<InboundRequest>, ProtocolViolation> {
-        match decode_frame(frame(opcode, lengths), |_| None::<std::sync::Arc<SessionSecurity>>)? {
+        match decode_frame(frame(opcode, lengths), |_| None::<Arc<SessionSecurity>>)? {
             InboundFrame::Requests(requests) => Ok(requests),
             InboundFrame::Smb1Negotiate(_) => panic!("not SMB2"),
         }
@@ -229,7 +239,7 @@ mod tests {
         let charge = |credit_charge, length: usize| {
             let header = Header { credit_charge, ..Header::request(Opcode::WRITE, 0) };
             let message = Bytes::from(vec![0; length]);
-            InboundRequest { header, message, protection: InboundProtection::Clear }.charge()
+            InboundRequest::new(header, message, InboundProtection::Clear).charge()
         };
         assert_eq!([charge(0, 200), charge(1, 200), charge(16, 200)], [1, 1, 16]);
         assert_eq!([charge(1, 68 << 10), charge(1, (68 << 10) + 1)], [1, 2]);

@@ -7,10 +7,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use holdfast_cluster::command::OpenRef;
 use holdfast_node::Node;
+use holdfast_node::connection::small_messages::gains_from_batches;
 use holdfast_node::connection::{
     Connection, FrameKind, OutboundFrame, PendingRequest, SigningQueue,
 };
-use holdfast_node::framing::{InboundRequest, OutgoingResponse, encode_frames};
+use holdfast_node::framing::{InboundRequest, OutgoingResponse, SessionSecurity, encode_frames};
 use holdfast_node::limits;
 use holdfast_node::metrics::RequestEnd;
 use holdfast_node::request::{
@@ -46,6 +47,20 @@ struct ReadyResponse {
     required_open: Option<OpenRef>,
     /// The open that the response gives to the client.
     granted_open: Option<Arc<LocalOpen>>,
+}
+
+impl ReadyResponse {
+    /// Leaves the signature to the connection's writer if it gains from signing the response beside others, and returns the
+    /// keys for that. Only for a response in a frame of its own.
+    fn defer_signature(&mut self) -> Option<Arc<SessionSecurity>> {
+        let Response::Read(read) = &self.response else { return None };
+        let ResponseProtection::Signed(security) = self.protection.clone() else { return None };
+        gains_from_batches(&security, read.data.len()).then(|| {
+            self.header.flags |= HeaderFlags::SIGNED;
+            self.protection = ResponseProtection::Clear;
+            security
+        })
+    }
 }
 
 /// What a compound passes from one request to the next.
@@ -553,7 +568,9 @@ impl CompoundRunner {
     }
 
     /// Sends responses in one frame, as far as their protection is the same.
-    fn send_together(&mut self, responses: Vec<ReadyResponse>) {
+    fn send_together(&mut self, mut responses: Vec<ReadyResponse>) {
+        let mut unsigned =
+            if let [sole] = &mut responses[..] { sole.defer_signature() } else { None };
         let first = responses.first().map(|ready| ready.header);
         let mut required_opens = Vec::new();
         let mut granted_opens = Vec::new();
@@ -575,8 +592,12 @@ impl CompoundRunner {
             if let Some(header) = first {
                 self.connection.hash_response(&header, &pieces);
             }
-            let frame =
-                OutboundFrame { pieces, opens: required_opens.clone(), written: written.take() };
+            let frame = OutboundFrame {
+                pieces,
+                unsigned: unsigned.take(),
+                opens: required_opens.clone(),
+                written: written.take(),
+            };
             self.connection.enqueue(frame).is_ok()
         });
         for open in granted_opens {

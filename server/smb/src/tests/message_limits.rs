@@ -116,7 +116,7 @@ async fn a_waiting_lock_does_not_keep_its_message_in_memory() {
     let header = Header::decode(&message).unwrap();
     let kept = Arc::new(());
     let message = Bytes::from_owner(TrackedMessage(message, kept.clone()));
-    let mut request = InboundRequest { header, message, protection: InboundProtection::Clear };
+    let mut request = InboundRequest::new(header, message, InboundProtection::Clear);
     let pending = connection.register_request(&mut request).unwrap();
     let kind = holdfast_node::connection::FrameKind::Other;
     assert!(connection.intake.try_begin_frame(kind));

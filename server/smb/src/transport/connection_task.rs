@@ -8,32 +8,32 @@
 //! A lost connection does not stop handlers: each runs to its end.
 
 use std::convert::Infallible;
-use std::io::{self, IoSlice};
+use std::io;
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
 use std::sync::Arc;
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{Buf, BufMut, BytesMut};
 use futures::FutureExt;
 use futures::future::join;
 use holdfast_cluster::command::SessionEndReason;
-use holdfast_cluster::gap::{self, Gap};
-use holdfast_cluster::observe::{self, NodeEvent};
 use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_node::Node;
+use holdfast_node::connection::small_messages::SignatureLookahead;
 use holdfast_node::connection::{Connection, FrameKind, OutboundFrame};
 use holdfast_node::framing::{
     ClientMisuse, InboundFrame, InboundProtection, InboundRequest, OutgoingProtection,
-    OutgoingResponse, ProtocolViolation, decode_frame, encode_frames,
+    OutgoingResponse, ProtocolViolation, SessionSecurity, decode_frame, encode_frames,
 };
 use holdfast_node::limits;
 use holdfast_node::opens::end::end_session;
 use holdfast_proto::frame::direct_tcp::{PREFIX_SIZE, decode_prefix};
 use holdfast_proto::opcode::Opcode;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::time::{Instant, timeout};
 use tracing::warn;
 
+use super::frame_writer::write_frames;
 use super::held_frames::{HeldFrames, RequestFrame};
 use super::linux_repetition::LinuxRepetition;
 use crate::dispatch::run_compound;
@@ -119,24 +119,18 @@ impl FrameReader<'_> {
         let connection = self.connection;
         let deadline = Instant::now() + limits::LOGON_TIME_MAX;
         let mut received = BytesMut::new();
+        let mut lookahead = SignatureLookahead::default();
         loop {
             connection.wait_for_capacity().await;
-            // A frame that is read in part would be lost with this future.
-            let mut reading = pin!(read_frame(&mut reader, &mut received, connection, deadline));
-            let frame = loop {
-                tokio::select! {
-                    biased;
-                    () = connection.wait_closed() => return Err(ReadStopReason::Closed),
-                    () = connection.intake.hold_changed(), if !self.held.is_empty() => self.start_released()?,
-                    frame = &mut reading => break frame?,
-                }
-            };
+            let reading = read_frame(&mut reader, &mut received, connection, deadline);
+            let frame = self.await_frame(reading).await?;
+            let verified_with = lookahead.verify(&frame, &received, |id| connection.security(id));
             // A turn that is taken before the request has arrived would not keep many from arriving together.
             #[cfg(not(madsim))]
             if connection.take_is_recovering() {
                 super::client_threads::pace_recovery().await;
             }
-            self.process_frame(frame)?;
+            self.process_frame(frame, verified_with)?;
             // The response of a cancelled request comes before that of the next request.
             if std::mem::take(&mut self.has_cancelled) && cfg!(not(madsim)) {
                 tokio::task::yield_now().await;
@@ -144,8 +138,30 @@ impl FrameReader<'_> {
         }
     }
 
-    /// Begins to process a frame.
-    fn process_frame(&mut self, frame: BytesMut) -> Result<(), ReadStopReason> {
+    /// Waits for a frame, and meanwhile starts held frames that are released.
+    async fn await_frame(
+        &mut self,
+        reading: impl Future<Output = Result<BytesMut, ReadStopReason>>,
+    ) -> Result<BytesMut, ReadStopReason> {
+        let connection = self.connection;
+        // A frame that is read in part would be lost with this future.
+        let mut reading = pin!(reading);
+        loop {
+            tokio::select! {
+                biased;
+                () = connection.wait_closed() => return Err(ReadStopReason::Closed),
+                () = connection.intake.hold_changed(), if !self.held.is_empty() => self.start_released()?,
+                frame = &mut reading => return frame,
+            }
+        }
+    }
+
+    /// Begins to process a frame. `verified_with` has the keys with which it is known to be authentic as one message.
+    fn process_frame(
+        &mut self,
+        frame: BytesMut,
+        verified_with: Option<Arc<SessionSecurity>>,
+    ) -> Result<(), ReadStopReason> {
         let connection = self.connection;
         match decode_frame(frame, |session| connection.security(session))? {
             InboundFrame::Smb1Negotiate(request) => {
@@ -159,12 +175,17 @@ impl FrameReader<'_> {
                     response,
                     protection: OutgoingProtection::Clear,
                 }]) {
-                    let frame = OutboundFrame { pieces, opens: Vec::new(), written: None };
+                    let frame = OutboundFrame { pieces, ..OutboundFrame::default() };
                     connection.enqueue(frame).map_err(|_| ReadStopReason::Closed)?;
                 }
                 Ok(())
             }
-            InboundFrame::Requests(requests) => self.start_or_hold(RequestFrame::new(requests)),
+            InboundFrame::Requests(mut requests) => {
+                if let [request] = &mut requests[..] {
+                    request.verified_with = verified_with;
+                }
+                self.start_or_hold(RequestFrame::new(requests))
+            }
         }
     }
 
@@ -331,75 +352,12 @@ async fn read_more<R: AsyncRead + Unpin>(
     if read == 0 { Err(ReadStopReason::Eof) } else { Ok(()) }
 }
 
-async fn write_frames<W: AsyncWrite + Unpin>(node: &Node, connection: &Connection, mut writer: W) {
-    while let Some(frame) = connection.next_frame().await {
-        tokio::select! {
-            biased;
-            () = connection.wait_closed() => return,
-            allowed = node.gate.wait_until_may_send() => if let Err(error) = allowed {
-                return connection.close(&error.to_string());
-            },
-        }
-        for open in &frame.opens {
-            if node.gate.wait_until_may_respond(*open).await.is_err() {
-                return connection
-                    .close("another node has taken over an open of a pending response");
-            }
-        }
-        if !frame.opens.is_empty() {
-            gap::pass(Gap::GateToReply).await;
-            observe::report(NodeEvent::Replied { incarnation: node.cluster.incarnation() });
-        }
-        let length = frame.len();
-        let written = tokio::select! {
-            biased;
-            () = connection.wait_closed() => return,
-            written = write_frame(&mut writer, frame.pieces) => written,
-        };
-        if let Err(error) = written {
-            return connection.close(&format!("writing failed: {error}"));
-        }
-        connection.record_written(length);
-        if let Some(written) = frame.written {
-            // The receiver may have stopped waiting.
-            let _ = written.send(());
-        }
-    }
-}
-
-/// Writes all pieces and flushes. Fails if the client takes no data for too long.
-async fn write_frame<W: AsyncWrite + Unpin>(
-    writer: &mut W,
-    mut pieces: Vec<Bytes>,
-) -> io::Result<()> {
-    let stalled =
-        |_| io::Error::new(io::ErrorKind::TimedOut, "the client does not read its responses");
-    pieces.retain(|piece| !piece.is_empty());
-    let mut first = 0;
-    while first < pieces.len() {
-        let slices: Vec<IoSlice<'_>> = pieces[first..].iter().map(|p| IoSlice::new(p)).collect();
-        let written = timeout(limits::SEND_STALL_MAX, writer.write_vectored(&slices)).await;
-        let mut written = written.map_err(stalled)??;
-        if written == 0 {
-            return Err(io::ErrorKind::WriteZero.into());
-        }
-        while written > 0 {
-            let step = written.min(pieces[first].len());
-            pieces[first].advance(step);
-            written -= step;
-            if pieces[first].is_empty() {
-                first += 1;
-            }
-        }
-    }
-    timeout(limits::SEND_STALL_MAX, writer.flush()).await.map_err(stalled)?
-}
-
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
 
     use holdfast_node::connection::ConnectionId;
+    use tokio::io::AsyncWriteExt;
 
     use super::*;
 

@@ -5,6 +5,7 @@ mod binding;
 #[cfg(not(madsim))]
 mod client_threads;
 mod connection_task;
+mod frame_writer;
 mod held_frames;
 mod linux_repetition;
 mod listener;
