@@ -5,7 +5,7 @@
 //! takes longer than a short request.
 //!
 //! Requests that transfer much data leave the thread, because several of one connection are signed
-//! or encrypted at once.
+//! or encrypted at once. Their threads have a lower priority, so that a large copy does not starve a database.
 
 use std::future::Future;
 use std::io;
@@ -13,14 +13,17 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use holdfast_vfs::local::{BLOCKING_THREADS_MAX, mark_connection_thread};
+use rustix::process::{getpriority_process, setpriority_process};
 use tokio::runtime::{Builder, Handle, Runtime};
-use tracing::warn;
+use tracing::{debug, warn};
 
 use super::recovery_pacing;
 
 /// Every second task is one that another thread has woken: a request whose commit or storage call has ended. With tokio's
 /// default of one in 31, such requests starve while thousands of sockets are ready.
 const GLOBAL_QUEUE_INTERVAL: u32 = 2;
+/// Beside a busy thread of normal priority, a thread for transfers still gets a tenth of a CPU.
+const TRANSFER_NICE_INCREMENT: i32 = 10;
 
 static THREADS: OnceLock<Vec<ClientThread>> = OnceLock::new();
 /// The threads for large transfers.
@@ -67,17 +70,28 @@ pub(super) fn spawn_transfer<F>(request: F)
 where
     F: Future<Output = ()> + Send + 'static,
 {
-    let start = || {
-        let mut threads = Builder::new_multi_thread();
-        let threads =
-            threads.enable_all().thread_name("transfers").on_thread_start(mark_connection_thread);
-        let started = threads.max_blocking_threads(BLOCKING_THREADS_MAX).build();
-        started.inspect_err(|error| warn!(%error, "cannot start threads for transfers")).ok()
-    };
+    let log = |error: &_| warn!(%error, "cannot start threads for transfers");
+    let start = || start_transfer_runtime().inspect_err(log).ok();
     match TRANSFER_RUNTIME.get_or_init(start) {
         Some(threads) => drop(threads.spawn(request)),
         None => drop(tokio::spawn(request)),
     }
+}
+
+fn start_transfer_runtime() -> io::Result<Runtime> {
+    // On Linux, each thread has a priority of its own, and inherits that of the thread that has started it.
+    let niceness = getpriority_process(None)? + TRANSFER_NICE_INCREMENT;
+    Builder::new_multi_thread()
+        .enable_all()
+        .thread_name("transfers")
+        .on_thread_start(move || {
+            mark_connection_thread();
+            if let Err(errno) = setpriority_process(None, niceness) {
+                debug!(%errno, "cannot lower the priority of a thread for transfers");
+            }
+        })
+        .max_blocking_threads(BLOCKING_THREADS_MAX)
+        .build()
 }
 
 fn start() -> io::Result<Vec<ClientThread>> {
@@ -115,5 +129,22 @@ impl ConnectionCountGuard {
 impl Drop for ConnectionCountGuard {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn transfers_and_their_storage_calls_have_a_lower_priority() {
+        const NICENESS_MAX: i32 = 19;
+        let niceness = || getpriority_process(None).unwrap();
+        let expected = (niceness() + TRANSFER_NICE_INCREMENT).min(NICENESS_MAX);
+        let runtime = start_transfer_runtime().unwrap();
+        let transfer = runtime.spawn(async move {
+            [niceness(), tokio::task::spawn_blocking(niceness).await.unwrap()]
+        });
+        assert_eq!(runtime.block_on(transfer).unwrap(), [expected; 2]);
     }
 }
