@@ -1,5 +1,6 @@
 //! The work of a database or a virtual disk: blocks of one large file for each client, through a persistent handle.
 
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -12,12 +13,15 @@ use holdfast_proto::Opcode;
 use holdfast_proto::msg::read::ReadFlags;
 use holdfast_proto::msg::write::WriteFlags;
 use holdfast_proto::msg::{FlushRequest, ReadRequest, Response, WriteRequest};
-use holdfast_proto::types::{CreateOptions, FileId};
+use holdfast_proto::types::{CreateOptions, FileId, ShareAccess};
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::client::{BenchClient, RequestError, create_request};
 use super::load::{for_each_index, repeat_for};
-use super::measurement::{BenchContext, ClientSet, MeasurementFigures, MeasurementResult};
+use super::measurement::{
+    BenchContext, ClientSet, MeasurementError, MeasurementFigures, MeasurementResult,
+};
 use super::opens::{HandleKind, persistence_unavailable};
 use super::parse_size;
 
@@ -46,18 +50,25 @@ pub struct DiskWorkload {
     /// Ask the server not to cache the data, as SQL Server and Hyper-V do
     #[arg(long)]
     pub unbuffered: bool,
+    /// Leave the files sparse instead of filling them, as a virtual disk that grows
+    #[arg(long)]
+    pub sparse: bool,
+    /// Wait for Enter just before and after measuring, for example to empty the server's cache
+    #[arg(long)]
+    pub pause: bool,
 }
 
 impl DiskWorkload {
     pub fn describe(&self) -> String {
         format!(
-            "{} blocks of {} bytes in {} MiB for each client, {} % reads{}{}",
+            "{} blocks of {} bytes in {} MiB for each client, {} % reads{}{}{}",
             if self.sequential { "sequential" } else { "random" },
             self.block_size,
             self.disk_mib,
             self.read_percent,
             if self.no_write_through { "" } else { ", write-through" },
             if self.unbuffered { ", unbuffered" } else { "" },
+            if self.sparse { ", sparse" } else { "" },
         )
     }
 
@@ -110,6 +121,8 @@ impl VirtualDisks {
             };
             let mut request = create_request(bench.directory.client_path(number, "disk"));
             request.create_options = workload.create_options();
+            // Databases and hypervisors let nobody else write to their files.
+            request.share_access = ShareAccess::READ;
             let request = handle.apply_to(request);
             async move {
                 let file_id = clients[number].create(request).await?.file_id;
@@ -174,15 +187,18 @@ impl VirtualDisks {
         }
     }
 
-    /// A hole would make reads free, and the first write to each block an allocation.
+    /// A hole makes reads free, and the first write to each block an allocation. A sparse file gets only its last chunk.
     async fn fill(self: &Arc<Self>, bench: &BenchContext) -> Result<(), RequestError> {
         let chunk = self.content.len();
         let clients = self.clients.len();
-        let chunks = clients * self.bytes().div_ceil(chunk as u64) as usize;
+        let chunks_per_file = self.bytes().div_ceil(chunk as u64) as usize;
+        let skipped = if self.workload.sparse { chunks_per_file - 1 } else { 0 };
+        let chunks = clients * (chunks_per_file - skipped);
         let disks = self.clone();
         for_each_index(chunks, Some(&bench.stop), FILL_DEPTH, move |_, number| {
             let disks = disks.clone();
-            async move { disks.write(number % clients, (number / clients * chunk) as u64, chunk).await }
+            let offset = (skipped + number / clients) * chunk;
+            async move { disks.write(number % clients, offset as u64, chunk).await }
         })
         .await?;
         self.flush().await
@@ -202,12 +218,32 @@ impl VirtualDisks {
     }
 }
 
+/// With `--pause`, waits for a line of input, for its end, or for a stop signal.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "reading the terminal blocks, and cannot be cancelled"
+)]
+async fn pause(bench: &BenchContext, prompt: &str) -> Result<(), MeasurementError> {
+    if !bench.disk_workload.pause {
+        return Ok(());
+    }
+    bench.progress.activity("paused");
+    eprintln!("{prompt}");
+    let (sender, line) = oneshot::channel();
+    std::thread::spawn(move || sender.send(io::stdin().read_line(&mut String::new())));
+    tokio::select! {
+        Ok(read) = line => read.map(drop).map_err(|error| MeasurementError::Failed(format!("standard input: {error}"))),
+        () = bench.stop.requested() => Ok(()),
+    }
+}
+
 /// The final flush counts, so that data in the server's cache does not pass for written.
 pub async fn measure(bench: &BenchContext, clients: &ClientSet) -> MeasurementResult {
     let disks = Arc::new(VirtualDisks::create(bench, clients).await?);
     let work = async {
         bench.progress.activity("filling the files");
         disks.fill(bench).await?;
+        pause(bench, "Press Enter to begin measuring.").await?;
         bench.progress.activity("measuring");
         let shared = disks.clone();
         let queue_depth = bench.queue_depth;
@@ -224,7 +260,8 @@ pub async fn measure(bench: &BenchContext, clients: &ClientSet) -> MeasurementRe
         let started_at = Instant::now();
         disks.flush().await?;
         load.elapsed += started_at.elapsed();
-        Ok::<_, RequestError>(load)
+        pause(bench, "Press Enter to delete the files.").await?;
+        Ok::<_, MeasurementError>(load)
     };
     let load = work.await;
     // A persistent handle would outlast the session, and keep the directory from being deleted.

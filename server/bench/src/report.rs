@@ -135,6 +135,7 @@ fn measurement_json((measurement, measured): &(Measurement, MeasurementResult)) 
         "name": measurement.name(),
         "state": state,
         "reason": reason,
+        "operations": figures.map(|figures| figures.load.latencies.count()),
         "operations_per_second": figures.map(operations_per_second),
         "bytes_per_second": figures.and_then(bytes_per_second),
         "median_microseconds": micros(50),
@@ -208,13 +209,13 @@ mod tests {
     #[test]
     fn every_record_has_all_fields() {
         let measured = json::to_string(&measurement_json(&(Measurement::Open, figures(None))));
-        let expected = "{\"name\": \"open\", \"state\": \"measured\", \"reason\": \"\", \
+        let expected = "{\"name\": \"open\", \"state\": \"measured\", \"reason\": \"\", \"operations\": 100, \
                         \"operations_per_second\": 50.000, \"bytes_per_second\": null, ";
         assert!(measured.starts_with(expected), "{measured}");
         let failed =
             measurement_json(&(Measurement::Open, Err(MeasurementError::Failed("x".to_owned()))));
         assert!(json::to_string(&failed).ends_with(
-            "\"failed\", \"reason\": \"x\", \"operations_per_second\": null, \
+            "\"failed\", \"reason\": \"x\", \"operations\": null, \"operations_per_second\": null, \
              \"bytes_per_second\": null, \"median_microseconds\": null, \"p99_microseconds\": null}"
         ));
     }
