@@ -34,6 +34,17 @@ pub trait VfsFile: Send + Sync + fmt::Debug {
     /// Writes all of `data`. With `stable`, the data is stable when the call returns.
     async fn write_at(&self, offset: u64, data: Bytes, stable: bool) -> VfsResult<()>;
 
+    /// Like [`VfsFile::read_at`], for data that need not be cached.
+    async fn read_unbuffered(&self, offset: u64, len: u32) -> VfsResult<Bytes> {
+        self.read_at(offset, len).await
+    }
+
+    /// Like a stable [`VfsFile::write_at`], for data that need not be cached. The caller must ensure that no other
+    /// descriptor, of any node, changes the file meanwhile.
+    async fn write_unbuffered(&self, offset: u64, data: Bytes) -> VfsResult<()> {
+        self.write_at(offset, data, true).await
+    }
+
     /// Appends `data` if the file ends at `offset`; otherwise fails with
     /// [`VfsError::EndMoved`](super::VfsError::EndMoved). If several nodes or descriptors append at
     /// the same offset, only one of them succeeds. Returns the offset at which the data begins.

@@ -11,7 +11,8 @@ use holdfast_cluster::command::{FileLocation, OpenDurability, OpenRef};
 use holdfast_cluster::signal::OnceSignal;
 use holdfast_cluster::state::ClusterState;
 use holdfast_proto::types::{
-    AccessMask, CreateGuid, CreateOptions, FileKey, LeaseKey, OpenId, SessionId, ShareId,
+    AccessMask, CreateGuid, CreateOptions, FileKey, LeaseKey, OpenId, SessionId, ShareAccess,
+    ShareId,
 };
 use holdfast_vfs::unix_rights::share_root_descriptor;
 use holdfast_vfs::{DirEntry, OpenAccess, VolumePath};
@@ -46,6 +47,7 @@ pub struct LocalOpen {
     pub directory: bool,
     /// GrantedAccess.
     pub access: AccessMask,
+    pub share_access: ShareAccess,
     /// CreateOptions, including those that the server forces.
     pub create_options: CreateOptions,
     pub durability: OpenDurability,
@@ -85,6 +87,11 @@ impl LocalOpen {
     /// True if the CREATE has made the open durable or persistent.
     pub fn is_reclaimable(&self) -> bool {
         self.durability != OpenDurability::None
+    }
+
+    /// True if the client has asked not to cache the file's data.
+    pub fn is_unbuffered(&self) -> bool {
+        self.create_options.contains(CreateOptions::NO_INTERMEDIATE_BUFFERING)
     }
 
     /// Access that the open's descriptor needs.

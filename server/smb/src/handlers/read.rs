@@ -19,7 +19,10 @@ pub async fn handle(
 ) -> HandlerResult {
     let end = check(&open, &request)?;
     let (file, _) = gated_io::begin_io(&ctx, &open, &IoKind::Read(request.offset..end)).await?;
-    let read = file.read_at(request.offset, request.length).await;
+    let read = match open.is_unbuffered() {
+        true => file.read_unbuffered(request.offset, request.length).await,
+        false => file.read_at(request.offset, request.length).await,
+    };
     file.leave().await?;
     let data = read?;
     if (data.is_empty() && request.length > 0) || data.len() < request.minimum_count as usize {

@@ -13,7 +13,7 @@ use holdfast_node::request::{HandlerResponse, HandlerResult, RequestContext, Req
 use holdfast_node::session::LocalOpen;
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::write::{Channel, WriteFlags, WriteRequest, WriteResponse};
-use holdfast_proto::types::{AccessMask, CreateOptions, Dialect};
+use holdfast_proto::types::{AccessMask, CreateOptions, Dialect, ShareAccess};
 use holdfast_vfs::VfsError;
 
 use super::held_times;
@@ -100,8 +100,7 @@ fn check(open: &LocalOpen, request: &WriteRequest, dialect: Dialect) -> Result<(
     }
     // 3.3.5.13: write-through needs an unbuffered WRITE. Before 3.0.2 there was no flag for that.
     let write_through = request.flags.contains(WriteFlags::WRITE_THROUGH);
-    let unbuffered = request.flags.contains(WriteFlags::WRITE_UNBUFFERED)
-        || open.create_options.contains(CreateOptions::NO_INTERMEDIATE_BUFFERING);
+    let unbuffered = request.flags.contains(WriteFlags::WRITE_UNBUFFERED) || open.is_unbuffered();
     if dialect >= Dialect::SMB_3_0_2 && write_through && !unbuffered {
         return Err(NtStatus::INVALID_PARAMETER);
     }
@@ -180,8 +179,12 @@ async fn write_range(
 ) -> Result<(), RequestFailure> {
     let offset = range.start;
     let (file, broken) = gated_io::begin_io(ctx, open, &IoKind::Write(range)).await?;
-    let written =
-        held_times::preserve_during_write(open, &file, file.write_at(offset, data, stable)).await;
+    let is_sole_writer = !open.share_access.contains(ShareAccess::WRITE);
+    let write = match stable && open.is_unbuffered() && is_sole_writer {
+        true => file.write_unbuffered(offset, data),
+        false => file.write_at(offset, data, stable),
+    };
+    let written = held_times::preserve_during_write(open, &file, write).await;
     open.descriptor.record_data_change(stable && written.is_ok());
     file.leave().await?;
     written?;

@@ -12,7 +12,7 @@ use holdfast_proto::info::FileInformationClass;
 use holdfast_proto::msg::query_info::InfoType;
 use holdfast_proto::msg::{CreateRequest, Message, QueryInfoRequest, WriteRequest};
 use holdfast_proto::opcode::Opcode;
-use holdfast_proto::types::{CreateDisposition, CreateOptions};
+use holdfast_proto::types::CreateDisposition;
 use tokio::time::Instant;
 
 /// The number of simultaneous `mkdir` calls of one client that are remembered.
@@ -61,7 +61,7 @@ impl LinuxRepetition {
             .session(write.header.session_id)
             .and_then(|session| session.open(file_id.volatile));
         let Some(SessionOpen::File(open)) = open else { return false };
-        let is_direct = open.create_options.contains(CreateOptions::NO_INTERMEDIATE_BUFFERING);
+        let is_direct = open.is_unbuffered();
         let may_be_writeback = !is_direct
             && connection.intake.is_stopping()
             && self.record_write(file_id.volatile) < WRITE_BURST;

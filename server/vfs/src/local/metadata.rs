@@ -4,7 +4,7 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
 use bytes::Bytes;
 use holdfast_proto::types::{FileAttributes, FileTime};
-use rustix::fs::{AtFlags, Statx, Timespec, Timestamps, XattrFlags};
+use rustix::fs::{AtFlags, Statx, StatxFlags, Timespec, Timestamps, XattrFlags};
 use rustix::io::Errno;
 
 use super::dos_attributes::{DOS_ATTRIBUTE, DosAttributes, StoredChangeTime};
@@ -102,8 +102,7 @@ impl VolumeState {
     /// Sets the ARCHIVE attribute of a file whose data was changed. Returns true if it was not set
     /// before. Files without stored attributes have it already.
     pub(super) fn set_archive_flag(&self, target: &FsObject<'_>) -> VfsResult<bool> {
-        let stored = dos_attributes(target)?.attributes;
-        let lacks_archive = stored.is_some_and(|stored| !stored.contains(FileAttributes::ARCHIVE));
+        let lacks_archive = lacks_archive_flag(target)?;
         if lacks_archive {
             // ChangeTime stays the time of the write.
             let written = last_write(&target.statx().map_err(os_error("statx"))?);
@@ -200,8 +199,15 @@ fn store_dos_attributes(target: &FsObject<'_>, dos: DosAttributes) -> VfsResult<
 
 /// True if the access time lies in the current second.
 pub(super) fn is_access_time_current(fd: BorrowedFd<'_>) -> VfsResult<bool> {
-    let statx = FsObject::Open(fd).statx().map_err(os_error("statx"))?;
+    // Asking for the other times would make the next write store a new one (multigrain timestamps).
+    let statx = rustix::fs::statx(fd, c"", AtFlags::EMPTY_PATH, StatxFlags::ATIME);
+    let statx = statx.map_err(os_error("statx"))?;
     Ok(statx.stx_atime.tv_sec == timespec(Some(now())).tv_sec)
+}
+
+pub(super) fn lacks_archive_flag(target: &FsObject<'_>) -> VfsResult<bool> {
+    let stored = dos_attributes(target)?.attributes;
+    Ok(stored.is_some_and(|stored| !stored.contains(FileAttributes::ARCHIVE)))
 }
 
 pub(super) fn touch_access_time(fd: BorrowedFd<'_>) -> VfsResult<()> {

@@ -150,8 +150,13 @@ impl MountMonitor {
         (result, SUSPICION.get() > harmless)
     }
 
-    fn is_dead(&self) -> bool {
+    pub(super) fn is_dead(&self) -> bool {
         self.fatal_error.get().is_some()
+    }
+
+    /// True if the journal works. False if it has failed, or if asking may block.
+    pub(super) fn is_journal_known_to_work(&self) -> bool {
+        self.shutdown_check == Some(ShutdownCheck::Xfs) && self.check_journal().is_ok()
     }
 
     /// Tests whether the storage replies. Blocks.

@@ -3,7 +3,7 @@
 use std::io::IoSliceMut;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use holdfast_proto::types::FileKey;
@@ -14,11 +14,12 @@ use tracing::debug;
 
 use super::capability_wait::with_capability_requests;
 use super::closing::StorageFd;
+use super::direct::DirectIo;
 use super::errno::os_error;
 use super::fs_object::FsObject;
 use super::in_memory;
+use super::io_buffers::IoBuffer;
 use super::listing::ListingWindow;
-use super::read_buffers::ReadBuffer;
 use super::read_range::read_range;
 use super::reservation;
 use super::sync_calls::DescriptorSyncs;
@@ -35,6 +36,13 @@ pub(super) enum FdAccess {
 }
 
 impl FdAccess {
+    pub(super) fn flags(self) -> OFlags {
+        match self {
+            FdAccess::ReadOnly => OFlags::RDONLY,
+            FdAccess::ReadWrite => OFlags::RDWR,
+        }
+    }
+
     pub(super) fn require_writable(self) -> VfsResult<()> {
         match self {
             FdAccess::ReadOnly => Err(VfsError::AccessDenied),
@@ -70,6 +78,9 @@ pub(super) struct OpenFd {
     /// Keeps a sync of one group from overlapping one of the other.
     pub(super) syncs: DescriptorSyncs,
     pub(super) write_times: WriteTimes,
+    /// Number of stable writes that are going through the page cache.
+    pub(super) stable_writes: AtomicUsize,
+    pub(super) direct: DirectIo,
     /// Held while data is appended.
     pub(super) append_mutex: Mutex<()>,
     /// Names of a directory that a listing has read ahead.
@@ -106,7 +117,7 @@ impl OpenFd {
         if !self.is_local {
             return None;
         }
-        let mut buffer = ReadBuffer::new(len);
+        let mut buffer = IoBuffer::new(len);
         let mut into = [IoSliceMut::new(buffer.as_mut_slice())];
         match rustix::io::preadv2(self.fd(), &mut into, offset, ReadWriteFlags::NOWAIT) {
             Ok(read) if read == len || self.ends_at(offset + read as u64) => {
@@ -141,7 +152,7 @@ impl OpenFd {
     }
 
     pub(super) fn read_blocking(&self, offset: u64, len: usize) -> VfsResult<Bytes> {
-        let mut buffer = ReadBuffer::new(len);
+        let mut buffer = IoBuffer::new(len);
         let read = |into: &mut [u8], at| rustix::io::pread(&self.fd, into, at);
         let fetch_size = || retry(|| rustix::fs::fstat(&self.fd)).map(|stat| stat.st_size as u64);
         let filled = read_range(buffer.as_mut_slice(), offset, read, fetch_size);
@@ -160,6 +171,16 @@ impl OpenFd {
             }
         }
         Ok(())
+    }
+
+    /// Makes data and metadata stable. Blocks.
+    pub(super) fn sync_all(&self) -> VfsResult<()> {
+        self.write_times.track_sync(|| self.syncs.run(|| rustix::fs::fsync(&self.fd)))
+    }
+
+    /// Makes data and size stable. Blocks.
+    pub(super) fn sync_data(&self) -> VfsResult<()> {
+        self.syncs.run(|| rustix::fs::fdatasync(&self.fd))
     }
 
     /// Name and sizes of the file's default stream.
@@ -189,11 +210,14 @@ pub(super) fn reopen(
     kind: FileKind,
     access: FdAccess,
 ) -> Result<OwnedFd, Errno> {
-    let flags = match kind {
-        FileKind::Directory => OFlags::RDONLY | OFlags::DIRECTORY,
-        _ if access == FdAccess::ReadWrite => OFlags::RDWR,
-        _ => OFlags::RDONLY,
-    };
+    match kind {
+        FileKind::Directory => reopen_with(handle, OFlags::RDONLY | OFlags::DIRECTORY),
+        _ => reopen_with(handle, access.flags()),
+    }
+}
+
+/// Like [`reopen`], with these flags.
+pub(super) fn reopen_with(handle: BorrowedFd<'_>, flags: OFlags) -> Result<OwnedFd, Errno> {
     let path = format!("/proc/self/fd/{}", handle.as_raw_fd());
     // Without `O_NONBLOCK`, `open` waits for a process that has a kernel lease on the file. The flag does not affect
     // I/O.

@@ -52,6 +52,16 @@ pub(super) struct BlockingPool {
     pub(super) mount: OnceLock<Arc<MountMonitor>>,
 }
 
+/// The right to run one job.
+pub(super) struct ThreadReservation(Option<OwnedSemaphorePermit>);
+
+impl ThreadReservation {
+    /// Starts a job without a result, whose end wakes no thread. The mount monitor does not guard it.
+    pub(super) fn spawn(self, work: impl FnOnce() + Send + 'static) {
+        spawn_storage_job(self.0, work);
+    }
+}
+
 impl Default for BlockingPool {
     fn default() -> BlockingPool {
         BlockingPool {
@@ -92,6 +102,17 @@ impl BlockingPool {
             Some(mount) => mount.guard_attempt(work),
             None => work(),
         }
+    }
+
+    /// False once the mount was found dead.
+    pub(super) fn is_mount_alive(&self) -> bool {
+        self.mount.get().is_none_or(|mount| !mount.is_dead())
+    }
+
+    /// Waits until one of the volume's threads is free.
+    pub(super) async fn reserve_thread(&self) -> ThreadReservation {
+        // The semaphore is never closed.
+        ThreadReservation(Arc::clone(&self.calls).acquire_owned().await.ok())
     }
 
     async fn run_job(&self, threads: &Arc<Semaphore>, work: BlockingJob) -> JobResult {

@@ -16,6 +16,13 @@ use crate::{VfsError, VfsResult};
 /// The error of the first sync that failed. It is never cleared.
 pub(super) type SyncFailure = OnceLock<VfsError>;
 
+/// Keeps an error if it is the first failure of a sync.
+pub(super) fn record_failure(first_failure: &SyncFailure, error: &VfsError) {
+    if matches!(error, VfsError::SyncFailed(_)) {
+        first_failure.get_or_init(|| error.clone());
+    }
+}
+
 /// Syncs of one kind of one descriptor, or of one directory.
 #[derive(Debug, Default)]
 pub(super) struct SyncGroup {
@@ -51,9 +58,7 @@ impl SyncGroup {
                 Ok(())
             }
             Err(failure) => {
-                if matches!(failure, VfsError::SyncFailed(_)) {
-                    let _ = first_failure.set(failure.clone());
-                }
+                record_failure(first_failure, &failure);
                 Err(failure)
             }
         }

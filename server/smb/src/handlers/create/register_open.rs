@@ -378,6 +378,7 @@ pub(super) fn new_local_open(ctx: &RequestContext, grant: &OpenGrant) -> LocalOp
         stands_for: None,
         directory: grant.directory,
         access: grant.access,
+        share_access: grant.share_access,
         create_options: grant.create_options,
         durability: grant.durability,
         create_guid: grant.create_guid,

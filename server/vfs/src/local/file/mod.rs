@@ -4,11 +4,13 @@
 //! Metadata is read on the calling thread if the file system has it in memory. Everything else runs on the blocking
 //! pool. The descriptor is closed after the last operation on it has ended ([`super::closing`]).
 
+mod writes;
+
 use std::any::Any;
 use std::ops::Range;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -19,6 +21,7 @@ use rustix::fs::Statx;
 
 use super::append;
 use super::copying;
+use super::direct::DirectIo;
 use super::errno::os_error;
 use super::fs_object::FsObject;
 use super::in_memory;
@@ -107,6 +110,8 @@ impl LocalFile {
             sync_failure: SyncFailure::new(),
             syncs: DescriptorSyncs::default(),
             write_times: WriteTimes::default(),
+            stable_writes: AtomicUsize::new(0),
+            direct: DirectIo::default(),
             append_mutex: Mutex::default(),
             window: Mutex::default(),
         }))
@@ -164,7 +169,12 @@ impl LocalFile {
     {
         self.0.was_changed.store(true, Ordering::Relaxed);
         let opened = Arc::clone(&self.0);
-        self.0.volume.pool.run_locking(move || work(&opened)).await
+        let range = opened.direct.ranges.lock_for_buffered_change().await;
+        let locked_work = move || {
+            let _range = &range;
+            work(&opened)
+        };
+        self.0.volume.pool.run_locking(locked_work).await
     }
 
     /// Runs a sync on the blocking pool.
@@ -181,21 +191,13 @@ impl LocalFile {
         F: FnOnce(&OpenFd) -> VfsResult<T> + Send + 'static,
     {
         self.0.was_changed.store(true, Ordering::Relaxed);
+        let range = self.0.direct.ranges.lock_for_buffered_change().await;
         self.run(move |opened| {
             let result = work(opened)?;
+            drop(range);
             Ok((result, opened.volume.set_archive_flag(&opened.target())?))
         })
         .await
-    }
-
-    /// Makes a write stable if `stable` is true. `with_metadata` is for a write that has set the ARCHIVE attribute, or
-    /// needs more than `fdatasync` for another reason.
-    async fn sync_change(&self, stable: bool, with_metadata: bool) -> VfsResult<()> {
-        if !stable {
-            return Ok(());
-        }
-        let is_first = self.0.write_times.record_write();
-        if is_first || with_metadata { self.sync().await } else { self.sync_data().await }
     }
 
     fn require_kind(&self, kind: FileKind) -> VfsResult<()> {
@@ -221,8 +223,7 @@ impl LocalFile {
     }
 
     async fn sync_data(&self) -> VfsResult<()> {
-        let work = |opened: &OpenFd| opened.syncs.run(|| rustix::fs::fdatasync(&opened.fd));
-        self.0.data_syncs.sync(&self.0.sync_failure, || self.run_sync(work)).await
+        self.0.data_syncs.sync(&self.0.sync_failure, || self.run_sync(OpenFd::sync_data)).await
     }
 }
 
@@ -270,14 +271,29 @@ impl VfsFile for LocalFile {
         if data.is_empty() {
             return self.sync_change(stable, false).await;
         }
-        let checks_size = stable && self.0.volume.profile.needs_fsync_for_size();
-        let write = move |opened: &OpenFd| {
-            opened.write(offset, &data)?;
-            Ok(checks_size
-                && rustix::fs::fstat(opened.fd()).map_err(os_error("stat"))?.st_size as u64 <= end)
-        };
-        let (may_have_grown, archive_was_set) = self.modify_data(write).await?;
-        self.sync_change(stable, may_have_grown || archive_was_set).await
+        self.write_buffered(offset..end, data, stable).await
+    }
+
+    async fn read_unbuffered(&self, offset: u64, len: u32) -> VfsResult<Bytes> {
+        self.require_kind(FileKind::File)?;
+        let end = checked_end(offset, len as usize)?;
+        match self.0.read_direct(offset..end).await {
+            Some(data) => Ok(data),
+            None => self.read_at(offset, len).await,
+        }
+    }
+
+    async fn write_unbuffered(&self, offset: u64, data: Bytes) -> VfsResult<()> {
+        self.require_writable()?;
+        let end = checked_end(offset, data.len())?;
+        self.0.was_changed.store(true, Ordering::Relaxed);
+        // After a failed sync, every stable write through this descriptor fails.
+        if self.0.sync_failure.get().is_none()
+            && self.0.write_direct(offset..end, data.clone()).await
+        {
+            return self.finish_direct_write().await;
+        }
+        self.write_at(offset, data, true).await
     }
 
     async fn append_at(&self, offset: u64, data: Bytes, stable: bool) -> VfsResult<u64> {
@@ -351,10 +367,7 @@ impl VfsFile for LocalFile {
             // A link or device has no data to make stable.
             return Ok(());
         }
-        let work = |opened: &OpenFd| {
-            opened.write_times.track_sync(|| opened.syncs.run(|| rustix::fs::fsync(&opened.fd)))
-        };
-        self.0.full_syncs.sync(&self.0.sync_failure, || self.run_sync(work)).await
+        self.0.full_syncs.sync(&self.0.sync_failure, || self.run_sync(OpenFd::sync_all)).await
     }
 
     fn has_unsynced_write_time(&self) -> bool {
