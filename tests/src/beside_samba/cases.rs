@@ -67,7 +67,7 @@ impl BenchmarkCase {
 
     pub fn samba_share(&self) -> SambaShare {
         match self.measurement.as_str() {
-            "persistent" | "temp-persistent" | "disk" => SambaShare::Persistent,
+            "persistent" | "temp-persistent" => SambaShare::Persistent,
             "write" if self.is_continuously_available => SambaShare::Synced,
             _ => SambaShare::Ordinary,
         }
@@ -105,7 +105,6 @@ pub fn all() -> Vec<BenchmarkCase> {
     );
     cases.push(BenchmarkCase::new("lease break, until opened", "lease-break", &[2]).spread());
     cases.push(transfer("write, signed and synced", "write"));
-    cases.extend(disk_cases());
     let mut cases: Vec<_> = cases.into_iter().map(BenchmarkCase::continuously_available).collect();
 
     cases.extend(
@@ -131,23 +130,6 @@ pub fn with_titles(texts: &[String]) -> Vec<BenchmarkCase> {
         is_chosen
     });
     cases
-}
-
-/// Each write is written through.
-fn disk_cases() -> [BenchmarkCase; 6] {
-    let case = |title, depth, options: &[&'static str]| {
-        BenchmarkCase::new(title, "disk", &[1])
-            .with_options(&["--queue-depth", depth])
-            .with_options(options)
-    };
-    [
-        case("disk: a log, 4 KiB, depth 1", "1", &["--sequential", "--block-size", "4k"]),
-        case("disk: a log, 64 KiB, depth 8", "8", &["--sequential", "--block-size", "64k"]),
-        case("disk: random writes, 8 KiB, depth 1", "1", &[]),
-        case("disk: random writes, 8 KiB, depth 32", "32", &[]),
-        case("disk: 70 % reads, 8 KiB, depth 32", "32", &["--read-percent", "70"]),
-        case("disk: cached reads, 8 KiB, depth 32", "32", &["--read-percent", "100"]),
-    ]
 }
 
 fn transfer(title: &str, measurement: &str) -> BenchmarkCase {

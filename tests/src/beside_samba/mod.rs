@@ -3,32 +3,35 @@
 //! Both run at the same time, and each measurement takes place on one of them and then on the other. Other load on the
 //! machine therefore affects both.
 
+mod bench_process;
 mod cases;
 mod ctdb;
 mod daemon;
+mod disks;
 mod idle;
+mod process_usage;
 mod samba;
 mod table;
 mod trees;
 
-use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::process::{Command, ExitCode, Stdio};
+use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
 use clap::Args;
-use serde_json::Value;
 
 use crate::client::TestAccount;
 use crate::cluster::{ClusterKind, ClusterSettings, TestCluster, program_under_test};
 use crate::failover::machine::MachineInfo;
 
+use bench_process::BenchProcess;
 use cases::{BenchmarkCase, MetricKind};
 use ctdb::CtdbCluster;
+use disks::DiskComparison;
 use samba::SambaServer;
 use table::{RoundMeasurement, TableRow};
-use trees::{TreeCase, TreeComparison};
+use trees::TreeComparison;
 
 /// Text of `beside-samba --help`.
 pub const LONG_ABOUT: &str = "\
@@ -36,7 +39,8 @@ Compare the speed of Holdfast and of Samba on this machine.
 
 Starts a cluster of three nodes and a Samba server in TMPDIR, and measures one and the other in turn: first
 with real clients on trees of files, then with \"holdfast bench\". Prints the tables of docs/measurements.md,
-which takes about an hour; --row chooses some of their rows, and --row tree those of the first.
+which takes about an hour; --row chooses some of their rows: --row tree those of trees, and --row disk
+those of databases and virtual disks, which are also compared with \"fio\" and need 11 GiB.
 --only, --clients, --spread and --continuously-available choose other rows instead.
 Needs root and the packages \"samba\", \"samba-vfs-modules\", \"smbclient\" and \"rclone\". Rows with persistent
 handles need Samba 4.25, and rows with CTDB the package \"ctdb\". The kernel's client runs in user-mode Linux:
@@ -86,13 +90,9 @@ pub struct ComparisonArguments {
 }
 
 impl ComparisonArguments {
-    fn selected_tree_cases(&self) -> Vec<TreeCase> {
-        let is_whole_table = self.selected_cases().is_none();
-        let mut cases = trees::all_cases();
-        cases.retain(|case| {
-            is_whole_table || self.rows.iter().any(|text| case.title.contains(text))
-        });
-        cases
+    /// True if the options choose the row of trees or disks with this title.
+    fn selects(&self, title: &str) -> bool {
+        self.selected_cases().is_none() || self.rows.iter().any(|text| title.contains(text))
     }
 
     /// The rows that the options choose. None if they choose nothing, which stands for the whole table.
@@ -155,8 +155,12 @@ struct HoldfastTargets {
 
 async fn compare(arguments: &ComparisonArguments) -> anyhow::Result<()> {
     let chosen = arguments.selected_cases();
-    let tree_cases = arguments.selected_tree_cases();
-    if chosen.as_ref().is_some_and(Vec::is_empty) && tree_cases.is_empty() {
+    let mut tree_cases = trees::all_cases();
+    tree_cases.retain(|case| arguments.selects(case.title));
+    let mut disk_cases = disks::all_cases();
+    disk_cases.retain(|case| arguments.selects(&case.title));
+    if chosen.as_ref().is_some_and(Vec::is_empty) && tree_cases.is_empty() && disk_cases.is_empty()
+    {
         bail!("no row has such a title: docs/measurements.md lists them");
     }
     let old_cluster = match &arguments.old {
@@ -192,6 +196,16 @@ async fn compare(arguments: &ComparisonArguments) -> anyhow::Result<()> {
             scale: arguments.tree_scale,
         };
         failed += comparison.print_table(&tree_cases).await;
+    }
+    if !disk_cases.is_empty() {
+        let comparison = DiskComparison {
+            samba: &samba,
+            cluster: &cluster,
+            old_cluster: old_cluster.as_ref(),
+            rounds: arguments.rounds,
+            seconds: arguments.seconds,
+        };
+        failed += comparison.print_table(&disk_cases);
     }
     let cases = chosen.unwrap_or_else(cases::all);
     if !cases.is_empty() {
@@ -299,27 +313,12 @@ fn measure(
     clients: u64,
 ) -> anyhow::Result<Option<f64>> {
     let nodes = if case.is_spread { &server.nodes } else { &server.nodes[..1] };
-    let target = format!("//{}/{share}", nodes.join(","),);
     let clients = clients.to_string();
     let seconds = arguments.seconds.to_string();
-    let mut bench = Command::new(program_under_test()?)
-        .args(["bench", &target, "--user", &server.account.user, "--json"])
-        .args(["--only", &case.measurement, "--clients", &clients, "--seconds", &seconds])
-        .args(&case.options)
-        .args((!case.options.contains(&"--encrypt")).then_some("--cmac"))
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .spawn()
-        .map_err(|error| anyhow!("holdfast bench: {error}"))?;
-    let sent = bench.stdin.take().map(|mut input| writeln!(input, "{}", server.account.password));
-    let output = bench.wait_with_output().map_err(|error| anyhow!("holdfast bench: {error}"))?;
-    if let Some(Err(error)) = sent {
-        bail!("holdfast bench does not read the password: {error}");
-    }
-    // A run that fails early prints no report.
-    let report: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
-    let measurement = &report["measurements"][0];
-    if measurement["state"] == "not offered" {
+    let options = ["--only", &case.measurement, "--clients", &clients, "--seconds", &seconds];
+    let options = [&options[..], &case.options].concat();
+    let report = BenchProcess::start(nodes, share, &server.account, &options)?.wait()?;
+    if !report.is_offered() {
         return Ok(None);
     }
     let (name, unit) = match case.metric() {
@@ -327,10 +326,5 @@ fn measure(
         MetricKind::Throughput => ("bytes_per_second", 1e6),
         MetricKind::Latency => ("median_microseconds", 1e3),
     };
-    match measurement[name].as_f64() {
-        Some(value) => Ok(Some(value / unit)),
-        None => {
-            Err(anyhow!("{target}: {}", measurement["reason"].as_str().unwrap_or("no figures")))
-        }
-    }
+    Ok(Some(report.figure(name)? / unit))
 }

@@ -13,6 +13,13 @@ pub fn headings(has_old_program: bool) -> String {
     format!("| measurement | {} |\n|---|{}", columns.join(" | "), "---:|".repeat(columns.len()))
 }
 
+/// `None` if a value is missing.
+pub fn median(values: impl Iterator<Item = Option<f64>>) -> Option<f64> {
+    let mut values = values.collect::<Option<Vec<f64>>>()?;
+    values.sort_by(f64::total_cmp);
+    values.get(values.len() / 2).copied()
+}
+
 /// The figures of one round, in the unit of their [`MetricKind`].
 #[derive(Clone, Copy, Debug)]
 pub struct RoundMeasurement {
@@ -36,12 +43,10 @@ impl TableRow<'_> {
         decimals: usize,
         value: impl Fn(&RoundMeasurement) -> Option<f64>,
     ) -> Option<String> {
-        let median = |rounds: &Vec<RoundMeasurement>| {
-            let mut values = rounds.iter().map(&value).collect::<Option<Vec<f64>>>()?;
-            values.sort_by(f64::total_cmp);
-            values.get(values.len() / 2).map(|median| format!("{median:.decimals$}"))
+        let text = |rounds: &Vec<RoundMeasurement>| {
+            median(rounds.iter().map(&value)).map(|median| format!("{median:.decimals$}"))
         };
-        Some(self.rounds.iter().map(median).collect::<Option<Vec<_>>>()?.join(" / "))
+        Some(self.rounds.iter().map(text).collect::<Option<Vec<_>>>()?.join(" / "))
     }
 
     /// The ratio is that of a round, because other load changes from one round to the next. Above 1, Holdfast is faster
