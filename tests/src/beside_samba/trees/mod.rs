@@ -128,7 +128,10 @@ impl TreeComparison<'_> {
 
     async fn print_rows(&self, case: &TreeCase, number: usize) -> anyhow::Result<()> {
         let mut run = CaseRun::prepare(case, number, self.scale, self.cluster.directory())?;
-        let peers = [SambaShare::Ordinary, SambaShare::Stable];
+        let asks_for_persistence = case.client == TreeClient::WindowsCopy;
+        let syncing =
+            if asks_for_persistence { SambaShare::Persistent } else { SambaShare::Stable };
+        let peers = [SambaShare::Ordinary, syncing];
         let mut contestants = Vec::from(peers.map(|share| Contestant::of_samba(self.samba, share)));
         for cluster in [self.cluster].into_iter().chain(self.old_cluster) {
             contestants.extend(SHARES.map(|share| Contestant::of_cluster(cluster, share)));

@@ -17,7 +17,8 @@ pub struct TreeRow<'r> {
     pub title: String,
     pub holdfast: &'r [StepCost],
     pub samba: &'r [StepCost],
-    /// Only for the share on which Holdfast makes every change stable.
+    /// Only for the share on which Holdfast makes every change stable. Samba syncs writes and names, or has persistent
+    /// handles if the client asks for them.
     pub syncing_samba: Option<&'r [StepCost]>,
     pub old: Option<&'r [StepCost]>,
 }
