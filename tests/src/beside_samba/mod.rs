@@ -262,6 +262,12 @@ async fn start_cluster(program: PathBuf, kind: ClusterKind) -> anyhow::Result<Te
         cluster.wait_until_listening(1, START_TIMEOUT).await?;
     } else {
         cluster.wait_until_all_listen(START_TIMEOUT).await?;
+        // A client of the leader saves a hop for each commit, so the clients' node must have the same role in each cluster.
+        if cluster.wait_for_leader(START_TIMEOUT).await? == 1 {
+            cluster.run_admin_command(1, &["node", "drain", "1"]).await?;
+            cluster.run_admin_command(1, &["node", "resume", "1"]).await?;
+            cluster.wait_until_listening(1, START_TIMEOUT).await?;
+        }
     }
     // As in most installations, no share contains another one.
     cluster.run_admin_command(1, &["share", "remove", &TestAccount::standard().share]).await?;
