@@ -10,7 +10,6 @@
 
 use std::time::Duration;
 
-use crate::planted::{self, PlantedBug};
 use crate::sometimes;
 
 /// The shortest pause that is detected. Shorter ones do no harm, because node leases have a margin.
@@ -75,7 +74,7 @@ impl PauseDetector {
         frequencies.sort_unstable();
         // The middle one: a speed that was measured across a pause, or while the machine slept, is an outlier.
         let frequency = frequencies[1];
-        if frequencies[0] == 0 || self.counter_went_back || planted::is(PlantedBug::PausesUnseen) {
+        if frequencies[0] == 0 || self.counter_went_back {
             return Duration::ZERO;
         }
         let clock_elapsed = reading.boot.saturating_sub(last.boot);

@@ -1,6 +1,7 @@
 //! Power cuts on the simulated disk find the planted bug "acknowledge before sync".
 //!
-//! This test is a process of its own, because bugs are planted for a whole process.
+//! This test is a process of its own, because bugs are planted for a whole process. It needs the overlay:
+//! `cargo run -p holdfast-overlay -- test -p holdfast-cluster --features planted --test ack_before_sync`
 #![cfg(not(madsim))]
 
 use std::sync::Arc;

@@ -14,6 +14,7 @@ const LAYERS: &[&str] = &[
     "log_time",
     "outcome",
     "planted",
+    "require",
     "sometimes",
     "state",
     "version",

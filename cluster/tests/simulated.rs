@@ -349,7 +349,7 @@ fn number(name: &str, default: u64) -> u64 {
     std::env::var(name).ok().and_then(|value| value.parse().ok()).unwrap_or(default)
 }
 
-/// Plants the bug that `PLANT` names: the run is then expected to fail.
+/// Plants the bug that `PLANT` names, with the overlay and the feature `planted`. The run must then fail.
 fn plant() {
     #[cfg(feature = "planted")]
     if let Ok(name) = std::env::var("PLANT") {

@@ -136,7 +136,7 @@ class MutatedTree:
         """Builds the worker with the settings of `sim/src/controller/build.rs`. Returns it, or the errors."""
         triple = subprocess.check_output(["rustc", "--print", "host-tuple"], text=True).strip()
         command = ["cargo", "build", "--quiet", "--message-format=json", "--package=holdfast-sim"]
-        command += ["--features=planted", f"--target={triple}", f"--target-dir={self.target}"]
+        command += [f"--target={triple}", f"--target-dir={self.target}"]
         command += ["--config=profile.dev.package.validit.debug-assertions=false"]
         environment = os.environ | {"RUSTFLAGS": "--cfg madsim", "CARGO_PROFILE_DEV_OPT_LEVEL": "2"}
         done = subprocess.run(command, cwd=self.tree, env=environment, stdout=subprocess.PIPE, text=True)

@@ -1,5 +1,5 @@
 //! The rules of the repository as tests: forbidden words and imports, the `//!` line and the length of each
-//! file, paths that documents name.
+//! file, paths that documents name, the places of planted bugs.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -364,4 +364,10 @@ fn no_unfinished_work_is_marked_in_the_code() {
         }
     }
     report("stubs and ignored tests", &broken);
+}
+
+#[test]
+fn planted_bugs_fit_the_code() -> anyhow::Result<()> {
+    holdfast_overlay::Overlay::read()?.edited_sources()?;
+    Ok(())
 }

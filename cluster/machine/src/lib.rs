@@ -14,6 +14,7 @@ mod legacy;
 pub mod log_time;
 pub mod outcome;
 pub mod planted;
+mod require;
 pub mod state;
 pub mod version;
 

@@ -1,8 +1,7 @@
 //! Bugs that can be planted on purpose, so that the simulator can show that it finds each of them.
 //!
-//! Without the cargo feature `planted`, [`is`] is a constant `false` and the compiler removes every
-//! planted branch. With it, bugs are chosen at run time, for the whole process: the simulator runs
-//! one process per seed.
+//! This file only names the bugs. Their code is in `sim/overlay/bugs`, from where it goes into a copy of the workspace. With the
+//! cargo feature `planted`, that copy chooses its bugs at run time, for the whole process: the simulator runs one process per seed.
 //!
 //! Invariant: no bug is planted unless [`plant`] was called.
 
@@ -492,31 +491,14 @@ impl PlantedBug {
     }
 }
 
-/// A check that the simulator may skip: returns `Err(reason)` unless the condition holds.
-///
-/// `require!(is_owner, CommandRefusal::NotFound, FormerOwnerConfirmed)` names the [`PlantedBug`] that skips the check. The
-/// simulator counts each refusal as a coverage point with the name of that bug.
+/// Runs the first block if the bug is planted, and otherwise the second. The overlay inserts the calls.
 #[macro_export]
-macro_rules! require {
-    ($condition:expr, $reason:expr, $bug:ident $(,)?) => {
-        if !$crate::planted::assume($crate::planted::PlantedBug::$bug, $condition) {
-            $crate::coverage::record_hit($crate::planted::PlantedBug::$bug.name());
-            return Err($reason.into());
-        }
+macro_rules! planted_switch {
+    ($bug:ident, $wrong:block, $right:block) => {
+        if $crate::planted::is($crate::planted::PlantedBug::$bug) $wrong else $right
     };
 }
-
-/// `condition`, or false if `bug` is planted.
-#[inline(always)]
-pub fn suppress(bug: PlantedBug, condition: bool) -> bool {
-    condition && !is(bug)
-}
-
-/// `condition`, or true if `bug` is planted.
-#[inline(always)]
-pub fn assume(bug: PlantedBug, condition: bool) -> bool {
-    condition || is(bug)
-}
+pub use planted_switch as switch;
 
 /// Whether `bug` is planted in this process.
 #[cfg(not(feature = "planted"))]
@@ -540,7 +522,14 @@ mod chosen {
     }
 
     /// Plants `bug` in this process, from now on.
+    ///
+    /// # Panics
+    /// The program was built without the overlay, so that the bug would have no effect.
     pub fn plant(bug: PlantedBug) {
+        assert!(
+            option_env!("HOLDFAST_OVERLAY").is_some(),
+            "this build lacks the code of planted bugs: replace `cargo` by `cargo run -p holdfast-overlay --`"
+        );
         CHOSEN[bug as usize].store(true, Ordering::Relaxed);
     }
 

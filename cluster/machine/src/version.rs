@@ -9,7 +9,6 @@
 
 use crate::command::Command;
 use crate::command::{LeaseInstance, ShadowCopyStep, SharePolicy, ShareSettings, VolumeStep};
-use crate::planted::{self, PlantedBug};
 
 /// The version with which every log begins. The founders activate their own before they serve.
 pub const FIRST: u32 = 1;
@@ -322,9 +321,7 @@ impl Command {
 
     /// True if every node can read the command while `active_version` is active.
     pub fn is_supported_in(&self, active_version: u32) -> bool {
-        self.required_version() <= active_version
-            || matches!(self, Command::ActivateVersion { .. })
-            || planted::is(PlantedBug::NewCommandsAtOnce)
+        self.required_version() <= active_version || matches!(self, Command::ActivateVersion { .. })
     }
 }
 

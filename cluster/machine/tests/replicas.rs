@@ -651,7 +651,7 @@ fn drain(cluster: &mut RandomWorkload) {
     assert!(remaining.is_empty(), "{remaining:?}");
 }
 
-/// Plants the bug that `PLANT=<bug>` names, with the feature `planted`. The test must then fail.
+/// Plants the bug that `PLANT=<bug>` names, with the overlay and the feature `planted`. The test must then fail.
 #[cfg(feature = "planted")]
 pub fn plant() {
     use holdfast_machine::planted::{self, PlantedBug};

@@ -13,7 +13,6 @@ use super::recording;
 use crate::command::{Command, NodeIncarnation};
 use crate::handle::Cluster;
 use crate::peer::{PeerReply, PeerRequest};
-use crate::planted::{self, PlantedBug};
 use crate::raft::submit::submitter::CommandSubmitter;
 use crate::{sometimes, task};
 
@@ -44,7 +43,6 @@ async fn ask_peers(cluster: &dyn Cluster, attempt: &ClaimAttempt) -> ClaimResult
         .map(|peer| cluster.request_peer(peer.node, attempt.request(), CLAIM_TIMEOUT));
     for reply in join_all(requests).await {
         match reply {
-            Ok(PeerReply::ClaimGranted { .. }) if planted::is(PlantedBug::ClaimBeforeApplied) => {}
             // The peer's earlier opens of the file would otherwise appear in this replica beside the delegated ones.
             Ok(PeerReply::ClaimGranted { applied_index }) => {
                 cluster.wait_applied(applied_index).await

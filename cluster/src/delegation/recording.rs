@@ -12,7 +12,6 @@ use super::machine::{PromiseUpdate, Recording};
 use crate::command::{Command, RecordedFile};
 use crate::handle::SubmitError;
 use crate::outcome::{CommandRefusal, Outcome};
-use crate::planted::{self, PlantedBug};
 use crate::raft::submit::submitter::CommandSubmitter;
 use crate::state::limits;
 use crate::{sometimes, task};
@@ -114,9 +113,7 @@ async fn return_unused(submitter: &CommandSubmitter, dirs: &[FileKey]) -> Result
 
 /// The end of a deletion would break a lease that the next user of its directory gets.
 async fn wait_for_deferred_ends(submitter: &CommandSubmitter) {
-    if !planted::is(PlantedBug::ReturnOvertakesEnd) {
-        submitter.deferred_ends.wait_until_submitted().await;
-    }
+    submitter.deferred_ends.wait_until_submitted().await;
 }
 
 /// Brings the log's promises of deletions up to date. If it has no room for a new one, it gets the file instead.
@@ -161,9 +158,7 @@ pub async fn submit_until_known(
     command: &Command,
 ) -> Result<Outcome, SubmitError> {
     // Once its delegation is returned, the loss of this node no longer tells watches that changes may be missing.
-    if !planted::is(PlantedBug::EntryOvertakesReport) {
-        submitter.wait_until_forwarded().await?;
-    }
+    submitter.wait_until_forwarded().await?;
     let id = submitter.next_id();
     loop {
         match submitter.submit_as(id, command.clone(), SUBMIT_TIMEOUT).await {

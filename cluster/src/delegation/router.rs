@@ -18,7 +18,6 @@ use crate::command::{Command, NodeIncarnation, SubmitId};
 use crate::handle::{Cluster, SubmitError};
 use crate::outcome::{CommandRefusal, Outcome};
 use crate::peer::{PeerReply, PeerRequest};
-use crate::planted::{self, PlantedBug};
 use crate::raft::submit::read_batches::ReadIndexBatcher;
 use crate::raft::submit::submitter::CommandSubmitter;
 use crate::sometimes;
@@ -152,7 +151,7 @@ impl CommandRouter<'_> {
         limit: Duration,
     ) -> Result<bool, SubmitError> {
         let has_queued_changes = !self.submitter.replica.outbox.is_drained();
-        if planted::suppress(PlantedBug::EntryOvertakesReport, has_queued_changes) {
+        if has_queued_changes {
             let forwarded = Box::pin(timeout(limit, self.submitter.wait_until_forwarded()));
             forwarded.await.map_err(|_| SubmitError::Unknown)??;
         }
@@ -294,10 +293,8 @@ impl CommandRouter<'_> {
         if !is_allowed() {
             return Ok(false);
         }
-        if !planted::is(PlantedBug::TransientOpenOnOldState) {
-            let read_index = Box::pin(self.read_batcher.join(self.submitter.read_index(limit)));
-            timeout(limit, read_index).await.map_err(|_| SubmitError::Unknown)??;
-        }
+        let read_index = Box::pin(self.read_batcher.join(self.submitter.read_index(limit)));
+        timeout(limit, read_index).await.map_err(|_| SubmitError::Unknown)??;
         // A look at the attributes of a directory is no work in it.
         if !open.directory {
             self.request_delegation_if_due(command, None);

@@ -21,7 +21,6 @@ use crate::delegation::machine::{
 };
 use crate::effect::{Effect, EffectId};
 use crate::outcome::Outcome;
-use crate::planted::{self, PlantedBug};
 use crate::raft::change_reports::{ChangeOutbox, ReportBuffer};
 use crate::raft::replication_pacing::ReplicationPacer;
 use crate::state::{ApplyResult, ClusterState};
@@ -427,9 +426,7 @@ impl LocalReplica {
         let effects = (0..).map(numbered).zip(due).collect();
         let batch = AppliedBatch { incarnations_changed: true, effects, ..AppliedBatch::default() };
         self.publish(state, applied, batch);
-        if !planted::is(PlantedBug::SnapshotHidesChanges) {
-            self.changes.notify_missed();
-        }
+        self.changes.notify_missed();
         let waits = std::mem::take(&mut self.waiters.lock().waits);
         // The receivers notice that their sender is gone, and read the state.
         drop(waits);

@@ -18,14 +18,13 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::index::LogIndex;
-use super::operation::{self, WalCompletion, WalOperation, WalRequest};
+use super::operation::{WalCompletion, WalOperation, WalRequest};
 use super::record::WalRecord;
 use super::reserve::SpaceReserve;
 use super::shared::WalShared;
 use super::writer::{SegmentWriter, WriteGroup};
 use super::{WalConfig, WalError, WalIdentity, recovery};
 use crate::disk::Disk;
-use crate::planted::{self, PlantedBug};
 use crate::sometimes;
 use crate::task;
 
@@ -137,15 +136,6 @@ impl RequestBatch {
         self.completions.push(request.done);
     }
 
-    /// Planted bug: votes are completed before their sync.
-    fn complete_votes(&mut self) {
-        for (operation, done) in self.operations.iter().zip(&mut self.completions) {
-            if matches!(operation, WalOperation::Vote(_)) {
-                std::mem::replace(done, operation::no_op_completion())(Ok(()));
-            }
-        }
-    }
-
     fn complete(self, outcome: &Result<(), WalError>) {
         for done in self.completions {
             done(outcome.clone());
@@ -244,9 +234,6 @@ impl WalFlusher {
         if group.is_empty() {
             return Ok(());
         }
-        if planted::is(PlantedBug::VoteNotSynced) {
-            batch.complete_votes();
-        }
         let started_at = Instant::now();
         loop {
             match self.writer.write(&group).await {
@@ -255,11 +242,6 @@ impl WalFlusher {
             }
         }
         shared.space.set_write_blocked(None);
-        if planted::is(PlantedBug::AckBeforeSync) {
-            for done in std::mem::take(&mut batch.completions) {
-                done(Ok(()));
-            }
-        }
         let locations = self.writer.sync(shared, group).await?;
         shared.record_sync(started_at.elapsed());
         shared.index.lock().set_locations(&locations);

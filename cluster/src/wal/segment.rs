@@ -8,7 +8,6 @@
 
 use super::record::{self, ALIGN, DecodedRecord, RecordError};
 use super::{WalError, WalIdentity};
-use crate::planted::{self, PlantedBug};
 use crate::sometimes;
 
 /// Bytes before the first record.
@@ -133,9 +132,7 @@ pub(super) fn walk(
                 return Err(WalError::corrupt(&file, at as u64, reason));
             }
             Err(RecordError::Unreadable) if last => {
-                if let Some(behind) = find_later_group(bytes, at, salt)
-                    && !planted::is(PlantedBug::TornTailAnywhere)
-                {
+                if let Some(behind) = find_later_group(bytes, at, salt) {
                     sometimes!("damage_in_the_middle_of_the_log");
                     let reason = format!("a bad record, with a later write intact at {behind}");
                     return Err(WalError::corrupt(&file, at as u64, reason));

@@ -13,7 +13,6 @@ use super::shared::WalShared;
 use super::{LogPosition, StoredVote, WalConfig, WalError, WalIdentity, segment};
 use crate::blocking::drop_in_background;
 use crate::disk::{Disk, DiskFile};
-use crate::planted::{self, PlantedBug};
 use crate::sometimes;
 
 /// What the disk holds besides entries: what a new segment begins with.
@@ -162,11 +161,7 @@ impl SegmentWriter {
         group: WriteGroup,
     ) -> Result<Vec<(LogPosition, SegmentOffset)>, WalError> {
         let name = segment::name(self.active);
-        let mut synced = self.file.sync_data().await;
-        if planted::is(PlantedBug::FailedSyncRetried) && synced.is_err() {
-            synced = self.file.sync_data().await;
-        }
-        synced.map_err(WalError::io(format!("syncing {name}")))?;
+        self.file.sync_data().await.map_err(WalError::io(format!("syncing {name}")))?;
         self.length += group.bytes.len() as u64;
         self.metadata = group.metadata;
         let highest = self.segments.entry(self.active).or_default();
@@ -201,11 +196,7 @@ impl SegmentWriter {
     /// before the next begins: whatever a power cut leaves has no gap.
     pub(super) async fn remove_purged(&mut self, shared: &WalShared) -> Result<(), WalError> {
         while let Some((&oldest, &highest)) = self.segments.first_key_value() {
-            let purged_position = match planted::is(PlantedBug::SegmentRemovedBeforePurge) {
-                true => shared.index.lock().purged,
-                false => self.metadata.purged,
-            };
-            let purged = purged_position.map(|purged| purged.index);
+            let purged = self.metadata.purged.map(|purged| purged.index);
             if oldest == self.active || highest > purged {
                 return Ok(());
             }
@@ -237,10 +228,7 @@ pub(super) async fn create_segment(
     let mut bytes = vec![0; segment::HEADER_BYTES];
     let salt = segment::salt(identity, sequence);
     let first = [
-        metadata
-            .vote
-            .filter(|_| !planted::is(PlantedBug::NewSegmentWithoutVote))
-            .map(WalRecord::Vote),
+        metadata.vote.map(WalRecord::Vote),
         metadata.purged.map(WalRecord::Purge),
         metadata.tail.map(|index| WalRecord::Tail { index }),
         metadata.committed.map(WalRecord::Commit),
@@ -274,13 +262,8 @@ async fn write_segment(
     let full = || WalError::io_or_full(making());
     let file = disk.create(segment::UNFINISHED_FILE).await.map_err(full())?;
     file.write_at(0, bytes).await.map_err(full())?;
-    if planted::is(PlantedBug::SegmentNamedBeforeSync) {
-        disk.rename(segment::UNFINISHED_FILE, name).await.map_err(full())?;
-        file.sync_data().await.map_err(WalError::io(making()))?;
-    } else {
-        file.sync_data().await.map_err(WalError::io(making()))?;
-        disk.rename(segment::UNFINISHED_FILE, name).await.map_err(full())?;
-    }
+    file.sync_data().await.map_err(WalError::io(making()))?;
+    disk.rename(segment::UNFINISHED_FILE, name).await.map_err(full())?;
     sync_directory(disk).await?;
     Ok(file)
 }

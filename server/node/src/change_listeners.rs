@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use holdfast_cluster::change::{ChangeListener, DirectoryChange};
 use holdfast_cluster::command::FileLocation;
-use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_cluster::state::DelegationScope;
 use holdfast_proto::types::{CompletionFilter, FileKey};
 use holdfast_vfs::NameChange;
@@ -26,10 +25,7 @@ impl ChangeListener for ChangeListeners {
         self.watches.on_changes(changes);
         for change in changes {
             if let DirectoryChange::Unknown { parents, filter, .. } = change
-                && planted::suppress(
-                    PlantedBug::NamesOutliveHolder,
-                    filter.intersects(CompletionFilter::NAMES),
-                )
+                && filter.intersects(CompletionFilter::NAMES)
             {
                 for volume in self.volumes.all() {
                     let of_volume = parents.iter().filter(|parent| parent.volume == volume.id());

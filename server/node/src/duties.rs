@@ -10,10 +10,9 @@ use futures::future::BoxFuture;
 use holdfast_cluster::command::{Command, DutyId, FileLocation, IntentId, OpenRef, StagedFile};
 use holdfast_cluster::gap::{self, Gap};
 use holdfast_cluster::outcome::{Duty, DutyKind, Outcome};
-use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_cluster::sometimes;
 use holdfast_cluster::state::NameHolder;
-use holdfast_proto::types::{CompletionFilter, CreateAction, FileKey, VolumeId};
+use holdfast_proto::types::{CompletionFilter, CreateAction, FileKey};
 use holdfast_vfs::{DirRef, EntryRef, IntentMarker, OpenAccess, RenameMode, VfsError};
 use tracing::{debug, info, warn};
 
@@ -54,13 +53,6 @@ async fn run_and_record(
 ) -> Result<(), VfsError> {
     let incarnation = node.cluster.incarnation();
     let work_guard = node.active_work.claim(WorkItem::Duty(duty.id)).await;
-    if let (true, DutyKind::Delete { file, location, .. }) =
-        (planted::is(PlantedBug::DeletionByPath), &duty.kind)
-    {
-        record_end(node, duty.id, true).await;
-        tokio::spawn(remove_by_path(Arc::clone(node), file.volume, location.clone()));
-        return Ok(());
-    }
     gap::pass(Gap::DecisionToStorage).await;
     announce_missing_name(node, &duty.kind).await;
     avoid_silly_rename(node, &duty.kind).await;
@@ -98,7 +90,7 @@ async fn run_and_record(
                 }
                 return result;
             }
-            Err(VfsError::Unavailable) if !planted::is(PlantedBug::UnansweredStepFails) => {
+            Err(VfsError::Unavailable) => {
                 // The storage may have carried this attempt out.
                 free_name_mode = RenameMode::NeverReplace;
                 tokio::time::sleep(RETRY_INTERVAL).await;
@@ -244,20 +236,6 @@ pub async fn check_removable(
     }
 }
 
-/// Planted bug: removes whatever file has the name now.
-async fn remove_by_path(node: Arc<Node>, volume: VolumeId, location: FileLocation) {
-    let Ok(permit) = node.gate.enter_for_lookup().await else { return };
-    let (Ok(vfs), Ok(dir)) = (node.volume_with(volume, &permit), locations::parent_dir(&location))
-    else {
-        return;
-    };
-    if let Ok(Some(found)) = vfs.lookup(node.issuer(), &dir, location.name()).await {
-        let target = EntryRef { dir: &dir, name: location.name(), key: found.stat.key };
-        // No request waits for the result.
-        let _ = vfs.remove(node.issuer(), target).await;
-    }
-}
-
 /// Submits `EndDuty` until it is decided, or this incarnation has ended.
 async fn record_end(node: &Node, duty: DutyId, done: bool) {
     let command = Command::EndDuty { duty, done };
@@ -293,7 +271,7 @@ pub async fn change_names(
                 }
                 removed => removed?,
             };
-            if !must_sync_deletion(node, duty) || planted::is(PlantedBug::RemovalNotSynced) {
+            if !must_sync_deletion(node, duty) {
                 return Ok(Vec::new());
             }
             Ok(bin_directory.into_iter().chain([dir]).collect())

@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_cluster::{sometimes, task};
 use holdfast_proto::types::VolumeId;
 use holdfast_vfs::VfsResult;
@@ -38,9 +37,7 @@ impl NameSyncs {
 /// True if a holder was lost since this node has last synced the names of the volume.
 pub fn is_sync_due(node: &Node, volume: VolumeId) -> bool {
     let last_loss = node.cluster.state().last_holder_loss();
-    let is_due = last_loss > 0
-        && node.name_syncs.of(volume).covered_loss.load(Ordering::Acquire) < last_loss;
-    planted::suppress(PlantedBug::LostHoldersNamesUnsynced, is_due)
+    last_loss > 0 && node.name_syncs.of(volume).covered_loss.load(Ordering::Acquire) < last_loss
 }
 
 /// Syncs all names of the volume, if that is due.

@@ -7,7 +7,6 @@ use futures::future::join_all;
 use holdfast_auth::sid_of_user;
 use holdfast_cluster::command::DutyId;
 use holdfast_cluster::outcome::RecycleRequest;
-use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_cluster::sometimes;
 use holdfast_cluster::state::ClusterState;
 use holdfast_proto::types::{AccessMask, Sid};
@@ -101,9 +100,6 @@ impl RecycleStep<'_> {
             self.vfs.rename(issuer, self.file, &target, &name, RenameMode::NeverReplace).await;
         if matches!(moved, Err(VfsError::AlreadyExists | VfsError::InvalidName(_))) {
             sometimes!("name_is_taken_in_the_recycle_bin");
-            if planted::is(PlantedBug::RecycleBinKeepsOneVersion) {
-                return self.vfs.remove(issuer, self.file).await.map(|_| target);
-            }
             let name = unique_name(&name, self.duty);
             moved =
                 self.vfs.rename(issuer, self.file, &target, &name, RenameMode::NeverReplace).await;

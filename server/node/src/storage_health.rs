@@ -9,7 +9,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use holdfast_cluster::command::{VolumeTrouble, VolumeTroubleKind};
-use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_cluster::signal::OnceSignal;
 use holdfast_cluster::state::limits;
 use holdfast_host::config::StorageTimers;
@@ -266,9 +265,6 @@ impl StorageHealth {
 /// A fence helps if another node can replace this one. It may also help against a single call that
 /// hangs on storage whose probes succeed. The time of a stall does not count against a call.
 pub fn should_peers_keep_waiting(node: &Node) -> bool {
-    if planted::is(PlantedBug::SilentDuringStall) {
-        return false;
-    }
     let now = node.clock.boot();
     let oldest_start = node.gate.oldest_start();
     let table = node.storage_health.table.lock();

@@ -10,7 +10,6 @@ use std::time::Duration;
 use holdfast_cluster::command::{Command, OpenRef};
 use holdfast_cluster::handle::SubmitError;
 use holdfast_cluster::outcome::OpenGrant;
-use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_cluster::state::limits::TAKEOVER_OPENS;
 use holdfast_cluster::state::{ClusterState, WaitTarget};
 use holdfast_cluster::{sometimes, task};
@@ -139,9 +138,7 @@ pub async fn run(node: &Arc<Node>) {
 async fn end_contended_after_each_change(node: &Arc<Node>) {
     loop {
         let state_changed = node.cluster.state_changed().notified();
-        if !planted::is(PlantedBug::ContendedTakeoverLasts) {
-            end_contended(node);
-        }
+        end_contended(node);
         state_changed.await;
     }
 }

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_cluster::handle::SubmitError;
-use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_cluster::raft::{self, EffectReceiver};
 use holdfast_cluster::signal::OnceSignal;
 use holdfast_cluster::sometimes;
@@ -108,8 +107,7 @@ impl ServingIncarnation {
             self.node.gate.close();
             service::wait_until_idle(&self.node).await;
         };
-        let has_drained = tokio::time::timeout(DRAIN_TIMEOUT, drained).await.is_ok();
-        has_drained || planted::is(PlantedBug::LeavesUndrained)
+        tokio::time::timeout(DRAIN_TIMEOUT, drained).await.is_ok()
     }
 }
 

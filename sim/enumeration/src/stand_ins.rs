@@ -2,7 +2,9 @@
 //!
 //! The root of this crate has all these names, and is also known by the names of those crates.
 
-pub(crate) use holdfast_machine::{command, outcome, planted, sometimes, state, version};
+#[allow(unused_imports, reason = "only the code that the overlay inserts uses it")]
+pub(crate) use holdfast_machine::planted;
+pub(crate) use holdfast_machine::{command, outcome, sometimes, state, version};
 pub(crate) use holdfast_mounter::{FenceTest, MovingVolume, Risk};
 pub(crate) use real_tokio::{select, sync};
 

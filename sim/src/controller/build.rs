@@ -1,7 +1,7 @@
-//! Builds the worker: this package, built for the simulator, in the same target directory.
+//! Builds the worker: this package, built for the simulator from the copy of the workspace that has the planted bugs.
 
 use std::ffi::OsString;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::{anyhow, bail};
@@ -22,26 +22,20 @@ fn host_triple() -> anyhow::Result<String> {
 /// Builds the worker and returns its path. The worker contains the planted bugs. A plan can switch one of them
 /// on.
 pub fn build_worker() -> anyhow::Result<PathBuf> {
-    let manifest_dir = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let cargo = std::env::var_os("CARGO").unwrap_or_else(|| OsString::from("cargo"));
-    let target_dir = target_dir(manifest_dir);
     let triple = host_triple()?;
-    let mut command = Command::new(cargo);
+    let mut command = holdfast_overlay::cargo("build")?;
     command
-        .arg("build")
         .args(["--package", "holdfast-sim", "--bin", "holdfast-sim", "--features", "planted"])
         .args(["--target", &triple])
-        .arg("--target-dir")
-        .arg(&target_dir)
         // With debug assertions, openraft validates its whole state at each access, which takes a quarter of a
         // run.
         .args(["--config", "profile.dev.package.validit.debug-assertions=false"])
-        .current_dir(manifest_dir)
         .env("RUSTFLAGS", "--cfg madsim")
         // Optimisation shortens a run by a quarter and takes a few seconds more to build.
         .env("CARGO_PROFILE_DEV_OPT_LEVEL", "2")
         .env_remove("CARGO_ENCODED_RUSTFLAGS");
-    let worker_path = target_dir.join(&triple).join("debug").join("holdfast-sim-worker");
+    let worker_path =
+        holdfast_overlay::target_dir()?.join(&triple).join("debug").join("holdfast-sim-worker");
     if !worker_path.exists() {
         eprintln!(
             "building the simulated worker: the same program for a simulated world. This takes \
@@ -58,16 +52,4 @@ pub fn build_worker() -> anyhow::Result<PathBuf> {
     std::fs::copy(&built, &temporary).map_err(|error| anyhow!("{}: {error}", built.display()))?;
     std::fs::rename(&temporary, &worker_path)?;
     Ok(worker_path)
-}
-
-/// The target directory of this program, or the one that the environment names.
-fn target_dir(manifest_dir: &Path) -> PathBuf {
-    if let Some(dir) = std::env::var_os("CARGO_TARGET_DIR") {
-        return PathBuf::from(dir);
-    }
-    let profile_dir = std::env::current_exe().ok().and_then(|exe| Some(exe.parent()?.to_owned()));
-    match profile_dir.as_deref().and_then(Path::parent) {
-        Some(target) if target.join("CACHEDIR.TAG").exists() => target.to_owned(),
-        _ => manifest_dir.join("../target"),
-    }
 }

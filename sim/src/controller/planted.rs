@@ -181,3 +181,23 @@ fn read_recorded_seeds() -> anyhow::Result<BTreeMap<String, SeedRange>> {
     }
     Ok(seeds)
 }
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use holdfast_overlay::Overlay;
+
+    use super::*;
+
+    #[test]
+    fn the_overlay_has_code_for_each_bug_and_for_no_other() {
+        let named = BTreeSet::from(PlantedBug::ALL.map(|bug| format!("{bug:?}")));
+        let with_code = Overlay::read().unwrap().bugs().map(str::to_owned).collect();
+        let unmatched = Vec::from_iter(named.symmetric_difference(&with_code));
+        assert!(
+            unmatched.is_empty(),
+            "not both in `PlantedBug` and sim/overlay/bugs: {unmatched:?}"
+        );
+    }
+}

@@ -3,13 +3,22 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use holdfast_cluster::command::{Command, DutyId, FileLocation, OpenRef, SubmitId};
+use holdfast_cluster::command::{
+    Command, DutyId, FileLocation, NodeIncarnation, OpenRef, SubmitId,
+};
 use holdfast_cluster::log_time::LogTime;
 use holdfast_cluster::outcome::DutyKind;
+use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_cluster::state::{ClusterState, CommandEntry, Lease, LeaseId};
+use holdfast_node::open_files::is_suspected;
 use holdfast_proto::types::{OpenId, SessionId};
 
 use crate::event::{BreakOutcome, RecordedStorageOp, SimEvent, SimTime};
+
+/// True if a planted bug gives the opens of `owner` away although it is only suspected.
+fn is_reclaimable_before_fence(state: &ClusterState, owner: NodeIncarnation) -> bool {
+    planted::is(PlantedBug::ReclaimBeforeFence) && is_suspected(state, owner.node)
+}
 
 /// Compares the states along the log.
 #[derive(Default)]
@@ -113,7 +122,7 @@ impl StateDiff {
         let served = |state: &ClusterState, session: SessionId| {
             let owner = state.session(session).map(|record| record.incarnation);
             owner.is_some_and(|owner| {
-                !state.is_partially_fenced(owner) && !state.is_reclaimable_before_fence(owner)
+                !state.is_partially_fenced(owner) && !is_reclaimable_before_fence(state, owner)
             })
         };
         let known = self.before.sessions().chain(after.sessions()).map(|(session, _)| session);

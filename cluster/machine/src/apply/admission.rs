@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use super::*;
-use crate::planted::{self, PlantedBug};
 use crate::state::{SubmitLookup, limits};
 
 /// The decision whether an entry is carried out.
@@ -57,9 +56,7 @@ impl StateTransition<'_> {
     /// Keeps the outcome for a repeat of the same submit.
     pub(super) fn record_outcome(&mut self, command: &Command, outcome: &Outcome) {
         let incarnation = self.submitter();
-        let is_refused = matches!(outcome, Outcome::Refused(_));
-        let repeatable = matches!(command, Command::Tick | Command::JoinNode { .. })
-            || is_refused && planted::is(PlantedBug::RefusalForgotten);
+        let repeatable = matches!(command, Command::Tick | Command::JoinNode { .. });
         // A delegated step is never submitted again.
         if repeatable || self.write_set.is_some() || !self.state.is_active(incarnation) {
             return;

@@ -3,7 +3,6 @@
 use super::{CommandResult, StateTransition};
 use crate::command::{Command, DutyId, IntentId};
 use crate::outcome::CommandRefusal;
-use crate::planted::{self, PlantedBug};
 
 impl StateTransition<'_> {
     /// Skips steps that an entry of their own has ended meanwhile.
@@ -27,9 +26,7 @@ impl StateTransition<'_> {
             }
         }
         // Requests that have waited for these steps came before the command.
-        if !planted::is(PlantedBug::CarriedEndsWakeNobody) {
-            self.resolve_waits();
-        }
+        self.resolve_waits();
         Ok(self.execute(command))
     }
 }

@@ -7,7 +7,6 @@
 use imbl::OrdSet;
 
 use super::*;
-use crate::planted::{self, PlantedBug};
 use crate::state::{WaitNumber, WaitTarget};
 use crate::{coverage, inconsistency};
 
@@ -40,7 +39,7 @@ impl StateTransition<'_> {
     }
 
     pub(super) fn retry_waiters(&mut self, waiters: OrdSet<WaitNumber>) {
-        for number in in_deterministic_order(waiters.into_iter().collect()) {
+        for number in waiters {
             self.retry_waiter(number);
         }
     }
@@ -122,14 +121,4 @@ impl ClusterState {
             }
         })
     }
-}
-
-/// Returns the items unchanged. Only a planted bug reorders them.
-#[allow(clippy::disallowed_types, reason = "the planted bug is that order")]
-pub(super) fn in_deterministic_order<T: Ord + std::hash::Hash + Eq>(items: Vec<T>) -> Vec<T> {
-    if planted::is(PlantedBug::MapOrderInApply) {
-        // The hash keys differ from process to process.
-        return items.into_iter().collect::<std::collections::HashSet<T>>().into_iter().collect();
-    }
-    items
 }

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use super::*;
 use crate::legacy::LegacyRule;
 use crate::log_time::LogTime;
-use crate::planted::{self, PlantedBug};
 use crate::state::{FileState, WaitNumber, WaitingRequest, limits};
 
 impl StateTransition<'_> {
@@ -87,7 +86,6 @@ impl StateTransition<'_> {
                     Arc::make_mut(intent).waiters.remove(&number);
                 }
             }
-            WaitTarget::Guards(_) if planted::is(PlantedBug::WaitForNameForgotten) => {}
             WaitTarget::Guards(guards) => self.wake_waiters_of(guards),
             WaitTarget::Lookup(guards) => {
                 self.wake_waiters_of(guards);

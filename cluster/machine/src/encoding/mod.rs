@@ -9,7 +9,6 @@ mod entry;
 mod file;
 mod moving_volume;
 mod outcome;
-mod planted_omissions;
 mod record;
 mod snapshot;
 mod terms;

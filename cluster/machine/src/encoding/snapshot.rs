@@ -434,7 +434,7 @@ pub fn decode_snapshot(bytes: &[u8]) -> Result<ClusterState, EncodingError> {
     if encode_snapshot(&state) != bytes {
         return Err(EncodingError::UnknownFields);
     }
-    Ok(super::planted_omissions::drop_planted_omissions(state))
+    Ok(state)
 }
 
 fn state_from_pb(message: pb::Snapshot) -> Result<ClusterState, EncodingError> {

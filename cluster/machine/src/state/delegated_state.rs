@@ -11,7 +11,6 @@ use holdfast_proto::types::{FileKey, OpenId, SessionId};
 
 use super::{ClusterState, DelegationScope, FileState, Intent, Open, SubtreeItem, limits};
 use crate::command::{FileLocation, IntentId, LocatedDirectory, RecordedFile};
-use crate::planted::{self, PlantedBug};
 
 /// With more opens and storage steps beneath it, a directory counts as used by the log.
 const SCANNED_ITEMS_MAX: usize = 256;
@@ -99,7 +98,6 @@ impl ClusterState {
         for item in self.subtree_items(dir).filter(is_covered) {
             match item {
                 SubtreeItem::Open(open) => files.extend(self.file_of_open(open)),
-                _ if planted::is(PlantedBug::ReturnedDuringStep) => {}
                 SubtreeItem::Intent(_) | SubtreeItem::Duty(_) => return None,
             }
         }
@@ -181,10 +179,7 @@ impl ClusterState {
 
     /// The state of a file, to be recorded in the log.
     pub fn export_file(&self, file: FileKey) -> Option<RecordedFile> {
-        let mut state = Arc::clone(self.files.get(&file)?);
-        if planted::is(PlantedBug::RecordedWithoutLocks) {
-            Arc::make_mut(&mut state).locks.clear();
-        }
+        let state = Arc::clone(self.files.get(&file)?);
         Some(RecordedFile { file, state })
     }
 

@@ -12,7 +12,6 @@ use holdfast_proto::types::FileKey;
 use super::{ApplyResult, ClusterState, CommandEntry, FileState, Open, limits};
 use crate::apply::StateTransition;
 use crate::outcome::{DutyKind, Outcome};
-use crate::planted::{self, PlantedBug};
 
 /// What a delegated step has changed, or would have to change in the log.
 #[derive(Default, Debug)]
@@ -120,12 +119,11 @@ impl Open {
     /// True if the open must survive its node, has a deadline or a listing position, belongs to an application
     /// instance, watches a tree, or is an open of a stream.
     fn must_be_in_log(&self) -> bool {
-        let must_survive_node = self.durability.survives_node();
-        must_survive_node && !planted::is(PlantedBug::PersistentDecidedAlone)
+        self.durability.survives_node()
             || self.is_disconnected()
             || self.app_instance.is_some()
             || self.search.is_some()
-            || planted::suppress(PlantedBug::TreeWatchedAlone, self.watches_tree)
+            || self.watches_tree
             || self.location.is_stream()
     }
 }

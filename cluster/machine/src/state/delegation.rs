@@ -15,7 +15,6 @@ use super::invariants::{InvariantViolation, violation};
 use super::{ClusterState, FileState, NameKey, Open, SubtreeItem, WaitNumber, limits};
 use crate::command::{Command, FileLocation, NodeIncarnation, SubmitId};
 use crate::legacy::LegacyRule;
-use crate::planted::{self, PlantedBug};
 use crate::version::{PROMPT_RECALLS, WIDE_DELEGATION};
 
 /// What a delegation covers.
@@ -160,7 +159,6 @@ impl ClusterState {
                 .filter(|dir| self.may_have_unknown_claims(*dir, submitter));
             // The holder of a directory may have it open, and its streams depend on that.
             let is_stream = location.is_stream() && self.version() >= WIDE_DELEGATION;
-            let is_stream = planted::suppress(PlantedBug::StreamIgnoresDirectoryHolder, is_stream);
             let file = if is_stream { Some(location.parent) } else { file };
             self.delegations_covering(location, file).find(conflicts).or(shared)
         };
@@ -176,11 +174,10 @@ impl ClusterState {
                 // A delegation at or beneath the renamed directory: its holder would keep locations that are out of
                 // date.
                 let beneath_source = || {
-                    let is_ignored = planted::is(PlantedBug::OpenedAloneBeneathRename);
                     // Saves the rename of a plain file a look at every delegation.
                     let is_plain_file = self.version() >= WIDE_DELEGATION
                         && !self.file(file).is_some_and(FileState::is_directory);
-                    if is_ignored || is_plain_file {
+                    if is_plain_file {
                         return None;
                     }
                     self.delegations_in_subtree(file)
@@ -285,21 +282,14 @@ impl ClusterState {
         let is_renewal = overlapping == Some(dir) && self.delegations[&dir].holder == candidate;
         let is_available = (overlapping.is_none() && self.has_room_for_delegation() || is_renewal)
             && !self.is_delegated_tree(dir)
-            && !planted::suppress(
-                PlantedBug::DirectoryDelegatedInTree,
-                self.is_in_delegated_tree(dir, location),
-            );
+            && !self.is_in_delegated_tree(dir, location);
         let is_covered = |item| self.is_covered_by_delegation(item, dir);
-        let is_only_user = || self.is_used_only_by(candidate, dir, is_covered);
         self.is_active(candidate)
             && is_available
-            && !planted::suppress(
-                PlantedBug::DelegatedWhileShared,
-                self.is_shared_with_others(dir, candidate),
-            )
+            && !self.is_shared_with_others(dir, candidate)
             && self.is_location_stable(candidate, dir, location)
             && !self.watch_forbids_delegation(location, candidate)
-            && (is_only_user() || planted::is(PlantedBug::DelegatedWhileUsed))
+            && self.is_used_only_by(candidate, dir, is_covered)
             && !self.has_foreign_waiters(candidate, dir)
             && !self
                 .has_incoming_foreign_opens(candidate, dir, |item| self.is_directly_in(item, dir))
@@ -339,8 +329,7 @@ impl ClusterState {
         let mut directories = location.enclosing_directories().chain([dir]);
         let may_move = self.delegates_by_directory()
             && directories.any(|dir| self.may_have_pending_rename(candidate, dir));
-        self.reservation(&NameKey::of(location)).is_none()
-            && !planted::suppress(PlantedBug::OpenedAloneBeneathRename, may_move)
+        self.reservation(&NameKey::of(location)).is_none() && !may_move
     }
 
     /// True if a rename of `dir` runs or waits: it recalls delegations only when it is submitted. Also true if another node than

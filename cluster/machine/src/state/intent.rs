@@ -13,7 +13,6 @@ use crate::command::{
     FileLocation, IntentId, NodeIncarnation, OpenTerms, StagedFile, VolumeTrouble,
 };
 use crate::outcome::{Duty, DutyKind};
-use crate::planted::{self, PlantedBug};
 
 /// The owner of a duty that begins while no node serves its moving volume.
 const NO_OWNER: NodeIncarnation = NodeIncarnation { node: NodeId(0), number: Incarnation(0) };
@@ -45,7 +44,7 @@ impl ClusterState {
     /// The incarnation that takes over storage steps. On a moving volume that is its server. Otherwise it is the live node
     /// with the lowest id, else a suspected one. Among those, nodes that reach all of their storage come first.
     fn step_successor(&self, volume: VolumeId) -> Option<NodeIncarnation> {
-        if planted::suppress(PlantedBug::StepGivenToStandby, self.moving_volume(volume).is_some()) {
+        if self.moving_volume(volume).is_some() {
             return self.volume_server(volume);
         }
         let candidates =

@@ -11,7 +11,6 @@ use holdfast_proto::types::{NodeId, VolumeId};
 use super::invariants::{InvariantViolation, violation};
 use super::{ClusterState, NodeStatus};
 use crate::command::{DeviceReport, NodeIncarnation};
-use crate::planted::{self, PlantedBug};
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct MovingVolume {
@@ -176,10 +175,9 @@ impl MovingVolume {
             CopyStatus::Outdated => false,
             CopyStatus::Unverified | CopyStatus::Rejected if self.generation.is_some() => true,
             // The peer's word is worthless if that copy is a stale one, from which this one may have been filled.
-            CopyStatus::Unverified | CopyStatus::Rejected => planted::assume(
-                PlantedBug::UnconfirmedCopyGranted,
-                host.report.is_confirmed_by_peer && !self.hosts.iter().any(lacks_writes),
-            ),
+            CopyStatus::Unverified | CopyStatus::Rejected => {
+                host.report.is_confirmed_by_peer && !self.hosts.iter().any(lacks_writes)
+            }
         }
     }
 }
@@ -213,9 +211,7 @@ impl ClusterState {
     /// True if the node could be granted the volume now, and is expected to serve it.
     pub fn can_take_volume(&self, volume: &MovingVolume, node: NodeId) -> bool {
         let is_current = volume.copy_status(node) == CopyStatus::Current;
-        self.is_ready_to_attach(volume, node)
-            && planted::assume(PlantedBug::OutdatedCopyGranted, is_current)
-            && volume.mismatch_of(node).is_none()
+        self.is_ready_to_attach(volume, node) && is_current && volume.mismatch_of(node).is_none()
     }
 
     /// True if the node may try to serve a volume that no other node can take.

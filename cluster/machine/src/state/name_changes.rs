@@ -9,7 +9,6 @@ use imbl::OrdMap;
 use super::{ClusterState, NameDigest, WaitNumber, WaitTarget, guards_of_path};
 use crate::command::{Command, FileLocation, NameVersion, SubmitId};
 use crate::legacy::LegacyRule;
-use crate::planted::{self, PlantedBug};
 use crate::version::LOOKUP_VALIDATION;
 
 /// At least this many changes are remembered. An older lookup counts as out of date, unless its path is reserved.
@@ -178,20 +177,14 @@ impl ClusterState {
 
     /// Records that `file` has lost a name, or that names in this directory may have changed outside the log.
     pub(crate) fn record_name_change(&mut self, file: FileKey) {
-        if planted::suppress(
-            PlantedBug::OutdatedLookupAccepted,
-            self.version() >= LOOKUP_VALIDATION,
-        ) {
+        if self.version() >= LOOKUP_VALIDATION {
             self.name_changes.record(file);
         }
     }
 
     /// Records that a storage step has given the name at `location` to a file, or may have.
     pub(crate) fn record_added_name(&mut self, location: &FileLocation) {
-        if planted::suppress(
-            PlantedBug::TakenNameAccepted,
-            !self.has_legacy_rule(LegacyRule::PartialValidation),
-        ) {
+        if !self.has_legacy_rule(LegacyRule::PartialValidation) {
             self.name_changes.record_added(NameDigest::of(location));
         }
     }

@@ -17,7 +17,6 @@ use holdfast_proto::types::{ClientGuid, FileKey, SessionId, VolumeId};
 use super::invariants::{InvariantViolation, violation};
 use super::{ClusterState, NodeRecord, NodeStatus};
 use crate::command::{FenceProof, NodeIdentity, NodeIncarnation};
-use crate::planted::{self, PlantedBug};
 
 /// A fence proof, and the volumes for which it was obtained.
 #[derive(Clone, Copy, Debug)]
@@ -33,7 +32,7 @@ impl ScopedProof<'_> {
     fn covers(&self, state: &ClusterState, identity: &NodeIdentity, volume: VolumeId) -> bool {
         let is_in_scope = self.volumes.is_empty() || self.volumes.contains(&volume);
         let requires_command = identity.fence_command_volumes.contains(&volume);
-        (is_in_scope || planted::is(PlantedBug::ProofForAnotherVolume))
+        is_in_scope
             && match self.proof {
                 FenceProof::LeaseExpired => state.is_timed(volume),
                 proof => is_sufficient(proof, identity, requires_command),
@@ -58,9 +57,7 @@ fn is_sufficient(proof: &FenceProof, identity: &NodeIdentity, requires_command: 
         // Time proves nothing. The caller accepts it for timed volumes.
         FenceProof::LeaseExpired => false,
         // The storage may still carry out operations that the kernel holds, or has sent, when the process ends.
-        _ if requires_command || identity.requires_fence_command => {
-            planted::is(PlantedBug::RejoinBeforeFence)
-        }
+        _ if requires_command || identity.requires_fence_command => false,
         FenceProof::ProcessEnded { lock_dropped, .. } => *lock_dropped,
         FenceProof::Rejoined | FenceProof::HostRebooted => true,
     }

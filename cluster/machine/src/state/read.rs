@@ -15,7 +15,6 @@ use crate::command::{
     MachineAccount, OpenRef, ShareSettings,
 };
 use crate::outcome::{DutyKind, Outcome};
-use crate::planted::{self, PlantedBug};
 use crate::version;
 
 impl ClusterState {
@@ -96,14 +95,6 @@ impl ClusterState {
     /// True while incarnations that have ended still have sessions.
     pub fn has_lost_sessions(&self) -> bool {
         !self.lost_incarnations.is_empty()
-    }
-
-    /// Planted bug: the opens of a suspected node are taken over before there is a proof of its end.
-    pub fn is_reclaimable_before_fence(&self, owner: NodeIncarnation) -> bool {
-        planted::is(PlantedBug::ReclaimBeforeFence)
-            && self
-                .node(owner.node)
-                .is_some_and(|record| matches!(record.status, NodeStatus::Suspected { .. }))
     }
 
     // Shares and users.

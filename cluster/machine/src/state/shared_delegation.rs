@@ -7,7 +7,6 @@ use holdfast_proto::types::{FileKey, Incarnation, NodeId};
 
 use super::{ClusterState, Delegation, limits};
 use crate::command::{FileLocation, NodeIncarnation};
-use crate::planted::{self, PlantedBug};
 use crate::version::SHARED_DELEGATION;
 
 impl ClusterState {
@@ -50,14 +49,11 @@ impl ClusterState {
         location: &FileLocation,
     ) -> bool {
         self.version() >= SHARED_DELEGATION
-            && planted::assume(PlantedBug::SharedWhileDelegated, self.delegation(dir).is_none())
+            && self.delegation(dir).is_none()
             && self.shared_delegation(dir, candidate).is_none()
             && !self.is_in_delegated_tree(dir, location)
             && self.shared_delegations.len() < limits::SHARED_DELEGATIONS
-            && planted::assume(
-                PlantedBug::SharedWhileMovable,
-                self.is_location_stable(candidate, dir, location),
-            )
+            && self.is_location_stable(candidate, dir, location)
     }
 
     /// True if files in `dir` may have been claimed before `incarnation` joined, and so without its knowledge.
@@ -69,10 +65,7 @@ impl ClusterState {
         // The number of an incarnation is the log index of its join.
         let is_older =
             |delegation: &Delegation| delegation.shared_since < Some(incarnation.number.0);
-        planted::suppress(
-            PlantedBug::LateJoinerIgnoresClaims,
-            self.shared_delegations_of(dir).any(is_older),
-        )
+        self.shared_delegations_of(dir).any(is_older)
     }
 
     pub(super) fn is_shared_with_others(&self, dir: FileKey, except: NodeIncarnation) -> bool {

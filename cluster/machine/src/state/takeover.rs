@@ -11,7 +11,6 @@ use super::{ClusterState, Open};
 use crate::command::{Command, OpenRef};
 use crate::legacy::LegacyRule;
 use crate::log_time::LogTime;
-use crate::planted::{self, PlantedBug};
 use crate::version::TAKEOVER_BY_CLIENT;
 
 /// An open that expires sooner is not taken over, because provisional opens do not expire.
@@ -28,19 +27,12 @@ impl ClusterState {
         let is_valid =
             eligible(*open).is_some_and(|open| self.check_reconnect(open, reconnect).is_ok());
         // A client that cannot reclaim one open must not hold up the files of the others.
-        if !planted::assume(PlantedBug::TakeoverByInvalidReconnect, is_valid)
-            || self.version() < TAKEOVER_BY_CLIENT
-        {
+        if !is_valid || self.version() < TAKEOVER_BY_CLIENT {
             return Vec::new();
         }
         let opens = self.disconnected_opens(*client_guid).filter_map(eligible);
         opens
-            .filter(|open| {
-                planted::assume(
-                    PlantedBug::TakeoverAcrossUsers,
-                    *open.owner == *owner && open.share == *share,
-                )
-            })
+            .filter(|open| *open.owner == *owner && open.share == *share)
             .map(Open::open_ref)
             .collect()
     }
@@ -77,14 +69,10 @@ impl ClusterState {
         };
         // What other opens and requests may do depends on whether this open is connected.
         let is_uncontended =
-            planted::assume(PlantedBug::TakeoverOfSharedFile, file.open_count() == 1)
-                && file.waiters.is_empty()
-                && !planted::suppress(PlantedBug::TakeoverDuringStep, is_in_step)
-                && !planted::suppress(PlantedBug::TakeoverBeneathRename, is_moving);
+            file.open_count() == 1 && file.waiters.is_empty() && !is_in_step && !is_moving;
         // Only a reconnect in the log starts the timer of a break, or ends a lease.
         let keeps_lease = file.leases().all(|(id, lease)| {
-            planted::assume(PlantedBug::TakeoverDuringBreak, lease.pending_notification().is_none())
-                && !planted::suppress(PlantedBug::TakeoverKeepsLostLease, file.is_lost_to_locks(id))
+            lease.pending_notification().is_none() && !file.is_lost_to_locks(id)
         });
         let has_time = deadline.millis_since(self.time) >= REMAINING_MILLIS_MIN;
         // Requests about other files reach these opens, and do not wait for a takeover.
@@ -93,14 +81,11 @@ impl ClusterState {
         let holder = self.delegation_holder_at(&open.location);
         let is_accessible = holder.is_none_or(|holder| holder == session.incarnation);
         // Other kinds of opens give way to a contender while they are disconnected.
-        let is_eligible = planted::assume(PlantedBug::TakeoverOfDurableOpen, open.is_persistent())
-            && planted::assume(
-                PlantedBug::TakeoverByOtherClient,
-                open.client_guid == session.client_guid,
-            )
-            && planted::assume(PlantedBug::TakeoverNearExpiry, has_time)
-            && planted::assume(PlantedBug::TakeoverOfDirectory, is_plain_file)
-            && planted::assume(PlantedBug::TakeoverInForeignDirectory, is_accessible)
+        let is_eligible = open.is_persistent()
+            && open.client_guid == session.client_guid
+            && has_time
+            && is_plain_file
+            && is_accessible
             && is_uncontended
             && keeps_lease;
         is_eligible.then_some((open, deadline))

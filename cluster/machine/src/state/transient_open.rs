@@ -15,7 +15,6 @@ use crate::command::{
     Command, FileLocation, NodeIncarnation, OpenDurability, OpenRef, OpenTerms, ShareSettings,
 };
 use crate::outcome::{GrantBarrier, OpenGrant};
-use crate::planted::{self, PlantedBug};
 
 /// The most access that a transient open has.
 const ACCESS_MAX: AccessMask = AccessMask(
@@ -120,8 +119,8 @@ impl ClusterState {
                 && state.resolve_open_conflicts(&contender, &reachable, &is_ending)
                     == ConflictResolution::default()
         };
-        (is_state_visible || planted::is(PlantedBug::TransientOpenIgnoresHolder))
-            && !planted::suppress(PlantedBug::ClaimedOplockOverlooked, may_break_oplock)
+        is_state_visible
+            && !may_break_oplock
             && self.share(terms.share).is_some()
             && !self.is_guarded(location, file)
             && self.takeover_of(file).is_none()
@@ -143,7 +142,7 @@ impl ClusterState {
             && shares
                 .filter(|share| share.volume == location.parent.volume)
                 .any(contains_directory);
-        !planted::suppress(PlantedBug::NestedRootUnrecorded, is_nested)
+        !is_nested
     }
 
     /// True if another incarnation may be creating or deleting the directory without the log. For that it has to hold both the
@@ -157,7 +156,6 @@ impl ClusterState {
         let Some((_, above)) = self.delegation_at(location) else { return false };
         let holds_directory = above.scope == DelegationScope::Tree
             || self.delegation(dir).is_some_and(|delegation| delegation.holder == above.holder);
-        above.holder != own
-            && planted::suppress(PlantedBug::DelegatedDirectoryLooksIdle, holds_directory)
+        above.holder != own && holds_directory
     }
 }

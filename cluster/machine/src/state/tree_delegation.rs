@@ -9,7 +9,6 @@ use holdfast_proto::types::{FileKey, OpenId};
 use super::{ClusterState, Delegation, DelegationScope, SubtreeItem, is_beneath};
 use crate::command::{Command, FileLocation, NodeIncarnation};
 use crate::outcome::DutyKind;
-use crate::planted::{self, PlantedBug};
 use crate::version::WIDE_DELEGATION;
 
 impl ClusterState {
@@ -46,8 +45,7 @@ impl ClusterState {
         to: &FileLocation,
     ) -> Option<FileKey> {
         let from = &self.open(open)?.location;
-        let tree = self.delegated_trees_above(from).chain(self.delegated_trees_above(to)).next();
-        tree.filter(|_| !planted::is(PlantedBug::DirectoryMovesInTree))
+        self.delegated_trees_above(from).chain(self.delegated_trees_above(to)).next()
     }
 
     /// True if the tree of `top` can be delegated to `candidate`, or its delegation renewed: no other node holds or uses any
@@ -72,12 +70,9 @@ impl ClusterState {
             && self.tree_of_member(top).is_none()
             && self.is_location_stable(candidate, top, location)
             && !self.watch_forbids_delegation(location, candidate)
-            && planted::assume(PlantedBug::TreeOverForeignDelegation, holds_all_within())
-            && planted::assume(PlantedBug::TreeDelegatedWhileUsed, is_only_user())
-            && !planted::suppress(
-                PlantedBug::TreeDelegatedDuringMove,
-                self.has_directory_rename_in(top),
-            )
+            && holds_all_within()
+            && is_only_user()
+            && !self.has_directory_rename_in(top)
     }
 
     /// True if another incarnation than `own` has a session, or a client may come back for an open through any node.

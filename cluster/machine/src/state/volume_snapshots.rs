@@ -6,7 +6,6 @@ use holdfast_proto::types::{FileTime, Guid, ShareId, VolumeId};
 
 use super::{ClusterState, ShadowCopySet, ShadowCopyStatus, ShadowShare, ShareRecord};
 use crate::command::{NodeIncarnation, SnapshotId, SnapshotOrigin, SnapshotSchedule};
-use crate::planted::{self, PlantedBug};
 
 const TICKS_PER_SECOND: u64 = 10_000_000;
 
@@ -100,8 +99,7 @@ impl SnapshotCatalog {
         let SnapshotOrigin::ShadowCopy { set } = record.origin else { return false };
         let needs = |set: &ShadowCopySet| {
             let is_committed = set.copies.iter().any(|copy| copy.snapshot == Some(record.id));
-            set.status < ShadowCopyStatus::Committed
-                || is_committed && !planted::is(PlantedBug::CommittedSnapshotUnused)
+            set.status < ShadowCopyStatus::Committed || is_committed
         };
         self.set(set).is_some_and(needs)
             || self.shares.iter().any(|shadow| shadow.snapshot == record.id)

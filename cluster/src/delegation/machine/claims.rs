@@ -15,7 +15,6 @@ use super::footprint::FootprintResource;
 use super::{CommandFootprint, DelegatedMachine, OPENS_MAX};
 use crate::command::{Command, FileLocation, NodeIncarnation};
 use crate::peer::{PeerReply, PeerRequest};
-use crate::planted::{self, PlantedBug};
 use crate::sometimes;
 use crate::state::{NameKey, NodeStatus, limits};
 
@@ -101,11 +100,10 @@ impl DelegatedMachine {
             return None;
         }
         // A suspected node may come back, and would then submit commands without a recall.
-        let others = self.replicated.nodes().filter(|(node, record)| {
-            let is_skipped =
-                planted::is(PlantedBug::ClaimSkipsSuspected) && record.status != NodeStatus::Live;
-            *node != self.incarnation.node && !record.has_ended() && !is_skipped
-        });
+        let others = self
+            .replicated
+            .nodes()
+            .filter(|(node, record)| *node != self.incarnation.node && !record.has_ended());
         let peers = others
             .map(|(node, record)| {
                 (record.status == NodeStatus::Live).then(|| record.node_incarnation(node))
@@ -123,10 +121,7 @@ impl DelegatedMachine {
             self.directory_usage.pause_sharing(now);
         }
         // A node that has agreed and then recalled the claim has forgotten it, and its command is on its way.
-        let is_recalled = planted::suppress(
-            PlantedBug::RecalledAttemptGranted,
-            status != Some(AttemptStatus::Pending),
-        );
+        let is_recalled = status != Some(AttemptStatus::Pending);
         if result == ClaimResult::Granted && !is_recalled {
             sometimes!("file_is_claimed");
             peers.iter().for_each(|peer| self.forget_claim(*file, *peer));
@@ -146,9 +141,7 @@ impl DelegatedMachine {
             return PeerReply::FileInUse;
         }
         // The new holder forgets this node's claim, and so will not recall it.
-        if !planted::is(PlantedBug::PassedClaimKept) {
-            self.claims.held.remove(&file);
-        }
+        self.claims.held.remove(&file);
         let scope = ClaimScope { holder, dir, delegation_index };
         let scopes = self.claims.foreign.entry(file).or_default();
         if !scopes.contains(&scope) {
@@ -159,11 +152,9 @@ impl DelegatedMachine {
 
     /// Gives up the claim of a file. True if it has opens that must be recorded.
     pub fn release_claim(&mut self, file: FileKey) -> bool {
-        if !planted::is(PlantedBug::RecalledClaimKept) {
-            self.claims.held.remove(&file);
-        }
+        self.claims.held.remove(&file);
         self.claims.requested.entry(file).and_modify(|status| *status = AttemptStatus::Recalled);
-        planted::suppress(PlantedBug::RecalledFileNotRecorded, self.delegated.file(file).is_some())
+        self.delegated.file(file).is_some()
     }
 
     /// A claim that has to be recalled before a pinned command is submitted.
@@ -171,11 +162,10 @@ impl DelegatedMachine {
         &self,
         footprint: &CommandFootprint,
     ) -> Option<(FileKey, NodeIncarnation)> {
-        let claim = footprint
+        footprint
             .named_files
             .iter()
-            .find_map(|file| Some((*file, self.foreign_claimants(*file).next()?)));
-        claim.filter(|_| !planted::is(PlantedBug::ClaimNotRecalled))
+            .find_map(|file| Some((*file, self.foreign_claimants(*file).next()?)))
     }
 
     /// The other nodes that may have claimed the file.
@@ -248,10 +238,7 @@ impl DelegatedMachine {
             .replicated
             .shared_delegation(scope.dir, scope.holder)
             .and_then(|it| it.shared_since);
-        planted::assume(
-            PlantedBug::EarlyClaimForgotten,
-            self.applied_index >= scope.delegation_index,
-        ) && current != Some(scope.delegation_index)
+        self.applied_index >= scope.delegation_index && current != Some(scope.delegation_index)
     }
 
     fn scope_at(&self, location: &FileLocation) -> Option<ClaimScope> {
@@ -260,7 +247,7 @@ impl DelegatedMachine {
         let is_covered = !location.is_stream()
             && location.approximate_size() <= limits::DELEGATED_LOCATION_BYTES
             // Only the rename of a directory above the delegation's own path recalls it.
-            && planted::assume(PlantedBug::ClaimThroughOtherPath, delegation.has_same_ancestors(location))
+            && delegation.has_same_ancestors(location)
             && !self.is_returning(dir);
         is_covered.then_some(ClaimScope {
             holder: self.incarnation,
@@ -271,25 +258,20 @@ impl DelegatedMachine {
 
     /// The files to record were listed when the return began, so a later open would outlive the delegation.
     fn is_returning(&self, dir: FileKey) -> bool {
-        planted::suppress(PlantedBug::ClaimUsedDuringReturn, self.directory_usage.is_returning(dir))
+        self.directory_usage.is_returning(dir)
     }
 
     fn is_free_to_claim(&self, file: FileKey) -> bool {
-        let is_open =
-            planted::suppress(PlantedBug::OpenFileClaimed, self.delegated.file(file).is_some());
+        let is_open = self.delegated.file(file).is_some();
         // A pinned command has passed its recalls already.
         let is_in_log = self.is_or_may_be_in_log(&FootprintResource::File(file));
         // Two nodes that agreed to each other's attempts would both hold the claim.
         let is_requested = self.claims.requested.contains_key(&file);
-        !is_open
-            && !planted::suppress(PlantedBug::SubmittedFileClaimed, is_in_log)
-            && !planted::suppress(PlantedBug::ClaimsCross, is_requested)
-            && !self.is_unsettled(file)
+        !is_open && !is_in_log && !is_requested && !self.is_unsettled(file)
     }
 
     fn is_unsettled(&self, file: FileKey) -> bool {
         let files = &self.claims.unsettled_files;
-        files.len() >= UNSETTLED_FILES_MAX
-            || planted::suppress(PlantedBug::UnsettledFileClaimed, files.contains(&file))
+        files.len() >= UNSETTLED_FILES_MAX || files.contains(&file)
     }
 }

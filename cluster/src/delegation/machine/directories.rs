@@ -10,7 +10,6 @@ use holdfast_proto::types::FileKey;
 use super::footprint::{CommandFootprint, FootprintName, NameSource};
 use super::{DelegatedMachine, TreePolicy};
 use crate::command::{Command, FileLocation};
-use crate::planted::{self, PlantedBug};
 use crate::state::{Delegation, DelegationScope, is_beneath, limits};
 use crate::version::WIDE_DELEGATION;
 
@@ -136,7 +135,7 @@ impl DelegatedMachine {
             || delegation.is_whole_volume()
             || self.replicated.tree_of_member(location.parent) == Some(top);
         let is_covered = !location.is_stream()
-            && planted::assume(PlantedBug::TreeMemberUnrecorded, is_parent_known)
+            && is_parent_known
             && location.approximate_size() <= limits::DELEGATED_LOCATION_BYTES
             && delegation.covers_name(top, location);
         is_covered.then_some((top, delegation))
@@ -167,11 +166,7 @@ impl DelegatedMachine {
         let holds_name = self.is_delegated_here(&name.location);
         let Some(dir) = name.directory else { return holds_name };
         let holds_content = self.delegation_of_directory(dir, &name.location).is_some();
-        (holds_content || holds_name && planted::is(PlantedBug::DirectoryOpenedWithoutDelegation))
-            && planted::assume(
-                PlantedBug::DirectoryChangedWithoutName,
-                holds_name || name.is_read_only,
-            )
+        holds_content && (holds_name || name.is_read_only)
     }
 
     /// Records a use of the delegations that cover a name, and the directory that may have it.

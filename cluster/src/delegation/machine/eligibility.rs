@@ -6,9 +6,10 @@
 use holdfast_proto::types::{CreateOptions, FileKey, OpenId, ShareId};
 
 use super::footprint::{CommandFootprint, FootprintResource};
-use super::log_reason::{LogReason, require};
+use super::log_reason::LogReason::{self, *};
 use super::{DelegatedMachine, OPENS_MAX};
 use crate::command::{Command, FileLocation, OpenDurability, OpenTerms};
+use crate::require;
 use crate::state::DelegationScope;
 
 type Eligibility = Result<(), LogReason>;
@@ -39,7 +40,7 @@ impl DelegatedMachine {
                     self.delegation_of_name(location)
                         .is_some_and(|(_, it)| it.scope == DelegationScope::Tree)
                 };
-                require!(!directory || covers_content(), NotDelegated, unless DirectoryBornUndelegated);
+                require!(!directory || covers_content(), NotDelegated);
             }
             Command::BeginRename { open, to, link, .. } => {
                 require!(!link, HardLinks);
@@ -79,12 +80,12 @@ impl DelegatedMachine {
     ) -> Eligibility {
         // The step would be dropped, unless a delegated open is in its way.
         let is_futile = terms.durability.survives_node() && self.delegated.file(file).is_none();
-        require!(!is_futile, PersistentOpen, unless PersistentDecidedAlone);
+        require!(!is_futile, PersistentOpen);
         self.check_open(terms)?;
         if !self.is_delegated_here(location) {
             require!(self.holds_claim_at(file, location), NotDelegated);
             // A claim says nothing about the name, which other nodes look up without a recall.
-            require!(!deletes_on_close(terms), NotDelegated, unless ClaimDeletesOnClose);
+            require!(!deletes_on_close(terms), NotDelegated);
         }
         Ok(())
     }
@@ -133,7 +134,7 @@ impl DelegatedMachine {
     /// Whether a CREATE with these terms depends on no other node's state, and the settings of its share allow it to
     /// bypass the log.
     pub(super) fn check_terms(&self, terms: &OpenTerms) -> Eligibility {
-        require!(!terms.has_hard_links, HardLinks, unless SecondNameUnnoticed);
+        require!(!terms.has_hard_links, HardLinks);
         require!(!terms.replay && terms.app_instance.is_none(), Failover);
         let share = self.replicated.share(terms.share);
         let records_first = share.is_some_and(|share| share.settings.record_durable_first);

@@ -2,16 +2,6 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Returns the reason unless the condition holds. With `unless`, the simulator can skip the check, to show that it notices.
-macro_rules! require {
-    ($condition:expr, $reason:ident $(, unless $bug:ident)?) => {
-        if !($condition $(|| $crate::planted::is($crate::planted::PlantedBug::$bug))?) {
-            return Err(LogReason::$reason);
-        }
-    };
-}
-pub(super) use require;
-
 /// The first condition for a delegated decision that a command has not met. docs/monitoring.md explains each.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum LogReason {

@@ -36,7 +36,6 @@ use holdfast_proto::types::FileKey;
 
 use crate::change::DirectoryChange;
 use crate::command::{NodeIncarnation, RecordedFile};
-use crate::planted::{self, PlantedBug};
 use crate::state::{ClusterState, NameHolder, limits};
 use claims::ClaimTable;
 pub use claims::{ClaimAttempt, ClaimResult};
@@ -228,8 +227,7 @@ impl DelegatedMachine {
     fn pin_waiting_requests(&mut self) {
         self.waiting_pins = PinCounts::default();
         for (_, wait) in self.replicated.waits() {
-            let is_own_request = wait.submit.node == self.incarnation.node;
-            if is_own_request && !planted::is(PlantedBug::WaitingRequestUnpinned) {
+            if wait.submit.node == self.incarnation.node {
                 self.waiting_pins
                     .add(&CommandFootprint::of(&wait.command, [&self.delegated, &self.replicated]));
             }
@@ -274,9 +272,7 @@ impl DelegatedMachine {
     pub fn try_begin_recording(&mut self, files: &BTreeSet<FileKey>) -> Option<Recording> {
         let keys = self.with_open_directories(files);
         let has_storage_step = keys.iter().any(|file| self.has_storage_step_on(*file));
-        if planted::suppress(PlantedBug::RecordedDuringStep, has_storage_step)
-            || keys.iter().any(|file| self.is_frozen(*file))
-        {
+        if has_storage_step || keys.iter().any(|file| self.is_frozen(*file)) {
             return None;
         }
         self.recording.extend(&keys);
@@ -300,7 +296,7 @@ impl DelegatedMachine {
 
     /// True if `dir` is in the delegated state, so that the log must get it before anything in it.
     fn is_delegated_directory(&self, dir: FileKey) -> bool {
-        planted::suppress(PlantedBug::DirectoryApartFromEntries, self.delegated.file(dir).is_some())
+        self.delegated.file(dir).is_some()
     }
 
     /// The directories through which a delegated file is open.

@@ -11,7 +11,6 @@ use holdfast_proto::types::{FileKey, ShareId};
 use super::DelegatedMachine;
 use crate::command::{Command, RecordedFile};
 use crate::outcome::DutyKind;
-use crate::planted::{self, PlantedBug};
 use crate::state::{ClusterState, DelegatedStep, FileState, limits};
 
 /// The entry that has to precede the response to a delegated step.
@@ -65,14 +64,11 @@ impl DelegatedMachine {
             (_, Some(DutyKind::Delete { .. })) => PromiseChange::Keep,
             // A promise names one location.
             (_, Some(_)) => PromiseChange::Impossible,
-            (Some(_), None) if is_promised || planted::is(PlantedBug::DeletionNotPromised) => {
-                PromiseChange::Keep
-            }
+            (Some(_), None) if is_promised => PromiseChange::Keep,
             (Some(file), None) => {
                 let promise = file.to_promised_deletion().filter(|_| has_room && self.is_wide());
                 promise.map_or(PromiseChange::Impossible, PromiseChange::Make)
             }
-            (None, None) if planted::is(PlantedBug::PromiseNotWithdrawn) => PromiseChange::Keep,
             (None, None) => PromiseChange::Withdraw,
         }
     }

@@ -14,7 +14,6 @@ use super::listings::RecentListings;
 use super::{DelegatedMachine, TreePolicy};
 use crate::command::{Command, FileLocation, LocatedDirectory, OpenTerms};
 use crate::outcome::Outcome;
-use crate::planted::{self, PlantedBug};
 use crate::state::{DelegationScope, is_beneath, is_read_only, limits};
 use crate::version::SHARED_DELEGATION;
 
@@ -289,8 +288,7 @@ impl DelegatedMachine {
         let opens = self.requests.renaming_opens.iter();
         let renamed = opens.filter_map(|open| self.replicated.file_of_open(*open));
         let mut tops = renamed.chain(self.requests.barred_at.keys().copied());
-        let is_within = tops.any(|top| top == dir || is_beneath(location, top));
-        planted::suppress(PlantedBug::OpenedAloneBeneathRename, is_within)
+        tops.any(|top| top == dir || is_beneath(location, top))
     }
 
     /// Records a directory that the log has created for this node.

@@ -7,11 +7,11 @@ use std::time::Duration;
 use holdfast_proto::types::{FileKey, OpenId};
 
 use super::footprint::{CommandFootprint, FootprintResource};
-use super::log_reason::{LogReason, require};
+use super::log_reason::LogReason::{self, *};
 use super::{DelegatedMachine, OPENS_MAX, PromiseUpdate};
 use crate::command::{Command, DutyId, FileLocation, SubmitId};
 use crate::outcome::{CommandRefusal, DutyKind, Outcome};
-use crate::planted::{self, PlantedBug};
+use crate::require;
 use crate::sometimes;
 use crate::state::{
     ApplyResult, CommandEntry, DelegatedStep, NameHolder, PathLookup, TransientOpen,
@@ -69,8 +69,7 @@ impl DelegatedMachine {
                 None,
             );
         }
-        let is_frozen = footprint.files().any(|file| self.is_frozen(file));
-        let awaits_recording = planted::suppress(PlantedBug::DecidedWhileRecorded, is_frozen);
+        let awaits_recording = footprint.files().any(|file| self.is_frozen(file));
         let tried = match awaits_recording {
             true => Err(LogReason::StateInLog),
             false => self.try_step(&entry, &footprint),
@@ -106,12 +105,10 @@ impl DelegatedMachine {
         let delegated_files: BTreeSet<_> = files.chain(directories).collect();
         let is_in_storage_step = footprint.resources.iter().any(|it| self.is_in_storage_step(it))
             || footprint.names.iter().any(|name| self.is_beneath_storage_step(&name.location));
-        let ignores_step =
-            !delegated_files.is_empty() && planted::is(PlantedBug::RecordedDuringStep);
         if is_in_storage_step && self.are_storage_steps_abandoned {
             sometimes!("command_fails_with_an_abandoned_step");
             CommandRoute::Abandoned
-        } else if is_in_storage_step && !ignores_step {
+        } else if is_in_storage_step {
             sometimes!("command_waits_for_a_step_decided_alone");
             CommandRoute::AwaitStorageStep(command)
         } else if awaits_recording || footprint.parents().any(|dir| self.is_frozen(dir)) {
@@ -217,7 +214,7 @@ impl DelegatedMachine {
         require!(!step.needs_log, SharedState);
         let holds_names =
             || footprint.names.iter().all(|name| self.is_delegated_here(&name.location));
-        require!(!step.concerns_directory || holds_names(), NotDelegated, unless ClaimChangesDirectory);
+        require!(!step.concerns_directory || holds_names(), NotDelegated);
         require!(self.can_keep_promises(step), Deletion);
         require!(step.written_files.is_subset(&footprint.files().collect()), SharedState);
         // A directory that is being opened in the log may get a lease before the storage step ends.
@@ -302,10 +299,7 @@ impl DelegatedMachine {
         // Other nodes need no recall for commands about opens that they have in the log.
         let is_claimed = || {
             self.holds_claim_at(open.file, open.location)
-                && planted::assume(
-                    PlantedBug::ClaimHidesLoggedOpens,
-                    self.replicated.file(open.file).is_none(),
-                )
+                && self.replicated.file(open.file).is_none()
         };
         let directory = open.directory.then_some(open.file);
         let holds_directory = || {
@@ -354,14 +348,9 @@ impl DelegatedMachine {
         let is_being_opened = self.is_pinned(&FootprintResource::File(location.parent));
         // A later change of another holder could reach the watch before the end.
         let is_watched = self.replicated.is_in_watched_tree(location);
-        let is_unobservable = planted::assume(PlantedBug::EndDeferredWithoutDelegation, is_holder)
-            && !planted::suppress(PlantedBug::EndDeferredInOpenDirectory, is_open)
-            && !planted::suppress(PlantedBug::EndDeferredBesideOpen, is_being_opened)
-            && !planted::suppress(PlantedBug::EndDeferredInWatchedTree, is_watched);
+        let is_unobservable = is_holder && !is_open && !is_being_opened && !is_watched;
         // An open by another name would report the old number of links.
         let is_closed = self.replicated.file(*file).is_some_and(|file| file.open_count() == 0);
-        !planted::suppress(PlantedBug::EndDeferredForDirectory, *directory)
-            && planted::assume(PlantedBug::EndDeferredForOpenFile, is_closed)
-            && (is_unobservable || planted::is(PlantedBug::DeletionEndsLaterEverywhere))
+        !*directory && is_closed && is_unobservable
     }
 }

@@ -7,7 +7,6 @@ use holdfast_proto::types::FileKey;
 use super::DelegatedMachine;
 use crate::change::DirectoryChange;
 use crate::command::{Command, FileLocation};
-use crate::planted::{self, PlantedBug};
 use crate::state::{NameHolder, TreeWatch};
 
 /// What has to reach the leader before a delegated storage step ends.
@@ -55,7 +54,7 @@ impl DelegatedMachine {
         watch.server == self.incarnation
             && self.volumes.iter().any(|root| root.volume == watch.top.volume)
             && notified_index >= self.applied_index
-            && !planted::suppress(PlantedBug::VolumeHolderOvertakesCreate, has_staged_create())
+            && !has_staged_create()
     }
 
     /// The watches of trees that contain a name of `step`.

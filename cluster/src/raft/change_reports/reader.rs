@@ -7,7 +7,6 @@ use holdfast_proto::types::{FileKey, NodeId};
 
 use crate::change::{ChangeReport, DirectoryChange, ForwardedChange};
 use crate::command::{FileLocation, IntentId, NodeIncarnation};
-use crate::planted::{self, PlantedBug};
 use crate::sometimes;
 use crate::state::ClusterState;
 
@@ -77,9 +76,6 @@ impl ReportReader {
 
     /// The changes to report at the first entry of a term: the last leader may have accepted reports that no entry carries.
     pub fn begin_term(&mut self, state: &ClusterState) -> Vec<DirectoryChange> {
-        if planted::is(PlantedBug::LeaderLossHidesChanges) {
-            return Vec::new();
-        }
         let watched = state.delegations().filter(|(_, it)| {
             it.shared_since.is_none() && state.is_watched_from_above(&it.location, it.holder)
         });

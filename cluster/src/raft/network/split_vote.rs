@@ -10,7 +10,6 @@ use std::cmp::Reverse;
 use openraft::errors::RaftError;
 use openraft::raft::{VoteRequest, VoteResponse};
 
-use crate::planted::{self, PlantedBug};
 use crate::raft::storage::Raft;
 use crate::raft::type_config::{NodeId, TypeConfig};
 use crate::sometimes;
@@ -24,8 +23,7 @@ pub async fn vote(
     request: VoteRequest<TypeConfig>,
 ) -> Result<VoteResponse<TypeConfig>, RaftError<TypeConfig>> {
     let response = raft.vote(request.clone()).await?;
-    let goes_first = breaks_tie(*raft.node_id(), &request, &response);
-    if planted::suppress(PlantedBug::SplitVoteAwaitsTimeout, goes_first) {
+    if breaks_tie(*raft.node_id(), &request, &response) {
         sometimes!("split_vote_is_repeated_at_once");
         let with_pre_vote = true;
         raft.trigger().elect(with_pre_vote).await?;

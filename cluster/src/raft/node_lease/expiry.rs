@@ -25,7 +25,6 @@ use parking_lot::Mutex;
 use super::timing::{LEADER_LEASE_LENGTH, TIMED_FENCING_DELAY};
 use crate::command::{Command, FenceProof, NodeIncarnation};
 use crate::handle::NODE_LEASE_LENGTH;
-use crate::planted::{self, PlantedBug};
 use crate::sometimes;
 
 /// How much two clocks may differ after the length of a lease.
@@ -99,7 +98,7 @@ impl GrantedLeases {
         let is_outdated = grants.term != term;
         // The replica shows the node as live until the fence is applied.
         let is_being_fenced = grants.fences_proposed.contains_key(&incarnation);
-        if is_outdated || planted::suppress(PlantedBug::LeaseAfterFenceProposed, is_being_fenced) {
+        if is_outdated || is_being_fenced {
             sometimes!("no_lease_for_whose_end_is_on_its_way");
             return false;
         }
@@ -125,22 +124,15 @@ impl GrantedLeases {
         let Some((incarnation, extra_delay)) = lease_dependent_fence(command) else {
             return ProposalAdmission::Admitted;
         };
-        if planted::is(PlantedBug::ProofBeforeLeaseEnd) {
-            return ProposalAdmission::Admitted;
-        }
         let mut grants = self.grants.lock();
         grants.advance_to_term(term, now);
         // Timed fencing also waits for operations that the storage still carries out.
-        let awaits_only_lease =
-            planted::assume(PlantedBug::ExitEndsTimedWait, extra_delay.is_zero());
-        let drift = if planted::is(PlantedBug::LeaseIgnoresDrift) {
-            Duration::ZERO
-        } else {
-            CLOCK_DRIFT_MAX
-        };
+        let awaits_only_lease = extra_delay.is_zero();
         let remaining = match awaits_only_lease && grants.process_exited.contains(&incarnation) {
             true => Duration::ZERO,
-            false => (grants.lease_end(incarnation) + drift + extra_delay).saturating_sub(now),
+            false => {
+                (grants.lease_end(incarnation) + CLOCK_DRIFT_MAX + extra_delay).saturating_sub(now)
+            }
         };
         if grants.term == term && remaining.is_zero() {
             *grants.fences_proposed.entry(incarnation).or_default() += 1;
@@ -159,7 +151,7 @@ impl GrantedLeases {
         }
         if let Some(proposed) = grants.fences_proposed.get_mut(&incarnation) {
             *proposed -= 1;
-            if planted::assume(PlantedBug::RefusedFenceLiftsAll, *proposed == 0) {
+            if *proposed == 0 {
                 grants.fences_proposed.remove(&incarnation);
             }
         }
@@ -192,14 +184,9 @@ impl TermGrants {
     /// The latest time, on this node's boot clock, until which `incarnation` may hold a lease.
     fn lease_end(&self, incarnation: NodeIncarnation) -> Duration {
         let has_led = |leader: &PreviousLeader| {
-            leader.node == incarnation.node
-                && planted::assume(PlantedBug::OlderLeaderLeaseShort, leader.term + 1 == self.term)
+            leader.node == incarnation.node && leader.term + 1 == self.term
         };
         let earlier_terms_end = match self.previous_leader.filter(has_led) {
-            _ if planted::is(PlantedBug::EarlierLeasesForgotten) => Duration::ZERO,
-            Some(_) if planted::is(PlantedBug::FollowerLeaseForgotten) => {
-                self.term_started_at + LEADER_LEASE_LENGTH
-            }
             // Each term has one leader, so that no other node has granted it anything since it was seen to lead.
             Some(leader) => (self.term_started_at + LEADER_LEASE_LENGTH)
                 .max(leader.first_seen_at + NODE_LEASE_LENGTH),
@@ -222,9 +209,6 @@ fn lease_dependent_fence(command: &Command) -> Option<(NodeIncarnation, Duration
         }
         Command::FenceNode { incarnation, proof, .. } => match proof {
             FenceProof::Command { .. } => Some((*incarnation, Duration::ZERO)),
-            FenceProof::LeaseExpired if planted::is(PlantedBug::TimedTakeoverAtOnce) => {
-                Some((*incarnation, Duration::ZERO))
-            }
             FenceProof::LeaseExpired => Some((*incarnation, TIMED_FENCING_DELAY)),
             // The process is gone: it neither answers nor writes.
             FenceProof::ProcessEnded { .. } | FenceProof::Rejoined | FenceProof::HostRebooted => {

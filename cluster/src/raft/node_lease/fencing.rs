@@ -18,7 +18,6 @@ use tokio::time::sleep;
 use crate::command::{Command, FenceProof, NodeIdentity, NodeIncarnation};
 use crate::handle::SubmitError;
 use crate::outcome::Outcome;
-use crate::planted::{self, PlantedBug};
 use crate::ports::{Clock, FenceError, Fencer};
 use crate::raft::incarnations;
 use crate::raft::incarnations::IncarnationStatus;
@@ -292,10 +291,8 @@ impl FencingService {
         let remaining = attempts_in_progress.entry(incarnation).or_default();
         *remaining = remaining.saturating_sub(1);
         let all_attempts_failed = *remaining == 0;
-        let records_failure =
-            all_attempts_failed || planted::is(PlantedBug::FailedFenceForgetsOthers);
         // The loop is bounded: its task is aborted when the incarnation ends.
-        while records_failure
+        while all_attempts_failed
             && !self.submit_fencing_status(incarnation, FencingStatus::Failed).await
         {
             sleep(RETRY_PAUSE).await;

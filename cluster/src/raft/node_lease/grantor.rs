@@ -19,7 +19,6 @@ use super::timing::{OWNER_RESTART_GRACE, RENEWAL_INTERVAL, SUSPECT_AFTER};
 use crate::command::{Command, NodeIncarnation};
 use crate::handle::NODE_LEASE_LENGTH;
 use crate::outcome::Outcome;
-use crate::planted::{self, PlantedBug};
 use crate::ports::Clock;
 use crate::raft::incarnations;
 use crate::raft::incarnations::IncarnationStatus;
@@ -107,9 +106,7 @@ impl LeaseGrantor {
             return RenewalVerdict::NotLeading;
         };
         // Raft's leader lease is no proof of a quorum: followers may give it up early, and its clock stops if the host is paused.
-        if !planted::is(PlantedBug::LeaseWithoutQuorum)
-            && raft.ensure_linearizable(ReadPolicy::ReadIndex).await.is_err()
-        {
+        if raft.ensure_linearizable(ReadPolicy::ReadIndex).await.is_err() {
             return RenewalVerdict::NotLeading;
         }
         let state = self.submitter.replica.state();
@@ -122,7 +119,7 @@ impl LeaseGrantor {
             matches!(status, Some(IncarnationStatus::Live | IncarnationStatus::Suspected { .. }));
         // Such a node answers from an old state, and carries out nothing that others wait for.
         let is_behind = is_live_or_suspected && self.is_behind(incarnation, health.applied_index);
-        if planted::suppress(PlantedBug::LeaseForLaggingNode, is_behind) {
+        if is_behind {
             return RenewalVerdict::Behind;
         }
         match status {
@@ -135,10 +132,7 @@ impl LeaseGrantor {
             }
             // Fencing is in progress. With a lease but without its storage, the node could only return errors to
             // clients.
-            Some(IncarnationStatus::Suspected { .. })
-                if state.is_being_fenced(incarnation)
-                    && !planted::is(PlantedBug::HeardWhileCutOff) =>
-            {
+            Some(IncarnationStatus::Suspected { .. }) if state.is_being_fenced(incarnation) => {
                 sometimes!("renews_while_it_is_cut_off");
                 let all_fencers_gone =
                     self.term_state.lock().all_fencers_gone(&state, incarnation, self.clock.boot());

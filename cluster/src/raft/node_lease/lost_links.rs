@@ -16,7 +16,6 @@ use tokio::time::{sleep, timeout};
 
 use super::grantor::LeaseGrantor;
 use super::timing::RENEWAL_INTERVAL;
-use crate::planted::{self, PlantedBug};
 use crate::raft::incarnations;
 use crate::raft::log_health::LogHealth;
 use crate::raft::network::LinkEvent;
@@ -61,10 +60,7 @@ impl LostLinkWatcher {
             let vote = watcher.submitter.raft.metrics().borrow_watched().vote;
             if vote.committed
                 && vote.leader_id.voted_for == peer
-                && planted::suppress(
-                    PlantedBug::RefusalStartsNoElection,
-                    state.version() >= EARLY_ELECTIONS,
-                )
+                && state.version() >= EARLY_ELECTIONS
             {
                 let watcher = Arc::clone(&watcher);
                 task::spawn(async move {
@@ -87,7 +83,7 @@ impl LostLinkWatcher {
         let leader = vote.leader_id.voted_for;
         // A device in the network can reset the streams of all followers at once, and they would be a majority.
         let is_refused = self.is_refused_by(leader).await;
-        if !planted::assume(PlantedBug::LiveLeaderGivenUp, is_refused) {
+        if !is_refused {
             return Ok(());
         }
         sometimes!("leader_refuses_connections");
@@ -107,16 +103,15 @@ impl LostLinkWatcher {
             // Raft's metrics show a vote only once it is saved. A node that stood meanwhile would depose the candidate for
             // which it has just voted, and could not win against that one's longer log.
             let has_voted = raft.with_raft_state(|state| *state.vote_ref()).await? != vote;
-            if planted::suppress(PlantedBug::CandidacyOutlastsVote, has_voted) {
+            if has_voted {
                 break;
             }
             // An arbiter has no incarnation, and neither has a node that waits for its storage.
             let is_fit =
                 replica.incarnation().is_some() && self.log_health.unfit_reason().is_none();
-            let has_turn =
-                planted::assume(PlantedBug::FollowersStandTogether, candidate.node == *node);
-            if has_turn && planted::assume(PlantedBug::UnfitFollowerStands, is_fit) {
-                let with_pre_vote = !planted::is(PlantedBug::ElectionWithoutPreVote);
+            let has_turn = candidate.node == *node;
+            if has_turn && is_fit {
+                let with_pre_vote = true;
                 raft.trigger().elect(with_pre_vote).await?;
             }
         }

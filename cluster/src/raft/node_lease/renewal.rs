@@ -11,7 +11,6 @@ use super::grantor::LeaseGrantor;
 use super::timing::{CONNECTION_GRACE, DISCONNECTED_AFTER, LEADER_LEASE_LENGTH, RENEWAL_INTERVAL};
 use crate::command::NodeIncarnation;
 use crate::handle::NODE_LEASE_LENGTH;
-use crate::planted::{self, PlantedBug};
 use crate::ports::Clock;
 use crate::raft::log_health::LogHealth;
 use crate::raft::network::{FrameBody, RenewalHealth, RenewalVerdict, encode_incarnation, pb};
@@ -95,9 +94,6 @@ impl LeaseRenewer {
         let lease = &self.submitter.lease;
         let sent_at = self.clock.boot();
         let (verdict, length) = match self.request_renewal().await {
-            Some(LeaderReply::Local(verdict)) if planted::is(PlantedBug::LeaderLeaseWhole) => {
-                (verdict, NODE_LEASE_LENGTH)
-            }
             Some(LeaderReply::Local(verdict)) => (verdict, LEADER_LEASE_LENGTH),
             Some(LeaderReply::Remote(FrameBody::Renewed(renewed))) => {
                 (RenewalVerdict::from_wire(renewed.verdict()), NODE_LEASE_LENGTH)
@@ -106,11 +102,7 @@ impl LeaseRenewer {
         };
         match verdict {
             RenewalVerdict::Granted => {
-                let valid_from = match planted::is(PlantedBug::LeaseFromReply) {
-                    true => self.clock.boot(),
-                    false => sent_at,
-                };
-                lease.renew(valid_from, length);
+                lease.renew(sent_at, length);
                 lease.set_connected(true);
             }
             RenewalVerdict::Ended => {

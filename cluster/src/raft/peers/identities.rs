@@ -20,7 +20,6 @@ use tokio::sync::{Mutex, watch};
 
 use super::log_ends::AcknowledgedLogEnds;
 use crate::kv::KeyValueStore;
-use crate::planted::{self, PlantedBug};
 use crate::raft::incarnations;
 use crate::raft::messages::pb;
 use crate::raft::replica::LocalReplica;
@@ -105,7 +104,7 @@ impl PeerIdentities {
         };
         let has_other_directory =
             logged.or(stored).is_some_and(|expected| expected != directory_id);
-        if has_other_directory && !planted::is(PlantedBug::WipedNodeRejoins) {
+        if has_other_directory {
             sometimes!("turned_away_without_its_folder");
             return Err(PeerIdentityError::LostDirectory(node));
         }

@@ -18,20 +18,10 @@ use openraft::async_runtime::watch::WatchReceiver;
 use parking_lot::Mutex;
 
 use crate::command::NodeIdentity;
-use crate::planted::{self, PlantedBug};
 use crate::raft::messages::pb;
 use crate::raft::storage::Raft;
 use crate::raft::type_config::LogId;
 use crate::wal::{LogPosition, Wal};
-
-/// Planted bugs by which nodes forget what they acknowledged. The simulator finds them only if such a node goes on.
-const BUGS_THAT_LOSE_ACKNOWLEDGED_WRITES: [PlantedBug; 5] = [
-    PlantedBug::AckBeforeSync,
-    PlantedBug::VoteNotSynced,
-    PlantedBug::FailedSyncRetried,
-    PlantedBug::TornTailAnywhere,
-    PlantedBug::WipedNodeRejoins,
-];
 
 /// One process of a node.
 #[derive(Clone, Copy)]
@@ -93,9 +83,7 @@ impl AcknowledgedLogEnds {
         let known = known.entry(node).or_insert_with(|| end(node, reported.life, 0, None));
         let has_lost_acknowledged =
             known.life != reported.life && sort_key(reported) < sort_key(known);
-        if has_lost_acknowledged
-            && !BUGS_THAT_LOSE_ACKNOWLEDGED_WRITES.iter().any(|bug| planted::is(*bug))
-        {
+        if has_lost_acknowledged {
             return false;
         }
         // What the process reports may not be durable yet. It counts only once the process has acknowledged it.

@@ -12,7 +12,6 @@ use tokio::time::sleep;
 use super::context::{MemberStartup, StartupServices};
 use super::error::StartError;
 use crate::handle::SubmitError;
-use crate::planted::{self, PlantedBug};
 use crate::raft::peers::identities::PeerIdentityError;
 use crate::state::{IncarnationEnd, NodeRecord, NodeStatus};
 
@@ -45,9 +44,6 @@ impl MemberStartup {
         let fenced =
             earlier.filter(|record| record.status != NodeStatus::Ended(IncarnationEnd::Left));
         if let Some(record) = &fenced {
-            if planted::is(PlantedBug::FenceIsPermanent) {
-                return Ok(());
-            }
             self.delay_rejoin(record.incarnation, max_delay).await;
         }
         self.ports.storage.restore(fenced.map(|record| record.identity));

@@ -22,7 +22,6 @@ use crate::command::NodeIncarnation;
 use crate::delegation::maintenance::{run_maintenance, submit_requests};
 use crate::handle::NodeLease;
 use crate::peer_address::AddressSyntaxError;
-use crate::planted::{self, PlantedBug};
 use crate::raft::config::MemberConfig;
 use crate::raft::leadership_transfer::resign_for_predecessor;
 use crate::raft::log_health::LogHealth;
@@ -203,7 +202,7 @@ impl MemberStartup {
             self.start_services(&raft, &log_health, &replica, &links, (&handshake, &identities));
         let served = self.serve(listener, &handshake, &raft, &identities, &services);
         self.initialize(&raft, &log_health, &handshake, (&links, &identities)).await?;
-        if let Some(term) = led_term.filter(|_| !planted::is(PlantedBug::RestartedLeaderSilent)) {
+        if let Some(term) = led_term {
             let own = self.config.node.0;
             self.tasks.spawn(resign_for_predecessor(own, term, roster.members(), links.clone()));
         }

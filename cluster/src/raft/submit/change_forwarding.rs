@@ -14,7 +14,6 @@ use super::submitter::{CommandSubmitter, LeaderReply};
 use crate::change::{ChangeReport, DirectoryChange, ForwardedChange};
 use crate::command::{Command, IntentId, NodeIncarnation};
 use crate::handle::SubmitError;
-use crate::planted::{self, PlantedBug};
 use crate::raft::change_reports::ReportBuffer;
 use crate::raft::network::{FrameBody, MAX_APPEND_ENTRIES, MAX_COMMAND_BYTES, MAX_PACKET_BYTES};
 use crate::state::{CommandEntry, limits};
@@ -48,9 +47,6 @@ impl CommandSubmitter {
             self.replica.outbox.push(change, watched_here.clone());
         }
         self.start_forwarding();
-        if planted::is(PlantedBug::ResponseOvertakesReport) {
-            return Ok(());
-        }
         timeout(limit, self.wait_until_forwarded()).await.map_err(|_| SubmitError::Unknown)?
     }
 
@@ -172,8 +168,7 @@ impl CommandSubmitter {
         if buffer.claim_flushing() {
             self.spawn_until_closed(Arc::clone(self).flush_when_due());
         }
-        let follows_watched_changes = buffer.has_changes_due_to_sender(&report);
-        if planted::suppress(PlantedBug::OwnChangeOvertakesReport, follows_watched_changes) {
+        if buffer.has_changes_due_to_sender(&report) {
             sometimes!("watching_holder_needs_the_reports_of_others");
             self.flush_reports().await?;
         }

@@ -7,8 +7,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use tokio::sync::Mutex;
 
-use crate::planted::{self, PlantedBug};
-
 /// The requests of one node for a read index, numbered from 1.
 #[derive(Default)]
 pub struct ReadIndexBatcher {
@@ -25,10 +23,7 @@ impl ReadIndexBatcher {
     pub async fn join<E>(&self, request: impl Future<Output = Result<(), E>>) -> Result<(), E> {
         let started_before_call = self.last_started.load(Ordering::SeqCst);
         let mut succeeded = self.last_succeeded.lock().await;
-        let reuses = planted::is(PlantedBug::ReadIndexReused)
-            && *succeeded == started_before_call
-            && started_before_call > 0;
-        if *succeeded <= started_before_call && !reuses {
+        if *succeeded <= started_before_call {
             let number = self.last_started.fetch_add(1, Ordering::SeqCst) + 1;
             request.await?;
             *succeeded = number;

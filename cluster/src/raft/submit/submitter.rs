@@ -21,7 +21,6 @@ use crate::command::{Command, SubmitId};
 use crate::durations::DurationHistogram;
 use crate::handle::{NodeLease, SubmitError};
 use crate::outcome::{CommandRefusal, Outcome};
-use crate::planted::{self, PlantedBug};
 use crate::ports::Clock;
 use crate::raft::network::{FrameBody, MAX_COMMAND_BYTES, PeerLinks, pb};
 use crate::raft::replica::LocalReplica;
@@ -195,11 +194,6 @@ impl CommandSubmitter {
                 )
                 .await;
             let index = match reply {
-                Some(LeaderReply::Local(Some(_)))
-                    if planted::is(PlantedBug::ReadIndexNotAwaited) =>
-                {
-                    return Ok(());
-                }
                 Some(LeaderReply::Local(index)) => index,
                 Some(LeaderReply::Remote(FrameBody::ReadAt(at))) if at.index > 0 => Some(at.index),
                 _ => None,

@@ -14,13 +14,11 @@ use futures::future::join_all;
 use holdfast_cluster::command::NodeIncarnation;
 use holdfast_cluster::gap::{self, Gap};
 use holdfast_cluster::outcome::GrantBarrier;
-use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_cluster::sometimes;
 use holdfast_proto::NtStatus;
 use holdfast_proto::types::FileKey;
 
 use crate::Node;
-use crate::open_files::is_suspected;
 use crate::peers::peer_silence::PeerSilenceTracker;
 use crate::ports::{PeerReply, PeerRequest};
 use crate::request::{RequestContext, RequestFailure};
@@ -105,10 +103,7 @@ pub async fn wait_before_refusal(
     ctx: &RequestContext,
     file: FileKey,
 ) -> Result<(), RequestFailure> {
-    if !planted::suppress(
-        PlantedBug::RefusalBeforeBarrier,
-        may_have_waiting_grants(&ctx.node, file),
-    ) {
+    if !may_have_waiting_grants(&ctx.node, file) {
         return Ok(());
     }
     tokio::select! {
@@ -160,9 +155,6 @@ pub async fn wait_for_all_nodes(
     barrier: &GrantBarrier,
     silence_max: Duration,
 ) -> BarrierOutcome {
-    if planted::is(PlantedBug::NoGrantBarrier) {
-        return BarrierOutcome::Passed;
-    }
     let waits = barrier.nodes.iter().map(|peer| wait_for_node(node, *peer, barrier, silence_max));
     match join_all(waits).await.contains(&BarrierOutcome::NodeSilent) {
         true => BarrierOutcome::NodeSilent,
@@ -182,13 +174,7 @@ async fn wait_for_node(
         return BarrierOutcome::Passed;
     }
     let request = PeerRequest::Barrier { file: barrier.file, index: barrier.index };
-    let is_fenced = || {
-        let state = node.cluster.state();
-        if planted::is(PlantedBug::GrantSkipsSuspected) && is_suspected(&state, peer.node) {
-            return true;
-        }
-        state.is_fenced_on(peer, barrier.file.volume)
-    };
+    let is_fenced = || node.cluster.state().is_fenced_on(peer, barrier.file.volume);
     let mut silence = PeerSilenceTracker::new(node, peer);
     let mut last_reply_at = node.clock.boot();
     while !is_fenced() {

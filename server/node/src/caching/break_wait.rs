@@ -8,13 +8,11 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use holdfast_cluster::command::{Command, NodeIncarnation};
 use holdfast_cluster::outcome::{BrokenLease, Outcome};
-use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_cluster::state::{ClusterState, LeaseId};
 use holdfast_cluster::{sometimes, version};
 use holdfast_proto::types::FileKey;
 
 use crate::Node;
-use crate::open_files::is_suspected;
 use crate::peers::peer_silence::PeerSilenceTracker;
 use crate::ports::{PeerReply, PeerRequest};
 use crate::request::RequestFailure;
@@ -123,8 +121,5 @@ async fn wait_until_break_sent(node: &Node, index: u64, lease: &BrokenLease) {
 fn cannot_notify(state: &ClusterState, lease: &BrokenLease, notifier: NodeIncarnation) -> bool {
     let id = LeaseId { client_guid: lease.client_guid, key: lease.key };
     let is_fenced_on_volume = |(file, _): (FileKey, _)| state.is_fenced_on(notifier, file.volume);
-    if planted::is(PlantedBug::BreakSkipsSuspected) && is_suspected(state, notifier.node) {
-        return true;
-    }
     state.has_ended(notifier) || state.lease(id).is_some_and(is_fenced_on_volume)
 }

@@ -13,7 +13,6 @@ use bytes::Bytes;
 use holdfast_cluster::command::{Command, LeaseInstance, LeaseName, NodeIncarnation, OpenRef};
 use holdfast_cluster::effect::BreakNotification;
 use holdfast_cluster::gap::{self, Gap};
-use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_cluster::sometimes;
 use holdfast_cluster::state::{ClusterState, LeaseId, level_of_state};
 use holdfast_proto::Opcode;
@@ -144,11 +143,6 @@ impl BreakSender {
         loop {
             let changed = self.next_change(node);
             let instance = instance_to_notify(node, notification)?;
-            if planted::is(PlantedBug::BreakRecordedBeforeSent) {
-                record_sent(node, notification, instance).await;
-                send(node, notification).await;
-                return None;
-            }
             let oplock_open = open_of_oplock(node, notification);
             if !has_only_lost_opens(node, notification)
                 && !awaits_reclaim(node, lease_of(notification))

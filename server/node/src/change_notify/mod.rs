@@ -24,7 +24,6 @@ use std::time::Duration;
 use futures::future::join_all;
 use holdfast_cluster::change::{ChangeListener, DirectoryChange};
 use holdfast_cluster::command::{ChangedOpen, Command, OpenRef};
-use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_cluster::sometimes;
 use holdfast_proto::info::notify::FileNotifyInformation;
 use holdfast_proto::types::{CompletionFilter, FileKey, OpenId, SessionId};
@@ -155,7 +154,7 @@ impl DirectoryWatches {
                 let buffer_size = parameters.output_length.min(limits::CHANGES_PER_OPEN_MAX);
                 let mut watch =
                     DirectoryWatch::new(parameters.filter, parameters.recursive, buffer_size);
-                if open.open_ref.generation > 1 && !planted::is(PlantedBug::WatchMovesSilently) {
+                if open.open_ref.generation > 1 {
                     // The open comes from another node, which may have watched the directory.
                     // Changes since then are unknown.
                     sometimes!("watched_directory_was_given_back");

@@ -27,7 +27,6 @@ use std::time::Duration;
 use holdfast_cluster::command::OpenRef;
 use holdfast_cluster::gap::{self, Gap};
 use holdfast_cluster::handle::{Cluster, NodeLease};
-use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_cluster::ports::Clock;
 use holdfast_cluster::sometimes;
 use holdfast_cluster::state::{ClusterState, Open};
@@ -218,8 +217,7 @@ impl IoGate {
             IoPermit { open, _ticket: ticket, operation_count: Arc::clone(&self.operation_count) };
         self.check_not_closed()?;
         self.check_seal_and_owner(open)?;
-        let lacks_node_lease = || !self.node_lease.is_valid_at(self.clock.boot());
-        if !planted::is(PlantedBug::LeaseCheckedAtEnqueue) && lacks_node_lease() {
+        if !self.node_lease.is_valid_at(self.clock.boot()) {
             sometimes!("operation_waits_for_the_node_lease");
             return Ok(None);
         }
@@ -302,18 +300,12 @@ impl IoGate {
     /// its replica may be out of date, and other nodes may have taken over.
     pub async fn wait_until_may_send(&self) -> Result<(), GateError> {
         self.response_hold.wait_until_released().await;
-        match planted::is(PlantedBug::ReplyAfterLeaseEnd) {
-            true => Ok(()),
-            false => self.wait_for_node_lease().await,
-        }
+        self.wait_for_node_lease().await
     }
 
     /// True if a response about the open may be written to the socket now. False if the node lease
     /// has to be renewed first.
     fn may_respond(&self, open: OpenRef) -> Result<bool, GateError> {
-        if planted::is(PlantedBug::ReplyAfterLeaseEnd) {
-            return Ok(true);
-        }
         if self.node_lease.is_fenced() {
             return Err(GateError::Ended);
         }

@@ -6,7 +6,6 @@
 use std::time::Duration;
 
 use holdfast_cluster::command::{GenerationChange, VolumeStep};
-use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_cluster::state::MovingVolume;
 use holdfast_cluster::{shared_ticks, version};
 use holdfast_device::{DeviceError, GenerationStamp, StampError};
@@ -31,8 +30,7 @@ impl VolumeKeeper {
             return Ok(true);
         };
         let stamp = self.ports.opener.read_stamp().await?;
-        let is_current = stamp.is_some_and(|stamp| stamp.covers(generation));
-        Ok(planted::assume(PlantedBug::GenerationNotCompared, is_current))
+        Ok(stamp.is_some_and(|stamp| stamp.covers(generation)))
     }
 
     /// Makes a new generation stable on the volume. The caller holds `stamp_turn` until the log has decided about it.

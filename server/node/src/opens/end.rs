@@ -9,7 +9,6 @@ use std::sync::atomic::Ordering;
 
 use holdfast_cluster::command::{Command, OpenRef, SessionEndReason};
 use holdfast_cluster::outcome::Outcome;
-use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_proto::types::{CompletionFilter, OpenId, SessionId};
 use tracing::info;
 
@@ -48,9 +47,7 @@ async fn run_session_end(node: Arc<Node>, session: Arc<Session>, reason: Session
     session.drained.store(true, Ordering::Relaxed);
     wait_for_closes(node, session.id).await;
     // The end of the session must not close or prolong opens that it has never reclaimed.
-    if !planted::is(PlantedBug::SessionEndsDuringTakeover) {
-        takeover::end(node, session).await;
-    }
+    takeover::end(node, session).await;
     for chunk in unsynced.chunks(limits::CLOSES_PER_ENTRY_MAX) {
         if !close_unsynced_opens(node, session.id, chunk).await {
             // One open with an abandoned storage step fails the whole command. That open ends with its
@@ -97,9 +94,6 @@ async fn close_unsynced_opens(node: &Arc<Node>, session: SessionId, opens: &[Ope
 async fn drain_unregistered_opens(node: &Node, session: &Session) {
     let granted = granted_opens(node, session.id);
     granted.iter().for_each(|open| node.gate.seal(*open));
-    if planted::is(PlantedBug::NoDrainAtRelease) {
-        return;
-    }
     for open in granted {
         node.gate.drain_open(open).await;
     }

@@ -4,7 +4,6 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use holdfast_cluster::command::FileLocation;
-use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_cluster::state::ClusterState;
 use holdfast_vfs::{FileStat, IoIssuer, OpenAccess, VfsError, VfsFile};
 use tokio::time::timeout;
@@ -166,9 +165,6 @@ async fn enter_and_open<'a>(
         match volume.open(issuer, &file_ref, open.descriptor_access()).await {
             Ok(file) => {
                 open.descriptor.fill(&mut descriptor, Arc::clone(&file));
-                if planted::is(PlantedBug::GateNotAskedAfterOpening) {
-                    return Ok(FileGuard { gate, file, descriptor, permit });
-                }
                 // Opening the file has taken time, so the gate has to check again.
                 drop(permit);
                 let permit = enter().await?;

@@ -2,7 +2,6 @@
 
 use holdfast_cluster::command::Command;
 use holdfast_cluster::outcome::{BrokenLease, Outcome};
-use holdfast_cluster::planted::{self, PlantedBug};
 
 use crate::caching::{barrier, break_wait};
 use crate::gate::{GateError, IoKind};
@@ -46,7 +45,7 @@ pub async fn begin_io<'a>(
         };
         match entered {
             Ok(file) => {
-                if has_broken_leases && !planted::is(PlantedBug::LaterBreaksOverlooked) {
+                if has_broken_leases {
                     // Other clients may have got leases, and lost them, since the last entry.
                     let leases = ctx
                         .node

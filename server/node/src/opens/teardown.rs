@@ -7,7 +7,6 @@ use std::time::Duration;
 use futures::future::join_all;
 use holdfast_cluster::gap::{self, Gap};
 use holdfast_cluster::outcome::Duty;
-use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_cluster::sometimes;
 use holdfast_proto::types::OpenId;
 use holdfast_vfs::{VfsError, VfsResult};
@@ -32,15 +31,10 @@ pub async fn seal_and_sync(node: &Node, opens: &[Arc<LocalOpen>]) -> Vec<OpenId>
     for open in opens {
         node.gate.seal(open.open_ref);
     }
-    if !planted::is(PlantedBug::NoDrainAtRelease) {
-        for open in opens {
-            node.gate.drain_open(open.open_ref).await;
-        }
+    for open in opens {
+        node.gate.drain_open(open.open_ref).await;
     }
-    let must_sync = |open: &&Arc<LocalOpen>| {
-        open.descriptor.is_unsynced() && !planted::is(PlantedBug::ReleasedUnsynced)
-    };
-    let unsynced: Vec<_> = opens.iter().filter(must_sync).collect();
+    let unsynced: Vec<_> = opens.iter().filter(|open| open.descriptor.is_unsynced()).collect();
     let mut failed = Vec::new();
     for chunk in unsynced.chunks(CONCURRENT_SYNCS_MAX) {
         let synced = join_all(chunk.iter().map(|open| final_sync(node, open))).await;

@@ -73,11 +73,10 @@ pub async fn request_release(
     }
 }
 
-/// False once the open has left its session, or may be reclaimed before its owner is fenced.
+/// False once the open has left its session.
 fn is_still_bound(node: &Node, bound: &BoundOpen) -> bool {
     let state = node.cluster.state();
     let open = state.open(bound.open.open);
     open.and_then(|open| open.bound_to())
         .is_some_and(|(owner, session)| (owner, session) == (bound.owner, bound.session))
-        && !state.is_reclaimable_before_fence(bound.owner)
 }

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_cluster::sometimes;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
@@ -124,9 +123,7 @@ impl PlannedStop<'_> {
         }
         // All clients pause now, which a connection that has been stalled for long is not worth.
         let may_answer = obstacles.iter().any(|(it, _)| it.intake.activity().silence < SEALING_MAX);
-        if planted::suppress(PlantedBug::StopCutsRunningRequests, may_answer)
-            && since.elapsed() < SEALING_MAX
-        {
+        if may_answer && since.elapsed() < SEALING_MAX {
             sometimes!("planned_stop_waits_for_a_running_request");
             return StopPhase::Sealing { since };
         }

@@ -6,7 +6,6 @@ use std::time::Duration;
 use futures::future::{Either, select};
 use holdfast_cluster::command::{Command, OpenRef, SubmitId};
 use holdfast_cluster::outcome::{CommandRefusal, Outcome};
-use holdfast_cluster::planted::{self, PlantedBug};
 use tracing::warn;
 
 use crate::connection::PendingRequest;
@@ -74,9 +73,6 @@ async fn submit_and_wait_unless(
                 Either::Left((outcome, _)) => outcome?,
                 Either::Right(((), settled)) => {
                     node.cluster.submit(Command::CancelWait { wait }).await?;
-                    if planted::is(PlantedBug::CancelAnsweredAtOnce) {
-                        return Ok(FinalOutcome::Refused(CommandRefusal::Cancelled));
-                    }
                     settled.await?
                 }
             }

@@ -4,7 +4,6 @@
 //! Invariant: only a request that was counted is subtracted again, and from the count that contains
 //! it.
 
-use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_cluster::sometimes;
 
 /// The request's sequence is older than the open's, or earlier requests are still in progress.
@@ -58,8 +57,7 @@ impl ChannelSequenceState {
             self.current = 0;
             self.sequence = sequence;
         }
-        let is_checked = ahead > 0 || !planted::is(PlantedBug::OneRepeatChecked);
-        if replay && is_modifying && self.previous > 0 && is_checked {
+        if replay && is_modifying && self.previous > 0 {
             sometimes!("repeat_comes_before_the_first_has_ended");
             return Err(OutdatedSequenceError);
         }

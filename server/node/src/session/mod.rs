@@ -26,7 +26,6 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use holdfast_cluster::command::{NodeIncarnation, OpenRef};
-use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_cluster::signal::OnceSignal;
 use holdfast_cluster::state::{ClusterState, PrivilegeGrant};
 use holdfast_proto::msg::create::AppleCapabilities;
@@ -468,8 +467,7 @@ impl Session {
 
     /// True once breaks of the lease of `open` may be sent.
     pub fn allows_breaks_of(&self, open: OpenRef) -> bool {
-        let allows = self.file_open(open).map(|local| local.allows_breaks.load(Ordering::SeqCst));
-        allows.unwrap_or(planted::is(PlantedBug::LeaseBreaksBeforeGrant))
+        self.file_open(open).is_some_and(|local| local.allows_breaks.load(Ordering::SeqCst))
     }
 
     /// Stops additions to the tables. True for the first caller.

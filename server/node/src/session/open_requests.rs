@@ -5,7 +5,6 @@
 
 use std::sync::Arc;
 
-use holdfast_cluster::planted::{self, PlantedBug};
 use parking_lot::Mutex;
 
 use crate::connection::PendingRequest;
@@ -54,9 +53,6 @@ impl OpenRequests {
     pub fn begin_close(&self) -> EarlierRequests {
         let mut table = self.0.lock();
         table.is_closing = true;
-        if planted::is(PlantedBug::CloseOvertakesRequests) {
-            return EarlierRequests(Vec::new());
-        }
         EarlierRequests(table.requests.clone())
     }
 }

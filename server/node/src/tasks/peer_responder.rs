@@ -8,7 +8,6 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::FutureExt;
 use holdfast_cluster::command::{Command, NodeIncarnation, OpenRef, SessionEndReason};
-use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_cluster::sometimes;
 use holdfast_cluster::task;
 use holdfast_proto::types::SessionId;
@@ -64,9 +63,7 @@ impl PeerHandler for PeerResponder {
         let Some(node) = node else { return PeerReply::NotNow };
         match request {
             PeerRequest::Barrier { file, index } => {
-                if !planted::is(PlantedBug::BarrierBeforeApplied) {
-                    node.cluster.wait_applied(index).await;
-                }
+                node.cluster.wait_applied(index).await;
                 let drained = node.gate.drain_file_for_peer(file, index).map(|()| PeerReply::Done);
                 unless_busy(&node, None, drained).await
             }
@@ -80,9 +77,7 @@ impl PeerHandler for PeerResponder {
                 unless_busy(&node, Some(session), handle_end_session(&node, session)).await
             }
             PeerRequest::AwaitBreakSent { client_guid, key, epoch, index } => {
-                if !planted::is(PlantedBug::BreakToldBeforeApplied) {
-                    node.cluster.wait_applied(index).await;
-                }
+                node.cluster.wait_applied(index).await;
                 let sent = node.break_sender.wait_until_sent(&node, client_guid, key, epoch);
                 // A client whose socket accepts no data must not make this node look dead.
                 match timeout(break_wait::SEND_TIMEOUT, sent).await {

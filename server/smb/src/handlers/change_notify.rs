@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_cluster::command::Command;
-use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_node::caching::barrier;
 use holdfast_node::change_notify::{
     EarlierSteps, NotifyParameters, NotifyResult, PendingNotify, WatchOutcome,
@@ -63,7 +62,7 @@ pub async fn handle(
     };
     let poll = before_later_requests(&ctx, &open, begin).await?;
     change_notify::watch_host_changes(&ctx.node, &ctx.tree.volume, &open, recursive);
-    if !is_still_open(&ctx, &open) && !planted::is(PlantedBug::WatchOutlivesOpen) {
+    if !is_still_open(&ctx, &open) {
         // The end of the open may have missed this request.
         ctx.node.watches.remove_for_opens(std::slice::from_ref(&open)).await;
     }
@@ -92,7 +91,7 @@ async fn record_tree_watch(ctx: &RequestContext, open: &LocalOpen) -> Result<(),
     ctx.node.cluster.submit(command.clone()).await?;
     let mut holders = ctx.node.cluster.state().exclusive_holders_within(open.file);
     holders.remove(&ctx.node.cluster.incarnation());
-    if !holders.is_empty() && !planted::is(PlantedBug::WatchPrecedesHolders) {
+    if !holders.is_empty() {
         barrier::wait_until_applied_by(ctx, open.file, holders).await?;
         // Some holders have begun to forward sooner than others. This entry carries their changes past the watch before it
         // begins, so that it reports no change without the later ones.
@@ -127,7 +126,7 @@ async fn wait_for_earlier_changes(
     open: &LocalOpen,
     recursive: bool,
 ) -> Result<(), RequestFailure> {
-    if planted::assume(PlantedBug::WatchReportsEarlierStep, ctx.info.has_next_in_compound) {
+    if ctx.info.has_next_in_compound {
         return Ok(());
     }
     ctx.node.cluster.read_index().await?;

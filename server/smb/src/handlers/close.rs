@@ -1,11 +1,9 @@
 //! CLOSE ([MS-SMB2] 3.3.5.10).
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use holdfast_cluster::command::{Command, OpenRef};
 use holdfast_cluster::outcome::{CommandRefusal, Outcome};
-use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_cluster::sometimes;
 use holdfast_node::Node;
 use holdfast_node::active_work::WorkItem;
@@ -101,10 +99,6 @@ async fn close(
         let reinserted = SessionOpen::File(open.clone());
         let _ = ctx.session.insert_open(open.volatile, open.tree, reinserted);
     }
-    let waits_before_deletion = planted::is(PlantedBug::ListingToldBeforeDeletion);
-    if let Some(parent) = parent.filter(|_| waits_before_deletion) {
-        break_wait::wait_for_directory_breaks(&ctx.node, parent).await;
-    }
     complete_deletions(ctx, open, outcome?, base_file).await?;
     earlier_requests.end().await;
     if ctx.node.cluster.state().delete_pending(open.file) {
@@ -113,7 +107,7 @@ async fn close(
         }
         break_wait::wait_for_handle_breaks(&ctx.node, open.file).await;
     }
-    if let Some(parent) = parent.filter(|_| !waits_before_deletion) {
+    if let Some(parent) = parent {
         break_wait::wait_for_directory_breaks(&ctx.node, parent).await;
     }
     // The open is closed all the same. This response is the last chance to report lost data.
@@ -196,9 +190,6 @@ async fn complete_deletions(
         }
         Outcome::Refused(CommandRefusal::StaleOpen) => return Err(NtStatus::FILE_CLOSED.into()),
         Outcome::Refused(refusal) => return Err(refusal.into()),
-        _ if planted::is(PlantedBug::CloseAnsweredByTimeout) => {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
         _ => {
             // The open is closing while a storage step holds its guards.
             ctx.wait_for_state(|state| state.open(open.open_ref.open).is_none()).await?;

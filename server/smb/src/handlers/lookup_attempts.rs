@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use holdfast_cluster::command::{Command, NameVersion, SubmitId};
 use holdfast_cluster::outcome::Outcome;
-use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_cluster::sometimes;
 use holdfast_cluster::state::ClusterState;
 use holdfast_cluster::version::GUARDS;
@@ -49,10 +48,7 @@ impl<'a> LookupAttempts<'a> {
     /// Precedes each lookup of `path`, and returns what the command says about that lookup. An empty path is not reserved.
     pub async fn begin(&mut self, path: &[String]) -> Result<Option<NameVersion>, RequestFailure> {
         let cluster = &self.ctx.node.cluster;
-        if planted::suppress(
-            PlantedBug::PathNeverReserved,
-            self.failures >= FAILURES_BEFORE_RESERVATION,
-        ) {
+        if self.failures >= FAILURES_BEFORE_RESERVATION {
             if cluster.state().version() < GUARDS {
                 return Ok(cluster
                     .state()

@@ -17,7 +17,6 @@ use bytes::{Buf, BufMut, BytesMut};
 use futures::FutureExt;
 use futures::future::join;
 use holdfast_cluster::command::SessionEndReason;
-use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_node::Node;
 use holdfast_node::connection::small_messages::SignatureLookahead;
 use holdfast_node::connection::{Connection, FrameKind, OutboundFrame};
@@ -302,9 +301,6 @@ async fn read_frame<R: AsyncRead + Unpin>(
         read_more(reader, received, usize::MAX, connection, deadline).await?;
     };
     received.advance(PREFIX_SIZE);
-    if planted::is(PlantedBug::FramePerRead) {
-        return Ok(received.split_to(received.len()));
-    }
     let buffered = received.len().min(length);
     let mut frame = BytesMut::with_capacity(allocation_size(connection, length));
     frame.extend_from_slice(&received[..buffered]);

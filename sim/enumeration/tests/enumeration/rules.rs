@@ -56,7 +56,7 @@ pub fn disable_chosen() -> Option<Rule> {
         return None;
     }
     let rule = RULES.iter().map(|(rule, ..)| *rule).find(|rule| format!("{rule:?}") == name);
-    Some(rule.expect("a rule, or with the feature `planted` a bug"))
+    Some(rule.expect("a rule, or with the overlay and the feature `planted` a bug"))
 }
 
 /// The case with each number of steps in place of the first `+*`, so that a change of the product moves no failure out of reach.

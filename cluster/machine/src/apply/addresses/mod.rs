@@ -19,7 +19,6 @@ use super::*;
 use crate::command::ClientPath;
 use crate::legacy::LegacyRule;
 use crate::log_time::LogTime;
-use crate::planted::{self, PlantedBug};
 use crate::state::{AddressDestination, FloatingAddress, limits};
 
 /// For [`LegacyRule::AddressAwaitsExpiry`]: how long after a suspicion a host may still answer for an address, if the end of the process was not observed. A
@@ -132,9 +131,6 @@ impl StateTransition<'_> {
 
     /// Records that the holder of addresses is suspected since now.
     pub(in crate::apply) fn record_holder_suspected(&mut self, incarnation: NodeIncarnation) {
-        if planted::is(PlantedBug::AddressMovesAtOnce) {
-            return self.revoke_addresses(incarnation, HolderProcess::Stopped);
-        }
         let now = self.state.time;
         for address in self.addresses_held_by(incarnation) {
             self.update_address(address, |record| {

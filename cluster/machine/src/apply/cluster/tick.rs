@@ -3,7 +3,6 @@
 use holdfast_proto::types::OpenId;
 
 use crate::apply::*;
-use crate::planted::{self, PlantedBug};
 use crate::state::{DeadlineAction, OpenBinding, ShareMode, WaitNumber, WaitTarget};
 
 /// Most deadlines that one tick carries out. The opens of a failed node are due all at once. The next tick carries out
@@ -31,7 +30,7 @@ impl StateTransition<'_> {
                     continue;
                 }
                 sometimes!("open_expires", due);
-                if due || planted::is(PlantedBug::ScavengerWithoutGeneration) {
+                if due {
                     expired.push(open);
                 }
                 continue;

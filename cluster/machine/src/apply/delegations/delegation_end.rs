@@ -2,7 +2,6 @@
 
 use crate::apply::*;
 use crate::legacy::LegacyRule;
-use crate::planted::{self, PlantedBug};
 use crate::state::{Delegation, DelegationScope, FileState, SubtreeItem, limits};
 use crate::version::WIDE_DELEGATION;
 
@@ -33,9 +32,6 @@ impl StateTransition<'_> {
     /// Ends the delegations of an incarnation on the volumes where it is fenced. Its delegated state is lost, which is
     /// safe: whatever must survive the node is in the log. Watching clients are notified of unknown changes.
     pub(in crate::apply) fn end_delegations(&mut self, incarnation: NodeIncarnation) {
-        if planted::is(PlantedBug::DelegationOutlivesFence) {
-            return;
-        }
         let ended = self.state.delegations().filter(|(dir, delegation)| {
             delegation.holder == incarnation && self.state.is_fenced_on(incarnation, dir.volume)
         });
@@ -62,8 +58,7 @@ impl StateTransition<'_> {
     /// The directories that may have leases, and whose files the delegation of `top` covers.
     fn directories_to_break(&self, top: FileKey, holder: NodeIncarnation) -> BTreeSet<FileKey> {
         let state = &self.state;
-        let is_spared = state.has_legacy_rule(LegacyRule::HolderLossSparesLeases)
-            || planted::is(PlantedBug::HolderLossSparesLeases);
+        let is_spared = state.has_legacy_rule(LegacyRule::HolderLossSparesLeases);
         if is_spared && state.shared_delegation(top, holder).is_none() {
             return BTreeSet::new();
         }

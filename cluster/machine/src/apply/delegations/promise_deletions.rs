@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use crate::apply::*;
 use crate::command::RecordedFile;
-use crate::planted::{self, PlantedBug};
 use crate::state::{limits, promiser_of};
 
 impl StateTransition<'_> {
@@ -52,7 +51,7 @@ impl StateTransition<'_> {
         for file in due {
             let Some(state) = self.state.promised_deletions.remove(&file) else { continue };
             let recorded = RecordedFile { file, state };
-            if !planted::is(PlantedBug::PromisedDeletionLost) && self.try_add_file(&recorded) {
+            if self.try_add_file(&recorded) {
                 opens.extend(recorded.state.opens().map(|open| open.id));
             }
         }

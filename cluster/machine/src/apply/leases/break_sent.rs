@@ -4,7 +4,6 @@ use holdfast_proto::types::ClientGuid;
 
 use crate::apply::*;
 use crate::command::{LeaseInstance, LeaseName};
-use crate::planted::{self, PlantedBug};
 use crate::state::{BreakTimer, LeaseId};
 
 impl StateTransition<'_> {
@@ -24,9 +23,7 @@ impl StateTransition<'_> {
             return Ok(Outcome::Done);
         };
         // Nothing is to be done for an older notification, nor if the timer runs already.
-        let is_current = lease
-            .pending_notification()
-            .is_some_and(|sent| sent.epoch == epoch || planted::is(PlantedBug::OldBreakSentCounts));
+        let is_current = lease.pending_notification().is_some_and(|sent| sent.epoch == epoch);
         let is_timer_running = lease.breaking.is_some_and(|breaking| breaking.timer.is_some());
         // If the client has left that node meanwhile, another node must notify it.
         let serves_client = self.state.can_send_break(id, incarnation);

@@ -6,7 +6,6 @@
 
 use crate::apply::*;
 use crate::command::OpenTerms;
-use crate::planted::{self, PlantedBug};
 use crate::state::{ConflictResolution, LeaseId};
 
 /// The lease of the directory that a CREATE's client names as its own.
@@ -29,9 +28,6 @@ impl StateTransition<'_> {
         dir: FileKey,
         exempt_lease: Option<LeaseId>,
     ) {
-        if planted::is(PlantedBug::ListingChangesBreakNothing) {
-            return;
-        }
         if self.write_set.is_some() {
             self.track_listing_change(dir, exempt_lease);
         } else if let Some(resolution) = self.resolve_listing_conflicts(dir, exempt_lease) {
@@ -53,10 +49,7 @@ impl StateTransition<'_> {
             && self
                 .resolve_listing_conflicts(dir, exempt_lease)
                 .is_some_and(|resolution| resolution != ConflictResolution::default());
-        if breaks
-            && !planted::is(PlantedBug::ListingChangedAlone)
-            && let Some(write_set) = &mut self.write_set
-        {
+        if breaks && let Some(write_set) = &mut self.write_set {
             write_set.stale_listings.insert(dir);
         }
     }

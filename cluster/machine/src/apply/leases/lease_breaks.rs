@@ -4,7 +4,6 @@
 use holdfast_proto::types::{ClientGuid, LeaseState};
 
 use crate::apply::*;
-use crate::planted::{self, PlantedBug};
 use crate::state::{LeaseId, Open};
 
 impl StateTransition<'_> {
@@ -29,9 +28,6 @@ impl StateTransition<'_> {
 
     /// Stops the timer of the acknowledgement until the notification is sent again.
     pub(in crate::apply) fn stop_break_timer(&mut self, file: FileKey, id: LeaseId) {
-        if planted::is(PlantedBug::BreakTimerRunsOn) {
-            return;
-        }
         self.update_lease(file, id, |state| {
             if let Some(breaking) = state.lease_mut(id).and_then(|lease| lease.breaking.as_mut()) {
                 breaking.timer = None;
@@ -113,7 +109,7 @@ impl StateTransition<'_> {
                         *lease.unsent_notification = None;
                     }
                 }),
-                (true, true) if persistent && !planted::is(PlantedBug::AbsentBreakEnds) => {
+                (true, true) if persistent => {
                     sometimes!("break_waits_for_a_client_that_left");
                     self.stop_break_timer(file, id);
                     if self.uses_per_name_deletion() {

@@ -5,7 +5,6 @@ use holdfast_proto::types::OpenId;
 use crate::apply::*;
 use crate::command::{LockRange, LockSequence, OpenRef};
 use crate::inconsistency;
-use crate::planted::{self, PlantedBug};
 use crate::state::{ByteLock, is_addressable, limits};
 
 impl StateTransition<'_> {
@@ -50,9 +49,7 @@ impl StateTransition<'_> {
         let own = state.open(open.open).and_then(|open_record| open_record.lease_id());
         let reachable = |lease| self.state.is_lease_reachable(lease);
         let resolution = state.resolve_io_conflicts(own, &reachable);
-        if !planted::is(PlantedBug::LockBreaksNoLease)
-            && self.apply_resolution(file, resolution).must_wait
-        {
+        if self.apply_resolution(file, resolution).must_wait {
             sometimes!("lock_waits_for_a_lease");
             return CommandDecision::Wait(WaitTarget::File(file));
         }

@@ -8,7 +8,6 @@ use crate::command::FileLocation;
 use crate::inconsistency;
 use crate::legacy::LegacyRule;
 use crate::outcome::{Duty, DutyKind};
-use crate::planted::{self, PlantedBug};
 use crate::state::{
     Contender, FileState, Open, PathLookup, ShareMode, SubtreeItem, excess_path_bytes,
 };
@@ -175,7 +174,6 @@ impl StateTransition<'_> {
             replaced_open_file
                 .filter(|file| self.state.takeover_of(*file).is_some())
                 .or_else(|| self.state.takeover_beneath(file))
-                .filter(|_| !planted::is(PlantedBug::RenameIgnoresTakeover))
         };
         self.state
             .legacy_wait(|steps| steps.for_rename(from, to, [Some(file), replaced_open_file]))

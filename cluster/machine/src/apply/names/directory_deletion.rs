@@ -8,7 +8,6 @@ use holdfast_proto::types::FileKey;
 use crate::apply::StateTransition;
 use crate::command::{DirectoryVersion, FileLocation, OpenRef};
 use crate::outcome::CommandRefusal;
-use crate::planted::{self, PlantedBug};
 use crate::sometimes;
 use crate::state::{ClusterState, FileState};
 use crate::version::EMPTINESS_VALIDATION;
@@ -28,7 +27,7 @@ impl StateTransition<'_> {
         let may_race = self.state.file(dir).is_some_and(FileState::may_be_deleted)
             && !location.is_stream()
             && self.state.version() >= EMPTINESS_VALIDATION;
-        if may_race && !planted::is(PlantedBug::OutdatedEmptinessAccepted) {
+        if may_race {
             let version = &mut self.file_mut(dir).directory_version;
             version.0 = version.0.wrapping_add(1);
             // A deletion may be waiting for a lease break.

@@ -8,7 +8,6 @@ use crate::apply::*;
 use crate::command::{DutyId, FileLocation, IntentId};
 use crate::legacy::LegacyRule;
 use crate::outcome::{Duty, DutyKind};
-use crate::planted::{self, PlantedBug};
 use crate::state::DutyRecord;
 
 impl StateTransition<'_> {
@@ -155,9 +154,6 @@ impl StateTransition<'_> {
     /// Gives intents and duties to another incarnation if their owner has ended or is fenced on the volume. If there is
     /// no other incarnation, they keep their owner until a node joins, or serves the moving volume.
     pub(in crate::apply) fn reassign_orphaned_steps(&mut self) {
-        if planted::is(PlantedBug::BegunStepsDie) {
-            return;
-        }
         let intents: Vec<(IntentId, NodeIncarnation)> = self
             .state
             .intents()

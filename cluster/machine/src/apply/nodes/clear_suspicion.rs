@@ -1,7 +1,6 @@
 //! Ends the suspicion of a node that responds again, unless a fencer is at work on it.
 
 use crate::apply::*;
-use crate::planted::{self, PlantedBug};
 use crate::state::NodeStatus;
 
 impl StateTransition<'_> {
@@ -12,7 +11,7 @@ impl StateTransition<'_> {
         if !self.state.is_active(incarnation) {
             return Err(CommandRefusal::NodeGone);
         }
-        if self.state.is_being_fenced(incarnation) && !planted::is(PlantedBug::HeardWhileCutOff) {
+        if self.state.is_being_fenced(incarnation) {
             sometimes!("heard_of_again_while_it_is_cut_off");
             return Err(CommandRefusal::NodeGone);
         }

@@ -4,7 +4,6 @@ use holdfast_proto::types::{ClientGuid, OpenId, VolumeId};
 
 use crate::apply::addresses::HolderProcess;
 use crate::apply::opens::open_end::SurvivalRule;
-use crate::apply::wait_resolution::in_deterministic_order;
 use crate::apply::*;
 use crate::command::FenceProof;
 use crate::legacy::LegacyRule;
@@ -68,9 +67,8 @@ impl StateTransition<'_> {
             let file = self.state.file_of_open(*open);
             file.is_some_and(|file| self.state.is_fenced_on(incarnation, file.volume))
         };
-        let opens = in_deterministic_order(
-            self.state.node_opens(incarnation).filter(is_on_fenced_volume).collect(),
-        );
+        let opens: Vec<OpenId> =
+            self.state.node_opens(incarnation).filter(is_on_fenced_volume).collect();
         self.report_lost_changes(&opens);
         let (_, duties) =
             self.detach_or_close(opens, survival_rule(proof, HostBoot::OtherOrUnknown));

@@ -5,7 +5,7 @@ use holdfast_proto::types::{Incarnation, NodeId};
 use super::incarnation_end::{HostBoot, survival_rule};
 use crate::apply::*;
 use crate::command::{FenceProof, NodeIdentity};
-use crate::planted::{self, PlantedBug};
+use crate::require;
 use crate::state::{IncarnationEnd, NodeRecord, NodeStatus, ScopedProof, limits};
 use crate::version;
 
@@ -99,9 +99,7 @@ impl StateTransition<'_> {
         let previous_directory = previous.identity.data_directory_id;
         let is_other_directory =
             previous_directory.is_some() && previous_directory != identity.data_directory_id;
-        if is_other_directory && !planted::is(PlantedBug::WipedNodeRejoins) {
-            return Err(CommandRefusal::OtherDirectory);
-        }
+        require!(!is_other_directory, CommandRefusal::OtherDirectory);
         let same_boot = previous.identity.boot_id == identity.boot_id;
         let is_proof_contradicted = matches!(proof, FenceProof::HostRebooted) && same_boot;
         let scoped_proof = ScopedProof { proof, volumes: &[] };

@@ -6,7 +6,6 @@ use std::collections::BTreeSet;
 use holdfast_proto::types::{ClientGuid, OpenId, SessionId};
 
 use crate::apply::opens::open_end::SurvivalRule;
-use crate::apply::wait_resolution::in_deterministic_order;
 use crate::apply::{CommandResult, StateTransition};
 use crate::outcome::Outcome;
 use crate::sometimes;
@@ -72,7 +71,6 @@ impl StateTransition<'_> {
         let mut opens: Vec<OpenId> =
             sessions.iter().flat_map(|id| self.state.session_opens(*id)).collect();
         opens.sort();
-        let opens = in_deterministic_order(opens);
         if lost.was_fenced {
             self.report_lost_changes(&opens);
         }

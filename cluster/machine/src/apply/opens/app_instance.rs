@@ -6,7 +6,6 @@ use holdfast_proto::types::OpenId;
 use crate::apply::*;
 use crate::command::{AppInstance, FileLocation, OpenTerms};
 use crate::legacy::LegacyRule;
-use crate::planted::{self, PlantedBug};
 use crate::state::Open;
 
 impl StateTransition<'_> {
@@ -47,9 +46,7 @@ impl StateTransition<'_> {
         };
         let to_close: Vec<_> = previous_opens.into_iter().filter(must_close).collect();
         let served = to_close.iter().find_map(|open| Some((open.open_ref(), open.bound_to()?)));
-        if let Some((open, (owner, session))) = served
-            && !planted::is(PlantedBug::ApplicationClosedUnasked)
-        {
+        if let Some((open, (owner, session))) = served {
             sometimes!("application_left_an_open_on_another_node", owner != self.submitter());
             return Some(CommandDecision::Now(Outcome::AppInstanceConflict {
                 open,

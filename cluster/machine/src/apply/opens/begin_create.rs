@@ -9,7 +9,6 @@ use super::new_open::ContentChange;
 use crate::apply::leases::directory_leases::parent_lease;
 use crate::apply::*;
 use crate::command::{FileLocation, IntentId, OpenTerms};
-use crate::planted::{self, PlantedBug};
 use crate::state::{Intent, LeaseId, limits};
 
 impl StateTransition<'_> {
@@ -73,9 +72,6 @@ impl StateTransition<'_> {
         }
         self.state.indexes.link_intent(id, &intent);
         self.state.intents.insert(id, Arc::new(intent));
-        if planted::is(PlantedBug::ListingBrokenAtBegin) {
-            self.break_listing_leases(location.listing_directory(), None);
-        }
         CommandDecision::Now(Outcome::Intent { intent: id, index: self.index, broken })
     }
 }

@@ -10,7 +10,6 @@ use crate::command::OpenDurability;
 use crate::inconsistency;
 use crate::legacy::LegacyRule;
 use crate::outcome::{Duty, DutyKind};
-use crate::planted::{self, PlantedBug};
 use crate::sometimes;
 use crate::state::{CloseCause, FileState, GuardUser, Open, OpenBinding, guards_of_close};
 
@@ -27,10 +26,7 @@ fn marks_for_deletion(file: &FileState, open: &Open) -> bool {
 }
 
 fn needs_emptiness_check(file: &FileState, open: &Open) -> bool {
-    planted::suppress(
-        PlantedBug::FullDirectoryMarked,
-        file.is_directory() && marks_for_deletion(file, open),
-    )
+    file.is_directory() && marks_for_deletion(file, open)
 }
 
 impl StateTransition<'_> {
@@ -49,8 +45,7 @@ impl StateTransition<'_> {
         if !may_delete || self.state.has_legacy_rule(LegacyRule::WaitsWithoutGuards) {
             return false;
         }
-        let is_blocked =
-            planted::suppress(PlantedBug::CloseIgnoresGuards, self.is_close_blocked(key, open));
+        let is_blocked = self.is_close_blocked(key, open);
         sometimes!("close_waits_for_a_guard", is_blocked);
         let is_unchecked =
             content == DirectoryContent::Unknown && needs_emptiness_check(file, open);

@@ -8,7 +8,6 @@ use crate::apply::leases::directory_leases::parent_lease;
 use crate::apply::names::name_reservations::NameTarget;
 use crate::apply::*;
 use crate::command::{FileLocation, IntentId};
-use crate::planted::{self, PlantedBug};
 use crate::state::{Intent, ShareMode};
 
 impl StateTransition<'_> {
@@ -37,9 +36,7 @@ impl StateTransition<'_> {
         self.end_intent(id, NameTarget::File(file));
         let exempt_lease =
             parent_lease(&intent.terms).filter(|_| has_session && !has_share_conflict);
-        if !planted::is(PlantedBug::ListingBrokenAtBegin) {
-            self.break_listing_leases(location.listing_directory(), exempt_lease);
-        }
+        self.break_listing_leases(location.listing_directory(), exempt_lease);
         // No node opens a file by a name that is reserved, but the file may have another name.
         if has_share_conflict {
             return Err(CommandRefusal::SharingViolation);

@@ -13,7 +13,6 @@ use crate::command::{
 use crate::legacy::LegacyRule;
 use crate::log_time::LogTime;
 use crate::outcome::{GrantBarrier, LeaseGrant, OpenGrant};
-use crate::planted::{self, PlantedBug};
 use crate::state::{
     ConflictResolution, Contender, LeaseId, Open, OpenBinding, PathLookup, ShareMode, ShareRecord,
     excess_path_bytes, guards_of_open, level_of_state, limits, state_of_level,
@@ -103,9 +102,7 @@ impl StateTransition<'_> {
         if let Some(wait_target) = self.state.legacy_wait(|steps| steps.for_name(location)) {
             return Some(CommandDecision::Wait(wait_target));
         }
-        if let Some(file) = target.filter(|file| self.state.takeover_of(*file).is_some())
-            && !planted::is(PlantedBug::OpenIgnoresTakeover)
-        {
+        if let Some(file) = target.filter(|file| self.state.takeover_of(*file).is_some()) {
             sometimes!("open_waits_for_a_takeover");
             return Some(CommandDecision::Wait(WaitTarget::File(file)));
         }

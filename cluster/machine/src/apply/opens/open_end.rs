@@ -9,7 +9,6 @@ use crate::command::{FileLocation, OpenDurability};
 use crate::legacy::LegacyRule;
 use crate::outcome::Duty;
 use crate::outcome::RecycleRequest;
-use crate::planted::{self, PlantedBug};
 use crate::state::{CloseCause, FileState, LeaseId, NameKey, Open, OpenBinding};
 
 /// Which opens survive the end of the session or node that served them.
@@ -137,7 +136,6 @@ impl StateTransition<'_> {
         if let Some(base_file) = base_file
             && self.state.file(base_file).is_some_and(|base| !base.queued_deletions.is_empty())
             && !self.state.has_legacy_rule(LegacyRule::ExemptionOutlastsStreams)
-            && !planted::is(PlantedBug::ExemptionOutlastsStreams)
         {
             self.limit_exemption_to_closer(base_file, closed.exempt_lease);
         }
@@ -199,7 +197,6 @@ impl StateTransition<'_> {
     /// True if each name of a file is deleted and renamed separately. Before version 8, all names were affected.
     pub(in crate::apply) fn uses_per_name_deletion(&self) -> bool {
         !self.state.has_legacy_rule(LegacyRule::DeletionByFile)
-            && !planted::is(PlantedBug::DeletionByFile)
     }
 
     /// The recycle bin for a deletion through `open`. Directories and streams are not kept.
@@ -248,11 +245,7 @@ impl StateTransition<'_> {
     ) {
         let state = self.file_mut(file);
         state.remove_locks_of(opens);
-        let ended = match planted::is(PlantedBug::LeaseEndsWithAnyClose) {
-            true => leases,
-            false => state.leases_without_opens(leases),
-        };
-        for lease in ended {
+        for lease in state.leases_without_opens(leases) {
             self.update_lease(file, lease, |state| {
                 state.remove_lease(lease);
             });

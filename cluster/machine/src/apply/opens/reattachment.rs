@@ -3,8 +3,7 @@
 use holdfast_proto::types::{ClientGuid, OpenId, SessionId};
 
 use crate::apply::*;
-use crate::planted::{self, PlantedBug};
-use crate::state::{DeadlineAction, LeaseId, OpenBinding};
+use crate::state::{LeaseId, OpenBinding};
 
 impl StateTransition<'_> {
     /// Binds the open to the session under a new generation, so that references to the old one are invalid, and clears
@@ -21,7 +20,6 @@ impl StateTransition<'_> {
         else {
             return;
         };
-        let before = self.state.open(id).map(|open| (open.binding, open.generation));
         let previous_lease = self.state.open(id).and_then(|open| open.lease_id());
         if let (Some(file), Some(lease)) = (self.state.file_of_open(id), previous_lease)
             && self.state.file(file).is_some_and(|state| state.is_lost_to_locks(lease))
@@ -38,39 +36,12 @@ impl StateTransition<'_> {
             open.binding = OpenBinding::Bound { incarnation, session };
             open.client_guid = client_guid;
             open.channel_sequence = channel_sequence;
-            if planted::is(PlantedBug::LockSequencesLost) {
-                open.lock_sequences = Default::default();
-            }
-            if planted::is(PlantedBug::OldNameForgotten) {
-                *open.former_path = None;
-            }
         });
-        if planted::is(PlantedBug::LocksLostAtReclaim)
-            && let Some(file) = self.state.file_of_open(id)
-        {
-            self.file_mut(file).remove_locks_of(&BTreeSet::from([id]));
-            self.mark_dirty(file);
-        }
-        if planted::is(PlantedBug::ScavengerWithoutGeneration)
-            && let Some((OpenBinding::Disconnected { deadline }, generation)) = before
-        {
-            let row = DeadlineAction::Open { open: id, generation };
-            self.state.indexes.deadlines.insert((deadline, row));
-        }
         self.wake_app_instance_waiters(id);
         let lease = self.state.open(id).and_then(|open| open.lease_id());
         let file = self.state.file_of_open(id);
         if let (Some(previous_lease), Some(lease), Some(file)) = (previous_lease, lease, file) {
             self.rename_lease(file, previous_lease, lease);
-        }
-        if planted::is(PlantedBug::EpochPerNode)
-            && let Some((lease, file)) = lease.zip(file)
-        {
-            self.update_lease(file, lease, |state| {
-                if let Some(lease) = state.lease_mut(lease) {
-                    lease.epoch = 1;
-                }
-            });
         }
         if let (Some(lease), Some(file)) = (lease, file)
             && self

@@ -7,7 +7,6 @@ use crate::apply::*;
 use crate::command::{LeaseRequest, OpenDurability, OpenRef};
 use crate::legacy::LegacyRule;
 use crate::outcome::{GrantBarrier, OpenGrant};
-use crate::planted::{self, PlantedBug};
 use crate::state::{ClusterState, GuidUse, NodeStatus, Open};
 
 impl StateTransition<'_> {
@@ -43,7 +42,7 @@ impl StateTransition<'_> {
         match open.bound_to() {
             // An earlier attempt of the request got the open, and its response was lost.
             Some((_, bound)) if bound == *session => sometimes!("reclaim_sent_again"),
-            Some((owner, session)) if !self.state.is_reclaimable_before_fence(owner) => {
+            Some((owner, session)) => {
                 sometimes!("reclaim_asks_who_serves_the_open");
                 let status = self.state.node(owner.node).map(|record| &record.status);
                 let suspected = matches!(status, Some(NodeStatus::Suspected { .. }));
@@ -52,10 +51,10 @@ impl StateTransition<'_> {
                 return Ok(CommandDecision::Now(Outcome::OwnedBy { open, owner, session }));
             }
             // A rename has moved the open into a delegation while the request waited. Only a new submit recalls that.
-            _ if self.is_in_foreign_delegation(submit_id, open) => {
+            None if self.is_in_foreign_delegation(submit_id, open) => {
                 return Err(CommandRefusal::PlaceChanged);
             }
-            Some(_) | None => self.reattach(id, *session, *client_guid, *channel_sequence),
+            None => self.reattach(id, *session, *client_guid, *channel_sequence),
         }
         let mut grant = self.build_grant(id, GrantKind::Reattached);
         grant.action = CreateAction::Opened;
@@ -78,9 +77,7 @@ impl ClusterState {
         let file = self.file_of_open(*open)?;
         let is_own = self.takeover_of(file)? == *session;
         let is_valid = self.check_reconnect(self.open(*open)?, command).is_ok();
-        if !planted::assume(PlantedBug::ProvisionalGrantToAnySession, is_own)
-            || !planted::assume(PlantedBug::ProvisionalGrantUnchecked, is_valid)
-        {
+        if !is_own || !is_valid {
             return None;
         }
         let grant =
@@ -108,10 +105,7 @@ impl ClusterState {
     /// What must end before the open can be reattached.
     pub(super) fn reattachment_blocker(&self, open: OpenId) -> Option<WaitTarget> {
         let file = self.file_of_open(open)?;
-        let is_provisional = planted::suppress(
-            PlantedBug::ReconnectIgnoresTakeover,
-            self.takeover_of(file).is_some(),
-        );
+        let is_provisional = self.takeover_of(file).is_some();
         self.legacy_wait(|steps| steps.for_reattachment(open))
             .or_else(|| is_provisional.then_some(WaitTarget::File(file)))
     }
@@ -155,9 +149,6 @@ impl ClusterState {
         else {
             return Err(CommandRefusal::InvalidParameter);
         };
-        if planted::is(PlantedBug::AnybodyReclaims) {
-            return Ok(());
-        }
         // Through another share, the client could avoid the permissions and the encryption of the open's share.
         let foreign_lease = open.lease_key.is_some() && open.client_guid != *client_guid;
         // An open without a CreateGuid has one of zeros.

@@ -8,7 +8,6 @@ use crate::apply::*;
 use crate::command::{OpenDurability, OpenTerms};
 use crate::inconsistency;
 use crate::legacy::LegacyRule;
-use crate::planted::{self, PlantedBug};
 use crate::state::{GuidUse, Open, WaitNumber, limits};
 
 impl StateTransition<'_> {
@@ -19,9 +18,6 @@ impl StateTransition<'_> {
         terms: &OpenTerms,
     ) -> Option<CommandDecision> {
         let guid = terms.create_guid?;
-        if planted::is(PlantedBug::NoCreateGuidDedupe) {
-            return None;
-        }
         let uses: Vec<_> = self.state.create_guid_uses(guid).take(limits::GUID_USES).collect();
         if uses.len() == limits::GUID_USES {
             return Some(CommandRefusal::InsufficientResources.into());
@@ -123,11 +119,11 @@ impl StateTransition<'_> {
             Some((_, session)) if session == terms.session => {
                 CommandRefusal::FileNotAvailable.into()
             }
-            Some((owner, session)) if !self.state.is_reclaimable_before_fence(owner) => {
+            Some((owner, session)) => {
                 sometimes!("create_sent_again_finds_its_open_elsewhere");
                 CommandDecision::Now(Outcome::OwnedBy { open: open.open_ref(), owner, session })
             }
-            Some(_) | None => {
+            None => {
                 if open.is_persistent() && parameters_differ(open, terms) {
                     return CommandRefusal::ContextMismatch.into();
                 }

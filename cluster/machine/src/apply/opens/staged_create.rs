@@ -12,7 +12,6 @@ use crate::apply::leases::directory_leases::parent_lease;
 use crate::apply::{CommandDecision, StateTransition, submitter_of};
 use crate::command::{FileLocation, IntentId, NodeIncarnation, OpenTerms, StagedFile, SubmitId};
 use crate::outcome::{CommandRefusal, Outcome};
-use crate::planted::{self, PlantedBug};
 use crate::state::{ClusterState, FileState, NameKey, Open};
 
 /// A directory with more opens counts as watched, so that a create need not look at all of them.
@@ -36,16 +35,16 @@ impl ClusterState {
                     .any(|(id, lease)| !lease.state.is_empty() && Some(id) != parent_lease(terms))
             };
             // A request that waits may open the directory before the end.
-            planted::assume(PlantedBug::StagedDespiteWaiters, dir.waiters.is_empty())
+            dir.waiters.is_empty()
                 && dir.open_count() <= SCANNED_OPENS_MAX
-                && planted::assume(PlantedBug::StagedDespiteForeignOpen, dir.opens().all(is_local))
-                && !planted::suppress(PlantedBug::StagedDespiteLease, is_cached())
+                && dir.opens().all(is_local)
+                && !is_cached()
         };
         let is_tree_watched = |dir: &FileState| {
             dir.open_count() > SCANNED_OPENS_MAX || dir.opens().any(|open| open.watches_tree)
         };
         let mut above = location.ancestors.iter().filter_map(|dir| self.file(*dir));
-        !planted::suppress(PlantedBug::StagedStream, location.is_stream())
+        !location.is_stream()
             && self.file(location.parent).is_none_or(is_unobserved)
             && (self.forwards_changes() || !above.any(is_tree_watched))
     }
@@ -108,7 +107,7 @@ impl StateTransition<'_> {
             .filter(|open| open.action == CreateAction::Created)
             .map(|open| open.id)
             .collect();
-        for open in opens.iter().filter(|_| !planted::is(PlantedBug::WithdrawnCreateDeletes)) {
+        for open in &opens {
             self.update_open(*open, |open| {
                 open.create_options = open.create_options.without(CreateOptions::DELETE_ON_CLOSE);
             });

@@ -6,7 +6,6 @@ use crate::apply::{CommandResult, StateTransition};
 use crate::command::OpenRef;
 use crate::log_time::LogTime;
 use crate::outcome::{CommandRefusal, Outcome};
-use crate::planted::{self, PlantedBug};
 use crate::sometimes;
 use crate::state::{OpenBinding, limits};
 
@@ -64,7 +63,7 @@ impl StateTransition<'_> {
         let (_, session) = record
             .bound_to()
             .filter(|(server, _)| *server == self.submitter() && record.open_ref() == open)?;
-        if planted::suppress(PlantedBug::TakeoverEndWakesNobody, !file.waiters.is_empty()) {
+        if !file.waiters.is_empty() {
             self.mark_dirty(key);
         }
         self.state.remove_provisional(session, open.open)

@@ -3,7 +3,6 @@
 use holdfast_proto::types::{ClientGuid, OpenId, SessionId};
 
 use crate::apply::opens::open_end::SurvivalRule;
-use crate::apply::wait_resolution::in_deterministic_order;
 use crate::apply::*;
 use crate::outcome::Duty;
 use crate::state::WaitNumber;
@@ -16,7 +15,7 @@ impl StateTransition<'_> {
         id: SessionId,
         survival: SurvivalRule,
     ) -> (Vec<OpenId>, Vec<Duty>) {
-        let opens = in_deterministic_order(self.state.session_opens(id).collect());
+        let opens = self.state.session_opens(id).collect();
         let ended = self.detach_or_close(opens, survival);
         self.remove_sessions(&BTreeSet::from([id]));
         ended

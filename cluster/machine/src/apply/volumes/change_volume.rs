@@ -5,7 +5,6 @@ use holdfast_proto::types::{NodeId, VolumeId};
 use crate::apply::*;
 use crate::command::{DeviceReport, GenerationChange, VolumeStep};
 use crate::legacy::LegacyRule;
-use crate::planted::{self, PlantedBug};
 use crate::require;
 use crate::state::{CopyStatus, MovingVolume, OwnerPhase, VolumeOwner, limits};
 
@@ -27,9 +26,6 @@ impl StateTransition<'_> {
             VolumeStep::Serve { generation } => self.serve_volume(in_epoch()?, *generation),
             VolumeStep::StopServing => self.stop_serving_volume(in_epoch()?),
             VolumeStep::Release { failure } => self.release_volume(in_epoch()?, failure.as_deref()),
-            VolumeStep::ConfirmOwner if planted::is(PlantedBug::FormerOwnerConfirmed) => {
-                self.confirm_owner(record?).or(Ok(()))
-            }
             VolumeStep::ConfirmOwner => self.confirm_owner(in_epoch()?),
             VolumeStep::RecordOwnerBehind => self.record_owner_behind(in_epoch()?),
             VolumeStep::Move { to } => self.move_volume(in_epoch()?, *to),
@@ -201,7 +197,9 @@ impl StateTransition<'_> {
 
     fn record_in_sync(&mut self, mut volume: MovingVolume, revision: u64) -> StepResult {
         // The link may have broken again since the host looked, and the owner may have written on alone.
-        require!(revision == volume.copy_revision, CommandRefusal::NotFound, LateSyncReportCounts);
+        let is_current = revision == volume.copy_revision;
+        sometimes!("late_sync_report_is_refused", !is_current);
+        require!(is_current, CommandRefusal::NotFound);
         let node = self.submit.node;
         if self.has_copy_statuses() {
             // Two equal copies can both be stale.

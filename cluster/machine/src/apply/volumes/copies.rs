@@ -7,7 +7,6 @@ use holdfast_proto::types::NodeId;
 
 use crate::command::{DeviceReport, GenerationChange, NodeIncarnation};
 use crate::outcome::CommandRefusal;
-use crate::planted::{self, PlantedBug};
 use crate::sometimes;
 use crate::state::{CopyStatus, MovingVolume, VolumeHost};
 
@@ -51,10 +50,7 @@ impl MovingVolume {
                 let was_in_use = self.server().is_some()
                     || is_same_process && earlier.report.is_confirmed_by_peer;
                 let has_better_copy = self.current_copies().any(|other| other != node);
-                if planted::suppress(
-                    PlantedBug::FailedDiskStaysCurrent,
-                    was_in_use && has_better_copy,
-                ) {
+                if was_in_use && has_better_copy {
                     self.set_copy(node, CopyStatus::Outdated);
                     self.require_new_generation();
                 } else {
@@ -83,7 +79,7 @@ impl MovingVolume {
     pub(super) fn record_owner_alone(&mut self, owner: NodeId, has_served: bool) {
         self.is_owner_alone = true;
         self.copy_revision += 1;
-        if planted::assume(PlantedBug::GranteeOutdatesPeer, has_served) {
+        if has_served {
             self.outdate_peers_of(owner);
             self.require_new_generation();
         }
@@ -176,7 +172,7 @@ impl MovingVolume {
 
     fn require_new_generation(&mut self) {
         self.copy_revision += 1;
-        self.is_generation_due = planted::suppress(PlantedBug::GenerationOnlyAtMounts, true);
+        self.is_generation_due = true;
     }
 
     fn set_copy(&mut self, node: NodeId, status: CopyStatus) {

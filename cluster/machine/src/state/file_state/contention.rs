@@ -13,7 +13,6 @@ use super::share_modes::{ShareMode, breaks_no_oplock, is_stat_only};
 use super::{FileState, Open};
 use crate::command::NodeIncarnation;
 use crate::outcome::CommandRefusal;
-use crate::planted::{self, PlantedBug};
 use crate::sometimes;
 use crate::state::wait::NameKey;
 
@@ -70,7 +69,7 @@ impl FileState {
         let mut resolution = ConflictResolution::default();
         // Each handle lease is broken once, however many opens belong to it.
         let mut broken_handle_leases = BTreeSet::new();
-        for open in self.conflicting_opens(contender.mode) {
+        for open in self.opens.conflicting_with(contender.mode) {
             let lease = self.foreign_lease(open, contender);
             if let Some((id, lease)) = lease.filter(|(_, l)| l.state.contains(LeaseState::HANDLE)) {
                 // The holder may close the file now. Further breaks are begun only if it does not.
@@ -95,16 +94,9 @@ impl FileState {
         resolution
     }
 
-    /// The opens whose share modes exclude that of a contender.
-    fn conflicting_opens(&self, mode: ShareMode) -> impl Iterator<Item = &Open> {
-        let shares_all =
-            |open: &Open| planted::is(PlantedBug::AbsentOpensShareAll) && open.is_disconnected();
-        self.opens.conflicting_with(mode).filter(move |open| !shares_all(open))
-    }
-
     /// True if share modes alone exclude the contender. That decides the error for a request that has waited too long.
     pub fn share_modes_conflict(&self, mode: ShareMode) -> bool {
-        self.conflicting_opens(mode).next().is_some()
+        self.opens.conflicting_with(mode).next().is_some()
     }
 
     fn foreign_lease(&self, open: &Open, contender: &Contender) -> Option<(LeaseId, &Lease)> {
@@ -116,7 +108,7 @@ impl FileState {
     /// lease, which can be broken when the client reconnects. With byte-range locks on the file, the lease needs WRITE,
     /// too. The rule does not apply to directories.
     fn refusal_by_disconnected_open(&self, contender: &Contender) -> Option<CommandRefusal> {
-        if self.directory || planted::is(PlantedBug::AbsentOpensShareAll) {
+        if self.directory {
             return None;
         }
         // Macs take no lease with a persistent open, so each of their files would be reserved. Nor do they repeat a refused
@@ -160,7 +152,7 @@ impl FileState {
                 self.add_break(resolution, id, lease, LeaseState::NONE, exclusive, reachable);
             } else if exclusive {
                 let to = lease.state.without(LeaseState::WRITE);
-                let waits = !planted::is(PlantedBug::WriteLeaseNotAwaited);
+                let waits = true;
                 self.add_break(resolution, id, lease, to, waits, reachable);
             }
         }
@@ -247,7 +239,8 @@ impl FileState {
             })
         };
         if self
-            .conflicting_opens(delete_mode)
+            .opens
+            .conflicting_with(delete_mode)
             .any(|open| open.was_opened_by(name) && !may_close(open))
         {
             return ConflictResolution::refused(CommandRefusal::SharingViolation);

@@ -20,7 +20,6 @@ use crate::command::{LeaseInstance, LeaseName, LeaseRequest, NodeIncarnation};
 use crate::effect::BreakNotification;
 use crate::log_time::LogTime;
 use crate::outcome::LeaseGrant;
-use crate::planted::{self, PlantedBug};
 
 /// The name of a lease in the whole cluster.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -97,11 +96,7 @@ impl Lease {
     /// before the break. A client ignores a break that is no newer than the epoch that it knows (3.2.5.19.2), and
     /// Linux may process a response before a break that arrived earlier.
     pub fn to_grant(&self, key: LeaseKey) -> LeaseGrant {
-        let is_early = planted::is(PlantedBug::EpochBeforeAcknowledgement);
-        let epoch = match &*self.breaking {
-            Some(breaking) if breaking.timer.is_none() || !is_early => self.epoch.wrapping_sub(1),
-            Some(_) | None => self.epoch,
-        };
+        let epoch = if self.breaking.is_some() { self.epoch.wrapping_sub(1) } else { self.epoch };
         LeaseGrant {
             key,
             state: self.state,

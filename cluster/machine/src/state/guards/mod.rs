@@ -16,7 +16,6 @@ use imbl::OrdSet;
 use super::{ClusterState, NameHolder, WaitNumber};
 use crate::command::{FileLocation, IntentId};
 use crate::legacy::LegacyRule;
-use crate::planted::{self, PlantedBug};
 
 pub(crate) use footprint::{
     guards_of_close, guards_of_duty, guards_of_intent, guards_of_open, guards_of_path,
@@ -65,15 +64,6 @@ impl Guard {
 
     pub(crate) fn exclusive(self) -> GuardAccess {
         GuardAccess { guard: self, mode: GuardMode::Exclusive }
-    }
-
-    fn planted_bug(self) -> PlantedBug {
-        match self {
-            Guard::Name(_) => PlantedBug::NameGuardIgnored,
-            Guard::File(_) => PlantedBug::FileGuardIgnored,
-            Guard::Entries(_) => PlantedBug::EntriesGuardIgnored,
-            Guard::Tree(_) => PlantedBug::TreeGuardIgnored,
-        }
     }
 }
 
@@ -167,7 +157,7 @@ impl ClusterState {
         guards.iter().copied().find(|access| {
             let mut rivals =
                 self.layers().flat_map(|layer| layer.indexes.guards.first_rivals(*access));
-            planted::suppress(access.guard.planted_bug(), rivals.any(|rival| rival < user))
+            rivals.any(|rival| rival < user)
         })
     }
 

@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use holdfast_cluster::command::{FileLocation, OpenTerms};
 use holdfast_cluster::outcome::CommandRefusal;
-use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_cluster::state::{ClusterState, Open};
 use holdfast_node::caching::barrier;
 use holdfast_node::request::{CompoundOpenUse, HandlerResult, RequestContext, RequestFailure};
@@ -421,9 +420,6 @@ async fn may_have_been_replaced(
     plan: &OpenPlan,
     location: &FileLocation,
 ) -> Result<bool, RequestFailure> {
-    if planted::is(PlantedBug::ReplacedNameMissing) {
-        return Ok(false);
-    }
     let state = ctx.node.cluster.state();
     let Some(duty) = state.duty_replacing(location) else {
         return Ok(plan

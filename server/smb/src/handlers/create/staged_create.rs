@@ -6,7 +6,6 @@
 use futures::future::join;
 use holdfast_cluster::command::{Command, IntentId, StagedFile};
 use holdfast_cluster::outcome::{CommandRefusal, OpenGrant, Outcome};
-use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_cluster::sometimes;
 use holdfast_cluster::state::NameHolder;
 use holdfast_cluster::version::STAGED_CREATES;
@@ -40,8 +39,8 @@ pub(super) async fn is_possible(
     }
     let state = node.cluster.state();
     Ok(state.version() >= STAGED_CREATES
-        && !planted::suppress(PlantedBug::StagedReplay, plan.terms.replay)
-        && !planted::suppress(PlantedBug::StagedDirectory, plan.wants_directory())
+        && !plan.terms.replay
+        && !plan.wants_directory()
         && state.allows_staged_create(node.cluster.incarnation(), &plan.terms, &location)
         && !node.shares_without_staging.lock().contains(&ctx.tree.share))
 }
@@ -151,9 +150,7 @@ impl StagedCreate<'_> {
     ) -> Result<(), RequestFailure> {
         let node = &self.ctx.node;
         let is_watched = node.watches.is_watched(self.resolved.parent.key);
-        let needs_end = planted::suppress(PlantedBug::StagedDespiteLocalWatch, is_watched)
-            || !planted::is(PlantedBug::StagedDespiteTreeWatch)
-                && !node.cluster.forward_staged_create(intent).await?;
+        let needs_end = is_watched || !node.cluster.forward_staged_create(intent).await?;
         if needs_end {
             node.cluster.submit(Command::EndCreate { intent, file: grant.file }).await?;
         }
@@ -170,7 +167,7 @@ impl StagedCreate<'_> {
         let ctx = self.ctx;
         let has_open = ctx.node.cluster.state().open_by_ref(grant.open).is_some()
             && !ctx.node.gate.is_sealed(grant.open);
-        if has_open && planted::assume(PlantedBug::StagedSyncIgnored, synced.is_ok()) {
+        if has_open && synced.is_ok() {
             match run_storage_step(
                 ctx,
                 self.plan,

@@ -8,7 +8,6 @@ use crate::handlers::{extended_attributes, name_policy};
 use bytes::Bytes;
 use holdfast_cluster::command::{FileLocation, IntentId};
 use holdfast_cluster::gap::{self, Gap};
-use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_node::access;
 use holdfast_node::locations;
 use holdfast_node::request::{RequestContext, RequestFailure};
@@ -199,10 +198,6 @@ async fn create_file(
     };
     sync_new_name(ctx, vfs, &resolved.parent).await?;
     let location = locations::child(&resolved.parent, &resolved.name);
-    if let Some(intent) = staged.filter(|_| planted::is(PlantedBug::MarkRemovedBeforeGrant)) {
-        vfs.clear_marker(issuer, &locations::file_ref(&location, file.key)?, intent_marker(intent))
-            .await?;
-    }
     Ok(CreateStepResult::Done { file, action: CreateAction::Created, location })
 }
 

@@ -7,7 +7,6 @@ use std::future::ready;
 use std::sync::Arc;
 
 use holdfast_cluster::command::{Command, LeaseRequest};
-use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_cluster::sometimes;
 use holdfast_cluster::state::{ClusterState, Open};
 use holdfast_node::request::{HandlerResult, RequestContext, RequestFailure};
@@ -70,10 +69,7 @@ async fn find(ctx: &RequestContext, file_id: FileId) -> Result<OpenId, RequestFa
 
 fn is_own(ctx: &RequestContext, open: &Open) -> bool {
     open.is_persistent()
-        && planted::assume(
-            PlantedBug::OldFileIdOfAnyClient,
-            open.client_guid == ctx.session.client_guid,
-        )
+        && open.client_guid == ctx.session.client_guid
         && *open.owner == ctx.session.sid
         && open.share == ctx.tree.share
 }

@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_cluster::command::{Command, LocatedDirectory, OpenDurability};
-use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_node::access;
 use holdfast_node::gate::IoKind;
 use holdfast_node::limits;
@@ -90,10 +89,6 @@ pub async fn handle(
     // A request that fails leaves the position as it was.
     let listing = fill_listing(&ctx, &open, &mut search, class, &request).await?;
     let pattern = search.pattern.clone();
-    let resumed_after = match planted::is(PlantedBug::ListingPositionAhead) {
-        true => search.last_name.clone(),
-        false => resumed_after,
-    };
     let had_position = open.state.lock().search.replace(search).is_some();
     if listing.is_empty() {
         let status = if is_first { NtStatus::NO_SUCH_FILE } else { NtStatus::NO_MORE_FILES };

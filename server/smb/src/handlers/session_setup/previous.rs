@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use holdfast_cluster::command::NodeIncarnation;
 use holdfast_cluster::outcome::CommandRefusal;
-use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_cluster::sometimes;
 use holdfast_cluster::state::SessionRecord;
 use holdfast_node::peers::peer_silence::PeerSilenceTracker;
@@ -63,9 +62,7 @@ pub(super) async fn end_previous_session(
     }
     let node = &context.node;
     // The session may have been created on another node a moment ago.
-    if !planted::is(PlantedBug::PreviousSessionOverlooked) {
-        node.cluster.read_index().await?;
-    }
+    node.cluster.read_index().await?;
     check_dialect(context)?;
     let mut owners = sessions_on_lost_nodes(context, user);
     match end_session(node, user, new_session, previous).await? {
@@ -113,7 +110,7 @@ async fn end_session(
             return wait_for_storage_steps(node, previous, started_at).await;
         };
         let owner = record.incarnation;
-        if !belongs_to(record, user) || state.is_reclaimable_before_fence(owner) {
+        if !belongs_to(record, user) {
             return Ok(PreviousSession::Gone);
         }
         if state.is_partially_fenced(owner) {

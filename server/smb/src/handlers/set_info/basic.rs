@@ -1,6 +1,5 @@
 //! FileBasicInformation ([MS-FSCC] 2.4.7): times and attributes.
 
-use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_node::gate::IoKind;
 use holdfast_node::opens::file_access;
 use holdfast_node::request::{RequestContext, RequestFailure};
@@ -21,11 +20,7 @@ pub(super) async fn set(
     require_access(open, AccessMask::WRITE_ATTRIBUTES)?;
     check(open, &information)?;
     let file = file_access::enter(&ctx.node, open, &IoKind::Other).await?;
-    let exclusive = if planted::is(PlantedBug::TimeSetDuringWrite) {
-        None
-    } else {
-        Some(open.times_lock.write().await)
-    };
+    let exclusive = open.times_lock.write().await;
     let before = open.state.lock().frozen_times;
     let held = before.after(
         information.last_access_time,
