@@ -1,14 +1,13 @@
 //! Dates and times of day, in UTC, which names contain in place of FILETIME.
 
+use time::{Date, Duration, Month, UtcDateTime};
+
 use super::FileTime;
 
 /// Units of FILETIME in a second.
 const TICKS: u64 = 10_000_000;
-const DAY_SECONDS: u64 = 86_400;
-/// First year of FILETIME, with which a period of the calendar begins, too.
-const FIRST_YEAR: u64 = 1601;
-/// Years and days after which the calendar repeats itself.
-const PERIOD: (u64, u64) = (400, 146_097);
+/// Where FILETIME begins, in seconds since 1970.
+const FIRST_SECOND: i64 = -11_644_473_600;
 
 /// A date with a time of day, to the second.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -25,60 +24,27 @@ pub struct DateTime {
 impl DateTime {
     /// Converts to FILETIME. `None` if there is no such second, or if it is out of range.
     pub fn to_file_time(self) -> Option<FileTime> {
-        let is_there = (FIRST_YEAR..=9999).contains(&self.year)
-            && (1..=12).contains(&self.month)
-            && (1..=days_of_month(self.year, self.month)).contains(&self.day)
-            && self.hour < 24
-            && self.minute < 60
-            && self.second < 60;
-        if !is_there {
-            return None;
-        }
-        let periods = (self.year - FIRST_YEAR) / PERIOD.0;
-        let years = FIRST_YEAR + periods * PERIOD.0..self.year;
-        let days = periods * PERIOD.1
-            + years.map(days_of_year).sum::<u64>()
-            + (1..self.month).map(|month| days_of_month(self.year, month)).sum::<u64>()
-            + self.day
-            - 1;
-        let seconds = days * DAY_SECONDS + self.hour * 3600 + self.minute * 60 + self.second;
+        let small = |field: u64| u8::try_from(field).ok();
+        let month = Month::try_from(small(self.month)?).ok()?;
+        let date =
+            Date::from_calendar_date(self.year.try_into().ok()?, month, small(self.day)?).ok()?;
+        let at = date.with_hms(small(self.hour)?, small(self.minute)?, small(self.second)?).ok()?;
+        let seconds = u64::try_from(at.as_utc().unix_timestamp() - FIRST_SECOND).ok()?;
         Some(FileTime(seconds * TICKS))
     }
 
-    /// The date and time of day of `at`.
+    /// The date and time of day of `at`, but at most the end of the year 9999.
     pub fn of(at: FileTime) -> DateTime {
-        let seconds = at.0 / TICKS;
-        let mut days = seconds / DAY_SECONDS;
-        let mut year = FIRST_YEAR + days / PERIOD.1 * PERIOD.0;
-        days %= PERIOD.1;
-        while days >= days_of_year(year) {
-            days -= days_of_year(year);
-            year += 1;
+        let seconds = FIRST_SECOND + (at.0 / TICKS).cast_signed();
+        let at = UtcDateTime::UNIX_EPOCH.saturating_add(Duration::seconds(seconds));
+        DateTime {
+            year: at.year().unsigned_abs().into(),
+            month: u8::from(at.month()).into(),
+            day: at.day().into(),
+            hour: at.hour().into(),
+            minute: at.minute().into(),
+            second: at.second().into(),
         }
-        let mut month = 1;
-        while days >= days_of_month(year, month) {
-            days -= days_of_month(year, month);
-            month += 1;
-        }
-        let hour = seconds / 3600 % 24;
-        let minute = seconds / 60 % 60;
-        DateTime { year, month, day: days + 1, hour, minute, second: seconds % 60 }
-    }
-}
-
-fn is_leap(year: u64) -> bool {
-    year.is_multiple_of(4) && (!year.is_multiple_of(100) || year.is_multiple_of(400))
-}
-
-fn days_of_year(year: u64) -> u64 {
-    365 + u64::from(is_leap(year))
-}
-
-fn days_of_month(year: u64, month: u64) -> u64 {
-    match month {
-        2 => 28 + u64::from(is_leap(year)),
-        4 | 6 | 9 | 11 => 30,
-        _ => 31,
     }
 }
 
@@ -112,10 +78,9 @@ mod tests {
     }
 
     #[test]
-    fn every_day_follows_the_one_before() {
-        for day in 0..PERIOD.1 + 500 {
-            let time = FileTime(day * DAY_SECONDS * TICKS);
-            assert_eq!(DateTime::of(time).to_file_time(), Some(time), "day {day}");
-        }
+    fn a_time_with_five_digits_in_its_year_is_the_last_one_with_four() {
+        let last = DateTime { hour: 23, minute: 59, second: 59, ..at(9999, 12, 31) };
+        assert_eq!(DateTime::of(FileTime(u64::MAX)), last);
+        assert_eq!(at(10_000, 1, 1).to_file_time(), None);
     }
 }
