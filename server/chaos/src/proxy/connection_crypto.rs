@@ -5,21 +5,17 @@
 use std::collections::BTreeMap;
 
 use bytes::{Bytes, BytesMut};
+use holdfast_client::NegotiatedParameters;
 use holdfast_proto::NtStatus;
 use holdfast_proto::Opcode;
 use holdfast_proto::auth::ntlmssp::{Authenticate, Challenge, ResponseKind};
 use holdfast_proto::auth::ntlmv2::{Exchange, NtHash, verify};
 use holdfast_proto::auth::spnego::{self, Token};
-use holdfast_proto::crypto::{
-    Cipher, EncryptionKey, Key128, KeySchedule, PreauthHash, Sender, SessionKeys, SigningAlgorithm,
-    SigningKey,
-};
+use holdfast_proto::crypto::{EncryptionKey, Key128, PreauthHash, Sender, SessionKeys, SigningKey};
 use holdfast_proto::frame::compound::{self, Part};
 use holdfast_proto::frame::{FrameKind, TRANSFORM_HEADER_SIZE, TransformHeader};
 use holdfast_proto::header::{Header, HeaderFlags};
-use holdfast_proto::msg::{
-    Message, NegotiateResponse, Request, Response, SessionSetupRequest, SessionSetupResponse,
-};
+use holdfast_proto::msg::{Message, Request, Response, SessionSetupRequest, SessionSetupResponse};
 use holdfast_proto::types::{Dialect, SessionId};
 
 /// More messages than any client puts into a frame.
@@ -43,14 +39,6 @@ impl DecodedFrame {
     }
 }
 
-/// What client and server have agreed on by NEGOTIATE.
-#[derive(Clone, Copy)]
-struct NegotiatedAlgorithms {
-    dialect: Dialect,
-    signing: SigningAlgorithm,
-    cipher: Option<Cipher>,
-}
-
 /// A logon that is under way.
 struct PendingLogon {
     preauth: PreauthHash,
@@ -68,7 +56,7 @@ struct ProxySessionKeys {
 /// The negotiated algorithms and the session keys of one connection.
 pub struct ConnectionCrypto {
     nt_hash: NtHash,
-    algorithms: Option<NegotiatedAlgorithms>,
+    negotiated: Option<NegotiatedParameters>,
     preauth: PreauthHash,
     /// First requests of logons, by message id. The response names the session.
     first_requests: BTreeMap<u64, Bytes>,
@@ -82,7 +70,7 @@ impl ConnectionCrypto {
     pub fn new(nt_hash: NtHash) -> ConnectionCrypto {
         ConnectionCrypto {
             nt_hash,
-            algorithms: None,
+            negotiated: None,
             preauth: PreauthHash::ZERO,
             first_requests: BTreeMap::new(),
             logons: BTreeMap::new(),
@@ -195,7 +183,7 @@ impl ConnectionCrypto {
         if response.dialect_revision == Dialect::SMB_3_1_1 {
             self.preauth.update(&part.message);
         }
-        self.algorithms = Some(NegotiatedAlgorithms::from_response(&response));
+        self.negotiated = Some(NegotiatedParameters::from(&response));
     }
 
     fn observe_session_setup(&mut self, part: &Part) {
@@ -221,9 +209,9 @@ impl ConnectionCrypto {
             }
             NtStatus::SUCCESS => {
                 let logon = self.logons.remove(&session);
-                let keys = logon.zip(self.algorithms).and_then(|(logon, algorithms)| {
+                let keys = logon.zip(self.negotiated).and_then(|(logon, negotiated)| {
                     let session_key = logon.session_key(&self.nt_hash)?;
-                    Some(algorithms.derive_keys(&session_key, &logon.preauth))
+                    Some(ProxySessionKeys::derive(negotiated, &session_key, &logon.preauth))
                 });
                 if let Some(keys) = keys {
                     self.sessions.insert(session, keys);
@@ -234,37 +222,17 @@ impl ConnectionCrypto {
     }
 }
 
-impl NegotiatedAlgorithms {
-    fn from_response(response: &NegotiateResponse) -> NegotiatedAlgorithms {
-        let signing = &response.contexts.signing;
-        let encryption = &response.contexts.encryption;
-        let signing = signing.as_ref().and_then(|chosen| chosen.signing_algorithms.first());
-        let signing = signing.and_then(|algorithm| SigningAlgorithm::from_wire(algorithm.0));
-        let cipher = encryption.as_ref().and_then(|chosen| chosen.ciphers.first());
-        let dialect = response.dialect_revision;
-        NegotiatedAlgorithms {
-            dialect,
-            signing: signing.unwrap_or(match dialect >= Dialect::SMB_3_0 {
-                true => SigningAlgorithm::AesCmac,
-                false => SigningAlgorithm::HmacSha256,
-            }),
-            cipher: match dialect {
-                Dialect::SMB_3_1_1 => cipher.and_then(|cipher| Cipher::from_wire(cipher.0)),
-                _ => Some(Cipher::Aes128Ccm),
-            },
-        }
-    }
-
-    fn derive_keys(self, session_key: &Key128, preauth: &PreauthHash) -> ProxySessionKeys {
-        let schedule = match self.dialect {
-            Dialect::SMB_3_1_1 => KeySchedule::Smb311(preauth),
-            dialect if dialect >= Dialect::SMB_3_0 => KeySchedule::Smb30,
-            _ => KeySchedule::Smb2,
-        };
-        let keys = SessionKeys::derive(session_key, schedule, self.cipher);
+impl ProxySessionKeys {
+    fn derive(
+        negotiated: NegotiatedParameters,
+        session_key: &Key128,
+        preauth: &PreauthHash,
+    ) -> ProxySessionKeys {
+        let keys =
+            SessionKeys::derive(session_key, negotiated.key_schedule(preauth), negotiated.cipher);
         let ciphers = keys.ciphers.as_ref();
         ProxySessionKeys {
-            signing: SigningKey::new(self.signing, &keys.signing),
+            signing: SigningKey::new(negotiated.signing, &keys.signing),
             to_server: ciphers.map(|keys| EncryptionKey::new(keys.cipher, &keys.client_to_server)),
             to_client: ciphers.map(|keys| EncryptionKey::new(keys.cipher, &keys.server_to_client)),
         }

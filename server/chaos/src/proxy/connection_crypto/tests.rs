@@ -87,7 +87,7 @@ fn the_keys_are_those_of_the_published_logon() {
     let last = part(SECOND_RESPONSE);
     let logon = &crypto.logons[&last.header.session_id];
     let session_key = Key128::new(bytes(SESSION_KEY).try_into().unwrap());
-    let keys = crypto.algorithms.unwrap().derive_keys(&session_key, &logon.preauth);
+    let keys = ProxySessionKeys::derive(crypto.negotiated.unwrap(), &session_key, &logon.preauth);
     assert!(keys.signing.verify_message(Sender::Server, &last.message));
     // The password of the example is unknown, so that the proxy passes the messages of this session
     // unchanged.
