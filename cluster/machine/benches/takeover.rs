@@ -11,7 +11,7 @@ mod opens;
 
 use std::time::{Duration, Instant};
 
-use holdfast_machine::command::{Command, FenceProof, NodeIncarnation, OpenRef};
+use holdfast_machine::command::{ClusterCommand, Command, FenceProof, NodeIncarnation, OpenRef};
 use holdfast_machine::outcome::Outcome;
 use holdfast_proto::types::OpenId;
 
@@ -43,11 +43,11 @@ fn advance_time(
 /// Returns how long the fence takes, and the longest tick after it.
 fn measure(kind: OpenKind, opens: u64) -> (Duration, Duration) {
     let (before, victim, other) = cluster(kind, opens);
-    let fence = Command::FenceNode {
+    let fence = Command::Cluster(ClusterCommand::FenceNode {
         incarnation: victim,
         proof: FenceProof::ProcessEnded { pid: 1, lock_dropped: true },
         volumes: Vec::new(),
-    };
+    });
     let mut best = Duration::MAX;
     let mut ticks = Duration::MAX;
     for _ in 0..ROUNDS {

@@ -7,8 +7,9 @@
 //! There is one version for each release. This module says which one has introduced a feature. [`crate::legacy`] has the
 //! rules that a later one has replaced.
 
-use crate::command::Command;
-use crate::command::{LeaseInstance, ShadowCopyStep, SharePolicy, ShareSettings, VolumeStep};
+use crate::command::{
+    ClusterCommand, Command, LeaseInstance, ShadowCopyStep, SharePolicy, ShareSettings, VolumeStep,
+};
 
 /// The version with which every log begins. The founders activate their own before they serve.
 pub const FIRST: u32 = 1;
@@ -149,6 +150,100 @@ impl ShareSettings {
     }
 }
 
+impl ClusterCommand {
+    /// The version that introduced the command, or the settings in it.
+    pub fn required_version(&self) -> u32 {
+        self.introduced_in().max(self.version_of_contents())
+    }
+
+    fn version_of_contents(&self) -> u32 {
+        match self {
+            ClusterCommand::ActivateVersion { version } => *version,
+            ClusterCommand::RecordCoherence { result: Some(result), .. }
+                if result.has_other_storage =>
+            {
+                OTHER_STORAGE
+            }
+            ClusterCommand::ChangeShadowCopySet {
+                step:
+                    ShadowCopyStep::SetContext { client_guid: Some(_), .. }
+                    | ShadowCopyStep::Start { client_guid: Some(_), .. },
+                ..
+            } => SHADOW_COPY_CLIENT_GUIDS,
+            ClusterCommand::PutUser { settings, .. } if !settings.kerberos_keys.0.is_empty() => {
+                KERBEROS_KEYS
+            }
+            ClusterCommand::PutUser { settings, .. } if settings.sid.is_some() => USER_SIDS,
+            ClusterCommand::AddAddress { volume: Some(_), .. } => MOVING_VOLUMES,
+            ClusterCommand::ChangeVolume { step, .. } => step.required_version(),
+            ClusterCommand::SetDomain { settings: Some(settings) }
+                if settings.password_days != 0 || settings.key_generation != 0 =>
+            {
+                WINDOWS_SERVICES
+            }
+            ClusterCommand::PutShare { settings, .. }
+            | ClusterCommand::ImportShare { settings, .. } => {
+                settings.required_version().max(self.introduced_in())
+            }
+            ClusterCommand::ChangeSettings { commands, .. } => {
+                commands.iter().map(ClusterCommand::required_version).fold(ADMINISTRATION, u32::max)
+            }
+            _ => self.introduced_in(),
+        }
+    }
+
+    /// The version that introduced this kind of command. A new kind has to be added here: the match is exhaustive.
+    fn introduced_in(&self) -> u32 {
+        match self {
+            ClusterCommand::ChangeVolume { .. } => MOVING_VOLUMES,
+            ClusterCommand::RecordVolumeGuid { .. } => VOLUME_IDS,
+            ClusterCommand::RecordCoherence { .. } => COHERENCE,
+            ClusterCommand::ReportVolumes { .. } => VOLUME_HEALTH,
+            ClusterCommand::RecordAuthenticator { .. } => REPLAY_CACHE,
+            ClusterCommand::SetDomain { .. } => DOMAIN,
+            ClusterCommand::UpdateMachineAccount { .. } => WINDOWS_SERVICES,
+            ClusterCommand::ChangeSettings { .. }
+            | ClusterCommand::AddConsoleToken { .. }
+            | ClusterCommand::RemoveConsoleToken { .. } => ADMINISTRATION,
+            ClusterCommand::ChangePrivileges { .. }
+            | ClusterCommand::ChangePassword { .. }
+            | ClusterCommand::SetSnapshotSchedule { .. }
+            | ClusterCommand::ChangeSnapshot { .. }
+            | ClusterCommand::ChangeShadowCopySet { .. } => WINDOWS_SERVICES,
+            ClusterCommand::ChangeShareAccess { .. }
+            | ClusterCommand::SetAudit { .. }
+            | ClusterCommand::ImportUsers { .. }
+            | ClusterCommand::PutGroup { .. }
+            | ClusterCommand::ImportShare { .. }
+            | ClusterCommand::ImportGroup { .. }
+            | ClusterCommand::RemoveGroup { .. }
+            | ClusterCommand::ChangeMembers { .. } => ACCESS_SETTINGS,
+            ClusterCommand::BootstrapCluster { .. }
+            | ClusterCommand::ActivateVersion { .. }
+            | ClusterCommand::JoinNode { .. }
+            | ClusterCommand::LeaveNode { .. }
+            | ClusterCommand::RemoveNode { .. }
+            | ClusterCommand::SuspectNode { .. }
+            | ClusterCommand::RecordFencing { .. }
+            | ClusterCommand::ClearSuspicion { .. }
+            | ClusterCommand::FenceNode { .. }
+            | ClusterCommand::PutShare { .. }
+            | ClusterCommand::RemoveShare { .. }
+            | ClusterCommand::PutUser { .. }
+            | ClusterCommand::RemoveUser { .. }
+            | ClusterCommand::SetEncryption { .. }
+            | ClusterCommand::JudgeVolume { .. }
+            | ClusterCommand::AddAddress { .. }
+            | ClusterCommand::RemoveAddress { .. }
+            | ClusterCommand::MoveAddress { .. }
+            | ClusterCommand::SpreadAddresses
+            | ClusterCommand::SetAddressEligibility { .. }
+            | ClusterCommand::ReleaseAddress { .. }
+            | ClusterCommand::ConnectionsReset { .. } => FIRST,
+        }
+    }
+}
+
 impl Command {
     /// The version that introduced the command, or the settings in it.
     pub fn required_version(&self) -> u32 {
@@ -158,21 +253,12 @@ impl Command {
 
     fn version_of_contents(&self) -> u32 {
         match self {
-            Command::ActivateVersion { version } => *version,
-            Command::RecordCoherence { result: Some(result), .. } if result.has_other_storage => {
-                OTHER_STORAGE
-            }
+            Command::Cluster(command) => command.version_of_contents(),
             Command::OpenFile { terms, .. } | Command::BeginCreate { terms, .. }
                 if terms.is_apple_client =>
             {
                 APPLE_OPENS
             }
-            Command::ChangeShadowCopySet {
-                step:
-                    ShadowCopyStep::SetContext { client_guid: Some(_), .. }
-                    | ShadowCopyStep::Start { client_guid: Some(_), .. },
-                ..
-            } => SHADOW_COPY_CLIENT_GUIDS,
             Command::OpenFile { terms, .. } | Command::BeginCreate { terms, .. }
                 if terms.looked_up_at.is_some() =>
             {
@@ -187,48 +273,30 @@ impl Command {
             Command::CloseOpen { empty_at: Some(_), .. }
             | Command::SetDeletePending { empty_at: Some(_), .. } => EMPTINESS_VALIDATION,
             Command::BeginCreate { staged: Some(_), .. } => STAGED_CREATES,
-            Command::PutUser { settings, .. } if !settings.kerberos_keys.0.is_empty() => {
-                KERBEROS_KEYS
-            }
-            Command::PutUser { settings, .. } if settings.sid.is_some() => USER_SIDS,
             Command::OpenFile { terms, .. } | Command::BeginCreate { terms, .. }
                 if terms.has_hard_links =>
             {
                 DELEGATION
             }
-            Command::AddAddress { volume: Some(_), .. } => MOVING_VOLUMES,
-            Command::ChangeVolume { step, .. } => step.required_version(),
             Command::FailCreate { untouched: true, .. } => UNTOUCHED_CREATES,
             Command::LogOn { domain_sid: Some(_), .. } => DOMAIN,
-            Command::SetDomain { settings: Some(settings) }
-                if settings.password_days != 0 || settings.key_generation != 0 =>
-            {
-                WINDOWS_SERVICES
-            }
             Command::BeginRename { moves_own_opens: true, .. } => RENAME_MOVES_OWN_OPENS,
             Command::BeginRename { hidden_location: Some(_), .. }
             | Command::BeginRename { link: true, .. } => HARD_LINKS,
-            Command::PutShare { settings, .. } | Command::ImportShare { settings, .. } => {
-                settings.required_version().max(self.introduced_in())
-            }
-            Command::ChangeSettings { commands, .. } => {
-                commands.iter().map(Command::required_version).fold(ADMINISTRATION, u32::max)
-            }
             _ => self.introduced_in(),
         }
     }
 
     /// The version that introduced this kind of command. A new kind has to be added here: the match is exhaustive.
-    #[expect(clippy::too_many_lines, reason = "a table with one line for each command")]
     fn introduced_in(&self) -> u32 {
         match self {
+            Command::Cluster(command) => command.introduced_in(),
             Command::EndLostSessions { .. }
             | Command::BeginTakeover { .. }
             | Command::EndTakeover { .. } => TAKEOVER_BY_CLIENT,
             Command::ReservePath { .. } => GUARDS,
             Command::AdoptCreateGuid { .. } => QUIET_FAILOVER,
             Command::NarrowDelegation { .. } => PROMPT_RECALLS,
-            Command::ChangeVolume { .. } => MOVING_VOLUMES,
             Command::BreakHandles { .. } => SECURITY_BREAKS,
             Command::AfterSteps { .. } => STAGED_CREATES,
             Command::DelegateShared { .. } => SHARED_DELEGATION,
@@ -237,55 +305,11 @@ impl Command {
             | Command::ReturnDelegations { .. }
             | Command::PromiseDeletions { .. } => WIDE_DELEGATION,
             Command::CloseDisconnected { .. } => ADMINISTRATIVE_CLOSES,
-            Command::RecordVolumeGuid { .. } => VOLUME_IDS,
-            Command::RecordCoherence { .. } => COHERENCE,
-            Command::ReportVolumes { .. } => VOLUME_HEALTH,
-            Command::RecordAuthenticator { .. } => REPLAY_CACHE,
             Command::BreakDirectoryLeases { .. } => HOST_ACCESS,
-            Command::SetDomain { .. } => DOMAIN,
-            Command::UpdateMachineAccount { .. } => WINDOWS_SERVICES,
-            Command::ChangeSettings { .. }
-            | Command::AddConsoleToken { .. }
-            | Command::RemoveConsoleToken { .. } => ADMINISTRATION,
-            Command::ChangePrivileges { .. }
-            | Command::ChangePassword { .. }
-            | Command::SetSnapshotSchedule { .. }
-            | Command::ChangeSnapshot { .. }
-            | Command::ChangeShadowCopySet { .. } => WINDOWS_SERVICES,
             Command::Delegate { .. } | Command::RecordFiles { .. } | Command::WatchTree { .. } => {
                 DELEGATION
             }
-            Command::ChangeShareAccess { .. }
-            | Command::SetAudit { .. }
-            | Command::ImportUsers { .. }
-            | Command::PutGroup { .. }
-            | Command::ImportShare { .. }
-            | Command::ImportGroup { .. }
-            | Command::RemoveGroup { .. }
-            | Command::ChangeMembers { .. } => ACCESS_SETTINGS,
             Command::Tick
-            | Command::BootstrapCluster { .. }
-            | Command::ActivateVersion { .. }
-            | Command::JoinNode { .. }
-            | Command::LeaveNode { .. }
-            | Command::RemoveNode { .. }
-            | Command::SuspectNode { .. }
-            | Command::RecordFencing { .. }
-            | Command::ClearSuspicion { .. }
-            | Command::FenceNode { .. }
-            | Command::PutShare { .. }
-            | Command::RemoveShare { .. }
-            | Command::PutUser { .. }
-            | Command::RemoveUser { .. }
-            | Command::SetEncryption { .. }
-            | Command::JudgeVolume { .. }
-            | Command::AddAddress { .. }
-            | Command::RemoveAddress { .. }
-            | Command::MoveAddress { .. }
-            | Command::SpreadAddresses
-            | Command::SetAddressEligibility { .. }
-            | Command::ReleaseAddress { .. }
-            | Command::ConnectionsReset { .. }
             | Command::LogOn { .. }
             | Command::EndSession { .. }
             | Command::OpenFile { .. }
@@ -321,7 +345,8 @@ impl Command {
 
     /// True if every node can read the command while `active_version` is active.
     pub fn is_supported_in(&self, active_version: u32) -> bool {
-        self.required_version() <= active_version || matches!(self, Command::ActivateVersion { .. })
+        self.required_version() <= active_version
+            || matches!(self, Command::Cluster(ClusterCommand::ActivateVersion { .. }))
     }
 }
 
@@ -349,18 +374,24 @@ mod tests {
         };
         let timers =
             ClusterTimers { break_ack_persistent_millis: 60_000, ..ClusterTimers::default() };
-        let bootstrap = Command::BootstrapCluster {
+        let bootstrap = Command::Cluster(ClusterCommand::BootstrapCluster {
             cluster_id: Guid([1; 16]),
             server_guid: Guid([2; 16]),
             name: "files".to_owned(),
             timers,
-        };
+        });
         apply(1, bootstrap);
         let identity = NodeIdentity { machine_version: NEWEST, ..NodeIdentity::default() };
         let proof = FenceProof::Rejoined;
-        apply(2, Command::JoinNode { node: NodeId(1), identity, proof });
-        assert_eq!(apply(3, Command::ActivateVersion { version: RELEASE_0_1 }), 60_000);
-        assert_eq!(apply(4, Command::ActivateVersion { version: RELEASE_0_2 }), 180_000);
+        apply(2, Command::Cluster(ClusterCommand::JoinNode { node: NodeId(1), identity, proof }));
+        assert_eq!(
+            apply(3, Command::Cluster(ClusterCommand::ActivateVersion { version: RELEASE_0_1 })),
+            60_000
+        );
+        assert_eq!(
+            apply(4, Command::Cluster(ClusterCommand::ActivateVersion { version: RELEASE_0_2 })),
+            180_000
+        );
     }
 
     #[test]
@@ -376,7 +407,7 @@ mod tests {
 
     #[test]
     fn the_first_version_knows_the_command_that_begins_a_newer_one() {
-        let begin = Command::ActivateVersion { version: NEWEST };
+        let begin = Command::Cluster(ClusterCommand::ActivateVersion { version: NEWEST });
         assert!(begin.required_version() == NEWEST && begin.is_supported_in(FIRST));
         assert!(Command::Tick.required_version() == FIRST && Command::Tick.is_supported_in(FIRST));
     }

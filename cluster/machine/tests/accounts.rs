@@ -2,7 +2,9 @@
 
 mod common;
 
-use holdfast_machine::command::{Command, KerberosKeys, ShareEntry, ShareSettings, UserSettings};
+use holdfast_machine::command::{
+    ClusterCommand, Command, KerberosKeys, ShareEntry, ShareSettings, UserSettings,
+};
 use holdfast_machine::outcome::{CommandRefusal, Outcome};
 use holdfast_machine::state::{ClusterState, limits};
 use holdfast_machine::version::NEWEST;
@@ -24,13 +26,19 @@ impl TestCluster {
         let mut cluster = TestCluster::default();
         cluster.apply(bootstrap());
         assert!(matches!(cluster.apply(join_command(1)), Outcome::Joined { .. }));
-        assert_eq!(cluster.apply(Command::ActivateVersion { version }), DONE);
+        assert_eq!(
+            cluster.apply(Command::Cluster(ClusterCommand::ActivateVersion { version })),
+            DONE
+        );
         let settings = ShareSettings {
             name: "plans".to_owned(),
             volume: VolumeId(1),
             ..ShareSettings::default()
         };
-        assert_eq!(cluster.apply(Command::PutShare { settings, replace: false }), DONE);
+        assert_eq!(
+            cluster.apply(Command::Cluster(ClusterCommand::PutShare { settings, replace: false })),
+            DONE
+        );
         cluster
     }
 
@@ -46,7 +54,12 @@ impl TestCluster {
         let share = "Plans".to_owned();
         let entries = entries.to_vec();
         let removed = removed.to_vec();
-        self.apply(Command::ChangeShareAccess { share, entries, removed, allow_everyone })
+        self.apply(Command::Cluster(ClusterCommand::ChangeShareAccess {
+            share,
+            entries,
+            removed,
+            allow_everyone,
+        }))
     }
 
     fn access(&self) -> &[ShareEntry] {
@@ -55,14 +68,18 @@ impl TestCluster {
 
     fn import(&mut self, names: &[&str], hash: u8, replace: bool) -> Outcome {
         let users = names.iter().map(|name| user(name, hash)).collect();
-        self.apply(Command::ImportUsers { users, replace })
+        self.apply(Command::Cluster(ClusterCommand::ImportUsers { users, replace }))
     }
 
     fn members(&mut self, added: &[&str], removed: &[&str]) -> Outcome {
         let names = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
         let added = names(added);
         let removed = names(removed);
-        self.apply(Command::ChangeMembers { group: "STAFF".to_owned(), added, removed })
+        self.apply(Command::Cluster(ClusterCommand::ChangeMembers {
+            group: "STAFF".to_owned(),
+            added,
+            removed,
+        }))
     }
 
     fn groups_of(&self, user: &str) -> usize {
@@ -87,7 +104,10 @@ fn access_and_groups_wait_for_their_version() {
     assert_eq!(cluster.import(&["jane"], 1, false), old);
     let mut settings = cluster.state.share_by_name("plans").unwrap().settings.clone();
     settings.hide_unreadable = true;
-    assert_eq!(cluster.apply(Command::PutShare { settings, replace: true }), old);
+    assert_eq!(
+        cluster.apply(Command::Cluster(ClusterCommand::PutShare { settings, replace: true })),
+        old
+    );
 }
 
 #[test]
@@ -103,7 +123,10 @@ fn a_share_opens_to_everybody_only_on_request() {
 
     // The settings of a share do not concern its access list.
     let settings = cluster.state.share_by_name("plans").unwrap().settings.clone();
-    assert_eq!(cluster.apply(Command::PutShare { settings, replace: true }), DONE);
+    assert_eq!(
+        cluster.apply(Command::Cluster(ClusterCommand::PutShare { settings, replace: true })),
+        DONE
+    );
     assert_eq!(cluster.access(), all);
 
     let others: Vec<Sid> = all[..3].iter().map(|entry| entry.sid.clone()).collect();
@@ -123,12 +146,14 @@ fn kerberos_keys_wait_for_their_version_and_end_with_their_password() {
     let jane = |bytes| {
         let kerberos_keys = KerberosKeys(vec![5; bytes]);
         let settings = UserSettings { kerberos_keys, ..user("jane", 1) };
-        Command::PutUser { settings, replace: false }
+        Command::Cluster(ClusterCommand::PutUser { settings, replace: false })
     };
     assert!(
         !jane(64).is_supported_in(3) && jane(64).is_supported_in(8) && jane(0).is_supported_in(1)
     );
-    let Command::PutUser { settings, .. } = jane(64) else { unreachable!() };
+    let Command::Cluster(ClusterCommand::PutUser { settings, .. }) = jane(64) else {
+        unreachable!()
+    };
     assert!(settings.clone().for_version(3).kerberos_keys.0.is_empty());
     assert_eq!(settings.clone().for_version(8), settings);
     let mut cluster = TestCluster::new(NEWEST);
@@ -160,13 +185,19 @@ fn users_are_imported_all_or_none() {
 fn groups_lose_members_that_are_removed() {
     let mut cluster = TestCluster::new(NEWEST);
     assert_eq!(cluster.import(&["jane", "joe"], 1, false), DONE);
-    let staff = || Command::PutGroup { name: "Staff".to_owned() };
+    let staff = || Command::Cluster(ClusterCommand::PutGroup { name: "Staff".to_owned() });
     assert_eq!(cluster.apply(staff()), DONE);
     let exists = Outcome::Refused(CommandRefusal::Exists);
     assert_eq!(cluster.apply(staff()), exists);
-    assert_eq!(cluster.apply(Command::PutGroup { name: "jane".to_owned() }), exists);
+    assert_eq!(
+        cluster.apply(Command::Cluster(ClusterCommand::PutGroup { name: "jane".to_owned() })),
+        exists
+    );
     let settings = user("staff", 1);
-    assert_eq!(cluster.apply(Command::PutUser { settings, replace: false }), exists);
+    assert_eq!(
+        cluster.apply(Command::Cluster(ClusterCommand::PutUser { settings, replace: false })),
+        exists
+    );
 
     assert_eq!(cluster.members(&["jane", "JOE"], &[]), DONE);
     assert_eq!(cluster.members(&["jane"], &["joe"]), DONE);
@@ -177,9 +208,15 @@ fn groups_lose_members_that_are_removed() {
     assert_eq!((cluster.groups_of("jane"), cluster.groups_of("joe")), (1, 0));
     // A new password does not concern the groups.
     let settings = user("jane", 2);
-    assert_eq!(cluster.apply(Command::PutUser { settings, replace: true }), DONE);
+    assert_eq!(
+        cluster.apply(Command::Cluster(ClusterCommand::PutUser { settings, replace: true })),
+        DONE
+    );
     assert_eq!(cluster.groups_of("jane"), 1);
-    assert_eq!(cluster.apply(Command::RemoveGroup { name: "staff".to_owned() }), DONE);
+    assert_eq!(
+        cluster.apply(Command::Cluster(ClusterCommand::RemoveGroup { name: "staff".to_owned() })),
+        DONE
+    );
     assert_eq!(cluster.groups_of("jane"), 0);
 }
 
@@ -188,7 +225,9 @@ fn groups_lose_members_that_are_removed() {
 fn imported_groups_keep_their_sids() {
     let mut cluster = TestCluster::new(NEWEST);
     let sid = |last| Sid::new(5, &[21, 9, 9, 9, last]);
-    let import = |name: &str, sid: Sid| Command::ImportGroup { name: name.to_owned(), sid };
+    let import = |name: &str, sid: Sid| {
+        Command::Cluster(ClusterCommand::ImportGroup { name: name.to_owned(), sid })
+    };
     assert_eq!(cluster.apply(import("Staff", sid(1001))), DONE);
     assert_eq!(cluster.apply(import("staff", sid(1002))), DONE);
     let group = cluster.state.group_by_name("STAFF").unwrap();
@@ -205,7 +244,7 @@ fn a_limited_share_is_imported_in_one_step() {
     let all = AccessMask::FILE_ALL;
     let import = |entries: Vec<ShareEntry>, replace| {
         let settings = ShareSettings { name: "drafts".to_owned(), ..ShareSettings::default() };
-        Command::ImportShare { settings, entries, audit: 5, replace }
+        Command::Cluster(ClusterCommand::ImportShare { settings, entries, audit: 5, replace })
     };
     let entries = vec![entry(all, false), entry(read, true)];
     assert_eq!(cluster.apply(import(entries, false)), DONE);

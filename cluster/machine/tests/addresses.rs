@@ -33,7 +33,10 @@ impl TestCluster {
             ..UserSettings::default()
         };
         cluster.administer(bootstrap());
-        cluster.administer(Command::PutUser { settings: user, replace: false });
+        cluster.administer(Command::Cluster(ClusterCommand::PutUser {
+            settings: user,
+            replace: false,
+        }));
         for node in 1..=nodes {
             cluster.join(node);
             cluster.set_eligible(node, true);
@@ -73,31 +76,45 @@ impl TestCluster {
         let incarnation = NodeIncarnation { node: NodeId(node), number: Incarnation(0) };
         let identity = NodeIdentity { machine_version: NEWEST, ..NodeIdentity::default() };
         let proof = FenceProof::Rejoined;
-        self.apply(incarnation, 0, Command::JoinNode { node: NodeId(node), identity, proof });
+        self.apply(
+            incarnation,
+            0,
+            Command::Cluster(ClusterCommand::JoinNode { node: NodeId(node), identity, proof }),
+        );
     }
 
     fn set_eligible(&mut self, node: u64, eligible: bool) {
-        let outcome = self
-            .submit(node, |incarnation| Command::SetAddressEligibility { incarnation, eligible });
+        let outcome = self.submit(node, |incarnation| {
+            Command::Cluster(ClusterCommand::SetAddressEligibility { incarnation, eligible })
+        });
         assert_eq!(outcome, Outcome::Done);
     }
 
     fn add(&mut self, last: u8) {
         assert_eq!(
-            self.administer(Command::AddAddress { address: test_address(last), volume: None }),
+            self.administer(Command::Cluster(ClusterCommand::AddAddress {
+                address: test_address(last),
+                volume: None
+            })),
             Outcome::Done
         );
     }
 
     fn fence(&mut self, node: u64, proof: FenceProof) {
         let incarnation = self.incarnation_of(node);
-        self.administer(Command::FenceNode { incarnation, proof, volumes: Vec::new() });
+        self.administer(Command::Cluster(ClusterCommand::FenceNode {
+            incarnation,
+            proof,
+            volumes: Vec::new(),
+        }));
     }
 
     fn release(&mut self, node: u64, last: u8) -> Outcome {
-        self.submit(node, |incarnation| Command::ReleaseAddress {
-            incarnation,
-            address: test_address(last),
+        self.submit(node, |incarnation| {
+            Command::Cluster(ClusterCommand::ReleaseAddress {
+                incarnation,
+                address: test_address(last),
+            })
         })
     }
 
@@ -171,12 +188,16 @@ fn an_address_goes_to_the_node_with_the_fewest() {
         cluster.add(last);
     }
     assert_eq!(cluster.holders(), [1, 2, 3, 1, 2]);
-    let exists = cluster.administer(Command::AddAddress { address: test_address(3), volume: None });
+    let exists = cluster.administer(Command::Cluster(ClusterCommand::AddAddress {
+        address: test_address(3),
+        volume: None,
+    }));
     assert_eq!(exists, Outcome::Refused(CommandRefusal::Exists));
     for unfit in ["0.0.0.0", "127.0.0.1", "224.0.0.1", "::", "::1", "ff02::1", "::ffff:10.0.0.1"] {
         let address = unfit.parse().unwrap();
         assert_eq!(
-            cluster.administer(Command::AddAddress { address, volume: None }),
+            cluster
+                .administer(Command::Cluster(ClusterCommand::AddAddress { address, volume: None })),
             REFUSED,
             "{unfit}"
         );
@@ -188,7 +209,10 @@ fn addresses_move_when_a_node_has_ended_not_when_it_is_suspected() {
     let mut cluster = TestCluster::new(3);
     (1..=3).for_each(|last| cluster.add(last));
     let incarnation = cluster.incarnation_of(2);
-    cluster.administer(Command::SuspectNode { incarnation, fencer: NodeId(1) });
+    cluster.administer(Command::Cluster(ClusterCommand::SuspectNode {
+        incarnation,
+        fencer: NodeId(1),
+    }));
     assert_eq!(cluster.holders(), [1, 2, 3]);
     cluster.add(4);
     cluster.add(5);
@@ -198,7 +222,7 @@ fn addresses_move_when_a_node_has_ended_not_when_it_is_suspected() {
     cluster.join(2);
     assert_eq!(cluster.holders(), [1, 1, 3, 1, 3], "it does not serve yet");
     let incarnation = cluster.incarnation_of(3);
-    cluster.submit(3, |incarnation| Command::LeaveNode { incarnation });
+    cluster.submit(3, |incarnation| Command::Cluster(ClusterCommand::LeaveNode { incarnation }));
     assert_eq!(cluster.holders(), [1; 5]);
     assert!(cluster.state.has_ended(incarnation));
 }
@@ -209,12 +233,19 @@ fn in_earlier_versions_addresses_of_a_cut_off_node_move_after_a_delay() {
     (1..=2).for_each(|last| cluster.add(last));
     cluster.log_on(2, 2, 7);
     let incarnation = cluster.incarnation_of(2);
-    cluster.administer(Command::SuspectNode { incarnation, fencer: NodeId(1) });
+    cluster.administer(Command::Cluster(ClusterCommand::SuspectNode {
+        incarnation,
+        fencer: NodeId(1),
+    }));
     (0..4).for_each(|_| cluster.advance_time(500));
-    cluster.administer(Command::SuspectNode { incarnation, fencer: NodeId(1) });
+    cluster.administer(Command::Cluster(ClusterCommand::SuspectNode {
+        incarnation,
+        fencer: NodeId(1),
+    }));
     cluster.fence(2, FENCE_COMMAND_SUCCEEDED);
     assert_eq!(cluster.holders(), [1, 0]);
-    let in_use = cluster.administer(Command::RemoveAddress { address: test_address(2) });
+    let in_use = cluster
+        .administer(Command::Cluster(ClusterCommand::RemoveAddress { address: test_address(2) }));
     assert_eq!(in_use, Outcome::Refused(CommandRefusal::InUse), "added again, it would be on two");
     (0..3).for_each(|_| cluster.advance_time(500));
     cluster.advance_time(499);
@@ -233,15 +264,20 @@ fn in_earlier_versions_addresses_of_a_cut_off_node_move_after_a_delay() {
 fn an_address_is_released_before_its_next_holder_gets_it() {
     let mut cluster = TestCluster::new(2);
     (1..=2).for_each(|last| cluster.add(last));
-    let to_nobody = Command::MoveAddress { address: test_address(1), to: NodeId(7) };
+    let to_nobody =
+        Command::Cluster(ClusterCommand::MoveAddress { address: test_address(1), to: NodeId(7) });
     assert_eq!(cluster.administer(to_nobody), REFUSED);
-    cluster.administer(Command::MoveAddress { address: test_address(1), to: NodeId(2) });
+    cluster.administer(Command::Cluster(ClusterCommand::MoveAddress {
+        address: test_address(1),
+        to: NodeId(2),
+    }));
     assert_eq!(cluster.holders(), [1, 2]);
     assert_eq!(cluster.release(2, 1), REFUSED, "it is not the holder");
     assert_eq!(cluster.release(2, 2), REFUSED, "nobody asked it to");
     assert_eq!(cluster.release(1, 1), Outcome::Done);
     assert_eq!(cluster.holders(), [2, 2]);
-    cluster.administer(Command::RemoveAddress { address: test_address(2) });
+    cluster
+        .administer(Command::Cluster(ClusterCommand::RemoveAddress { address: test_address(2) }));
     assert_eq!(cluster.holders(), [2, 2], "it has it still");
     cluster.release(2, 2);
     assert_eq!(cluster.holders(), [2]);
@@ -270,9 +306,9 @@ fn a_returning_node_gets_addresses_without_clients() {
     assert_eq!(leaving(&cluster), [None, to_2, None, None], "three and one, with clients on them");
     cluster.release(1, 2);
     assert_eq!(cluster.holders(), [1, 2, 1, 1]);
-    cluster.administer(Command::SpreadAddresses);
+    cluster.administer(Command::Cluster(ClusterCommand::SpreadAddresses));
     assert_eq!(leaving(&cluster), [to_2, None, None, None]);
-    cluster.administer(Command::SpreadAddresses);
+    cluster.administer(Command::Cluster(ClusterCommand::SpreadAddresses));
     assert_eq!(leaving(&cluster), [to_2, None, None, None], "once is enough");
     cluster.release(1, 1);
     assert_eq!(cluster.holders(), [2, 2, 1, 1]);
@@ -298,7 +334,9 @@ fn the_next_holder_gets_the_connections_of_an_ended_node() {
     // This node is lost, too, before it could reset the connections.
     cluster.fence(2, PROCESS_ENDED);
     assert_eq!(stale_ports(&cluster), [7, 8, 10]);
-    let reset = |incarnation| Command::ConnectionsReset { incarnation, address: test_address(1) };
+    let reset = |incarnation| {
+        Command::Cluster(ClusterCommand::ConnectionsReset { incarnation, address: test_address(1) })
+    };
     assert_eq!(cluster.submit(1, reset), Outcome::Done);
     assert_eq!(stale_ports(&cluster), [0; 0]);
 }
@@ -310,23 +348,32 @@ fn the_number_of_addresses_is_limited() {
         let [high, low] = number.to_be_bytes();
         let address = IpAddr::from([10, 1, high, low]);
         assert_eq!(
-            cluster.administer(Command::AddAddress { address, volume: None }),
+            cluster
+                .administer(Command::Cluster(ClusterCommand::AddAddress { address, volume: None })),
             Outcome::Done
         );
     }
-    let full = cluster.administer(Command::AddAddress { address: test_address(1), volume: None });
+    let full = cluster.administer(Command::Cluster(ClusterCommand::AddAddress {
+        address: test_address(1),
+        volume: None,
+    }));
     assert_eq!(full, Outcome::Refused(CommandRefusal::InsufficientResources));
 }
 
 #[test]
 fn in_release_0_4_a_removed_address_is_not_added_again_while_a_fenced_host_may_have_it() {
     let mut cluster = TestCluster::new(2);
-    cluster.submit(1, |_| Command::ActivateVersion { version: RELEASE_0_4 });
+    cluster
+        .submit(1, |_| Command::Cluster(ClusterCommand::ActivateVersion { version: RELEASE_0_4 }));
     cluster.add(1);
     let address = test_address(1);
-    assert_eq!(cluster.administer(Command::RemoveAddress { address }), Outcome::Done);
+    assert_eq!(
+        cluster.administer(Command::Cluster(ClusterCommand::RemoveAddress { address })),
+        Outcome::Done
+    );
     cluster.fence(1, FENCE_COMMAND_SUCCEEDED);
-    let added = cluster.administer(Command::AddAddress { address, volume: None });
+    let added =
+        cluster.administer(Command::Cluster(ClusterCommand::AddAddress { address, volume: None }));
     assert_eq!(added, Outcome::Refused(CommandRefusal::Exists));
     for _ in 0..400 {
         cluster.apply(cluster.incarnation_of(2), 10_000_000, Command::Tick);
@@ -337,7 +384,7 @@ fn in_release_0_4_a_removed_address_is_not_added_again_while_a_fenced_host_may_h
 #[test]
 fn addresses_of_a_cut_off_node_move_with_its_fence() {
     let mut cluster = TestCluster::new(2);
-    cluster.submit(1, |_| Command::ActivateVersion { version: NEWEST });
+    cluster.submit(1, |_| Command::Cluster(ClusterCommand::ActivateVersion { version: NEWEST }));
     (1..=2).for_each(|last| cluster.add(last));
     cluster.fence(2, FENCE_COMMAND_SUCCEEDED);
     assert_eq!(cluster.holders(), [1, 1]);
@@ -346,7 +393,7 @@ fn addresses_of_a_cut_off_node_move_with_its_fence() {
 #[test]
 fn the_next_holder_gets_the_connections_of_a_planned_move() {
     let mut cluster = TestCluster::new(2);
-    cluster.submit(1, |_| Command::ActivateVersion { version: NEWEST });
+    cluster.submit(1, |_| Command::Cluster(ClusterCommand::ActivateVersion { version: NEWEST }));
     cluster.add(1);
     (7..=9).for_each(|client_port| cluster.log_on(1, 1, client_port));
     let end_first_session = |cluster: &mut TestCluster| {

@@ -3,23 +3,23 @@
 mod common;
 
 use common::replica::TestReplica;
-use holdfast_machine::command::{Command, SharePolicy, ShareSettings};
+use holdfast_machine::command::{ClusterCommand, Command, SharePolicy, ShareSettings};
 use holdfast_machine::outcome::{CommandRefusal, Outcome};
 use holdfast_machine::state::FIRST_RID;
 use holdfast_machine::version::{ADMINISTRATION, RELEASE_0_2};
 
-fn add_group(name: &str) -> Command {
-    Command::PutGroup { name: name.to_owned() }
+fn add_group(name: &str) -> ClusterCommand {
+    ClusterCommand::PutGroup { name: name.to_owned() }
 }
 
-fn half(transaction: u64, part: u32, command: Command) -> Command {
-    Command::ChangeSettings {
+fn half(transaction: u64, part: u32, command: ClusterCommand) -> Command {
+    Command::Cluster(ClusterCommand::ChangeSettings {
         transaction,
         part,
         parts: 2,
         commands: vec![command],
         next_rid: FIRST_RID,
-    }
+    })
 }
 
 fn with_first_half() -> TestReplica {
@@ -40,8 +40,8 @@ fn only_the_last_part_changes_settings() {
 fn a_refusal_or_a_concurrent_change_aborts_all_parts() {
     for (concurrent, last, refusal) in [
         (Command::Tick, add_group("first"), CommandRefusal::Exists),
-        (Command::Tick, Command::Tick, CommandRefusal::InvalidParameter),
-        (add_group("takes the identifier"), add_group("second"), CommandRefusal::Exists),
+        (Command::Tick, ClusterCommand::SpreadAddresses, CommandRefusal::InvalidParameter),
+        (add_group("takes the identifier").into(), add_group("second"), CommandRefusal::Exists),
         (half(2, 0, add_group("other")), add_group("second"), CommandRefusal::NotFound),
     ] {
         let mut replica = with_first_half();
@@ -63,7 +63,8 @@ fn a_policy_is_stored_once_its_version_is_active() {
         ..SharePolicy::default()
     };
     let settings = ShareSettings { name: "plans".to_owned(), policy, ..ShareSettings::default() };
-    let put = Command::PutShare { settings: settings.clone(), replace: false };
+    let put =
+        Command::Cluster(ClusterCommand::PutShare { settings: settings.clone(), replace: false });
     assert_eq!(
         TestReplica::at_version(RELEASE_0_2).apply(put.clone()),
         Outcome::Refused(CommandRefusal::OldVersion)

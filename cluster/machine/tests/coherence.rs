@@ -2,7 +2,9 @@
 
 mod common;
 
-use holdfast_machine::command::{CoherenceResult, Command, FenceProof, NodeIdentity};
+use holdfast_machine::command::{
+    ClusterCommand, CoherenceResult, Command, FenceProof, NodeIdentity,
+};
 use holdfast_machine::outcome::{CommandRefusal, Outcome};
 use holdfast_machine::state::{ClusterState, limits};
 use holdfast_machine::version::{COHERENCE, NEWEST, RELEASE_0_2};
@@ -54,38 +56,60 @@ impl TestCluster {
     fn join(&mut self, node: u64, host: &str) {
         let boot_id = host.to_owned();
         let identity = NodeIdentity { machine_version: NEWEST, boot_id, ..NodeIdentity::default() };
-        let join = Command::JoinNode { node: NodeId(node), identity, proof: FenceProof::Rejoined };
+        let join = Command::Cluster(ClusterCommand::JoinNode {
+            node: NodeId(node),
+            identity,
+            proof: FenceProof::Rejoined,
+        });
         assert!(matches!(self.apply(node, join), Outcome::Joined { .. }));
     }
 
     fn activate_version(&mut self, version: u32) {
-        assert_eq!(self.apply(1, Command::ActivateVersion { version }), Outcome::Done);
+        assert_eq!(
+            self.apply(1, Command::Cluster(ClusterCommand::ActivateVersion { version })),
+            Outcome::Done
+        );
     }
 
     fn report_volume(&mut self, node: u64, volume: VolumeId) -> Outcome {
-        self.apply(node, Command::RecordCoherence { volume, result: None })
+        self.apply(node, Command::Cluster(ClusterCommand::RecordCoherence { volume, result: None }))
     }
 
     fn record_result(&mut self, node: u64, partner: u64, passed: bool) -> Outcome {
         let result =
             Some(CoherenceResult { partner: NodeId(partner), passed, has_other_storage: false });
-        self.apply(node, Command::RecordCoherence { volume: VOLUME, result })
+        self.apply(
+            node,
+            Command::Cluster(ClusterCommand::RecordCoherence { volume: VOLUME, result }),
+        )
     }
 
     fn record_other_storage(&mut self, node: u64, partner: u64) -> Outcome {
         let result =
             CoherenceResult { partner: NodeId(partner), passed: false, has_other_storage: true };
-        self.apply(node, Command::RecordCoherence { volume: VOLUME, result: Some(result) })
+        self.apply(
+            node,
+            Command::Cluster(ClusterCommand::RecordCoherence {
+                volume: VOLUME,
+                result: Some(result),
+            }),
+        )
     }
 
     fn leave(&mut self, node: u64) {
         let incarnation = self.state.node(NodeId(node)).unwrap().node_incarnation(NodeId(node));
-        assert_eq!(self.apply(node, Command::LeaveNode { incarnation }), Outcome::Done);
+        assert_eq!(
+            self.apply(node, Command::Cluster(ClusterCommand::LeaveNode { incarnation })),
+            Outcome::Done
+        );
     }
 
     fn record_guid(&mut self, node: u64, guid: u8) {
-        let record =
-            Command::RecordVolumeGuid { volume: VOLUME, guid: Guid([guid; 16]), replace: true };
+        let record = Command::Cluster(ClusterCommand::RecordVolumeGuid {
+            volume: VOLUME,
+            guid: Guid([guid; 16]),
+            replace: true,
+        });
         assert_eq!(self.apply(node, record), Outcome::Done);
     }
 
@@ -146,7 +170,11 @@ fn an_updated_cluster_goes_on_serving_its_volumes_but_not_new_ones() {
     cluster.activate_version(RELEASE_0_2);
     cluster.apply(
         1,
-        Command::RecordVolumeGuid { volume: VOLUME, guid: Guid([7; 16]), replace: false },
+        Command::Cluster(ClusterCommand::RecordVolumeGuid {
+            volume: VOLUME,
+            guid: Guid([7; 16]),
+            replace: false,
+        }),
     );
     assert_eq!(cluster.serving(VOLUME), [1, 2]);
     cluster.activate_version(COHERENCE);

@@ -100,7 +100,10 @@ fn a_delegation_ends_with_its_holder() {
     );
     let proof = FenceProof::ProcessEnded { pid: 0, lock_dropped: true };
     assert_eq!(
-        cluster.submit(2, Command::FenceNode { incarnation, proof, volumes: Vec::new() }),
+        cluster.submit(
+            2,
+            Command::Cluster(ClusterCommand::FenceNode { incarnation, proof, volumes: Vec::new() })
+        ),
         Outcome::Done
     );
     assert!(cluster.state.delegation(key(DIR)).is_none());

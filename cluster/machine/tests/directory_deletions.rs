@@ -95,7 +95,7 @@ fn older_versions_count_no_creates() {
     let delete = Command::SetDeletePending { open, pending: true, empty_at };
     assert_eq!(cluster.submit(1, delete), Outcome::Refused(CommandRefusal::OldVersion));
 
-    cluster.submit(1, Command::ActivateVersion { version: 22 });
+    cluster.submit(1, Command::Cluster(ClusterCommand::ActivateVersion { version: 22 }));
     assert_eq!(cluster.state.directory_version(key(DIR)), empty_at);
 }
 

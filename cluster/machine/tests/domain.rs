@@ -3,8 +3,8 @@
 mod common;
 
 use holdfast_machine::command::{
-    Command, DomainInfo, DomainSettings, Keytab, MachineAccount, MachineAccountUpdate,
-    MachinePassword, NtlmRule,
+    ClusterCommand, Command, DomainInfo, DomainSettings, Keytab, MachineAccount,
+    MachineAccountUpdate, MachinePassword, NtlmRule,
 };
 use holdfast_machine::outcome::{CommandRefusal, Outcome};
 use holdfast_machine::state::{ClusterState, limits};
@@ -27,7 +27,10 @@ impl TestCluster {
         let mut cluster = TestCluster::default();
         assert_eq!(cluster.apply(bootstrap()), Outcome::Done);
         assert!(matches!(cluster.apply(join_command(NODE.0)), Outcome::Joined { .. }));
-        assert_eq!(cluster.apply(Command::ActivateVersion { version }), Outcome::Done);
+        assert_eq!(
+            cluster.apply(Command::Cluster(ClusterCommand::ActivateVersion { version })),
+            Outcome::Done
+        );
         cluster
     }
 
@@ -68,7 +71,7 @@ fn settings() -> DomainSettings {
 }
 
 fn set(settings: DomainSettings) -> Command {
-    Command::SetDomain { settings: Some(settings) }
+    Command::Cluster(ClusterCommand::SetDomain { settings: Some(settings) })
 }
 
 #[test]
@@ -90,7 +93,10 @@ fn domain_users_log_on_while_the_cluster_is_a_member() {
     assert_eq!(restored.domain(), Some(&settings()));
     assert_eq!(restored.domain_user(&sid(1)), Some(r"EXAMPLE\jane"));
     assert_eq!(restored.sessions().next().unwrap().1.domain_sid, Some(sid(1)));
-    assert_eq!(cluster.apply(Command::SetDomain { settings: None }), Outcome::Done);
+    assert_eq!(
+        cluster.apply(Command::Cluster(ClusterCommand::SetDomain { settings: None })),
+        Outcome::Done
+    );
     assert_eq!(cluster.log_on(3, r"EXAMPLE\joe"), Outcome::Refused(CommandRefusal::NotFound));
 }
 
@@ -109,7 +115,7 @@ fn the_keytab_is_bounded() {
 }
 
 fn update(update: MachineAccountUpdate) -> Command {
-    Command::UpdateMachineAccount { update }
+    Command::Cluster(ClusterCommand::UpdateMachineAccount { update })
 }
 
 fn begin(previous: Keytab, next: u8) -> Command {

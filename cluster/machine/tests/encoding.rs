@@ -73,17 +73,21 @@ fn the_encoding_of_an_entry_is_fixed() {
 fn the_encoding_of_a_fence_is_fixed() {
     let fenced = NodeIncarnation { node: NodeId(2), number: Incarnation(7) };
     let fence = |proof, volumes| CommandEntry {
-        command: Command::FenceNode { incarnation: fenced, proof, volumes },
+        command: Command::Cluster(ClusterCommand::FenceNode {
+            incarnation: fenced,
+            proof,
+            volumes,
+        }),
         ..entry()
     };
     let by_command = FenceProof::Command { exit_status: 0 };
     let timed = FenceProof::LeaseExpired;
     let identity = |fence_command_volumes| CommandEntry {
-        command: Command::JoinNode {
+        command: Command::Cluster(ClusterCommand::JoinNode {
             node: NodeId(2),
             identity: NodeIdentity { pid: 9, fence_command_volumes, ..NodeIdentity::default() },
             proof: FenceProof::Rejoined,
-        },
+        }),
         ..entry()
     };
     let head = "080110051a07080110091 8ac02";

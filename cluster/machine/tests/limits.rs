@@ -33,7 +33,10 @@ impl TestCluster {
             assert!(!matches!(cluster.apply(command), Outcome::Refused(_)));
         }
         cluster.incarnation = cluster.state.node(NodeId(1)).unwrap().node_incarnation(NodeId(1));
-        assert_eq!(cluster.apply(Command::ActivateVersion { version: NEWEST }), Outcome::Done);
+        assert_eq!(
+            cluster.apply(Command::Cluster(ClusterCommand::ActivateVersion { version: NEWEST })),
+            Outcome::Done
+        );
         let log_on = Command::LogOn {
             incarnation: cluster.incarnation,
             session: SESSION,
@@ -52,7 +55,7 @@ impl TestCluster {
         self.index += 1;
         let NodeIncarnation { node, number } = match &command {
             // A node submits its own join, and has no incarnation yet.
-            Command::JoinNode { node, .. } => {
+            Command::Cluster(ClusterCommand::JoinNode { node, .. }) => {
                 NodeIncarnation { node: *node, number: Incarnation(0) }
             }
             _ => self.incarnation,
@@ -93,7 +96,7 @@ fn user_settings(name: &str) -> UserSettings {
 }
 
 fn user(name: &str) -> Command {
-    Command::PutUser { settings: user_settings(name), replace: false }
+    Command::Cluster(ClusterCommand::PutUser { settings: user_settings(name), replace: false })
 }
 
 fn member_of(groups: usize) -> UserSettings {
@@ -106,7 +109,7 @@ fn share_settings(name: &str) -> ShareSettings {
 }
 
 fn share(name: &str) -> Command {
-    Command::PutShare { settings: share_settings(name), replace: false }
+    Command::Cluster(ClusterCommand::PutShare { settings: share_settings(name), replace: false })
 }
 
 fn identity() -> NodeIdentity {
@@ -114,7 +117,11 @@ fn identity() -> NodeIdentity {
 }
 
 fn join_as(node: u64, identity: NodeIdentity) -> Command {
-    Command::JoinNode { node: NodeId(node), identity, proof: FenceProof::Rejoined }
+    Command::Cluster(ClusterCommand::JoinNode {
+        node: NodeId(node),
+        identity,
+        proof: FenceProof::Rejoined,
+    })
 }
 
 fn join(name: &str) -> Command {
@@ -138,16 +145,18 @@ fn settings_are_bounded() {
     fresh.assert_bounded(bytes, "a cluster's name", |size| bootstrap_named(&text(size)));
     cluster.assert_bounded(bytes, "a user's name", |size| user(&text(size)));
     cluster.assert_bounded(bytes, "a share's name", |size| share(&text(size)));
-    let share = |settings| Command::PutShare { settings, replace: false };
+    let share = |settings| Command::Cluster(ClusterCommand::PutShare { settings, replace: false });
     cluster.assert_bounded(bytes, "a share's comment", |size| {
         share(ShareSettings { comment: text(size), ..share_settings("other") })
     });
     cluster.assert_bounded(bytes, "a share's path", |size| {
         share(ShareSettings { path: text(size), ..share_settings("other") })
     });
-    cluster.assert_bounded(bytes, "why a volume is unfit", |size| Command::JudgeVolume {
-        volume: VolumeId(1),
-        unfit: Some(text(size)),
+    cluster.assert_bounded(bytes, "why a volume is unfit", |size| {
+        Command::Cluster(ClusterCommand::JudgeVolume {
+            volume: VolumeId(1),
+            unfit: Some(text(size)),
+        })
     });
     for command in [user(""), share(share_settings(""))] {
         assert_eq!(cluster.dry_run(command), INVALID, "something without a name");
@@ -157,7 +166,7 @@ fn settings_are_bounded() {
 #[test]
 fn a_users_groups_are_bounded_and_need_an_identity() {
     let cluster = TestCluster::new();
-    let put = |settings| Command::PutUser { settings, replace: false };
+    let put = |settings| Command::Cluster(ClusterCommand::PutUser { settings, replace: false });
     let known = |settings| UserSettings { sid: Some(Sid::new(5, &[21, 1_000_000])), ..settings };
     cluster.assert_bounded(limits::USER_GROUPS, "groups", |count| put(known(member_of(count))));
     assert_eq!(cluster.dry_run(put(member_of(1))), INVALID);
@@ -200,11 +209,11 @@ fn the_identity_of_a_node_is_limited() {
         with_clients(1, text(1), text(size))
     });
     cluster.assert_bounded(limits::FENCE_PROOF_VOLUMES, "proven volumes", |count| {
-        Command::FenceNode {
+        Command::Cluster(ClusterCommand::FenceNode {
             incarnation: cluster.incarnation,
             proof: FenceProof::Command { exit_status: 0 },
             volumes: volumes(count),
-        }
+        })
     });
 }
 

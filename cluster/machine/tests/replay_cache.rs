@@ -2,7 +2,7 @@
 
 mod common;
 
-use holdfast_machine::command::Command;
+use holdfast_machine::command::{ClusterCommand, Command};
 use holdfast_machine::outcome::{CommandRefusal, Outcome};
 use holdfast_machine::state::ClusterState;
 use holdfast_machine::version::{RELEASE_0_2, REPLAY_CACHE};
@@ -25,7 +25,10 @@ impl TestCluster {
         for node in [1, 2] {
             cluster.apply(node, join_command(node));
         }
-        assert_eq!(cluster.apply(1, Command::ActivateVersion { version }), Outcome::Done);
+        assert_eq!(
+            cluster.apply(1, Command::Cluster(ClusterCommand::ActivateVersion { version })),
+            Outcome::Done
+        );
         cluster
     }
 
@@ -36,7 +39,10 @@ impl TestCluster {
 
     fn record(&mut self, node: u64, time: u64, number: u128) -> Outcome {
         let digest = number.to_be_bytes();
-        self.apply(node, Command::RecordAuthenticator { time, digest, now: time })
+        self.apply(
+            node,
+            Command::Cluster(ClusterCommand::RecordAuthenticator { time, digest, now: time }),
+        )
     }
 
     fn restore_from_snapshot(&mut self) {
@@ -69,7 +75,10 @@ fn forgotten_authenticators_stay_refused_until_the_cluster_leaves_the_domain() {
     }
     cluster.restore_from_snapshot();
     assert_eq!(cluster.record(2, NOW, 7), Outcome::Refused(CommandRefusal::AccessDenied));
-    assert_eq!(cluster.apply(1, Command::SetDomain { settings: None }), Outcome::Done);
+    assert_eq!(
+        cluster.apply(1, Command::Cluster(ClusterCommand::SetDomain { settings: None })),
+        Outcome::Done
+    );
     assert_eq!(cluster.record(2, NOW, 8), Outcome::Done);
     assert_eq!(cluster.record(2, NOW + 16_999, 7), Outcome::Refused(CommandRefusal::Exists));
 }

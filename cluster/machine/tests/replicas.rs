@@ -162,7 +162,7 @@ impl RandomWorkload {
                     reason: String::new(),
                 };
                 let troubles = (1..=self.rng.below(3)).map(stalled).collect();
-                (incarnation, Command::ReportVolumes { troubles })
+                (incarnation, Command::Cluster(ClusterCommand::ReportVolumes { troubles }))
             }
             97 if self.state.version() >= NEWEST => (incarnation, self.machine_account_command()),
             _ => (incarnation, Command::Tick),
@@ -561,17 +561,29 @@ fn bootstrap(state: &mut ClusterState) {
         ..UserSettings::default()
     };
     let commands = [
-        Command::BootstrapCluster {
+        Command::Cluster(ClusterCommand::BootstrapCluster {
             cluster_id: Guid([1; 16]),
             server_guid: Guid([2; 16]),
             name: "holdfast".to_owned(),
             timers,
-        },
-        Command::PutShare { settings: share("data", 1, false), replace: false },
-        Command::PutShare { settings: share("second", 2, true), replace: false },
-        Command::PutUser { settings: user, replace: false },
-        Command::SetEncryption { required: true, accept_unencrypted: true },
-        Command::JudgeVolume { volume: VolumeId(9), unfit: Some("stale names".to_owned()) },
+        }),
+        Command::Cluster(ClusterCommand::PutShare {
+            settings: share("data", 1, false),
+            replace: false,
+        }),
+        Command::Cluster(ClusterCommand::PutShare {
+            settings: share("second", 2, true),
+            replace: false,
+        }),
+        Command::Cluster(ClusterCommand::PutUser { settings: user, replace: false }),
+        Command::Cluster(ClusterCommand::SetEncryption {
+            required: true,
+            accept_unencrypted: true,
+        }),
+        Command::Cluster(ClusterCommand::JudgeVolume {
+            volume: VolumeId(9),
+            unfit: Some("stale names".to_owned()),
+        }),
     ];
     for (at, command) in commands.into_iter().enumerate() {
         let entry = CommandEntry { elapsed_nanos: 0, submit, command };
@@ -584,11 +596,12 @@ fn activate_newest_version(state: &mut ClusterState) {
     let node = NodeId(1);
     let identity = NodeIdentity { machine_version: NEWEST, ..NodeIdentity::default() };
     let submit = SubmitId { node, incarnation: Incarnation(0), sequence: 1 };
-    let command = Command::JoinNode { node, identity, proof: FenceProof::Rejoined };
+    let command =
+        Command::Cluster(ClusterCommand::JoinNode { node, identity, proof: FenceProof::Rejoined });
     let joined = state.apply(7, &CommandEntry { elapsed_nanos: 0, submit, command }).outcome;
     let Outcome::Joined { incarnation, .. } = joined else { panic!("{joined:?}") };
     let submit = SubmitId { node, incarnation, sequence: 1 };
-    let command = Command::ActivateVersion { version: NEWEST };
+    let command = Command::Cluster(ClusterCommand::ActivateVersion { version: NEWEST });
     let activated = state.apply(8, &CommandEntry { elapsed_nanos: 0, submit, command });
     assert_eq!(activated.outcome, Outcome::Done);
 }
@@ -635,11 +648,16 @@ fn drain(cluster: &mut RandomWorkload) {
     };
     let unjoined = NodeIncarnation { node: NodeId(1), number: Incarnation(0) };
     for incarnation in cluster.incarnations() {
-        apply(cluster, incarnation, 0, Command::LeaveNode { incarnation });
+        apply(cluster, incarnation, 0, Command::Cluster(ClusterCommand::LeaveNode { incarnation }));
         // A partially fenced incarnation cannot leave.
         let proof = FenceProof::Command { exit_status: 0 };
         let volumes = Vec::new();
-        apply(cluster, unjoined, 0, Command::FenceNode { incarnation, proof, volumes });
+        apply(
+            cluster,
+            unjoined,
+            0,
+            Command::Cluster(ClusterCommand::FenceNode { incarnation, proof, volumes }),
+        );
     }
     for _ in 0..20 {
         apply(cluster, unjoined, LogTime::STEP_MAX_NANOS, Command::Tick);

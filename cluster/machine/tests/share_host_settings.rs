@@ -3,7 +3,9 @@
 mod common;
 
 use common::replica::TestReplica;
-use holdfast_machine::command::{Command, DirectoryLeases, SharePolicy, ShareSettings};
+use holdfast_machine::command::{
+    ClusterCommand, Command, DirectoryLeases, SharePolicy, ShareSettings,
+};
 use holdfast_machine::outcome::{CommandRefusal, Outcome};
 use holdfast_machine::version::{HOST_ACCESS, RELEASE_0_2, RELEASE_0_3, RELEASE_0_4};
 
@@ -19,13 +21,16 @@ fn host_settings_are_stored_once_their_version_has_begun() {
         ShareSettings { directory_leases: DirectoryLeases::Always, ..share() },
         ShareSettings { directory_leases: DirectoryLeases::Never, ..share() },
     ] {
-        let put = Command::PutShare { settings: settings.clone(), replace: false };
-        let import = Command::ImportShare {
+        let put = Command::Cluster(ClusterCommand::PutShare {
+            settings: settings.clone(),
+            replace: false,
+        });
+        let import = Command::Cluster(ClusterCommand::ImportShare {
             settings: settings.clone(),
             entries: Vec::new(),
             audit: 0,
             replace: false,
-        };
+        });
         for command in [put, import] {
             let refused = TestReplica::at_version(RELEASE_0_2).apply(command.clone());
             assert_eq!(refused, Outcome::Refused(CommandRefusal::OldVersion));
@@ -45,7 +50,8 @@ fn modes_with_special_bits_or_without_the_owner_are_refused() {
         ShareSettings { directory_mode: Some(0o2770), ..share() },
         ShareSettings { directory_mode: Some(0o660), ..share() },
     ] {
-        let outcome = replica.apply(Command::PutShare { settings, replace: false });
+        let outcome =
+            replica.apply(Command::Cluster(ClusterCommand::PutShare { settings, replace: false }));
         assert_eq!(outcome, Outcome::Refused(CommandRefusal::InvalidParameter));
     }
 }
@@ -61,7 +67,10 @@ fn settings_for_former_samba_servers_wait_for_their_version() {
         SharePolicy { keep_acls_after_chmod: true, ..strict },
     ] {
         let settings = ShareSettings { policy, ..share() };
-        let put = Command::PutShare { settings: settings.clone(), replace: false };
+        let put = Command::Cluster(ClusterCommand::PutShare {
+            settings: settings.clone(),
+            replace: false,
+        });
         let refused = TestReplica::at_version(RELEASE_0_3).apply(put.clone());
         assert_eq!(refused, Outcome::Refused(CommandRefusal::OldVersion));
         let mut replica = TestReplica::at_version(RELEASE_0_4);

@@ -2,7 +2,7 @@
 
 mod common;
 
-use holdfast_machine::command::{Command, ShareSettings};
+use holdfast_machine::command::{ClusterCommand, Command, ShareSettings};
 use holdfast_machine::outcome::{CommandRefusal, Outcome};
 use holdfast_machine::state::{ClusterState, limits};
 use holdfast_proto::types::VolumeId;
@@ -26,11 +26,14 @@ fn share(name: &str, volume: u64, continuously_available: bool) -> Command {
         continuously_available,
         ..ShareSettings::default()
     };
-    Command::PutShare { settings, replace: false }
+    Command::Cluster(ClusterCommand::PutShare { settings, replace: false })
 }
 
 fn fitness_result(volume: u64, unfit: Option<&str>) -> Command {
-    Command::JudgeVolume { volume: VolumeId(volume), unfit: unfit.map(str::to_owned) }
+    Command::Cluster(ClusterCommand::JudgeVolume {
+        volume: VolumeId(volume),
+        unfit: unfit.map(str::to_owned),
+    })
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 mod common;
 
-use holdfast_machine::command::Command;
+use holdfast_machine::command::{ClusterCommand, Command};
 use holdfast_machine::outcome::{CommandRefusal, Outcome};
 use holdfast_machine::state::{ClusterState, limits};
 use holdfast_machine::version::NEWEST;
@@ -34,11 +34,11 @@ impl TestCluster {
     }
 
     fn record_guid(&mut self, volume: u64, guid: u8, replace: bool) -> Outcome {
-        self.apply(Command::RecordVolumeGuid {
+        self.apply(Command::Cluster(ClusterCommand::RecordVolumeGuid {
             volume: VolumeId(volume),
             guid: Guid([guid; 16]),
             replace,
-        })
+        }))
     }
 }
 
@@ -46,7 +46,10 @@ impl TestCluster {
 fn the_first_mark_of_a_volume_counts_until_it_is_replaced() {
     let mut cluster = TestCluster::new();
     assert_eq!(cluster.record_guid(2, 7, false), Outcome::Refused(CommandRefusal::OldVersion));
-    assert_eq!(cluster.apply(Command::ActivateVersion { version: NEWEST }), Outcome::Done);
+    assert_eq!(
+        cluster.apply(Command::Cluster(ClusterCommand::ActivateVersion { version: NEWEST })),
+        Outcome::Done
+    );
     assert_eq!(cluster.record_guid(2, 7, false), Outcome::Done);
     assert_eq!(cluster.record_guid(1, 8, false), Outcome::Done);
     assert_eq!(cluster.record_guid(2, 7, false), Outcome::Done, "sent again");
@@ -66,7 +69,7 @@ fn the_first_mark_of_a_volume_counts_until_it_is_replaced() {
 #[test]
 fn the_number_of_marks_is_bounded() {
     let mut cluster = TestCluster::new();
-    cluster.apply(Command::ActivateVersion { version: NEWEST });
+    cluster.apply(Command::Cluster(ClusterCommand::ActivateVersion { version: NEWEST }));
     for volume in 0..limits::VOLUME_GUIDS as u64 {
         assert_eq!(cluster.record_guid(volume, 1, false), Outcome::Done);
     }

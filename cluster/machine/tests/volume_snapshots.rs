@@ -4,8 +4,8 @@ mod common;
 
 use holdfast_machine::command::ShadowCopyStep::*;
 use holdfast_machine::command::{
-    Command, ShadowCopyStep, ShareSettings, SnapshotId, SnapshotOrigin, SnapshotSchedule,
-    SnapshotStep,
+    ClusterCommand, Command, ShadowCopyStep, ShareSettings, SnapshotId, SnapshotOrigin,
+    SnapshotSchedule, SnapshotStep,
 };
 use holdfast_machine::outcome::CommandRefusal::{InUse, InvalidDeviceState, OldVersion};
 use holdfast_machine::outcome::Outcome::{self, Done, Refused};
@@ -26,13 +26,17 @@ fn at(seconds: i64) -> SnapshotId {
 
 impl TestReplica {
     fn schedule(&mut self, keep: u32) -> Outcome {
-        self.apply(Command::SetSnapshotSchedule {
+        self.apply(Command::Cluster(ClusterCommand::SetSnapshotSchedule {
             schedule: SnapshotSchedule { volume: VOLUME, interval_seconds: 60, keep },
-        })
+        }))
     }
 
     fn snapshot_step(&mut self, seconds: i64, step: SnapshotStep) -> Outcome {
-        self.apply(Command::ChangeSnapshot { snapshot: at(seconds), attempt: 1, step })
+        self.apply(Command::Cluster(ClusterCommand::ChangeSnapshot {
+            snapshot: at(seconds),
+            attempt: 1,
+            step,
+        }))
     }
 
     fn begin(&mut self, seconds: i64, origin: SnapshotOrigin) -> Outcome {
@@ -47,7 +51,7 @@ impl TestReplica {
     }
 
     fn set_step(&mut self, step: ShadowCopyStep) -> Outcome {
-        self.apply(Command::ChangeShadowCopySet { set: SET, step })
+        self.apply(Command::Cluster(ClusterCommand::ChangeShadowCopySet { set: SET, step }))
     }
 }
 
@@ -59,7 +63,7 @@ fn replica_with_set() -> TestReplica {
         path: "dir".into(),
         ..Default::default()
     };
-    replica.apply(Command::PutShare { settings, replace: false });
+    replica.apply(Command::Cluster(ClusterCommand::PutShare { settings, replace: false }));
     let share = replica.state.share_by_name("data").unwrap().id;
     let add = Add { copy: COPY, share, unc_name: String::new(), created: FileTime(1) };
     for step in [
@@ -118,7 +122,7 @@ fn a_set_keeps_its_committed_snapshot_until_its_share_is_removed() {
     assert_eq!(replica.set_step(DeleteCopy { copy: COPY }), Done);
     assert!(replica.state.share_by_name(&name).unwrap().access[0].denied);
     assert_eq!(replica.state.obsolete_snapshots(), [at(1)]);
-    replica.apply(Command::RemoveShare { name });
+    replica.apply(Command::Cluster(ClusterCommand::RemoveShare { name }));
     assert_eq!(replica.state.obsolete_snapshots(), [at(2), at(1)]);
 }
 

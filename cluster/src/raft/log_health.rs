@@ -109,7 +109,7 @@ mod tests {
     use holdfast_proto::types::{NodeId, SessionId};
 
     use super::*;
-    use crate::command::{FenceProof, NodeIdentity, SessionEndReason};
+    use crate::command::{ClusterCommand, FenceProof, NodeIdentity, SessionEndReason};
     use crate::disk::sim::{SimDisk, SimLatency};
     use crate::wal::{WalConfig, WalIdentity};
 
@@ -127,11 +127,11 @@ mod tests {
         wal.refresh_free_space().await.unwrap();
         let health = LogHealth::new(wal);
         let restores = health.has_space_for_command(&Command::Tick);
-        let join = Command::JoinNode {
+        let join = Command::Cluster(ClusterCommand::JoinNode {
             node: NodeId(1),
             identity: NodeIdentity::default(),
             proof: FenceProof::Rejoined,
-        };
+        });
         let end = Command::EndSession { session: SessionId(1), reason: SessionEndReason::LogOff };
         let ends = health.has_space_for_command(&end);
         assert_eq!(
@@ -140,10 +140,10 @@ mod tests {
             "a join ends the previous incarnation"
         );
         [
-            health.has_space_for_command(&Command::SetEncryption {
+            health.has_space_for_command(&Command::Cluster(ClusterCommand::SetEncryption {
                 required: true,
                 accept_unencrypted: false,
-            }),
+            })),
             restores,
             ends,
         ]

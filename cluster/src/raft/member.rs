@@ -28,7 +28,7 @@ use super::replica::LocalReplica;
 use super::storage::Raft;
 use super::task_scope::TaskScope;
 use crate::change::ChangeFeed;
-use crate::command::{Command, DutyId, IntentId, NodeIncarnation, SubmitId};
+use crate::command::{ClusterCommand, Command, DutyId, IntentId, NodeIncarnation, SubmitId};
 use crate::command::{FileLocation, LocatedDirectory, OpenTerms};
 use crate::delegation::claiming;
 use crate::delegation::machine::CreateTarget;
@@ -91,7 +91,7 @@ impl ClusterMember {
             self.transfer_leadership().await;
             return Ok(());
         }
-        let command = Command::LeaveNode { incarnation: self.incarnation };
+        let command = Command::Cluster(ClusterCommand::LeaveNode { incarnation: self.incarnation });
         let result = self.submitter.submit(command, LEAVE_TIMEOUT).await.map(drop);
         self.transfer_leadership().await;
         result

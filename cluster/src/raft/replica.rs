@@ -470,7 +470,7 @@ mod tests {
     use holdfast_proto::types::{Guid, Incarnation};
 
     use super::*;
-    use crate::command::{ClusterTimers, Command, FenceProof, NodeIdentity};
+    use crate::command::{ClusterCommand, ClusterTimers, Command, FenceProof, NodeIdentity};
     use crate::state::CommandEntry;
 
     fn timers() -> ClusterTimers {
@@ -495,20 +495,25 @@ mod tests {
             machine_version: 1,
             ..NodeIdentity::default()
         };
-        let join = |node: u64| Command::JoinNode {
-            node: NodeId(node),
-            identity: identity(node),
-            proof: FenceProof::Rejoined,
+        let join = |node: u64| {
+            Command::Cluster(ClusterCommand::JoinNode {
+                node: NodeId(node),
+                identity: identity(node),
+                proof: FenceProof::Rejoined,
+            })
         };
-        let found = Command::BootstrapCluster {
+        let found = Command::Cluster(ClusterCommand::BootstrapCluster {
             cluster_id: Guid([1; 16]),
             server_guid: Guid([2; 16]),
             name: "cluster".to_owned(),
             timers: timers(),
-        };
+        });
         let incarnation =
             |index| NodeIncarnation { node: NodeId(index - 1), number: Incarnation(index) };
-        let suspect = Command::SuspectNode { incarnation: incarnation(2), fencer: NodeId(2) };
+        let suspect = Command::Cluster(ClusterCommand::SuspectNode {
+            incarnation: incarnation(2),
+            fencer: NodeId(2),
+        });
         for (index, command) in (1..).zip([found, join(1), join(2), suspect]) {
             let node = NodeId(index.clamp(2, 3) - 1);
             let submit = SubmitId { node, incarnation: Incarnation(0), sequence: index };
@@ -542,7 +547,7 @@ mod tests {
         assert!(waits.iter_mut().all(|wait| wait.now_or_never().is_none()));
         let submit =
             SubmitId { node: incarnation.node, incarnation: incarnation.number, sequence: 9 };
-        let command = Command::LeaveNode { incarnation };
+        let command = Command::Cluster(ClusterCommand::LeaveNode { incarnation });
         state.apply(5, &CommandEntry { elapsed_nanos: 0, submit, command });
         replica.publish(
             Arc::new(state),

@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use holdfast_cluster::command::{
-    ClusterTimers, Command, FenceProof, NodeIdentity, NodeIncarnation, ShareSettings,
+    ClusterCommand, ClusterTimers, Command, FenceProof, NodeIdentity, NodeIncarnation,
+    ShareSettings,
 };
 use holdfast_cluster::peer::{PeerHandler, PeerReply, PeerRequest};
 use holdfast_cluster::ports::{Clock, FenceError, Fencer, RandomSource};
@@ -160,7 +161,7 @@ pub fn config(node: NodeId, address: &str, boot: u64) -> MemberConfig {
 
 /// A command whose effect is easy to see: it creates a share of that name.
 pub fn put_share(name: &str) -> Command {
-    Command::PutShare {
+    Command::Cluster(ClusterCommand::PutShare {
         settings: ShareSettings {
             name: name.to_owned(),
             volume: VolumeId(1),
@@ -169,7 +170,7 @@ pub fn put_share(name: &str) -> Command {
             ..ShareSettings::default()
         },
         replace: true,
-    }
+    })
 }
 
 /// Shows the nodes' log if `RUST_LOG` asks for it.

@@ -12,7 +12,7 @@ mod world;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_cluster::command::{Command, UserSettings};
+use holdfast_cluster::command::{ClusterCommand, Command, UserSettings};
 use holdfast_cluster::disk::sim::SimOperation;
 use holdfast_cluster::handle::{Cluster, SubmitError};
 use holdfast_cluster::outcome::Outcome;
@@ -150,7 +150,7 @@ async fn full_everywhere(seed: u64) {
     let refused = world.put(2, "refused").await;
     assert_eq!(refused, Err(SubmitError::Unknown), "new state is refused");
     // Commands that only end something succeed, in the space that is reserved for them.
-    let ends = Command::RemoveShare { name: "before".to_owned() };
+    let ends = Command::Cluster(ClusterCommand::RemoveShare { name: "before".to_owned() });
     assert_eq!(world.machine(3).up().submit(ends).await, Ok(Outcome::Done));
     for (machine, _) in world.machines.values() {
         assert!(machine.up().node_lease().is_connected(), "the nodes go on serving what is open");
@@ -180,7 +180,7 @@ async fn a_full_follower(seed: u64) {
     log.set_capacity(log.files().iter().map(|(_, length)| length).sum());
     // The reserve is used up first.
     for _ in 0..8 {
-        let big = Command::RemoveShare { name: "x".repeat(20_000) };
+        let big = Command::Cluster(ClusterCommand::RemoveShare { name: "x".repeat(20_000) });
         let outcome = world.machine(other).up().submit(big).await;
         assert!(matches!(outcome, Ok(Outcome::Refused(_))), "{outcome:?}");
     }
@@ -228,7 +228,7 @@ async fn little_space_everywhere(seed: u64) {
         disabled: false,
         ..UserSettings::default()
     };
-    let put = Command::PutUser { settings: user, replace: false };
+    let put = Command::Cluster(ClusterCommand::PutUser { settings: user, replace: false });
     assert_eq!(world.machine(1).up().submit(put).await, Ok(Outcome::Done));
     // Less space than the limit for low space, and more than its last quarter.
     let low = WalConfig::default().low_bytes;
@@ -326,7 +326,7 @@ async fn a_growing_log(seed: u64) {
     let world = TestCluster::new(seed, snapshots).await;
     let mut largest = 0;
     for number in 0..200u64 {
-        let big = Command::RemoveShare { name: "x".repeat(150_000) };
+        let big = Command::Cluster(ClusterCommand::RemoveShare { name: "x".repeat(150_000) });
         let node = world.machine(1 + number % 3).up();
         assert!(matches!(node.submit(big).await, Ok(Outcome::Refused(_))));
         sleep(Duration::from_millis(100)).await;

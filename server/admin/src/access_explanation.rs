@@ -410,7 +410,7 @@ mod tests {
     use std::fs::{self, Permissions};
     use std::os::unix::fs::PermissionsExt;
 
-    use holdfast_cluster::command::{Command, ShareEntry};
+    use holdfast_cluster::command::{ClusterCommand, Command, ShareEntry};
     use holdfast_node::testing::{self, USER};
     use holdfast_proto::types::VolumeId;
     use holdfast_vfs::local::LocalVolume;
@@ -454,12 +454,12 @@ mod tests {
 
         let sid = Sid::everyone();
         let access = SHARE_READ;
-        cluster.apply(Command::ChangeShareAccess {
+        cluster.apply(Command::Cluster(ClusterCommand::ChangeShareAccess {
             share: "data".to_owned(),
             entries: vec![ShareEntry { sid, access, denied: false }],
             removed: Vec::new(),
             allow_everyone: false,
-        });
+        }));
         let share = (false, "share".to_owned());
         let expected = [mode(true), share.clone(), share.clone(), share];
         assert_eq!(decisions("data/plans/open").await, expected);

@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use futures::future::join_all;
-use holdfast_cluster::command::Command;
+use holdfast_cluster::command::ClusterCommand;
 use holdfast_cluster::handle::Cluster;
 use holdfast_cluster::peer::{PeerReply, PeerRequest};
 use holdfast_cluster::state::{AddressDestination, ClusterState, FloatingAddress};
@@ -40,7 +40,7 @@ pub(super) fn add_command(
     state: &ClusterState,
     text: &str,
     volume: Option<VolumeId>,
-) -> Result<Command, Status> {
+) -> Result<ClusterCommand, Status> {
     let address = parse_address(text)?;
     if state.addresses().eligible_holders().next().is_none() {
         return Err(Status::failed_precondition(
@@ -59,7 +59,7 @@ pub(super) fn add_command(
             node.0
         )));
     }
-    Ok(Command::AddAddress { address, volume })
+    Ok(ClusterCommand::AddAddress { address, volume })
 }
 
 /// Has every eligible node check that a new address is unused and belongs to its network.
@@ -116,7 +116,11 @@ fn is_bound_to(socket: &str, address: IpAddr) -> bool {
 }
 
 /// The command that moves an address to a node. Refused if the node takes no addresses.
-pub(super) fn move_command(state: &ClusterState, text: &str, node: u64) -> Result<Command, Status> {
+pub(super) fn move_command(
+    state: &ClusterState,
+    text: &str,
+    node: u64,
+) -> Result<ClusterCommand, Status> {
     let address = parse_address(text)?;
     let to = NodeId(node);
     ensure_not_in_transit(state, address)?;
@@ -137,14 +141,14 @@ pub(super) fn move_command(state: &ClusterState, text: &str, node: u64) -> Resul
             if eligible.is_empty() { "none".to_owned() } else { eligible.join(", ") }
         )));
     }
-    Ok(Command::MoveAddress { address, to })
+    Ok(ClusterCommand::MoveAddress { address, to })
 }
 
 /// The command that removes an address from the cluster.
-pub(super) fn remove_command(state: &ClusterState, text: &str) -> Result<Command, Status> {
+pub(super) fn remove_command(state: &ClusterState, text: &str) -> Result<ClusterCommand, Status> {
     let address = parse_address(text)?;
     ensure_not_in_transit(state, address)?;
-    Ok(Command::RemoveAddress { address })
+    Ok(ClusterCommand::RemoveAddress { address })
 }
 
 fn ensure_not_in_transit(state: &ClusterState, address: IpAddr) -> Result<(), Status> {
@@ -274,7 +278,9 @@ mod tests {
         let probe = async |reply, address: &str| {
             let (node, cluster) = testing::node(BTreeMap::new());
             let incarnation = cluster.incarnation();
-            cluster.apply(Command::SetAddressEligibility { incarnation, eligible: true });
+            cluster.apply(
+                ClusterCommand::SetAddressEligibility { incarnation, eligible: true }.into(),
+            );
             let _keeper =
                 AddressKeeper::new(node, Arc::new(FakeInterface(reply)), &[], Arc::default());
             let result = probe_for_conflicts(&*cluster, address.parse().unwrap()).await;
@@ -288,7 +294,7 @@ mod tests {
         let (_node, cluster) = testing::node(BTreeMap::new());
         cluster.join(NodeId(2));
         let incarnation = cluster.state().node(NodeId(2)).unwrap().node_incarnation(NodeId(2));
-        cluster.apply(Command::SetAddressEligibility { incarnation, eligible: true });
+        cluster.apply(ClusterCommand::SetAddressEligibility { incarnation, eligible: true }.into());
         let error =
             probe_for_conflicts(&*cluster, "192.0.2.10".parse().unwrap()).await.unwrap_err();
         assert!(error.message().contains("no node could ask"), "{error}");

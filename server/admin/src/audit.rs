@@ -3,7 +3,7 @@
 mod action;
 mod actor;
 
-use holdfast_cluster::command::{Command, VolumeStep};
+use holdfast_cluster::command::{ClusterCommand, VolumeStep};
 use holdfast_cluster::state::ClusterState;
 use holdfast_host::audit::AuditKind;
 use tonic::Status;
@@ -25,10 +25,10 @@ impl From<UnknownAuditKind> for Status {
 }
 
 /// The command that chooses the events to record.
-pub(super) fn set_command(request: pb::SetAuditRequest) -> Result<Command, Status> {
+pub(super) fn set_command(request: pb::SetAuditRequest) -> Result<ClusterCommand, Status> {
     let kinds = mask_from_names(&request.kinds)?;
     let share = (!request.share.is_empty()).then_some(request.share);
-    Ok(Command::SetAudit { share, kinds })
+    Ok(ClusterCommand::SetAudit { share, kinds })
 }
 
 /// The bit mask for kinds of events.
@@ -59,36 +59,42 @@ pub(super) fn list(state: &ClusterState) -> pb::AuditList {
 
 /// The fields `event` and `detail` of a command in the audit log. Programs that read the log rely
 /// on them.
-fn event_and_detail(command: &Command) -> (&'static str, String) {
+fn event_and_detail(command: &ClusterCommand) -> (&'static str, String) {
     match command {
-        Command::PutUser { settings, replace: false } => ("add user", settings.name.clone()),
-        Command::PutUser { settings, .. } => ("change user", settings.name.clone()),
-        Command::ImportUsers { users, .. } => ("import users", users.len().to_string()),
-        Command::RemoveUser { name } => ("remove user", name.clone()),
-        Command::PutGroup { name } => ("add group", name.clone()),
-        Command::RemoveGroup { name } => ("remove group", name.clone()),
-        Command::ChangeMembers { group, added, removed } => {
+        ClusterCommand::PutUser { settings, replace: false } => ("add user", settings.name.clone()),
+        ClusterCommand::PutUser { settings, .. } => ("change user", settings.name.clone()),
+        ClusterCommand::ImportUsers { users, .. } => ("import users", users.len().to_string()),
+        ClusterCommand::RemoveUser { name } => ("remove user", name.clone()),
+        ClusterCommand::PutGroup { name } => ("add group", name.clone()),
+        ClusterCommand::RemoveGroup { name } => ("remove group", name.clone()),
+        ClusterCommand::ChangeMembers { group, added, removed } => {
             let added = added.join(", ");
             let removed = removed.join(", ");
             ("change group", format!("{group}: added {added}; removed {removed}"))
         }
-        Command::PutShare { settings, replace: false } => ("add share", settings.name.clone()),
-        Command::PutShare { settings, .. } => ("change share", settings.name.clone()),
-        Command::ImportShare { settings, .. } => ("import share", settings.name.clone()),
-        Command::ImportGroup { name, .. } => ("import group", name.clone()),
-        Command::SetDomain { settings: Some(settings) } => {
+        ClusterCommand::PutShare { settings, replace: false } => {
+            ("add share", settings.name.clone())
+        }
+        ClusterCommand::PutShare { settings, .. } => ("change share", settings.name.clone()),
+        ClusterCommand::ImportShare { settings, .. } => ("import share", settings.name.clone()),
+        ClusterCommand::ImportGroup { name, .. } => ("import group", name.clone()),
+        ClusterCommand::SetDomain { settings: Some(settings) } => {
             ("change domain", settings.realm.clone())
         }
-        Command::SetDomain { settings: None } => ("leave domain", String::new()),
-        Command::UpdateMachineAccount { .. } => ("request machine password", String::new()),
-        Command::RemoveShare { name } => ("remove share", name.clone()),
-        Command::ChangeShareAccess { share, .. } => ("change access to share", share.clone()),
-        Command::SetAudit { share, .. } => ("change audit", share.clone().unwrap_or_default()),
-        Command::SetEncryption { .. } => ("change encryption", String::new()),
-        Command::AddAddress { address, .. } => ("add address", address.to_string()),
-        Command::RemoveAddress { address } => ("remove address", address.to_string()),
-        Command::MoveAddress { address, .. } => ("move address", address.to_string()),
-        Command::ChangeVolume { volume, step, .. } => {
+        ClusterCommand::SetDomain { settings: None } => ("leave domain", String::new()),
+        ClusterCommand::UpdateMachineAccount { .. } => ("request machine password", String::new()),
+        ClusterCommand::RemoveShare { name } => ("remove share", name.clone()),
+        ClusterCommand::ChangeShareAccess { share, .. } => {
+            ("change access to share", share.clone())
+        }
+        ClusterCommand::SetAudit { share, .. } => {
+            ("change audit", share.clone().unwrap_or_default())
+        }
+        ClusterCommand::SetEncryption { .. } => ("change encryption", String::new()),
+        ClusterCommand::AddAddress { address, .. } => ("add address", address.to_string()),
+        ClusterCommand::RemoveAddress { address } => ("remove address", address.to_string()),
+        ClusterCommand::MoveAddress { address, .. } => ("move address", address.to_string()),
+        ClusterCommand::ChangeVolume { volume, step, .. } => {
             let event = match step {
                 VolumeStep::Force { .. } => "force volume",
                 VolumeStep::Forget => "forget volume",
@@ -96,10 +102,10 @@ fn event_and_detail(command: &Command) -> (&'static str, String) {
             };
             (event, volume.0.to_string())
         }
-        Command::AddConsoleToken { token } => ("add console token", token.name.clone()),
-        Command::RemoveConsoleToken { name } => ("remove console token", name.clone()),
-        Command::ChangePrivileges { sid, .. } => ("change privileges", sid.to_string()),
-        Command::SetSnapshotSchedule { schedule } => {
+        ClusterCommand::AddConsoleToken { token } => ("add console token", token.name.clone()),
+        ClusterCommand::RemoveConsoleToken { name } => ("remove console token", name.clone()),
+        ClusterCommand::ChangePrivileges { sid, .. } => ("change privileges", sid.to_string()),
+        ClusterCommand::SetSnapshotSchedule { schedule } => {
             ("change snapshot schedule", format!("volume {}", schedule.volume.0))
         }
         _ => ("change cluster", String::new()),

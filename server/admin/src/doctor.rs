@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures::future::join_all;
-use holdfast_cluster::command::Command;
+use holdfast_cluster::command::{ClusterCommand, Command};
 use holdfast_cluster::outcome::Outcome;
 use holdfast_cluster::state::NodeStatus;
 use holdfast_doctor::coherence::{self, VolumeFitness};
@@ -113,9 +113,14 @@ async fn record_fitness(node: &Node, volume: VolumeId, fitness: &VolumeFitness) 
     let state = node.cluster.state();
     let command = match (fitness, state.unfit_volume(volume)) {
         (VolumeFitness::Unfit(reason), recorded) if recorded != Some(reason) => {
-            Some(Command::JudgeVolume { volume, unfit: Some(reason.clone()) })
+            Some(Command::Cluster(ClusterCommand::JudgeVolume {
+                volume,
+                unfit: Some(reason.clone()),
+            }))
         }
-        (VolumeFitness::Fit, Some(_)) => Some(Command::JudgeVolume { volume, unfit: None }),
+        (VolumeFitness::Fit, Some(_)) => {
+            Some(Command::Cluster(ClusterCommand::JudgeVolume { volume, unfit: None }))
+        }
         (VolumeFitness::Unfit(_) | VolumeFitness::Fit | VolumeFitness::Unknown, _) => None,
     };
     if let Some(command) = command {

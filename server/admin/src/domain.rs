@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use holdfast_auth::keytab::{self, KeytabEntry, OldKeyPolicy};
-use holdfast_cluster::command::{Command, DomainSettings, Keytab, MachineAccountUpdate, NtlmRule};
+use holdfast_cluster::command::{
+    ClusterCommand, DomainSettings, Keytab, MachineAccountUpdate, NtlmRule,
+};
 use holdfast_cluster::outcome::CommandRefusal;
 use holdfast_cluster::state::{ClusterState, limits};
 use holdfast_cluster::version;
@@ -56,7 +58,7 @@ impl AdminService {
             CommandRefusal::InUse => Status::aborted("the keys have just changed; try again"),
             other => refusal_status(other, SUBJECT),
         };
-        self.submit_with(Command::SetDomain { settings: Some(settings) }, explain).await
+        self.submit_with(ClusterCommand::SetDomain { settings: Some(settings) }, explain).await
     }
 }
 
@@ -64,7 +66,7 @@ impl AdminService {
 pub(super) fn password_change_command(
     state: &ClusterState,
     request: &pb::ChangeMachinePasswordRequest,
-) -> Result<Command, Status> {
+) -> Result<ClusterCommand, Status> {
     let domain = require_domain(state)?;
     require_changeable_password(domain)?;
     let owns_password = state.machine_account().is_some_and(|account| account.owns_password);
@@ -74,7 +76,7 @@ pub(super) fn password_change_command(
              stop working. If none does, add --take-over-account",
         ));
     }
-    Ok(Command::UpdateMachineAccount { update: MachineAccountUpdate::RequestChange })
+    Ok(ClusterCommand::UpdateMachineAccount { update: MachineAccountUpdate::RequestChange })
 }
 
 fn require_changeable_password(domain: &DomainSettings) -> Result<(), Status> {
@@ -334,7 +336,7 @@ mod tests {
             };
             let settings =
                 settings_with_keytab(&cluster.state(), &request, node.clock.wall()).unwrap();
-            cluster.apply(Command::SetDomain { settings: Some(settings) });
+            cluster.apply(ClusterCommand::SetDomain { settings: Some(settings) }.into());
             let keys = status(&node).await.keys.into_iter();
             keys.map(|key| (key.version, key.expires_in_seconds.is_some())).collect::<Vec<_>>()
         };
@@ -359,7 +361,7 @@ mod tests {
                 let settings =
                     settings_with_keytab(&cluster.state(), &request, Duration::ZERO).unwrap();
                 assert_eq!(settings.password_days, days);
-                cluster.apply(Command::SetDomain { settings: Some(settings) });
+                cluster.apply(ClusterCommand::SetDomain { settings: Some(settings) }.into());
                 let by_hand = password_change_command(&cluster.state(), &Default::default());
                 assert_eq!(by_hand.is_ok(), days != 0);
             }
@@ -383,7 +385,7 @@ mod tests {
             let request = pb::PutKeytabRequest { keytab, maps_names, ..Default::default() };
             let settings =
                 settings_with_keytab(&cluster.state(), &request, Duration::ZERO).unwrap();
-            cluster.apply(Command::SetDomain { settings: Some(settings.clone()) });
+            cluster.apply(ClusterCommand::SetDomain { settings: Some(settings.clone()) }.into());
             settings
         };
         assert!(put("MIT", Some(true)).maps_names);
@@ -394,7 +396,7 @@ mod tests {
         let request = pb::SetDomainRulesRequest { ntlm, administrators, password_days: None };
         let settings = settings_with_rules(&node, &request).await.unwrap();
         assert_eq!((settings.ntlm, settings.administrators.len()), (NtlmRule::Nobody, 1));
-        cluster.apply(Command::SetDomain { settings: Some(settings) });
+        cluster.apply(ClusterCommand::SetDomain { settings: Some(settings) }.into());
         let sids = vec!["S-1-5-32-544".to_owned()];
         let administrators = Some(pb::DomainAdministrators { sids });
         let request = pb::SetDomainRulesRequest { ntlm: None, administrators, password_days: None };

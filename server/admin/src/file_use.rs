@@ -141,6 +141,7 @@ mod tests {
     use holdfast_vfs::memory::MemoryVolume;
 
     use super::*;
+    use holdfast_cluster::command::ClusterCommand;
 
     #[tokio::test]
     async fn the_holder_of_a_file_is_shown_with_what_it_caches() {
@@ -181,7 +182,10 @@ mod tests {
         };
         assert!(blockers("data/sales/plan").is_empty());
         cluster
-            .submit(Command::SuspectNode { incarnation, fencer: incarnation.node })
+            .submit(Command::Cluster(ClusterCommand::SuspectNode {
+                incarnation,
+                fencer: incarnation.node,
+            }))
             .await
             .unwrap();
         assert_eq!(blockers("data/sales/plan"), [incarnation.node.0]);

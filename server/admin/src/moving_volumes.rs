@@ -1,6 +1,6 @@
 //! Administration of moving volumes: who has each one, who could take it, and the commands that change that.
 
-use holdfast_cluster::command::{Command, VolumeStep};
+use holdfast_cluster::command::{ClusterCommand, VolumeStep};
 use holdfast_cluster::outcome::CommandRefusal;
 use holdfast_cluster::state::{
     ClusterState, CopyStatus, HostMismatch, IncarnationEnd, MovingVolume, NodeStatus, OwnerPhase,
@@ -245,7 +245,7 @@ pub(super) fn volume_for_address(
 pub(super) fn change_command(
     state: &ClusterState,
     request: &pb::ChangeVolumeRequest,
-) -> Result<Command, Status> {
+) -> Result<ClusterCommand, Status> {
     let volume = find(state, request.volume)?;
     let node = NodeId(request.node);
     let refuse = |reason: String| Err(Status::failed_precondition(reason));
@@ -266,7 +266,7 @@ pub(super) fn change_command(
         (Action::Force, None) => VolumeStep::Force { node },
         (Action::Forget, None) => VolumeStep::Forget,
     };
-    Ok(Command::ChangeVolume { volume: volume.id, epoch: request.epoch, step })
+    Ok(ClusterCommand::ChangeVolume { volume: volume.id, epoch: request.epoch, step })
 }
 
 pub(super) fn change_refusal_status(refusal: CommandRefusal, volume: u64) -> Status {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::future::join_all;
-use holdfast_cluster::command::{Command, FenceProof, NodeIncarnation};
+use holdfast_cluster::command::{ClusterCommand, Command, FenceProof, NodeIncarnation};
 use holdfast_cluster::handle::Cluster;
 use holdfast_cluster::members::MemberInfo;
 use holdfast_cluster::outcome::Outcome;
@@ -116,7 +116,14 @@ pub(super) async fn confirm_fenced(cluster: &dyn Cluster, node: NodeId) -> Resul
         node = incarnation.node.0,
         "an administrator confirms that this node can no longer write to the storage"
     );
-    match cluster.submit(Command::FenceNode { incarnation, proof, volumes: Vec::new() }).await {
+    match cluster
+        .submit(Command::Cluster(ClusterCommand::FenceNode {
+            incarnation,
+            proof,
+            volumes: Vec::new(),
+        }))
+        .await
+    {
         Ok(Outcome::Done) => Ok(()),
         Ok(other) => {
             Err(Status::aborted(format!("the cluster has refused the confirmation: {other:?}")))
@@ -324,7 +331,10 @@ mod tests {
         let state = cluster.state();
         assert!(ensure_quorum_remains(&state, &voters, NOBODY, NodeId(2)).is_ok());
         let incarnation = state.node(NodeId(3)).unwrap().node_incarnation(NodeId(3));
-        cluster.apply(Command::SuspectNode { incarnation, fencer: NodeId(1) });
+        cluster.apply(Command::Cluster(ClusterCommand::SuspectNode {
+            incarnation,
+            fencer: NodeId(1),
+        }));
         let state = cluster.state();
         assert!(
             ensure_quorum_remains(&state, &voters, NOBODY, NodeId(2)).is_err(),
@@ -362,7 +372,11 @@ mod tests {
         assert!(!before.ended);
         let incarnation = cluster.state().node(NodeId(2)).unwrap().node_incarnation(NodeId(2));
         let proof = FenceProof::Command { exit_status: 0 };
-        cluster.apply(Command::FenceNode { incarnation, proof, volumes: Vec::new() });
+        cluster.apply(Command::Cluster(ClusterCommand::FenceNode {
+            incarnation,
+            proof,
+            volumes: Vec::new(),
+        }));
         let after = order_fence(&cluster, NOBODY, &log, &fence_node(2, true)).unwrap();
         assert!(after.ended && after.detail.contains("exit status 0"), "{after:?}");
         cluster.join(NodeId(2));
@@ -382,7 +396,10 @@ mod tests {
         let incarnation = cluster.state().node(NodeId(2)).unwrap().node_incarnation(NodeId(2));
         let refused = confirm_fenced(&cluster, NodeId(2)).await.unwrap_err();
         assert!(refused.message().contains("answers"), "{refused}");
-        cluster.apply(Command::SuspectNode { incarnation, fencer: NodeId(1) });
+        cluster.apply(Command::Cluster(ClusterCommand::SuspectNode {
+            incarnation,
+            fencer: NodeId(1),
+        }));
         confirm_fenced(&cluster, NodeId(2)).await.unwrap();
         assert!(cluster.state().has_ended(incarnation));
         confirm_fenced(&cluster, NodeId(2)).await.unwrap();

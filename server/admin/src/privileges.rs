@@ -1,6 +1,6 @@
 //! Privileges of users and groups, as administrators see and change them.
 
-use holdfast_cluster::command::Command;
+use holdfast_cluster::command::ClusterCommand;
 use holdfast_node::Node;
 use holdfast_proto::types::{Privileges, Sid};
 use tonic::Status;
@@ -12,7 +12,7 @@ use crate::share_access::PrincipalResolver;
 pub(crate) async fn change_command(
     node: &Node,
     request: &pb::ChangePrivilegesRequest,
-) -> Result<Command, Status> {
+) -> Result<ClusterCommand, Status> {
     let parse = |names| -> Result<Privileges, Status> {
         parse_privileges(names).map_err(|error| Status::invalid_argument(error.to_string()))
     };
@@ -30,7 +30,7 @@ pub(crate) async fn change_command(
         Some(sid) => sid,
         None => resolver.resolve_name(&request.account)?,
     };
-    Ok(Command::ChangePrivileges { sid, granted, revoked })
+    Ok(ClusterCommand::ChangePrivileges { sid, granted, revoked })
 }
 
 pub(crate) async fn list(node: &Node) -> Result<pb::PrivilegeList, Status> {

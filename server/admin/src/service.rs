@@ -15,7 +15,7 @@ use std::sync::{Arc, OnceLock};
 
 use async_trait::async_trait;
 use holdfast_auth::cluster_sid;
-use holdfast_cluster::command::Command;
+use holdfast_cluster::command::ClusterCommand;
 use holdfast_cluster::handle::Cluster;
 use holdfast_cluster::outcome::CommandRefusal;
 use holdfast_host::fence::FenceHistory;
@@ -193,7 +193,7 @@ impl Admin for AdminService {
             }
             other => refusal_status(other, &subject),
         };
-        self.submit_with(Command::PutUser { settings, replace }, explain_refusal).await
+        self.submit_with(ClusterCommand::PutUser { settings, replace }, explain_refusal).await
     }
 
     async fn remove_user(
@@ -202,7 +202,7 @@ impl Admin for AdminService {
     ) -> Result<Response<pb::Done>, Status> {
         let name = request.into_inner().name;
         let subject = format!("user \"{name}\"");
-        self.submit(Command::RemoveUser { name }, &subject).await
+        self.submit(ClusterCommand::RemoveUser { name }, &subject).await
     }
 
     async fn list_users(
@@ -231,7 +231,7 @@ impl Admin for AdminService {
         let name = request.into_inner().name;
         check_group_name(&name)?;
         let subject = format!("user or group \"{name}\"");
-        self.submit(Command::PutGroup { name }, &subject).await
+        self.submit(ClusterCommand::PutGroup { name }, &subject).await
     }
 
     async fn remove_group(
@@ -240,7 +240,7 @@ impl Admin for AdminService {
     ) -> Result<Response<pb::Done>, Status> {
         let name = request.into_inner().name;
         let subject = format!("group \"{name}\"");
-        self.submit(Command::RemoveGroup { name }, &subject).await
+        self.submit(ClusterCommand::RemoveGroup { name }, &subject).await
     }
 
     async fn list_groups(
@@ -267,7 +267,7 @@ impl Admin for AdminService {
             self.ensure_exists(exists, &format!("user \"{user}\"")).await?;
         }
         let subject = format!("group \"{group}\"");
-        self.submit(Command::ChangeMembers { group, added, removed }, &subject).await
+        self.submit(ClusterCommand::ChangeMembers { group, added, removed }, &subject).await
     }
 
     async fn put_share(
@@ -282,7 +282,7 @@ impl Admin for AdminService {
         request: Request<pb::RemoveShareRequest>,
     ) -> Result<Response<pb::Done>, Status> {
         let name = request.into_inner().name;
-        let command = Command::RemoveShare { name: name.clone() };
+        let command = ClusterCommand::RemoveShare { name: name.clone() };
         self.submit_with(command, |refusal| share_removal_status(refusal, &name)).await
     }
 
@@ -351,7 +351,8 @@ impl Admin for AdminService {
         request: Request<pb::SetEncryptionRequest>,
     ) -> Result<Response<pb::Done>, Status> {
         let pb::SetEncryptionRequest { required, accept_unencrypted } = request.into_inner();
-        self.submit(Command::SetEncryption { required, accept_unencrypted }, "the cluster").await
+        self.submit(ClusterCommand::SetEncryption { required, accept_unencrypted }, "the cluster")
+            .await
     }
 
     async fn put_keytab(
@@ -385,7 +386,7 @@ impl Admin for AdminService {
     ) -> Result<Response<pb::Done>, Status> {
         self.catch_up().await?;
         domain::require_domain(&self.cluster()?.state())?;
-        self.submit(Command::SetDomain { settings: None }, domain::SUBJECT).await
+        self.submit(ClusterCommand::SetDomain { settings: None }, domain::SUBJECT).await
     }
 
     async fn show_domain(
@@ -436,7 +437,7 @@ impl Admin for AdminService {
         &self,
         _: Request<pb::SpreadAddressesRequest>,
     ) -> Result<Response<pb::Done>, Status> {
-        self.submit(Command::SpreadAddresses, "the cluster").await
+        self.submit(ClusterCommand::SpreadAddresses, "the cluster").await
     }
 
     async fn list_addresses(
@@ -666,7 +667,7 @@ impl Admin for AdminService {
     ) -> Result<Response<pb::ConsoleSecret>, Status> {
         let (token, secret) = console::tokens::generate(request.into_inner())?;
         let subject = format!("token \"{}\"", token.name);
-        self.submit(Command::AddConsoleToken { token }, &subject).await?;
+        self.submit(ClusterCommand::AddConsoleToken { token }, &subject).await?;
         Ok(Response::new(pb::ConsoleSecret { secret }))
     }
 
@@ -676,7 +677,7 @@ impl Admin for AdminService {
     ) -> Result<Response<pb::Done>, Status> {
         let name = request.into_inner().name;
         let subject = format!("token \"{name}\"");
-        self.submit(Command::RemoveConsoleToken { name }, &subject).await
+        self.submit(ClusterCommand::RemoveConsoleToken { name }, &subject).await
     }
 
     async fn list_console_tokens(

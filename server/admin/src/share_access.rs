@@ -1,7 +1,7 @@
 //! Who may use a share, as administrators see and change it.
 
 use holdfast_auth::{DomainNameCache, cluster_sid, groups_of_user, sid_of_user};
-use holdfast_cluster::command::{Command, ShareEntry};
+use holdfast_cluster::command::{ClusterCommand, ShareEntry};
 use holdfast_cluster::outcome::CommandRefusal;
 use holdfast_cluster::state::{ClusterState, limits};
 use holdfast_node::Node;
@@ -149,7 +149,7 @@ impl<'a> PrincipalResolver<'a> {
 pub(super) async fn change_command(
     node: &Node,
     request: pb::ChangeShareAccessRequest,
-) -> Result<Command, Status> {
+) -> Result<ClusterCommand, Status> {
     let state = node.cluster.state();
     let resolver = PrincipalResolver::new(&state, node)?;
     resolver.look_up(node, request.names.iter().chain(&request.removed), [].iter()).await;
@@ -180,7 +180,7 @@ pub(super) async fn change_command(
         };
         removed.push(sid);
     }
-    Ok(Command::ChangeShareAccess {
+    Ok(ClusterCommand::ChangeShareAccess {
         share: request.share,
         entries,
         removed,
@@ -256,11 +256,11 @@ mod tests {
     #[tokio::test]
     async fn entries_name_users_groups_and_sids_of_domains() {
         let (node, cluster) = testing::node(std::collections::BTreeMap::new());
-        cluster.apply(Command::PutGroup { name: "staff".to_owned() });
+        cluster.apply(ClusterCommand::PutGroup { name: "staff".to_owned() }.into());
         let domain = "S-1-5-21-1-2-3-1104";
         let names = [USER, "ALICE", "staff", domain, "Everyone"];
         let command = change_command(&node, request(&names, false)).await.unwrap();
-        assert_eq!(cluster.apply(command), Outcome::Done);
+        assert_eq!(cluster.apply(command.into()), Outcome::Done);
         let reply = list(&node, "DATA").await.unwrap();
         let mut named: Vec<_> = reply.entries.iter().map(|entry| &*entry.name).collect();
         named.sort_unstable();
@@ -272,9 +272,9 @@ mod tests {
             sid: Some(Sid::new(5, &[21, 9, 9, 9, 1500])),
             ..cluster.state().user_by_name(USER).unwrap().settings.clone()
         };
-        cluster.apply(Command::PutUser { settings, replace: true });
+        cluster.apply(ClusterCommand::PutUser { settings, replace: true }.into());
         let command = change_command(&node, request(&[USER], true)).await.unwrap();
-        assert_eq!(cluster.apply(command), Outcome::Done);
+        assert_eq!(cluster.apply(command.into()), Outcome::Done);
         let reply = list(&node, "data").await.unwrap();
         assert_eq!((&*reply.entries[0].name, reply.entries[0].denied), (USER, true));
         assert_eq!((reply.users[0].access, &reply.users[0].entries[..1]), (0, &[1][..]));

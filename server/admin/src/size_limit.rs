@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_cluster::command::{Command, ShareSettings};
+use holdfast_cluster::command::{ClusterCommand, ShareSettings};
 use holdfast_cluster::state::ClusterState;
 use holdfast_node::Node;
 use holdfast_proto::types::{FoldedName, VolumeId};
@@ -78,7 +78,7 @@ pub(super) async fn is_enforceable(node: &Node, share: &ShareSettings) -> Result
 /// Sets the quotas that `commands` lead to, and runs `submit`. If either is refused, the quotas are restored.
 pub(super) async fn with_quotas<T>(
     node: &Node,
-    commands: &[Command],
+    commands: &[ClusterCommand],
     submit: impl Future<Output = Result<T, Status>>,
 ) -> Result<T, Status> {
     let changes = changed_limits(&node.cluster.state(), commands);
@@ -113,12 +113,14 @@ pub(super) async fn with_quotas<T>(
 /// The directories whose limits the commands remove, or set. Shares of one directory get the smallest of their limits.
 fn changed_limits(
     state: &ClusterState,
-    commands: &[Command],
+    commands: &[ClusterCommand],
 ) -> BTreeMap<QuotaDirectory, Option<u64>> {
-    let is_about_share = |command: &Command| {
+    let is_about_share = |command: &ClusterCommand| {
         matches!(
             command,
-            Command::PutShare { .. } | Command::ImportShare { .. } | Command::RemoveShare { .. }
+            ClusterCommand::PutShare { .. }
+                | ClusterCommand::ImportShare { .. }
+                | ClusterCommand::RemoveShare { .. }
         )
     };
     if !commands.iter().any(is_about_share) {
@@ -131,11 +133,14 @@ fn changed_limits(
     let mut touched = Vec::new();
     for command in commands {
         match command {
-            Command::PutShare { settings, .. } | Command::ImportShare { settings, .. } => {
+            ClusterCommand::PutShare { settings, .. }
+            | ClusterCommand::ImportShare { settings, .. } => {
                 touched.push(settings);
                 touched.extend(shares.insert(FoldedName::new(&settings.name), settings));
             }
-            Command::RemoveShare { name } => touched.extend(shares.remove(&FoldedName::new(name))),
+            ClusterCommand::RemoveShare { name } => {
+                touched.extend(shares.remove(&FoldedName::new(name)))
+            }
             _ => {}
         }
     }

@@ -492,7 +492,7 @@ pub(super) fn to_micros(time: Option<Duration>) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use holdfast_cluster::command::Command;
+    use holdfast_cluster::command::{ClusterCommand, Command};
     use holdfast_node::testing::SingleNodeCluster;
 
     use super::*;
@@ -525,7 +525,10 @@ mod tests {
         };
         assert_eq!(drained_flags(), [false, true]);
         let incarnation = cluster.state().node(NodeId(2)).unwrap().node_incarnation(NodeId(2));
-        cluster.apply(Command::SuspectNode { incarnation, fencer: NodeId(1) });
+        cluster.apply(Command::Cluster(ClusterCommand::SuspectNode {
+            incarnation,
+            fencer: NodeId(1),
+        }));
         assert_eq!(drained_flags(), [false, false]);
     }
 }

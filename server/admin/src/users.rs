@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use holdfast_auth::{sid_of_group, sid_of_user};
-use holdfast_cluster::command::{Command, KerberosKeys, UserSettings};
+use holdfast_cluster::command::{ClusterCommand, KerberosKeys, UserSettings};
 use holdfast_cluster::state::{ClusterState, GroupRecord, UserRecord};
 use holdfast_proto::types::{Guid, Sid};
 use tonic::Status;
@@ -95,7 +95,7 @@ pub(super) fn list_groups(state: &ClusterState, cluster_id: Guid) -> pb::GroupLi
 pub(super) fn import_command(
     state: &ClusterState,
     request: pb::ImportUsersRequest,
-) -> Result<Command, Status> {
+) -> Result<ClusterCommand, Status> {
     let settings = |user: pb::ImportedUser| {
         if state.user_by_name(&user.name).is_none() {
             check_user_name(&user.name)?;
@@ -109,7 +109,7 @@ pub(super) fn import_command(
         })
     };
     let users = request.users.into_iter().map(settings).collect::<Result<_, _>>()?;
-    Ok(Command::ImportUsers { users, replace: request.replace })
+    Ok(ClusterCommand::ImportUsers { users, replace: request.replace })
 }
 
 /// Parses the SID of a user: of a domain or machine account, or the one that Samba gives a Unix

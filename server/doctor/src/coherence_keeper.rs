@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::future::{join, join_all};
-use holdfast_cluster::command::{CoherenceResult, Command};
+use holdfast_cluster::command::{ClusterCommand, CoherenceResult, Command};
 use holdfast_cluster::outcome::{CommandRefusal, Outcome};
 use holdfast_cluster::state::{ClusterState, NodeRecord, NodeStatus};
 use holdfast_cluster::task;
@@ -348,7 +348,8 @@ impl VolumeKeeper {
     }
 
     async fn submit(&self, result: Option<CoherenceResult>) -> Result<(), RecordError> {
-        let command = Command::RecordCoherence { volume: self.volume, result };
+        let command =
+            Command::Cluster(ClusterCommand::RecordCoherence { volume: self.volume, result });
         let outcome =
             submit_until_decided(&self.node, command, "the result of a coherence test").await;
         match outcome.ok_or(SubmitError::Ended)? {

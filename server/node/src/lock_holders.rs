@@ -69,7 +69,7 @@ fn may_still_hold_locks(record: &NodeRecord, waited: Duration) -> bool {
 mod tests {
     use std::collections::BTreeMap;
 
-    use holdfast_cluster::command::{Command, VolumeTrouble};
+    use holdfast_cluster::command::{ClusterCommand, Command, VolumeTrouble};
     use holdfast_proto::types::{NodeId, VolumeId};
 
     use super::*;
@@ -83,10 +83,17 @@ mod tests {
         cluster.join(NodeId(2));
         assert_eq!(holder(0), LockHolder::Alive);
         let other = cluster.state().node(NodeId(2)).unwrap().node_incarnation(NodeId(2));
-        cluster.apply(Command::SuspectNode { incarnation: other, fencer: NodeId(1) });
+        cluster.apply(Command::Cluster(ClusterCommand::SuspectNode {
+            incarnation: other,
+            fencer: NodeId(1),
+        }));
         assert_eq!(holder(3600), LockHolder::Lost, "its end is not proven");
         let proof = FenceProof::Command { exit_status: 0 };
-        cluster.apply(Command::FenceNode { incarnation: other, proof, volumes: Vec::new() });
+        cluster.apply(Command::Cluster(ClusterCommand::FenceNode {
+            incarnation: other,
+            proof,
+            volumes: Vec::new(),
+        }));
         assert_eq!(holder(60), LockHolder::Lost, "an NFS server still keeps them");
         assert_eq!(holder(600), LockHolder::Alive);
         cluster.join(NodeId(2));
@@ -101,9 +108,9 @@ mod tests {
         let lost = ClusterLockHolders { cluster: cluster.clone(), clock: node.clock.clone() };
         let kind = VolumeTroubleKind::Stalled;
         let troubles = vec![VolumeTrouble { volume: VolumeId(1), kind, reason: String::new() }];
-        cluster.apply(Command::ReportVolumes { troubles });
+        cluster.apply(Command::Cluster(ClusterCommand::ReportVolumes { troubles }));
         assert_eq!(lost.holder(Duration::from_secs(120)), LockHolder::Lost);
-        cluster.apply(Command::ReportVolumes { troubles: Vec::new() });
+        cluster.apply(Command::Cluster(ClusterCommand::ReportVolumes { troubles: Vec::new() }));
         assert_eq!(lost.holder(Duration::from_secs(120)), LockHolder::Alive);
     }
 }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use holdfast_cluster::command::Command;
+use holdfast_cluster::command::{ClusterCommand, Command};
 use holdfast_cluster::outcome::Outcome;
 use holdfast_cluster::signal::OnceSignal;
 use holdfast_cluster::task;
@@ -207,7 +207,7 @@ pub async fn retire(node: &Arc<Node>) -> bool {
     node.gate.close();
     wait_until_idle(node).await;
     let own_id = node.cluster.incarnation().node;
-    match node.cluster.submit(Command::RemoveNode { node: own_id }).await {
+    match node.cluster.submit(Command::Cluster(ClusterCommand::RemoveNode { node: own_id })).await {
         Ok(Outcome::Done) => tracing::info!("this node was removed from the cluster"),
         other if node.cluster.state().is_removed(own_id) => {
             tracing::info!(?other, "this node was removed from the cluster");

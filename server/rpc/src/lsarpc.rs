@@ -133,7 +133,7 @@ impl ReferencedDomains {
 
 #[cfg(test)]
 mod tests {
-    use holdfast_cluster::command::{Command, DomainSettings, UserSettings};
+    use holdfast_cluster::command::{ClusterCommand, Command, DomainSettings, UserSettings};
     use holdfast_node::access::AccessToken;
     use holdfast_node::ports::Cluster;
     use holdfast_node::server_identity::ServerIdentity;
@@ -151,7 +151,7 @@ mod tests {
             disabled: false,
             ..UserSettings::default()
         };
-        cluster.apply(Command::PutUser { settings, replace: false });
+        cluster.apply(Command::Cluster(ClusterCommand::PutUser { settings, replace: false }));
         let state = cluster.state();
         let identity = ServerIdentity::from_state(&state).expect("a cluster");
         let nobody = Sid::new(5, &[7]);
@@ -188,7 +188,9 @@ mod tests {
     #[test]
     fn domain_users_who_have_logged_on_have_the_name_of_their_domain() {
         let cluster = SingleNodeCluster::new();
-        cluster.apply(Command::SetDomain { settings: Some(DomainSettings::default()) });
+        cluster.apply(Command::Cluster(ClusterCommand::SetDomain {
+            settings: Some(DomainSettings::default()),
+        }));
         let sid = Sid::new(5, &[21, 7, 8, 9, 1104]);
         let name = "EXAMPLE\\a\"<b>'";
         let incarnation = cluster.incarnation();

@@ -1,7 +1,7 @@
 //! Lets users of the cluster change their own passwords ([MS-SAMR] 3.1.5.10). No call reveals
 //! whether another account exists, or checks another account's password.
 
-use holdfast_cluster::command::{Command, Credentials, KerberosKeys};
+use holdfast_cluster::command::{ClusterCommand, Command, Credentials, KerberosKeys};
 use holdfast_cluster::outcome::{CommandRefusal, Outcome};
 use holdfast_cluster::version::WINDOWS_SERVICES;
 use holdfast_host::audit::AuditKind;
@@ -101,7 +101,11 @@ async fn change_password(call: &PipeCall<'_>, change: &PasswordChange) -> Result
     let new = tokio::task::spawn_blocking(derive).await.map_err(|_| NtStatus::INTERNAL_ERROR)??;
 
     let old = Credentials { nt_hash, kerberos_keys: KerberosKeys::default() };
-    match node.cluster.submit(Command::ChangePassword { user, old, new }).await {
+    match node
+        .cluster
+        .submit(Command::Cluster(ClusterCommand::ChangePassword { user, old, new }))
+        .await
+    {
         Ok(Outcome::Refused(CommandRefusal::InsufficientResources)) | Err(_) => {
             Err(NtStatus::IO_TIMEOUT)
         }

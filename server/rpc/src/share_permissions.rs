@@ -1,7 +1,7 @@
 //! The entries of a share as a security descriptor, which administrators read and replace.
 
 use holdfast_auth::{cluster_sid, sid_of_user};
-use holdfast_cluster::command::{Command, ShareEntry};
+use holdfast_cluster::command::{ClusterCommand, Command, ShareEntry};
 use holdfast_cluster::outcome::{CommandRefusal, Outcome};
 use holdfast_cluster::state::limits::SHARE_ENTRIES;
 use holdfast_host::audit::AuditKind;
@@ -43,12 +43,12 @@ pub(super) async fn replace(
     let entries = entries.ok_or(NetStatus::INVALID_PARAMETER)?;
     let detail = describe(&entries);
     let audit = |detail: &str| call.audit(AuditKind::Administration, CHANGE_EVENT, share, detail);
-    let command = Command::ChangeShareAccess {
+    let command = Command::Cluster(ClusterCommand::ChangeShareAccess {
         share: share.to_owned(),
         entries,
         removed: Vec::new(),
         allow_everyone: true,
-    };
+    });
     match call.node.cluster.submit(command).await {
         Ok(Outcome::Refused(CommandRefusal::NotFound)) => Err(NetStatus::NET_NAME_NOT_FOUND),
         Ok(Outcome::Refused(CommandRefusal::OldVersion)) => Err(NetStatus::NOT_SUPPORTED),

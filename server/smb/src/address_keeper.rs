@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
-use holdfast_cluster::command::{ClientPath, Command};
+use holdfast_cluster::command::{ClientPath, ClusterCommand, Command};
 use holdfast_cluster::shared_ticks;
 use holdfast_cluster::signal::OnceSignal;
 use holdfast_cluster::state::{AddressDestination, ClusterState};
@@ -259,7 +259,7 @@ impl AddressKeeper {
         if eligible != state.addresses().is_eligible(incarnation) {
             self.submit_in_background(
                 None,
-                Command::SetAddressEligibility { incarnation, eligible },
+                Command::Cluster(ClusterCommand::SetAddressEligibility { incarnation, eligible }),
             );
         }
     }
@@ -291,7 +291,7 @@ impl AddressKeeper {
         if let Some(other) = state.live_eligible_holders().find(|holder| *holder != incarnation) {
             self.submit_in_background(
                 Some(address),
-                Command::MoveAddress { address, to: other.node },
+                Command::Cluster(ClusterCommand::MoveAddress { address, to: other.node }),
             );
         }
         false
@@ -407,7 +407,7 @@ impl AddressKeeper {
         if !self.held.contains_key(&address) {
             self.submit_in_background(
                 Some(address),
-                Command::ReleaseAddress { incarnation, address },
+                Command::Cluster(ClusterCommand::ReleaseAddress { incarnation, address }),
             );
         }
     }
@@ -509,7 +509,7 @@ impl AddressKeeper {
         for address in finished {
             self.submit_in_background(
                 Some(address),
-                Command::ConnectionsReset { incarnation, address },
+                Command::Cluster(ClusterCommand::ConnectionsReset { incarnation, address }),
             );
         }
         tickle(&*self.port, &due).await;

@@ -13,7 +13,7 @@ use std::time::Duration;
 use anyhow::{anyhow, bail};
 use async_trait::async_trait;
 use holdfast_admin::{AdoptError, VolumesView};
-use holdfast_cluster::command::{Command, VolumeTrouble, VolumeTroubleKind};
+use holdfast_cluster::command::{ClusterCommand, Command, VolumeTrouble, VolumeTroubleKind};
 use holdfast_cluster::handle::{Cluster, SubmitError};
 use holdfast_cluster::outcome::{CommandRefusal, Outcome};
 use holdfast_cluster::ports::{RandomSource, StorageCheck};
@@ -518,7 +518,10 @@ pub(super) async fn record_volume_id(
     let guid = id_file.random_id;
     let replace = existing == ExistingId::Replace;
     loop {
-        match cluster.submit(Command::RecordVolumeGuid { volume, guid, replace }).await {
+        match cluster
+            .submit(Command::Cluster(ClusterCommand::RecordVolumeGuid { volume, guid, replace }))
+            .await
+        {
             // If another node was faster, its id in the state is authoritative.
             Ok(Outcome::Done | Outcome::Refused(CommandRefusal::Exists)) => return Ok(()),
             Err(SubmitError::Unknown) => sleep(VOLUME_CHECK_INTERVAL).await,

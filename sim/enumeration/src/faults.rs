@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use holdfast_machine::command::Command;
+use holdfast_machine::command::{ClusterCommand, Command};
 use holdfast_proto::types::NodeId;
 
 use crate::kernel::drbd::commands;
@@ -372,7 +372,11 @@ async fn replace_node(host: usize, effect: Effect) {
         sleep(ADMINISTRATOR_INTERVAL).await;
         world::with(|world| {
             if let Some((host, submitter)) = world.find_submitter(Some(old)) {
-                world.commit(host, submitter, Command::RemoveNode { node: old });
+                world.commit(
+                    host,
+                    submitter,
+                    Command::Cluster(ClusterCommand::RemoveNode { node: old }),
+                );
             }
         });
     }

@@ -7,7 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_machine::command::{
-    ClusterTimers, Command, FenceProof, NodeIdentity, NodeIncarnation, SubmitId, VolumeStep,
+    ClusterCommand, ClusterTimers, Command, FenceProof, NodeIdentity, NodeIncarnation, SubmitId,
+    VolumeStep,
 };
 use holdfast_machine::outcome::Outcome;
 use holdfast_machine::state::{ClusterState, CommandEntry, MovingVolume, NodeStatus};
@@ -75,12 +76,12 @@ impl Log {
             grace_until: Duration::ZERO,
         };
         let founder = NodeIncarnation { node: NodeId(1), number: Incarnation(0) };
-        let bootstrap = Command::BootstrapCluster {
+        let bootstrap = Command::Cluster(ClusterCommand::BootstrapCluster {
             cluster_id: Guid([1; 16]),
             server_guid: Guid([2; 16]),
             name: "holdfast".to_owned(),
             timers: ClusterTimers::default(),
-        };
+        });
         log.apply(founder, bootstrap);
         log
     }
@@ -159,7 +160,11 @@ impl World {
         let node = self.log.node_ids[host];
         let boot_id = self.hosts[host].boot_id.to_string();
         let identity = NodeIdentity { machine_version: NEWEST, boot_id, ..NodeIdentity::default() };
-        let join = Command::JoinNode { node, identity, proof: FenceProof::Rejoined };
+        let join = Command::Cluster(ClusterCommand::JoinNode {
+            node,
+            identity,
+            proof: FenceProof::Rejoined,
+        });
         // The index of the entry becomes the number, which the oracles need as soon as it is applied.
         let incarnation = NodeIncarnation { node, number: Incarnation(self.log.index + 1) };
         let process = self.hosts[host].node;
@@ -168,7 +173,11 @@ impl World {
         let outcome = self.commit(host, NodeIncarnation { node, number: Incarnation(0) }, join);
         assert!(self.log.state.is_active(incarnation), "the join is refused: {outcome:?}");
         if self.log.state.version() < NEWEST {
-            self.commit(host, incarnation, Command::ActivateVersion { version: NEWEST });
+            self.commit(
+                host,
+                incarnation,
+                Command::Cluster(ClusterCommand::ActivateVersion { version: NEWEST }),
+            );
         }
         incarnation
     }
@@ -235,12 +244,16 @@ impl World {
             self.commit(
                 fencer_host,
                 fencer,
-                Command::SuspectNode { incarnation, fencer: fencer.node },
+                Command::Cluster(ClusterCommand::SuspectNode { incarnation, fencer: fencer.node }),
             );
         } else if !has_lease {
             let proof = FenceProof::Command { exit_status: 0 };
             let volumes = Vec::new();
-            self.commit(fencer_host, fencer, Command::FenceNode { incarnation, proof, volumes });
+            self.commit(
+                fencer_host,
+                fencer,
+                Command::Cluster(ClusterCommand::FenceNode { incarnation, proof, volumes }),
+            );
         }
     }
 
@@ -255,10 +268,17 @@ impl World {
 
 fn describe(command: &Command) -> String {
     match command {
-        Command::JoinNode { node, .. } => format!("JoinNode {node}"),
-        Command::SuspectNode { incarnation, .. } => format!("SuspectNode {}", incarnation.node),
-        Command::FenceNode { incarnation, .. } => format!("FenceNode {}", incarnation.node),
-        Command::ChangeVolume { step: VolumeStep::ReportDevice { report }, .. } => {
+        Command::Cluster(ClusterCommand::JoinNode { node, .. }) => format!("JoinNode {node}"),
+        Command::Cluster(ClusterCommand::SuspectNode { incarnation, .. }) => {
+            format!("SuspectNode {}", incarnation.node)
+        }
+        Command::Cluster(ClusterCommand::FenceNode { incarnation, .. }) => {
+            format!("FenceNode {}", incarnation.node)
+        }
+        Command::Cluster(ClusterCommand::ChangeVolume {
+            step: VolumeStep::ReportDevice { report },
+            ..
+        }) => {
             let flags = [
                 (report.is_behind, " behind"),
                 (report.is_confirmed_by_peer, " confirmed"),
@@ -268,7 +288,9 @@ fn describe(command: &Command) -> String {
             let flags: String = flags.iter().filter(|(is_set, _)| *is_set).map(|it| it.1).collect();
             format!("ReportDevice{flags} {:?}", report.obstacle.as_deref().unwrap_or_default())
         }
-        Command::ChangeVolume { epoch, step, .. } => format!("{step:?} in epoch {epoch}"),
+        Command::Cluster(ClusterCommand::ChangeVolume { epoch, step, .. }) => {
+            format!("{step:?} in epoch {epoch}")
+        }
         other => format!("{other:?}"),
     }
 }

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use holdfast_machine::command::{Command, VolumeStep};
+use holdfast_machine::command::{ClusterCommand, Command, VolumeStep};
 use holdfast_machine::state::{CopyStatus, MovingVolume};
 
 use crate::case::{Case, Phase, Timing};
@@ -174,7 +174,11 @@ fn change_volume(step: VolumeStep) {
     world::with(|world| {
         let (host, submitter) = world.find_submitter(None).expect("a node runs");
         let epoch = world.log.volume().expect("a node has reported the volume").epoch;
-        world.commit(host, submitter, Command::ChangeVolume { volume: VOLUME, epoch, step });
+        world.commit(
+            host,
+            submitter,
+            Command::Cluster(ClusterCommand::ChangeVolume { volume: VOLUME, epoch, step }),
+        );
     });
 }
 

@@ -1,8 +1,8 @@
 //! Plain values and commands, which cases vary.
 
 use holdfast_cluster::command::{
-    ClusterTimers, Command, FenceProof, NodeIdentity, NodeIncarnation, OpenDurability, OpenRef,
-    OpenTerms, ShareSettings, UserSettings,
+    ClusterCommand, ClusterTimers, Command, FenceProof, NodeIdentity, NodeIncarnation,
+    OpenDurability, OpenRef, OpenTerms, ShareSettings, UserSettings,
 };
 use holdfast_proto::types::{
     AccessMask, ClientGuid, CompletionFilter, CreateDisposition, CreateOptions, FileAttributes,
@@ -23,12 +23,17 @@ pub fn sid(number: usize) -> Sid {
 }
 
 pub fn bootstrap(name: String, timers: ClusterTimers) -> Command {
-    Command::BootstrapCluster { cluster_id: guid(1), server_guid: guid(2), name, timers }
+    Command::Cluster(ClusterCommand::BootstrapCluster {
+        cluster_id: guid(1),
+        server_guid: guid(2),
+        name,
+        timers,
+    })
 }
 
 pub fn join(node: NodeId, machine_version: u32) -> Command {
     let identity = NodeIdentity { machine_version, ..NodeIdentity::default() };
-    Command::JoinNode { node, identity, proof: FenceProof::Rejoined }
+    Command::Cluster(ClusterCommand::JoinNode { node, identity, proof: FenceProof::Rejoined })
 }
 
 pub fn user(name: impl ToString) -> UserSettings {

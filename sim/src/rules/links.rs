@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_cluster::command::{Command, ShareSettings};
+use holdfast_cluster::command::{ClusterCommand, Command, ShareSettings};
 use holdfast_log_sim::RandomChoice;
 use holdfast_proto::NtStatus;
 use holdfast_proto::fsctl::{CtlCode, ReparsePoint, SymbolicLink};
@@ -218,7 +218,8 @@ async fn create_tree(run: &mut RuleRun, tree: &LinkTree) -> RuleResult<LinkClien
     for (name, follow_links) in [("following", true), ("stopping", false)] {
         let settings =
             ShareSettings { path: ROOT.to_owned(), follow_links, ..run.share_settings(name) };
-        run.administer(Command::PutShare { settings, replace: false }).await?;
+        run.administer(Command::Cluster(ClusterCommand::PutShare { settings, replace: false }))
+            .await?;
     }
     Ok(LinkClients {
         following: run.new_client("following").await?,

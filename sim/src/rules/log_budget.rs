@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use holdfast_cluster::command::{Command, ShareSettings};
+use holdfast_cluster::command::{ClusterCommand, Command, ShareSettings};
 use holdfast_cluster::delegated_machine::TreePolicy;
 use holdfast_cluster::handle::Cluster;
 use holdfast_cluster::state::limits;
@@ -218,7 +218,7 @@ async fn check_late_records(
     }
     run.begin_case(&"a share records durable opens first");
     let settings = ShareSettings { record_durable_first: true, ..run.share_settings(STRICT_SHARE) };
-    run.administer(Command::PutShare { settings, replace: false }).await?;
+    run.administer(Command::Cluster(ClusterCommand::PutShare { settings, replace: false })).await?;
     let logon = LogonRequest { node: client.logon.node, ..run.logon_request(STRICT_SHARE) };
     let strict = run.log_on(logon).await?;
     expect_no_entry(run, &strict, READ, directory).await?;
@@ -330,7 +330,7 @@ async fn check_share_roots(run: &mut RuleRun) -> RuleResult {
     let path = run.new_name();
     outer.open_briefly(requests::create_directory(&path)).await?;
     let settings = ShareSettings { path: path.clone(), ..run.share_settings(NESTED_SHARE) };
-    run.administer(Command::PutShare { settings, replace: false }).await?;
+    run.administer(Command::Cluster(ClusterCommand::PutShare { settings, replace: false })).await?;
     let inner = run.new_client(NESTED_SHARE).await?;
     let root = inner.open(open_root).await?.file_id;
     let open_to_delete = requests::open(&path, AccessMask::DELETE);
@@ -341,7 +341,8 @@ async fn check_share_roots(run: &mut RuleRun) -> RuleResult {
     expect("the refusal of another open", refusal, Some(NtStatus::DELETE_PENDING))?;
     inner.close(root).await?;
     expect("that the directory exists", outer.exists(&path).await?, false)?;
-    run.administer(Command::RemoveShare { name: NESTED_SHARE.to_owned() }).await?;
+    run.administer(Command::Cluster(ClusterCommand::RemoveShare { name: NESTED_SHARE.to_owned() }))
+        .await?;
     // The returns of delegations would count in the next case.
     sleep(IDLE_MAX + SETTLE_TIME).await;
     Ok(())

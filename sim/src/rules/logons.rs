@@ -4,7 +4,9 @@
 use std::time::Duration;
 
 use holdfast_client::{ClientOffer, LogonError};
-use holdfast_cluster::command::{Command, ShareEntry, SharePolicy, ShareSettings, UserSettings};
+use holdfast_cluster::command::{
+    ClusterCommand, Command, ShareEntry, SharePolicy, ShareSettings, UserSettings,
+};
 use holdfast_log_sim::RandomChoice;
 use holdfast_proto::NtStatus;
 use holdfast_proto::auth::ntlmv2::NtHash;
@@ -46,7 +48,11 @@ pub async fn check(run: &mut RuleRun) -> RuleResult {
         }
         case.check(run).await?;
     }
-    run.administer(Command::SetEncryption { required: false, accept_unencrypted: false }).await?;
+    run.administer(Command::Cluster(ClusterCommand::SetEncryption {
+        required: false,
+        accept_unencrypted: false,
+    }))
+    .await?;
     for node in 1..=run.world.plan.nodes {
         check_previous_session(run, node).await?;
     }
@@ -106,12 +112,17 @@ impl LogonCase {
         let settings =
             ShareSettings { encrypt: self.share_encrypts, policy, ..run.share_settings(NAME) };
         [
-            Command::PutUser { settings: user, replace: true },
-            Command::ImportShare { settings, entries: Vec::new(), audit: 0, replace: true },
-            Command::SetEncryption {
+            Command::Cluster(ClusterCommand::PutUser { settings: user, replace: true }),
+            Command::Cluster(ClusterCommand::ImportShare {
+                settings,
+                entries: Vec::new(),
+                audit: 0,
+                replace: true,
+            }),
+            Command::Cluster(ClusterCommand::SetEncryption {
                 required: self.cluster_encrypts,
                 accept_unencrypted: self.accepts_unencrypted,
-            },
+            }),
         ]
     }
 
@@ -179,12 +190,12 @@ async fn check_changed_access(run: &mut RuleRun, client: &RuleClient) -> RuleRes
         denied: false,
     }];
     let share = NAME.to_owned();
-    run.administer(Command::ChangeShareAccess {
+    run.administer(Command::Cluster(ClusterCommand::ChangeShareAccess {
         share,
         entries,
         removed: Vec::new(),
         allow_everyone: false,
-    })
+    }))
     .await?;
     let created =
         client.try_briefly(requests::create(&run.new_name(), AccessMask::READ_DATA)).await?;

@@ -1,7 +1,7 @@
 //! What access control lists, the rights to a share and privileges allow together ([MS-FSA] 2.1.5.1, 2.1.5.1.1,
 //! 2.1.5.1.2.1; `docs/access.md`).
 
-use holdfast_cluster::command::{Command, ShareEntry, ShareSettings, UserSettings};
+use holdfast_cluster::command::{ClusterCommand, Command, ShareEntry, ShareSettings, UserSettings};
 use holdfast_log_sim::RandomChoice;
 use holdfast_proto::NtStatus;
 use holdfast_proto::info::FileInformationClass;
@@ -112,12 +112,21 @@ async fn create_accounts(run: &mut RuleRun) -> RuleResult {
     };
     let visitor = UserSettings { sid: Some(visitor_sid()), ..user_settings(VISITOR) };
     for settings in [owner, visitor] {
-        run.administer(Command::PutUser { settings, replace: false }).await?;
+        run.administer(Command::Cluster(ClusterCommand::PutUser { settings, replace: false }))
+            .await?;
     }
-    run.administer(Command::ImportGroup { name: GROUP.to_owned(), sid: group_sid() }).await?;
+    run.administer(Command::Cluster(ClusterCommand::ImportGroup {
+        name: GROUP.to_owned(),
+        sid: group_sid(),
+    }))
+    .await?;
     let added = vec![VISITOR.to_owned()];
-    run.administer(Command::ChangeMembers { group: GROUP.to_owned(), added, removed: Vec::new() })
-        .await
+    run.administer(Command::Cluster(ClusterCommand::ChangeMembers {
+        group: GROUP.to_owned(),
+        added,
+        removed: Vec::new(),
+    }))
+    .await
 }
 
 async fn grant_random_rights(run: &mut RuleRun) -> RuleResult<VisitorRights> {
@@ -126,12 +135,22 @@ async fn grant_random_rights(run: &mut RuleRun) -> RuleResult<VisitorRights> {
     let sid = run.pick(&[visitor_sid(), group_sid(), Sid::everyone()]);
     let settings = ShareSettings { read_only, ..run.share_settings(SHARE) };
     let entries = vec![ShareEntry { sid, access: allowed, denied: false }];
-    run.administer(Command::ImportShare { settings, entries, audit: 0, replace: true }).await?;
+    run.administer(Command::Cluster(ClusterCommand::ImportShare {
+        settings,
+        entries,
+        audit: 0,
+        replace: true,
+    }))
+    .await?;
     let all = [Privileges::BACKUP, Privileges::RESTORE, Privileges::SECURITY];
     let privileges = run.vary(Privileges::NONE, 50, &all) | run.vary(Privileges::NONE, 20, &all);
     let revoked = Privileges::BACKUP | Privileges::RESTORE | Privileges::SECURITY;
-    run.administer(Command::ChangePrivileges { sid: group_sid(), granted: privileges, revoked })
-        .await?;
+    run.administer(Command::Cluster(ClusterCommand::ChangePrivileges {
+        sid: group_sid(),
+        granted: privileges,
+        revoked,
+    }))
+    .await?;
     Ok(VisitorRights { share: if read_only { allowed & READ } else { allowed }, privileges })
 }
 

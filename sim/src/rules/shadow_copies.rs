@@ -1,8 +1,8 @@
 //! The life cycle of shadow copy sets ([MS-FSRVP] 3.1.4), with steps in and out of their order.
 
 use holdfast_cluster::command::{
-    Command, ShadowCopyStep, ShareEntry, SharePolicy, ShareSettings, SnapshotId, SnapshotOrigin,
-    SnapshotStep,
+    ClusterCommand, Command, ShadowCopyStep, ShareEntry, SharePolicy, ShareSettings, SnapshotId,
+    SnapshotOrigin, SnapshotStep,
 };
 use holdfast_cluster::outcome::{CommandRefusal, Outcome};
 use holdfast_cluster::state::{ShadowCopyStatus, ShareRecord};
@@ -44,7 +44,12 @@ pub async fn check(run: &mut RuleRun) -> RuleResult {
             let step = model.draw_step(run).await?;
             run.record_step(&step);
             let expected = model.apply(&step).map_or_else(Outcome::Refused, |()| Outcome::Done);
-            let outcome = run.submit(Command::ChangeShadowCopySet { set: model.id, step }).await?;
+            let outcome = run
+                .submit(Command::Cluster(ClusterCommand::ChangeShadowCopySet {
+                    set: model.id,
+                    step,
+                }))
+                .await?;
             expect("the outcome", outcome, expected)?;
             model.compare(run).await?;
             if model.status >= Some(ShadowCopyStatus::Exposed) && run.percent(30) {
@@ -55,10 +60,10 @@ pub async fn check(run: &mut RuleRun) -> RuleResult {
             }
         }
         if model.status.is_some() {
-            run.administer(Command::ChangeShadowCopySet {
+            run.administer(Command::Cluster(ClusterCommand::ChangeShadowCopySet {
                 set: model.id,
                 step: ShadowCopyStep::Abort,
-            })
+            }))
             .await?;
             model.status = None;
         }
@@ -88,8 +93,13 @@ impl SetModel {
         };
         let entries =
             vec![ShareEntry { sid: Sid::users(), access: AccessMask::FILE_ALL, denied: false }];
-        run.administer(Command::ImportShare { settings, entries, audit: 1, replace: false })
-            .await?;
+        run.administer(Command::Cluster(ClusterCommand::ImportShare {
+            settings,
+            entries,
+            audit: 1,
+            replace: false,
+        }))
+        .await?;
         let original = run.any_state().await?.share_by_name(&name).cloned();
         let model = SetModel {
             id: run.new_guid(),
@@ -102,7 +112,8 @@ impl SetModel {
             is_exposed: false,
             is_recovered: false,
         };
-        let change = |step| Command::ChangeShadowCopySet { set: model.id, step };
+        let change =
+            |step| Command::Cluster(ClusterCommand::ChangeShadowCopySet { set: model.id, step });
         let start = |client: &str| {
             change(ShadowCopyStep::Start { client: client.to_owned(), client_guid: None })
         };
@@ -138,7 +149,11 @@ impl SetModel {
 
     /// All steps of one call to the storage come from one node.
     async fn change_snapshot(&self, run: &RuleRun, step: SnapshotStep) -> RuleResult<Outcome> {
-        let command = Command::ChangeSnapshot { snapshot: self.snapshot, attempt: 1, step };
+        let command = Command::Cluster(ClusterCommand::ChangeSnapshot {
+            snapshot: self.snapshot,
+            attempt: 1,
+            step,
+        });
         run.submit_through(1, command).await
     }
 
@@ -286,7 +301,8 @@ impl SetModel {
         for step in
             [context, ShadowCopyStep::Start { client, client_guid: None }, ShadowCopyStep::Abort]
         {
-            run.administer(Command::ChangeShadowCopySet { set, step }).await?;
+            run.administer(Command::Cluster(ClusterCommand::ChangeShadowCopySet { set, step }))
+                .await?;
         }
         self.compare(run).await
     }
@@ -295,7 +311,10 @@ impl SetModel {
     async fn clean_up(mut self, run: &mut RuleRun) -> RuleResult {
         self.compare(run).await?;
         if std::mem::take(&mut self.is_exposed) {
-            run.administer(Command::RemoveShare { name: self.exposed_name() }).await?;
+            run.administer(Command::Cluster(ClusterCommand::RemoveShare {
+                name: self.exposed_name(),
+            }))
+            .await?;
             self.compare(run).await?;
         }
         for step in [SnapshotStep::BeginCleanup, SnapshotStep::Forget, SnapshotStep::Forget] {

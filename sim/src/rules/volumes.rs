@@ -4,7 +4,8 @@
 use std::collections::BTreeMap;
 
 use holdfast_cluster::command::{
-    CoherenceResult, Command, SnapshotId, SnapshotOrigin, SnapshotSchedule, SnapshotStep,
+    ClusterCommand, CoherenceResult, Command, SnapshotId, SnapshotOrigin, SnapshotSchedule,
+    SnapshotStep,
 };
 use holdfast_cluster::outcome::{CommandRefusal, Outcome};
 use holdfast_cluster::state::ClusterState;
@@ -72,7 +73,12 @@ async fn check_coherence(run: &mut RuleRun) -> RuleResult {
             Some(_) if is_comparable => drop(model.0.insert(node, false)),
             Some(_) => {}
         }
-        let outcome = run.submit_through(node, Command::RecordCoherence { volume, result }).await?;
+        let outcome = run
+            .submit_through(
+                node,
+                Command::Cluster(ClusterCommand::RecordCoherence { volume, result }),
+            )
+            .await?;
         expect(
             "the outcome",
             outcome,
@@ -95,8 +101,10 @@ async fn check_coherence(run: &mut RuleRun) -> RuleResult {
 async fn check_schedules(run: &mut RuleRun) -> RuleResult {
     let keep = run.random.u32(1..4);
     run.begin_case(&("schedules", keep));
-    let set_schedule = |volume, keep| Command::SetSnapshotSchedule {
-        schedule: SnapshotSchedule { volume, interval_seconds: INTERVAL_SECONDS, keep },
+    let set_schedule = |volume, keep| {
+        Command::Cluster(ClusterCommand::SetSnapshotSchedule {
+            schedule: SnapshotSchedule { volume, interval_seconds: INTERVAL_SECONDS, keep },
+        })
     };
     for volume in VOLUMES {
         run.administer(set_schedule(volume, keep)).await?;
@@ -153,8 +161,12 @@ async fn take_snapshot(
         ],
     };
     for (attempt, step, refusal) in steps {
-        let outcome =
-            run.submit_through(node, Command::ChangeSnapshot { snapshot, attempt, step }).await?;
+        let outcome = run
+            .submit_through(
+                node,
+                Command::Cluster(ClusterCommand::ChangeSnapshot { snapshot, attempt, step }),
+            )
+            .await?;
         expect("the outcome of a step", outcome, refusal.map_or(Outcome::Done, Outcome::Refused))?;
     }
     Ok(())

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_cluster::command::SharePolicy;
-use holdfast_cluster::command::{Command, ShareSettings, UserSettings};
+use holdfast_cluster::command::{ClusterCommand, Command, ShareSettings, UserSettings};
 use holdfast_cluster::handle::Cluster;
 use holdfast_cluster::outcome::{CommandRefusal, Outcome};
 use holdfast_proto::auth::ntlmv2::NtHash;
@@ -23,40 +23,44 @@ pub async fn set_up(world: &Arc<SimWorld>) {
         home_directories: plan.histories && plan.options.home_directories,
         ..SharePolicy::default()
     };
-    let share = |volume, is_available| Command::PutShare {
-        settings: ShareSettings {
-            name: if is_available { share_of(volume) } else { ordinary_share_of(volume) },
-            comment: String::new(),
-            volume,
-            path: match plan.has_nested_share() && !is_available {
-                true => NESTED_ROOT.to_owned(),
-                false => String::new(),
+    let share = |volume, is_available| {
+        Command::Cluster(ClusterCommand::PutShare {
+            settings: ShareSettings {
+                name: if is_available { share_of(volume) } else { ordinary_share_of(volume) },
+                comment: String::new(),
+                volume,
+                path: match plan.has_nested_share() && !is_available {
+                    true => NESTED_ROOT.to_owned(),
+                    false => String::new(),
+                },
+                continuously_available: is_available,
+                encrypt: false,
+                read_only: false,
+                ca_timeout_millis: world.plan.timers.persistent_millis,
+                timed: world.plan.fencing == SimFencingMode::Time,
+                accept_unsigned: false,
+                follow_links: false,
+                record_durable_first: false,
+                hide_unreadable: false,
+                policy: SharePolicy {
+                    scale_out: plan.histories && plan.options.scale_out && is_available,
+                    ..policy.clone()
+                },
+                ..ShareSettings::default()
             },
-            continuously_available: is_available,
-            encrypt: false,
-            read_only: false,
-            ca_timeout_millis: world.plan.timers.persistent_millis,
-            timed: world.plan.fencing == SimFencingMode::Time,
-            accept_unsigned: false,
-            follow_links: false,
-            record_durable_first: false,
-            hide_unreadable: false,
-            policy: SharePolicy {
-                scale_out: plan.histories && plan.options.scale_out && is_available,
-                ..policy.clone()
-            },
-            ..ShareSettings::default()
-        },
-        replace: false,
+            replace: false,
+        })
     };
-    let user = |name: &str| Command::PutUser {
-        settings: UserSettings {
-            name: name.to_owned(),
-            nt_hash: *NtHash::of_password(PASSWORD).expose(),
-            disabled: false,
-            ..UserSettings::default()
-        },
-        replace: false,
+    let user = |name: &str| {
+        Command::Cluster(ClusterCommand::PutUser {
+            settings: UserSettings {
+                name: name.to_owned(),
+                nt_hash: *NtHash::of_password(PASSWORD).expose(),
+                disabled: false,
+                ..UserSettings::default()
+            },
+            replace: false,
+        })
     };
     let other_user =
         world.plan.options.roles.contains(&ClientRole::ForeignReclaimer).then(|| user(OTHER_USER));
@@ -68,9 +72,11 @@ pub async fn set_up(world: &Arc<SimWorld>) {
     let home_users = (0..=plan.clients)
         .filter(|_| policy.home_directories)
         .map(|host| user(&super::histories::home_user(host.into())));
-    let addresses = plan.volumes().filter(|_| plan.moving).map(|volume| Command::AddAddress {
-        address: volume_owners::address_of(volume),
-        volume: Some(volume),
+    let addresses = plan.volumes().filter(|_| plan.moving).map(|volume| {
+        Command::Cluster(ClusterCommand::AddAddress {
+            address: volume_owners::address_of(volume),
+            volume: Some(volume),
+        })
     });
     for command in shares.chain([user(USER)]).chain(other_user).chain(home_users).chain(addresses) {
         loop {

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_cluster::command::{Command, UserSettings};
+use holdfast_cluster::command::{ClusterCommand, Command, UserSettings};
 use holdfast_cluster::handle::Cluster;
 use holdfast_cluster::outcome::{CommandRefusal, Outcome};
 use holdfast_cluster::version;
@@ -25,7 +25,7 @@ pub fn spawn(world: &Arc<SimWorld>) {
         sid: Some(Sid::new(5, &[21, 1, 2, 3, 1000])),
         ..UserSettings::default()
     };
-    let command = Command::PutUser { settings, replace: true };
+    let command = Command::Cluster(ClusterCommand::PutUser { settings, replace: true });
     let task_world = world.clone();
     world.spawn_outside_nodes(async move {
         for attempt in 0.. {

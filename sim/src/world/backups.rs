@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_cluster::command::{Command, ShadowCopyStep, SnapshotOrigin, SnapshotSchedule};
+use holdfast_cluster::command::{
+    ClusterCommand, Command, ShadowCopyStep, SnapshotOrigin, SnapshotSchedule,
+};
 use holdfast_cluster::state::{ClusterState, ShadowCopyStatus, SnapshotStatus};
 use holdfast_node::Node;
 use holdfast_node::snapshots::{self, SnapshotFailure, keeper, shadow_copies};
@@ -41,7 +43,9 @@ async fn take_step(world: &SimWorld, node: &Arc<Node>) -> Result<(), SnapshotFai
     let state = node.cluster.state();
     let Some(share) = state.share_by_name(&share_of(SCHEDULE.volume)) else { return Ok(()) };
     if state.snapshots().schedules.is_empty() {
-        node.cluster.submit(Command::SetSnapshotSchedule { schedule: SCHEDULE }).await?;
+        node.cluster
+            .submit(Command::Cluster(ClusterCommand::SetSnapshotSchedule { schedule: SCHEDULE }))
+            .await?;
     }
     let mut new_id = Guid::ZERO;
     node.random.fill(&mut new_id.0);

@@ -7,7 +7,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use holdfast_cluster::command::{ClientPath, Command};
+use holdfast_cluster::command::{ClientPath, ClusterCommand, Command};
 use holdfast_cluster::handle::Cluster;
 use holdfast_cluster::state::ClusterState;
 use holdfast_host::addresses::{AddressProbe, FloatingAddressPort};
@@ -149,17 +149,48 @@ pub fn spawn_administrator(world: &Arc<SimWorld>) {
         let world = task_world;
         let mut random = RandomStream::FloatingAddresses.generator(world.plan.seed);
         for number in 0..ADDRESS_COUNT {
-            submit(&world, 1, Command::AddAddress { address: address(number), volume: None }).await;
+            submit(
+                &world,
+                1,
+                Command::Cluster(ClusterCommand::AddAddress {
+                    address: address(number),
+                    volume: None,
+                }),
+            )
+            .await;
         }
         while world.recorder.now() < world.plan.fault_phase {
             let node = 1 + random.below(world.plan.nodes);
             let address = address(random.below(ADDRESS_COUNT.into()) as u8);
             let to = NodeId(1 + random.below(world.plan.nodes));
             match random.below(16) {
-                0..4 => submit(&world, node, Command::AddAddress { address, volume: None }).await,
-                4..7 => submit(&world, node, Command::RemoveAddress { address }).await,
-                7..13 => submit(&world, node, Command::MoveAddress { address, to }).await,
-                13..15 => submit(&world, node, Command::SpreadAddresses).await,
+                0..4 => {
+                    submit(
+                        &world,
+                        node,
+                        Command::Cluster(ClusterCommand::AddAddress { address, volume: None }),
+                    )
+                    .await
+                }
+                4..7 => {
+                    submit(
+                        &world,
+                        node,
+                        Command::Cluster(ClusterCommand::RemoveAddress { address }),
+                    )
+                    .await
+                }
+                7..13 => {
+                    submit(
+                        &world,
+                        node,
+                        Command::Cluster(ClusterCommand::MoveAddress { address, to }),
+                    )
+                    .await
+                }
+                13..15 => {
+                    submit(&world, node, Command::Cluster(ClusterCommand::SpreadAddresses)).await
+                }
                 _ => {
                     world.recorder.record_fault(format!("the cable of node {node} is pulled"));
                     let until = world.recorder.now() + UNPLUGGED_FOR;
@@ -182,7 +213,8 @@ async fn check_administration(world: &SimWorld) -> Result<(), String> {
     let holders = |number| world.nodes_with_address(address(number));
     let all_holders = || (0..ADDRESS_COUNT).flat_map(holders);
     for number in 0..ADDRESS_COUNT {
-        let add = Command::AddAddress { address: address(number), volume: None };
+        let add =
+            Command::Cluster(ClusterCommand::AddAddress { address: address(number), volume: None });
         repeat_until(world, add, |state| {
             let record = state.addresses().get(address(number));
             record.is_some_and(|record| record.moving_to.is_none()) && holders(number).len() == 1
@@ -191,17 +223,17 @@ async fn check_administration(world: &SimWorld) -> Result<(), String> {
     }
     let running = || world.machines.iter().filter(|machine| machine.running().is_some());
     let load = |node| all_holders().filter(|holder| *holder == NodeId(node)).count();
-    repeat_until(world, Command::SpreadAddresses, |_| {
+    repeat_until(world, Command::Cluster(ClusterCommand::SpreadAddresses), |_| {
         let loads: BTreeSet<usize> = running().map(|machine| load(machine.number)).collect();
         let is_even = loads.first().zip(loads.last()).is_some_and(|(min, max)| max - min <= 1);
         is_even && all_holders().count() == usize::from(ADDRESS_COUNT)
     })
     .await?;
     for to in running().map(|machine| NodeId(machine.number)).collect::<Vec<_>>() {
-        let command = Command::MoveAddress { address: address(0), to };
+        let command = Command::Cluster(ClusterCommand::MoveAddress { address: address(0), to });
         repeat_until(world, command, |_| holders(0) == [to]).await?;
     }
-    let remove = Command::RemoveAddress { address: address(0) };
+    let remove = Command::Cluster(ClusterCommand::RemoveAddress { address: address(0) });
     repeat_until(world, remove, |state| {
         state.addresses().get(address(0)).is_none() && holders(0).is_empty()
     })
@@ -222,7 +254,12 @@ async fn repeat_until(
                     return;
                 }
                 if let Some(state) = state
-                    && matches!(command, Command::SpreadAddresses | Command::MoveAddress { .. })
+                    && matches!(
+                        command,
+                        Command::Cluster(
+                            ClusterCommand::SpreadAddresses | ClusterCommand::MoveAddress { .. }
+                        )
+                    )
                 {
                     add_missing_addresses(world, leader, &state).await;
                 }
@@ -239,7 +276,12 @@ async fn repeat_until(
 async fn add_missing_addresses(world: &SimWorld, leader: u64, state: &ClusterState) {
     for address in (0..ADDRESS_COUNT).map(address) {
         if state.addresses().get(address).is_none() {
-            submit(world, leader, Command::AddAddress { address, volume: None }).await;
+            submit(
+                world,
+                leader,
+                Command::Cluster(ClusterCommand::AddAddress { address, volume: None }),
+            )
+            .await;
         }
     }
 }

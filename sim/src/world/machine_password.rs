@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use holdfast_auth::keytab::{self, PasswordKey};
 use holdfast_auth::{ControllerLocator, DomainController, DomainServiceError, MachinePrincipal};
 use holdfast_cluster::command::{
-    Command, DomainSettings, Keytab, MachineAccountUpdate, MachinePassword,
+    ClusterCommand, Command, DomainSettings, Keytab, MachineAccountUpdate, MachinePassword,
 };
 use holdfast_cluster::handle::Cluster;
 use holdfast_node::Node;
@@ -70,14 +70,14 @@ pub fn spawn(world: &Arc<SimWorld>) {
                         keytab,
                         ..DomainSettings::default()
                     };
-                    Command::SetDomain { settings: Some(settings) }
+                    Command::Cluster(ClusterCommand::SetDomain { settings: Some(settings) })
                 }
                 Some(account) if account.change_requests > 0 && account.failure.is_none() => {
                     continue;
                 }
-                Some(_) => {
-                    Command::UpdateMachineAccount { update: MachineAccountUpdate::RequestChange }
-                }
+                Some(_) => Command::Cluster(ClusterCommand::UpdateMachineAccount {
+                    update: MachineAccountUpdate::RequestChange,
+                }),
             };
             // The next round sees whether it took effect.
             let _ = timeout(Duration::from_secs(1), raft_node.submit(command)).await;

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use holdfast_cluster::command::{Command, NodeIncarnation, SubmitId};
+use holdfast_cluster::command::{ClusterCommand, Command, NodeIncarnation, SubmitId};
 use holdfast_cluster::effect::Effect;
 use holdfast_cluster::encoding::{decode_snapshot, encode_snapshot};
 use holdfast_cluster::gap::Gap;
@@ -72,7 +72,8 @@ impl ObserverState {
     ) -> Option<SimEvent> {
         let CommandEntry { submit, command, .. } = entry;
         // These are carried out each time. Before a node has joined, its submits have no numbers of their own.
-        if matches!(command, Command::Tick | Command::JoinNode { .. }) || submit.incarnation.0 == 0
+        if matches!(command, Command::Tick | Command::Cluster(ClusterCommand::JoinNode { .. }))
+            || submit.incarnation.0 == 0
         {
             return None;
         }
@@ -249,7 +250,11 @@ fn record_renewals_after_fence(world: &SimWorld) {
 fn changes_incarnations(command: &Command) -> bool {
     matches!(
         command,
-        Command::JoinNode { .. } | Command::LeaveNode { .. } | Command::FenceNode { .. }
+        Command::Cluster(
+            ClusterCommand::JoinNode { .. }
+                | ClusterCommand::LeaveNode { .. }
+                | ClusterCommand::FenceNode { .. }
+        )
     )
 }
 
@@ -261,13 +266,13 @@ fn record_incarnation_ends(
     entry: &CommandEntry,
 ) {
     let is_proven = |incarnation: NodeIncarnation, volume: &VolumeId| match &entry.command {
-        Command::FenceNode { volumes, .. }
+        Command::Cluster(ClusterCommand::FenceNode { volumes, .. })
             if !volumes.is_empty() || entry.submit.node != incarnation.node =>
         {
             volumes.is_empty() || volumes.contains(volume)
         }
         // A node cuts its earlier incarnation off only from volumes on which that had opens.
-        Command::FenceNode { .. } | Command::JoinNode { .. }
+        Command::Cluster(ClusterCommand::FenceNode { .. } | ClusterCommand::JoinNode { .. })
             if world.plan.fencing == SimFencingMode::Storage && !world.plan.moving =>
         {
             let mut storages = world.storages.iter().filter(|storage| storage.id == *volume);

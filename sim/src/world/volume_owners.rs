@@ -3,7 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
-use holdfast_cluster::command::{Command, VolumeStep};
+use holdfast_cluster::command::{ClusterCommand, Command, VolumeStep};
 use holdfast_cluster::handle::Cluster;
 use holdfast_cluster::outcome::Outcome;
 use holdfast_cluster::state::{ClusterState, OwnerPhase};
@@ -25,7 +25,8 @@ impl SimWorld {
         let Some(record) = state.moving_volume(volume) else { return };
         let Some(to) = state.standbys(record).last() else { return };
         let step = VolumeStep::Move { to };
-        let command = Command::ChangeVolume { volume, epoch: record.epoch, step };
+        let command =
+            Command::Cluster(ClusterCommand::ChangeVolume { volume, epoch: record.epoch, step });
         self.recorder.record_fault(format!("volume {} is moved to node {}", volume.0, to.0));
         let recorder = Arc::clone(&self.recorder);
         self.spawn_outside_nodes(async move {

@@ -44,12 +44,12 @@ impl BenchReplica {
     fn new() -> BenchReplica {
         let mut replica = BenchReplica { state: ClusterState::default(), index: 0, sequence: 0 };
         let unjoined = NodeIncarnation { node: NodeId(0), number: Incarnation(0) };
-        let bootstrap = Command::BootstrapCluster {
+        let bootstrap = Command::Cluster(ClusterCommand::BootstrapCluster {
             cluster_id: guid(1, 1),
             server_guid: guid(1, 2),
             name: "holdfast".to_owned(),
             timers: ClusterTimers::default(),
-        };
+        });
         replica.apply(unjoined, bootstrap);
         let nt_hash = [0; 16];
         let settings = UserSettings {
@@ -58,14 +58,20 @@ impl BenchReplica {
             disabled: false,
             ..UserSettings::default()
         };
-        replica.apply(unjoined, Command::PutUser { settings, replace: false });
+        replica.apply(
+            unjoined,
+            Command::Cluster(ClusterCommand::PutUser { settings, replace: false }),
+        );
         let settings = ShareSettings {
             name: "data".to_owned(),
             volume: VolumeId(1),
             continuously_available: true,
             ..ShareSettings::default()
         };
-        replica.apply(unjoined, Command::PutShare { settings, replace: false });
+        replica.apply(
+            unjoined,
+            Command::Cluster(ClusterCommand::PutShare { settings, replace: false }),
+        );
         replica
     }
 
@@ -90,7 +96,11 @@ impl BenchReplica {
     fn join(&mut self, node: u64) -> (NodeIncarnation, u32) {
         let node = NodeId(node);
         let identity = NodeIdentity { boot_id: "boot".to_owned(), ..NodeIdentity::default() };
-        let command = Command::JoinNode { node, identity, proof: FenceProof::Rejoined };
+        let command = Command::Cluster(ClusterCommand::JoinNode {
+            node,
+            identity,
+            proof: FenceProof::Rejoined,
+        });
         match self.apply(NodeIncarnation { node, number: Incarnation(0) }, command) {
             Outcome::Joined { incarnation: number, session_prefix } => {
                 (NodeIncarnation { node, number }, session_prefix)

@@ -20,10 +20,12 @@ impl StateTransition<'_> {
             // Any node may submit a tick, and carrying it out twice changes nothing.
             Command::Tick => return EntryAdmission::Execute,
             // `join_node` recognizes a repeated join by the random number of its boot.
-            Command::JoinNode { node, .. } if *node == self.submit.node => {
+            Command::Cluster(ClusterCommand::JoinNode { node, .. })
+                if *node == self.submit.node =>
+            {
                 return EntryAdmission::Execute;
             }
-            Command::JoinNode { .. } => {
+            Command::Cluster(ClusterCommand::JoinNode { .. }) => {
                 return EntryAdmission::Refuse(CommandRefusal::InvalidParameter);
             }
             _ => {}
@@ -56,7 +58,8 @@ impl StateTransition<'_> {
     /// Keeps the outcome for a repeat of the same submit.
     pub(super) fn record_outcome(&mut self, command: &Command, outcome: &Outcome) {
         let incarnation = self.submitter();
-        let repeatable = matches!(command, Command::Tick | Command::JoinNode { .. });
+        let repeatable =
+            matches!(command, Command::Tick | Command::Cluster(ClusterCommand::JoinNode { .. }));
         // A delegated step is never submitted again.
         if repeatable || self.write_set.is_some() || !self.state.is_active(incarnation) {
             return;

@@ -7,6 +7,7 @@
 
 mod addresses;
 mod admission;
+mod cluster_command;
 mod guard_waits;
 mod tables;
 mod volumes;
@@ -31,7 +32,7 @@ use holdfast_proto::types::FileKey;
 use imbl::OrdSet;
 
 use crate::change::DirectoryChange;
-use crate::command::{Command, NodeIncarnation, SubmitId};
+use crate::command::{ClusterCommand, Command, NodeIncarnation, SubmitId};
 use crate::effect::Effect;
 use crate::outcome::{CommandRefusal, Outcome};
 use crate::sometimes;
@@ -188,87 +189,8 @@ impl<'a> StateTransition<'a> {
     #[expect(clippy::too_many_lines, reason = "one match, a line or two for each command")]
     fn execute_immediate(&mut self, command: &Command) -> CommandResult {
         match command {
+            Command::Cluster(command) => self.execute_cluster_command(command),
             Command::Tick => self.tick(),
-            Command::BootstrapCluster { cluster_id, server_guid, name, timers } => {
-                self.bootstrap_cluster(*cluster_id, *server_guid, name, *timers)
-            }
-            Command::ActivateVersion { version } => self.activate_version(*version),
-            Command::JoinNode { node, identity, proof } => self.join_node(*node, identity, proof),
-            Command::LeaveNode { incarnation } => self.leave_node(*incarnation),
-            Command::RemoveNode { node } => self.remove_node(*node),
-            Command::SuspectNode { incarnation, fencer } => {
-                self.suspect_node(*incarnation, *fencer)
-            }
-            Command::RecordFencing { incarnation, fencer, in_progress } => {
-                self.record_fencing(*incarnation, *fencer, *in_progress)
-            }
-            Command::ClearSuspicion { incarnation } => self.clear_suspicion(*incarnation),
-            Command::FenceNode { incarnation, proof, volumes } => {
-                self.fence_node(*incarnation, proof, volumes)
-            }
-            Command::PutShare { settings, replace } => self.put_share(settings, *replace),
-            Command::RemoveShare { name } => self.remove_share(name),
-            Command::ChangeSettings { transaction, part, parts, commands, next_rid } => {
-                self.stage_settings(*transaction, *part, commands)?;
-                if part + 1 == *parts { self.commit_settings(*next_rid) } else { Ok(Outcome::Done) }
-            }
-            Command::AddConsoleToken { token } => self.add_console_token(token),
-            Command::RemoveConsoleToken { name } => self.remove_console_token(name),
-            Command::ChangePrivileges { sid, granted, revoked } => {
-                self.change_privileges(sid, *granted, *revoked)
-            }
-            Command::ChangePassword { user, old, new } => self.change_password(user, old, new),
-            Command::SetSnapshotSchedule { schedule } => self.set_snapshot_schedule(*schedule),
-            Command::ChangeSnapshot { snapshot, attempt, step } => {
-                self.change_snapshot(*snapshot, *attempt, step)
-            }
-            Command::ChangeShadowCopySet { set, step } => self.change_shadow_copy_set(*set, step),
-            Command::PutUser { settings, replace } => self.put_user(settings, *replace),
-            Command::RemoveUser { name } => self.remove_user(name),
-            Command::ChangeShareAccess { share, entries, removed, allow_everyone } => {
-                self.change_share_access(share, entries, removed, *allow_everyone)
-            }
-            Command::SetAudit { share, kinds } => self.set_audit(share.as_deref(), *kinds),
-            Command::ImportUsers { users, replace } => self.import_users(users, *replace),
-            Command::PutGroup { name } => self.put_group(name),
-            Command::RemoveGroup { name } => self.remove_group(name),
-            Command::ChangeMembers { group, added, removed } => {
-                self.change_members(group, added, removed)
-            }
-            Command::ImportShare { settings, entries, audit, replace } => {
-                self.import_share(settings, entries, *audit, *replace)
-            }
-            Command::ImportGroup { name, sid } => self.import_group(name, sid),
-            Command::SetEncryption { required, accept_unencrypted } => {
-                self.set_encryption(*required, *accept_unencrypted)
-            }
-            Command::SetDomain { settings } => self.set_domain(settings.as_ref()),
-            Command::UpdateMachineAccount { update } => self.update_machine_account(update),
-            Command::JudgeVolume { volume, unfit } => self.judge_volume(*volume, unfit.as_deref()),
-            Command::RecordCoherence { volume, result } => self.record_coherence(*volume, *result),
-            Command::ReportVolumes { troubles } => self.report_volumes(troubles),
-            Command::RecordVolumeGuid { volume, guid, replace } => {
-                self.record_volume_guid(*volume, *guid, *replace)
-            }
-            Command::ChangeVolume { volume, epoch, step } => {
-                self.change_volume(*volume, *epoch, step)
-            }
-            Command::AddAddress { address, volume } => self.add_address(*address, *volume),
-            Command::RemoveAddress { address } => self.remove_address(*address),
-            Command::MoveAddress { address, to } => self.move_address(*address, *to),
-            Command::SpreadAddresses => self.spread_addresses(),
-            Command::SetAddressEligibility { incarnation, eligible } => {
-                self.set_address_eligibility(*incarnation, *eligible)
-            }
-            Command::ReleaseAddress { incarnation, address } => {
-                self.release_address(*incarnation, *address)
-            }
-            Command::ConnectionsReset { incarnation, address } => {
-                self.connections_reset(*incarnation, *address)
-            }
-            Command::RecordAuthenticator { time, digest, now } => {
-                self.record_authenticator(*time, *digest, *now)
-            }
             Command::LogOn { .. } => self.log_on(command),
             Command::EndSession { session, reason } => self.end_session(*session, *reason),
             Command::GrantCreate { intent, file, action, location } => {

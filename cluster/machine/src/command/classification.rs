@@ -1,7 +1,7 @@
 //! The classes of commands, which decide whether a node may submit one: with little free disk space, under load, or
 //! before its join. The match is exhaustive, so that every new command must be classified.
 
-use super::Command;
+use super::{ClusterCommand, Command};
 
 /// The command creates nothing that lasts, or finishes what was begun with enough free space.
 const WINDS_DOWN: u8 = 1;
@@ -12,14 +12,66 @@ const INTERNAL: u8 = 4;
 /// The command concerns no open and no session.
 const ADMINISTRATIVE: u8 = 8;
 
+impl ClusterCommand {
+    fn class_flags(&self) -> u8 {
+        match self {
+            ClusterCommand::BootstrapCluster { .. } => INTERNAL | ADMINISTRATIVE,
+            ClusterCommand::ActivateVersion { .. } => 0,
+            ClusterCommand::JoinNode { .. } | ClusterCommand::LeaveNode { .. } => {
+                WINDS_DOWN | INTERNAL
+            }
+            ClusterCommand::RemoveNode { .. }
+            | ClusterCommand::PutShare { .. }
+            | ClusterCommand::PutUser { .. }
+            | ClusterCommand::ImportUsers { .. }
+            | ClusterCommand::PutGroup { .. }
+            | ClusterCommand::ImportShare { .. }
+            | ClusterCommand::ImportGroup { .. }
+            | ClusterCommand::ChangeMembers { .. }
+            | ClusterCommand::ChangeShareAccess { .. }
+            | ClusterCommand::SetAudit { .. }
+            | ClusterCommand::SetEncryption { .. }
+            | ClusterCommand::SetDomain { .. }
+            | ClusterCommand::UpdateMachineAccount { .. }
+            | ClusterCommand::ChangeSettings { .. }
+            | ClusterCommand::AddConsoleToken { .. }
+            | ClusterCommand::RemoveConsoleToken { .. }
+            | ClusterCommand::ChangePrivileges { .. }
+            | ClusterCommand::ChangePassword { .. }
+            | ClusterCommand::SetSnapshotSchedule { .. }
+            | ClusterCommand::ChangeSnapshot { .. }
+            | ClusterCommand::ChangeShadowCopySet { .. }
+            | ClusterCommand::JudgeVolume { .. }
+            | ClusterCommand::RecordVolumeGuid { .. }
+            | ClusterCommand::AddAddress { .. }
+            | ClusterCommand::MoveAddress { .. }
+            | ClusterCommand::SpreadAddresses => ADMINISTRATIVE,
+            ClusterCommand::SuspectNode { .. }
+            | ClusterCommand::RecordFencing { .. }
+            | ClusterCommand::ClearSuspicion { .. }
+            | ClusterCommand::ReportVolumes { .. }
+            | ClusterCommand::ChangeVolume { .. }
+            | ClusterCommand::FenceNode { .. } => WINDS_DOWN | INTERNAL | ADMINISTRATIVE,
+            ClusterCommand::RemoveShare { .. }
+            | ClusterCommand::RemoveUser { .. }
+            | ClusterCommand::RemoveGroup { .. }
+            | ClusterCommand::RemoveAddress { .. } => WINDS_DOWN | ADMINISTRATIVE,
+            ClusterCommand::SetAddressEligibility { .. }
+            | ClusterCommand::ReleaseAddress { .. }
+            | ClusterCommand::ConnectionsReset { .. } => WINDS_DOWN,
+            ClusterCommand::RecordAuthenticator { .. } | ClusterCommand::RecordCoherence { .. } => {
+                RESTORES_STATE
+            }
+        }
+    }
+}
+
 impl Command {
-    #[expect(clippy::too_many_lines, reason = "a table with one line for each command")]
     fn class_flags(&self) -> u8 {
         match self.without_step_ends() {
+            Command::Cluster(command) => command.class_flags(),
             Command::Tick => RESTORES_STATE | INTERNAL,
-            Command::BootstrapCluster { .. } => INTERNAL | ADMINISTRATIVE,
-            Command::ActivateVersion { .. }
-            | Command::OpenFile { .. }
+            Command::OpenFile { .. }
             | Command::BeginCreate { .. }
             | Command::GrantBarrierPassed { .. }
             | Command::MakeResilient { .. }
@@ -35,48 +87,8 @@ impl Command {
             | Command::AfterSteps { .. }
             | Command::WatchTree { .. }
             | Command::RecordSearchPosition { .. } => 0,
-            Command::JoinNode { .. } | Command::LeaveNode { .. } => WINDS_DOWN | INTERNAL,
-            Command::RemoveNode { .. }
-            | Command::PutShare { .. }
-            | Command::PutUser { .. }
-            | Command::ImportUsers { .. }
-            | Command::PutGroup { .. }
-            | Command::ImportShare { .. }
-            | Command::ImportGroup { .. }
-            | Command::ChangeMembers { .. }
-            | Command::ChangeShareAccess { .. }
-            | Command::SetAudit { .. }
-            | Command::SetEncryption { .. }
-            | Command::SetDomain { .. }
-            | Command::UpdateMachineAccount { .. }
-            | Command::ChangeSettings { .. }
-            | Command::AddConsoleToken { .. }
-            | Command::RemoveConsoleToken { .. }
-            | Command::ChangePrivileges { .. }
-            | Command::ChangePassword { .. }
-            | Command::SetSnapshotSchedule { .. }
-            | Command::ChangeSnapshot { .. }
-            | Command::ChangeShadowCopySet { .. }
-            | Command::JudgeVolume { .. }
-            | Command::RecordVolumeGuid { .. }
-            | Command::AddAddress { .. }
-            | Command::MoveAddress { .. }
-            | Command::SpreadAddresses => ADMINISTRATIVE,
-            Command::SuspectNode { .. }
-            | Command::RecordFencing { .. }
-            | Command::ClearSuspicion { .. }
-            | Command::ReportVolumes { .. }
-            | Command::ChangeVolume { .. }
-            | Command::EndLostSessions { .. }
-            | Command::FenceNode { .. } => WINDS_DOWN | INTERNAL | ADMINISTRATIVE,
-            Command::RemoveShare { .. }
-            | Command::RemoveUser { .. }
-            | Command::RemoveGroup { .. }
-            | Command::RemoveAddress { .. } => WINDS_DOWN | ADMINISTRATIVE,
-            Command::SetAddressEligibility { .. }
-            | Command::ReleaseAddress { .. }
-            | Command::ConnectionsReset { .. }
-            | Command::EndSession { .. }
+            Command::EndLostSessions { .. } => WINDS_DOWN | INTERNAL | ADMINISTRATIVE,
+            Command::EndSession { .. }
             | Command::GrantCreate { .. }
             | Command::FailCreate { .. }
             | Command::EndCreate { .. }
@@ -103,9 +115,7 @@ impl Command {
             | Command::NarrowDelegation { .. }
             | Command::PromiseDeletions { .. }
             | Command::EndDuty { .. } => WINDS_DOWN,
-            Command::RecordAuthenticator { .. }
-            | Command::RecordCoherence { .. }
-            | Command::LogOn { .. }
+            Command::LogOn { .. }
             | Command::BeginTakeover { .. }
             | Command::AdoptCreateGuid { .. }
             | Command::ReconnectOpen { .. } => RESTORES_STATE,

@@ -2,7 +2,7 @@
 
 use holdfast_proto::types::NodeId;
 
-/// One step of [`super::Command::ChangeVolume`].
+/// One step of [`super::ClusterCommand::ChangeVolume`].
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum VolumeStep {
     /// Replaces the submitter's last report, in any epoch. The first report makes the volume a moving one.

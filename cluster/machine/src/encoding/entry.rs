@@ -8,7 +8,9 @@ use super::record::{choice, record};
 use super::value::ProtobufCodec;
 use super::{ENTRY_FORMAT, EncodingError};
 use crate::change::ChangeReport;
-use crate::command::{CoherenceResult, Command, LocatedDirectory, StagedFile, VolumeTrouble};
+use crate::command::{
+    ClusterCommand, CoherenceResult, Command, LocatedDirectory, StagedFile, VolumeTrouble,
+};
 use crate::state::CommandEntry;
 
 record!(CoherenceResult => pb::CoherenceResult { partner: bare, passed: bare, has_other_storage: bare });
@@ -18,55 +20,6 @@ record!(VolumeTrouble => pb::VolumeTrouble { volume: bare, kind: bare, reason: b
 
 choice!(Command => pb::Command, pb::command::Kind {
     Tick(pb::Tick) {},
-    BootstrapCluster(pb::BootstrapCluster) { cluster_id: bare, server_guid: bare, name: bare, timers: msg },
-    ActivateVersion(pb::ActivateVersion) { version: bare },
-    JoinNode(pb::JoinNode) { node: bare, identity: msg, proof: msg },
-    LeaveNode(pb::LeaveNode) { incarnation: msg },
-    RemoveNode(pb::RemoveNode) { node: bare },
-    SuspectNode(pb::SuspectNode) { incarnation: msg, fencer: bare },
-    RecordFencing(pb::RecordFencing) { incarnation: msg, fencer: bare, in_progress: bare },
-    ClearSuspicion(pb::ClearSuspicion) { incarnation: msg },
-    FenceNode(pb::FenceNode) { incarnation: msg, proof: msg, volumes: many },
-    PutShare(pb::PutShare) { settings: msg, replace: bare },
-    RemoveShare(pb::RemoveShare) { name: bare },
-    PutUser(pb::PutUser) { settings: msg, replace: bare },
-    RemoveUser(pb::RemoveUser) { name: bare },
-    ChangeShareAccess(pb::ChangeShareAccess) {
-        share: bare, entries: many, removed: many, allow_everyone: bare
-    },
-    SetAudit(pb::SetAudit) { share: opt, kinds: bare },
-    ImportUsers(pb::ImportUsers) { users: many, replace: bare },
-    PutGroup(pb::PutGroup) { name: bare },
-    RemoveGroup(pb::RemoveGroup) { name: bare },
-    ChangeMembers(pb::ChangeMembers) { group: bare, added: many, removed: many },
-    ImportShare(pb::ImportShare) { settings: msg, entries: many, audit: bare, replace: bare },
-    ImportGroup(pb::ImportGroup) { name: bare, sid: msg },
-    SetEncryption(pb::SetEncryption) { required: bare, accept_unencrypted: bare },
-    SetDomain(pb::SetDomain) { settings: opt },
-    UpdateMachineAccount(pb::UpdateMachineAccount) { update: msg },
-    ChangeSettings(pb::ChangeSettings) {
-        transaction: bare, part: bare, parts: bare, commands: many, next_rid: bare
-    },
-    AddConsoleToken(pb::AddConsoleToken) { token: msg },
-    RemoveConsoleToken(pb::RemoveConsoleToken) { name: bare },
-    ChangePrivileges(pb::ChangePrivileges) { sid: msg, granted: bare, revoked: bare },
-    ChangePassword(pb::ChangePassword) { user: bare, old: msg, new: msg },
-    SetSnapshotSchedule(pb::SetSnapshotSchedule) { schedule: msg },
-    ChangeSnapshot(pb::ChangeSnapshot) { snapshot: msg, attempt: bare, step: msg },
-    ChangeShadowCopySet(pb::ChangeShadowCopySet) { set: bare, step: msg },
-    JudgeVolume(pb::JudgeVolume) { volume: bare, unfit: opt },
-    RecordCoherence(pb::RecordCoherence) { volume: bare, result: opt },
-    ReportVolumes(pb::ReportVolumes) { troubles: many },
-    ChangeVolume(pb::ChangeVolume) { volume: bare, epoch: bare, step: msg },
-    RecordVolumeGuid(pb::RecordVolumeGuid) { volume: bare, guid: bare, replace: bare },
-    AddAddress(pb::AddAddress) { address: bare, volume: opt },
-    RemoveAddress(pb::RemoveAddress) { address: bare },
-    MoveAddress(pb::MoveAddress) { address: bare, to: bare },
-    SpreadAddresses(pb::SpreadAddresses) {},
-    SetAddressEligibility(pb::SetAddressEligibility) { incarnation: msg, eligible: bare },
-    ReleaseAddress(pb::ReleaseAddress) { incarnation: msg, address: bare },
-    ConnectionsReset(pb::ConnectionsReset) { incarnation: msg, address: bare },
-    RecordAuthenticator(pb::RecordAuthenticator) { time: bare, digest: bare, now: bare },
     LogOn(pb::LogOn) {
         incarnation: msg, session: bare, user: bare, client_guid: bare, dialect: bare, path: opt,
         domain_sid: opt
@@ -124,7 +77,73 @@ choice!(Command => pb::Command, pb::command::Kind {
     WatchTree(pb::WatchTree) { open: msg },
     ReservePath(pb::ReservePath) { session: bare, location: msg },
     RecordSearchPosition(pb::RecordSearchPosition) { open: msg, pattern: bare, last_name: bare },
+} with Cluster(ClusterCommand) {
+    BootstrapCluster(pb::BootstrapCluster) { cluster_id: bare, server_guid: bare, name: bare, timers: msg },
+    ActivateVersion(pb::ActivateVersion) { version: bare },
+    JoinNode(pb::JoinNode) { node: bare, identity: msg, proof: msg },
+    LeaveNode(pb::LeaveNode) { incarnation: msg },
+    RemoveNode(pb::RemoveNode) { node: bare },
+    SuspectNode(pb::SuspectNode) { incarnation: msg, fencer: bare },
+    RecordFencing(pb::RecordFencing) { incarnation: msg, fencer: bare, in_progress: bare },
+    ClearSuspicion(pb::ClearSuspicion) { incarnation: msg },
+    FenceNode(pb::FenceNode) { incarnation: msg, proof: msg, volumes: many },
+    PutShare(pb::PutShare) { settings: msg, replace: bare },
+    RemoveShare(pb::RemoveShare) { name: bare },
+    PutUser(pb::PutUser) { settings: msg, replace: bare },
+    RemoveUser(pb::RemoveUser) { name: bare },
+    ChangeShareAccess(pb::ChangeShareAccess) {
+        share: bare, entries: many, removed: many, allow_everyone: bare
+    },
+    SetAudit(pb::SetAudit) { share: opt, kinds: bare },
+    ImportUsers(pb::ImportUsers) { users: many, replace: bare },
+    PutGroup(pb::PutGroup) { name: bare },
+    RemoveGroup(pb::RemoveGroup) { name: bare },
+    ChangeMembers(pb::ChangeMembers) { group: bare, added: many, removed: many },
+    ImportShare(pb::ImportShare) { settings: msg, entries: many, audit: bare, replace: bare },
+    ImportGroup(pb::ImportGroup) { name: bare, sid: msg },
+    SetEncryption(pb::SetEncryption) { required: bare, accept_unencrypted: bare },
+    SetDomain(pb::SetDomain) { settings: opt },
+    UpdateMachineAccount(pb::UpdateMachineAccount) { update: msg },
+    ChangeSettings(pb::ChangeSettings) {
+        transaction: bare, part: bare, parts: bare, commands: many, next_rid: bare
+    },
+    AddConsoleToken(pb::AddConsoleToken) { token: msg },
+    RemoveConsoleToken(pb::RemoveConsoleToken) { name: bare },
+    ChangePrivileges(pb::ChangePrivileges) { sid: msg, granted: bare, revoked: bare },
+    ChangePassword(pb::ChangePassword) { user: bare, old: msg, new: msg },
+    SetSnapshotSchedule(pb::SetSnapshotSchedule) { schedule: msg },
+    ChangeSnapshot(pb::ChangeSnapshot) { snapshot: msg, attempt: bare, step: msg },
+    ChangeShadowCopySet(pb::ChangeShadowCopySet) { set: bare, step: msg },
+    JudgeVolume(pb::JudgeVolume) { volume: bare, unfit: opt },
+    RecordCoherence(pb::RecordCoherence) { volume: bare, result: opt },
+    ReportVolumes(pb::ReportVolumes) { troubles: many },
+    ChangeVolume(pb::ChangeVolume) { volume: bare, epoch: bare, step: msg },
+    RecordVolumeGuid(pb::RecordVolumeGuid) { volume: bare, guid: bare, replace: bare },
+    AddAddress(pb::AddAddress) { address: bare, volume: opt },
+    RemoveAddress(pb::RemoveAddress) { address: bare },
+    MoveAddress(pb::MoveAddress) { address: bare, to: bare },
+    SpreadAddresses(pb::SpreadAddresses) {},
+    SetAddressEligibility(pb::SetAddressEligibility) { incarnation: msg, eligible: bare },
+    ReleaseAddress(pb::ReleaseAddress) { incarnation: msg, address: bare },
+    ConnectionsReset(pb::ConnectionsReset) { incarnation: msg, address: bare },
+    RecordAuthenticator(pb::RecordAuthenticator) { time: bare, digest: bare, now: bare },
 });
+
+/// The commands of a transaction are stored as they would be in entries of their own.
+impl ProtobufCodec for ClusterCommand {
+    type Pb = pb::Command;
+
+    fn to_pb(&self) -> pb::Command {
+        Command::Cluster(self.clone()).to_pb()
+    }
+
+    fn from_pb(pb: pb::Command) -> Result<Self, EncodingError> {
+        match Command::from_pb(pb)? {
+            Command::Cluster(command) => Ok(command),
+            _ => Err(EncodingError::Missing("ClusterCommand")),
+        }
+    }
+}
 
 /// The bytes that a command takes in an entry.
 pub fn command_size(command: &Command) -> usize {

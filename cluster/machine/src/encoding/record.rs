@@ -48,11 +48,13 @@ macro_rules! record {
 }
 
 /// Declares the message of an enum: a `oneof` named `kind`, each variant a message of its own with
-/// the variant's fields.
+/// the variant's fields. The variants of an enum that follows `with` stand in the same `oneof`.
 macro_rules! choice {
     ($type:ident => $pb:path, $kind:path {
         $($variant:ident ($($vpb:ident)::+) { $($field:ident: $mode:ident),* $(,)? }),* $(,)?
-    }) => {
+    } $(with $group:ident ($group_type:ident) {
+        $($member:ident ($($mpb:ident)::+) { $($mfield:ident: $mmode:ident),* $(,)? }),* $(,)?
+    })?) => {
         impl ProtobufCodec for $type {
             type Pb = $pb;
             fn to_pb(&self) -> $pb {
@@ -62,6 +64,10 @@ macro_rules! choice {
                         $(let $field = record!(@to $mode $field);)*
                         Kind::$variant($($vpb)::+ { $($field),* })
                     })*
+                    $($($type::$group($group_type::$member { $($mfield),* }) => {
+                        $(let $mfield = record!(@to $mmode $mfield);)*
+                        Kind::$member($($mpb)::+ { $($mfield),* })
+                    })*)?
                 };
                 $pb { kind: Some(kind) }
             }
@@ -72,6 +78,10 @@ macro_rules! choice {
                         let $($vpb)::+ { $($field),* } = inner;
                         $type::$variant { $($field: record!(@from $mode $field)),* }
                     })*
+                    $($(Kind::$member(inner) => {
+                        let $($mpb)::+ { $($mfield),* } = inner;
+                        $type::$group($group_type::$member { $($mfield: record!(@from $mmode $mfield)),* })
+                    })*)?
                 })
             }
         }

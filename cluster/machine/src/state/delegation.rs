@@ -13,7 +13,7 @@ use holdfast_proto::types::{AccessMask, FileKey, FoldedName, NodeId, VolumeId};
 
 use super::invariants::{InvariantViolation, violation};
 use super::{ClusterState, FileState, NameKey, Open, SubtreeItem, WaitNumber, limits};
-use crate::command::{Command, FileLocation, NodeIncarnation, SubmitId};
+use crate::command::{ClusterCommand, Command, FileLocation, NodeIncarnation, SubmitId};
 use crate::legacy::LegacyRule;
 use crate::version::{PROMPT_RECALLS, WIDE_DELEGATION};
 
@@ -192,16 +192,24 @@ impl ClusterState {
                 let file = self.file_of_open(open.open)?;
                 self.delegations_in_subtree(file).find(conflicts)
             }
-            Command::ChangeSettings { part, parts, commands, .. }
+            Command::Cluster(command) => self.delegation_under_removed_share(command),
+            _ => None,
+        }
+    }
+
+    /// A delegation on the volume of a share that `command` removes.
+    fn delegation_under_removed_share(&self, command: &ClusterCommand) -> Option<FileKey> {
+        match command {
+            ClusterCommand::ChangeSettings { part, parts, commands, .. }
                 if parts.checked_sub(1) == Some(*part) =>
             {
                 let staged = self.cluster.as_ref()?.staged_settings.iter().filter(|_| *part > 0);
                 staged
                     .flat_map(|staged| &staged.commands)
                     .chain(commands)
-                    .find_map(|command| self.conflicting_delegation(submit_id, command))
+                    .find_map(|command| self.delegation_under_removed_share(command))
             }
-            Command::RemoveShare { name } => {
+            ClusterCommand::RemoveShare { name } => {
                 let volume = self.share_by_name(name)?.settings.volume;
                 self.delegations().map(|(dir, _)| dir).find(|dir| dir.volume == volume)
             }
@@ -216,9 +224,9 @@ impl ClusterState {
             Command::WatchTree { open } | Command::BeginRename { open, .. } => {
                 self.file_of_open(open.open)?
             }
-            Command::RemoveShare { .. } | Command::ChangeSettings { .. } => {
-                delegation.location.volume_root().dir
-            }
+            Command::Cluster(
+                ClusterCommand::RemoveShare { .. } | ClusterCommand::ChangeSettings { .. },
+            ) => delegation.location.volume_root().dir,
             _ => return None,
         };
         (self.version() >= PROMPT_RECALLS

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use holdfast_proto::types::{Guid, Privileges, ShareId, Sid, VolumeId};
 
 use crate::command::{
-    ClusterTimers, Command, ConsoleToken, DomainSettings, MachineAccount, ShareEntry,
+    ClusterCommand, ClusterTimers, ConsoleToken, DomainSettings, MachineAccount, ShareEntry,
     ShareSettings, UserSettings,
 };
 #[cfg(doc)]
@@ -49,12 +49,12 @@ pub struct ClusterInfo {
     pub(crate) staged_settings: Option<StagedSettings>,
 }
 
-/// The parts of a [`Command::ChangeSettings`] that wait for the last one. They have no effect yet.
+/// The parts of a [`ClusterCommand::ChangeSettings`] that wait for the last one. They have no effect yet.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(crate) struct StagedSettings {
     pub transaction: u64,
     pub parts: u32,
-    pub commands: imbl::Vector<Command>,
+    pub commands: imbl::Vector<ClusterCommand>,
 }
 
 /// The privileges of a user or group. Never empty.

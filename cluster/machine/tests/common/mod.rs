@@ -6,8 +6,8 @@ pub mod replica;
 pub mod two_nodes;
 
 use holdfast_machine::command::{
-    ClusterTimers, Command, FenceProof, LeaseRequest, NodeIdentity, NodeIncarnation,
-    OpenDurability, OpenTerms, SubmitId,
+    ClusterCommand, ClusterTimers, Command, FenceProof, LeaseRequest, NodeIdentity,
+    NodeIncarnation, OpenDurability, OpenTerms, SubmitId,
 };
 use holdfast_machine::encoding::{decode_entry, decode_snapshot, encode_entry, encode_snapshot};
 use holdfast_machine::outcome::Outcome;
@@ -21,18 +21,22 @@ pub fn bootstrap() -> Command {
 }
 
 pub fn bootstrap_named(name: &str) -> Command {
-    Command::BootstrapCluster {
+    Command::Cluster(ClusterCommand::BootstrapCluster {
         cluster_id: Guid([1; 16]),
         server_guid: Guid([2; 16]),
         name: name.to_owned(),
         timers: ClusterTimers::default(),
-    }
+    })
 }
 
 /// The join of a node that supports the newest version.
 pub fn join_command(node: u64) -> Command {
     let identity = NodeIdentity { machine_version: NEWEST, ..NodeIdentity::default() };
-    Command::JoinNode { node: NodeId(node), identity, proof: FenceProof::Rejoined }
+    Command::Cluster(ClusterCommand::JoinNode {
+        node: NodeId(node),
+        identity,
+        proof: FenceProof::Rejoined,
+    })
 }
 
 /// The latest incarnation of a node. Its number is 0 if the node has not joined.

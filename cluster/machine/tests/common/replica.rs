@@ -1,6 +1,6 @@
 //! A cluster of one node at a chosen version.
 
-use holdfast_machine::command::{Command, FenceProof, NodeIdentity};
+use holdfast_machine::command::{ClusterCommand, Command, FenceProof, NodeIdentity};
 use holdfast_machine::outcome::Outcome;
 use holdfast_machine::state::ClusterState;
 use holdfast_proto::types::NodeId;
@@ -20,8 +20,15 @@ impl TestReplica {
         let mut replica = TestReplica::default();
         replica.apply(bootstrap());
         let identity = NodeIdentity { machine_version: version, ..NodeIdentity::default() };
-        replica.apply(Command::JoinNode { node: NODE, identity, proof: FenceProof::Rejoined });
-        assert_eq!(replica.apply(Command::ActivateVersion { version }), Outcome::Done);
+        replica.apply(Command::Cluster(ClusterCommand::JoinNode {
+            node: NODE,
+            identity,
+            proof: FenceProof::Rejoined,
+        }));
+        assert_eq!(
+            replica.apply(Command::Cluster(ClusterCommand::ActivateVersion { version })),
+            Outcome::Done
+        );
         replica
     }
 

@@ -33,16 +33,25 @@ impl TestCluster {
             ..ShareSettings::default()
         };
         let mut bootstrap = bootstrap();
-        if let Command::BootstrapCluster { timers, .. } = &mut bootstrap {
+        if let Command::Cluster(ClusterCommand::BootstrapCluster { timers, .. }) = &mut bootstrap {
             timers.lost_opens_per_entry = 2;
         }
         cluster.submit(1, bootstrap);
-        cluster.submit(1, Command::PutUser { settings: user, replace: false });
-        cluster.submit(1, Command::PutShare { settings: share, replace: false });
+        cluster.submit(
+            1,
+            Command::Cluster(ClusterCommand::PutUser { settings: user, replace: false }),
+        );
+        cluster.submit(
+            1,
+            Command::Cluster(ClusterCommand::PutShare { settings: share, replace: false }),
+        );
         for node in [1, 2] {
             assert!(matches!(cluster.submit(node, join_command(node)), Outcome::Joined { .. }));
         }
-        assert_eq!(cluster.submit(1, Command::ActivateVersion { version }), Outcome::Done);
+        assert_eq!(
+            cluster.submit(1, Command::Cluster(ClusterCommand::ActivateVersion { version })),
+            Outcome::Done
+        );
         for node in [1, 2] {
             cluster.log_on(node, 1, client(node));
         }
@@ -69,11 +78,11 @@ impl TestCluster {
         assert_eq!(
             self.submit(
                 2,
-                Command::FenceNode {
+                Command::Cluster(ClusterCommand::FenceNode {
                     incarnation: self.incarnation_of(1),
                     proof,
                     volumes: Vec::new()
-                }
+                })
             ),
             Outcome::Done
         );

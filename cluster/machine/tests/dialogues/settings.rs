@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use holdfast_machine::command::{ClusterTimers, Command, UserSettings};
+use holdfast_machine::command::{ClusterCommand, ClusterTimers, Command, UserSettings};
 use holdfast_machine::state::ClusterState;
 use holdfast_proto::types::{Sid, VolumeId};
 
@@ -10,12 +10,12 @@ use crate::words::{self, CommandLine};
 
 /// The cluster's first entry.
 pub fn bootstrap(name: &str) -> Command {
-    Command::BootstrapCluster {
+    Command::Cluster(ClusterCommand::BootstrapCluster {
         cluster_id: words::guid("cluster"),
         server_guid: words::guid("server"),
         name: name.to_owned(),
         timers: ClusterTimers::default(),
-    }
+    })
 }
 
 /// None: the line is no command about settings.
@@ -23,7 +23,9 @@ pub fn command(words: &CommandLine) -> Option<Command> {
     let name = || words.bare[0].to_owned();
     Some(match words.name {
         "found" => bootstrap(words.bare.first().copied().unwrap_or("holdfast")),
-        "version" => Command::ActivateVersion { version: words.bare[0].parse().unwrap() },
+        "version" => Command::Cluster(ClusterCommand::ActivateVersion {
+            version: words.bare[0].parse().unwrap(),
+        }),
         "user" => {
             let settings = UserSettings {
                 name: name(),
@@ -33,18 +35,18 @@ pub fn command(words: &CommandLine) -> Option<Command> {
                 groups: words.number("group").map(sid).into_iter().collect(),
                 ..UserSettings::default()
             };
-            Command::PutUser { settings, replace: words.has("changed") }
+            Command::Cluster(ClusterCommand::PutUser { settings, replace: words.has("changed") })
         }
-        "unuser" => Command::RemoveUser { name: name() },
-        "unshare" => Command::RemoveShare { name: name() },
-        "encryption" => Command::SetEncryption {
+        "unuser" => Command::Cluster(ClusterCommand::RemoveUser { name: name() }),
+        "unshare" => Command::Cluster(ClusterCommand::RemoveShare { name: name() }),
+        "encryption" => Command::Cluster(ClusterCommand::SetEncryption {
             required: words.has("required"),
             accept_unencrypted: words.has("lenient"),
-        },
-        "judge" => Command::JudgeVolume {
+        }),
+        "judge" => Command::Cluster(ClusterCommand::JudgeVolume {
             volume: VolumeId(words.numbered('v')),
             unfit: words.text("unfit").map(str::to_owned),
-        },
+        }),
         _ => return None,
     })
 }

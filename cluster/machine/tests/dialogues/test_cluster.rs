@@ -43,7 +43,11 @@ impl TestCluster {
             disabled: false,
             ..UserSettings::default()
         };
-        cluster.apply(unjoined, 0, Command::PutUser { settings, replace: false });
+        cluster.apply(
+            unjoined,
+            0,
+            Command::Cluster(ClusterCommand::PutUser { settings, replace: false }),
+        );
         cluster
     }
 
@@ -272,27 +276,41 @@ impl TestCluster {
                 };
                 let submitter = NodeId(words.number("by").unwrap_or(node));
                 let unjoined = NodeIncarnation { node: submitter, number: Incarnation(0) };
-                (unjoined, Command::JoinNode { node: NodeId(node), identity, proof })
+                (
+                    unjoined,
+                    Command::Cluster(ClusterCommand::JoinNode {
+                        node: NodeId(node),
+                        identity,
+                        proof,
+                    }),
+                )
             }
-            "leave" => (incarnation, Command::LeaveNode { incarnation }),
-            "remove" => (by, Command::RemoveNode { node: NodeId(node) }),
+            "leave" => (incarnation, Command::Cluster(ClusterCommand::LeaveNode { incarnation })),
+            "remove" => (by, Command::Cluster(ClusterCommand::RemoveNode { node: NodeId(node) })),
             "suspect" => {
                 let fencer = NodeId(words.number("by").unwrap());
-                (by, Command::SuspectNode { incarnation, fencer })
+                (by, Command::Cluster(ClusterCommand::SuspectNode { incarnation, fencer }))
             }
             "fencing" => {
                 let fencer = NodeId(words.number("by").unwrap());
                 (
                     by,
-                    Command::RecordFencing {
+                    Command::Cluster(ClusterCommand::RecordFencing {
                         incarnation,
                         fencer,
                         in_progress: !words.has("failed"),
-                    },
+                    }),
                 )
             }
-            "clear" => (by, Command::ClearSuspicion { incarnation }),
-            _ => (by, Command::FenceNode { incarnation, proof, volumes: words.volumes("of") }),
+            "clear" => (by, Command::Cluster(ClusterCommand::ClearSuspicion { incarnation })),
+            _ => (
+                by,
+                Command::Cluster(ClusterCommand::FenceNode {
+                    incarnation,
+                    proof,
+                    volumes: words.volumes("of"),
+                }),
+            ),
         }
     }
 
@@ -310,7 +328,7 @@ impl TestCluster {
         let number = if words.has("starting") { Incarnation(0) } else { incarnation.number };
         (
             NodeIncarnation { number, ..incarnation },
-            Command::ReportVolumes { troubles: troubles.collect() },
+            Command::Cluster(ClusterCommand::ReportVolumes { troubles: troubles.collect() }),
         )
     }
 

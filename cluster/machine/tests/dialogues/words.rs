@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_machine::command::{Command, FileLocation, LeaseRequest, LockRange, ShareSettings};
+use holdfast_machine::command::{
+    ClusterCommand, Command, FileLocation, LeaseRequest, LockRange, ShareSettings,
+};
 use holdfast_proto::types::{AccessMask, FileKey, Guid, LeaseState, ShareAccess, Sid, VolumeId};
 
 pub struct CommandLine<'a> {
@@ -156,7 +158,7 @@ pub fn put_share(words: &CommandLine) -> Command {
         timed: words.has("timed"),
         ..ShareSettings::default()
     };
-    Command::PutShare { settings, replace: words.has("replace") }
+    Command::Cluster(ClusterCommand::PutShare { settings, replace: words.has("replace") })
 }
 
 /// The lease that `lease=<key>:<state>` asks for.

@@ -81,7 +81,10 @@ fn a_disk_that_was_filled_from_the_stale_copy_is_tried_once_and_makes_no_standby
 #[test]
 fn the_current_copy_is_tried_under_a_new_node_id() {
     let mut cluster = TestCluster::without_current_copy();
-    assert_eq!(cluster.submit(2, Command::RemoveNode { node: NodeId(1) }), Outcome::Done);
+    assert_eq!(
+        cluster.submit(2, Command::Cluster(ClusterCommand::RemoveNode { node: NodeId(1) })),
+        Outcome::Done
+    );
     cluster.submit(4, join_command(4));
     cluster.run(&[(4, disconnected())]);
     assert_eq!(cluster.owner(), Some((4, OwnerPhase::Attaching)));
@@ -196,7 +199,10 @@ fn an_update_keeps_the_mark_of_the_only_current_copy() {
     ]);
     assert_eq!(cluster.volume().sole_current_copy, Some(NodeId(1)));
 
-    assert_eq!(cluster.submit(1, Command::ActivateVersion { version: NEWEST }), Outcome::Done);
+    assert_eq!(
+        cluster.submit(1, Command::Cluster(ClusterCommand::ActivateVersion { version: NEWEST })),
+        Outcome::Done
+    );
     assert_eq!(cluster.copies(), [CopyStatus::Current, CopyStatus::Outdated]);
     assert_eq!((cluster.volume().generation, cluster.volume().last_untagged_epoch), (None, 1));
     let generation = next_generation(cluster.volume());

@@ -40,7 +40,11 @@ fn next_generation(volume: &MovingVolume) -> GenerationChange {
 fn join_on_kernel(node: u64, boot_id: &str) -> Command {
     let boot_id = boot_id.to_owned();
     let identity = NodeIdentity { machine_version: NEWEST, boot_id, ..NodeIdentity::default() };
-    Command::JoinNode { node: NodeId(node), identity, proof: FenceProof::Rejoined }
+    Command::Cluster(ClusterCommand::JoinNode {
+        node: NodeId(node),
+        identity,
+        proof: FenceProof::Rejoined,
+    })
 }
 
 impl TestCluster {
@@ -75,7 +79,10 @@ impl TestCluster {
     /// Submits a step in the current epoch.
     fn step(&mut self, node: u64, step: VolumeStep) -> Outcome {
         let epoch = self.state.moving_volume(VOLUME).map_or(0, |volume| volume.epoch);
-        self.submit(node, Command::ChangeVolume { volume: VOLUME, epoch, step })
+        self.submit(
+            node,
+            Command::Cluster(ClusterCommand::ChangeVolume { volume: VOLUME, epoch, step }),
+        )
     }
 
     fn run(&mut self, steps: &[(u64, VolumeStep)]) {
@@ -114,9 +121,13 @@ fn the_standby_gets_the_volume_its_address_and_its_opens_when_the_owner_is_fence
     let address = IpAddr::from([192, 0, 2, 1]);
     for node in [1, 2] {
         let incarnation = cluster.incarnation_of(node);
-        cluster.submit(node, Command::SetAddressEligibility { incarnation, eligible: true });
+        cluster.submit(
+            node,
+            Command::Cluster(ClusterCommand::SetAddressEligibility { incarnation, eligible: true }),
+        );
     }
-    cluster.submit(1, Command::AddAddress { address, volume: Some(VOLUME) });
+    cluster
+        .submit(1, Command::Cluster(ClusterCommand::AddAddress { address, volume: Some(VOLUME) }));
     assert_eq!(cluster.state.address_holder(address), Some(cluster.incarnation_of(1)));
     let open = cluster.open_persistently();
 

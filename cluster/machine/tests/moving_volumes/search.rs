@@ -130,7 +130,10 @@ impl World {
     }
 
     fn step(&mut self, host: usize, epoch: u64, step: VolumeStep) -> bool {
-        self.submit(host, Command::ChangeVolume { volume: VOLUME, epoch, step })
+        self.submit(
+            host,
+            Command::Cluster(ClusterCommand::ChangeVolume { volume: VOLUME, epoch, step }),
+        )
     }
 
     fn start_process(&mut self, host: usize, boot_id: &str) {
@@ -159,7 +162,11 @@ impl World {
                     (self.incarnation(host), FenceProof::Command { exit_status: 0 });
                 self.submit(
                     1 - host,
-                    Command::FenceNode { incarnation, proof, volumes: Vec::new() },
+                    Command::Cluster(ClusterCommand::FenceNode {
+                        incarnation,
+                        proof,
+                        volumes: Vec::new(),
+                    }),
                 );
             }
             Action::RestartProcess => {

@@ -30,16 +30,34 @@ impl RandomWorkload {
         let to = NodeId(1 + self.rng.below(3));
         let (holder, own) = self.rng.pick(&held).unwrap_or((incarnation, address));
         match self.rng.below(9) {
-            0..=1 => (incarnation, Command::AddAddress { address, volume: None }),
-            2 => (incarnation, Command::RemoveAddress { address }),
-            3 => (incarnation, Command::MoveAddress { address, to }),
-            4 => (incarnation, Command::SpreadAddresses),
+            0..=1 => (
+                incarnation,
+                Command::Cluster(ClusterCommand::AddAddress { address, volume: None }),
+            ),
+            2 => (incarnation, Command::Cluster(ClusterCommand::RemoveAddress { address })),
+            3 => (incarnation, Command::Cluster(ClusterCommand::MoveAddress { address, to })),
+            4 => (incarnation, Command::Cluster(ClusterCommand::SpreadAddresses)),
             5..=6 => (
                 incarnation,
-                Command::SetAddressEligibility { incarnation, eligible: self.rng.chance(80) },
+                Command::Cluster(ClusterCommand::SetAddressEligibility {
+                    incarnation,
+                    eligible: self.rng.chance(80),
+                }),
             ),
-            7 => (holder, Command::ReleaseAddress { incarnation: holder, address: own }),
-            _ => (holder, Command::ConnectionsReset { incarnation: holder, address: own }),
+            7 => (
+                holder,
+                Command::Cluster(ClusterCommand::ReleaseAddress {
+                    incarnation: holder,
+                    address: own,
+                }),
+            ),
+            _ => (
+                holder,
+                Command::Cluster(ClusterCommand::ConnectionsReset {
+                    incarnation: holder,
+                    address: own,
+                }),
+            ),
         }
     }
 }

@@ -36,24 +36,29 @@ impl RandomWorkload {
         };
         let identity = self.identity();
         let incarnation = NodeIncarnation { node, number: Incarnation(0) };
-        (incarnation, Command::JoinNode { node, identity, proof })
+        (incarnation, Command::Cluster(ClusterCommand::JoinNode { node, identity, proof }))
     }
 
     pub(super) fn node_command(&mut self, incarnations: &[NodeIncarnation]) -> Command {
         let incarnation = self.rng.pick(incarnations).unwrap();
         match self.rng.below(6) {
-            5 => Command::RecordFencing {
+            5 => Command::Cluster(ClusterCommand::RecordFencing {
                 incarnation,
                 fencer: NodeId(1 + self.rng.below(3)),
                 in_progress: self.rng.chance(60),
-            },
-            4 => Command::RemoveNode { node: NodeId(4 + self.rng.below(4)) },
-            0 => Command::SuspectNode { incarnation, fencer: NodeId(1 + self.rng.below(3)) },
-            1 => Command::ClearSuspicion { incarnation },
-            2 => Command::LeaveNode { incarnation },
+            }),
+            4 => {
+                Command::Cluster(ClusterCommand::RemoveNode { node: NodeId(4 + self.rng.below(4)) })
+            }
+            0 => Command::Cluster(ClusterCommand::SuspectNode {
+                incarnation,
+                fencer: NodeId(1 + self.rng.below(3)),
+            }),
+            1 => Command::Cluster(ClusterCommand::ClearSuspicion { incarnation }),
+            2 => Command::Cluster(ClusterCommand::LeaveNode { incarnation }),
             _ => {
                 let (proof, volumes) = self.proof();
-                Command::FenceNode { incarnation, proof, volumes }
+                Command::Cluster(ClusterCommand::FenceNode { incarnation, proof, volumes })
             }
         }
     }
@@ -86,7 +91,11 @@ impl RandomWorkload {
 
     /// Checks that what an incarnation held moves only by a proof about its volume.
     pub(super) fn check_fence(&self, before: &ClusterState, entry: &CommandEntry) {
-        let Command::FenceNode { incarnation, proof, volumes } = &entry.command else { return };
+        let Command::Cluster(ClusterCommand::FenceNode { incarnation, proof, volumes }) =
+            &entry.command
+        else {
+            return;
+        };
         let SubmitId { node, incarnation: number, .. } = entry.submit;
         let is_submitter_active = before.is_active(NodeIncarnation { node, number });
         let Some(record) =

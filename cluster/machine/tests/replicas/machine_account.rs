@@ -7,13 +7,21 @@ impl RandomWorkload {
         let keytab = Keytab(self.index.to_be_bytes().to_vec());
         let first = DomainSettings { realm: "R".to_owned(), ..DomainSettings::default() };
         let seen = match self.state.domain() {
-            None => return Command::SetDomain { settings: Some(first) },
+            None => return Command::Cluster(ClusterCommand::SetDomain { settings: Some(first) }),
             Some(_) if self.rng.chance(20) => first,
             Some(settings) => settings.clone(),
         };
         let update = match self.rng.below(11) {
-            0 => return Command::SetDomain { settings: self.rng.chance(70).then_some(seen) },
-            1 => return Command::SetDomain { settings: Some(DomainSettings { keytab, ..seen }) },
+            0 => {
+                return Command::Cluster(ClusterCommand::SetDomain {
+                    settings: self.rng.chance(70).then_some(seen),
+                });
+            }
+            1 => {
+                return Command::Cluster(ClusterCommand::SetDomain {
+                    settings: Some(DomainSettings { keytab, ..seen }),
+                });
+            }
             2 => {
                 let sid = Sid::new(5, &[21, 1, 2, self.counter]);
                 let info = DomainInfo { dns_name: seen.realm, sid, ..DomainInfo::default() };
@@ -30,7 +38,7 @@ impl RandomWorkload {
             }
             _ => MachineAccountUpdate::FinishChange { previous: seen.keytab, keytab },
         };
-        Command::UpdateMachineAccount { update }
+        Command::Cluster(ClusterCommand::UpdateMachineAccount { update })
     }
 
     /// A pending password stays with its keytab and is never replaced by another. A refusal changes nothing.

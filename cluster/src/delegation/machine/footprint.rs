@@ -89,7 +89,6 @@ struct FootprintBuilder<'s> {
 
 impl FootprintBuilder<'_> {
     /// Has no wildcard arm, so that each new kind of command must state its footprint.
-    #[expect(clippy::too_many_lines, reason = "a table with one line for each command")]
     fn add_command(&mut self, command: &Command) {
         match command {
             Command::OpenFile { terms, file, location, directory } => {
@@ -160,51 +159,7 @@ impl FootprintBuilder<'_> {
             | Command::PromiseDeletions { .. }
             | Command::RecordFiles { .. }
             | Command::Tick
-            | Command::BootstrapCluster { .. }
-            | Command::ActivateVersion { .. }
-            | Command::JoinNode { .. }
-            | Command::LeaveNode { .. }
-            | Command::RemoveNode { .. }
-            | Command::SuspectNode { .. }
-            | Command::RecordFencing { .. }
-            | Command::ClearSuspicion { .. }
-            | Command::FenceNode { .. }
-            | Command::PutShare { .. }
-            | Command::RemoveShare { .. }
-            | Command::PutUser { .. }
-            | Command::RemoveUser { .. }
-            | Command::ChangeShareAccess { .. }
-            | Command::SetAudit { .. }
-            | Command::ImportUsers { .. }
-            | Command::PutGroup { .. }
-            | Command::RemoveGroup { .. }
-            | Command::ChangeMembers { .. }
-            | Command::ImportShare { .. }
-            | Command::ImportGroup { .. }
-            | Command::SetEncryption { .. }
-            | Command::SetDomain { .. }
-            | Command::UpdateMachineAccount { .. }
-            | Command::ChangeSettings { .. }
-            | Command::AddConsoleToken { .. }
-            | Command::RemoveConsoleToken { .. }
-            | Command::ChangePrivileges { .. }
-            | Command::ChangePassword { .. }
-            | Command::SetSnapshotSchedule { .. }
-            | Command::ChangeSnapshot { .. }
-            | Command::ChangeShadowCopySet { .. }
-            | Command::JudgeVolume { .. }
-            | Command::RecordVolumeGuid { .. }
-            | Command::RecordCoherence { .. }
-            | Command::ReportVolumes { .. }
-            | Command::ChangeVolume { .. }
-            | Command::AddAddress { .. }
-            | Command::RemoveAddress { .. }
-            | Command::MoveAddress { .. }
-            | Command::SpreadAddresses
-            | Command::SetAddressEligibility { .. }
-            | Command::ReleaseAddress { .. }
-            | Command::ConnectionsReset { .. }
-            | Command::RecordAuthenticator { .. }
+            | Command::Cluster(_)
             | Command::LogOn { .. } => {}
         }
     }

@@ -53,28 +53,36 @@ fn machine_after(
             state.apply(index, &CommandEntry { elapsed_nanos: 0, submit, command }).outcome;
         assert!(!matches!(outcome, Outcome::Refused(_)), "{index}: {outcome:?}");
     };
-    apply(&|_, _| Command::BootstrapCluster {
-        cluster_id: Guid([1; 16]),
-        server_guid: Guid([2; 16]),
-        name: "holdfast".to_owned(),
-        timers: ClusterTimers { durable_max_millis: 60_000, ..ClusterTimers::default() },
+    apply(&|_, _| {
+        Command::Cluster(ClusterCommand::BootstrapCluster {
+            cluster_id: Guid([1; 16]),
+            server_guid: Guid([2; 16]),
+            name: "holdfast".to_owned(),
+            timers: ClusterTimers { durable_max_millis: 60_000, ..ClusterTimers::default() },
+        })
     });
     let settings = UserSettings { name: "user".to_owned(), ..UserSettings::default() };
-    apply(&|_, _| Command::PutUser { settings: settings.clone(), replace: false });
-    let identity = NodeIdentity { machine_version: NEWEST, ..NodeIdentity::default() };
-    apply(&|_, _| Command::JoinNode {
-        node: NODE,
-        identity: identity.clone(),
-        proof: FenceProof::Rejoined,
+    apply(&|_, _| {
+        Command::Cluster(ClusterCommand::PutUser { settings: settings.clone(), replace: false })
     });
-    apply(&|_, _| Command::ActivateVersion { version: NEWEST });
+    let identity = NodeIdentity { machine_version: NEWEST, ..NodeIdentity::default() };
+    apply(&|_, _| {
+        Command::Cluster(ClusterCommand::JoinNode {
+            node: NODE,
+            identity: identity.clone(),
+            proof: FenceProof::Rejoined,
+        })
+    });
+    apply(&|_, _| Command::Cluster(ClusterCommand::ActivateVersion { version: NEWEST }));
     let settings = ShareSettings {
         name: "data".to_owned(),
         volume: VolumeId(1),
         record_durable_first,
         ..ShareSettings::default()
     };
-    apply(&|_, _| Command::PutShare { settings: settings.clone(), replace: false });
+    apply(&|_, _| {
+        Command::Cluster(ClusterCommand::PutShare { settings: settings.clone(), replace: false })
+    });
     apply(&|state, incarnation| Command::LogOn {
         domain_sid: None,
         incarnation,

@@ -17,7 +17,7 @@ use tokio::time::timeout;
 use super::plan::{
     MemberChangeError, MembershipAction, MembershipView, added_node, leadership_successors,
 };
-use crate::command::Command;
+use crate::command::{ClusterCommand, Command};
 use crate::members::{MemberChange, MemberChangeStatus};
 use crate::outcome::{CommandRefusal, Outcome};
 use crate::peer::{PeerReply, PeerRequest};
@@ -197,7 +197,7 @@ impl MemberChangeExecutor {
 
     async fn retire(&self, old: NodeId, new: Option<NodeId>) -> StepResult {
         self.ensure_incarnation_ended(old).await?;
-        let command = Command::RemoveNode { node: old };
+        let command = Command::Cluster(ClusterCommand::RemoveNode { node: old });
         match self.submitter.submit(command, CHANGE_TIMEOUT).await {
             Ok(Outcome::Done) => {}
             Ok(Outcome::Refused(CommandRefusal::NodeLives)) => return Err(not_proven_ended(old)),

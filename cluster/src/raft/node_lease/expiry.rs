@@ -23,7 +23,7 @@ use holdfast_proto::types::NodeId;
 use parking_lot::Mutex;
 
 use super::timing::{LEADER_LEASE_LENGTH, TIMED_FENCING_DELAY};
-use crate::command::{Command, FenceProof, NodeIncarnation};
+use crate::command::{ClusterCommand, Command, FenceProof, NodeIncarnation};
 use crate::handle::NODE_LEASE_LENGTH;
 use crate::sometimes;
 
@@ -116,7 +116,12 @@ impl GrantedLeases {
     pub fn admit_proposal(&self, term: u64, command: &Command, now: Duration) -> ProposalAdmission {
         // This proof comes from the successor, which holds the data directory. The log may refuse it for volumes that
         // require a fence command, but it still shows that the process has exited.
-        if let Command::FenceNode { incarnation, proof: FenceProof::Rejoined, .. } = command {
+        if let Command::Cluster(ClusterCommand::FenceNode {
+            incarnation,
+            proof: FenceProof::Rejoined,
+            ..
+        }) = command
+        {
             let mut grants = self.grants.lock();
             grants.advance_to_term(term, now);
             grants.process_exited.insert(*incarnation);
@@ -204,10 +209,10 @@ fn lease_dependent_fence(command: &Command) -> Option<(NodeIncarnation, Duration
     match command {
         // A node that loses its storage while its lease is valid would return errors to clients, and close files that
         // it cannot sync.
-        Command::RecordFencing { incarnation, in_progress: true, .. } => {
-            Some((*incarnation, Duration::ZERO))
-        }
-        Command::FenceNode { incarnation, proof, .. } => match proof {
+        Command::Cluster(ClusterCommand::RecordFencing {
+            incarnation, in_progress: true, ..
+        }) => Some((*incarnation, Duration::ZERO)),
+        Command::Cluster(ClusterCommand::FenceNode { incarnation, proof, .. }) => match proof {
             FenceProof::Command { .. } => Some((*incarnation, Duration::ZERO)),
             FenceProof::LeaseExpired => Some((*incarnation, TIMED_FENCING_DELAY)),
             // The process is gone: it neither answers nor writes.
@@ -234,7 +239,11 @@ mod tests {
     }
 
     fn fence(proof: FenceProof) -> Command {
-        Command::FenceNode { incarnation: INCARNATION, proof, volumes: Vec::new() }
+        Command::Cluster(ClusterCommand::FenceNode {
+            incarnation: INCARNATION,
+            proof,
+            volumes: Vec::new(),
+        })
     }
 
     fn by_command() -> Command {
@@ -253,7 +262,11 @@ mod tests {
             Admitted
         );
         let incarnation = NodeIncarnation { number: Incarnation(6), ..INCARNATION };
-        let note = Command::RecordFencing { incarnation, fencer: NodeId(1), in_progress: true };
+        let note = Command::Cluster(ClusterCommand::RecordFencing {
+            incarnation,
+            fencer: NodeId(1),
+            in_progress: true,
+        });
         assert_ne!(
             leases.admit_proposal(3, &note, ms(10_005)),
             Admitted,
@@ -357,10 +370,12 @@ mod tests {
         let leases = GrantedLeases::default();
         leases.start_term(3, ms(0));
         assert!(leases.try_grant(3, INCARNATION, ms(2_000)));
-        let note = |in_progress| Command::RecordFencing {
-            incarnation: INCARNATION,
-            fencer: NodeId(1),
-            in_progress,
+        let note = |in_progress| {
+            Command::Cluster(ClusterCommand::RecordFencing {
+                incarnation: INCARNATION,
+                fencer: NodeId(1),
+                in_progress,
+            })
         };
         assert_eq!(leases.admit_proposal(3, &note(false), ms(2_001)), Admitted);
         assert_eq!(leases.admit_proposal(3, &note(true), ms(3_500)), RetryAfter(ms(30)));

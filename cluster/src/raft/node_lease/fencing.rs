@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-use crate::command::{Command, FenceProof, NodeIdentity, NodeIncarnation};
+use crate::command::{ClusterCommand, Command, FenceProof, NodeIdentity, NodeIncarnation};
 use crate::handle::SubmitError;
 use crate::outcome::Outcome;
 use crate::ports::{Clock, FenceError, Fencer};
@@ -307,7 +307,8 @@ impl FencingService {
     ) -> bool {
         let in_progress = status == FencingStatus::InProgress;
         let fencer = self.submitter.node;
-        let command = Command::RecordFencing { incarnation, fencer, in_progress };
+        let command =
+            Command::Cluster(ClusterCommand::RecordFencing { incarnation, fencer, in_progress });
         self.submitter.submit(command, SUBMIT_TIMEOUT).await == Ok(Outcome::Done)
     }
 
@@ -324,7 +325,8 @@ impl FencingService {
         loop {
             let proof = proof.clone();
             let volumes = volumes.clone();
-            let command = Command::FenceNode { incarnation, proof, volumes };
+            let command =
+                Command::Cluster(ClusterCommand::FenceNode { incarnation, proof, volumes });
             match self.submitter.submit(command, SUBMIT_TIMEOUT).await {
                 Ok(outcome) => {
                     let node = incarnation.node.0;

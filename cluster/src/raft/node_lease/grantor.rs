@@ -16,7 +16,7 @@ use super::expiry::GrantedLeases;
 use super::fence_requests::{FenceRequests, VoterSummary};
 use super::progress::ApplyRequirement;
 use super::timing::{OWNER_RESTART_GRACE, RENEWAL_INTERVAL, SUSPECT_AFTER};
-use crate::command::{Command, NodeIncarnation};
+use crate::command::{ClusterCommand, Command, NodeIncarnation};
 use crate::handle::NODE_LEASE_LENGTH;
 use crate::outcome::Outcome;
 use crate::ports::Clock;
@@ -61,7 +61,7 @@ struct GrantorState {
     fence_requests: FenceRequests,
     /// Incarnations whose log is fit to lead, as their last renewal said.
     fit_to_lead: BTreeSet<NodeIncarnation>,
-    /// Incarnations for which a [`Command::ClearSuspicion`] is in flight.
+    /// Incarnations for which a [`ClusterCommand::ClearSuspicion`] is in flight.
     clearing_suspicion: BTreeSet<NodeIncarnation>,
     /// How far every node must have applied the log.
     apply_requirement: ApplyRequirement,
@@ -314,7 +314,7 @@ impl LeaseGrantor {
         self.term_state.lock().suspect_at.insert(incarnation, at);
     }
 
-    /// Submits [`Command::ClearSuspicion`] in the background, unless one is in flight or a request to fence
+    /// Submits [`ClusterCommand::ClearSuspicion`] in the background, unless one is in flight or a request to fence
     /// `incarnation` was accepted.
     fn clear_suspicion(self: &Arc<Self>, incarnation: NodeIncarnation) {
         {
@@ -327,7 +327,7 @@ impl LeaseGrantor {
         }
         let grantor = self.clone();
         task::spawn(async move {
-            let command = Command::ClearSuspicion { incarnation };
+            let command = Command::Cluster(ClusterCommand::ClearSuspicion { incarnation });
             let outcome = grantor.submitter.submit(command, SUBMIT_TIMEOUT).await;
             tracing::debug!(?incarnation, ?outcome, "submitted the end of a suspicion");
             if matches!(outcome, Ok(Outcome::Done)) {
@@ -390,12 +390,19 @@ mod tests {
         for node in 1..=3 {
             let identity = NodeIdentity::default();
             let proof = FenceProof::Rejoined;
-            apply(&mut state, node, Command::JoinNode { node: NodeId(node), identity, proof });
+            apply(
+                &mut state,
+                node,
+                Command::Cluster(ClusterCommand::JoinNode { node: NodeId(node), identity, proof }),
+            );
         }
         for fencer in 1..=2 {
             let fencer = NodeId(fencer);
-            let command =
-                Command::RecordFencing { incarnation: incarnation(3), fencer, in_progress: true };
+            let command = Command::Cluster(ClusterCommand::RecordFencing {
+                incarnation: incarnation(3),
+                fencer,
+                in_progress: true,
+            });
             apply(&mut state, 3 + fencer.0, command);
         }
         let secs = Duration::from_secs;
@@ -415,7 +422,15 @@ mod tests {
 
         let proof = FenceProof::Rejoined;
         let volumes = Vec::new();
-        apply(&mut state, 6, Command::FenceNode { incarnation: incarnation(2), proof, volumes });
+        apply(
+            &mut state,
+            6,
+            Command::Cluster(ClusterCommand::FenceNode {
+                incarnation: incarnation(2),
+                proof,
+                volumes,
+            }),
+        );
         assert!(term_state.all_fencers_gone(&state, incarnation(3), secs(10) + FENCER_GONE_AFTER));
         assert!(
             !term_state.all_fencers_gone(&state, incarnation(3), secs(10)),

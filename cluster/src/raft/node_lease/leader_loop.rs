@@ -21,7 +21,7 @@ use super::fence_requests::VoterSummary;
 use super::grantor::LeaseGrantor;
 use super::timed_fencing::TimedFencing;
 use super::timing::{FENCER_TIMEOUT, RENEWAL_INTERVAL, SUSPECT_AFTER};
-use crate::command::{Command, NodeIncarnation};
+use crate::command::{ClusterCommand, Command, NodeIncarnation};
 use crate::log_time::LogTime;
 use crate::members::MemberInfo;
 use crate::outcome::Outcome;
@@ -211,8 +211,12 @@ impl LeaderLoop {
         let submitter = self.submitter.clone();
         let in_flight = self.in_flight.clone();
         task::spawn(async move {
-            let outcome =
-                submitter.submit(Command::ActivateVersion { version }, SUBMIT_TIMEOUT).await;
+            let outcome = submitter
+                .submit(
+                    Command::Cluster(ClusterCommand::ActivateVersion { version }),
+                    SUBMIT_TIMEOUT,
+                )
+                .await;
             sometimes!("another_version_begins", matches!(outcome, Ok(Outcome::Done)));
             match outcome {
                 Ok(Outcome::Done) => {
@@ -320,7 +324,7 @@ impl LeaderLoop {
         let fencer = fencers[attempt % fencers.len()];
         let submitter = self.submitter.clone();
         task::spawn(async move {
-            let command = Command::SuspectNode { incarnation, fencer };
+            let command = Command::Cluster(ClusterCommand::SuspectNode { incarnation, fencer });
             let outcome = submitter.submit(command, FENCER_TIMEOUT).await;
             tracing::debug!(?incarnation, %fencer, ?outcome, "submitted a suspicion");
             tracing::warn!(

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use crate::command::{Command, FenceProof, NodeIncarnation};
+use crate::command::{ClusterCommand, Command, FenceProof, NodeIncarnation};
 use crate::outcome::Outcome;
 use crate::raft::submit::submitter::CommandSubmitter;
 use crate::state::ClusterState;
@@ -43,7 +43,8 @@ impl TimedFencing {
         task::spawn(async move {
             let proof = FenceProof::LeaseExpired;
             let volumes = Vec::new();
-            let command = Command::FenceNode { incarnation, proof, volumes };
+            let command =
+                Command::Cluster(ClusterCommand::FenceNode { incarnation, proof, volumes });
             if let Ok(Outcome::Done) = submitter.submit(command, SUBMIT_TIMEOUT).await {
                 tracing::warn!(
                     node = incarnation.node.0,

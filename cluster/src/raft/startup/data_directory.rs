@@ -10,7 +10,7 @@ use bytes::Bytes;
 use holdfast_proto::types::{Guid, Incarnation, NodeId};
 use prost::Message;
 
-use crate::command::{ClusterTimers, Command, SubmitId};
+use crate::command::{ClusterCommand, ClusterTimers, Command, SubmitId};
 use crate::disk::Disk;
 use crate::encoding;
 use crate::kv::KeyValueStore;
@@ -119,12 +119,12 @@ impl DataDirectoryRecord {
         let entry = CommandEntry {
             elapsed_nanos: 0,
             submit: SubmitId { node, incarnation: Incarnation(0), sequence: 0 },
-            command: Command::BootstrapCluster {
+            command: Command::Cluster(ClusterCommand::BootstrapCluster {
                 cluster_id: bootstrap.cluster_id,
                 server_guid: bootstrap.server_guid,
                 name: bootstrap.name.clone(),
                 timers: bootstrap.timers,
-            },
+            }),
         };
         let member = |(node, address): (&NodeId, &String)| pb::Member {
             node: node.0,

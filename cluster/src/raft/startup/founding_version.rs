@@ -11,7 +11,7 @@ use futures::future::join_all;
 
 use super::context::MemberStartup;
 use super::error::StartError;
-use crate::command::Command;
+use crate::command::{ClusterCommand, Command};
 use crate::handle::SubmitError;
 use crate::outcome::{CommandRefusal, Outcome};
 use crate::raft::member::ClusterMember;
@@ -36,7 +36,7 @@ impl MemberStartup {
             if version == version::FIRST {
                 break;
             }
-            let command = Command::ActivateVersion { version };
+            let command = Command::Cluster(ClusterCommand::ActivateVersion { version });
             match node.submitter.submit(command, ACTIVATION_TIMEOUT).await {
                 Ok(Outcome::Done) => tracing::info!(version, "the new cluster has its version"),
                 // A node with an older program has joined meanwhile.

@@ -11,7 +11,9 @@ use tokio::time::{Instant, sleep};
 
 use super::context::{MemberStartup, StartupServices};
 use super::error::StartError;
-use crate::command::{Command, FenceProof, NodeIdentity, NodeIncarnation, SubmitId};
+use crate::command::{
+    ClusterCommand, Command, FenceProof, NodeIdentity, NodeIncarnation, SubmitId,
+};
 use crate::handle::SubmitError;
 use crate::outcome::{CommandRefusal, Outcome};
 use crate::peer::{PeerReply, PeerRequest};
@@ -95,7 +97,11 @@ impl MemberStartup {
         self.catch_up(services).await?;
         let mut id = self.join_id();
         let identity = self.identity();
-        let mut command = Command::JoinNode { node, identity, proof: FenceProof::Rejoined };
+        let mut command = Command::Cluster(ClusterCommand::JoinNode {
+            node,
+            identity,
+            proof: FenceProof::Rejoined,
+        });
         loop {
             match services.submitter.submit_as(id, command.clone(), JOIN_TIMEOUT).await {
                 Ok(Outcome::Joined { incarnation: number, session_prefix }) => {
@@ -107,7 +113,7 @@ impl MemberStartup {
                 Ok(Outcome::Refused(CommandRefusal::NodeLives)) => {
                     let proof = self.wait_for_previous_incarnation_end(services).await;
                     let identity = self.identity();
-                    command = Command::JoinNode { node, identity, proof };
+                    command = Command::Cluster(ClusterCommand::JoinNode { node, identity, proof });
                     id = self.join_id();
                 }
                 Ok(Outcome::Refused(CommandRefusal::OtherDirectory)) => {
@@ -151,7 +157,7 @@ impl MemberStartup {
                     .node(self.config.node)
                     .is_some_and(|record| record.has_ended() && record.volume_troubles != troubles);
                 if has_changed && state.version() >= version::VOLUME_HEALTH {
-                    let command = Command::ReportVolumes { troubles };
+                    let command = Command::Cluster(ClusterCommand::ReportVolumes { troubles });
                     let outcome = services
                         .submitter
                         .submit_as(self.join_id(), command, VOLUME_REPORT_INTERVAL)
@@ -338,7 +344,7 @@ impl MemberStartup {
         proof: FenceProof,
         volumes: Vec<VolumeId>,
     ) {
-        let command = Command::FenceNode { incarnation, proof, volumes };
+        let command = Command::Cluster(ClusterCommand::FenceNode { incarnation, proof, volumes });
         let outcome = services.submitter.submit_as(self.join_id(), command, JOIN_TIMEOUT).await;
         tracing::debug!(
             ?incarnation,

@@ -13,7 +13,7 @@ use openraft::EntryPayload;
 use openraft::storage::{RaftLogReader, RaftLogStorage, RaftLogStorageExt};
 
 use super::data_directory::{DataDirectoryRecord, DirectoryRecordError};
-use crate::command::{Command, FenceProof, SubmitId, VolumeStep};
+use crate::command::{ClusterCommand, Command, FenceProof, SubmitId, VolumeStep};
 use crate::disk::Disk;
 use crate::encoding::{self, EncodingError};
 use crate::kv::KeyValueStore;
@@ -238,36 +238,40 @@ impl SurvivingNode {
         if own.has_ended() {
             // The state removes a node only if another one can inherit from it. This incarnation ends when the node
             // starts.
-            submit(Command::JoinNode {
+            submit(Command::Cluster(ClusterCommand::JoinNode {
                 node,
                 identity: identity.clone(),
                 proof: FenceProof::Rejoined,
-            })?;
+            }))?;
         }
         for other in self.other_nodes().into_keys() {
             if let Some(record) = self.state.node(other).filter(|record| !record.has_ended()) {
                 let incarnation = record.node_incarnation(other);
-                submit(Command::FenceNode {
+                submit(Command::Cluster(ClusterCommand::FenceNode {
                     incarnation,
                     proof: proof.clone(),
                     volumes: Vec::new(),
-                })?;
+                }))?;
             }
-            submit(Command::RemoveNode { node: other })?;
+            submit(Command::Cluster(ClusterCommand::RemoveNode { node: other }))?;
         }
         if self.state.version() >= crate::version::VOLUME_IDS {
             for (volume, volume_id) in volume_ids {
-                submit(Command::RecordVolumeGuid {
+                submit(Command::Cluster(ClusterCommand::RecordVolumeGuid {
                     volume: *volume,
                     guid: *volume_id,
                     replace: true,
-                })?;
+                }))?;
             }
         }
         if self.state.version() >= crate::version::VOLUME_GENERATIONS {
             for volume in self.state.moving_volumes() {
                 let step = VolumeStep::DistrustCopies;
-                submit(Command::ChangeVolume { volume: volume.id, epoch: volume.epoch, step })?;
+                submit(Command::Cluster(ClusterCommand::ChangeVolume {
+                    volume: volume.id,
+                    epoch: volume.epoch,
+                    step,
+                }))?;
             }
         }
         // Nobody else is left to run a fence command, and the node must not run it against its own host.
@@ -276,8 +280,14 @@ impl SurvivingNode {
             let incarnation = incarnation.ok_or(RecoveryError::NoServer(node))?;
             let submit =
                 SubmitId { node, incarnation: Incarnation(0), sequence: random.next_u64() >> 1 };
-            dry_run
-                .submit(submit, Command::FenceNode { incarnation, proof, volumes: Vec::new() })?;
+            dry_run.submit(
+                submit,
+                Command::Cluster(ClusterCommand::FenceNode {
+                    incarnation,
+                    proof,
+                    volumes: Vec::new(),
+                }),
+            )?;
         }
         Ok(dry_run.entries)
     }

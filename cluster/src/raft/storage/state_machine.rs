@@ -16,7 +16,7 @@ use openraft::{EntryPayload, RaftSnapshotBuilder};
 
 use super::snapshot_store::{SnapshotContent, SnapshotStore};
 use crate::blocking::{block_in_place, drop_in_background};
-use crate::command::Command;
+use crate::command::{ClusterCommand, Command};
 use crate::effect::EffectId;
 use crate::gap::{self, Gap};
 use crate::observe::{self, NodeEvent};
@@ -172,7 +172,10 @@ impl StateMachine {
                     batch.changes.extend(self.report_reader.read(report, &self.state, own));
                 }
                 let submit = entry.submit;
-                let is_bootstrap = matches!(entry.command, Command::BootstrapCluster { .. });
+                let is_bootstrap = matches!(
+                    entry.command,
+                    Command::Cluster(ClusterCommand::BootstrapCluster { .. })
+                );
                 let mut applied = match changes_incarnations(&entry.command) {
                     // The end of a node with very many opens must not hold up heartbeats.
                     true => {
@@ -337,13 +340,15 @@ async fn save(
 fn changes_incarnations(command: &Command) -> bool {
     matches!(
         command,
-        Command::JoinNode { .. }
-            | Command::LeaveNode { .. }
-            | Command::RemoveNode { .. }
-            | Command::SuspectNode { .. }
-            | Command::RecordFencing { .. }
-            | Command::ClearSuspicion { .. }
-            | Command::FenceNode { .. }
+        Command::Cluster(
+            ClusterCommand::JoinNode { .. }
+                | ClusterCommand::LeaveNode { .. }
+                | ClusterCommand::RemoveNode { .. }
+                | ClusterCommand::SuspectNode { .. }
+                | ClusterCommand::RecordFencing { .. }
+                | ClusterCommand::ClearSuspicion { .. }
+                | ClusterCommand::FenceNode { .. }
+        )
     )
 }
 

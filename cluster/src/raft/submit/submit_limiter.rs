@@ -72,19 +72,27 @@ mod tests {
     use holdfast_proto::types::{Incarnation, NodeId, SessionId};
 
     use super::*;
-    use crate::command::{NodeIncarnation, SessionEndReason};
+    use crate::command::{ClusterCommand, NodeIncarnation, SessionEndReason};
 
     #[test]
     fn commands_that_end_something_have_a_limit_of_their_own() {
         let turns = SubmitLimiter::new(|| Duration::ZERO);
-        let begins = Command::SetEncryption { required: true, accept_unencrypted: false };
+        let begins = Command::Cluster(ClusterCommand::SetEncryption {
+            required: true,
+            accept_unencrypted: false,
+        });
         let ends = Command::EndSession { session: SessionId(1), reason: SessionEndReason::LogOff };
         let incarnation = NodeIncarnation { node: NodeId(1), number: Incarnation(2) };
         let mut all: Vec<_> =
             std::iter::from_fn(|| turns.acquire(&begins).now_or_never()).collect();
         assert_eq!(all.len(), SUBMITS_PER_CLASS_MAX);
         assert!(turns.acquire(&ends).now_or_never().is_some());
-        assert!(turns.acquire(&Command::LeaveNode { incarnation }).now_or_never().is_some());
+        assert!(
+            turns
+                .acquire(&Command::Cluster(ClusterCommand::LeaveNode { incarnation }))
+                .now_or_never()
+                .is_some()
+        );
         let mut first = Box::pin(turns.acquire(&begins));
         let mut second = Box::pin(turns.acquire(&begins));
         assert!(first.as_mut().now_or_never().is_none());

@@ -3,7 +3,9 @@
 use std::fmt::Display;
 use std::time::Duration;
 
-use holdfast_cluster::command::{Command, DomainSettings, ShareEntry, UserSettings, VolumeStep};
+use holdfast_cluster::command::{
+    ClusterCommand, DomainSettings, ShareEntry, UserSettings, VolumeStep,
+};
 use holdfast_cluster::state::ClusterState;
 use holdfast_host::audit::{AuditEvent, AuditKind, AuditRecord};
 use holdfast_node::Node;
@@ -128,71 +130,74 @@ impl AdminAction {
     }
 
     /// Describes a command before it is submitted, by comparing it with the node's state.
-    pub(crate) fn for_command(node: &Node, command: &Command) -> AdminAction {
+    pub(crate) fn for_command(node: &Node, command: &ClusterCommand) -> AdminAction {
         let state = node.cluster.state();
         let (event, detail) = event_and_detail(command);
         let action = AdminAction::new(event, detail);
         let on_share = |share: &str| AdminAction { share: share.to_owned(), ..action.clone() };
         match command {
-            Command::PutUser { settings, .. } => {
+            ClusterCommand::PutUser { settings, .. } => {
                 let before = state.user_by_name(&settings.name).map(|user| &user.settings);
                 action.target(&settings.name).change(describe_user_change(before, settings))
             }
-            Command::ImportUsers { users, replace } => action
+            ClusterCommand::ImportUsers { users, replace } => action
                 .target(comma_separated(users.iter().map(|user| &user.name)))
                 .change(format!("replace = {replace}")),
-            Command::RemoveUser { name }
-            | Command::PutGroup { name }
-            | Command::RemoveGroup { name } => action.target(name),
-            Command::ImportGroup { name, sid } => {
+            ClusterCommand::RemoveUser { name }
+            | ClusterCommand::PutGroup { name }
+            | ClusterCommand::RemoveGroup { name } => action.target(name),
+            ClusterCommand::ImportGroup { name, sid } => {
                 action.target(name).change(format!("sid = {sid}"))
             }
-            Command::ChangeMembers { added, removed, .. } => {
+            ClusterCommand::ChangeMembers { added, removed, .. } => {
                 action.target(comma_separated(added.iter().chain(removed)))
             }
-            Command::PutShare { settings, .. } | Command::ImportShare { settings, .. } => {
+            ClusterCommand::PutShare { settings, .. }
+            | ClusterCommand::ImportShare { settings, .. } => {
                 let name = &settings.name;
                 on_share(name).change(settings::describe_share_change(&state, name, command))
             }
-            Command::RemoveShare { name } => on_share(name),
-            Command::ChangeShareAccess { share, entries, removed, allow_everyone } => {
+            ClusterCommand::RemoveShare { name } => on_share(name),
+            ClusterCommand::ChangeShareAccess { share, entries, removed, allow_everyone } => {
                 let names = PrincipalResolver::new(&state, node).ok();
                 let name_of = |sid: &Sid| names.as_ref().and_then(|names| names.resolve_sid(sid));
                 on_share(share).with_access_change(entries, removed, *allow_everyone, name_of)
             }
-            Command::SetAudit { share, kinds } => on_share(share.as_deref().unwrap_or_default())
-                .change(format!("events = [{}]", comma_separated(names_from_mask(*kinds)))),
-            Command::SetEncryption { required, accept_unencrypted } => action.change(format!(
-                "required = {required}; accept_unencrypted = {accept_unencrypted}"
-            )),
-            Command::SetDomain { settings: Some(settings) } => {
+            ClusterCommand::SetAudit { share, kinds } => {
+                on_share(share.as_deref().unwrap_or_default())
+                    .change(format!("events = [{}]", comma_separated(names_from_mask(*kinds))))
+            }
+            ClusterCommand::SetEncryption { required, accept_unencrypted } => action.change(
+                format!("required = {required}; accept_unencrypted = {accept_unencrypted}"),
+            ),
+            ClusterCommand::SetDomain { settings: Some(settings) } => {
                 action.change(describe_domain_change(state.domain(), settings))
             }
-            Command::SetDomain { settings: None } => action.change(comma_separated(
+            ClusterCommand::SetDomain { settings: None } => action.change(comma_separated(
                 state.domain().map(|domain| format!("leave {}", domain.realm)),
             )),
-            Command::ChangePrivileges { granted, revoked, .. } => action.change(format!(
+            ClusterCommand::ChangePrivileges { granted, revoked, .. } => action.change(format!(
                 "granted = {:?}; revoked = {:?}",
                 granted.names(),
                 revoked.names()
             )),
-            Command::SetSnapshotSchedule { schedule } => action.change(format!(
+            ClusterCommand::SetSnapshotSchedule { schedule } => action.change(format!(
                 "every = {} s; keep = {}",
                 schedule.interval_seconds, schedule.keep
             )),
-            Command::AddConsoleToken { token } => {
+            ClusterCommand::AddConsoleToken { token } => {
                 action.change(format!("read_only = {}", token.read_only))
             }
-            Command::RemoveConsoleToken { .. }
-            | Command::ChangeVolume { step: VolumeStep::Forget, .. }
-            | Command::AddAddress { .. }
-            | Command::RemoveAddress { .. } => action,
-            Command::MoveAddress { to, .. }
-            | Command::ChangeVolume {
+            ClusterCommand::RemoveConsoleToken { .. }
+            | ClusterCommand::ChangeVolume { step: VolumeStep::Forget, .. }
+            | ClusterCommand::AddAddress { .. }
+            | ClusterCommand::RemoveAddress { .. } => action,
+            ClusterCommand::MoveAddress { to, .. }
+            | ClusterCommand::ChangeVolume {
                 step: VolumeStep::Move { to } | VolumeStep::Force { node: to },
                 ..
             } => action.target(format!("node {}", to.0)),
-            Command::SpreadAddresses => action.change("spread addresses"),
+            ClusterCommand::SpreadAddresses => action.change("spread addresses"),
             // The `Debug` form of a command shows no secrets.
             other => action.change(format!("{other:?}")),
         }

@@ -194,7 +194,7 @@ fn describe_proof(proof: &FenceProof) -> &'static str {
 
 #[cfg(test)]
 mod tests {
-    use holdfast_cluster::command::Command;
+    use holdfast_cluster::command::{ClusterCommand, Command};
     use holdfast_cluster::handle::Cluster;
     use holdfast_node::testing::SingleNodeCluster;
     use holdfast_proto::types::NodeId;
@@ -212,8 +212,15 @@ mod tests {
             history.update(&before, &cluster.state(), Duration::ZERO);
             history.0.len()
         };
-        assert_eq!(failovers_after(|incarnation| Command::LeaveNode { incarnation }), 0);
-        let suspect = |incarnation| Command::SuspectNode { incarnation, fencer: NodeId(1) };
+        assert_eq!(
+            failovers_after(|incarnation| Command::Cluster(ClusterCommand::LeaveNode {
+                incarnation
+            })),
+            0
+        );
+        let suspect = |incarnation| {
+            Command::Cluster(ClusterCommand::SuspectNode { incarnation, fencer: NodeId(1) })
+        };
         assert_eq!(failovers_after(suspect), 1);
     }
 }

@@ -57,7 +57,7 @@ impl LivenessTracker {
 
 #[cfg(test)]
 mod tests {
-    use holdfast_cluster::command::{Command, FenceProof};
+    use holdfast_cluster::command::{ClusterCommand, Command, FenceProof};
     use holdfast_cluster::handle::Cluster;
     use holdfast_node::testing::SingleNodeCluster;
     use holdfast_proto::types::NodeId;
@@ -74,10 +74,17 @@ mod tests {
         let mut update =
             |second| tracker.update(&cluster.state(), started_at + Duration::from_secs(second));
         assert!(update(0).is_empty());
-        cluster.apply(Command::SuspectNode { incarnation, fencer: NodeId(1) });
+        cluster.apply(Command::Cluster(ClusterCommand::SuspectNode {
+            incarnation,
+            fencer: NodeId(1),
+        }));
         assert!(update(1).is_empty());
         let proof = FenceProof::Command { exit_status: 0 };
-        cluster.apply(Command::FenceNode { incarnation, proof, volumes: Vec::new() });
+        cluster.apply(Command::Cluster(ClusterCommand::FenceNode {
+            incarnation,
+            proof,
+            volumes: Vec::new(),
+        }));
         assert_eq!(update(3), [Duration::from_secs(3)]);
         assert!(update(4).is_empty());
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_cluster::command::Command;
+use holdfast_cluster::command::ClusterCommand;
 use holdfast_cluster::command::ShareSettings;
 use holdfast_proto::types::Sid;
 use tonic::Status;
@@ -44,7 +44,7 @@ impl AdminService {
             let auditor = &self.auditor().await;
             let cluster = self.cluster()?;
             let node = &self.joined()?.node;
-            let submit = |command: Command, subject: String| async move {
+            let submit = |command: ClusterCommand, subject: String| async move {
                 snapshots::try_storage(node, std::slice::from_ref(&command)).await?;
                 let action = AdminAction::for_command(node, &command);
                 let submitted = settings::submit(cluster, command.clone(), subject);
@@ -73,7 +73,7 @@ impl AdminService {
         if !problems.is_empty() {
             return report_problems(problems, true, Status::failed_precondition);
         }
-        let commands: Vec<Command> = plan.commands().cloned().collect();
+        let commands: Vec<ClusterCommand> = plan.commands().cloned().collect();
         let parts = transaction::split(&commands, plan.next_rid)?;
         let reply = plan.to_reply();
         if confirmed.is_empty() || commands.is_empty() {
@@ -132,25 +132,26 @@ impl AdminService {
             run_blocking(move || SettingsPlan::build(&file, &copy, &mode)).await?;
         for step in &mut plan.steps {
             let (key, result) = match step.commands.first() {
-                Some(Command::PutUser { settings, .. }) => {
+                Some(ClusterCommand::PutUser { settings, .. }) => {
                     ("name", check_stored_user_name(&settings.name).map_err(Status::from))
                 }
-                Some(Command::ImportGroup { name, .. } | Command::PutGroup { name }) => {
-                    ("name", check_stored_group_name(name).map_err(Status::from))
-                }
                 Some(
-                    Command::PutShare { settings, .. } | Command::ImportShare { settings, .. },
+                    ClusterCommand::ImportGroup { name, .. } | ClusterCommand::PutGroup { name },
+                ) => ("name", check_stored_group_name(name).map_err(Status::from)),
+                Some(
+                    ClusterCommand::PutShare { settings, .. }
+                    | ClusterCommand::ImportShare { settings, .. },
                 ) => match self.validate_share(share_to_proto(settings)) {
                     Ok(settings) => {
                         ("path", self.check_share_directory(&settings, &mut step.details).await)
                     }
                     Err(status) => ("", Err(status)),
                 },
-                Some(Command::AddAddress { address, volume }) => (
+                Some(ClusterCommand::AddAddress { address, volume }) => (
                     "address",
                     addresses::add_command(&state, &address.to_string(), *volume).map(drop),
                 ),
-                Some(Command::SetSnapshotSchedule { schedule }) if schedule.keep > 0 => {
+                Some(ClusterCommand::SetSnapshotSchedule { schedule }) if schedule.keep > 0 => {
                     let provider =
                         holdfast_node::snapshots::provider(&self.joined()?.node, schedule.volume);
                     (
@@ -200,11 +201,10 @@ impl AdminService {
     }
 }
 
-fn uses_timed_fencing(command: &Command) -> bool {
+fn uses_timed_fencing(command: &ClusterCommand) -> bool {
     match command {
-        Command::PutShare { settings, .. } | Command::ImportShare { settings, .. } => {
-            settings.timed
-        }
+        ClusterCommand::PutShare { settings, .. }
+        | ClusterCommand::ImportShare { settings, .. } => settings.timed,
         _ => false,
     }
 }

@@ -1,6 +1,6 @@
 //! Validates, adds and changes shares.
 
-use holdfast_cluster::command::{Command, ShareSettings};
+use holdfast_cluster::command::{ClusterCommand, ShareSettings};
 use holdfast_cluster::outcome::CommandRefusal;
 use holdfast_proto::types::VolumeId;
 use holdfast_vfs::VolumePath;
@@ -83,7 +83,7 @@ impl AdminService {
         if is_moved {
             volumes::ensure_share_directory_exists(&self.joined()?.node, &settings).await?;
         }
-        self.submit(Command::PutShare { settings, replace }, &subject).await
+        self.submit(ClusterCommand::PutShare { settings, replace }, &subject).await
     }
 
     pub(super) async fn quota_of(&self, name: &str) -> Result<pb::ShareQuotaReply, Status> {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use holdfast_cluster::command::{
-    Command, ShadowCopyStep, SnapshotId, SnapshotOrigin, SnapshotSchedule,
+    ClusterCommand, ShadowCopyStep, SnapshotId, SnapshotOrigin, SnapshotSchedule,
 };
 use holdfast_cluster::outcome::CommandRefusal;
 use holdfast_cluster::state::{
@@ -47,7 +47,7 @@ impl AdminService {
                 self.audited(action, delete(node, SnapshotId { volume, time })).await?;
             }
             Change::Schedule(pb::SnapshotRetention { interval_seconds, keep }) => {
-                let command = Command::SetSnapshotSchedule {
+                let command = ClusterCommand::SetSnapshotSchedule {
                     schedule: SnapshotSchedule { volume, interval_seconds, keep },
                 };
                 try_storage(node, std::slice::from_ref(&command)).await?;
@@ -76,9 +76,12 @@ impl AdminService {
 }
 
 /// Creates and deletes a snapshot for each new schedule among `commands`. Nothing else shows that the storage permits both.
-pub(super) async fn try_storage(node: &Arc<Node>, commands: &[Command]) -> Result<(), Status> {
+pub(super) async fn try_storage(
+    node: &Arc<Node>,
+    commands: &[ClusterCommand],
+) -> Result<(), Status> {
     for command in commands {
-        if let Command::SetSnapshotSchedule { schedule } = command
+        if let ClusterCommand::SetSnapshotSchedule { schedule } = command
             && schedule.keep > 0
             && node
                 .cluster

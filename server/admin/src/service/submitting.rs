@@ -1,6 +1,6 @@
 //! Submits the command of an administrator, and records it in the audit log.
 
-use holdfast_cluster::command::Command;
+use holdfast_cluster::command::ClusterCommand;
 use holdfast_cluster::outcome::{CommandRefusal, Outcome};
 use tonic::{Response, Status};
 
@@ -13,7 +13,7 @@ impl AdminService {
     /// Submits a command and converts its outcome. `subject` is a phrase such as "user Jane".
     pub(super) async fn submit(
         &self,
-        command: Command,
+        command: ClusterCommand,
         subject: &str,
     ) -> Result<Response<pb::Done>, Status> {
         self.submit_with(command, |refusal| refusal_status(refusal, subject)).await
@@ -22,13 +22,13 @@ impl AdminService {
     /// Like `submit`, with a custom message for a refusal.
     pub(crate) async fn submit_with(
         &self,
-        command: Command,
+        command: ClusterCommand,
         explain_refusal: impl FnOnce(CommandRefusal) -> Status + Send,
     ) -> Result<Response<pb::Done>, Status> {
         let JoinedNode { cluster, node, .. } = self.joined()?;
         let action = AdminAction::for_command(node, &command);
         let submitted = async {
-            match cluster.submit(command.clone()).await {
+            match cluster.submit(command.clone().into()).await {
                 Ok(Outcome::Done) => Ok(Response::new(pb::Done {})),
                 Ok(Outcome::Refused(refusal)) => Err(exceeded_limits::status(&command, refusal)
                     .unwrap_or_else(|| explain_refusal(refusal))),

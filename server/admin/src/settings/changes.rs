@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_cluster::command::Command;
+use holdfast_cluster::command::ClusterCommand;
 use holdfast_cluster::state::ClusterState;
 use serde::Serialize;
 
@@ -11,7 +11,7 @@ use super::share_section::ShareSection;
 
 /// The settings of a share that differ after a command, such as `read_only = true`. A new share has
 /// all of them.
-pub fn describe_share_change(state: &ClusterState, name: &str, command: &Command) -> String {
+pub fn describe_share_change(state: &ClusterState, name: &str, command: &ClusterCommand) -> String {
     let settings_in = |state: &ClusterState| {
         let part = state.share_by_name(name).map(ShareSection::from_record);
         part.and_then(|part| toml::Table::try_from(part).ok()).unwrap_or_default()

@@ -399,7 +399,7 @@ fn parse_group_sid(text: &str) -> Result<Sid, InvalidSection> {
 
 #[cfg(test)]
 mod tests {
-    use holdfast_cluster::command::{Command, DirectoryLeases, ShareSettings};
+    use holdfast_cluster::command::{ClusterCommand, DirectoryLeases, ShareSettings};
     use holdfast_cluster::handle::Cluster;
     use holdfast_node::testing::SingleNodeCluster;
 
@@ -413,7 +413,7 @@ mod tests {
             kerberos_keys: KerberosKeys((0..64).collect()),
             ..UserSettings::default()
         };
-        cluster.apply(Command::PutUser { settings, replace: false });
+        cluster.apply(ClusterCommand::PutUser { settings, replace: false }.into());
         let settings = ShareSettings {
             name: "plans".to_owned(),
             comment: "two\nlines".to_owned(),
@@ -421,7 +421,7 @@ mod tests {
             directory_leases: DirectoryLeases::Never,
             ..ShareSettings::default()
         };
-        cluster.apply(Command::PutShare { settings, replace: false });
+        cluster.apply(ClusterCommand::PutShare { settings, replace: false }.into());
         SettingsFile::from_state(&cluster.state(), 7).unwrap().to_text().unwrap()
     }
 

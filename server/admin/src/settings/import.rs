@@ -1,7 +1,7 @@
 //! Carries out the plan of `holdfast cluster import`: one log entry for each change, so that a file may have any size.
 
 use futures::future::join_all;
-use holdfast_cluster::command::Command;
+use holdfast_cluster::command::ClusterCommand;
 use holdfast_cluster::handle::Cluster;
 use holdfast_cluster::outcome::Outcome;
 use tonic::Status;
@@ -18,7 +18,7 @@ const CONCURRENT_SUBMITS: usize = 32;
 /// The cluster does not reply, or was changed concurrently. The import can be repeated.
 pub async fn execute<F>(
     plan: &SettingsPlan,
-    submit: impl Fn(Command, String) -> F,
+    submit: impl Fn(ClusterCommand, String) -> F,
 ) -> Result<(), Status>
 where
     F: Future<Output = Result<(), Status>>,
@@ -45,10 +45,10 @@ where
 /// Submits one command of a plan. `subject` appears in the message of a refusal.
 pub async fn submit(
     cluster: &dyn Cluster,
-    command: Command,
+    command: ClusterCommand,
     subject: String,
 ) -> Result<(), Status> {
-    match cluster.submit(command).await {
+    match cluster.submit(command.into()).await {
         Ok(Outcome::Refused(refusal)) => Err(refusal_status(refusal, &subject)),
         Ok(_) => Ok(()),
         Err(error) => Err(submit_error_status(error)),
@@ -57,7 +57,7 @@ pub async fn submit(
 
 async fn execute_step<F>(
     step: &PlanStep,
-    submit: &impl Fn(Command, String) -> F,
+    submit: &impl Fn(ClusterCommand, String) -> F,
 ) -> Result<(), Status>
 where
     F: Future<Output = Result<(), Status>>,
@@ -107,22 +107,26 @@ mod tests {
         let cluster = SingleNodeCluster::new();
         for name in ["jane", "jim"] {
             let settings = UserSettings { name: name.to_owned(), ..UserSettings::default() };
-            cluster.apply(Command::PutUser { settings, replace: false });
+            cluster.apply(ClusterCommand::PutUser { settings, replace: false }.into());
         }
         let settings = ShareSettings { name: "plans".to_owned(), ..ShareSettings::default() };
-        cluster.apply(Command::PutShare { settings, replace: false });
-        cluster.apply(Command::SetEncryption { required: true, accept_unencrypted: true });
+        cluster.apply(ClusterCommand::PutShare { settings, replace: false }.into());
+        cluster.apply(
+            ClusterCommand::SetEncryption { required: true, accept_unencrypted: true }.into(),
+        );
         let name = "staff".to_owned();
         let jane = vec!["jane".to_owned()];
-        cluster.apply(Command::PutGroup { name: name.clone() });
-        cluster.apply(Command::ChangeMembers { group: name, added: jane, removed: Vec::new() });
+        cluster.apply(ClusterCommand::PutGroup { name: name.clone() }.into());
+        cluster.apply(
+            ClusterCommand::ChangeMembers { group: name, added: jane, removed: Vec::new() }.into(),
+        );
         let settings = DomainSettings {
             realm: "R".to_owned(),
             keytab: Keytab(KEYTAB.to_vec()),
             ntlm: NtlmRule::Nobody,
             ..DomainSettings::default()
         };
-        cluster.apply(Command::SetDomain { settings: Some(settings) });
+        cluster.apply(ClusterCommand::SetDomain { settings: Some(settings) }.into());
         cluster
     }
 
@@ -133,12 +137,15 @@ mod tests {
         let cluster_id = old.state().cluster().unwrap().cluster_id;
         let sid = sid_of_group(cluster_id, old.state().group_by_name("staff").unwrap());
         let entry = ShareEntry { sid: sid.clone(), access: AccessMask::FILE_ALL, denied: false };
-        old.apply(Command::ChangeShareAccess {
-            share: "plans".to_owned(),
-            entries: vec![entry.clone()],
-            removed: Vec::new(),
-            allow_everyone: false,
-        });
+        old.apply(
+            ClusterCommand::ChangeShareAccess {
+                share: "plans".to_owned(),
+                entries: vec![entry.clone()],
+                removed: Vec::new(),
+                allow_everyone: false,
+            }
+            .into(),
+        );
         let file = SettingsFile::from_state(&old.state(), 1).unwrap();
         let file = SettingsFile::parse(&file.to_text().unwrap()).unwrap();
         let new = SingleNodeCluster::new();
@@ -152,7 +159,7 @@ mod tests {
         assert!(holds("jane") && !holds("jim"));
         let group = "staff".to_owned();
         let added = vec!["jim".to_owned()];
-        new.apply(Command::ChangeMembers { group, added, removed: Vec::new() });
+        new.apply(ClusterCommand::ChangeMembers { group, added, removed: Vec::new() }.into());
         assert!(holds("jim"));
         assert_eq!(
             kinds(&SettingsPlan::new(&file, &new.state(), false).unwrap())[3],
@@ -177,7 +184,7 @@ mod tests {
         assert_eq!(plan(true).commands().count(), 0);
         let before = new.state().user_by_name("jim").unwrap().settings.clone();
         let settings = UserSettings { disabled: true, ..before.clone() };
-        new.apply(Command::PutUser { settings, replace: true });
+        new.apply(ClusterCommand::PutUser { settings, replace: true }.into());
         assert_eq!(kinds(&plan(false))[2], Kind::Differs);
         execute(&new, &plan(false)).await.unwrap();
         assert!(new.state().user_by_name("jim").unwrap().settings.disabled);
@@ -194,7 +201,7 @@ mod tests {
             ..UserSettings::default()
         };
         let new = SingleNodeCluster::new();
-        new.apply(Command::PutUser { settings: taken, replace: false });
+        new.apply(ClusterCommand::PutUser { settings: taken, replace: false }.into());
         let problems = SettingsPlan::new(&file, &new.state(), true).err().unwrap();
         assert!(problems.to_string().contains("is the SID of user \"joe\" here"), "{problems}");
         file.users.clear();
@@ -210,14 +217,14 @@ mod tests {
         let put = |name: &str, rid: u32| {
             let sid = Some(Sid::new(5, &[21, 1, 2, 3, rid]));
             let settings = UserSettings { name: name.to_owned(), sid, ..UserSettings::default() };
-            let outcome = cluster.apply(Command::PutUser { settings, replace: true });
+            let outcome = cluster.apply(ClusterCommand::PutUser { settings, replace: true }.into());
             assert_eq!(cluster.state().check_invariants(), Ok(()));
             outcome
         };
         assert_eq!([put("jane", 1), put("JANE", 1)], [Outcome::Done, Outcome::Done]);
         assert_eq!(put("jim", 1), Outcome::Refused(CommandRefusal::InUse));
         assert_eq!([put("jane", 2), put("jim", 1)], [Outcome::Done, Outcome::Done]);
-        cluster.apply(Command::RemoveUser { name: "Jane".to_owned() });
+        cluster.apply(ClusterCommand::RemoveUser { name: "Jane".to_owned() }.into());
         assert_eq!(put("joe", 2), Outcome::Done);
     }
 
@@ -228,7 +235,7 @@ mod tests {
         for (name, user) in ["ann", "bob"].into_iter().zip(&file.users) {
             let sid = user.sid.clone();
             let settings = UserSettings { name: name.to_owned(), sid, ..UserSettings::default() };
-            new.apply(Command::PutUser { settings, replace: false });
+            new.apply(ClusterCommand::PutUser { settings, replace: false }.into());
         }
         let problems = SettingsPlan::new(&file, &new.state(), false).err().unwrap().to_string();
         assert_eq!(problems.matches("is the SID of user").count(), problems.lines().count());

@@ -1,6 +1,6 @@
 //! Carries out the plan of `holdfast apply`: all changes or none, although they need not fit into one log entry.
 
-use holdfast_cluster::command::Command;
+use holdfast_cluster::command::{ClusterCommand, Command};
 use holdfast_cluster::encoding::command_size;
 use holdfast_cluster::handle::Cluster;
 use holdfast_cluster::outcome::{CommandRefusal, Outcome};
@@ -15,10 +15,10 @@ use crate::refusals::{refusal_status, submit_error_status};
 const PART_BYTES: usize = 128 << 10;
 
 /// The log entries of a transaction.
-pub fn split(commands: &[Command], next_rid: u32) -> Result<Vec<Command>, Status> {
-    let mut groups: Vec<(usize, Vec<Command>)> = Vec::new();
+pub fn split(commands: &[ClusterCommand], next_rid: u32) -> Result<Vec<Command>, Status> {
+    let mut groups: Vec<(usize, Vec<ClusterCommand>)> = Vec::new();
     for command in commands.iter().cloned() {
-        let size = command_size(&command);
+        let size = command_size(&command.clone().into());
         match groups.last_mut() {
             Some((bytes, group)) if *bytes + size <= PART_BYTES => {
                 *bytes += size;
@@ -38,12 +38,14 @@ pub fn split(commands: &[Command], next_rid: u32) -> Result<Vec<Command>, Status
     let transaction = HostRandom.next_u64();
     Ok((0..)
         .zip(groups)
-        .map(|(part, (_, commands))| Command::ChangeSettings {
-            transaction,
-            part,
-            parts,
-            commands,
-            next_rid,
+        .map(|(part, (_, commands))| {
+            Command::Cluster(ClusterCommand::ChangeSettings {
+                transaction,
+                part,
+                parts,
+                commands,
+                next_rid,
+            })
         })
         .collect())
 }

@@ -58,7 +58,8 @@ impl KeeperFixture {
         let (node, cluster) = testing::node(BTreeMap::from([(VOLUME, volume)]));
         for (id, host) in [(NodeId(2), "two"), (NodeId(3), "three")] {
             cluster.join_on(id, host);
-            let report = Command::RecordCoherence { volume: VOLUME, result: None };
+            let report =
+                Command::Cluster(ClusterCommand::RecordCoherence { volume: VOLUME, result: None });
             assert_eq!(cluster.apply_as(id, report), Outcome::Done);
         }
         assert_eq!(cluster.apply_as(NodeId(3), passed_with_node_2()), Outcome::Done);
@@ -82,7 +83,8 @@ impl KeeperFixture {
     fn report_trouble_of_partners(&self, kind: VolumeTroubleKind) {
         for partner in [NodeId(2), NodeId(3)] {
             let trouble = VolumeTrouble { volume: VOLUME, kind, reason: String::new() };
-            let report = Command::ReportVolumes { troubles: vec![trouble] };
+            let report =
+                Command::Cluster(ClusterCommand::ReportVolumes { troubles: vec![trouble] });
             assert_eq!(self.cluster.apply_as(partner, report), Outcome::Done);
         }
     }
@@ -105,11 +107,12 @@ impl KeeperFixture {
 fn passed_with_node_2() -> Command {
     let result =
         Some(CoherenceResult { partner: NodeId(2), passed: true, has_other_storage: false });
-    Command::RecordCoherence { volume: VOLUME, result }
+    Command::Cluster(ClusterCommand::RecordCoherence { volume: VOLUME, result })
 }
 
 fn has_passed_before(cluster: &SingleNodeCluster) {
-    cluster.apply(Command::RecordCoherence { volume: VOLUME, result: None });
+    cluster
+        .apply(Command::Cluster(ClusterCommand::RecordCoherence { volume: VOLUME, result: None }));
     assert_eq!(cluster.apply(passed_with_node_2()), Outcome::Done);
 }
 
@@ -165,7 +168,10 @@ async fn a_host_that_has_passed_serves_during_its_test_and_until_it_fails_twice(
 async fn a_volume_that_fails_the_doctor_is_tested_again() {
     let mut fixture = KeeperFixture::new(has_passed_before);
     fixture.finish_test(CoherenceTestResult::Passed).await;
-    let unfit = Command::JudgeVolume { volume: VOLUME, unfit: Some("stale data".to_owned()) };
+    let unfit = Command::Cluster(ClusterCommand::JudgeVolume {
+        volume: VOLUME,
+        unfit: Some("stale data".to_owned()),
+    });
     assert_eq!(fixture.node.cluster.submit(unfit).await, Ok(Outcome::Done));
     fixture.finish_test(failure()).await;
     fixture.finish_test(failure()).await;

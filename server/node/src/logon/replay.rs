@@ -1,7 +1,7 @@
 //! Refuses a Kerberos authenticator that any node has accepted before ([MS-KILE] 3.1.1.1).
 
 use holdfast_auth::{AuthError, AuthenticatorId};
-use holdfast_cluster::command::Command;
+use holdfast_cluster::command::{ClusterCommand, Command};
 use holdfast_cluster::outcome::{CommandRefusal, Outcome};
 use holdfast_cluster::state::ReplayCache;
 use holdfast_cluster::version;
@@ -33,7 +33,11 @@ pub(super) async fn record(
     } else if local.lock().contains(time, digest) {
         Err(CommandRefusal::Exists)
     } else {
-        match node.cluster.submit(Command::RecordAuthenticator { time, digest, now }).await? {
+        match node
+            .cluster
+            .submit(Command::Cluster(ClusterCommand::RecordAuthenticator { time, digest, now }))
+            .await?
+        {
             Outcome::Refused(refusal) => Err(refusal),
             _ => Ok(()),
         }

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::future::join3;
-use holdfast_cluster::command::{Command, VolumeStep};
+use holdfast_cluster::command::{ClusterCommand, Command, VolumeStep};
 use holdfast_cluster::outcome::Outcome;
 use holdfast_cluster::state::{MovingVolume, VolumeOwner};
 use holdfast_cluster::{shared_ticks, version};
@@ -101,7 +101,8 @@ impl VolumeKeeper {
 
     /// `None` if this incarnation has ended. A refusal means that the state has moved on, which the next poll finds.
     async fn submit(&self, epoch: u64, step: VolumeStep) -> Option<Outcome> {
-        let command = Command::ChangeVolume { volume: self.ports.id, epoch, step };
+        let command =
+            Command::Cluster(ClusterCommand::ChangeVolume { volume: self.ports.id, epoch, step });
         submit_until_decided(&self.node, command, "the state of a moving volume").await
     }
 }

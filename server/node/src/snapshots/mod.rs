@@ -9,7 +9,9 @@ pub mod shadow_copies;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_cluster::command::{Command, SnapshotId, SnapshotOrigin, SnapshotStep};
+use holdfast_cluster::command::{
+    ClusterCommand, Command, SnapshotId, SnapshotOrigin, SnapshotStep,
+};
 use holdfast_cluster::outcome::{CommandRefusal, Outcome};
 use holdfast_proto::fsctl::srv_enumerate_snapshots::token;
 use holdfast_proto::types::{FileTime, VolumeId};
@@ -154,7 +156,11 @@ impl SnapshotJob {
 
     /// Repeats a step until its outcome is known: no other node finishes the job while this one lives.
     async fn record(&self, step: SnapshotStep) -> Result<(), SnapshotFailure> {
-        let command = Command::ChangeSnapshot { snapshot: self.id, attempt: self.attempt, step };
+        let command = Command::Cluster(ClusterCommand::ChangeSnapshot {
+            snapshot: self.id,
+            attempt: self.attempt,
+            step,
+        });
         loop {
             match submit(&self.node, command.clone()).await {
                 Err(SnapshotFailure::Submit(SubmitError::Unknown)) => {

@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures::future::try_join_all;
-use holdfast_cluster::command::{Command, ShadowCopyStep, SnapshotId, SnapshotOrigin};
+use holdfast_cluster::command::{
+    ClusterCommand, Command, ShadowCopyStep, SnapshotId, SnapshotOrigin,
+};
 use holdfast_cluster::outcome::CommandRefusal;
 use holdfast_cluster::state::{Open, ShadowCopySet};
 use holdfast_proto::types::Guid;
@@ -17,7 +19,7 @@ use crate::open_files::{self, CloseOpenError, SuspectedHolderPolicy};
 use crate::ports::SubmitError;
 
 pub async fn change(node: &Node, set: Guid, step: ShadowCopyStep) -> Result<(), SnapshotFailure> {
-    submit(node, Command::ChangeShadowCopySet { set, step }).await
+    submit(node, Command::Cluster(ClusterCommand::ChangeShadowCopySet { set, step })).await
 }
 
 pub fn access_of(set: &ShadowCopySet) -> SnapshotAccess {
@@ -92,7 +94,12 @@ pub(super) async fn remove_retired_shares(node: &Arc<Node>) -> Result<(), Snapsh
     let state = node.cluster.state();
     for share in state.snapshots().retired_shares().into_iter().filter_map(|id| state.share(id)) {
         close_opens(node, |open| open.share == share.id).await?;
-        match submit(node, Command::RemoveShare { name: share.settings.name.clone() }).await {
+        match submit(
+            node,
+            Command::Cluster(ClusterCommand::RemoveShare { name: share.settings.name.clone() }),
+        )
+        .await
+        {
             Err(SnapshotFailure::Refused(CommandRefusal::NotFound)) => {}
             result => result?,
         }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_auth::LdapDirectory;
-use holdfast_cluster::command::{Command, MachineAccountUpdate};
+use holdfast_cluster::command::{ClusterCommand, Command, MachineAccountUpdate};
 use holdfast_cluster::outcome::Outcome;
 use holdfast_cluster::version;
 use tracing::warn;
@@ -48,7 +48,11 @@ async fn record(node: &Node, directory: &LdapDirectory) -> bool {
         return true;
     }
     let update = MachineAccountUpdate::RecordDomain { info };
-    match node.cluster.submit(Command::UpdateMachineAccount { update }).await {
+    match node
+        .cluster
+        .submit(Command::Cluster(ClusterCommand::UpdateMachineAccount { update }))
+        .await
+    {
         Ok(Outcome::Done) => true,
         outcome => {
             warn!(?outcome, "cannot record the identity of the domain");

@@ -116,7 +116,7 @@ mod tests {
 
     use holdfast_auth::keytab::OldKeyPolicy;
     use holdfast_auth::test_keytabs::{DAY, key, keytab};
-    use holdfast_cluster::command::{Command, DomainSettings};
+    use holdfast_cluster::command::{ClusterCommand, Command, DomainSettings};
 
     use super::*;
     use crate::testing;
@@ -128,7 +128,7 @@ mod tests {
         let new = keytab(&[key(2, 2)]);
         let stored = keytab::hand_over(&old, &new, OldKeyPolicy::KeepForAWeek, 50 * DAY).unwrap();
         let settings = DomainSettings { keytab: Keytab(stored), ..DomainSettings::default() };
-        cluster.apply(Command::SetDomain { settings: Some(settings) });
+        cluster.apply(Command::Cluster(ClusterCommand::SetDomain { settings: Some(settings) }));
         let scratch = tempfile::tempdir().unwrap();
         let data_directory = DataDirectory::at(scratch.path().to_owned());
         let mut keeper = DomainKeeper::new(node, Arc::default(), data_directory.clone());

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{join_all, join3};
-use holdfast_cluster::command::{Command, NodeIncarnation, VolumeTrouble};
+use holdfast_cluster::command::{ClusterCommand, Command, NodeIncarnation, VolumeTrouble};
 use holdfast_cluster::shared_ticks;
 use holdfast_cluster::state::{ClusterState, NodeRecord, NodeStatus};
 use holdfast_cluster::{sometimes, version};
@@ -101,7 +101,8 @@ pub async fn report(node: &Node) {
         && state.node(incarnation.node).is_some_and(|record| record.volume_troubles != troubles);
     drop(state);
     if needs_report {
-        let outcome = node.cluster.submit(Command::ReportVolumes { troubles }).await;
+        let outcome =
+            node.cluster.submit(Command::Cluster(ClusterCommand::ReportVolumes { troubles })).await;
         debug!(?outcome, "reported the health of this node's volumes");
     }
 }

@@ -7,7 +7,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures::future::BoxFuture;
 use holdfast_cluster::command::{
-    ClusterTimers, Command, DutyId, FenceProof, IntentId, NodeIdentity, NodeIncarnation, SubmitId,
+    ClusterCommand, ClusterTimers, Command, DutyId, FenceProof, IntentId, NodeIdentity,
+    NodeIncarnation, SubmitId,
 };
 use holdfast_cluster::command::{FileLocation, LocatedDirectory, OpenTerms};
 use holdfast_cluster::effect::{Effect, EffectId};
@@ -87,12 +88,12 @@ impl SingleNodeCluster {
         let node = NodeId(1);
         let mut log = TestLog::default();
         let submit = SubmitId { node, incarnation: Incarnation(0), sequence: 1 };
-        let command = Command::BootstrapCluster {
+        let command = Command::Cluster(ClusterCommand::BootstrapCluster {
             cluster_id: Guid([1; 16]),
             server_guid: Guid([2; 16]),
             name: "holdfast".to_owned(),
             timers: ClusterTimers::default(),
-        };
+        });
         log.apply(submit, command, 0);
         let identity = NodeIdentity {
             name: "one".to_owned(),
@@ -102,7 +103,11 @@ impl SingleNodeCluster {
             machine_version: version::NEWEST,
             ..NodeIdentity::default()
         };
-        let command = Command::JoinNode { node, identity, proof: FenceProof::Rejoined };
+        let command = Command::Cluster(ClusterCommand::JoinNode {
+            node,
+            identity,
+            proof: FenceProof::Rejoined,
+        });
         let submit = SubmitId { sequence: 2, ..submit };
         let Outcome::Joined { incarnation: number, session_prefix } =
             log.apply(submit, command, 0).outcome
@@ -130,7 +135,8 @@ impl SingleNodeCluster {
             reported_stuck: Mutex::default(),
             peers: Mutex::default(),
         };
-        cluster.apply(Command::ActivateVersion { version: active_version });
+        cluster
+            .apply(Command::Cluster(ClusterCommand::ActivateVersion { version: active_version }));
         cluster
     }
 
@@ -164,7 +170,11 @@ impl SingleNodeCluster {
             machine_version: version::NEWEST,
             ..NodeIdentity::default()
         };
-        let command = Command::JoinNode { node, identity, proof: FenceProof::Rejoined };
+        let command = Command::Cluster(ClusterCommand::JoinNode {
+            node,
+            identity,
+            proof: FenceProof::Rejoined,
+        });
         let outcome = log.apply(SubmitId { node, incarnation, sequence }, command, 0).outcome;
         assert!(matches!(outcome, Outcome::Joined { .. }), "{outcome:?}");
     }

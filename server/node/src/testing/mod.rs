@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use holdfast_cluster::command::{Command, ShareSettings, UserSettings};
+use holdfast_cluster::command::{ClusterCommand, Command, ShareSettings, UserSettings};
 use holdfast_proto::auth::ntlmv2::NtHash;
 use holdfast_proto::types::VolumeId;
 
@@ -86,7 +86,7 @@ pub fn node_with(
         disabled: false,
         ..UserSettings::default()
     };
-    cluster.apply(Command::PutUser { settings, replace: false });
+    cluster.apply(Command::Cluster(ClusterCommand::PutUser { settings, replace: false }));
     for (name, encrypt) in [("data", false), ("vault", true)] {
         let settings = ShareSettings {
             name: name.to_owned(),
@@ -99,7 +99,7 @@ pub fn node_with(
             ca_timeout_millis: 0,
             ..ShareSettings::default()
         };
-        cluster.apply(Command::PutShare { settings, replace: false });
+        cluster.apply(Command::Cluster(ClusterCommand::PutShare { settings, replace: false }));
     }
     let clock = Arc::new(ManualClock);
     let random = Arc::new(DeterministicRandom::default());

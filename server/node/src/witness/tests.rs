@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use holdfast_cluster::command::Command;
+use holdfast_cluster::command::{ClusterCommand, Command};
 use holdfast_proto::types::Incarnation;
 
 use super::*;
@@ -84,7 +84,10 @@ async fn clients_are_told_that_their_node_is_lost_and_then_register_anew() {
         })
     };
     tokio::task::yield_now().await;
-    cluster.apply(Command::SuspectNode { incarnation: peer, fencer: NodeId(1) });
+    cluster.apply(Command::Cluster(ClusterCommand::SuspectNode {
+        incarnation: peer,
+        fencer: NodeId(1),
+    }));
     node.witness.update_registrations(&cluster.state(), node.clock.boot());
     assert_eq!(waiting.await.unwrap(), changed(address(OTHER), false));
     testing::advance_clocks(Duration::from_secs(6));
@@ -184,7 +187,10 @@ async fn an_unknown_address_is_reported_only_after_a_node_has_had_it() {
     let peer = cluster.state().node(OTHER).unwrap().node_incarnation(OTHER);
     node.witness.record_report(OTHER, report(peer.number, &[address(OTHER), unknown]));
     assert_eq!(next_notification(&node).await, Err(NetStatus::TIMEOUT));
-    cluster.apply(Command::SuspectNode { incarnation: peer, fencer: NodeId(1) });
+    cluster.apply(Command::Cluster(ClusterCommand::SuspectNode {
+        incarnation: peer,
+        fencer: NodeId(1),
+    }));
     assert_eq!(next_notification(&node).await, changed(unknown, false));
 }
 

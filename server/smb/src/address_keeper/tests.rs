@@ -100,7 +100,8 @@ async fn an_address_is_added_and_removed_as_the_log_decides() {
     let port = Arc::<MockInterface>::default();
     // An earlier incarnation was killed and has left the address.
     port.0.lock().present.insert(address());
-    cluster.apply(Command::AddAddress { address: address(), volume: None });
+    cluster
+        .apply(Command::Cluster(ClusterCommand::AddAddress { address: address(), volume: None }));
     let stop = Arc::<OnceSignal>::default();
     let keeper = AddressKeeper::new(node.clone(), port.clone(), &[], stop.clone());
     let keeper = tokio::spawn(keeper.run());
@@ -125,7 +126,8 @@ async fn a_node_without_rights_or_work_has_no_address() {
     let (node, cluster) = testing::node(BTreeMap::new());
     let _listening = node.service.register_listener(LISTEN_ADDRESS);
     let port = Arc::<MockInterface>::default();
-    cluster.apply(Command::AddAddress { address: address(), volume: None });
+    cluster
+        .apply(Command::Cluster(ClusterCommand::AddAddress { address: address(), volume: None }));
     let stop = Arc::<OnceSignal>::default();
     tokio::spawn(AddressKeeper::new(node.clone(), port.clone(), &[], stop.clone()).run());
     wait_until("it is put there", || port.has(address())).await;
@@ -141,7 +143,8 @@ async fn a_node_that_stops_gives_its_addresses_up() {
     let (node, cluster) = testing::node(BTreeMap::new());
     let _listening = node.service.register_listener(LISTEN_ADDRESS);
     let port = Arc::<MockInterface>::default();
-    cluster.apply(Command::AddAddress { address: address(), volume: None });
+    cluster
+        .apply(Command::Cluster(ClusterCommand::AddAddress { address: address(), volume: None }));
     let stop = Arc::<OnceSignal>::default();
     let keeper =
         tokio::spawn(AddressKeeper::new(node.clone(), port.clone(), &[], stop.clone()).run());
@@ -157,8 +160,12 @@ async fn a_node_that_is_about_to_leave_adds_no_address() {
     let (node, cluster) = testing::node(BTreeMap::new());
     let port = Arc::<MockInterface>::default();
     let incarnation = cluster.incarnation();
-    cluster.apply(Command::SetAddressEligibility { incarnation, eligible: true });
-    cluster.apply(Command::AddAddress { address: address(), volume: None });
+    cluster.apply(Command::Cluster(ClusterCommand::SetAddressEligibility {
+        incarnation,
+        eligible: true,
+    }));
+    cluster
+        .apply(Command::Cluster(ClusterCommand::AddAddress { address: address(), volume: None }));
     assert_eq!(cluster.state().address_holder(address()), Some(incarnation));
     node.gate.close();
     AddressKeeper::new(node.clone(), port.clone(), &[], Arc::default()).reconcile().await;
@@ -171,17 +178,25 @@ async fn an_address_is_not_added_while_its_release_is_under_way() {
     let _listening = node.service.register_listener(LISTEN_ADDRESS);
     let port = Arc::<MockInterface>::default();
     let incarnation = cluster.incarnation();
-    let set_eligible =
-        |eligible| cluster.apply(Command::SetAddressEligibility { incarnation, eligible });
+    let set_eligible = |eligible| {
+        cluster.apply(Command::Cluster(ClusterCommand::SetAddressEligibility {
+            incarnation,
+            eligible,
+        }))
+    };
     set_eligible(true);
-    cluster.apply(Command::AddAddress { address: address(), volume: None });
+    cluster
+        .apply(Command::Cluster(ClusterCommand::AddAddress { address: address(), volume: None }));
     set_eligible(false);
     cluster.set_leaderless(true);
     let mut keeper = AddressKeeper::new(node.clone(), port.clone(), &[], Arc::default());
     keeper.reconcile().await;
 
     set_eligible(true);
-    cluster.apply(Command::MoveAddress { address: address(), to: incarnation.node });
+    cluster.apply(Command::Cluster(ClusterCommand::MoveAddress {
+        address: address(),
+        to: incarnation.node,
+    }));
     keeper.reconcile().await;
     assert!(!port.has(address()));
     cluster.set_leaderless(false);
@@ -195,7 +210,8 @@ async fn a_node_with_a_broken_interface_takes_no_addresses() {
     let _listening = node.service.register_listener(LISTEN_ADDRESS);
     let port = Arc::<MockInterface>::default();
     port.0.lock().is_broken = true;
-    cluster.apply(Command::AddAddress { address: address(), volume: None });
+    cluster
+        .apply(Command::Cluster(ClusterCommand::AddAddress { address: address(), volume: None }));
     let mut keeper = AddressKeeper::new(node.clone(), port.clone(), &[], Arc::default());
     for _ in 0..5 {
         keeper.reconcile().await;
@@ -214,7 +230,7 @@ async fn an_address_that_the_host_does_not_support_does_not_affect_others() {
     port.0.lock().lacks_ipv6 = true;
     let strange = IpAddr::from([0x2001, 0xdb8, 0, 0, 0, 0, 0, 0x10]);
     for address in [strange, address()] {
-        cluster.apply(Command::AddAddress { address, volume: None });
+        cluster.apply(Command::Cluster(ClusterCommand::AddAddress { address, volume: None }));
     }
     let mut keeper = AddressKeeper::new(node.clone(), port.clone(), &[], Arc::default());
     for _ in 0..5 {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use holdfast_cluster::command::Command;
+use holdfast_cluster::command::{ClusterCommand, Command};
 use holdfast_node::testing;
 use holdfast_proto::NtStatus;
 use holdfast_proto::info::directory::DirectoryClass;
@@ -75,7 +75,7 @@ async fn a_mac_that_asks_for_them_gets_attributes_with_the_listing() {
     let (node, cluster) = testing::node(BTreeMap::from([(VolumeId(1), volume)]));
     let mut settings = node.cluster.state().share_by_name("data").unwrap().settings.clone();
     settings.follow_links = true;
-    cluster.apply(Command::PutShare { settings, replace: true });
+    cluster.apply(Command::Cluster(ClusterCommand::PutShare { settings, replace: true }));
     std::os::unix::fs::symlink("f", directory.path().join("link")).unwrap();
     let mut mac = WireClient::on_share(&node, "data").await;
     open_with(&mut mac, "dir", AccessMask::READ_DATA, CreateOptions::DIRECTORY_FILE).await;

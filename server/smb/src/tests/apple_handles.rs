@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use holdfast_cluster::command::Command;
+use holdfast_cluster::command::{ClusterCommand, Command};
 use holdfast_node::{Node, testing};
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::create::{
@@ -161,7 +161,7 @@ async fn an_open_through_a_link_is_reconnected_by_the_name_of_the_link() {
     let (node, cluster) = testing::node(BTreeMap::from([(VolumeId(1), volume)]));
     let mut settings = node.cluster.state().share_by_name("data").unwrap().settings.clone();
     settings.follow_links = true;
-    cluster.apply(Command::PutShare { settings, replace: true });
+    cluster.apply(Command::Cluster(ClusterCommand::PutShare { settings, replace: true }));
     let leased = |mut request: CreateRequest| {
         request.requested_oplock_level = OplockLevel::LEASE;
         request.contexts.lease = Some(LeaseContext {

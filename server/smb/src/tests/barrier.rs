@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::future::select_all;
 use futures::poll;
-use holdfast_cluster::command::{Command, FenceProof, NodeIncarnation};
+use holdfast_cluster::command::{ClusterCommand, Command, FenceProof, NodeIncarnation};
 use holdfast_cluster::outcome::{GrantBarrier, Outcome};
 use holdfast_node::Node;
 use holdfast_node::caching::barrier::{self, BarrierOutcome};
@@ -132,7 +132,11 @@ async fn a_close_that_deletes_a_directory_waits_for_its_other_nodes() {
     let incarnation = open_on_silent_node(&cluster);
     send_until_pending(&mut client, CloseRequest { file_id, ..Default::default() }).await;
     let proof = FenceProof::Command { exit_status: 0 };
-    cluster.apply(Command::FenceNode { incarnation, proof, volumes: Vec::new() });
+    cluster.apply(Command::Cluster(ClusterCommand::FenceNode {
+        incarnation,
+        proof,
+        volumes: Vec::new(),
+    }));
     assert_eq!(final_response(&mut client).await.0.status, NtStatus::SUCCESS);
 }
 
@@ -202,7 +206,11 @@ async fn a_silent_node_costs_a_create_its_lease_and_makes_a_lock_wait_for_the_fe
     testing::advance_clocks(barrier::WITHDRAW_LEASE_AFTER);
     assert!(timeout(Duration::from_millis(1_100), locker.receive()).await.is_err());
     let proof = FenceProof::Command { exit_status: 0 };
-    cluster.apply(Command::FenceNode { incarnation, proof, volumes: Vec::new() });
+    cluster.apply(Command::Cluster(ClusterCommand::FenceNode {
+        incarnation,
+        proof,
+        volumes: Vec::new(),
+    }));
     assert_eq!(final_response(&mut locker).await.0.status, NtStatus::SUCCESS);
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_cluster::command::{Command, LeaseName};
+use holdfast_cluster::command::{ClusterCommand, Command, LeaseName};
 use holdfast_cluster::effect::BreakNotification;
 use holdfast_node::caching::breaks::{routes, wait_for_grant_responses};
 use holdfast_node::testing;
@@ -109,6 +109,9 @@ async fn an_oplock_break_is_encrypted_where_encryption_is_required() {
     };
     assert!(protected("vault", "a").await, "the share demands it");
     assert!(!protected("data", "b").await);
-    cluster.apply(Command::SetEncryption { required: true, accept_unencrypted: false });
+    cluster.apply(Command::Cluster(ClusterCommand::SetEncryption {
+        required: true,
+        accept_unencrypted: false,
+    }));
     assert!(protected("data", "c").await, "the session demands it");
 }

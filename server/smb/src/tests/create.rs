@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use holdfast_cluster::command::{Command, ShareSettings};
+use holdfast_cluster::command::{ClusterCommand, Command, ShareSettings};
 use holdfast_cluster::handle::Cluster;
 use holdfast_cluster::outcome::{CommandRefusal, Outcome};
 use holdfast_node::limits;
@@ -53,7 +53,7 @@ async fn a_read_only_share_is_not_overwritten() {
         ca_timeout_millis: 0,
         ..ShareSettings::default()
     };
-    cluster.apply(Command::PutShare { settings, replace: false });
+    cluster.apply(Command::Cluster(ClusterCommand::PutShare { settings, replace: false }));
     let mut client = WireClient::on_share(&node, "archive").await;
     for disposition in [
         CreateDisposition::OVERWRITE,
@@ -266,12 +266,15 @@ async fn an_unfit_volume_grants_no_new_persistent_opens() {
         (tree.capabilities.contains(ShareCapabilities::CONTINUOUS_AVAILABILITY), is_persistent)
     };
     let mut client = WireClient::on_share(&node, "data").await;
-    let judged = |unfit| Command::JudgeVolume { volume: VolumeId(1), unfit };
+    let judged =
+        |unfit| Command::Cluster(ClusterCommand::JudgeVolume { volume: VolumeId(1), unfit });
     assert_eq!(is_available(&mut client, 1).await, (true, true));
     cluster.apply(judged(Some("data: stale".to_owned())));
     assert_eq!(is_available(&mut client, 2).await, (false, false));
     let settings = cluster.state().share_by_name("data").unwrap().settings.clone();
-    let put = |settings| cluster.apply(Command::PutShare { settings, replace: true });
+    let put = |settings| {
+        cluster.apply(Command::Cluster(ClusterCommand::PutShare { settings, replace: true }))
+    };
     // The share may be changed, but not be made continuously available anew.
     assert_eq!(put(settings.clone()), Outcome::Done);
     let plain = ShareSettings { continuously_available: false, ..settings.clone() };

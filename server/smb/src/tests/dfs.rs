@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use holdfast_cluster::command::{Command, DfsLink, ShareEntry, SharePolicy};
+use holdfast_cluster::command::{ClusterCommand, Command, DfsLink, ShareEntry, SharePolicy};
 use holdfast_cluster::outcome::Outcome;
 use holdfast_node::Node;
 use holdfast_node::ports::Cluster;
@@ -27,7 +27,8 @@ use crate::wire_client::WireClient;
 pub(super) fn change_policy(cluster: &SingleNodeCluster, change: impl FnOnce(&mut SharePolicy)) {
     let mut settings = cluster.state().share_by_name("data").unwrap().settings.clone();
     change(&mut settings.policy);
-    let outcome = cluster.apply(Command::PutShare { settings, replace: true });
+    let outcome =
+        cluster.apply(Command::Cluster(ClusterCommand::PutShare { settings, replace: true }));
     assert!(!matches!(outcome, Outcome::Refused(_)), "{outcome:?}");
 }
 
@@ -124,7 +125,7 @@ async fn a_small_buffer_gets_only_whole_targets() {
 #[tokio::test]
 async fn referrals_need_a_namespace_that_is_open_to_the_user() {
     let (node, cluster) = node_with_links();
-    cluster.apply(Command::ChangeShareAccess {
+    cluster.apply(Command::Cluster(ClusterCommand::ChangeShareAccess {
         share: "data".to_owned(),
         entries: vec![ShareEntry {
             sid: Sid::administrators(),
@@ -133,7 +134,7 @@ async fn referrals_need_a_namespace_that_is_open_to_the_user() {
         }],
         removed: Vec::new(),
         allow_everyone: false,
-    });
+    }));
     let mut client = WireClient::on_share(&node, "IPC$").await;
     for (path, level, status) in [
         (r"\h\data\link", 4, NtStatus::ACCESS_DENIED),

@@ -2,7 +2,7 @@
 //! 3.3.5.4, 3.3.5.2.3, 3.3.5.15.12).
 
 use bytes::Bytes;
-use holdfast_cluster::command::Command;
+use holdfast_cluster::command::{ClusterCommand, Command};
 use holdfast_node::limits;
 use holdfast_node::ports::Cluster;
 use holdfast_node::testing::{PASSWORD, USER};
@@ -62,7 +62,10 @@ async fn each_dialect_can_sign_and_new_ones_can_encrypt() {
 #[tokio::test]
 async fn older_dialects_get_no_new_share_flags() {
     let (node, cluster) = node();
-    cluster.apply(Command::SetEncryption { required: false, accept_unencrypted: true });
+    cluster.apply(Command::Cluster(ClusterCommand::SetEncryption {
+        required: false,
+        accept_unencrypted: true,
+    }));
     for dialect in ALL {
         let mut client = WireClient::logged_on_with_dialect(&node, dialect).await;
         for (share, encrypted) in [("data", false), ("vault", true)] {
@@ -166,7 +169,10 @@ async fn old_dialects_are_refused_where_encryption_is_required() {
     let mut early = WireClient::logged_on_with_dialect(&node, Dialect::SMB_2_1).await;
     assert_eq!(early.tree_connect("vault").await, NtStatus::ACCESS_DENIED);
     early.disconnect().await;
-    cluster.apply(Command::SetEncryption { required: true, accept_unencrypted: false });
+    cluster.apply(Command::Cluster(ClusterCommand::SetEncryption {
+        required: true,
+        accept_unencrypted: false,
+    }));
     for dialect in ALL {
         let mut client = WireClient::negotiated(&node, dialect).await;
         let status = client.log_on(USER, PASSWORD, SessionId(0)).await;
@@ -189,7 +195,10 @@ async fn old_dialects_are_refused_where_encryption_is_required() {
 #[tokio::test]
 async fn clients_that_cannot_encrypt_can_be_accepted() {
     let (node, cluster) = node();
-    cluster.apply(Command::SetEncryption { required: true, accept_unencrypted: true });
+    cluster.apply(Command::Cluster(ClusterCommand::SetEncryption {
+        required: true,
+        accept_unencrypted: true,
+    }));
     for dialect in ALL {
         let mut client = WireClient::logged_on_with_dialect(&node, dialect).await;
         client.encrypt = dialect >= Dialect::SMB_3_0;

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use holdfast_cluster::command::{Command, ShareSettings};
+use holdfast_cluster::command::{ClusterCommand, Command, ShareSettings};
 use holdfast_cluster::signal::OnceSignal;
 use holdfast_node::Node;
 use holdfast_node::ports::Vfs;
@@ -342,7 +342,7 @@ async fn with_unsynced_write(disk: Arc<dyn StorageEnvironment>) -> (Arc<Node>, W
     let (node, cluster) = testing::node(BTreeMap::from([(VolumeId(1), volume)]));
     let settings =
         ShareSettings { name: "fast".to_owned(), volume: VolumeId(1), ..ShareSettings::default() };
-    cluster.apply(Command::PutShare { settings, replace: false });
+    cluster.apply(Command::Cluster(ClusterCommand::PutShare { settings, replace: false }));
     let mut client = WireClient::on_share(&node, "fast").await;
     let durable_request = Some(DurableHandleRequest);
     let contexts = CreateContexts { durable_request, ..CreateContexts::default() };

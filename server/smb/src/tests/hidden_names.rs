@@ -1,6 +1,6 @@
 //! Files that a share hides by their names.
 
-use holdfast_cluster::command::Command;
+use holdfast_cluster::command::{ClusterCommand, Command};
 use holdfast_node::ports::Cluster;
 use holdfast_proto::NtStatus;
 use holdfast_proto::info::FileInformationClass as Class;
@@ -20,7 +20,7 @@ async fn client() -> WireClient {
     let mut settings = cluster.state().share_by_name("data").unwrap().settings.clone();
     settings.name = "dots".to_owned();
     settings.policy.hidden_names = vec![".*".to_owned()];
-    cluster.apply(Command::PutShare { settings, replace: false });
+    cluster.apply(Command::Cluster(ClusterCommand::PutShare { settings, replace: false }));
     WireClient::on_share(&node, "dots").await
 }
 

@@ -13,7 +13,7 @@ use std::os::unix::fs::symlink;
 use std::os::unix::net::UnixListener;
 use std::sync::Arc;
 
-use holdfast_cluster::command::{Command, ShareSettings};
+use holdfast_cluster::command::{ClusterCommand, Command, ShareSettings};
 use holdfast_node::testing;
 use holdfast_proto::NtStatus;
 use holdfast_proto::fsctl::{CtlCode, FsctlPayload, ReparsePoint, SymbolicLink};
@@ -46,7 +46,7 @@ async fn client(scratch: &TempDir, follow_links: bool) -> WireClient {
         follow_links,
         ..ShareSettings::default()
     };
-    cluster.apply(Command::PutShare { settings, replace: false });
+    cluster.apply(Command::Cluster(ClusterCommand::PutShare { settings, replace: false }));
     WireClient::on_share(&node, "tree").await
 }
 

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_cluster::command::{Command, FenceProof, NodeIncarnation};
+use holdfast_cluster::command::{ClusterCommand, Command, FenceProof, NodeIncarnation};
 use holdfast_cluster::outcome::BrokenLease;
 use holdfast_node::Node;
 use holdfast_node::caching::break_wait;
@@ -146,6 +146,10 @@ async fn a_node_that_does_not_confirm_a_lease_break_is_reported() {
     }
     assert!(!waits.is_finished());
     let proof = FenceProof::ProcessEnded { pid: 1, lock_dropped: true };
-    cluster.apply(Command::FenceNode { incarnation: silent, proof, volumes: Vec::new() });
+    cluster.apply(Command::Cluster(ClusterCommand::FenceNode {
+        incarnation: silent,
+        proof,
+        volumes: Vec::new(),
+    }));
     waits.await.expect("no panic");
 }

@@ -15,7 +15,7 @@ use futures::future::join_all;
 use holdfast_auth::{
     AuthenticatorId, KerberosTicket, KerberosVerifier, TicketError, TicketSigner, TicketStep,
 };
-use holdfast_cluster::command::{Command, DomainSettings, NtlmRule, UserSettings};
+use holdfast_cluster::command::{ClusterCommand, Command, DomainSettings, NtlmRule, UserSettings};
 use holdfast_cluster::outcome::Outcome;
 use holdfast_cluster::version;
 use holdfast_node::Node;
@@ -115,7 +115,10 @@ impl KerberosVerifier for MockKerberos {
 
 fn join_domain(cluster: &SingleNodeCluster, settings: DomainSettings) {
     let settings = Some(DomainSettings { realm: "HF.TEST".to_owned(), ..settings });
-    assert_eq!(cluster.apply(Command::SetDomain { settings }), Outcome::Done);
+    assert_eq!(
+        cluster.apply(Command::Cluster(ClusterCommand::SetDomain { settings })),
+        Outcome::Done
+    );
 }
 
 /// A node whose cluster is a member of a domain.
@@ -171,7 +174,7 @@ async fn a_session_expires_when_the_cluster_leaves_the_domain() {
     let (node, cluster) = domain_member(DomainSettings::default());
     let (mut client, _) = log_on(&node, "alice@HF.TEST 600").await;
     assert_eq!(client.tree_connect("data").await, NtStatus::SUCCESS);
-    cluster.apply(Command::SetDomain { settings: None });
+    cluster.apply(Command::Cluster(ClusterCommand::SetDomain { settings: None }));
     testing::advance_clocks(Duration::from_secs(1));
     assert_eq!(client.call(open_request("f")).await.0.status, NtStatus::NETWORK_SESSION_EXPIRED);
 }
@@ -249,7 +252,7 @@ async fn each_refused_password_has_its_cause_in_the_log_and_the_same_status() {
     let nt_hash = *NtHash::of_password("other").expose();
     let name = "carol".to_owned();
     let settings = UserSettings { name, nt_hash, disabled: true, ..UserSettings::default() };
-    cluster.apply(Command::PutUser { settings, replace: false });
+    cluster.apply(Command::Cluster(ClusterCommand::PutUser { settings, replace: false }));
     let causes = [
         (USER, "error=the password is wrong"),
         ("nobody", "error=the cluster has no user of this name"),
@@ -296,7 +299,7 @@ async fn users_of_a_realm_without_sids_are_those_of_the_cluster() {
         nt_hash: *NtHash::of_password("other").expose(),
         ..UserSettings::default()
     };
-    cluster.apply(Command::PutUser { settings, replace: false });
+    cluster.apply(Command::Cluster(ClusterCommand::PutUser { settings, replace: false }));
     let (client, status) = log_on(&node, "jane@HF.TEST 600").await;
     assert_eq!(status, NtStatus::SUCCESS);
     let state = cluster.state();

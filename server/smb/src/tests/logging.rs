@@ -1,6 +1,6 @@
 //! What the log contains about clients that are refused: who they are and why, but no secrets.
 
-use holdfast_cluster::command::{Command, UserSettings};
+use holdfast_cluster::command::{ClusterCommand, Command, UserSettings};
 use holdfast_node::testing::{LogCapture, PASSWORD, USER};
 use holdfast_proto::NtStatus;
 use holdfast_proto::auth::ntlmv2::NtHash;
@@ -65,7 +65,10 @@ async fn unencrypted_requests_are_logged_with_the_reason() {
     let (node, cluster) = node();
     let mut client = WireClient::on_share(&node, "vault").await;
     assert_eq!(client.call(FlushRequest::default()).await.0.status, NtStatus::ACCESS_DENIED);
-    cluster.apply(Command::SetEncryption { required: true, accept_unencrypted: false });
+    cluster.apply(Command::Cluster(ClusterCommand::SetEncryption {
+        required: true,
+        accept_unencrypted: false,
+    }));
     let mut client = WireClient::logged_on(&node).await;
     assert_eq!(client.call(TreeDisconnectRequest).await.0.status, NtStatus::ACCESS_DENIED);
     let who = ["INFO", "peer=test", "user=alice"];
@@ -122,7 +125,7 @@ async fn no_secret_is_in_the_log_of_a_logon() {
         disabled: false,
         ..UserSettings::default()
     };
-    cluster.apply(Command::PutUser { settings, replace: true });
+    cluster.apply(Command::Cluster(ClusterCommand::PutUser { settings, replace: true }));
     let mut secrets: Vec<Vec<u8>> = vec![SESSION_KEY.to_vec()];
     for (password, expected) in [
         (RIGHT, NtStatus::SUCCESS),

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use holdfast_auth::{HostUsers, NameServiceError, UnixIds};
-use holdfast_cluster::command::{Command, ShareSettings, UserSettings};
+use holdfast_cluster::command::{ClusterCommand, Command, ShareSettings, UserSettings};
 use holdfast_node::Node;
 use holdfast_node::ports::Cluster;
 use holdfast_node::testing;
@@ -30,7 +30,7 @@ use crate::wire_client::WireClient;
 pub(super) fn accept_unsigned(cluster: &SingleNodeCluster, share: &str) {
     let settings = cluster.state().share_by_name(share).expect("a share").settings.clone();
     let settings = ShareSettings { accept_unsigned: true, ..settings };
-    cluster.apply(Command::PutShare { settings, replace: true });
+    cluster.apply(Command::Cluster(ClusterCommand::PutShare { settings, replace: true }));
 }
 
 #[tokio::test]
@@ -83,7 +83,7 @@ async fn users_can_log_on_with_a_domain_after_their_names() {
         nt_hash: *NtHash::of_password("other").expose(),
         ..UserSettings::default()
     };
-    cluster.apply(Command::PutUser { settings, replace: false });
+    cluster.apply(Command::Cluster(ClusterCommand::PutUser { settings, replace: false }));
     for (name, password, expected) in [
         ("alice@files", PASSWORD, NtStatus::SUCCESS),
         ("ALICE@files.example.org", PASSWORD, NtStatus::SUCCESS),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_cluster::command::{Command, UserSettings};
+use holdfast_cluster::command::{ClusterCommand, Command, UserSettings};
 use holdfast_node::Node;
 use holdfast_node::limits;
 use holdfast_node::ports::Cluster;
@@ -81,7 +81,7 @@ async fn only_the_sessions_own_user_binds_a_connection_to_it() {
         disabled: false,
         ..UserSettings::default()
     };
-    cluster.apply(Command::PutUser { settings, replace: false });
+    cluster.apply(Command::Cluster(ClusterCommand::PutUser { settings, replace: false }));
     let mut first = WireClient::logged_on(&node).await;
     let mut second = WireClient::connect(&node);
     second.negotiate().await;
@@ -157,7 +157,7 @@ async fn the_session_of_a_removed_user_expires() {
     let now = LockFlags::EXCLUSIVE_LOCK | LockFlags::FAIL_IMMEDIATELY;
     assert_eq!(client.call(lock_request(file_id, now)).await.0.status, NtStatus::SUCCESS);
     let read = ReadRequest { file_id, length: 1, ..Default::default() };
-    cluster.apply(Command::RemoveUser { name: USER.to_owned() });
+    cluster.apply(Command::Cluster(ClusterCommand::RemoveUser { name: USER.to_owned() }));
     testing::advance_clocks(Duration::from_secs(1));
     let expired = NtStatus::NETWORK_SESSION_EXPIRED;
     assert_eq!(client.call(read).await.0.status, expired);

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_cluster::command::{
-    Command, FenceProof, FileLocation, LeaseRequest, NodeIncarnation, OpenDurability, OpenTerms,
-    ShareSettings,
+    ClusterCommand, Command, FenceProof, FileLocation, LeaseRequest, NodeIncarnation,
+    OpenDurability, OpenTerms, ShareSettings,
 };
 use holdfast_cluster::outcome::Outcome;
 use holdfast_cluster::state::limits::LOST_OPENS_PER_ENTRY;
@@ -85,7 +85,7 @@ impl PartialFenceTest {
             continuously_available: true,
             ..ShareSettings::default()
         };
-        self.cluster.apply(Command::PutShare { settings, replace: false });
+        self.cluster.apply(Command::Cluster(ClusterCommand::PutShare { settings, replace: false }));
         let terms = OpenTerms {
             share: self.cluster.state().share_by_name("other").expect("a share").id,
             durability: OpenDurability::Persistent { timeout_millis: 60_000 },
@@ -96,11 +96,11 @@ impl PartialFenceTest {
     }
 
     fn fence(&self, volume: VolumeId) {
-        let command = Command::FenceNode {
+        let command = Command::Cluster(ClusterCommand::FenceNode {
             incarnation: self.lost_incarnation,
             proof: FenceProof::Command { exit_status: 0 },
             volumes: vec![volume],
-        };
+        });
         assert_eq!(self.cluster.apply(command), Outcome::Done);
     }
 

@@ -1,6 +1,6 @@
 //! What each privilege allows a user who is no administrator, and what it does not.
 
-use holdfast_cluster::command::{Command, ShareSettings};
+use holdfast_cluster::command::{ClusterCommand, Command, ShareSettings};
 use holdfast_proto::NtStatus;
 use holdfast_proto::info::FileInformationClass as Class;
 use holdfast_proto::msg::CreateRequest;
@@ -40,13 +40,13 @@ async fn holder_of(granted: Privileges) -> WireClient {
         read_only: true,
         ..ShareSettings::default()
     };
-    cluster.apply(Command::PutShare { settings, replace: false });
+    cluster.apply(Command::Cluster(ClusterCommand::PutShare { settings, replace: false }));
     let group = Sid::new(5, &[21, 9, 9, 9, 1200]);
-    cluster.apply(Command::ChangePrivileges {
+    cluster.apply(Command::Cluster(ClusterCommand::ChangePrivileges {
         sid: group.clone(),
         granted,
         revoked: Privileges::NONE,
-    });
+    }));
     add_and_connect_user(&node, &cluster, "bob", vec![group]).await
 }
 

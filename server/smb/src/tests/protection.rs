@@ -1,7 +1,7 @@
 //! Requests without the required signature or encryption are refused, or the connection is closed.
 
 use bytes::BytesMut;
-use holdfast_cluster::command::Command;
+use holdfast_cluster::command::{ClusterCommand, Command};
 use holdfast_node::testing::{PASSWORD, USER};
 use holdfast_proto::NtStatus;
 use holdfast_proto::frame::TRANSFORM_HEADER_SIZE;
@@ -32,7 +32,10 @@ async fn encrypted_shares_require_encryption() {
 async fn a_cluster_that_demands_encryption_gets_it_from_every_session() {
     let (node, cluster) = node();
     let mut early = WireClient::on_share(&node, "data").await;
-    cluster.apply(Command::SetEncryption { required: true, accept_unencrypted: false });
+    cluster.apply(Command::Cluster(ClusterCommand::SetEncryption {
+        required: true,
+        accept_unencrypted: false,
+    }));
     let mut client = WireClient::logged_on(&node).await;
     assert!(client.session_flags.contains(SessionFlags::ENCRYPT_DATA));
     let connect = TreeConnectRequest { path: r"\\h\data".to_owned(), ..Default::default() };
@@ -139,7 +142,10 @@ async fn an_echo_of_a_session_is_protected_as_its_other_requests_are() {
         let expected = if known { NtStatus::SUCCESS } else { NtStatus::USER_SESSION_DELETED };
         assert_eq!(client.receive().await.unwrap().0.status, expected, "{session_id}");
     }
-    cluster.apply(Command::SetEncryption { required: true, accept_unencrypted: false });
+    cluster.apply(Command::Cluster(ClusterCommand::SetEncryption {
+        required: true,
+        accept_unencrypted: false,
+    }));
     let mut client = WireClient::logged_on(&node).await;
     assert_eq!(client.call(EchoRequest).await.0.status, NtStatus::ACCESS_DENIED);
     client.encrypt = true;

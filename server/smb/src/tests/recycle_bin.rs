@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_auth::sid_of_user;
-use holdfast_cluster::command::Command;
+use holdfast_cluster::command::{ClusterCommand, Command};
 use holdfast_node::Node;
 use holdfast_node::ports::Cluster;
 use holdfast_node::recycle_bin::expiry::remove_expired;
@@ -23,7 +23,7 @@ fn node_with_bin() -> (Arc<Node>, String) {
     settings.name = "kept".to_owned();
     settings.policy.recycle_days = Some(7);
     settings.policy.recycle_exclude = vec!["*.TMP".to_owned()];
-    cluster.apply(Command::PutShare { settings, replace: false });
+    cluster.apply(Command::Cluster(ClusterCommand::PutShare { settings, replace: false }));
     let sid = sid_of_user(state.cluster().unwrap().cluster_id, state.user_by_name(USER).unwrap());
     (node, format!(r".holdfast-recycle\{USER} ({sid})\2023-11-14"))
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_cluster::command::Command;
+use holdfast_cluster::command::{ClusterCommand, Command};
 use holdfast_node::Node;
 use holdfast_node::session::TreeConnect;
 use holdfast_node::testing::{self, USER};
@@ -65,7 +65,7 @@ async fn a_list_of_sessions_fails_rather_than_leaving_out_a_silent_node() {
     let mut settings = node.cluster.state().user_by_name(USER).unwrap().settings.clone();
     settings.sid = Some(Sid::new(5, &[21, 1, 2, 3, 1000]));
     settings.groups = vec![Sid::administrators()];
-    cluster.apply(Command::PutUser { settings, replace: true });
+    cluster.apply(Command::Cluster(ClusterCommand::PutUser { settings, replace: true }));
     let mut pipe = PipeClient::bind(&node, "srvsvc", srvsvc::INTERFACE).await;
     let opnum = srvsvc::Opnum::NETR_SESSION_ENUM.0;
     let all_at_level_1 = numbers(&[0, 0, 0, 1, 1, 0, u32::MAX, 0]);

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use holdfast_cluster::command::{Command, UserSettings};
+use holdfast_cluster::command::{ClusterCommand, Command, UserSettings};
 use holdfast_node::Node;
 use holdfast_node::testing::{PASSWORD, SingleNodeCluster};
 use holdfast_proto::NtStatus;
@@ -49,7 +49,7 @@ pub(super) async fn add_and_connect_user(
     let sid = (!groups.is_empty()).then(|| Sid::new(5, &[21, 9, 9, 9, 1500]));
     let settings =
         UserSettings { name: name.clone(), nt_hash, sid, groups, ..UserSettings::default() };
-    cluster.apply(Command::PutUser { settings, replace: false });
+    cluster.apply(Command::Cluster(ClusterCommand::PutUser { settings, replace: false }));
     let mut client = WireClient::connect(node);
     client.negotiate().await;
     assert_eq!(client.log_on(&name, PASSWORD, SessionId(0)).await, NtStatus::SUCCESS);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_cluster::command::{Command, UserSettings};
+use holdfast_cluster::command::{ClusterCommand, Command, UserSettings};
 use holdfast_node::Node;
 use holdfast_node::ports::{Clock, Cluster, RandomSource, Vfs};
 use holdfast_node::tasks::reconciler::WorkReconciler;
@@ -35,7 +35,7 @@ fn put_user(cluster: &SingleNodeCluster, name: &str, password: &str, disabled: b
     let settings =
         UserSettings { name: name.to_owned(), nt_hash, disabled, ..UserSettings::default() };
     let replace = cluster.state().user_by_name(name).is_some();
-    cluster.apply(Command::PutUser { settings, replace });
+    cluster.apply(Command::Cluster(ClusterCommand::PutUser { settings, replace }));
 }
 
 async fn log_on(
@@ -71,7 +71,7 @@ async fn a_session_is_replaced_by_its_own_user_alone() {
 async fn an_expired_session_can_still_log_off() {
     let (node, cluster) = node();
     let mut client = WireClient::on_share(&node, "data").await;
-    cluster.apply(Command::RemoveUser { name: USER.to_owned() });
+    cluster.apply(Command::Cluster(ClusterCommand::RemoveUser { name: USER.to_owned() }));
     testing::advance_clocks(Duration::from_secs(1));
     assert_eq!(client.call(open_request("f")).await.0.status, NtStatus::NETWORK_SESSION_EXPIRED);
     assert_eq!(client.call(LogoffRequest).await.0.status, NtStatus::SUCCESS);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use holdfast_auth::cluster_sid;
-use holdfast_cluster::command::{Command, ShareEntry, ShareSettings, UserSettings};
+use holdfast_cluster::command::{ClusterCommand, Command, ShareEntry, ShareSettings, UserSettings};
 use holdfast_cluster::outcome::Outcome;
 use holdfast_node::Node;
 use holdfast_node::access::SHARE_READ;
@@ -34,7 +34,7 @@ use crate::wire_client::WireClient;
 fn add_user(cluster: &SingleNodeCluster, name: &str) {
     let nt_hash = *NtHash::of_password(PASSWORD).expose();
     let settings = UserSettings { name: name.to_owned(), nt_hash, ..UserSettings::default() };
-    cluster.apply(Command::PutUser { settings, replace: false });
+    cluster.apply(Command::Cluster(ClusterCommand::PutUser { settings, replace: false }));
 }
 
 async fn log_on(node: &Arc<Node>, name: &str) -> WireClient {
@@ -55,7 +55,12 @@ fn set_entry(cluster: &SingleNodeCluster, name: &str, access: AccessMask, denied
     let entries = vec![ShareEntry { sid, access, denied }];
     let share = "data".to_owned();
     let removed = Vec::new();
-    let change = Command::ChangeShareAccess { share, entries, removed, allow_everyone: false };
+    let change = Command::Cluster(ClusterCommand::ChangeShareAccess {
+        share,
+        entries,
+        removed,
+        allow_everyone: false,
+    });
     assert_eq!(cluster.apply(change), Outcome::Done);
 }
 
@@ -114,12 +119,17 @@ async fn rights_to_a_share_limit_connects_and_opens_also_after_a_change() {
         assert_eq!(open_and_close(&mut bob, created).await, denied, "{name}");
     }
 
-    let members = |added: &str| Command::ChangeMembers {
-        group: "staff".to_owned(),
-        added: vec![added.to_owned()],
-        removed: Vec::new(),
+    let members = |added: &str| {
+        Command::Cluster(ClusterCommand::ChangeMembers {
+            group: "staff".to_owned(),
+            added: vec![added.to_owned()],
+            removed: Vec::new(),
+        })
     };
-    assert_eq!(cluster.apply(Command::PutGroup { name: "staff".to_owned() }), Outcome::Done);
+    assert_eq!(
+        cluster.apply(Command::Cluster(ClusterCommand::PutGroup { name: "staff".to_owned() })),
+        Outcome::Done
+    );
     assert_eq!(cluster.apply(members(USER)), Outcome::Done);
     set_entry(&cluster, "staff", all, false);
     assert_eq!(
@@ -167,7 +177,10 @@ async fn check_hidden_entries(node: &Arc<Node>, cluster: &SingleNodeCluster) {
             hide_unreadable,
             ..ShareSettings::default()
         };
-        assert_eq!(cluster.apply(Command::PutShare { settings, replace: false }), Outcome::Done);
+        assert_eq!(
+            cluster.apply(Command::Cluster(ClusterCommand::PutShare { settings, replace: false })),
+            Outcome::Done
+        );
     }
     let mut alice = log_on(node, USER).await;
     assert_eq!(alice.tree_connect("hiding").await, NtStatus::SUCCESS);

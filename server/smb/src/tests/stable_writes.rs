@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use holdfast_cluster::command::{Command, ShareSettings};
+use holdfast_cluster::command::{ClusterCommand, Command, ShareSettings};
 use holdfast_node::Node;
 use holdfast_node::ports::Vfs;
 use holdfast_node::testing;
@@ -49,7 +49,7 @@ fn node_with_control() -> (Arc<Node>, StorageControl) {
         ca_timeout_millis: 0,
         ..ShareSettings::default()
     };
-    cluster.apply(Command::PutShare { settings, replace: false });
+    cluster.apply(Command::Cluster(ClusterCommand::PutShare { settings, replace: false }));
     (node, control)
 }
 

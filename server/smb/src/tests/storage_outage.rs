@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use holdfast_cluster::command::{Command, ShareSettings, VolumeTrouble, VolumeTroubleKind};
+use holdfast_cluster::command::{
+    ClusterCommand, Command, ShareSettings, VolumeTrouble, VolumeTroubleKind,
+};
 use holdfast_cluster::outcome::Outcome;
 use holdfast_node::Node;
 use holdfast_node::gate::{IoKind, IoPermit};
@@ -114,7 +116,8 @@ impl OutageFixture {
     fn other_reports(&self, kind: Option<VolumeTroubleKind>) {
         let trouble =
             kind.map(|kind| VolumeTrouble { volume: VOLUME, kind, reason: String::new() });
-        let report = Command::ReportVolumes { troubles: Vec::from_iter(trouble) };
+        let report =
+            Command::Cluster(ClusterCommand::ReportVolumes { troubles: Vec::from_iter(trouble) });
         assert_eq!(self.cluster.apply_as(OTHER, report), Outcome::Done);
     }
 
@@ -274,7 +277,9 @@ async fn a_durable_open_ends_with_its_mount_only_if_writes_may_be_lost() {
         let mut fixture = OutageFixture::new(1).await;
         let settings =
             ShareSettings { name: "plain".to_owned(), volume: VOLUME, ..ShareSettings::default() };
-        fixture.cluster.apply(Command::PutShare { settings, replace: false });
+        fixture
+            .cluster
+            .apply(Command::Cluster(ClusterCommand::PutShare { settings, replace: false }));
         assert_eq!(fixture.client.tree_connect("plain").await, NtStatus::SUCCESS);
         let mut request =
             CreateRequest { requested_oplock_level: OplockLevel::BATCH, ..persistent_request() };
@@ -321,7 +326,9 @@ async fn if_all_nodes_have_lost_a_mount_the_higher_id_restarts_to_get_a_new_one(
         fixture.cluster.join(LOWER);
         let kind = VolumeTroubleKind::Missing;
         let troubles = vec![VolumeTrouble { volume: lost_by_lower, kind, reason: String::new() }];
-        fixture.cluster.apply_as(LOWER, Command::ReportVolumes { troubles });
+        fixture
+            .cluster
+            .apply_as(LOWER, Command::Cluster(ClusterCommand::ReportVolumes { troubles }));
         fixture.advance_clock(11).await;
         assert_eq!(fixture.node.storage_health.is_restart_required(), restarts);
     }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use holdfast_machine::command::Command;
+use holdfast_machine::command::{ClusterCommand, Command};
 use holdfast_proto::types::VolumeId;
 
 use self::cluster::{Cluster, Ended};
@@ -140,7 +140,11 @@ impl Node {
         while self.gate.oldest_start().is_some() {
             sleep(TICK).await;
         }
-        self.cluster.submit(Command::LeaveNode { incarnation: self.cluster.incarnation() }).await;
+        self.cluster
+            .submit(Command::Cluster(ClusterCommand::LeaveNode {
+                incarnation: self.cluster.incarnation(),
+            }))
+            .await;
     }
 
     /// Gives up without a quorum.

@@ -11,7 +11,9 @@ use std::sync::Arc;
 
 use anyhow::Result;
 use fastrand::Rng;
-use holdfast_cluster::command::{ClusterTimers, Command, NodeIncarnation, ShareSettings};
+use holdfast_cluster::command::{
+    ClusterCommand, ClusterTimers, Command, NodeIncarnation, ShareSettings,
+};
 use holdfast_cluster::delegated_machine::TreePolicy;
 use holdfast_cluster::state::ClusterState;
 use holdfast_cluster::version;
@@ -218,20 +220,23 @@ impl CommandGenerator {
                 Delivery::Immediate,
             )?;
         }
-        let mut commands =
-            vec![Command::PutUser { settings: samples::user(samples::USER), replace: false }];
+        let mut commands = vec![Command::Cluster(ClusterCommand::PutUser {
+            settings: samples::user(samples::USER),
+            replace: false,
+        })];
         for volume in VOLUMES {
             let timed = self.random.percent(40);
             for continuously_available in [true, false] {
                 let plain = samples::share(commands.len(), volume);
                 let settings = ShareSettings { continuously_available, timed, ..plain };
-                commands.push(Command::PutShare { settings, replace: false });
+                commands
+                    .push(Command::Cluster(ClusterCommand::PutShare { settings, replace: false }));
             }
             let (root, location) = tree::root(volume);
             let directory = cluster.tree.new_file(volume, true);
             cluster.tree.link(&tree::child(root, &location, "D"), directory);
         }
-        commands.push(Command::ActivateVersion { version });
+        commands.push(Command::Cluster(ClusterCommand::ActivateVersion { version }));
         let node = cluster.log.incarnation_of(NODES[0]);
         commands
             .into_iter()
@@ -258,7 +263,8 @@ impl CommandGenerator {
             performed_steps: &mut self.performed_steps,
         };
         let Some(command) = source.draw() else { return Ok(()) };
-        let has_not_joined = matches!(command, Command::JoinNode { .. }) || source.has_defect();
+        let has_not_joined = matches!(command, Command::Cluster(ClusterCommand::JoinNode { .. }))
+            || source.has_defect();
         let submitter = if has_not_joined { before_join(id) } else { node };
         let delivery =
             source.vary(Delivery::Immediate, self.profile.delay_percent, &[Delivery::Delayed]);

@@ -3,8 +3,8 @@
 use std::net::Ipv4Addr;
 
 use holdfast_cluster::command::{
-    ClientPath, Command, FenceProof, LocatedDirectory, NodeIdentity, SessionEndReason,
-    StorageClient, VolumeTrouble, VolumeTroubleKind,
+    ClientPath, ClusterCommand, Command, FenceProof, LocatedDirectory, NodeIdentity,
+    SessionEndReason, StorageClient, VolumeTrouble, VolumeTroubleKind,
 };
 use holdfast_cluster::state::limits;
 use holdfast_cluster::version;
@@ -51,33 +51,45 @@ pub fn join(source: &mut CommandSource<'_>) -> Command {
         storage_clients: vec![client; clients],
         ..NodeIdentity::default()
     };
-    Command::JoinNode { node: source.own_incarnation().node, identity, proof: proof(source) }
+    Command::Cluster(ClusterCommand::JoinNode {
+        node: source.own_incarnation().node,
+        identity,
+        proof: proof(source),
+    })
 }
 
 pub fn suspect(source: &mut CommandSource<'_>) -> Option<Command> {
     let incarnation = source.any_incarnation();
     let fencer = source.vary(UNKNOWN_NODE, 95, &NODES[1..]);
     Some(match source.random.u8(..4) {
-        0 => Command::SuspectNode { incarnation, fencer },
-        1 => Command::RecordFencing { incarnation, fencer, in_progress: source.percent(40) },
-        _ => Command::ClearSuspicion { incarnation },
+        0 => Command::Cluster(ClusterCommand::SuspectNode { incarnation, fencer }),
+        1 => Command::Cluster(ClusterCommand::RecordFencing {
+            incarnation,
+            fencer,
+            in_progress: source.percent(40),
+        }),
+        _ => Command::Cluster(ClusterCommand::ClearSuspicion { incarnation }),
     })
 }
 
 pub fn end_incarnation(source: &mut CommandSource<'_>) -> Option<Command> {
     Some(match source.random.u8(..14) {
-        0..2 => Command::LeaveNode { incarnation: source.own_incarnation() },
-        2 => Command::RemoveNode { node: source.pick(&[NODES[2], UNKNOWN_NODE]) },
+        0..2 => {
+            Command::Cluster(ClusterCommand::LeaveNode { incarnation: source.own_incarnation() })
+        }
+        2 => Command::Cluster(ClusterCommand::RemoveNode {
+            node: source.pick(&[NODES[2], UNKNOWN_NODE]),
+        }),
         3..6 => join(source),
         _ => {
             let count = source.random.usize(..2);
             let volumes =
                 vec![source.pick(&VOLUMES); source.size_up_to(count, limits::FENCE_PROOF_VOLUMES)];
-            Command::FenceNode {
+            Command::Cluster(ClusterCommand::FenceNode {
                 incarnation: source.any_incarnation(),
                 proof: proof(source),
                 volumes,
-            }
+            })
         }
     })
 }
@@ -93,9 +105,9 @@ pub fn report_volumes(source: &mut CommandSource<'_>) -> Option<Command> {
         reason: "x".repeat(source.size_up_to(1, limits::TROUBLE_REASON_BYTES)),
     };
     let count = source.vary(1, 15, &[0]);
-    Some(Command::ReportVolumes {
+    Some(Command::Cluster(ClusterCommand::ReportVolumes {
         troubles: vec![trouble; source.size_up_to(count, limits::VOLUME_TROUBLES)],
-    })
+    }))
 }
 
 pub fn log_on(source: &mut CommandSource<'_>) -> Option<Command> {

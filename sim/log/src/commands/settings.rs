@@ -3,8 +3,8 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use holdfast_cluster::command::{
-    CoherenceResult, Command, DfsLink, DirectoryLeases, DomainSettings, IntentId, KerberosKeys,
-    Keytab, ShareSettings,
+    ClusterCommand, CoherenceResult, Command, DfsLink, DirectoryLeases, DomainSettings, IntentId,
+    KerberosKeys, Keytab, ShareSettings,
 };
 use holdfast_cluster::state::limits;
 use holdfast_cluster::version;
@@ -23,35 +23,35 @@ pub fn change_address(source: &mut CommandSource<'_>) -> Option<Command> {
     ];
     let address = source.vary(usable.into(), 8, &unusable);
     let incarnation = source.own_incarnation();
-    Some(match source.random.u8(..16) {
-        0..3 => Command::AddAddress { address, volume: None },
-        3 => Command::RemoveAddress { address },
-        4 => Command::MoveAddress { address, to: source.pick(&NODES) },
-        5 => Command::SpreadAddresses,
-        6..9 => Command::SetAddressEligibility { incarnation, eligible: source.percent(80) },
-        9..11 => Command::ConnectionsReset { incarnation, address },
-        _ => Command::ReleaseAddress { incarnation, address },
-    })
+    Some(Command::Cluster(match source.random.u8(..16) {
+        0..3 => ClusterCommand::AddAddress { address, volume: None },
+        3 => ClusterCommand::RemoveAddress { address },
+        4 => ClusterCommand::MoveAddress { address, to: source.pick(&NODES) },
+        5 => ClusterCommand::SpreadAddresses,
+        6..9 => ClusterCommand::SetAddressEligibility { incarnation, eligible: source.percent(80) },
+        9..11 => ClusterCommand::ConnectionsReset { incarnation, address },
+        _ => ClusterCommand::ReleaseAddress { incarnation, address },
+    }))
 }
 
 /// Most of these commands have one setting that needs a newer version than the first.
 pub fn administer(source: &mut CommandSource<'_>) -> Option<Command> {
     let command = match source.random.u8(..20) {
-        0..6 => Command::PutShare { settings: share_settings(source)?, replace: true },
-        6 => Command::ImportShare {
+        0..6 => ClusterCommand::PutShare { settings: share_settings(source)?, replace: true },
+        6 => ClusterCommand::ImportShare {
             settings: share_settings(source)?,
             entries: Vec::new(),
             audit: 0,
             replace: true,
         },
-        7 => Command::RemoveShare { name: source.random.u8(2..4).to_string() },
+        7 => ClusterCommand::RemoveShare { name: source.random.u8(2..4).to_string() },
         8..10 => {
             let mut settings = samples::user("other");
             settings.sid = source.percent(50).then(|| samples::sid(5));
             settings.kerberos_keys = KerberosKeys(vec![1; source.pick(&[0, KerberosKeys::BYTES])]);
-            Command::PutUser { settings, replace: true }
+            ClusterCommand::PutUser { settings, replace: true }
         }
-        10..12 => Command::SetDomain {
+        10..12 => ClusterCommand::SetDomain {
             settings: Some(DomainSettings {
                 realm: "EXAMPLE.ORG".to_owned(),
                 keytab: Keytab(vec![1]),
@@ -63,16 +63,16 @@ pub fn administer(source: &mut CommandSource<'_>) -> Option<Command> {
         _ => return Some(change_cluster(source)),
     };
     if source.percent(80) {
-        return Some(command);
+        return Some(command.into());
     }
     let parts = source.random.u32(1..3);
-    Some(Command::ChangeSettings {
+    Some(Command::Cluster(ClusterCommand::ChangeSettings {
         transaction: 1,
         part: 0,
         parts,
         commands: vec![command],
         next_rid: source.view.next_rid(),
-    })
+    }))
 }
 
 fn change_cluster(source: &mut CommandSource<'_>) -> Command {
@@ -85,7 +85,9 @@ fn change_cluster(source: &mut CommandSource<'_>) -> Command {
         1..3 if source.view.waits().next().is_none() => {
             let active = version::ALL.partition_point(|version| *version < source.view.version());
             let index = (active + source.random.usize(..3)).saturating_sub(1);
-            Command::ActivateVersion { version: version::ALL[index.min(version::ALL.len() - 1)] }
+            Command::Cluster(ClusterCommand::ActivateVersion {
+                version: version::ALL[index.min(version::ALL.len() - 1)],
+            })
         }
         3 => Command::FailCreate { intent: IntentId(0), untouched: source.percent(50) },
         _ => {
@@ -94,10 +96,10 @@ fn change_cluster(source: &mut CommandSource<'_>) -> Command {
                 !passed && source.percent(40) && source.may_use(since::OTHER_STORAGE);
             let result =
                 CoherenceResult { partner: source.pick(&NODES), passed, has_other_storage };
-            Command::RecordCoherence {
+            Command::Cluster(ClusterCommand::RecordCoherence {
                 volume: source.pick(&VOLUMES),
                 result: source.pick(&[None, Some(result)]),
-            }
+            })
         }
     }
 }

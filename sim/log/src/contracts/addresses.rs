@@ -4,7 +4,7 @@
 use std::net::IpAddr;
 
 use anyhow::{Result, ensure};
-use holdfast_cluster::command::{ClientPath, Command, FenceProof, NodeIncarnation};
+use holdfast_cluster::command::{ClientPath, ClusterCommand, Command, FenceProof, NodeIncarnation};
 use holdfast_cluster::outcome::CommandRefusal::{Exists, InUse, InvalidParameter, NotFound};
 use holdfast_cluster::state::AddressDestination::{Anywhere, Node, Nowhere};
 use holdfast_cluster::state::{ClusterState, FloatingAddress, NodeStatus};
@@ -18,21 +18,23 @@ const EXPIRY_MILLIS: u64 = 4_000;
 pub fn add_obstacles(step: &LogTransition<'_>, obstacles: &mut Obstacles) {
     let state = step.before;
     let (incarnation, address) = match step.command() {
-        Command::AddAddress { address, .. } => {
+        Command::Cluster(ClusterCommand::AddAddress { address, .. }) => {
             obstacles.add_if(
                 !matches!(address, IpAddr::V4(address) if address.is_documentation()),
                 InvalidParameter,
             );
             return obstacles.add_if(state.addresses().get(*address).is_some(), Exists);
         }
-        Command::SetAddressEligibility { incarnation, .. } => {
+        Command::Cluster(ClusterCommand::SetAddressEligibility { incarnation, .. }) => {
             return obstacles.add_if(*incarnation != step.submitter(), InvalidParameter);
         }
-        Command::RemoveAddress { address } | Command::MoveAddress { address, .. } => {
-            (None, address)
-        }
-        Command::ReleaseAddress { incarnation, address }
-        | Command::ConnectionsReset { incarnation, address } => (Some(*incarnation), address),
+        Command::Cluster(
+            ClusterCommand::RemoveAddress { address } | ClusterCommand::MoveAddress { address, .. },
+        ) => (None, address),
+        Command::Cluster(
+            ClusterCommand::ReleaseAddress { incarnation, address }
+            | ClusterCommand::ConnectionsReset { incarnation, address },
+        ) => (Some(*incarnation), address),
         _ => return,
     };
     let Some(record) = state.addresses().get(*address) else {
@@ -43,11 +45,13 @@ pub fn add_obstacles(step: &LogTransition<'_>, obstacles: &mut Obstacles) {
         InvalidParameter,
     );
     match step.command() {
-        Command::RemoveAddress { .. } => obstacles.add_if(record.assignable_at.is_some(), InUse),
-        Command::ReleaseAddress { .. } => {
+        Command::Cluster(ClusterCommand::RemoveAddress { .. }) => {
+            obstacles.add_if(record.assignable_at.is_some(), InUse)
+        }
+        Command::Cluster(ClusterCommand::ReleaseAddress { .. }) => {
             obstacles.add_if(record.moving_to.is_none(), InvalidParameter)
         }
-        Command::MoveAddress { to, .. } => {
+        Command::Cluster(ClusterCommand::MoveAddress { to, .. }) => {
             obstacles.add_if(record.moving_to == Some(Nowhere), NotFound);
             obstacles.add_if(!candidates(state).any(|node| node.node == *to), InvalidParameter);
             obstacles.add_if(record.holder.is_none(), InUse);
@@ -84,10 +88,10 @@ fn connections(state: &ClusterState, address: IpAddr, node: NodeIncarnation) -> 
 pub fn check(step: &LogTransition<'_>) -> Result<()> {
     let after = step.after.addresses();
     match step.successful_command() {
-        Some(Command::SetAddressEligibility { incarnation, eligible }) => {
+        Some(Command::Cluster(ClusterCommand::SetAddressEligibility { incarnation, eligible })) => {
             ensure!(after.is_eligible(*incarnation) == *eligible)
         }
-        Some(Command::AddAddress { address, .. }) => {
+        Some(Command::Cluster(ClusterCommand::AddAddress { address, .. })) => {
             let least_loaded =
                 candidates(step.before).min_by_key(|node| load_of(step.before, *node));
             ensure!(after.get(*address).map(|record| record.holder) == Some(least_loaded));
@@ -129,10 +133,10 @@ pub fn check(step: &LogTransition<'_>) -> Result<()> {
 
 fn may_rebalance(step: &LogTransition<'_>, address: IpAddr, holder: NodeIncarnation) -> bool {
     match step.successful_command() {
-        Some(Command::SpreadAddresses) => true,
-        Some(Command::SetAddressEligibility { eligible: true, .. }) => {
-            connections(step.before, address, holder).is_empty()
-        }
+        Some(Command::Cluster(ClusterCommand::SpreadAddresses)) => true,
+        Some(Command::Cluster(ClusterCommand::SetAddressEligibility {
+            eligible: true, ..
+        })) => connections(step.before, address, holder).is_empty(),
         _ => false,
     }
 }
@@ -161,22 +165,31 @@ fn expected_record(
         {
             return released(step.after, record);
         }
-        Some(Command::ReleaseAddress { address: named, .. }) if *named == address => {
+        Some(Command::Cluster(ClusterCommand::ReleaseAddress { address: named, .. }))
+            if *named == address =>
+        {
             return released(step.after, record);
         }
-        Some(Command::RemoveAddress { address: named }) if *named == address => {
+        Some(Command::Cluster(ClusterCommand::RemoveAddress { address: named }))
+            if *named == address =>
+        {
             return record.holder.map(|_| FloatingAddress { moving_to: Some(Nowhere), ..record });
         }
-        Some(Command::MoveAddress { address: named, to }) if *named == address => {
+        Some(Command::Cluster(ClusterCommand::MoveAddress { address: named, to }))
+            if *named == address =>
+        {
             record.moving_to =
                 Some(Node(*to)).filter(|_| record.holder.is_some_and(|holder| holder.node != *to));
         }
-        Some(Command::ConnectionsReset { address: named, .. }) if *named == address => {
+        Some(Command::Cluster(ClusterCommand::ConnectionsReset { address: named, .. }))
+            if *named == address =>
+        {
             record.stale_connections.clear()
         }
-        Some(Command::SetAddressEligibility { incarnation, eligible: false })
-            if record.holder == Some(*incarnation) =>
-        {
+        Some(Command::Cluster(ClusterCommand::SetAddressEligibility {
+            incarnation,
+            eligible: false,
+        })) if record.holder == Some(*incarnation) => {
             record.moving_to.get_or_insert(Anywhere);
         }
         _ => {}
@@ -199,7 +212,9 @@ fn left_behind(
                 .and_then(|it| it.path)
                 .filter(|path| path.address == address),
         ),
-        Some(Command::ReleaseAddress { address: named, .. }) if *named == address => {
+        Some(Command::Cluster(ClusterCommand::ReleaseAddress { address: named, .. }))
+            if *named == address =>
+        {
             connections(step.before, address, step.submitter())
         }
         _ => Vec::new(),
@@ -215,7 +230,9 @@ fn after_loss_of_holder(
     let now = step.after.time();
     record.stale_connections.extend(connections(step.before, address, holder));
     let may_run = match step.command() {
-        Command::FenceNode { proof, .. } | Command::JoinNode { proof, .. } => {
+        Command::Cluster(
+            ClusterCommand::FenceNode { proof, .. } | ClusterCommand::JoinNode { proof, .. },
+        ) => {
             matches!(proof, FenceProof::Command { .. } | FenceProof::LeaseExpired)
         }
         _ => false,

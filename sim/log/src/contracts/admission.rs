@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Result, ensure};
-use holdfast_cluster::command::{Command, SubmitId};
+use holdfast_cluster::command::{ClusterCommand, Command, SubmitId};
 use holdfast_cluster::effect::Effect;
 use holdfast_cluster::encoding::{command_size, decode_entry, encode_entry};
 use holdfast_cluster::outcome::{CommandRefusal, Outcome};
@@ -49,8 +49,10 @@ impl SubmitOutcomes {
         let submitter = step.submitter();
         let refusal = match step.command() {
             Command::Tick => return None,
-            Command::JoinNode { node, .. } if *node == submitter.node => return None,
-            Command::JoinNode { .. } => CommandRefusal::InvalidParameter,
+            Command::Cluster(ClusterCommand::JoinNode { node, .. }) if *node == submitter.node => {
+                return None;
+            }
+            Command::Cluster(ClusterCommand::JoinNode { .. }) => CommandRefusal::InvalidParameter,
             command if submitter.number.0 == 0 && !may_precede_join(command) => {
                 CommandRefusal::NodeGone
             }
@@ -79,44 +81,57 @@ fn check_encoding(step: &LogTransition<'_>) -> Result<()> {
 
 /// The commands by which the cluster gets over the loss of a node or its storage.
 fn is_recovery(command: &Command) -> bool {
-    use Command::*;
+    use ClusterCommand::*;
     matches!(
         command,
-        SuspectNode { .. }
-            | RecordFencing { .. }
-            | ClearSuspicion { .. }
-            | FenceNode { .. }
-            | ReportVolumes { .. }
-            | EndLostSessions { .. }
+        Command::EndLostSessions { .. }
+            | Command::Cluster(
+                SuspectNode { .. }
+                    | RecordFencing { .. }
+                    | ClearSuspicion { .. }
+                    | FenceNode { .. }
+                    | ReportVolumes { .. }
+            )
     )
 }
 
 /// A leader has not always joined, and administrators must be able to repair what keeps it from that.
 fn may_precede_join(command: &Command) -> bool {
-    use Command::*;
+    use ClusterCommand::*;
     is_recovery(command)
-        || matches!(command, BootstrapCluster { .. } | RemoveNode { .. } | ChangeSettings { .. })
-        || matches!(command, PutShare { .. } | ImportShare { .. } | RemoveShare { .. })
-        || matches!(command, PutUser { .. } | SetDomain { .. })
         || matches!(
             command,
-            AddAddress { .. } | RemoveAddress { .. } | MoveAddress { .. } | SpreadAddresses
+            Command::Cluster(
+                BootstrapCluster { .. }
+                    | RemoveNode { .. }
+                    | ChangeSettings { .. }
+                    | PutShare { .. }
+                    | ImportShare { .. }
+                    | RemoveShare { .. }
+                    | PutUser { .. }
+                    | SetDomain { .. }
+                    | AddAddress { .. }
+                    | RemoveAddress { .. }
+                    | MoveAddress { .. }
+                    | SpreadAddresses
+            )
         )
 }
 
 /// With a full disk or under load, a cluster must still recover and let go of things, and must grant nothing new.
 fn check_classes(command: &Command) -> Result<()> {
+    use ClusterCommand::*;
     use Command::*;
     let classes = (command.only_winds_down(), command.restores_state(), command.is_internal());
     let expected = match command {
         _ if is_recovery(command) => (true, false, true),
-        JoinNode { .. } | LeaveNode { .. } => (true, false, true),
+        Cluster(JoinNode { .. } | LeaveNode { .. }) => (true, false, true),
         Tick => (false, true, true),
         LogOn { .. } | ReconnectOpen { .. } | BeginTakeover { .. } => (false, true, false),
-        CloseOpen { .. } | EndSession { .. } | EndDuty { .. } | RemoveShare { .. } => {
+        CloseOpen { .. } | EndSession { .. } | EndDuty { .. } | Cluster(RemoveShare { .. }) => {
             (true, false, false)
         }
-        OpenFile { .. } | BeginCreate { .. } | Lock { .. } | PutShare { .. } => {
+        OpenFile { .. } | BeginCreate { .. } | Lock { .. } | Cluster(PutShare { .. }) => {
             (false, false, false)
         }
         _ => return Ok(()),

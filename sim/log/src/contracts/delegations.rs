@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use anyhow::{Result, ensure};
 use holdfast_cluster::change::DirectoryChange;
-use holdfast_cluster::command::{Command, FileLocation, NodeIncarnation};
+use holdfast_cluster::command::{ClusterCommand, Command, FileLocation, NodeIncarnation};
 use holdfast_cluster::outcome::CommandRefusal::{InUse, NotFound};
 use holdfast_cluster::outcome::DutyKind;
 use holdfast_cluster::state::{ClusterState, Delegation, DelegationScope, NameKey, Open};
@@ -101,8 +101,8 @@ pub fn needs_recall(step: &LogTransition<'_>) -> bool {
             .delegations()
             .filter(move |(dir, delegation)| *dir == top || lies_beneath(&delegation.location, top))
     };
-    let removes_share = |command: &Command| {
-        let Command::RemoveShare { name } = command else { return false };
+    let removes_share = |command: &ClusterCommand| {
+        let ClusterCommand::RemoveShare { name } = command else { return false };
         let volume = state.share_by_name(name).map(|share| share.settings.volume);
         state.delegations().any(|(dir, _)| Some(dir.volume) == volume)
     };
@@ -135,10 +135,11 @@ pub fn needs_recall(step: &LogTransition<'_>) -> bool {
                 if step.has_version(since::DELEGATION_BY_DIRECTORY) { usize::MAX } else { 1 };
             within(dir).take(considered).any(|(_, delegation)| excludes_submit(delegation))
         }),
-        Command::ChangeSettings { part, parts, commands, .. } => {
+        Command::Cluster(ClusterCommand::ChangeSettings { part, parts, commands, .. }) => {
             part + 1 == *parts && commands.iter().any(removes_share)
         }
-        command => removes_share(command),
+        Command::Cluster(command) => removes_share(command),
+        _ => false,
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use anyhow::{Result, ensure};
 use holdfast_cluster::command::{
-    Command, FenceProof, NodeIdentity, NodeIncarnation, VolumeTrouble,
+    ClusterCommand, Command, FenceProof, NodeIdentity, NodeIncarnation, VolumeTrouble,
 };
 use holdfast_cluster::effect::Effect;
 use holdfast_cluster::outcome::CommandRefusal::{
@@ -21,13 +21,13 @@ use crate::since;
 pub fn add_obstacles(step: &LogTransition<'_>, obstacles: &mut Obstacles) {
     let state = step.before;
     match step.command() {
-        Command::JoinNode { node, identity, proof } => {
+        Command::Cluster(ClusterCommand::JoinNode { node, identity, proof }) => {
             add_join_obstacles(step, *node, identity, proof, obstacles)
         }
-        Command::LeaveNode { incarnation } => {
+        Command::Cluster(ClusterCommand::LeaveNode { incarnation }) => {
             obstacles.add_if(*incarnation != step.submitter(), InvalidParameter)
         }
-        Command::RemoveNode { node } => {
+        Command::Cluster(ClusterCommand::RemoveNode { node }) => {
             let Some(record) = state.node(*node) else { return };
             obstacles.add_if(
                 !record.has_ended() && record.node_incarnation(*node) != step.submitter(),
@@ -36,16 +36,20 @@ pub fn add_obstacles(step: &LogTransition<'_>, obstacles: &mut Obstacles) {
             obstacles
                 .add_if(!state.nodes().any(|(id, other)| id != *node && !other.has_ended()), InUse);
         }
-        Command::SuspectNode { incarnation, fencer }
-        | Command::RecordFencing { incarnation, fencer, .. } => {
+        Command::Cluster(
+            ClusterCommand::SuspectNode { incarnation, fencer }
+            | ClusterCommand::RecordFencing { incarnation, fencer, .. },
+        ) => {
             obstacles.add_if(!state.is_current(*incarnation), NodeGone);
             obstacles.add_if(state.node(*fencer).is_none(), NotFound);
         }
-        Command::ClearSuspicion { incarnation } => obstacles.add_if(
+        Command::Cluster(ClusterCommand::ClearSuspicion { incarnation }) => obstacles.add_if(
             !state.is_active(*incarnation) || state.is_being_fenced(*incarnation),
             NodeGone,
         ),
-        Command::FenceNode { incarnation, proof, volumes } if !state.has_ended(*incarnation) => {
+        Command::Cluster(ClusterCommand::FenceNode { incarnation, proof, volumes })
+            if !state.has_ended(*incarnation) =>
+        {
             obstacles.add_if(!state.is_current(*incarnation), NotFound);
             obstacles.add_if(volumes.len() > limits::FENCE_PROOF_VOLUMES, InvalidParameter);
             obstacles.add_if(
@@ -53,7 +57,7 @@ pub fn add_obstacles(step: &LogTransition<'_>, obstacles: &mut Obstacles) {
                 NodeLives,
             );
         }
-        Command::ReportVolumes { troubles } => {
+        Command::Cluster(ClusterCommand::ReportVolumes { troubles }) => {
             obstacles.add_if(!is_within_limits(troubles), InvalidParameter);
             let record = state.node(step.submitter().node);
             obstacles.add_if(record.is_none(), NotFound);
@@ -155,9 +159,9 @@ pub fn check(step: &LogTransition<'_>) -> Result<()> {
                 == is_ended_by(before, node, &FenceProof::LeaseExpired)
         );
         match step.successful_command() {
-            Some(Command::JoinNode { node: joining, identity, .. })
-                if *joining == node && earlier.join_sequence != step.entry.submit.sequence =>
-            {
+            Some(Command::Cluster(ClusterCommand::JoinNode {
+                node: joining, identity, ..
+            })) if *joining == node && earlier.join_sequence != step.entry.submit.sequence => {
                 let is_new = |record: &NodeRecord| {
                     record.identity == *identity
                         && record.incarnation.0 == step.index
@@ -167,7 +171,9 @@ pub fn check(step: &LogTransition<'_>) -> Result<()> {
                 };
                 ensure!(after.node(node).is_some_and(is_new), "the join begins no new incarnation");
             }
-            Some(Command::RemoveNode { node: removed }) if *removed == node => {
+            Some(Command::Cluster(ClusterCommand::RemoveNode { node: removed }))
+                if *removed == node =>
+            {
                 let is_listed = after.removed_nodes().any(|removed| removed == node);
                 ensure!(is_listed && after.is_removed(node) && after.node(node).is_none());
             }
@@ -177,7 +183,7 @@ pub fn check(step: &LogTransition<'_>) -> Result<()> {
             }
         }
     }
-    if let Command::ReportVolumes { troubles } = step.command() {
+    if let Command::Cluster(ClusterCommand::ReportVolumes { troubles }) = step.command() {
         let mut shortened = troubles.clone();
         limits::truncate_volume_troubles(&mut shortened);
         ensure!(is_within_limits(&shortened), "a node cannot report its volumes");
@@ -196,31 +202,41 @@ fn expected_record(
         }
     };
     match step.successful_command() {
-        Some(Command::RemoveNode { node: removed }) => {
+        Some(Command::Cluster(ClusterCommand::RemoveNode { node: removed })) => {
             record.fencers.retain(|fencer| fencer != removed)
         }
-        Some(Command::ReportVolumes { troubles }) if step.submitter().node == node.node => {
+        Some(Command::Cluster(ClusterCommand::ReportVolumes { troubles }))
+            if step.submitter().node == node.node =>
+        {
             record.volume_troubles = troubles.clone()
         }
-        Some(Command::SuspectNode { incarnation, fencer }) if *incarnation == node => {
-            record.status = NodeStatus::Suspected { fencer: *fencer }
-        }
-        Some(Command::RecordFencing { incarnation, fencer, in_progress })
+        Some(Command::Cluster(ClusterCommand::SuspectNode { incarnation, fencer }))
             if *incarnation == node =>
         {
+            record.status = NodeStatus::Suspected { fencer: *fencer }
+        }
+        Some(Command::Cluster(ClusterCommand::RecordFencing {
+            incarnation,
+            fencer,
+            in_progress,
+        })) if *incarnation == node => {
             record.fencers.remove(fencer);
             if *in_progress {
                 record.fencers.insert(*fencer);
                 suspect(&mut record, *fencer);
             }
         }
-        Some(Command::ClearSuspicion { incarnation }) if *incarnation == node => {
+        Some(Command::Cluster(ClusterCommand::ClearSuspicion { incarnation }))
+            if *incarnation == node =>
+        {
             record.status = NodeStatus::Live
         }
-        Some(Command::LeaveNode { incarnation }) if *incarnation == node => {
+        Some(Command::Cluster(ClusterCommand::LeaveNode { incarnation }))
+            if *incarnation == node =>
+        {
             end(&mut record, IncarnationEnd::Left)
         }
-        Some(Command::FenceNode { incarnation, proof, volumes })
+        Some(Command::Cluster(ClusterCommand::FenceNode { incarnation, proof, volumes }))
             if *incarnation == node && !record.has_ended() =>
         {
             record.unfenced_volumes =

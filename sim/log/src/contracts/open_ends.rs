@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use anyhow::{Result, ensure};
 use holdfast_cluster::change::DirectoryChange;
 use holdfast_cluster::command::{
-    Command, FenceProof, NodeIncarnation, OpenDurability, SessionEndReason,
+    ClusterCommand, Command, FenceProof, NodeIncarnation, OpenDurability, SessionEndReason,
 };
 use holdfast_cluster::log_time::LogTime;
 use holdfast_cluster::state::{Open, OpenBinding};
@@ -51,9 +51,10 @@ impl LostPageCaches {
                 "the expiry of {} is {expiry:?}, not {expected:?} (None: closed)",
                 open.id
             );
-            let is_fenced = matches!(step.command(), Command::FenceNode { .. })
-                && !open.is_disconnected()
-                && expiry != Some(None);
+            let is_fenced =
+                matches!(step.command(), Command::Cluster(ClusterCommand::FenceNode { .. }))
+                    && !open.is_disconnected()
+                    && expiry != Some(None);
             if is_fenced && open.access.contains(AccessMask::WRITE_DATA) {
                 let dir = open.location.listing_directory();
                 let is_reported = |change: &_| matches!(change, DirectoryChange::Unknown { parents, .. } if parents.contains(&dir));
@@ -68,8 +69,10 @@ impl LostPageCaches {
 
     pub fn record_fence(&mut self, step: &LogTransition<'_>) {
         let (node, proof, boot_id) = match step.successful_command() {
-            Some(Command::FenceNode { incarnation, proof, .. }) => (incarnation.node, proof, None),
-            Some(Command::JoinNode { node, identity, proof }) => {
+            Some(Command::Cluster(ClusterCommand::FenceNode { incarnation, proof, .. })) => {
+                (incarnation.node, proof, None)
+            }
+            Some(Command::Cluster(ClusterCommand::JoinNode { node, identity, proof })) => {
                 (*node, proof, Some(&identity.boot_id))
             }
             _ => return,
@@ -171,13 +174,17 @@ fn expected_expiry(step: &LogTransition<'_>, file: FileKey, open: &Open) -> Opti
             matches!(open.binding, OpenBinding::Disconnected { deadline } if deadline <= after.time())
         }
         Some(Command::Tick) if expiry <= after.time() => return None,
-        Some(Command::JoinNode { node, .. }) if before.node(*node) != after.node(*node) => {
+        Some(Command::Cluster(ClusterCommand::JoinNode { node, .. }))
+            if before.node(*node) != after.node(*node) =>
+        {
             before.node(*node).is_some_and(|record| !record.has_ended())
                 || before.nodes().all(|(_, record)| record.has_ended())
         }
-        Some(Command::ReportVolumes { .. }) => VOLUMES.into_iter().any(|volume| {
-            before.is_volume_unreachable(volume) && !after.is_volume_unreachable(volume)
-        }),
+        Some(Command::Cluster(ClusterCommand::ReportVolumes { .. })) => {
+            VOLUMES.into_iter().any(|volume| {
+                before.is_volume_unreachable(volume) && !after.is_volume_unreachable(volume)
+            })
+        }
         _ => false,
     };
     Some(if is_restarted { full_expiry(step, open) } else { expiry })

@@ -1,7 +1,7 @@
 //! The identity and version of the cluster, and the settings that depend on its nodes and opens.
 
 use anyhow::{Result, ensure};
-use holdfast_cluster::command::Command;
+use holdfast_cluster::command::{ClusterCommand, Command};
 use holdfast_cluster::outcome::CommandRefusal::{
     Exists, InUse, InvalidParameter, NotFound, OldVersion,
 };
@@ -19,18 +19,19 @@ const BREAK_MILLIS: u64 = 180_000;
 
 pub fn add_obstacles(step: &LogTransition<'_>, obstacles: &mut Obstacles) {
     let state = step.before;
-    match step.command() {
-        Command::BootstrapCluster { name, timers, .. } => {
+    let Command::Cluster(command) = step.command() else { return };
+    match command {
+        ClusterCommand::BootstrapCluster { name, timers, .. } => {
             obstacles.add_if(name.len() > limits::TEXT_BYTES, InvalidParameter);
             let is_other = state
                 .cluster()
                 .is_some_and(|cluster| cluster.name != *name || cluster.timers != *timers);
             obstacles.add_if(is_other, Exists);
         }
-        Command::ActivateVersion { version } => {
+        ClusterCommand::ActivateVersion { version } => {
             obstacles.add_if(oldest_program(state) < *version, OldVersion)
         }
-        Command::RemoveShare { name } => {
+        ClusterCommand::RemoveShare { name } => {
             let id = state.share_by_name(name).map(|share| share.id);
             let mut used = (state.opens().map(|(_, open)| open.share))
                 .chain(state.intents().map(|(_, intent)| intent.terms.share))
@@ -38,7 +39,7 @@ pub fn add_obstacles(step: &LogTransition<'_>, obstacles: &mut Obstacles) {
             obstacles.add_if(id.is_none(), NotFound);
             obstacles.add_if(used.any(|share| Some(share) == id), InUse);
         }
-        Command::RecordCoherence { volume, result: Some(result) } => {
+        ClusterCommand::RecordCoherence { volume, result: Some(result) } => {
             let pair = [step.submitter().node, result.partner];
             let both_have_it = pair.iter().all(|node| has_passed(state, *volume, *node).is_some());
             let is_reference = match result.has_other_storage {
@@ -48,11 +49,11 @@ pub fn add_obstacles(step: &LogTransition<'_>, obstacles: &mut Obstacles) {
             obstacles.add_if(pair[0] == pair[1] || !both_have_it || !is_reference, NotFound);
         }
         // The rules of a whole cluster have a model of these.
-        Command::PutShare { .. }
-        | Command::ImportShare { .. }
-        | Command::PutUser { .. }
-        | Command::SetDomain { .. }
-        | Command::ChangeSettings { .. } => [Exists, InUse, InvalidParameter, NotFound]
+        ClusterCommand::PutShare { .. }
+        | ClusterCommand::ImportShare { .. }
+        | ClusterCommand::PutUser { .. }
+        | ClusterCommand::SetDomain { .. }
+        | ClusterCommand::ChangeSettings { .. } => [Exists, InUse, InvalidParameter, NotFound]
             .into_iter()
             .for_each(|refusal| obstacles.allow_if(true, refusal)),
         _ => {}
@@ -61,7 +62,9 @@ pub fn add_obstacles(step: &LogTransition<'_>, obstacles: &mut Obstacles) {
 
 pub fn check(step: &LogTransition<'_>) -> Result<()> {
     let LogTransition { before, after, .. } = step;
-    if let Some(Command::ActivateVersion { version }) = step.successful_command() {
+    if let Some(Command::Cluster(ClusterCommand::ActivateVersion { version })) =
+        step.successful_command()
+    {
         check_activation(before, after, *version)?;
     }
     for volume in VOLUMES {
@@ -111,7 +114,9 @@ fn expected_record(step: &LogTransition<'_>, volume: VolumeId, node: NodeId) -> 
     let earlier = has_passed(step.before, volume, node).filter(|_| !step.after.is_removed(node));
     let is_tester = node == step.submitter().node;
     match step.successful_command() {
-        Some(Command::RecordCoherence { volume: tested, result }) if *tested == volume => {
+        Some(Command::Cluster(ClusterCommand::RecordCoherence { volume: tested, result }))
+            if *tested == volume =>
+        {
             match result {
                 Some(result) if is_tester || result.passed && result.partner == node => {
                     Some(result.passed)
@@ -126,11 +131,10 @@ fn expected_record(step: &LogTransition<'_>, volume: VolumeId, node: NodeId) -> 
 /// A node keeps the result of its own last test.
 fn has_other_storage(step: &LogTransition<'_>, volume: VolumeId, node: NodeId) -> bool {
     match step.successful_command() {
-        Some(Command::RecordCoherence { volume: tested, result: Some(result) })
-            if (*tested, step.submitter().node) == (volume, node) =>
-        {
-            result.has_other_storage
-        }
+        Some(Command::Cluster(ClusterCommand::RecordCoherence {
+            volume: tested,
+            result: Some(result),
+        })) if (*tested, step.submitter().node) == (volume, node) => result.has_other_storage,
         _ => step.before.has_other_storage(volume, node) && !step.after.is_removed(node),
     }
 }

@@ -2,7 +2,9 @@
 
 use anyhow::{Context, Result, ensure};
 use holdfast_cluster::change::DirectoryChange;
-use holdfast_cluster::command::{Command, FileLocation, NodeIncarnation, VolumeTroubleKind};
+use holdfast_cluster::command::{
+    ClusterCommand, Command, FileLocation, NodeIncarnation, VolumeTroubleKind,
+};
 use holdfast_cluster::effect::Effect;
 use holdfast_cluster::outcome::CommandRefusal::StaleOpen;
 use holdfast_cluster::outcome::{DutyKind, Outcome};
@@ -60,7 +62,7 @@ fn best_successor(state: &ClusterState) -> Option<NodeIncarnation> {
 /// Each owner learns of its step by an outcome or an effect.
 fn check_owners(step: &LogTransition<'_>) -> Result<()> {
     let LogTransition { before, after, .. } = step;
-    let is_join = matches!(step.command(), Command::JoinNode { .. });
+    let is_join = matches!(step.command(), Command::Cluster(ClusterCommand::JoinNode { .. }));
     for (id, intent) in after.intents() {
         if let Some(earlier) = before.intent(id).filter(|earlier| earlier.owner != intent.owner) {
             ensure!(

@@ -1,6 +1,8 @@
 //! The first version whose programs can read a command. Covers the commands that are drawn.
 
-use holdfast_cluster::command::{Command, DirectoryLeases, SharePolicy, ShareSettings};
+use holdfast_cluster::command::{
+    ClusterCommand, Command, DirectoryLeases, SharePolicy, ShareSettings,
+};
 use holdfast_cluster::version::FIRST;
 
 use crate::since;
@@ -28,21 +30,8 @@ pub fn required_by(command: &Command) -> u32 {
             (*moves_own_opens, since::MOVED_OPENS),
             (looked_up_at.is_some(), since::LOOKUP_VALIDATION),
         ]),
-        PutUser { settings, .. } => newest_used([
-            (settings.sid.is_some(), since::USER_SIDS),
-            (!settings.kerberos_keys.0.is_empty(), since::DOMAINS),
-        ]),
-        SetDomain { settings: Some(domain) }
-            if domain.password_days > 0 || domain.key_generation > 0 =>
-        {
-            since::WINDOWS_SERVICES
-        }
-        SetDomain { .. } | LogOn { domain_sid: Some(_), .. } => since::DOMAINS,
-        PutShare { settings, .. } => required_by_share(settings),
-        ImportShare { settings, .. } => required_by_share(settings).max(since::DOMAINS),
-        ChangeSettings { commands, .. } => {
-            commands.iter().map(required_by).fold(since::SHARE_POLICIES, u32::max)
-        }
+        Cluster(command) => required_by_cluster_command(command),
+        LogOn { domain_sid: Some(_), .. } => since::DOMAINS,
         BreakSent { instance, .. } | WithdrawLease { instance, .. } if instance.0 != 0 => {
             since::LEASE_INSTANCES
         }
@@ -61,12 +50,34 @@ pub fn required_by(command: &Command) -> u32 {
         NarrowDelegation { .. } => since::PROMPT_RECALLS,
         AdoptCreateGuid { .. } => since::QUIET_FAILOVER,
         BreakDirectoryLeases { .. } => since::HOST_ACCESS,
+        EndLostSessions { .. } | BeginTakeover { .. } | EndTakeover { .. } => since::TAKEOVERS,
+        BreakHandles { .. } => since::SECURITY_BREAKS,
+        _ => FIRST,
+    }
+}
+
+fn required_by_cluster_command(command: &ClusterCommand) -> u32 {
+    use ClusterCommand::*;
+    match command {
+        PutUser { settings, .. } => newest_used([
+            (settings.sid.is_some(), since::USER_SIDS),
+            (!settings.kerberos_keys.0.is_empty(), since::DOMAINS),
+        ]),
+        SetDomain { settings: Some(domain) }
+            if domain.password_days > 0 || domain.key_generation > 0 =>
+        {
+            since::WINDOWS_SERVICES
+        }
+        SetDomain { .. } => since::DOMAINS,
+        PutShare { settings, .. } => required_by_share(settings),
+        ImportShare { settings, .. } => required_by_share(settings).max(since::DOMAINS),
+        ChangeSettings { commands, .. } => {
+            commands.iter().map(required_by_cluster_command).fold(since::SHARE_POLICIES, u32::max)
+        }
         RecordCoherence { result: Some(result), .. } if result.has_other_storage => {
             since::OTHER_STORAGE
         }
         ReportVolumes { .. } | RecordCoherence { .. } => since::STORAGE_HEALTH,
-        EndLostSessions { .. } | BeginTakeover { .. } | EndTakeover { .. } => since::TAKEOVERS,
-        BreakHandles { .. } => since::SECURITY_BREAKS,
         _ => FIRST,
     }
 }

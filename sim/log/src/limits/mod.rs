@@ -5,7 +5,7 @@ mod holder;
 use anyhow::{Result, bail, ensure};
 use fastrand::Rng;
 use holdfast_cluster::command::{
-    ClusterTimers, Command, FileLocation, LockRange, OpenRef, OpenTerms,
+    ClusterCommand, ClusterTimers, Command, FileLocation, LockRange, OpenRef, OpenTerms,
 };
 use holdfast_cluster::outcome::CommandRefusal::{
     AccessDenied, Exists, InsufficientResources, InvalidParameter,
@@ -52,9 +52,15 @@ pub fn check_limit(seed: u64) -> Result<()> {
     let mut case = LimitCase { log: ReplicatedLog::default(), random: Rng::with_seed(seed) };
     case.perform(samples::bootstrap("x".to_owned(), ClusterTimers::default()))?;
     case.perform(samples::join(NODE, version::NEWEST))?;
-    case.perform(Command::ActivateVersion { version: version::NEWEST })?;
-    case.perform(Command::PutUser { settings: samples::user(samples::USER), replace: false })?;
-    case.perform(Command::PutShare { settings: samples::share("data", VOLUME), replace: false })?;
+    case.perform(Command::Cluster(ClusterCommand::ActivateVersion { version: version::NEWEST }))?;
+    case.perform(Command::Cluster(ClusterCommand::PutUser {
+        settings: samples::user(samples::USER),
+        replace: false,
+    }))?;
+    case.perform(Command::Cluster(ClusterCommand::PutShare {
+        settings: samples::share("data", VOLUME),
+        replace: false,
+    }))?;
     case.perform(samples::log_on(case.log.incarnation_of(NODE), SESSION, samples::guid(1)))?;
     CASES[seed as usize % CASES.len()](&mut case)?;
     check_snapshot(&case.log.state)
@@ -69,7 +75,7 @@ struct LimitCase {
 impl LimitCase {
     fn entry(&mut self, command: Command) -> CommandEntry {
         let submitter = match command {
-            Command::JoinNode { node, .. } => before_join(node),
+            Command::Cluster(ClusterCommand::JoinNode { node, .. }) => before_join(node),
             _ => self.log.incarnation_of(NODE),
         };
         self.log.new_entry(submitter, command)
@@ -149,22 +155,31 @@ fn small_tables(case: &mut LimitCase) -> Result<()> {
     case.fill(limits::NODES - 1, |number| {
         samples::join(NodeId(2 + number as u64), version::NEWEST)
     })?;
-    case.fill(limits::ADDRESSES, |number| Command::AddAddress {
-        address: [0x2001, 0xdb8, 0, 0, 0, 0, 0, number as u16].into(),
-        volume: None,
+    case.fill(limits::ADDRESSES, |number| {
+        Command::Cluster(ClusterCommand::AddAddress {
+            address: [0x2001, 0xdb8, 0, 0, 0, 0, 0, number as u16].into(),
+            volume: None,
+        })
     })?;
-    case.fill(limits::COHERENCE_RECORDS, |number| Command::RecordCoherence {
-        volume: VolumeId(number as u64),
-        result: None,
+    case.fill(limits::COHERENCE_RECORDS, |number| {
+        Command::Cluster(ClusterCommand::RecordCoherence {
+            volume: VolumeId(number as u64),
+            result: None,
+        })
     })?;
-    case.fill(limits::SHARES - 1, |number| Command::PutShare {
-        settings: samples::share(number, VOLUME),
-        replace: false,
+    case.fill(limits::SHARES - 1, |number| {
+        Command::Cluster(ClusterCommand::PutShare {
+            settings: samples::share(number, VOLUME),
+            replace: false,
+        })
     })
 }
 
 fn import(numbers: std::ops::Range<usize>) -> Command {
-    Command::ImportUsers { users: numbers.map(samples::user).collect(), replace: true }
+    Command::Cluster(ClusterCommand::ImportUsers {
+        users: numbers.map(samples::user).collect(),
+        replace: true,
+    })
 }
 
 /// An import counts only its new users.
@@ -174,17 +189,26 @@ fn users(case: &mut LimitCase) -> Result<()> {
         case.perform(import(first..limits::USERS.min(first + limits::IMPORTED_USERS)))?;
     }
     case.expect_refusal(import(0..3), InsufficientResources)?;
-    case.fill(0, |number| Command::PutUser { settings: samples::user(number), replace: false })
+    case.fill(0, |number| {
+        Command::Cluster(ClusterCommand::PutUser {
+            settings: samples::user(number),
+            replace: false,
+        })
+    })
 }
 
 fn groups(case: &mut LimitCase) -> Result<()> {
-    let change = |group: usize, added, removed| Command::ChangeMembers {
-        group: format!("group{group}"),
-        added: vec![samples::USER.to_owned(); added],
-        removed: vec!["0".to_owned(); removed],
+    let change = |group: usize, added, removed| {
+        Command::Cluster(ClusterCommand::ChangeMembers {
+            group: format!("group{group}"),
+            added: vec![samples::USER.to_owned(); added],
+            removed: vec!["0".to_owned(); removed],
+        })
     };
     case.perform(import(0..1))?;
-    case.fill(limits::GROUPS, |number| Command::PutGroup { name: format!("group{number}") })?;
+    case.fill(limits::GROUPS, |number| {
+        Command::Cluster(ClusterCommand::PutGroup { name: format!("group{number}") })
+    })?;
     let added = case.random.usize(2..limits::CHANGED_MEMBERS - 2);
     case.perform(change(0, added, limits::CHANGED_MEMBERS - added))?;
     case.expect_refusal(change(0, added + 1, limits::CHANGED_MEMBERS - added), InvalidParameter)?;
@@ -193,12 +217,14 @@ fn groups(case: &mut LimitCase) -> Result<()> {
 }
 
 fn transactions(case: &mut LimitCase) -> Result<()> {
-    let part = |number: usize, changes| Command::ChangeSettings {
-        transaction: 1,
-        part: number as u32,
-        parts: u32::MAX,
-        commands: vec![Command::SetAudit { share: None, kinds: 0 }; changes],
-        next_rid: 0,
+    let part = |number: usize, changes| {
+        Command::Cluster(ClusterCommand::ChangeSettings {
+            transaction: 1,
+            part: number as u32,
+            parts: u32::MAX,
+            commands: vec![ClusterCommand::SetAudit { share: None, kinds: 0 }; changes],
+            next_rid: 0,
+        })
     };
     case.fill(4, |number| part(number, limits::SETTINGS_CHANGES / 4))?;
     case.fill(limits::SETTINGS_PARTS as usize, |number| part(number, 1))
@@ -264,7 +290,7 @@ fn long_paths(case: &mut LimitCase) -> Result<()> {
 
 /// A submit is carried out at most once, however late it arrives, and exactly once unless too many others are missing.
 fn repeated_submits(case: &mut LimitCase) -> Result<()> {
-    let command = Command::SpreadAddresses;
+    let command = Command::Cluster(ClusterCommand::SpreadAddresses);
     let given_up = case.random.usize(1..9);
     let mut applied = Vec::new();
     let mut late = Vec::new();
@@ -294,8 +320,9 @@ fn repeated_submits(case: &mut LimitCase) -> Result<()> {
 
 /// An authenticator is refused for ever, and a new one only if it is as old as one that was forgotten.
 fn authenticators(case: &mut LimitCase) -> Result<()> {
-    let record =
-        |time, number, now| Command::RecordAuthenticator { time, digest: [number; 16], now };
+    let record = |time, number, now| {
+        Command::Cluster(ClusterCommand::RecordAuthenticator { time, digest: [number; 16], now })
+    };
     for time in 0..AUTHENTICATORS_KEPT + 10 {
         case.perform(record(time, 0, 0))?;
     }

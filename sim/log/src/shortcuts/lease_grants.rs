@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use fastrand::Rng;
-use holdfast_cluster::command::{Command, FenceProof, NodeIncarnation};
+use holdfast_cluster::command::{ClusterCommand, Command, FenceProof, NodeIncarnation};
 use holdfast_cluster::raft::{
     GrantedLeases, LEADER_LEASE, NODE_LEASE, NODE_LEASE_DRAIN, ProposalAdmission,
 };
@@ -90,7 +90,11 @@ impl LeaseCluster {
     }
 
     fn fence_command(&self, node: usize, proof: FenceProof) -> Command {
-        Command::FenceNode { incarnation: self.incarnation(node), proof, volumes: Vec::new() }
+        Command::Cluster(ClusterCommand::FenceNode {
+            incarnation: self.incarnation(node),
+            proof,
+            volumes: Vec::new(),
+        })
     }
 
     fn renew(&mut self, node: usize) -> Result<()> {

@@ -5,7 +5,7 @@ mod positions;
 mod reconnects;
 mod replays;
 
-use holdfast_cluster::command::Command;
+use holdfast_cluster::command::{ClusterCommand, Command};
 use holdfast_log_sim::RandomChoice;
 use holdfast_proto::msg::create::DurableHandleRequest;
 use holdfast_proto::msg::{CreateRequest, CreateResponse};
@@ -66,8 +66,11 @@ enum ReclaimDefect {
 }
 
 pub async fn check(run: &mut RuleRun) -> RuleResult {
-    run.administer(Command::PutUser { settings: user_settings(OTHER_USER), replace: false })
-        .await?;
+    run.administer(Command::Cluster(ClusterCommand::PutUser {
+        settings: user_settings(OTHER_USER),
+        replace: false,
+    }))
+    .await?;
     for _ in 0..RECONNECT_CASES {
         KeptOpen::draw(run).check_reconnect(run).await?;
     }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_cluster::command::{Command, Credentials, KerberosKeys, UserSettings};
+use holdfast_cluster::command::{ClusterCommand, Credentials, KerberosKeys, UserSettings};
 use holdfast_cluster::outcome::CommandRefusal::{
     AccessDenied, Exists, InUse, InsufficientResources, InvalidParameter, NotFound,
 };
@@ -55,14 +55,20 @@ impl AccountModel {
         expect("the next relative identifier", state.next_rid(), self.next_rid)
     }
 
-    pub fn apply(&mut self, command: &Command, refusals: &mut CommandRefusals) {
+    pub fn apply(&mut self, command: &ClusterCommand, refusals: &mut CommandRefusals) {
         match command {
-            Command::PutUser { settings, replace } => self.put_user(settings, *replace, refusals),
-            Command::RemoveUser { name } => {
+            ClusterCommand::PutUser { settings, replace } => {
+                self.put_user(settings, *replace, refusals)
+            }
+            ClusterCommand::RemoveUser { name } => {
                 refusals.add_if(self.users.remove(&name_key(name)).is_none(), NotFound)
             }
-            Command::ImportUsers { users, replace } => self.import_users(users, *replace, refusals),
-            Command::ChangePassword { user, old, new } => match self.users.get_mut(&name_key(user))
+            ClusterCommand::ImportUsers { users, replace } => {
+                self.import_users(users, *replace, refusals)
+            }
+            ClusterCommand::ChangePassword { user, old, new } => match self
+                .users
+                .get_mut(&name_key(user))
             {
                 Some(UserRecord { settings, .. }) => {
                     refusals
@@ -73,19 +79,19 @@ impl AccountModel {
                 }
                 None => refusals.0.push(NotFound),
             },
-            Command::PutGroup { name } => self.add_group(name, None, refusals),
-            Command::ImportGroup { name, sid } => self.import_group(name, sid, refusals),
-            Command::RemoveGroup { name } => match self.groups.remove(&name_key(name)) {
+            ClusterCommand::PutGroup { name } => self.add_group(name, None, refusals),
+            ClusterCommand::ImportGroup { name, sid } => self.import_group(name, sid, refusals),
+            ClusterCommand::RemoveGroup { name } => match self.groups.remove(&name_key(name)) {
                 Some(group) => self
                     .users
                     .values_mut()
                     .for_each(|user| user.member_of.retain(|rid| *rid != group.rid)),
                 None => refusals.0.push(NotFound),
             },
-            Command::ChangeMembers { group, added, removed } => {
+            ClusterCommand::ChangeMembers { group, added, removed } => {
                 self.change_members(group, added, removed, refusals)
             }
-            Command::ChangePrivileges { sid, granted, revoked } => {
+            ClusterCommand::ChangePrivileges { sid, granted, revoked } => {
                 let held = self.privileges.entry(sid.clone()).or_default();
                 *held = held.without(*revoked) | *granted;
                 self.privileges.retain(|_, held| !held.is_empty());
@@ -215,34 +221,36 @@ fn draw_user(run: &mut RuleRun, sid_percent: u8) -> UserSettings {
     }
 }
 
-pub fn draw_command(run: &mut RuleRun) -> Command {
+pub fn draw_command(run: &mut RuleRun) -> ClusterCommand {
     let replace = run.percent(70);
     match run.random.u8(..20) {
-        0..5 => Command::PutUser { settings: draw_user(run, 30), replace },
-        5 => Command::RemoveUser { name: draw_account_name(run, "u") },
-        6..9 => Command::ImportUsers {
+        0..5 => ClusterCommand::PutUser { settings: draw_user(run, 30), replace },
+        5 => ClusterCommand::RemoveUser { name: draw_account_name(run, "u") },
+        6..9 => ClusterCommand::ImportUsers {
             users: (0..run.random.usize(1..3)).map(|_| draw_user(run, 6)).collect(),
             replace,
         },
-        9..11 => Command::ChangePassword {
+        9..11 => ClusterCommand::ChangePassword {
             user: draw_name(run, "u"),
             old: draw_credentials(run),
             new: draw_credentials(run),
         },
-        11 | 12 => Command::PutGroup { name: draw_account_name(run, "g") },
-        13 | 14 => Command::ImportGroup { name: draw_account_name(run, "g"), sid: draw_sid(run) },
-        15 => Command::RemoveGroup { name: draw_account_name(run, "g") },
+        11 | 12 => ClusterCommand::PutGroup { name: draw_account_name(run, "g") },
+        13 | 14 => {
+            ClusterCommand::ImportGroup { name: draw_account_name(run, "g"), sid: draw_sid(run) }
+        }
+        15 => ClusterCommand::RemoveGroup { name: draw_account_name(run, "g") },
         16..19 => {
             let half = limits::CHANGED_MEMBERS / 2;
             let (added, removed) =
                 run.vary((1, 0), 50, &[(0, 1), (0, 1), (1, 1), (half, half), (half, half + 1)]);
-            Command::ChangeMembers {
+            ClusterCommand::ChangeMembers {
                 group: draw_name(run, "g"),
                 added: vec![run.pick(&["ua", "ub", "UC"]).to_owned(); added],
                 removed: vec![run.pick(&["ua", "ub", "UC"]).to_owned(); removed],
             }
         }
-        _ => Command::ChangePrivileges {
+        _ => ClusterCommand::ChangePrivileges {
             sid: numbered_sid(run.random.usize(..3)),
             granted: run.pick(&[Privileges::NONE, Privileges::BACKUP, Privileges::RESTORE]),
             revoked: run.pick(&[Privileges::NONE, Privileges::BACKUP, Privileges::RESTORE]),

@@ -1,7 +1,7 @@
 //! The membership in a domain, and the steps of a change of the cluster's password there (`docs/domain.md`).
 
 use holdfast_cluster::command::{
-    Command, DomainInfo, DomainSettings, Keytab, MachineAccount, MachineAccountUpdate,
+    ClusterCommand, DomainInfo, DomainSettings, Keytab, MachineAccount, MachineAccountUpdate,
     MachinePassword, NtlmRule,
 };
 use holdfast_cluster::outcome::CommandRefusal::{
@@ -33,11 +33,13 @@ impl DomainModel {
         expect("the identity of the domain", state.domain_info(), self.account.domain.as_ref())
     }
 
-    pub fn apply(&mut self, command: &Command, refusals: &mut CommandRefusals) {
+    pub fn apply(&mut self, command: &ClusterCommand, refusals: &mut CommandRefusals) {
         match command {
-            Command::SetDomain { settings: None } => *self = DomainModel::default(),
-            Command::SetDomain { settings: Some(new) } => self.set_domain(new, refusals),
-            Command::UpdateMachineAccount { update } => self.update_account(update, refusals),
+            ClusterCommand::SetDomain { settings: None } => *self = DomainModel::default(),
+            ClusterCommand::SetDomain { settings: Some(new) } => self.set_domain(new, refusals),
+            ClusterCommand::UpdateMachineAccount { update } => {
+                self.update_account(update, refusals)
+            }
             _ => {}
         }
     }
@@ -105,14 +107,14 @@ impl DomainModel {
         }
     }
 
-    pub fn draw_command(&self, run: &mut RuleRun) -> Command {
+    pub fn draw_command(&self, run: &mut RuleRun) -> ClusterCommand {
         let current = self.settings.clone().unwrap_or_default();
         let key_generation = current.key_generation + u64::from(run.percent(12));
         let new_keytab = draw_keytab(run);
         let previous = run.vary(current.keytab, 20, &[Keytab(vec![9])]);
         let realm = run.vary(REALMS[0], 10, &REALMS);
         let update = match run.random.u8(..14) {
-            0 if run.percent(40) => return Command::SetDomain { settings: None },
+            0 if run.percent(40) => return ClusterCommand::SetDomain { settings: None },
             0..5 => {
                 let administrators =
                     run.vary(0, 15, &[limits::USER_GROUPS, limits::USER_GROUPS + 1]);
@@ -130,7 +132,7 @@ impl DomainModel {
                     password_days: run.pick(&[0, 30]),
                     key_generation,
                 };
-                return Command::SetDomain { settings: Some(settings) };
+                return ClusterCommand::SetDomain { settings: Some(settings) };
             }
             5 | 6 => {
                 let dns_name = realm.to_lowercase();
@@ -151,7 +153,7 @@ impl DomainModel {
             10 | 11 => MachineAccountUpdate::FinishChange { previous, keytab: new_keytab },
             _ => MachineAccountUpdate::RecordFailure { key_generation, reason: draw_text(run) },
         };
-        Command::UpdateMachineAccount { update }
+        ClusterCommand::UpdateMachineAccount { update }
     }
 }
 

@@ -6,7 +6,7 @@ mod domain;
 mod shares;
 mod tables;
 
-use holdfast_cluster::command::Command;
+use holdfast_cluster::command::ClusterCommand;
 use holdfast_cluster::outcome::{CommandRefusal, Outcome};
 use holdfast_cluster::state::{ClusterState, limits};
 use holdfast_log_sim::RandomChoice;
@@ -74,7 +74,7 @@ impl SettingsModel {
         self.tables.compare(state)
     }
 
-    fn draw_command(&self, run: &mut RuleRun) -> Command {
+    fn draw_command(&self, run: &mut RuleRun) -> ClusterCommand {
         match run.random.u8(..100) {
             0..35 => accounts::draw_command(run),
             35..70 => shares::draw_command(run),
@@ -84,7 +84,7 @@ impl SettingsModel {
     }
 
     /// The parts of one transaction. One of them may be missing, or belong to another transaction.
-    fn draw_transaction(&self, run: &mut RuleRun) -> Vec<Command> {
+    fn draw_transaction(&self, run: &mut RuleRun) -> Vec<ClusterCommand> {
         let id = run.random.u64(UNKNOWN_TRANSACTION + 1..);
         let parts = run.random.u32(1..4);
         let next_rid = self.accounts.next_rid + u32::from(run.percent(10));
@@ -103,7 +103,7 @@ impl SettingsModel {
                 continue;
             }
             let transaction = if is_disturbed { UNKNOWN_TRANSACTION } else { id };
-            all_parts.push(Command::ChangeSettings {
+            all_parts.push(ClusterCommand::ChangeSettings {
                 transaction,
                 part,
                 parts,
@@ -115,8 +115,13 @@ impl SettingsModel {
     }
 
     /// Carries out a command. `staged` has the earlier parts of its transaction.
-    fn apply(&mut self, command: &Command, staged: &mut Vec<Vec<Command>>) -> CommandRefusals {
-        let Command::ChangeSettings { transaction, part, parts, commands, next_rid } = command
+    fn apply(
+        &mut self,
+        command: &ClusterCommand,
+        staged: &mut Vec<Vec<ClusterCommand>>,
+    ) -> CommandRefusals {
+        let ClusterCommand::ChangeSettings { transaction, part, parts, commands, next_rid } =
+            command
         else {
             return self.apply_single(command);
         };
@@ -148,7 +153,7 @@ impl SettingsModel {
     }
 
     /// Each part of the model ignores the commands of the others, and is restored if it refuses.
-    fn apply_single(&mut self, command: &Command) -> CommandRefusals {
+    fn apply_single(&mut self, command: &ClusterCommand) -> CommandRefusals {
         let before = self.clone();
         let mut refusals = CommandRefusals::new();
         self.accounts.apply(command, &mut refusals);
@@ -163,18 +168,18 @@ impl SettingsModel {
 }
 
 /// True for the commands that `holdfast apply` needs.
-fn may_be_in_transaction(command: &Command) -> bool {
+fn may_be_in_transaction(command: &ClusterCommand) -> bool {
     !matches!(
         command,
-        Command::ImportUsers { .. }
-            | Command::ChangePassword { .. }
-            | Command::ChangeShareAccess { .. }
-            | Command::UpdateMachineAccount { .. }
-            | Command::AddConsoleToken { .. }
-            | Command::RemoveConsoleToken { .. }
-            | Command::JudgeVolume { .. }
-            | Command::RecordVolumeGuid { .. }
-            | Command::RecordAuthenticator { .. }
+        ClusterCommand::ImportUsers { .. }
+            | ClusterCommand::ChangePassword { .. }
+            | ClusterCommand::ChangeShareAccess { .. }
+            | ClusterCommand::UpdateMachineAccount { .. }
+            | ClusterCommand::AddConsoleToken { .. }
+            | ClusterCommand::RemoveConsoleToken { .. }
+            | ClusterCommand::JudgeVolume { .. }
+            | ClusterCommand::RecordVolumeGuid { .. }
+            | ClusterCommand::RecordAuthenticator { .. }
     )
 }
 

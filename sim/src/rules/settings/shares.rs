@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use holdfast_cluster::command::{
-    Command, DfsLink, DirectoryLeases, ShareEntry, SharePolicy, ShareSettings,
+    ClusterCommand, DfsLink, DirectoryLeases, ShareEntry, SharePolicy, ShareSettings,
 };
 use holdfast_cluster::outcome::CommandRefusal::{
     Exists, InsufficientResources, InvalidParameter, NotFound, OtherFencing, UnfitVolume,
@@ -77,20 +77,20 @@ impl ShareModel {
         )
     }
 
-    pub fn apply(&mut self, command: &Command, refusals: &mut CommandRefusals) {
+    pub fn apply(&mut self, command: &ClusterCommand, refusals: &mut CommandRefusals) {
         match command {
-            Command::PutShare { settings, replace } => {
+            ClusterCommand::PutShare { settings, replace } => {
                 self.put_share(settings, *replace, refusals);
             }
-            Command::ImportShare { settings, entries, audit, replace } => {
+            ClusterCommand::ImportShare { settings, entries, audit, replace } => {
                 let share = self.put_share(settings, *replace, refusals);
                 share.audit = *audit;
                 set_entries(share, entries.clone(), refusals);
             }
-            Command::RemoveShare { name } => {
+            ClusterCommand::RemoveShare { name } => {
                 refusals.add_if(self.shares.remove(&name_key(name)).is_none(), NotFound)
             }
-            Command::ChangeShareAccess { share, entries, removed, allow_everyone } => {
+            ClusterCommand::ChangeShareAccess { share, entries, removed, allow_everyone } => {
                 refusals.add_if(
                     entries.iter().any(|entry| !is_valid_sid(&entry.sid)),
                     InvalidParameter,
@@ -103,15 +103,17 @@ impl ShareModel {
                 }
                 change_entries(share, entries, removed, refusals);
             }
-            Command::SetAudit { share: None, kinds } => self.cluster_audit = *kinds,
-            Command::SetAudit { share: Some(name), kinds } => {
+            ClusterCommand::SetAudit { share: None, kinds } => self.cluster_audit = *kinds,
+            ClusterCommand::SetAudit { share: Some(name), kinds } => {
                 match self.shares.get_mut(&name_key(name)) {
                     Some(share) => share.audit = *kinds,
                     None => refusals.0.push(NotFound),
                 }
             }
-            Command::JudgeVolume { volume, unfit: None } => drop(self.unfit_volumes.remove(volume)),
-            Command::JudgeVolume { volume, unfit: Some(reason) } => {
+            ClusterCommand::JudgeVolume { volume, unfit: None } => {
+                drop(self.unfit_volumes.remove(volume))
+            }
+            ClusterCommand::JudgeVolume { volume, unfit: Some(reason) } => {
                 self.unfit_volumes.insert(*volume, reason.clone());
                 refusals.add_if(reason.len() > limits::TEXT_BYTES, InvalidParameter);
                 refusals.add_if(
@@ -296,28 +298,28 @@ fn draw_entries(run: &mut RuleRun) -> Vec<ShareEntry> {
     (0..count).map(entry).collect()
 }
 
-pub fn draw_command(run: &mut RuleRun) -> Command {
+pub fn draw_command(run: &mut RuleRun) -> ClusterCommand {
     let replace = run.percent(85);
     match run.random.u8(..20) {
-        0..9 => Command::PutShare { settings: draw_settings(run), replace },
-        9..11 => Command::ImportShare {
+        0..9 => ClusterCommand::PutShare { settings: draw_settings(run), replace },
+        9..11 => ClusterCommand::ImportShare {
             settings: draw_settings(run),
             entries: draw_entries(run),
             audit: run.random.u32(..4),
             replace,
         },
-        11 => Command::RemoveShare { name: draw_name(run, "s") },
-        12..17 => Command::ChangeShareAccess {
+        11 => ClusterCommand::RemoveShare { name: draw_name(run, "s") },
+        12..17 => ClusterCommand::ChangeShareAccess {
             share: draw_name(run, "s"),
             entries: draw_entries(run),
             removed: (0..5).filter(|_| run.percent(40)).map(numbered_sid).collect(),
             allow_everyone: run.percent(25),
         },
-        17 => Command::SetAudit {
+        17 => ClusterCommand::SetAudit {
             share: run.percent(60).then(|| draw_name(run, "s")),
             kinds: run.random.u32(..4),
         },
-        _ => Command::JudgeVolume {
+        _ => ClusterCommand::JudgeVolume {
             volume: run.pick(&VOLUMES),
             unfit: run.percent(60).then(|| draw_text(run)),
         },

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_cluster::command::{Command, ConsoleToken, SnapshotSchedule};
+use holdfast_cluster::command::{ClusterCommand, ConsoleToken, SnapshotSchedule};
 use holdfast_cluster::outcome::CommandRefusal::{
     Exists, InsufficientResources, InvalidParameter, NotFound,
 };
@@ -48,19 +48,19 @@ impl TableModel {
         })
     }
 
-    pub fn apply(&mut self, command: &Command, refusals: &mut CommandRefusals) {
+    pub fn apply(&mut self, command: &ClusterCommand, refusals: &mut CommandRefusals) {
         match command {
-            Command::AddConsoleToken { token } => {
+            ClusterCommand::AddConsoleToken { token } => {
                 refusals.add_if(!is_valid_name(&token.name), InvalidParameter);
                 refusals.add_if(self.tokens.iter().any(|other| other.name == token.name), Exists);
                 self.tokens.push(token.clone());
                 refusals.add_if(self.tokens.len() > limits::CONSOLE_TOKENS, InsufficientResources);
             }
-            Command::RemoveConsoleToken { name } => refusals.add_if(
+            ClusterCommand::RemoveConsoleToken { name } => refusals.add_if(
                 self.tokens.extract_if(.., |token| token.name == *name).count() == 0,
                 NotFound,
             ),
-            Command::SetSnapshotSchedule { schedule } => {
+            ClusterCommand::SetSnapshotSchedule { schedule } => {
                 let key = (schedule.volume, schedule.interval_seconds);
                 refusals.add_if(schedule.interval_seconds == 0, InvalidParameter);
                 match schedule.keep {
@@ -71,13 +71,13 @@ impl TableModel {
                     || self.schedules.values().sum::<u32>() as usize > limits::SCHEDULED_SNAPSHOTS;
                 refusals.add_if(is_full, InsufficientResources);
             }
-            Command::RecordVolumeGuid { volume, guid, replace } => {
+            ClusterCommand::RecordVolumeGuid { volume, guid, replace } => {
                 let before = self.volume_guids.insert(*volume, *guid);
                 refusals.add_if(before.is_some_and(|before| before != *guid && !replace), Exists);
                 refusals
                     .add_if(self.volume_guids.len() > limits::VOLUME_GUIDS, InsufficientResources);
             }
-            Command::RecordAuthenticator { time, digest, .. } => {
+            ClusterCommand::RecordAuthenticator { time, digest, .. } => {
                 refusals.add_if(!self.authenticators.insert((*time, *digest)), Exists)
             }
             _ => {}
@@ -85,30 +85,34 @@ impl TableModel {
     }
 }
 
-fn add_token(name: String) -> Command {
-    Command::AddConsoleToken { token: ConsoleToken { name, digest: [1; 16], read_only: true } }
+fn add_token(name: String) -> ClusterCommand {
+    ClusterCommand::AddConsoleToken {
+        token: ConsoleToken { name, digest: [1; 16], read_only: true },
+    }
 }
 
-fn set_schedule(volume: VolumeId, interval_seconds: u64, keep: u32) -> Command {
-    Command::SetSnapshotSchedule { schedule: SnapshotSchedule { volume, interval_seconds, keep } }
+fn set_schedule(volume: VolumeId, interval_seconds: u64, keep: u32) -> ClusterCommand {
+    ClusterCommand::SetSnapshotSchedule {
+        schedule: SnapshotSchedule { volume, interval_seconds, keep },
+    }
 }
 
-pub fn draw_command(run: &mut RuleRun) -> Command {
+pub fn draw_command(run: &mut RuleRun) -> ClusterCommand {
     let volume = VolumeId(run.random.u64(8..10));
     match run.random.u8(..11) {
         0..2 => add_token(draw_name(run, "t")),
-        2 => Command::RemoveConsoleToken { name: draw_name(run, "t") },
+        2 => ClusterCommand::RemoveConsoleToken { name: draw_name(run, "t") },
         3..7 => {
             let keep =
                 run.pick(&[0, 1, 1, limits::SCHEDULED_SNAPSHOTS / 2, limits::SCHEDULED_SNAPSHOTS]);
             set_schedule(volume, run.pick(&[0, 60, 60, 60, 3_600, 3_600]), keep as u32)
         }
-        7..9 => Command::RecordVolumeGuid {
+        7..9 => ClusterCommand::RecordVolumeGuid {
             volume,
             guid: Guid([run.random.u8(1..3); 16]),
             replace: run.percent(30),
         },
-        _ => Command::RecordAuthenticator {
+        _ => ClusterCommand::RecordAuthenticator {
             time: NOW + run.random.u64(..2),
             digest: [run.random.u8(..2); 16],
             now: NOW,
@@ -117,7 +121,7 @@ pub fn draw_command(run: &mut RuleRun) -> Command {
 }
 
 /// Commands that add one row more to a table than it can have.
-pub fn draw_filling(run: &mut RuleRun) -> Vec<Command> {
+pub fn draw_filling(run: &mut RuleRun) -> Vec<ClusterCommand> {
     let volume = |number: usize| VolumeId(100 + number as u64);
     match run.random.u8(..5) {
         0 => (0..=limits::CONSOLE_TOKENS).map(|number| add_token(number.to_string())).collect(),
@@ -125,7 +129,7 @@ pub fn draw_filling(run: &mut RuleRun) -> Vec<Command> {
             .map(|number| set_schedule(volume(number), 60, 1))
             .collect(),
         2 => {
-            let record = |number| Command::RecordVolumeGuid {
+            let record = |number| ClusterCommand::RecordVolumeGuid {
                 volume: volume(number),
                 guid: Guid([1; 16]),
                 replace: false,
@@ -133,14 +137,14 @@ pub fn draw_filling(run: &mut RuleRun) -> Vec<Command> {
             (0..=limits::VOLUME_GUIDS).map(record).collect()
         }
         3 => {
-            let judge = |number| Command::JudgeVolume {
+            let judge = |number| ClusterCommand::JudgeVolume {
                 volume: volume(number),
                 unfit: Some("slow".to_owned()),
             };
             (0..=limits::UNFIT_VOLUMES).map(judge).collect()
         }
         _ => {
-            let grant = |number| Command::ChangePrivileges {
+            let grant = |number| ClusterCommand::ChangePrivileges {
                 sid: numbered_sid(number),
                 granted: Privileges::BACKUP,
                 revoked: Privileges::NONE,

@@ -8,10 +8,10 @@ impl StateTransition<'_> {
         &mut self,
         transaction: u64,
         part: u32,
-        commands: &[Command],
+        commands: &[ClusterCommand],
     ) -> Result<(), CommandRefusal> {
-        let is_allowed = |command: &Command| {
-            is_setting(command) && command.is_supported_in(self.state.version())
+        let is_allowed = |command: &ClusterCommand| {
+            is_setting(command) && command.required_version() <= self.state.version()
         };
         if !commands.iter().all(is_allowed) {
             return Err(CommandRefusal::InvalidParameter);
@@ -44,7 +44,7 @@ impl StateTransition<'_> {
         let before = self.state.clone();
         let effects_before = self.effects.len();
         for command in &staged.unwrap_or_default().commands {
-            if let Err(refusal) = self.execute_immediate(command) {
+            if let Err(refusal) = self.execute_cluster_command(command) {
                 *self.state = before;
                 self.effects.truncate(effects_before);
                 return Err(refusal);
@@ -54,25 +54,25 @@ impl StateTransition<'_> {
     }
 }
 
-/// True for commands that touch no file, so that restoring the state undoes them.
-fn is_setting(command: &Command) -> bool {
+/// True for commands that change only settings, so that restoring the state undoes them.
+fn is_setting(command: &ClusterCommand) -> bool {
     matches!(
         command,
-        Command::PutShare { .. }
-            | Command::ImportShare { .. }
-            | Command::RemoveShare { .. }
-            | Command::PutUser { .. }
-            | Command::RemoveUser { .. }
-            | Command::PutGroup { .. }
-            | Command::ImportGroup { .. }
-            | Command::ChangeMembers { .. }
-            | Command::RemoveGroup { .. }
-            | Command::AddAddress { .. }
-            | Command::RemoveAddress { .. }
-            | Command::SetAudit { .. }
-            | Command::ChangePrivileges { .. }
-            | Command::SetSnapshotSchedule { .. }
-            | Command::SetEncryption { .. }
-            | Command::SetDomain { .. }
+        ClusterCommand::PutShare { .. }
+            | ClusterCommand::ImportShare { .. }
+            | ClusterCommand::RemoveShare { .. }
+            | ClusterCommand::PutUser { .. }
+            | ClusterCommand::RemoveUser { .. }
+            | ClusterCommand::PutGroup { .. }
+            | ClusterCommand::ImportGroup { .. }
+            | ClusterCommand::ChangeMembers { .. }
+            | ClusterCommand::RemoveGroup { .. }
+            | ClusterCommand::AddAddress { .. }
+            | ClusterCommand::RemoveAddress { .. }
+            | ClusterCommand::SetAudit { .. }
+            | ClusterCommand::ChangePrivileges { .. }
+            | ClusterCommand::SetSnapshotSchedule { .. }
+            | ClusterCommand::SetEncryption { .. }
+            | ClusterCommand::SetDomain { .. }
     )
 }

@@ -185,10 +185,7 @@ impl ClusterState {
             | Command::EndSession { .. }
             | Command::EndLostSessions { .. }
             | Command::Tick
-            | Command::JoinNode { .. }
-            | Command::LeaveNode { .. }
-            | Command::RemoveNode { .. }
-            | Command::FenceNode { .. }
+            | Command::Cluster(_)
             // These only reduce what clients cache or lock, which cannot make a step fail.
             | Command::BreakSent { .. }
             | Command::AckLeaseBreak { .. }
@@ -218,49 +215,8 @@ impl ClusterState {
             | Command::NarrowDelegation { .. }
             | Command::PromiseDeletions { .. }
             | Command::RecordFiles { .. }
-            // These concern no file.
-            | Command::BootstrapCluster { .. }
-            | Command::ActivateVersion { .. }
-            | Command::SuspectNode { .. }
-            | Command::RecordFencing { .. }
-            | Command::ClearSuspicion { .. }
-            | Command::PutShare { .. }
-            | Command::RemoveShare { .. }
-            | Command::PutUser { .. }
-            | Command::RemoveUser { .. }
-            | Command::ChangeShareAccess { .. }
-            | Command::SetAudit { .. }
-            | Command::ImportUsers { .. }
-            | Command::PutGroup { .. }
-            | Command::RemoveGroup { .. }
-            | Command::ChangeMembers { .. }
-            | Command::ImportShare { .. }
-            | Command::ImportGroup { .. }
-            | Command::SetEncryption { .. }
-            | Command::SetDomain { .. }
-            | Command::UpdateMachineAccount { .. }
-            | Command::ChangeSettings { .. }
-            | Command::AddConsoleToken { .. }
-            | Command::RemoveConsoleToken { .. }
-            | Command::ChangePrivileges { .. }
-            | Command::ChangePassword { .. }
-            | Command::SetSnapshotSchedule { .. }
-            | Command::ChangeSnapshot { .. }
-            | Command::ChangeShadowCopySet { .. }
-            | Command::JudgeVolume { .. }
-            | Command::RecordVolumeGuid { .. }
-            | Command::RecordCoherence { .. }
-            | Command::ReportVolumes { .. }
-            | Command::ChangeVolume { .. }
-            | Command::AddAddress { .. }
-            | Command::RemoveAddress { .. }
-            | Command::MoveAddress { .. }
-            | Command::SetAddressEligibility { .. }
-            | Command::ReleaseAddress { .. }
-            | Command::ConnectionsReset { .. }
-            | Command::RecordAuthenticator { .. }
-            | Command::LogOn { .. }
-            | Command::SpreadAddresses => {}
+            // This concerns no file.
+            | Command::LogOn { .. } => {}
         }
         footprint.0
     }

@@ -73,7 +73,7 @@ fn a_report_counts_once_on_other_nodes_while_its_sender_is_not_fenced() {
     assert_eq!(read(&machine, 2, None), [], "repeated");
     assert_eq!(read(&machine, 1, None), [], "overtaken");
     assert_eq!(read(&machine, 3, Some(machine.incarnation)), [], "the sender knows it");
-    let leave = Command::LeaveNode { incarnation: machine.incarnation };
+    let leave = Command::Cluster(ClusterCommand::LeaveNode { incarnation: machine.incarnation });
     assert_eq!(apply_in_log(&mut machine, leave), Outcome::Done);
     assert_eq!(read(&machine, 4, None), [], "the sender has ended");
 }

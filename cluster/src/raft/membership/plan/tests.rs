@@ -3,7 +3,9 @@
 use holdfast_proto::types::{Guid, Incarnation, SessionId};
 
 use super::*;
-use crate::command::{ClusterTimers, Command, FenceProof, NodeIdentity, SubmitId, UserSettings};
+use crate::command::{
+    ClusterCommand, ClusterTimers, Command, FenceProof, NodeIdentity, SubmitId, UserSettings,
+};
 use crate::state::CommandEntry;
 
 fn address(node: u64) -> String {
@@ -20,7 +22,11 @@ fn joined(nodes: &[u64]) -> ClusterState {
     for node in nodes {
         let proof = FenceProof::Rejoined;
         let identity = NodeIdentity::default();
-        apply(&mut state, *node, Command::JoinNode { node: NodeId(*node), identity, proof });
+        apply(
+            &mut state,
+            *node,
+            Command::Cluster(ClusterCommand::JoinNode { node: NodeId(*node), identity, proof }),
+        );
     }
     state
 }
@@ -28,9 +34,11 @@ fn joined(nodes: &[u64]) -> ClusterState {
 fn apply(state: &mut ClusterState, node: u64, command: Command) {
     let index = state.nodes().map(|(_, record)| record.incarnation.0).max().unwrap_or(0) + 1;
     let incarnation = match command {
-        Command::LeaveNode { incarnation: node_incarnation }
+        Command::Cluster(ClusterCommand::LeaveNode { incarnation: node_incarnation })
         | Command::LogOn { incarnation: node_incarnation, .. } => node_incarnation.number,
-        Command::ActivateVersion { .. } => incarnation_of(state, node).number,
+        Command::Cluster(ClusterCommand::ActivateVersion { .. }) => {
+            incarnation_of(state, node).number
+        }
         _ => Incarnation(0),
     };
     let submit = SubmitId { node: NodeId(node), incarnation, sequence: index };
@@ -44,7 +52,7 @@ fn incarnation_of(state: &ClusterState, node: u64) -> NodeIncarnation {
 
 fn leave(state: &mut ClusterState, node: u64) {
     let incarnation = incarnation_of(state, node);
-    apply(state, node, Command::LeaveNode { incarnation });
+    apply(state, node, Command::Cluster(ClusterCommand::LeaveNode { incarnation }));
 }
 
 /// Node 1 leads nodes 1 to 3, all of them live.
@@ -137,7 +145,7 @@ fn refused_additions_name_the_reason() {
     assert_refused(&view, &add(10), "at most 9");
     view.members.truncate(3);
     let mut state = joined(&[1, 2, 3]);
-    apply(&mut state, 1, Command::RemoveNode { node: NodeId(4) });
+    apply(&mut state, 1, Command::Cluster(ClusterCommand::RemoveNode { node: NodeId(4) }));
     view.state = Arc::new(state);
     assert_refused(&view, &add(4), "was removed");
 }
@@ -156,7 +164,7 @@ fn a_node_is_removed_only_if_a_quorum_remains() {
     view.members = vec![member(1, true)];
     assert_refused(&view, &remove(1), "the only node");
     let mut state = joined(&[1]);
-    apply(&mut state, 1, Command::RemoveNode { node: NodeId(2) });
+    apply(&mut state, 1, Command::Cluster(ClusterCommand::RemoveNode { node: NodeId(2) }));
     view.state = Arc::new(state);
     assert!(matches!(view.plan(&remove(2)), MembershipAction::Report(MemberChangeStatus::Done(_))));
     view.is_joint = true;
@@ -215,7 +223,7 @@ fn a_node_is_replaced_in_one_step() {
     view.members.remove(1);
     let mut state = joined(&[1, 2, 3, 4]);
     leave(&mut state, 2);
-    apply(&mut state, 1, Command::RemoveNode { node: NodeId(2) });
+    apply(&mut state, 1, Command::Cluster(ClusterCommand::RemoveNode { node: NodeId(2) }));
     view.state = Arc::new(state);
     assert!(matches!(
         view.plan(&replace(2, 4)),
@@ -239,7 +247,7 @@ fn a_node_that_serves_is_not_replaced() {
         submit: SubmitId { node: NodeId(1), incarnation: Incarnation(0), sequence: 90 },
         command,
     };
-    state.apply(90, &entry(Command::PutUser { settings, replace: false }));
+    state.apply(90, &entry(Command::Cluster(ClusterCommand::PutUser { settings, replace: false })));
     let serving = incarnation_of(&state, 2);
     let prefix = state.node(NodeId(2)).expect("it joined").session_prefix;
     let log_on = Command::LogOn {
@@ -280,16 +288,24 @@ fn a_node_with_a_name_is_added_only_once_all_nodes_resolve_names() {
     apply(
         &mut state,
         1,
-        Command::JoinNode { node: NodeId(1), identity, proof: FenceProof::Rejoined },
+        Command::Cluster(ClusterCommand::JoinNode {
+            node: NodeId(1),
+            identity,
+            proof: FenceProof::Rejoined,
+        }),
     );
-    let bootstrap = Command::BootstrapCluster {
+    let bootstrap = Command::Cluster(ClusterCommand::BootstrapCluster {
         cluster_id: Guid([1; 16]),
         server_guid: Guid([2; 16]),
         name: "FILES".to_owned(),
         timers: ClusterTimers::default(),
-    };
+    });
     apply(&mut state, 2, bootstrap);
-    apply(&mut state, 1, Command::ActivateVersion { version: version::DNS_NAMES });
+    apply(
+        &mut state,
+        1,
+        Command::Cluster(ClusterCommand::ActivateVersion { version: version::DNS_NAMES }),
+    );
     let updated = MembershipView { state: Arc::new(state), ..view() };
     assert_eq!(updated.plan(&change), MembershipAction::AddLearner { node: NodeId(4), address });
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_auth::{cluster_sid, groups_in_settings, sid_of_group, sid_of_user};
-use holdfast_cluster::command::{Command, UserSettings};
+use holdfast_cluster::command::{ClusterCommand, UserSettings};
 use holdfast_cluster::state::UserRecord;
 use holdfast_proto::types::{FoldedName, Sid};
 
@@ -85,7 +85,7 @@ impl PlanBuilder<'_> {
                 groups.into_iter().chain(password).collect()
             }
         };
-        let commands = vec![Command::PutUser { settings, replace: existing.is_some() }];
+        let commands = vec![ClusterCommand::PutUser { settings, replace: existing.is_some() }];
         self.add_step(PlanStep { item, kind, commands, details });
     }
 
@@ -134,13 +134,13 @@ impl PlanBuilder<'_> {
         let name = || group.name.clone();
         let mut details = Vec::from_iter(new_sid.as_ref().map(|sid| format!("sid = \"{sid}\"")));
         let mut commands = match new_sid {
-            Some(sid) => vec![Command::ImportGroup { name: name(), sid }],
-            None if existing.is_none() => vec![Command::PutGroup { name: name() }],
+            Some(sid) => vec![ClusterCommand::ImportGroup { name: name(), sid }],
+            None if existing.is_none() => vec![ClusterCommand::PutGroup { name: name() }],
             None => Vec::new(),
         };
         for users in removed.chunks(MEMBERS_PER_COMMAND) {
             details.push(format!("members removed: {}", users.join(", ")));
-            commands.push(Command::ChangeMembers {
+            commands.push(ClusterCommand::ChangeMembers {
                 group: name(),
                 added: Vec::new(),
                 removed: users.to_vec(),
@@ -148,7 +148,7 @@ impl PlanBuilder<'_> {
         }
         for users in added.chunks(MEMBERS_PER_COMMAND) {
             details.push(format!("members added: {}", users.join(", ")));
-            commands.push(Command::ChangeMembers {
+            commands.push(ClusterCommand::ChangeMembers {
                 group: name(),
                 added: users.to_vec(),
                 removed: Vec::new(),

@@ -1,6 +1,6 @@
 //! The steps for settings of the whole cluster, its domain and its addresses.
 
-use holdfast_cluster::command::Command;
+use holdfast_cluster::command::ClusterCommand;
 use holdfast_proto::types::VolumeId;
 
 use super::{PlanBuilder, PlanStep};
@@ -22,7 +22,7 @@ impl PlanBuilder<'_> {
         self.add_step(PlanStep {
             item: self.item("encryption of sessions".to_owned(), "cluster", 0),
             kind: self.compare(is_set.then_some(()), |()| is_equal),
-            commands: vec![Command::SetEncryption { required, accept_unencrypted }],
+            commands: vec![ClusterCommand::SetEncryption { required, accept_unencrypted }],
             details: vec![
                 format!("encryption_required = {required}"),
                 format!("accept_unencrypted = {accept_unencrypted}"),
@@ -37,7 +37,7 @@ impl PlanBuilder<'_> {
                 kind: self.compare((cluster.audit != 0).then_some(cluster.audit), |current| {
                     current == kinds
                 }),
-                commands: vec![Command::SetAudit { share: None, kinds }],
+                commands: vec![ClusterCommand::SetAudit { share: None, kinds }],
                 details: vec![format!(
                     "audit: {:?} -> {:?}",
                     names_from_mask(cluster.audit),
@@ -59,7 +59,7 @@ impl PlanBuilder<'_> {
                 existing.map(DomainSection::from_settings).as_ref(),
                 &DomainSection::from_settings(&settings),
             ),
-            commands: vec![Command::SetDomain { settings: Some(settings) }],
+            commands: vec![ClusterCommand::SetDomain { settings: Some(settings) }],
         });
     }
 
@@ -70,7 +70,7 @@ impl PlanBuilder<'_> {
             self.add_step(PlanStep {
                 item: self.item(format!("address {address}"), "address", index),
                 kind: self.compare(self.before.addresses().get(address), |it| it.volume == volume),
-                commands: vec![Command::AddAddress { address, volume }],
+                commands: vec![ClusterCommand::AddAddress { address, volume }],
                 details: Vec::new(),
             });
         }

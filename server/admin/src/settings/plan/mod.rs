@@ -11,7 +11,7 @@ mod shares;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
-use holdfast_cluster::command::Command;
+use holdfast_cluster::command::ClusterCommand;
 use holdfast_cluster::state::ClusterState;
 use holdfast_proto::types::{FoldedName, Guid, Sid};
 
@@ -46,7 +46,7 @@ pub struct PlanStep {
     pub item: PlanItem,
     pub kind: Kind,
     /// The commands in order. Empty if nothing changes.
-    pub commands: Vec<Command>,
+    pub commands: Vec<ClusterCommand>,
     pub details: Vec<String>,
 }
 
@@ -75,7 +75,7 @@ impl PlanItem {
 impl PlanStep {
     /// True if the commands must run after those that add users.
     pub fn needs_users(&self) -> bool {
-        self.commands.iter().any(|command| matches!(command, Command::ChangeMembers { .. }))
+        self.commands.iter().any(|command| matches!(command, ClusterCommand::ChangeMembers { .. }))
     }
 }
 
@@ -110,7 +110,7 @@ impl SettingsPlan {
     }
 
     /// All commands of the plan, in order.
-    pub fn commands(&self) -> impl Iterator<Item = &Command> {
+    pub fn commands(&self) -> impl Iterator<Item = &ClusterCommand> {
         self.steps.iter().flat_map(|step| &step.commands)
     }
 
@@ -191,7 +191,7 @@ impl PlanBuilder<'_> {
         if let Some((command, refusal)) = refused {
             let status =
                 exceeded_limits::status(command, refusal).unwrap_or_else(|| match command {
-                    Command::RemoveShare { name } => share_removal_status(refusal, name),
+                    ClusterCommand::RemoveShare { name } => share_removal_status(refusal, name),
                     _ => refusal_status(refusal, &item.subject),
                 });
             self.problems.push(item.with_line("name", status.message()));
@@ -207,29 +207,32 @@ impl PlanBuilder<'_> {
             state.configured_shares().map(|it| &it.settings.name),
             file.shares.iter().map(|it| &it.name),
         ) {
-            missing.push((format!("share \"{name}\""), Command::RemoveShare { name }));
+            missing.push((format!("share \"{name}\""), ClusterCommand::RemoveShare { name }));
         }
         for name in missing_names(
             state.users().map(|it| &it.settings.name),
             file.users.iter().map(|it| &it.name),
         ) {
-            missing.push((format!("user \"{name}\""), Command::RemoveUser { name }));
+            missing.push((format!("user \"{name}\""), ClusterCommand::RemoveUser { name }));
         }
         for name in
             missing_names(state.groups().map(|it| &it.name), file.groups.iter().map(|it| &it.name))
         {
-            missing.push((format!("group \"{name}\""), Command::RemoveGroup { name }));
+            missing.push((format!("group \"{name}\""), ClusterCommand::RemoveGroup { name }));
         }
         for (address, _) in state.addresses().iter() {
             if !file.addresses.iter().any(|section| section.address == address) {
-                missing.push((format!("address {address}"), Command::RemoveAddress { address }));
+                missing.push((
+                    format!("address {address}"),
+                    ClusterCommand::RemoveAddress { address },
+                ));
             }
         }
         self.plan_missing(missing);
     }
 
     /// Plans the items that the file lacks. Each has its subject, and the command that deletes it.
-    fn plan_missing(&mut self, missing: Vec<(String, Command)>) {
+    fn plan_missing(&mut self, missing: Vec<(String, ClusterCommand)>) {
         let PlanMode::Apply { delete, .. } = self.mode else { return };
         let kind = if *delete { Kind::Deletes } else { Kind::Unmanaged };
         for (subject, command) in missing {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_cluster::command::Command;
+use holdfast_cluster::command::ClusterCommand;
 use holdfast_proto::types::{Privileges, Sid};
 
 use super::{PlanBuilder, PlanStep};
@@ -27,7 +27,7 @@ impl PlanBuilder<'_> {
             self.add_step(PlanStep {
                 item,
                 kind: self.compare(is_set.then_some(held), |held| held == granted),
-                commands: vec![Command::ChangePrivileges {
+                commands: vec![ClusterCommand::ChangePrivileges {
                     sid,
                     granted,
                     revoked: held.without(granted),
@@ -40,7 +40,7 @@ impl PlanBuilder<'_> {
             let account = names.get(&sid).cloned().unwrap_or_else(|| sid.to_string());
             (
                 format!("privileges of \"{account}\""),
-                Command::ChangePrivileges { sid, granted: Privileges::NONE, revoked },
+                ClusterCommand::ChangePrivileges { sid, granted: Privileges::NONE, revoked },
             )
         });
         self.plan_missing(missing.collect());

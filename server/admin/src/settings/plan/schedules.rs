@@ -1,6 +1,6 @@
 //! The steps for the schedules of snapshots.
 
-use holdfast_cluster::command::{Command, SnapshotSchedule};
+use holdfast_cluster::command::{ClusterCommand, SnapshotSchedule};
 use holdfast_proto::types::VolumeId;
 
 use super::{PlanBuilder, PlanStep};
@@ -27,7 +27,7 @@ impl PlanBuilder<'_> {
             self.add_step(PlanStep {
                 item,
                 kind: self.compare(existing, |existing| *existing == schedule),
-                commands: vec![Command::SetSnapshotSchedule { schedule }],
+                commands: vec![ClusterCommand::SetSnapshotSchedule { schedule }],
                 details: vec![format!(
                     "keep: {} -> {keep}",
                     existing.map_or(0, |existing| existing.keep)
@@ -37,7 +37,9 @@ impl PlanBuilder<'_> {
         let missing = unlisted.into_iter().map(|schedule| {
             (
                 subject(&schedule),
-                Command::SetSnapshotSchedule { schedule: SnapshotSchedule { keep: 0, ..schedule } },
+                ClusterCommand::SetSnapshotSchedule {
+                    schedule: SnapshotSchedule { keep: 0, ..schedule },
+                },
             )
         });
         self.plan_missing(missing.collect());

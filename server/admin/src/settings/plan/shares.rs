@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_cluster::command::{Command, ShareEntry, ShareSettings};
+use holdfast_cluster::command::{ClusterCommand, ShareEntry, ShareSettings};
 use holdfast_cluster::state::{ShareRecord, limits};
 use holdfast_proto::types::{ShareId, Sid};
 
@@ -148,8 +148,8 @@ impl PlanBuilder<'_> {
         let replace = existing.is_some();
         // Older versions of the state machine lack `ImportShare`, so plain shares use `PutShare`.
         let command = match is_plain(&requested) && existing.is_none_or(is_plain) {
-            true => Command::PutShare { settings: requested.settings, replace },
-            false => Command::ImportShare {
+            true => ClusterCommand::PutShare { settings: requested.settings, replace },
+            false => ClusterCommand::ImportShare {
                 settings: requested.settings,
                 entries: requested.access,
                 audit: requested.audit,

@@ -12,7 +12,9 @@ use holdfast_auth::keytab::{
     self, AES_256, KeytabEntry, KeytabError, OldKeyPolicy, PasswordKey, RC4,
 };
 use holdfast_auth::{DomainController, DomainServiceError, MachineCredentials};
-use holdfast_cluster::command::{Command, Keytab, MachineAccountUpdate, MachinePassword};
+use holdfast_cluster::command::{
+    ClusterCommand, Command, Keytab, MachineAccountUpdate, MachinePassword,
+};
 use holdfast_cluster::outcome::{CommandRefusal, Outcome};
 use holdfast_cluster::state::limits;
 
@@ -87,7 +89,11 @@ pub(super) async fn submit(
     node: &Node,
     update: MachineAccountUpdate,
 ) -> Result<(), PasswordChangeError> {
-    match node.cluster.submit(Command::UpdateMachineAccount { update }).await? {
+    match node
+        .cluster
+        .submit(Command::Cluster(ClusterCommand::UpdateMachineAccount { update }))
+        .await?
+    {
         Outcome::Done => Ok(()),
         Outcome::Refused(
             CommandRefusal::InUse | CommandRefusal::Exists | CommandRefusal::NotFound,

@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use holdfast_auth::keytab::{OldKeyPolicy, PasswordKey};
 use holdfast_auth::test_keytabs::{TestKey, key, keytab};
 use holdfast_auth::{DomainController, DomainServiceError, MachinePrincipal};
-use holdfast_cluster::command::{Command, Keytab, MachinePassword};
+use holdfast_cluster::command::{ClusterCommand, Command, Keytab, MachinePassword};
 use holdfast_cluster::outcome::Outcome;
 use holdfast_proto::types::NodeId;
 use parking_lot::Mutex;
@@ -66,7 +66,7 @@ impl TestDomain {
         let cluster = Arc::new(SingleNodeCluster::new());
         let keytab = Keytab(account_keytab(1));
         let settings = DomainSettings { keytab, password_days, ..DomainSettings::default() };
-        cluster.apply(Command::SetDomain { settings: Some(settings) });
+        cluster.apply(Command::Cluster(ClusterCommand::SetDomain { settings: Some(settings) }));
         let state = DomainState { key: vec![1; 32], version: 1, ..DomainState::default() };
         let state = Arc::new(Mutex::new(state));
         let clock = Arc::new(Calendar(state.clone()));
@@ -95,7 +95,10 @@ impl TestDomain {
 
     fn request(&self) {
         let update = MachineAccountUpdate::RequestChange;
-        assert_eq!(self.cluster.apply(Command::UpdateMachineAccount { update }), Outcome::Done);
+        assert_eq!(
+            self.cluster.apply(Command::Cluster(ClusterCommand::UpdateMachineAccount { update })),
+            Outcome::Done
+        );
     }
 
     fn is_changing(&self) -> bool {
@@ -316,7 +319,9 @@ async fn a_handover_during_a_change_is_not_undone() {
             let policy = OldKeyPolicy::KeepForAWeek;
             settings.keytab.0 =
                 keytab::hand_over(&settings.keytab.0, &account_keytab(9), policy, DAY).unwrap();
-            domain.cluster.apply(Command::SetDomain { settings: Some(settings) });
+            domain
+                .cluster
+                .apply(Command::Cluster(ClusterCommand::SetDomain { settings: Some(settings) }));
         };
         tokio::join!(domain.run_node(), join_again);
         assert!(!domain.is_changing() && domain.accepts_new_tickets_forever(), "call {calls}");
@@ -330,7 +335,7 @@ async fn a_full_keytab_stops_a_change_before_it_begins() {
     let long_name = keytab(&[TestKey { principal: "x".repeat(8_000).leak(), ..key(1, 1) }]);
     let keytab = Keytab(keytab::merge(&account_keytab(1), &long_name).unwrap());
     let settings = DomainSettings { keytab, ..DomainSettings::default() };
-    domain.cluster.apply(Command::SetDomain { settings: Some(settings) });
+    domain.cluster.apply(Command::Cluster(ClusterCommand::SetDomain { settings: Some(settings) }));
     while !domain.is_changing() {
         domain.request();
         domain.run_node().await;

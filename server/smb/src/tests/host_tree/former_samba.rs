@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use holdfast_auth::{HostUsers, NameServiceError, UnixIds};
-use holdfast_cluster::command::{Command, SharePolicy, ShareSettings};
+use holdfast_cluster::command::{ClusterCommand, Command, SharePolicy, ShareSettings};
 use holdfast_node::Node;
 use holdfast_node::testing::{self, USER};
 use holdfast_proto::NtStatus;
@@ -53,7 +53,7 @@ fn serve(files: &[&str], shares: Vec<(&str, &str, SharePolicy)>) -> (Arc<Node>, 
             policy,
             ..ShareSettings::default()
         };
-        cluster.apply(Command::PutShare { settings, replace: false });
+        cluster.apply(Command::Cluster(ClusterCommand::PutShare { settings, replace: false }));
     }
     (node, scratch)
 }

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use holdfast_cluster::command::{Command, DirectoryLeases, ShareSettings};
+use holdfast_cluster::command::{ClusterCommand, Command, DirectoryLeases, ShareSettings};
 use holdfast_node::testing;
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::create::{LeaseContext, LeaseFlags, LeaseV2};
@@ -38,7 +38,7 @@ async fn connect(settings: ShareSettings) -> (WireClient, TempDir) {
     let volume: Arc<dyn Vfs> = Arc::new(LocalVolume::open(scratch.path(), VolumeId(1)).unwrap());
     let (node, cluster) = testing::node(BTreeMap::from([(VolumeId(1), volume)]));
     let settings = ShareSettings { name: "host".to_owned(), volume: VolumeId(1), ..settings };
-    cluster.apply(Command::PutShare { settings, replace: false });
+    cluster.apply(Command::Cluster(ClusterCommand::PutShare { settings, replace: false }));
     (WireClient::on_share(&node, "host").await, scratch)
 }
 

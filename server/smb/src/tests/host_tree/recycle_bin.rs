@@ -25,7 +25,7 @@ async fn client_with_bin(scratch: &TempDir) -> (Arc<Node>, WireClient) {
         policy: SharePolicy { recycle_days: Some(7), ..SharePolicy::default() },
         ..ShareSettings::default()
     };
-    cluster.apply(Command::PutShare { settings, replace: false });
+    cluster.apply(Command::Cluster(ClusterCommand::PutShare { settings, replace: false }));
     let mut client = add_and_connect_user(&node, &cluster, "joe", Vec::new()).await;
     assert_eq!(client.tree_connect("kept").await, NtStatus::SUCCESS);
     (node, client)

@@ -8,12 +8,12 @@ use super::*;
 fn reserve_for_administrators(cluster: &SingleNodeCluster) {
     let entry =
         ShareEntry { sid: Sid::administrators(), access: AccessMask::FILE_ALL, denied: false };
-    let change = Command::ChangeShareAccess {
+    let change = Command::Cluster(ClusterCommand::ChangeShareAccess {
         share: "data".to_owned(),
         entries: vec![entry],
         removed: Vec::new(),
         allow_everyone: false,
-    };
+    });
     assert_eq!(cluster.apply(change), Outcome::Done);
 }
 
@@ -48,7 +48,10 @@ async fn a_user_of_the_cluster_gets_the_current_groups_with_the_password() {
         let nt_hash = *NtHash::of_password(PASSWORD).expose();
         let settings =
             UserSettings { name: USER.to_owned(), nt_hash, sid, groups, ..Default::default() };
-        assert_eq!(cluster.apply(Command::PutUser { settings, replace: true }), Outcome::Done);
+        assert_eq!(
+            cluster.apply(Command::Cluster(ClusterCommand::PutUser { settings, replace: true })),
+            Outcome::Done
+        );
     };
     set_groups(vec![Sid::administrators()]);
     reserve_for_administrators(&cluster);

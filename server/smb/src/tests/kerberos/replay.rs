@@ -39,7 +39,11 @@ async fn a_replayed_reauthentication_neither_renews_nor_ends_the_session() {
 async fn an_authenticator_that_another_node_has_recorded_is_refused() {
     let (node, cluster) = domain_member(DomainSettings::default());
     let AuthenticatorId { time, digest } = authenticator("recorded");
-    let recorded = cluster.apply(Command::RecordAuthenticator { time, digest, now: time });
+    let recorded = cluster.apply(Command::Cluster(ClusterCommand::RecordAuthenticator {
+        time,
+        digest,
+        now: time,
+    }));
     assert_eq!(recorded, Outcome::Done);
     assert_eq!(log_on(&node, RECORDED).await.1, NtStatus::LOGON_FAILURE);
 }
@@ -54,7 +58,8 @@ async fn during_an_update_a_node_remembers_authenticators_by_itself() {
     join_domain(&cluster, DomainSettings::default());
     assert_eq!(log_on(&node, RECORDED).await.1, NtStatus::SUCCESS);
     assert_eq!(log_on(&node, RECORDED).await.1, NtStatus::LOGON_FAILURE);
-    let begin = Command::ActivateVersion { version: version::REPLAY_CACHE };
+    let begin =
+        Command::Cluster(ClusterCommand::ActivateVersion { version: version::REPLAY_CACHE });
     assert_eq!(cluster.apply(begin), Outcome::Done);
     assert_eq!(log_on(&node, RECORDED).await.1, NtStatus::LOGON_FAILURE);
     assert_eq!(log_on(&node, "alice@HF.TEST 600").await.1, NtStatus::SUCCESS);

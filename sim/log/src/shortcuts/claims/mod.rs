@@ -15,7 +15,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use fastrand::Rng;
 use holdfast_cluster::command::{
-    ClusterTimers, Command, FileLocation, NodeIncarnation, ShareSettings,
+    ClusterCommand, ClusterTimers, Command, FileLocation, NodeIncarnation, ShareSettings,
 };
 use holdfast_cluster::delegated_machine::DelegatedMachine;
 use holdfast_cluster::delegated_machine::{DelegationPolicy, TreePolicy};
@@ -115,10 +115,16 @@ impl ClaimWorld {
             1..3 => {
                 let fencer = NODES[id.0 as usize % NODES.len()];
                 let leader = cluster.nodes[&fencer].incarnation;
-                cluster.submit(leader, Command::SuspectNode { incarnation, fencer });
+                cluster.submit(
+                    leader,
+                    Command::Cluster(ClusterCommand::SuspectNode { incarnation, fencer }),
+                );
             }
             3..15 if cluster.log.state.node(id).is_some_and(|it| it.status != NodeStatus::Live) => {
-                cluster.submit(incarnation, Command::ClearSuspicion { incarnation });
+                cluster.submit(
+                    incarnation,
+                    Command::Cluster(ClusterCommand::ClearSuspicion { incarnation }),
+                );
             }
             15..21 => self.scheduler.spawn(owner, task.return_directory()),
             21..60 if cluster.has_many_returns => {
@@ -160,11 +166,20 @@ impl LaggingCluster {
         let share =
             ShareSettings { continuously_available: false, ..samples::share(1, VOLUMES[0]) };
         let user = samples::user(samples::USER);
-        self.submit(founder, Command::PutUser { settings: user, replace: false });
-        self.submit(founder, Command::PutShare { settings: share, replace: false });
+        self.submit(
+            founder,
+            Command::Cluster(ClusterCommand::PutUser { settings: user, replace: false }),
+        );
+        self.submit(
+            founder,
+            Command::Cluster(ClusterCommand::PutShare { settings: share, replace: false }),
+        );
         NODES.into_iter().try_for_each(|id| self.join(id))?;
         let node = self.log.incarnation_of(NODES[0]);
-        let outcome = self.submit(node, Command::ActivateVersion { version: version::NEWEST });
+        let outcome = self.submit(
+            node,
+            Command::Cluster(ClusterCommand::ActivateVersion { version: version::NEWEST }),
+        );
         ensure!(outcome == Outcome::Done, "the newest version is not activated");
         Ok(())
     }
