@@ -154,6 +154,16 @@ class Database:
         self.node = node
         until("the handle is reclaimed", attempt)
 
+    def fail_over(self):
+        """Continues on the next node, and restarts the killed one."""
+        victim = self.node
+        self.reclaim(victim % len(NODES) + 1)
+        self.check()
+        self.cluster.kill(victim)
+        self.cluster.start(victim)
+        self.cluster.await_verdict([victim], "OK")
+        self.check()
+
     def check(self):
         """What was read once must stay, so a write that lands late fails the next check."""
         for first in range(0, BLOCKS, 8):
@@ -211,19 +221,14 @@ def test_a_kill_loses_no_acknowledged_block_and_no_write_lands_after_the_proof(d
                     cluster.processes[victim].kill()
                     time.sleep(hold_seconds)
                     assert_no_proof(cluster, victim)
-        database.reclaim(victim % len(NODES) + 1)
-        database.check()
-        cluster.kill(victim)
-        cluster.start(victim)
-        cluster.await_verdict([victim], "OK")
-        database.check()
+        database.fail_over()
     assert not is_cached(cluster.volume / "database"), "the requests were not direct"
 
 
-def test_there_is_no_proof_while_another_process_delays_the_wait_for_writes(database):
-    """A reader of the node's command line keeps the node's memory, and so lets the process end before its writes."""
+def kill_beside_command_line_reader(database):
+    """True if the process has ended while the disk held its writes. It cannot if a submission waits for the journal."""
     cluster, disk = database.cluster, database.disk
-    process = cluster.processes[1]
+    process = cluster.processes[database.node]
     buffer = disk.outer / "buffer"
     buffer.write_bytes(bytes(4096))
     command = [sys.executable, "-c", COMMAND_LINE_READER, f"/proc/{process.pid}/cmdline", buffer]
@@ -234,11 +239,21 @@ def test_there_is_no_proof_while_another_process_delays_the_wait_for_writes(data
             reader.stdin.close()
             until("the reader waits", lambda: ") D " in Path(f"/proc/{reader.pid}/stat").read_text())
             process.kill()
-            process.wait(60)
+            with contextlib.suppress(subprocess.TimeoutExpired):
+                process.wait(5)
             assert disk.writes_in_flight()
-            assert_no_proof(cluster, 1)
-    database.reclaim(2)
-    database.check()
+            assert_no_proof(cluster, database.node)
+            return process.returncode is not None
+
+
+def test_there_is_no_proof_while_another_process_delays_the_wait_for_writes(database):
+    """A reader of the node's command line keeps the node's memory, and so lets the process end before its writes."""
+    for _ in range(20):
+        has_ended = kill_beside_command_line_reader(database)
+        database.fail_over()
+        if has_ended:
+            return
+    pytest.fail("the process has never ended before its writes")
 
 
 def test_a_power_cut_loses_no_acknowledged_block(database):
