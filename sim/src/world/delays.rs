@@ -248,7 +248,7 @@ struct BeforeSubmit<'a>(&'a Command);
 
 impl fmt::Debug for BeforeSubmit<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{BEFORE_SUBMIT}{:?}", self.0)
+        write!(f, "{BEFORE_SUBMIT}{:?}", self.0.as_named())
     }
 }
 
@@ -304,7 +304,7 @@ impl<C: Cluster> Cluster for DelayedCluster<C> {
     async fn submit(&self, command: Command) -> Result<Outcome, SubmitError> {
         self.maybe_delay().await;
         reply_faults::after_reply(&self.world, &BeforeSubmit(&command)).await;
-        let decided = AfterDecision(reply_faults::first_word(&command));
+        let decided = AfterDecision(reply_faults::first_word(command.as_named()));
         let outcome = self.inner.submit(command).await;
         reply_faults::delay_if_targeted(&self.world, &decided).await;
         self.maybe_delay().await;

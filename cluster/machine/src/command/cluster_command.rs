@@ -1,5 +1,6 @@
 //! The commands on nodes, settings, volumes and addresses.
 
+use core::fmt::Debug;
 use core::net::IpAddr;
 
 use holdfast_proto::types::{Guid, NodeId, Privileges, Sid, VolumeId};
@@ -275,5 +276,16 @@ pub enum ClusterCommand {
 impl From<ClusterCommand> for Command {
     fn from(command: ClusterCommand) -> Command {
         Command::Cluster(command)
+    }
+}
+
+impl Command {
+    /// A view whose `Debug` form begins with the command's own name, also for a [`ClusterCommand`]. The simulator chooses
+    /// faults by that name.
+    pub fn as_named(&self) -> &(dyn Debug + Sync) {
+        match self {
+            Command::Cluster(command) => command,
+            command => command,
+        }
     }
 }

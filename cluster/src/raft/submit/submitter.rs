@@ -142,7 +142,7 @@ impl CommandSubmitter {
             tokio::select! {
                 biased;
                 outcome = &mut pending.outcome => {
-                    gap::after_reply(&entry.command).await;
+                    gap::after_reply(entry.command.as_named()).await;
                     // The sender lives in the replica, which this borrows.
                     return outcome.map_err(|_| SubmitError::Ended);
                 }

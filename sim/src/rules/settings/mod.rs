@@ -45,7 +45,7 @@ pub async fn check(run: &mut RuleRun) -> RuleResult {
         let mut staged = Vec::new();
         for command in commands {
             let refusals = model.apply(&command, &mut staged);
-            let refusal = match run.submit(command).await? {
+            let refusal = match run.submit(command.into()).await? {
                 Outcome::Done => None,
                 Outcome::Refused(refusal) => Some(refusal),
                 other => return Err(RuleViolation(format!("a command has the outcome {other:?}"))),
