@@ -1,5 +1,7 @@
 //! `holdfast node add`, `remove` and `replace`: change the members of a running cluster.
 
+use std::io;
+
 use anyhow::bail;
 use clap::Args;
 use holdfast_admin::pb::change_members_request::Change;
@@ -10,6 +12,8 @@ use holdfast_cli::argument_values::{
 };
 use holdfast_cli::node_selector::{NodeSelector, print_success};
 use holdfast_cluster::peer_address::PeerAddress;
+use holdfast_doctor::reachability;
+use holdfast_proto::types::NodeId;
 
 use crate::progress_poller::ProgressPoller;
 
@@ -103,8 +107,27 @@ pub async fn remove(arguments: RemoveNodeArguments) -> CommandResult {
 pub async fn replace(arguments: ReplaceNodeArguments) -> CommandResult {
     let ReplaceNodeArguments { old, new, address, common } = arguments;
     let mut client = common.node.connect().await?;
-    for change in steps_of_replacement(&client.status().await?, old, new, &address) {
+    let steps = steps_of_replacement(&client.status().await?, old, new, &address);
+    if matches!(steps[0], Change::Remove(_)) {
+        wait_for_listener(NodeId(new), &address, common.wait).await?;
+    }
+    for change in steps {
         carry_out(&mut client, change, common.wait).await?;
+    }
+    Ok(())
+}
+
+/// Waits at most `wait` seconds while the new node's host refuses connections, so that the cluster does not lose the old node for
+/// nothing. Any other failure may concern only this host.
+async fn wait_for_listener(node: NodeId, address: &PeerAddress, wait: u64) -> CommandResult {
+    let obstacle = format!("node {} does not listen at {address}", node.0);
+    let is_refusal = |error: io::Error| error.kind() == io::ErrorKind::ConnectionRefused;
+    let mut progress = ProgressPoller::start(wait);
+    while reachability::probe(node, address).await.connected.is_err_and(is_refusal) {
+        if progress.has_timed_out() {
+            bail!("{obstacle}. Start it there, and repeat the command");
+        }
+        progress.pause(&obstacle).await;
     }
     Ok(())
 }
