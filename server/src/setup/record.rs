@@ -130,7 +130,10 @@ impl SetupRecord {
     pub fn way_to_change(&self) -> String {
         let start_over = "To begin again, see \"Start over\" in docs/first-cluster.md";
         if self.is_installed {
-            return format!("To change a setting, edit {DEFAULT_CONFIG_FILE}. {start_over}");
+            return format!(
+                "To change a setting, edit {DEFAULT_CONFIG_FILE}. If the host has lost its data directory, see \"Replace the disk of \
+                 a data directory\" in docs/hosts.md. {start_over}"
+            );
         }
         start_over.to_owned()
     }
