@@ -17,6 +17,8 @@ STORAGE_HOST_NUMBER = 20
 
 class Device(abc.ABC):
     page: str
+    # The option that names the device in the page's `holdfast setup`.
+    setup_option: str
     is_replicated = False
     # The programs that the device needs, with their Debian packages.
     programs: dict[str, str]
@@ -42,7 +44,7 @@ class Device(abc.ABC):
 
     def setup_line(self) -> str | None:
         """The page's `holdfast setup`. None if the nodes are configured by hand."""
-        return manual_block(self.page, "holdfast setup").strip()
+        return manual_block(self.page, self.setup_option).strip()
 
     def follow(self, host: DiskHost, text: str) -> None:
         """Runs the block of the page that contains `text`."""
@@ -55,6 +57,7 @@ class Device(abc.ABC):
 
 class Drbd(Device):
     page = "drbd.md"
+    setup_option = "--drbd"
     is_replicated = True
     programs = {"drbdadm": "drbd-utils"}
     path = "/dev/drbd0"
@@ -74,6 +77,7 @@ class Drbd(Device):
 
 class Iscsi(Device):
     page = "shared-disk.md"
+    setup_option = "--shared-disk"
     programs = {"tgtd": "tgt", "iscsiadm": "open-iscsi"}
     port = 3260
 
@@ -96,7 +100,9 @@ class Iscsi(Device):
 
     def install(self, host: DiskHost) -> None:
         host.file("/etc/iscsi/initiatorname.iscsi").write_text(f"InitiatorName=iqn.2001-04.org.example:{host.name}\n")
-        self.log_in(host, manual_block(self.page, "iscsiadm -m discovery"))
+        # These hosts have no systemd.
+        commands = manual_block(self.page, "iscsiadm -m discovery").replace("systemctl daemon-reload", "")
+        self.log_in(host, commands)
 
     def start_drivers(self, host: DiskHost) -> None:
         self.log_in(host, "iscsiadm -m node --loginall=automatic")
