@@ -31,7 +31,9 @@ class Release:
         return Release(package, directory)
 
     def blocks(self, page: str) -> list[str]:
-        return CODE_BLOCK.findall((self.files / "usr/share/doc/holdfast/docs" / page).read_text())
+        """Empty if the manual of this release lacks the page."""
+        path = self.files / "usr/share/doc/holdfast/docs" / page
+        return CODE_BLOCK.findall(path.read_text()) if path.exists() else []
 
     def block(self, page: str, text: str) -> str:
         """The first code block of a page of the manual that contains the text."""
