@@ -26,8 +26,8 @@ ALONE_MAX = 0.02
 WITH_COLLEAGUE_MAX = 0.2
 # While no other entry comes, the leader adds so many for the changes that a watch needs.
 REPORT_ENTRIES_PER_SECOND = 10
-# A deletion lists a directory long before it removes it. On a slow machine, the unused delegation is returned meanwhile.
-# That takes one entry, and getting it back another.
+# A deletion lists a directory long before it removes it. On a slow machine, the unused delegation is returned
+# meanwhile. That takes one entry, and getting it back another.
 EXPIRY_MAX = 2 * DIRECTORIES / ITEMS
 LIST_DIRECTORY = 0x1
 ANY_CHANGE = 0xFFF
