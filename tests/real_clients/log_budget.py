@@ -20,15 +20,13 @@ from smbtools import Smbclient, copy_with_rclone
 
 SUBDIRECTORIES = 5
 FILES = 8
-DIRECTORIES = 1 + SUBDIRECTORIES + SUBDIRECTORIES**2
-ITEMS = DIRECTORIES * (1 + FILES)
+ITEMS = (1 + SUBDIRECTORIES + SUBDIRECTORIES**2) * (1 + FILES)
 ALONE_MAX = 0.02
 WITH_COLLEAGUE_MAX = 0.2
 # While no other entry comes, the leader adds so many for the changes that a watch needs.
 REPORT_ENTRIES_PER_SECOND = 10
-# A deletion lists a directory long before it removes it. On a slow machine, the unused delegation is returned
-# meanwhile. That takes one entry, and getting it back another.
-EXPIRY_MAX = 2 * DIRECTORIES / ITEMS
+# A deletion lists a directory long before it removes it. On a slow machine, unused delegations expire meanwhile.
+EXPIRY_ENTRIES_PER_SECOND = 10
 LIST_DIRECTORY = 0x1
 ANY_CHANGE = 0xFFF
 PLAIN = {"persistent": False, "durable": False, "lease": 0}
@@ -84,9 +82,9 @@ def check_smbclient(cluster, share, source, names, colleague, company, entries_p
     budget = WITH_COLLEAGUE_MAX if colleague else ALONE_MAX
     for step, script, directory in steps:
         promise = step == "delete" and share == cluster.share
-        expiry = EXPIRY_MAX if step == "delete" else 0
+        rate = entries_per_second + (EXPIRY_ENTRIES_PER_SECOND if step == "delete" else 0)
         title = f"{company}, {share}, {step}"
-        check_step(cluster, title, budget + promise + expiry, partial(work, script, directory), entries_per_second)
+        check_step(cluster, title, budget + promise, partial(work, script, directory), rate)
     assert filecmp.cmpfiles(source, download, names, shallow=False)[0] == names
     assert not list(volume_of(cluster).rglob("tree"))
     shutil.rmtree(download)
@@ -112,8 +110,8 @@ def check_other_clients(cluster, source, colleague):
     copy = partial(copy_with_rclone, cluster, source, f"{cluster.share}/tree", transfers=2)
     check_step(cluster, "with a colleague, rclone", WITH_COLLEAGUE_MAX, copy)
     delete = partial(delete_beneath_open_directories, cluster, new_client(cluster, 1), "tree")
-    budget = WITH_COLLEAGUE_MAX + 1 + EXPIRY_MAX
-    check_step(cluster, "with a colleague, deletion beneath open directories", budget, delete)
+    title = "with a colleague, deletion beneath open directories"
+    check_step(cluster, title, WITH_COLLEAGUE_MAX + 1, delete, EXPIRY_ENTRIES_PER_SECOND)
     assert not (volume_of(cluster) / "tree").exists()
     kept.close()
 
