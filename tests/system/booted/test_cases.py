@@ -55,7 +55,10 @@ def run_trial(lab: Lab, case: Case, device: Device) -> Trial:
 @pytest.mark.parametrize(("case", "device"), RUNS)
 def test_case(lab: Lab, case: Case, device: Device, capsys):
     name = f"{device.value}-{case.name}"
-    log, verdict = lab.results / f"{name}.log", lab.results / f"{name}.passed"
+    pause_factor = float(os.environ.get("BOOTED_PAUSE_FACTOR", "1"))
+    log = lab.results / f"{name}.log"
+    # A pass with longer pauses allowed must not count for a stricter run.
+    verdict = lab.results / f"{name}.passed-x{pause_factor:g}"
     if os.environ.get("BOOTED_RESUME") and verdict.exists():
         pytest.skip(f"has passed with this package, with a {verdict.read_text()}")
     verdict.unlink(missing_ok=True)
@@ -63,7 +66,7 @@ def test_case(lab: Lab, case: Case, device: Device, capsys):
         trial = run_trial(lab, case, device)
         pause = f"longest pause of {trial.longest_pause:.1f} s"
         if case.pause_limit:
-            limit = case.pause_limit * float(os.environ.get("BOOTED_PAUSE_FACTOR", "1"))
+            limit = case.pause_limit * pause_factor
             trial.check(trial.longest_pause <= limit, f"the {pause} is above {limit:.0f} s")
     with capsys.disabled():
         print(f"{pause} ", end="")
