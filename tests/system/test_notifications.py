@@ -11,13 +11,17 @@ from .three_nodes import NODES, three_nodes, until
 
 ARBITER = 3
 PATIENCE = 6
+# An arbiter counts as lost only after 10 s of failed requests, which are sent every 2 s. With less patience than that,
+# its loss gets a message of its own, after that about the quorum.
+PATIENCE_FOR_ARBITER = 18
 # A busy machine makes nodes warn of their logs.
 SLOW_LOG = re.compile(r"(node \d: )?log: ")
 
 
 class Services:
-    def __init__(self, cluster):
+    def __init__(self, cluster, patience):
         self.cluster = cluster
+        self.patience = patience
         self.inbox = cluster.directory / "inbox"
         self.inbox.touch()
         self.processes = {}
@@ -31,7 +35,7 @@ class Services:
             f'(sleep 0.2; printf "%s\\n" "$line" >>{self.inbox}) &',
         )
         with self.cluster.config(node).open("a") as config:
-            config.write(f'[maintenance]\nnotify_command = ["{command}"]\nnotify_after_seconds = {PATIENCE}\n')
+            config.write(f'[maintenance]\nnotify_command = ["{command}"]\nnotify_after_seconds = {self.patience}\n')
 
     def arguments(self, node, command):
         return ["maintenance", command, "--state-directory", self.cluster.directory / f"state{node}"]
@@ -54,7 +58,7 @@ class Services:
 
     def expect_once(self, pattern):
         until(f"a message with {pattern}", lambda: self.messages(pattern))
-        time.sleep(PATIENCE + 2)
+        time.sleep(self.patience + 2)
         found = [line for line in self.messages(pattern) if not SLOW_LOG.search(line)]
         assert len(found) <= 1, self.inbox.read_text()
         message = self.messages(pattern)[0]
@@ -63,10 +67,15 @@ class Services:
 
 
 @pytest.fixture
-def services(program, tmp_path):
+def patience():
+    return PATIENCE
+
+
+@pytest.fixture
+def services(program, tmp_path, patience):
     with three_nodes(program, tmp_path) as cluster, contextlib.ExitStack() as exits:
         cluster.create(arbiter=ARBITER)
-        services = Services(cluster)
+        services = Services(cluster, patience)
         exits.callback(lambda: [services.stop(node) for node in list(services.processes)])
         for node in NODES:
             services.start(node)
@@ -91,11 +100,13 @@ def test_a_lost_node_is_reported_once_also_across_a_restart_of_the_sender(servic
     assert services.expect_once(r"\|OK\|.*all problems are over").startswith(f"{sender}|")
 
 
+@pytest.mark.parametrize("patience", [PATIENCE_FOR_ARBITER])
 def test_a_lost_quorum_and_the_end_of_all_nodes_are_reported(services):
     cluster = services.cluster
     cluster.kill(1)
     cluster.kill(ARBITER)
-    assert "Start the missing nodes" in services.expect_once(r"^2\|CRITICAL\|.*no quorum")
+    message = services.expect_once(r"^2\|CRITICAL\|.*no quorum")
+    assert "Start the missing nodes" in message and "node 3, the arbiter, does not answer" in message
     cluster.kill(2)
     until("the last host reports", lambda: services.messages(r"^2\|CRITICAL\|.*node 2 does not run"))
 
