@@ -47,8 +47,8 @@ class Lab:
 
     @property
     def results(self) -> Path:
-        """The directory for the timelines and verdicts of the release under test."""
-        directory = self.cache / "results" / self.release.digest
+        """The directory for the timelines and verdicts of the release under test, on this image."""
+        directory = self.cache / "results" / f"{self.release.digest}-{self.image.directory.name}"
         directory.mkdir(parents=True, exist_ok=True)
         return directory
 
