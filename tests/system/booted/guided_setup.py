@@ -170,7 +170,8 @@ def empty_mailboxes(trial: Trial) -> None:
     over = "! grep -q topics /var/lib/holdfast-maintenance/incident.json"
     wait_until("no incident is open", lambda: all(host.succeeds(over) for host in members), MESSAGE_LIMIT, 3)
     for host in members:
-        host.run("rm -f /var/mail/root")
+        # Without the sync, a power cut would bring the old mails back.
+        host.run("rm -f /var/mail/root; sync /var/mail")
 
 
 def lost_hosts_are_reported(trial: Trial) -> None:
