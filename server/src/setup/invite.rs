@@ -21,7 +21,7 @@ use tokio::time::sleep;
 
 use super::choices::{DEFAULT_AUTHORITY, parse_other_host};
 use super::fence_choice::FenceChoice;
-use super::mirror::{MirrorEnds, MirrorPlan};
+use super::mirror::MirrorEnds;
 use super::plan::{ClusterPlan, PlannedHost, VOLUME};
 use super::record::{SetupLock, SetupRecord};
 use super::{installation, invitation, service};
@@ -135,11 +135,14 @@ impl HostChange {
             mail: config.maintenance.mail.clone(),
             ..record.plan.clone()
         };
-        let has_new_server = new_hosts.iter().any(|host| !host.is_arbiter);
         let mut mirror = None;
-        if has_new_server && matches!(plan.fence, FenceChoice::Drbd(_)) {
+        if let Some(server) = new_hosts.iter().find(|host| !host.is_arbiter)
+            && matches!(plan.fence, FenceChoice::Drbd(_))
+        {
             check_mirror(&plan, status)?;
-            plan.mirror = plan.mirror.as_ref().map(MirrorPlan::for_later_server).transpose()?;
+            let new_node = (server.node >= status.next_node_id).then_some(server.node);
+            plan.mirror =
+                plan.mirror.as_ref().map(|it| it.for_later_server(new_node)).transpose()?;
             mirror =
                 plan.mirror.as_ref().map(|_| MirrorEnds::of(&plan, status.node)).transpose()?;
             mirror.as_ref().map(MirrorEnds::edited_file).transpose()?;

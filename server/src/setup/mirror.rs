@@ -100,10 +100,24 @@ impl MirrorPlan {
         })
     }
 
-    /// The plan for a server that joins later. Its disk must hold the device, which may have grown.
-    pub fn for_later_server(&self) -> anyhow::Result<MirrorPlan> {
-        let first_disk_bytes = disk_bytes_for(DrbdResource::named(RESOURCE).size()?);
-        Ok(MirrorPlan { first_disk_bytes, ..self.clone() })
+    /// The plan for a server that joins later. Its disk must hold the device, which may have grown. `new_node` is None
+    /// if that server is a member already, and so may have the secret of this host's file.
+    pub fn for_later_server(&self, new_node: Option<u64>) -> anyhow::Result<MirrorPlan> {
+        let resource = DrbdResource::named(RESOURCE);
+        let secret = match new_node {
+            Some(node) => secret_for(&self.secret, node),
+            None => {
+                let text = resource.read_file()?;
+                secret_in(&text)
+                    .with_context(|| format!("{RESOURCE_FILE} has no secret"))?
+                    .to_owned()
+            }
+        };
+        Ok(MirrorPlan {
+            first_disk_bytes: disk_bytes_for(resource.size()?),
+            secret,
+            ..self.clone()
+        })
     }
 
     /// Project quotas enforce the size limits of shares on XFS.
@@ -116,6 +130,27 @@ impl MirrorPlan {
         let without_bitmap = self.first_disk_bytes - self.first_disk_bytes / (8 * 4096);
         (without_bitmap / MEBIBYTE - 1) * MEBIBYTE
     }
+}
+
+/// What all secrets of one mirror begin with.
+fn random_part_of(secret: &str) -> &str {
+    secret.split_once('-').map_or(secret, |(random, _)| random)
+}
+
+/// DRBD accepts any address that knows the secret, so a replaced server that still runs would take the new one's place. The
+/// secret is not drawn anew, because a repeated command must arrive at the one that the new server has received.
+fn secret_for(earlier: &str, new_node: u64) -> String {
+    format!("{}-{new_node}", random_part_of(earlier))
+}
+
+fn secret_in(text: &str) -> Option<&str> {
+    text.split_once("shared-secret \"")?.1.split('"').next()
+}
+
+/// The text of a resource's file with this secret. None if an administrator has given it an unrelated one.
+fn with_secret(text: &str, secret: &str) -> Option<String> {
+    let present = secret_in(text).filter(|it| random_part_of(it) == random_part_of(secret))?;
+    Some(text.replace(&format!("\"{present}\""), &format!("\"{secret}\"")))
 }
 
 /// Asks for an empty disk of this host. None without a terminal.
@@ -167,11 +202,7 @@ impl MirrorHalf {
         let disk = Disk::at(&path)?;
         let stable_path = disk.stable_path();
         let half = MirrorHalf {
-            resource_text: resource_text(
-                &plan,
-                &stable_path,
-                &MirrorEnds::of(&record.plan, record.node)?,
-            ),
+            resource_text: resource_text(&stable_path, &MirrorEnds::of(&record.plan, record.node)?),
             is_resumed: record.disk.as_ref() == Some(&stable_path),
             uuid: record.plan.cluster_id().to_string(),
             plan,
@@ -316,6 +347,7 @@ pub struct MirrorEnds {
     own_name: String,
     own: SocketAddr,
     peer: SocketAddr,
+    secret: String,
 }
 
 impl MirrorEnds {
@@ -328,7 +360,8 @@ impl MirrorEnds {
             Some(host) => SocketAddr::new(host.resolve()?.ip(), MIRROR_PORT),
             None => SocketAddr::new(own.ip(), NO_PEER_PORT),
         };
-        Ok(MirrorEnds { own_name: host_name()?, own, peer })
+        let secret = plan.mirror.as_ref().context("the cluster has no mirror")?.secret.clone();
+        Ok(MirrorEnds { own_name: host_name()?, own, peer, secret })
     }
 
     /// DRBD finds its own section by the host's name. The other section's name means nothing to it.
@@ -337,7 +370,8 @@ impl MirrorEnds {
             + &host_line(&format!("peer-of-{}", self.own_name), self.peer)
     }
 
-    /// The text of the resource's file with these ends. Fails if an administrator has given the mirror a network of its own.
+    /// The text of the resource's file with these ends. Fails if an administrator has given the mirror a network or a secret of
+    /// their own.
     pub fn edited_file(&self) -> anyhow::Result<String> {
         let text = DrbdResource::named(RESOURCE).read_file()?;
         let is_host = |line: &&str| line.trim_start().starts_with("on ");
@@ -350,7 +384,11 @@ impl MirrorEnds {
                 "the hosts in {RESOURCE_FILE} have been edited. Set the new server up by hand: see docs/drbd.md"
             );
         }
-        Ok(text.replace(&present, &self.lines()))
+        with_secret(&text.replace(&present, &self.lines()), &self.secret).with_context(|| {
+            format!(
+                "the secret in {RESOURCE_FILE} has been edited. Set the new server up by hand: see docs/drbd.md"
+            )
+        })
     }
 
     /// Has this host's running resource connect to the peer.
@@ -361,9 +399,9 @@ impl MirrorEnds {
     }
 }
 
-fn resource_text(plan: &MirrorPlan, disk: &str, ends: &MirrorEnds) -> String {
+fn resource_text(disk: &str, ends: &MirrorEnds) -> String {
     let hosts = ends.lines();
-    let secret = &plan.secret;
+    let secret = &ends.secret;
     format!(
         r#"# Written by Holdfast for this host. docs/drbd.md explains the settings.
 resource {RESOURCE} {{
@@ -385,6 +423,17 @@ resource {RESOURCE} {{
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn each_later_server_gets_another_secret_and_a_repetition_the_same() {
+        let file =
+            |secret: &str| format!("net {{ shared-secret \"{secret}\"; }}\ndisk \"/dev/sdb\";\n");
+        let fourth = secret_for("9f3a", 4);
+        assert_eq!(with_secret(&file("9f3a"), &fourth), Some(file("9f3a-4")));
+        assert_eq!(with_secret(&file("9f3a-4"), &fourth), Some(file("9f3a-4")));
+        assert_eq!(with_secret(&file("9f3a-4"), &secret_for(&fourth, 5)), Some(file("9f3a-5")));
+        assert_eq!(with_secret(&file("by hand"), &fourth), None);
+    }
 
     #[test]
     fn the_initial_size_leaves_room_for_the_metadata_and_wastes_little() {

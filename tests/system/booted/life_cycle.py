@@ -2,6 +2,7 @@
 
 import re
 
+from . import network
 from .btrfs import verify_volume
 from .commands import BackgroundCommand, interrupt_at_call
 from .host import Host
@@ -9,7 +10,7 @@ from .installation import add_share, join_command, prepare_member, prepare_stora
 from .site import MOUNT_POINT, boot, on_each
 from .transitions import fail_over
 from .trial import Trial
-from .waiting import wait_until
+from .waiting import poll, wait_until
 from .writer import Writer, serves
 
 PAGE = "hosts.md"
@@ -63,6 +64,17 @@ def install_new_host(trial: Trial, host: Host) -> None:
     prepare_member(host, trial.release)
 
 
+def expect_refusal_of_mirror(trial: Trial, owner: Host, old: Host, new: Host) -> None:
+    """The old server's DRBD gets its chance while that of the new one is away."""
+    network.block_port(new.number, trial.site.device.tcp_port)
+    wait_until("the mirror is apart", lambda: owner.succeeds("drbdadm cstate r0 | grep WFConnection"), 30)
+    old.run("drbdadm disconnect --force r0; drbdadm connect r0")
+    is_refused = poll(lambda: old.succeeds("drbdadm cstate r0 | grep StandAlone"), 30, 1)
+    trial.check(is_refused, f"the old server's DRBD is not refused: {old.run('drbdadm cstate r0')}")
+    network.unblock_ports()
+    trial.site.await_health()
+
+
 def running_server_is_replaced(trial: Trial) -> None:
     """The old server is the owner. The CA is on the first one."""
     site = trial.site
@@ -73,6 +85,7 @@ def running_server_is_replaced(trial: Trial) -> None:
     install_new_host(trial, new)
     site.servers[1] = site.members[1] = new
     invite(trial, first, command_of(trial, "--replace 2"), [new], "is a member and votes")
+    expect_refusal_of_mirror(trial, first, old, new)
     old.cut_power()
     fail_over(trial)
 
