@@ -121,8 +121,9 @@ impl HostChange {
         if status.next_node_id == 0 || !status.outdated_nodes.is_empty() {
             bail!("all nodes must run, and have this version of Holdfast: see `holdfast status`");
         }
-        let mut hosts =
-            status.nodes.iter().map(planned_host).collect::<anyhow::Result<Vec<_>>>()?;
+        let arbiter = arguments.arbiter.as_deref().map(parse_other_host).transpose()?;
+        let members = status.nodes.iter().map(|node| planned_host(node, arbiter.as_ref()));
+        let mut hosts = members.collect::<anyhow::Result<Vec<_>>>()?;
         hosts.retain(|host| Some(host.node) != arguments.replace);
         let new_hosts = number_new_hosts(arguments, &mut hosts, status.next_node_id)?;
         if let Some(old) = arguments.replace {
@@ -234,12 +235,12 @@ impl HostChange {
     }
 }
 
-fn planned_host(node: &pb::Node) -> anyhow::Result<PlannedHost> {
-    Ok(PlannedHost {
-        node: node.id,
-        address: members::member_address(node)?.host(),
-        is_arbiter: node.is_arbiter(),
-    })
+/// An interrupted run may leave the arbiter as a learner, whose kind the status does not show. `arbiter` is its address.
+fn planned_host(node: &pb::Node, arbiter: Option<&PeerHost>) -> anyhow::Result<PlannedHost> {
+    let address = members::member_address(node)?.host();
+    let is_learning_arbiter =
+        node.role == "learns" && arbiter.is_some_and(|it| is_same_host(&address, it));
+    Ok(PlannedHost { node: node.id, address, is_arbiter: node.is_arbiter() || is_learning_arbiter })
 }
 
 /// Adds the new hosts to `hosts`, and returns them. One that an earlier run has added keeps its number.
@@ -298,7 +299,7 @@ fn check_replacement(
         );
     }
     if node.contact_state() == Some(State::Reached)
-        && is_same_host(&planned_host(node)?.address, &new.address)
+        && is_same_host(&members::member_address(node)?.host(), &new.address)
     {
         bail!(
             "node {old} still runs at {}. Turn its host off, or give the new one another address",
@@ -334,4 +335,23 @@ async fn runs_node(host: &PlannedHost) -> bool {
         sleep(PROBE_INTERVAL).await;
     }
     true
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_learner_becomes_the_arbiter_by_its_address() {
+        let is_arbiter = |role: &str, arbiter: Option<&str>| {
+            let arbiter = arbiter.map(|it| parse_other_host(it).unwrap());
+            let peer_address = "192.0.2.3:14451".to_owned();
+            let node = pb::Node { role: role.to_owned(), peer_address, ..pb::Node::default() };
+            planned_host(&node, arbiter.as_ref()).unwrap().is_arbiter
+        };
+        assert!(is_arbiter("learns", Some("192.0.2.3")));
+        assert!(is_arbiter("arbiter", None));
+        assert!(!is_arbiter("learns", Some("192.0.2.4")));
+        assert!(!is_arbiter("votes", Some("192.0.2.3")));
+    }
 }
