@@ -1,20 +1,22 @@
 //! Client of a node's admin service, for the commands of `holdfast`.
 
+use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
-use std::{fs, io};
 
 use holdfast_cluster::ports::RandomSource;
 use holdfast_host::data_directory::DataDirectory;
 use holdfast_host::random::HostRandom;
 use holdfast_proto::auth::kerberos_keys::kerberos_keys;
 use holdfast_proto::auth::ntlmv2::NtHash;
-use tonic::transport::{Channel, Endpoint};
+use tokio::net::UnixStream;
+use tonic::transport::Endpoint;
 use tonic::{Code, Status};
 
 use super::pb;
 use super::pb::admin_client::AdminClient as Stub;
 use super::socket::{AdminSocket, MESSAGE_BYTES_MAX};
+use super::watched_channel::WatchedChannel;
 
 /// Longer than the node itself waits for a quorum.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -54,7 +56,7 @@ impl From<Status> for AdminError {
 /// A connection to one node's admin service.
 #[derive(Debug)]
 pub struct AdminClient {
-    stub: Stub<Channel>,
+    stub: Stub<WatchedChannel>,
     /// Since when the last reply may be outdated, if the node had no quorum.
     stale_since: Option<Duration>,
     stale_reply_handler: fn(Duration),
@@ -78,13 +80,13 @@ impl AdminClient {
         };
         let socket = AdminSocket::locate(data_directory)
             .map_err(|error| connection_error(data_directory, &error))?;
-        match fs::metadata(socket.path()) {
-            Ok(_) => {}
+        let node_pid = match listener_pid(&socket).await {
+            Ok(pid) => pid,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 return Err(unreachable("there is no admin socket".to_owned()));
             }
             Err(error) => return Err(connection_error(data_directory, &error)),
-        }
+        };
         let path = socket
             .path()
             .to_str()
@@ -96,7 +98,7 @@ impl AdminClient {
             .connect()
             .await
             .map_err(|error| connection_error(data_directory, &error))?;
-        let stub = Stub::new(channel)
+        let stub = Stub::new(WatchedChannel { channel, node_pid })
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
         Ok(AdminClient { stub, stale_since: None, stale_reply_handler: |_| {}, _socket: socket })
@@ -643,6 +645,12 @@ fn connection_error(
         }
         _ => AdminError::NodeUnreachable { data_directory: path, reason: cause.to_string() },
     }
+}
+
+/// The process that listens on the socket. The kernel reports 0 for one that is not visible in this PID namespace.
+async fn listener_pid(socket: &AdminSocket) -> io::Result<Option<u32>> {
+    let credentials = UnixStream::connect(socket.path()).await?.peer_cred()?;
+    Ok(credentials.pid().filter(|pid| *pid > 0).map(i32::unsigned_abs))
 }
 
 fn steps_or_problems(reply: pb::ImportSettingsReply) -> Result<Vec<pb::ImportStep>, AdminError> {

@@ -42,6 +42,7 @@ mod state_view;
 mod status;
 mod users;
 mod volumes;
+mod watched_channel;
 
 pub use audit::{ActionOutcome, AdminAction, AuditActor, access_name};
 pub use client::{AdminClient, AdminError};

@@ -34,6 +34,16 @@ pub fn process_start_time(pid: u32) -> io::Result<u64> {
         .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "no start time in stat"))
 }
 
+/// True if a process has got SIGKILL or its main thread has ended, but it has not been reaped. False if that cannot be read.
+pub fn is_exiting(pid: u32) -> bool {
+    fs::read_to_string(format!("/proc/{pid}/status")).is_ok_and(|status| {
+        let field = |name| status.lines().find_map(|line| line.strip_prefix(name)).map(str::trim);
+        let pending_signals = field("ShdPnd:").and_then(|mask| u64::from_str_radix(mask, 16).ok());
+        pending_signals.is_some_and(|mask| mask & 1 << (libc::SIGKILL - 1) != 0)
+            || field("State:").is_some_and(|state| state.starts_with('Z'))
+    })
+}
+
 /// A certain process. Its id may be used again, but its file descriptor always refers to this process.
 #[derive(Debug)]
 pub struct ProcessHandle {
