@@ -33,6 +33,8 @@ const MINOR: &str = "0";
 const DEVICE: &str = "/dev/drbd0";
 /// DRBD needs a peer, so a server that has none yet connects to this port of its own, where nothing listens.
 const NO_PEER_PORT: u16 = 7788;
+/// A limit of DRBD.
+const SECRET_BYTES_MAX: usize = 63;
 const MEBIBYTE: u64 = 1 << 20;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, ValueEnum)]
@@ -104,15 +106,9 @@ impl MirrorPlan {
     /// if that server is a member already, and so may have the secret of this host's file.
     pub fn for_later_server(&self, new_node: Option<u64>) -> anyhow::Result<MirrorPlan> {
         let resource = DrbdResource::named(RESOURCE);
-        let secret = match new_node {
-            Some(node) => secret_for(&self.secret, node),
-            None => {
-                let text = resource.read_file()?;
-                secret_in(&text)
-                    .with_context(|| format!("{RESOURCE_FILE} has no secret"))?
-                    .to_owned()
-            }
-        };
+        let text = resource.read_file()?;
+        let present = secret_in(&text)?;
+        let secret = new_node.map_or_else(|| present.to_owned(), |node| secret_for(present, node));
         Ok(MirrorPlan {
             first_disk_bytes: disk_bytes_for(resource.size()?),
             secret,
@@ -132,25 +128,29 @@ impl MirrorPlan {
     }
 }
 
-/// What all secrets of one mirror begin with.
-fn random_part_of(secret: &str) -> &str {
-    secret.split_once('-').map_or(secret, |(random, _)| random)
-}
-
 /// DRBD accepts any address that knows the secret, so a replaced server that still runs would take the new one's place. The
 /// secret is not drawn anew, because a repeated command must arrive at the one that the new server has received.
-fn secret_for(earlier: &str, new_node: u64) -> String {
-    format!("{}-{new_node}", random_part_of(earlier))
+fn secret_for(present: &str, new_node: u64) -> String {
+    let is_node = |number: &str| number.parse().is_ok_and(|node: u64| node <= new_node);
+    let earlier = present.rsplit_once('-').filter(|(_, number)| is_node(number));
+    let stem = earlier.map_or(present, |(stem, _)| stem);
+    let suffix = format!("-{new_node}");
+    stem.chars().take(SECRET_BYTES_MAX - suffix.len()).chain(suffix.chars()).collect()
 }
 
-fn secret_in(text: &str) -> Option<&str> {
-    text.split_once("shared-secret \"")?.1.split('"').next()
+/// The secret in the text of a resource's file, which an administrator may have replaced.
+fn secret_in(text: &str) -> anyhow::Result<&str> {
+    let secret = text.split_once("shared-secret \"").and_then(|(_, rest)| rest.split('"').next());
+    secret.filter(|it| it.is_ascii() && !it.contains('\\')).with_context(|| {
+        format!(
+            "{RESOURCE_FILE} needs a shared-secret in quotes, of ASCII characters without a backslash: see docs/drbd.md"
+        )
+    })
 }
 
-/// The text of a resource's file with this secret. None if an administrator has given it an unrelated one.
-fn with_secret(text: &str, secret: &str) -> Option<String> {
-    let present = secret_in(text).filter(|it| random_part_of(it) == random_part_of(secret))?;
-    Some(text.replace(&format!("\"{present}\""), &format!("\"{secret}\"")))
+fn with_secret(text: &str, secret: &str) -> anyhow::Result<String> {
+    let setting = |secret: &str| format!("shared-secret \"{secret}\"");
+    Ok(text.replace(&setting(secret_in(text)?), &setting(secret)))
 }
 
 /// Asks for an empty disk of this host. None without a terminal.
@@ -370,8 +370,7 @@ impl MirrorEnds {
             + &host_line(&format!("peer-of-{}", self.own_name), self.peer)
     }
 
-    /// The text of the resource's file with these ends. Fails if an administrator has given the mirror a network or a secret of
-    /// their own.
+    /// The text of the resource's file with these ends. Fails if an administrator has given the mirror a network of their own.
     pub fn edited_file(&self) -> anyhow::Result<String> {
         let text = DrbdResource::named(RESOURCE).read_file()?;
         let is_host = |line: &&str| line.trim_start().starts_with("on ");
@@ -384,11 +383,7 @@ impl MirrorEnds {
                 "the hosts in {RESOURCE_FILE} have been edited. Set the new server up by hand: see docs/drbd.md"
             );
         }
-        with_secret(&text.replace(&present, &self.lines()), &self.secret).with_context(|| {
-            format!(
-                "the secret in {RESOURCE_FILE} has been edited. Set the new server up by hand: see docs/drbd.md"
-            )
-        })
+        with_secret(&text.replace(&present, &self.lines()), &self.secret)
     }
 
     /// Has this host's running resource connect to the peer.
@@ -426,13 +421,25 @@ mod tests {
 
     #[test]
     fn each_later_server_gets_another_secret_and_a_repetition_the_same() {
-        let file =
-            |secret: &str| format!("net {{ shared-secret \"{secret}\"; }}\ndisk \"/dev/sdb\";\n");
-        let fourth = secret_for("9f3a", 4);
-        assert_eq!(with_secret(&file("9f3a"), &fourth), Some(file("9f3a-4")));
-        assert_eq!(with_secret(&file("9f3a-4"), &fourth), Some(file("9f3a-4")));
-        assert_eq!(with_secret(&file("9f3a-4"), &secret_for(&fourth, 5)), Some(file("9f3a-5")));
-        assert_eq!(with_secret(&file("by hand"), &fourth), None);
+        let longest = "x".repeat(SECRET_BYTES_MAX);
+        let shortened = format!("{}-4", &longest[2..]);
+        for (present, expected) in [
+            ("9f3a", "9f3a-4"),
+            ("9f3a-3", "9f3a-4"),
+            ("by-hand-20270105", "by-hand-20270105-4"),
+            (&longest, &shortened),
+        ] {
+            assert_eq!(secret_for(present, 4), expected);
+            assert_eq!(secret_for(expected, 4), expected);
+        }
+    }
+
+    #[test]
+    fn only_the_secret_is_replaced_and_one_with_escapes_is_refused() {
+        let file = |secret: &str| format!("net {{ shared-secret \"{secret}\"; }}\ndisk \"sdb\";\n");
+        assert_eq!(with_secret(&file("sdb"), "sdb-4").unwrap(), file("sdb-4"));
+        assert!(with_secret(&file(r#"a\"b"#), "a-4").is_err());
+        assert!(with_secret("net { }", "a-4").is_err());
     }
 
     #[test]

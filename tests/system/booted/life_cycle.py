@@ -91,12 +91,15 @@ def running_server_is_replaced(trial: Trial) -> None:
 
 
 def lost_server_is_installed_anew(trial: Trial) -> None:
+    """The lost server is no longer trusted, so the mirror gets another secret by hand."""
     first, second = trial.site.servers
     second.destroy()
     trial.expect_service()
+    first.run("""sed -i 's/shared-secret "[^"]*"/shared-secret "chosen-by-hand"/' /etc/drbd.d/r0.res""")
     install_new_host(trial, second)
     command = command_of(trial, "--replace 2").replace("192.0.2.4", second.address)
     invite(trial, first, command, [second], "not a member any more")
+    second.run("grep -q chosen-by-hand /etc/drbd.d/r0.res")
     fail_over(trial)
 
 
