@@ -95,9 +95,9 @@ class Site:
     def running_members(self) -> list[Host]:
         return [host for host in self.members if host.is_on and not host.is_frozen]
 
-    def query(self, host: Host, arguments: str) -> Result | None:
+    def query(self, host: Host, arguments: str, seconds: float = STATUS_LIMIT) -> Result | None:
         """Runs a command that changes nothing. The timeline gets only answers that differ from the last one."""
-        answer = host.ask(f"holdfast {arguments}", seconds=STATUS_LIMIT)
+        answer = host.ask(f"holdfast {arguments}", seconds=seconds)
         if self.last_answers.get((host.name, arguments), "") != answer:
             shown = " ".join(answer.output.split()) if answer else "no answer"
             timeline.info("%s? holdfast %s: %s", host.name, arguments, shown)

@@ -67,7 +67,8 @@ class Trial:
             wanted = [pattern for pattern in patterns if pattern != node(host)]
 
             def reports() -> bool:
-                answer = self.site.query(host, "status --check")
+                # The command waits for a frozen node until systemd's watchdog kills that, and complains only then.
+                answer = self.site.query(host, "status --check", DETECTION_LIMIT)
                 is_named = answer and all(re.search(it, answer.output, re.IGNORECASE) for it in wanted)
                 return bool(answer and answer.status != 0 and (is_named or host is mute))
 
