@@ -22,6 +22,8 @@ ALL = (Device.DRBD, Device.ISCSI, Device.LIO)
 PAUSE_LIMIT = 10
 # The same if the owner's own disk hangs, which cannot be told from a slow one at once.
 OWN_DISK = 20
+# The same if the case itself delays the fence-peer handler.
+LATE_HANDLER = PAUSE_LIMIT + transitions.HANDLER_DELAY_SECONDS
 # Without a spare for the part, the pause lasts as long as the fault.
 OUTAGE = None
 
@@ -56,6 +58,7 @@ CASES = [
     Case("standby", "stops", "moving", BOTH, transitions.grantee_loses_power),
     Case("standby", "hangs", "moving", BOTH, transitions.grantee_freezes),
     Case("standby", "stops", "resynchronizing", DRBD, transitions.standby_loses_power_in_resynchronization),
+    Case("standby", "is reconfigured", "moving", DRBD, transitions.fail_over_during_command, LATE_HANDLER),
     Case("standby", "has another uid", "moving", DRBD, transitions.standby_has_another_uid),
     Case("arbiter", "stops", "serving", DRBD, faults.POWER_CUT.on("arbiter")),
     Case("all hosts", "stop", "starting", BOTH + BTRFS, outages.all_hosts_lose_power, OUTAGE),

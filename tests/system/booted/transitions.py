@@ -12,6 +12,8 @@ from .waiting import wait_until
 SLOW_MOUNT_MILLISECONDS = 200
 # Seconds for a late grantee to do whatever it is going to do.
 LATE_GRANTEE_SECONDS = 5
+# Seconds for a command of DRBD to start and reach the kernel.
+HANDLER_DELAY_SECONDS = 3
 
 
 def begin_move(trial: Trial) -> None:
@@ -159,6 +161,21 @@ def fail_over(trial: Trial) -> None:
     trial.site.await_owner(standby)
     owner.boot()
     trial.site.await_standby()
+
+
+def fail_over_during_command(trial: Trial) -> None:
+    """A command of DRBD reaches the kernel while the promotion waits for the fence-peer handler."""
+    handler = f"""#!/bin/sh
+/usr/sbin/drbdadm net-options r0 >/dev/null 2>&1 &
+sleep {HANDLER_DELAY_SECONDS}
+kill -0 $! && touch /run/command-has-waited
+exec /usr/bin/holdfast "$@"
+"""
+    standby = trial.standby
+    standby.write_file("/usr/local/sbin/late-handler", handler.encode(), "755")
+    standby.run("sed -i 's|/usr/bin/holdfast|/usr/local/sbin/late-handler|' /etc/drbd.d/r0.res")
+    fail_over(trial)
+    trial.check(standby.succeeds("test -e /run/command-has-waited"), "the command has not met the promotion")
 
 
 def update(trial: Trial, host: Host) -> None:

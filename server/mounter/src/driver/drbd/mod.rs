@@ -7,6 +7,7 @@ mod backing_disk;
 mod configuration;
 mod connection;
 mod peer_timeout;
+mod proc_file;
 mod progress;
 mod status;
 
@@ -66,6 +67,8 @@ pub struct DrbdDriver {
     resource: String,
     /// Held while the disk is cut off or the resource is demoted, so that neither acts on a state that the other changes.
     teardown: Mutex<()>,
+    /// The device that the last status has shown.
+    known_minor: Mutex<Option<u32>>,
     history: Mutex<History>,
     backing_disk: Mutex<BackingDisk>,
     peer_timeout_checked_at: Mutex<Option<Instant>>,
@@ -77,6 +80,7 @@ impl DrbdDriver {
         DrbdDriver {
             resource,
             teardown: Mutex::new(()),
+            known_minor: Mutex::default(),
             history: Mutex::default(),
             backing_disk: Mutex::default(),
             peer_timeout_checked_at: Mutex::default(),
@@ -90,6 +94,7 @@ impl DrbdDriver {
         }
         let events = drbdsetup(&["events2", "--now", &self.resource])?.run()?;
         let status = Status::parse(&events, &self.resource);
+        *self.known_minor.lock() = status.as_ref().and_then(|it| it.minor);
         self.history.lock().note(status.as_ref());
         self.backing_disk.lock().note(status.as_ref());
         Ok(status)
@@ -361,8 +366,16 @@ impl Driver for DrbdDriver {
         self.follow_policy(policy)
     }
 
+    /// The fence-peer handler waits for this, so it must not need drbdsetup under DRBD 8.4. A promotion holds the resource's
+    /// lock until the handler ends. Any command that waits for that lock holds the lock of generic netlink, which drbdsetup
+    /// needs, so the three would deadlock until the host reboots.
     fn could_write_alone(&self) -> Result<bool, DeviceError> {
-        Ok(self.status()?.is_some_and(|status| status.could_write_alone()))
+        let known_minor = *self.known_minor.lock();
+        Ok(match (loaded_version()?, known_minor) {
+            (Some(Version::V8), Some(minor)) => system_file::read(Path::new(VERSION_FILE))?
+                .is_some_and(|devices| proc_file::could_write_alone(&devices, minor)),
+            _ => self.status()?.is_some_and(|status| status.could_write_alone()),
+        })
     }
 
     fn prepare_to_write_alone(&self) -> Result<bool, DeviceError> {

@@ -5,7 +5,7 @@ use std::path::Path;
 use holdfast_device::DeviceError;
 
 use super::status::Status;
-use super::{DrbdDriver, VERSION_FILE, Version, drbdsetup, loaded_version};
+use super::{DrbdDriver, VERSION_FILE, Version, drbdsetup, loaded_version, proc_file};
 use crate::host::system_file;
 
 /// Each new text of an obstacle costs an entry in the log.
@@ -25,11 +25,8 @@ impl DrbdDriver {
     }
 }
 
-/// In /proc/drbd, the lines of a device follow one that begins with its minor.
 fn progress_of_minor(devices: &str, minor: u32) -> Option<u8> {
-    let minor_of = |line: &str| line.split_once(':')?.0.trim().parse::<u32>().ok();
-    let lines = devices.lines().skip_while(|line| minor_of(line) != Some(minor)).skip(1);
-    lines.take_while(|line| minor_of(line).is_none()).find_map(|it| percent_after(it, "sync'ed:"))
+    proc_file::device_lines(devices, minor).find_map(|it| percent_after(it, "sync'ed:"))
 }
 
 fn percent_after(text: &str, label: &str) -> Option<u8> {

@@ -56,7 +56,7 @@ pub struct Promotion {
 }
 
 impl Disk {
-    fn parse(word: &str) -> Disk {
+    pub fn parse(word: &str) -> Disk {
         match word {
             "Diskless" | "Detaching" | "Failed" => Disk::Missing,
             "Inconsistent" => Disk::Inconsistent,
@@ -155,8 +155,11 @@ impl Status {
     }
 
     pub fn could_write_alone(&self) -> bool {
-        self.connection != Connection::Connected
-            && matches!(self.disk, Disk::UpToDate | Disk::Consistent)
+        Status::allows_writing_alone(self.connection, self.disk)
+    }
+
+    pub fn allows_writing_alone(connection: Connection, disk: Disk) -> bool {
+        connection != Connection::Connected && matches!(disk, Disk::UpToDate | Disk::Consistent)
     }
 
     pub fn is_catching_up(&self) -> bool {
