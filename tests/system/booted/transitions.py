@@ -165,8 +165,9 @@ def fail_over(trial: Trial) -> None:
 
 def fail_over_during_command(trial: Trial) -> None:
     """A command of DRBD reaches the kernel while the promotion waits for the fence-peer handler."""
+    # `net-options` would fail at once after a disconnect, and `disk-options` on drbdsetup's lock file of the device.
     handler = f"""#!/bin/sh
-/usr/sbin/drbdadm net-options r0 >/dev/null 2>&1 &
+/usr/sbin/drbdadm resource-options r0 >>/run/command-output 2>&1 &
 sleep {HANDLER_DELAY_SECONDS}
 kill -0 $! && touch /run/command-has-waited
 exec /usr/bin/holdfast "$@"
@@ -175,7 +176,8 @@ exec /usr/bin/holdfast "$@"
     standby.write_file("/usr/local/sbin/late-handler", handler.encode(), "755")
     standby.run("sed -i 's|/usr/bin/holdfast|/usr/local/sbin/late-handler|' /etc/drbd.d/r0.res")
     fail_over(trial)
-    trial.check(standby.succeeds("test -e /run/command-has-waited"), "the command has not met the promotion")
+    output = standby.run("cat /run/command-output")
+    trial.check(standby.succeeds("test -e /run/command-has-waited"), f"the command has not waited: {output}")
 
 
 def update(trial: Trial, host: Host) -> None:
