@@ -68,7 +68,9 @@ def expect_refusal_of_mirror(trial: Trial, owner: Host, old: Host, new: Host) ->
     """The old server's DRBD gets its chance while that of the new one is away."""
     network.block_port(new.number, trial.site.device.tcp_port)
     wait_until("the mirror is apart", lambda: owner.succeeds("drbdadm cstate r0 | grep WFConnection"), 30)
-    old.run("drbdadm disconnect --force r0; drbdadm connect r0")
+    # This fails if the old server stands alone, because it has been refused once already.
+    old.attempt("drbdadm disconnect --force r0")
+    old.run("drbdadm connect r0")
     is_refused = poll(lambda: old.succeeds("drbdadm cstate r0 | grep StandAlone"), 30, 1)
     trial.check(is_refused, f"the old server's DRBD is not refused: {old.run('drbdadm cstate r0')}")
     network.unblock_ports()
