@@ -43,8 +43,11 @@ pub mod system_file {
 
     use holdfast_device::DeviceError;
 
+    use crate::host::with_server;
+
+    const PROC_FILE: &str = "/proc/drbd";
     const FILES: [(&str, &str); 4] = [
-        ("/proc/drbd", "version: 8.4.11 (api:1/proto:86-101)\n"),
+        (PROC_FILE, "version: 8.4.11 (api:1/proto:86-101)\n"),
         ("/sys/module/drbd/parameters/usermode_helper", "/sbin/drbdadm\n"),
         ("/usr/bin/holdfast", ""),
         ("/sys/block/sdb/device/scsi_disk", ""),
@@ -55,7 +58,11 @@ pub mod system_file {
     }
 
     pub fn read(path: &Path) -> Result<Option<String>, DeviceError> {
-        Ok(content(path).map(str::to_owned))
+        let mut text = content(path).map(str::to_owned);
+        if let Some(text) = text.as_mut().filter(|_| path.as_os_str() == PROC_FILE) {
+            text.extend(with_server(|server| server.drbd.as_ref().map(|it| it.proc_line())));
+        }
+        Ok(text)
     }
 
     pub fn exists(path: &Path) -> bool {

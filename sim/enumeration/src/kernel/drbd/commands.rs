@@ -127,6 +127,18 @@ async fn promote(host: usize, is_forced: bool) -> Result<(), Refusal> {
     apply(host, |world, host| world.promote(host, is_forced))
 }
 
+impl Resource {
+    /// The line of the device in /proc/drbd, with the fields that the helper reads.
+    pub fn proc_line(&self) -> String {
+        let connection = match self.connection {
+            Connection::StandAlone => "StandAlone",
+            Connection::Connecting => "WFConnection",
+            Connection::Connected { .. } => "Connected",
+        };
+        format!(" 0: cs:{connection} ds:{:?}/{:?}\n", self.disk, self.peer_disk)
+    }
+}
+
 impl World {
     fn events(&self, host: usize) -> String {
         let Some(resource) = &self.hosts[host].drbd else { return "exists -\n".to_owned() };
