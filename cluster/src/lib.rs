@@ -29,4 +29,6 @@ pub mod raft;
 pub mod shared_ticks;
 pub mod signal;
 pub mod task;
+#[cfg(not(madsim))]
+pub mod tls;
 pub mod wal;

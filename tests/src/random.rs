@@ -2,7 +2,7 @@
 
 use holdfast_proto::types::Guid;
 use rand_xoshiro::SplitMix64;
-use rand_xoshiro::rand_core::{RngCore, SeedableRng};
+use rand_xoshiro::rand_core::{Rng as _, SeedableRng};
 
 /// A generator whose numbers depend on its seed alone. Results files rely on that to resume a run.
 #[derive(Clone, Debug)]

@@ -103,11 +103,11 @@ impl LogMonitor {
     }
 
     async fn watch_space(&self) {
-        for round in 1u32.. {
+        for round in (1..=SPACE_CHECKS_PER_SAVE).cycle() {
             self.refresh_free_space().await;
             self.enforce_size_limit().await;
             self.identities.log_ends.record_followers(self.raft(), self.own_process);
-            if round.is_multiple_of(SPACE_CHECKS_PER_SAVE)
+            if round == SPACE_CHECKS_PER_SAVE
                 && let Err(error) = self.identities.save_log_ends().await
             {
                 tracing::warn!(%error, "cannot record the replication progress of the other nodes: check the disk of the data directory");

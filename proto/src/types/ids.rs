@@ -24,24 +24,29 @@ macro_rules! id {
 
 id!(
     /// A node, numbered from 1 in the cluster's configuration.
-    NodeId, "n"
+    NodeId,
+    "n"
 );
 id!(
     /// One incarnation of a node: the log index of its join. Never used again.
-    Incarnation, "i"
+    Incarnation,
+    "i"
 );
 id!(
     /// FileId.Persistent: a counter in the replicated state, whose values are never used again. Its top byte is 0.
-    OpenId, "o"
+    OpenId,
+    "o"
 );
 id!(
     /// A share, as numbered in the replicated state. A share that is created again under the same
     /// name gets another number.
-    ShareId, "share"
+    ShareId,
+    "share"
 );
 id!(
     /// A volume of the shared storage. The same on every node.
-    VolumeId, "vol"
+    VolumeId,
+    "vol"
 );
 
 /// SessionId of [MS-SMB2] 2.2.1.2. It is unique in the cluster without a log entry of its own: the

@@ -104,31 +104,45 @@ impl<'a> Reader<'a> {
 
     integer!(
         /// One byte.
-        u8, u8, from_le_bytes
+        u8,
+        u8,
+        from_le_bytes
     );
     integer!(
         /// 16 bits.
-        u16, u16, from_le_bytes
+        u16,
+        u16,
+        from_le_bytes
     );
     integer!(
         /// 32 bits.
-        u32, u32, from_le_bytes
+        u32,
+        u32,
+        from_le_bytes
     );
     integer!(
         /// 64 bits.
-        u64, u64, from_le_bytes
+        u64,
+        u64,
+        from_le_bytes
     );
     integer!(
         /// 64 bits with a sign.
-        i64, i64, from_le_bytes
+        i64,
+        i64,
+        from_le_bytes
     );
     integer!(
         /// 16 bits, big-endian.
-        u16_be, u16, from_be_bytes
+        u16_be,
+        u16,
+        from_be_bytes
     );
     integer!(
         /// 32 bits, big-endian.
-        u32_be, u32, from_be_bytes
+        u32_be,
+        u32,
+        from_be_bytes
     );
 
     /// A GUID in wire order.

@@ -76,31 +76,45 @@ impl Writer {
 
     integer!(
         /// One byte.
-        u8, u8, to_le_bytes
+        u8,
+        u8,
+        to_le_bytes
     );
     integer!(
         /// 16 bits.
-        u16, u16, to_le_bytes
+        u16,
+        u16,
+        to_le_bytes
     );
     integer!(
         /// 32 bits.
-        u32, u32, to_le_bytes
+        u32,
+        u32,
+        to_le_bytes
     );
     integer!(
         /// 64 bits.
-        u64, u64, to_le_bytes
+        u64,
+        u64,
+        to_le_bytes
     );
     integer!(
         /// 64 bits with a sign.
-        i64, i64, to_le_bytes
+        i64,
+        i64,
+        to_le_bytes
     );
     integer!(
         /// 16 bits, big-endian.
-        u16_be, u16, to_be_bytes
+        u16_be,
+        u16,
+        to_be_bytes
     );
     integer!(
         /// 32 bits, big-endian.
-        u32_be, u32, to_be_bytes
+        u32_be,
+        u32,
+        to_be_bytes
     );
 
     /// Writes bytes unchanged.
@@ -138,7 +152,9 @@ impl Writer {
         if text.is_ascii() {
             let start = self.head.len();
             self.head.resize(start + text.len() * 2, 0);
-            for (unit, byte) in self.head[start..].chunks_exact_mut(2).zip(text.bytes()) {
+            for (unit, byte) in
+                self.head[start..].as_chunks_mut::<2>().0.iter_mut().zip(text.bytes())
+            {
                 unit[0] = byte;
             }
         } else {

@@ -1,6 +1,5 @@
 //! The HTTP server of the metrics page and the console: one request for each connection, and limits on all of them.
 
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -73,7 +72,7 @@ pub async fn serve_request<F: Future<Output = HttpResponse>>(
     stream: impl AsyncRead + AsyncWrite + Unpin,
     handle: impl Fn(Request<Incoming>) -> F,
 ) {
-    let handler = service_fn(|request| handle(request).map(Ok::<_, Infallible>));
+    let handler = service_fn(|request| handle(request).map(Ok::<_, !>));
     let served = http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(REQUEST_TIMEOUT)

@@ -1,7 +1,7 @@
 //! Random numbers from a seed. Equal seeds give equal faults.
 
 use rand_xoshiro::SplitMix64;
-use rand_xoshiro::rand_core::{RngCore, SeedableRng};
+use rand_xoshiro::rand_core::{Rng as _, SeedableRng};
 
 /// A deterministic generator. Its output must not change: users repeat rounds by their seed.
 pub struct SeededRandom(SplitMix64);

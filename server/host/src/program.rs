@@ -1,7 +1,6 @@
 //! Runs an external program with limits on its time and its output. Unless the caller asks for it, none of its processes is
 //! left behind.
 
-use std::convert::Infallible;
 use std::fmt;
 use std::fs::File;
 use std::io::{self, pipe};
@@ -246,7 +245,7 @@ fn termination_of(status: ExitStatus) -> Termination {
 }
 
 /// Reads the output until the caller drops this future.
-async fn capture_output(output_pipe: &mut Receiver, output: &mut CapturedOutput) -> Infallible {
+async fn capture_output(output_pipe: &mut Receiver, output: &mut CapturedOutput) -> ! {
     read_to_end(output_pipe, output).await;
     std::future::pending().await
 }

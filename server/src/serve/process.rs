@@ -1,6 +1,5 @@
 //! Settings of the node's process: its parent, its descriptors, its log, and its restart.
 
-use std::convert::Infallible;
 use std::ffi::{CString, OsString};
 use std::io;
 use std::os::unix::ffi::OsStringExt;
@@ -45,10 +44,10 @@ pub fn re_exec() -> io::Error {
 
 /// Replaces this process, and leaves SIGPIPE ignored. `Command::exec` would first restore its default action, and another
 /// thread's write to a closed connection could then kill the process.
-fn exec(program: OsString, arguments: impl Iterator<Item = OsString>) -> io::Result<Infallible> {
+fn exec(program: OsString, arguments: impl Iterator<Item = OsString>) -> io::Result<!> {
     let to_c_string = |text: OsString| CString::new(text.into_vec());
     let arguments = arguments.map(to_c_string).collect::<Result<Vec<_>, _>>()?;
-    Ok(nix::unistd::execv(&to_c_string(program)?, &arguments)?)
+    nix::unistd::execv(&to_c_string(program)?, &arguments).map_err(Into::into)
 }
 
 /// The part of this process's file descriptors that clients may use. The others are for the log, and for files that are opened

@@ -8,13 +8,13 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::thread;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use fuser::{
-    BsdFileFlags, FileHandle, Filesystem, FopenFlags, INodeNo, InitFlags, KernelConfig, LockOwner,
-    OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty,
-    ReplyEntry, ReplyOpen, ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr, Request, StatxMask,
-    TimeOrNow, WriteFlags,
+    FileHandle, Filesystem, FopenFlags, INodeNo, InitFlags, KernelConfig, LockOwner, LockType,
+    Mode, OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory,
+    ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr, Request,
+    SecurityContext, SetAttr, StatxMask, WriteFlags,
 };
 use parking_lot::Mutex;
 use rustix::fs::{FallocateFlags, OFlags, XattrFlags};
@@ -23,7 +23,7 @@ use rustix::io::Errno;
 use super::operation::StorageOperation;
 use super::passthrough::{AttributeChanges, PassthroughFs};
 use super::process_io::ProcessIo;
-use super::reply::{FILE_FLAGS, FuseReply, fuse_errno};
+use super::reply::{FILE_FLAGS, FuseReply, fuse_errno, storage_file_type};
 use super::unsynced::SyncScope;
 
 /// The longest WRITE and READ, in bytes.
@@ -108,7 +108,6 @@ impl Filesystem for LayerFileSystem {
         _: &Request,
         node: INodeNo,
         _: Option<FileHandle>,
-        _flags: u32,
         _: StatxMask,
         reply: ReplyStatx,
     ) {
@@ -119,21 +118,13 @@ impl Filesystem for LayerFileSystem {
         &self,
         _: &Request,
         node: INodeNo,
-        mode: Option<u32>,
-        uid: Option<u32>,
-        gid: Option<u32>,
-        size: Option<u64>,
-        accessed: Option<TimeOrNow>,
-        modified: Option<TimeOrNow>,
-        _ctime: Option<SystemTime>,
+        changes: SetAttr,
         handle: Option<FileHandle>,
-        _crtime: Option<SystemTime>,
-        _chgtime: Option<SystemTime>,
-        _bkuptime: Option<SystemTime>,
-        _: Option<BsdFileFlags>,
         _kill_suid_gid: bool,
         reply: ReplyAttr,
     ) {
+        let SetAttr { mode, uid, gid, size, atime: accessed, mtime: modified, .. } = changes;
+        let mode = mode.map(|mode| mode.bits().into());
         let changes = AttributeChanges { mode, uid, gid, size, accessed, modified, handle };
         self.submit(StorageOperation::SetAttr, reply, move |fs| fs.set_attributes(node, &changes));
     }
@@ -147,15 +138,17 @@ impl Filesystem for LayerFileSystem {
         _: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        _umask: u32,
+        kind: fuser::FileType,
+        mode: Mode,
+        _umask: Mode,
         device: u32,
         _: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
         let name = name.to_owned();
         self.submit(StorageOperation::MkNod, reply, move |fs| {
-            fs.make_node(parent, &name, mode, device)
+            fs.make_node(parent, &name, storage_file_type(kind), mode.bits().into(), device)
         });
     }
 
@@ -164,14 +157,15 @@ impl Filesystem for LayerFileSystem {
         _: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        _umask: u32,
+        mode: Mode,
+        _umask: Mode,
         _: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
         let name = name.to_owned();
         self.submit(StorageOperation::MkDir, reply, move |fs| {
-            fs.make_directory(parent, &name, mode)
+            fs.make_directory(parent, &name, mode.bits().into())
         });
     }
 
@@ -192,6 +186,7 @@ impl Filesystem for LayerFileSystem {
         name: &OsStr,
         target: &Path,
         _: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
         let name = name.to_owned();
@@ -241,16 +236,17 @@ impl Filesystem for LayerFileSystem {
         _: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        _umask: u32,
-        flags: i32,
+        mode: Mode,
+        _umask: Mode,
+        flags: OpenFlags,
         _kill_suid_gid: bool,
         _: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyCreate,
     ) {
         let name = name.to_owned();
         self.submit(StorageOperation::Create, reply, move |fs| {
-            fs.create(parent, &name, mode, open_flags(flags))
+            fs.create(parent, &name, mode.bits().into(), open_flags(flags.0))
         });
     }
 
@@ -308,10 +304,10 @@ impl Filesystem for LayerFileSystem {
         handle: FileHandle,
         offset: u64,
         length: u64,
-        mode: i32,
+        mode: fuser::FallocateFlags,
         reply: ReplyEmpty,
     ) {
-        let mode = FallocateFlags::from_bits_retain(mode.cast_unsigned());
+        let mode = FallocateFlags::from_bits_retain(mode.bits().cast_unsigned());
         self.submit(StorageOperation::Fallocate, reply, move |fs| {
             fs.allocate(handle, offset, length, mode)
         });
@@ -323,7 +319,7 @@ impl Filesystem for LayerFileSystem {
         _: INodeNo,
         handle: FileHandle,
         _: LockOwner,
-        lock_type: i32,
+        lock_type: LockType,
         _pid: u32,
         may_wait: bool,
         reply: ReplyEmpty,
@@ -406,13 +402,14 @@ impl Filesystem for LayerFileSystem {
         node: INodeNo,
         name: &OsStr,
         value: &[u8],
-        flags: i32,
+        flags: fuser::XattrFlags,
         _position: u32,
+        _kill_sgid: bool,
         reply: ReplyEmpty,
     ) {
         let name = name.to_owned();
         let value = value.to_vec();
-        let flags = XattrFlags::from_bits_retain(flags.cast_unsigned());
+        let flags = XattrFlags::from_bits_retain(flags.bits().cast_unsigned());
         self.submit(StorageOperation::SetXattr, reply, move |fs| {
             fs.set_xattr(node, &name, &value, flags)
         });

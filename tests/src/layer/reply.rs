@@ -84,6 +84,18 @@ pub fn fuse_errno(errno: Errno) -> fuser::Errno {
     fuser::Errno::from_i32(errno.raw_os_error())
 }
 
+pub fn storage_file_type(file_type: fuser::FileType) -> FileType {
+    match file_type {
+        fuser::FileType::Directory => FileType::Directory,
+        fuser::FileType::Symlink => FileType::Symlink,
+        fuser::FileType::NamedPipe => FileType::Fifo,
+        fuser::FileType::Socket => FileType::Socket,
+        fuser::FileType::CharDevice => FileType::CharacterDevice,
+        fuser::FileType::BlockDevice => FileType::BlockDevice,
+        fuser::FileType::RegularFile => FileType::RegularFile,
+    }
+}
+
 pub fn fuse_file_type(file_type: FileType) -> fuser::FileType {
     match file_type {
         FileType::Directory => fuser::FileType::Directory,

@@ -3,7 +3,7 @@
 use holdfast_machine::command::FileLocation;
 use holdfast_proto::types::*;
 use rand_xoshiro::SplitMix64;
-use rand_xoshiro::rand_core::{RngCore, SeedableRng};
+use rand_xoshiro::rand_core::{Rng as _, SeedableRng};
 
 use super::fences::file;
 

@@ -2,7 +2,7 @@
 //! depends only on its seed and on the calls made to it.
 
 use rand_xoshiro::SplitMix64;
-use rand_xoshiro::rand_core::{RngCore, SeedableRng};
+use rand_xoshiro::rand_core::{Rng as _, SeedableRng};
 
 /// SplitMix64. Not for secrets.
 #[derive(Clone, Debug)]

@@ -1,7 +1,5 @@
 //! Randomness for Raft's election timeouts: the operating system's, or the simulated world's.
 
-use std::convert::Infallible;
-
 use rand_core::TryRng;
 
 /// Draws from the operating system (outside the simulator) or from the world's seed (inside).
@@ -16,21 +14,21 @@ impl RuntimeRng {
 }
 
 impl TryRng for RuntimeRng {
-    type Error = Infallible;
+    type Error = !;
 
-    fn try_next_u32(&mut self) -> Result<u32, Infallible> {
+    fn try_next_u32(&mut self) -> Result<u32, !> {
         let mut bytes = [0; 4];
         fill(&mut bytes);
         Ok(u32::from_le_bytes(bytes))
     }
 
-    fn try_next_u64(&mut self) -> Result<u64, Infallible> {
+    fn try_next_u64(&mut self) -> Result<u64, !> {
         let mut bytes = [0; 8];
         fill(&mut bytes);
         Ok(u64::from_le_bytes(bytes))
     }
 
-    fn try_fill_bytes(&mut self, dst: &mut [u8]) -> Result<(), Infallible> {
+    fn try_fill_bytes(&mut self, dst: &mut [u8]) -> Result<(), !> {
         fill(dst);
         Ok(())
     }

@@ -1,6 +1,5 @@
 //! How a running node starts its incarnation: a new node is made a member first, and every node joins.
 
-use std::convert::Infallible;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -191,11 +190,7 @@ impl MemberStartup {
     }
 
     /// Logs repeatedly which members are missing for a quorum.
-    pub(super) async fn log_missing_members(
-        &self,
-        roster: &MemberRoster,
-        links: &PeerLinks,
-    ) -> Infallible {
+    pub(super) async fn log_missing_members(&self, roster: &MemberRoster, links: &PeerLinks) -> ! {
         loop {
             sleep(MISSING_MEMBERS_LOG_INTERVAL).await;
             for (member, reason) in links.unreachable_members(&roster.members()).await {

@@ -23,10 +23,9 @@ pub(super) async fn accept(
 pub(super) fn acceptor(certificate: &ConsoleCertificate) -> io::Result<TlsAcceptor> {
     let chain = read(&certificate.chain, |pem| CertificateDer::pem_slice_iter(pem).collect())?;
     let key = read(&certificate.key, PrivateKeyDer::from_pem_slice)?;
-    let config =
-        ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
-            .with_safe_default_protocol_versions()
-            .and_then(|builder| builder.with_no_client_auth().with_single_cert(chain, key));
+    let config = ServerConfig::builder_with_provider(holdfast_cluster::tls::crypto_provider())
+        .with_safe_default_protocol_versions()
+        .and_then(|builder| builder.with_no_client_auth().with_single_cert(chain, key));
     Ok(TlsAcceptor::from(Arc::new(config.map_err(io::Error::other)?)))
 }
 

@@ -6,7 +6,6 @@ mod route;
 mod setbacks;
 mod target;
 
-use std::convert::Infallible;
 use std::path::Path;
 use std::pin::pin;
 use std::process::ExitCode;
@@ -355,7 +354,7 @@ async fn fence(
     Ok(())
 }
 
-async fn write_until_failure(writer: &mut PersistentWriter) -> anyhow::Result<Infallible> {
+async fn write_until_failure(writer: &mut PersistentWriter) -> anyhow::Result<!> {
     loop {
         writer.write_block().await?;
         sleep(CLIENT_PAUSE).await;

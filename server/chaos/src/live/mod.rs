@@ -11,7 +11,6 @@ mod sections;
 mod snapshot;
 mod stored_file;
 
-use std::convert::Infallible;
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
@@ -137,7 +136,7 @@ async fn accept(listener: TcpListener, state: Arc<PageState>) {
 
 async fn serve_connection(stream: TcpStream, state: &PageState) {
     let handler = service_fn(async |request| {
-        Ok::<_, Infallible>(state.handle(&request).await.unwrap_or_else(HttpError::into_response))
+        Ok::<_, !>(state.handle(&request).await.unwrap_or_else(HttpError::into_response))
     });
     let served = http1::Builder::new()
         .timer(TokioTimer::new())

@@ -102,11 +102,16 @@ impl KernelMount {
             sleep(call.limit).await;
             anyhow::Ok(())
         };
-        let serve = async { io::Result::Ok(proxy.serve(listener::receive(&socket).await?).await) };
+        let serve = async {
+            match listener::receive(&socket).await {
+                Ok(listener) => proxy.serve(listener).await,
+                Err(error) => error,
+            }
+        };
         let exit = tokio::select! {
             session = program::run(&command_line, std::iter::empty(), Duration::MAX) => exit_of_session(&work, &session?)?,
             expired = supervise => expired.map(|()| ProgramExit::TimedOut(call.limit))?,
-            Err(error) = serve => return Err(error.into()),
+            error = serve => return Err(error.into()),
         };
         let output = read_tail(&work.join("output"))?;
         fs::remove_dir_all(work)?;

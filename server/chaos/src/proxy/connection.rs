@@ -1,7 +1,6 @@
 //! A connection through the proxy: forwards frames in both directions, and injects faults.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -206,7 +205,7 @@ impl ProxyConnection {
         Ok(())
     }
 
-    async fn end_healed_faults(&self) -> Infallible {
+    async fn end_healed_faults(&self) -> ! {
         loop {
             self.shared.healed.notified().await;
             let mut state = self.state.lock();

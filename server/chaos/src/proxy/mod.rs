@@ -7,7 +7,6 @@ mod credits;
 mod frames;
 mod observer;
 
-use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -67,7 +66,7 @@ struct RoundState {
 pub struct FaultProxy {
     pub address: SocketAddr,
     shared: Arc<ProxyState>,
-    _acceptor: JoinSet<Infallible>,
+    _acceptor: JoinSet<!>,
 }
 
 impl FaultProxy {
@@ -96,7 +95,7 @@ impl FaultProxy {
     }
 
     /// Also serves the clients of another listener, until the future is dropped.
-    pub async fn serve(&self, listener: TcpListener) -> Infallible {
+    pub async fn serve(&self, listener: TcpListener) -> ! {
         accept(listener, Arc::clone(&self.shared)).await
     }
 
@@ -177,7 +176,7 @@ impl RoundState {
     }
 }
 
-async fn accept(listener: TcpListener, shared: Arc<ProxyState>) -> Infallible {
+async fn accept(listener: TcpListener, shared: Arc<ProxyState>) -> ! {
     // Dropped with this task, so that no connection outlives the proxy.
     let mut connections = JoinSet::new();
     loop {

@@ -12,7 +12,7 @@ use crate::rounds::{RoundResult, RoundVerdict};
 /// The whole file. A run without a result gets a test case with an error, because CI systems take
 /// a file without failures and errors for a pass.
 pub fn render(report: &ChaosReport, verdict: &RunVerdict) -> io::Result<Vec<u8>> {
-    let mut writer = Writer::new_with_indent(Vec::new(), b' ', 2);
+    let mut writer = Writer::new_with_indent(Vec::new(), ' ', 2);
     let elapsed: Duration = report.rounds.iter().map(|round| round.duration).sum();
     let error = verdict.problem().filter(|_| !matches!(verdict, RunVerdict::Failed(_)));
     let errors = usize::from(error.is_some());

@@ -1,6 +1,5 @@
 //! Carries out the phases of a grant: attaches the volume, hands it over, and removes a mount whose grant is lost.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use holdfast_cluster::command::{GenerationChange, VolumeStep};
@@ -115,7 +114,7 @@ impl VolumeKeeper {
     }
 
     /// An attach can wait for I/O that the device has suspended for good. Abandoning the mount makes it fail.
-    async fn interrupt_revoked_attach(&self, epoch: u64) -> Infallible {
+    async fn interrupt_revoked_attach(&self, epoch: u64) -> ! {
         loop {
             sleep(REVOCATION_CHECK_INTERVAL).await;
             if self.own_grant().is_none_or(|(granted, _)| granted != epoch) {

@@ -7,7 +7,6 @@
 //!
 //! A lost connection does not stop handlers: each runs to its end.
 
-use std::convert::Infallible;
 use std::io;
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
@@ -111,10 +110,7 @@ struct FrameReader<'a> {
 }
 
 impl FrameReader<'_> {
-    async fn run(
-        &mut self,
-        mut reader: impl AsyncRead + Unpin,
-    ) -> Result<Infallible, ReadStopReason> {
+    async fn run(&mut self, mut reader: impl AsyncRead + Unpin) -> Result<!, ReadStopReason> {
         let connection = self.connection;
         let deadline = Instant::now() + limits::LOGON_TIME_MAX;
         let mut received = BytesMut::new();

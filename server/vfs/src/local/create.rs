@@ -132,7 +132,7 @@ impl VolumeState {
         let temporary_name = new_temporary_name().map_err(os_error("name a new file"))?;
         let (staging, fd) = self.create_in_staging(node, dir, &temporary_name, params.kind)?;
         let created = self.initialize_object(&fd, params, parent, CreationSite::Staging(&staging));
-        let fd = Some(fd).filter(|_| self.stays_open_when_moved(params.kind));
+        let fd = self.stays_open_when_moved(params.kind).then_some(fd);
         let created = created.and_then(|key| {
             staging.move_out(&temporary_name, params.kind, parent.fd, name).map(|()| key)
         });

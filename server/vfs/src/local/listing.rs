@@ -52,7 +52,7 @@ impl WindowBudget {
     /// Reserves room for `names` more names, unless the total would exceed `limit`.
     fn reserve(&self, names: usize, limit: usize) -> Option<WindowReservation> {
         let add_if_fits = |count: usize| Some(count + names).filter(|count| *count <= limit);
-        self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add_if_fits).ok()?;
+        self.0.try_update(Ordering::Relaxed, Ordering::Relaxed, add_if_fits).ok()?;
         Some(WindowReservation { names, budget: self.clone() })
     }
 }

@@ -55,7 +55,7 @@ pub(super) fn decode(attribute: &[u8]) -> Option<Vec<AclEntry>> {
     if u32::from_le_bytes(*version) != ACL_VERSION || entries.len() % ENTRY_LEN != 0 {
         return None;
     }
-    let entry = |bytes: &[u8]| {
+    let entry = |bytes: &[u8; ENTRY_LEN]| {
         let id = u32::from_le_bytes(*bytes.last_chunk()?);
         let tag = match u16::from_le_bytes(*bytes.first_chunk()?) {
             0x01 => AclTag::Owner,
@@ -68,7 +68,7 @@ pub(super) fn decode(attribute: &[u8]) -> Option<Vec<AclEntry>> {
         };
         Some(AclEntry { tag, permissions: bytes[2] & 7 })
     };
-    entries.chunks_exact(ENTRY_LEN).map(entry).collect()
+    entries.as_chunks().0.iter().map(entry).collect()
 }
 
 /// The inverse of [`decode`].

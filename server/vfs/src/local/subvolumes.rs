@@ -181,7 +181,7 @@ pub(super) fn nested_subvolumes(subvolume: &OwnedFd) -> Result<Vec<NestedSubvolu
             result => result.map(|()| false)?,
         };
         let count = page[511].to_ne_bytes()[0];
-        for pair in page[1..].chunks_exact(2).take(count.into()) {
+        for pair in page[1..].as_chunks::<2>().0.iter().take(count.into()) {
             match ioctl::<INO_LOOKUP_USER>(subvolume, &[pair[1], pair[0]]) {
                 Ok(words) => nested.push(NestedSubvolume {
                     name: text_of(&words[2..34]),

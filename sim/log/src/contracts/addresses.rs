@@ -179,7 +179,7 @@ fn expected_record(
             if *named == address =>
         {
             record.moving_to =
-                Some(Node(*to)).filter(|_| record.holder.is_some_and(|holder| holder.node != *to));
+                record.holder.is_some_and(|holder| holder.node != *to).then_some(Node(*to));
         }
         Some(Command::Cluster(ClusterCommand::ConnectionsReset { address: named, .. }))
             if *named == address =>

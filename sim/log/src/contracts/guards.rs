@@ -32,7 +32,7 @@ fn base_file(location: &FileLocation, file: Option<FileKey>) -> Option<FileKey> 
 }
 
 fn steps_of(state: &ClusterState) -> Vec<StepScope<'_>> {
-    let directory_of = |name: &FileLocation| Some(name.parent).filter(|_| !name.is_stream());
+    let directory_of = |name: &FileLocation| (!name.is_stream()).then_some(name.parent);
     let intents = state.intents().map(|(id, intent)| StepScope {
         id: NameHolder::Intent(id),
         names: vec![&intent.location],

@@ -125,7 +125,7 @@ pub fn add_obstacles(step: &LogTransition<'_>, is_outdated: bool, obstacles: &mu
                 obstacles.add_if(is_cached, Wait);
                 let moves_opens =
                     *moves_own_opens && state.file(file).is_some_and(|file| file.is_directory());
-                add_subtree_obstacles(step, file, Some(open).filter(|_| moves_opens), obstacles);
+                add_subtree_obstacles(step, file, moves_opens.then_some(open), obstacles);
             }
             if let Some(target) = replace.filter(|target| *target != file) {
                 obstacles.add_if(!replace_if_exists, ObjectNameCollision);

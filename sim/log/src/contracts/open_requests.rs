@@ -188,8 +188,7 @@ fn check_waits(step: &LogTransition<'_>) -> Result<()> {
     if let Some(wait) = after.wait(step.entry.submit) {
         let deadline = after.time().plus_millis(after.timers().contender_wait_millis);
         ensure!(
-            wait.deadline
-                == Some(deadline).filter(|_| !matches!(wait.command, Command::Lock { .. }))
+            wait.deadline == (!matches!(wait.command, Command::Lock { .. })).then_some(deadline)
         );
     }
     for (_, wait) in before.waits().filter(|(_, wait)| after.is_active(submitter_of(wait.submit))) {

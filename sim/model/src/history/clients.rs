@@ -172,7 +172,7 @@ impl ClientTracker {
     ) -> Option<Vec<ClientOperation>> {
         self.connected.get(&client)?;
         let open = match &compound.open {
-            Some(open) => Some(open).filter(|_| !self.used_handles.contains(&id))?,
+            Some(open) => (!self.used_handles.contains(&id)).then_some(open)?,
             None => {
                 let is_usable =
                     |it: &&TrackedHandle| it.client == client && it.state == HandleState::Open;

@@ -1,7 +1,7 @@
 //! Locks of whole files (`flock`). They are taken beneath the layer. Nodes therefore exclude each other
 //! although each has a mount of its own, as on a cluster file system.
 
-use fuser::FileHandle;
+use fuser::{FileHandle, LockType};
 use rustix::fs::{self, FlockOperation};
 use rustix::io::Errno;
 
@@ -9,13 +9,11 @@ use super::PassthroughFs;
 
 impl PassthroughFs {
     /// Takes or releases a lock. [`Errno::AGAIN`] means that it is held through another handle.
-    pub fn lock(&self, handle: FileHandle, lock_type: i32) -> Result<(), Errno> {
-        const F_RDLCK: i32 = 0;
-        const F_WRLCK: i32 = 1;
+    pub fn lock(&self, handle: FileHandle, lock_type: LockType) -> Result<(), Errno> {
         let operation = match lock_type {
-            F_RDLCK => FlockOperation::NonBlockingLockShared,
-            F_WRLCK => FlockOperation::NonBlockingLockExclusive,
-            _ => FlockOperation::Unlock,
+            LockType::Read => FlockOperation::NonBlockingLockShared,
+            LockType::Write => FlockOperation::NonBlockingLockExclusive,
+            LockType::Unlock => FlockOperation::Unlock,
         };
         fs::flock(&self.handles.get(handle)?.fd, operation)
     }

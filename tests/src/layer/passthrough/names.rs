@@ -29,11 +29,11 @@ impl PassthroughFs {
         &self,
         parent: INodeNo,
         name: &OsStr,
+        file_type: FileType,
         mode: u32,
         device: u32,
     ) -> Result<Statx, Errno> {
         let directory = self.inodes.get(parent)?;
-        let file_type = FileType::from_raw_mode(mode);
         let mode = Mode::from_raw_mode(mode);
         self.change_names(&[(&*directory, name)], || {
             fs::mknodat(&*directory, name, file_type, mode, device.into())

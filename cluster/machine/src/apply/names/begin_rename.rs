@@ -52,7 +52,7 @@ impl StateTransition<'_> {
         {
             return decision;
         }
-        let moved = Some(file).filter(|_| !link);
+        let moved = (!link).then_some(file);
         let moved_opens = self.moved_opens(&open_record, file, command);
         if let Err(refusal) = self.check_moved_locations(&moved_opens, &open_record, file, to) {
             return refusal.into();

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use holdfast_proto::types::Guid;
 use rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use rustls::crypto::{CryptoProvider, ring};
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
@@ -170,7 +170,7 @@ fn load(
     let own_certificate = chain[0].clone();
     let ca_certificates = certificates(ca_certificates, "CA file")?;
     let roots = roots(&ca_certificates)?;
-    let provider = Arc::new(ring::default_provider());
+    let provider = crate::tls::crypto_provider();
     let verifier = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone())
         // The list of trusted CAs is not sent to unknown clients.
         .clear_root_hint_subjects()

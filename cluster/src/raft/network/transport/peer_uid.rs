@@ -166,9 +166,8 @@ fn format_proc_address(address: SocketAddr) -> String {
         IpAddr::V4(ip) => ip.octets().to_vec(),
         IpAddr::V6(ip) => ip.octets().to_vec(),
     };
-    let word =
-        |four: &[u8]| format!("{:08X}", u32::from_ne_bytes([four[0], four[1], four[2], four[3]]));
-    let words: String = octets.chunks_exact(4).map(word).collect();
+    let word = |four: &[u8; 4]| format!("{:08X}", u32::from_ne_bytes(*four));
+    let words: String = octets.as_chunks().0.iter().map(word).collect();
     format!("{words}:{:04X}", address.port())
 }
 

@@ -8,10 +8,12 @@ use std::time::Duration;
 
 use netlink_packet_core::{
     DecodeError, Emitable, ErrorBuffer, NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP, NLM_F_REPLACE,
-    NLM_F_REQUEST, NLMSG_DONE, NLMSG_ERROR, NetlinkBuffer, NetlinkMessage, NlasIterator, Parseable,
+    NLM_F_REQUEST, NetlinkBuffer, NetlinkMessage, NlasIterator, Parseable,
 };
 use netlink_packet_route::RouteNetlinkMessage;
-use netlink_packet_route::address::{AddressAttribute, AddressFlags, AddressMessage, CacheInfo};
+use netlink_packet_route::address::{
+    AddressAttribute, AddressCacheInfo, AddressFlags, AddressMessage,
+};
 use netlink_packet_route::link::{LinkFlags, LinkHeader, LinkLayerType, LinkMessage};
 use rustix::io::Errno;
 use rustix::net::netlink::SocketAddrNetlink;
@@ -19,6 +21,12 @@ use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, 
 
 use crate::addresses::frames::HardwareAddress;
 
+/// Type of the message that acknowledges or refuses a request.
+const NLMSG_ERROR: u16 = 2;
+/// Type of the message that ends a dump.
+const NLMSG_DONE: u16 = 3;
+/// Length of `struct ifinfomsg`, which precedes the attributes of a link.
+const LINK_HEADER_LEN: usize = 16;
 /// Type of the attribute with the hardware address of a link.
 const IFLA_ADDRESS: u16 = 1;
 /// The kernel answers at once. This timeout only prevents waiting forever.
@@ -93,14 +101,14 @@ impl NetlinkSocket {
         address: IpAddr,
         lifetime: Duration,
     ) -> io::Result<()> {
-        let mut lifetimes = CacheInfo::default();
+        let mut lifetimes = AddressCacheInfo::default();
         lifetimes.ifa_valid = u32::try_from(lifetime.as_secs()).unwrap_or(u32::MAX).max(1);
         // The kernel does not choose a deprecated address as a source address.
         lifetimes.ifa_preferred = 0;
         let mut message = host_address_message(index, address);
         message.attributes.push(AddressAttribute::CacheInfo(lifetimes));
         // Duplicate address detection would take a second. The log assigns an address to one node only.
-        message.attributes.push(AddressAttribute::Flags(AddressFlags::Nodad));
+        message.attributes.push(AddressAttribute::Flags(AddressFlags::NoDad));
         let flags = NLM_F_ACK | NLM_F_CREATE | NLM_F_REPLACE;
         self.request(RouteNetlinkMessage::NewAddress(message), flags).map(drop)
     }
@@ -123,9 +131,8 @@ impl NetlinkSocket {
         let mut message = NetlinkMessage::from(request);
         message.header.flags = NLM_F_REQUEST | flags;
         message.header.sequence_number = self.sequence;
-        message.finalize();
-        let mut bytes = vec![0; message.buffer_len()];
-        message.serialize(&mut bytes);
+        let mut bytes = Vec::new();
+        message.emit(&mut bytes).map_err(io::Error::other)?;
         let kernel = SocketAddrNetlink::new(0, 0);
         rustix::net::sendto(&self.socket, &bytes, SendFlags::empty(), &kernel)?;
 
@@ -136,13 +143,13 @@ impl NetlinkSocket {
                 rustix::net::recv(&self.socket, &mut buffer[..], RecvFlags::empty())?;
             let mut rest = &buffer[..received.min(buffer.len())];
             while !rest.is_empty() {
-                let reply = NetlinkBuffer::new_checked(rest).map_err(io::Error::other)?;
+                let reply = NetlinkBuffer::new(rest).map_err(io::Error::other)?;
                 // Replies to an earlier request are skipped.
                 if reply.sequence_number() == self.sequence {
                     match reply.message_type() {
                         NLMSG_DONE => return Ok(payloads),
                         NLMSG_ERROR => {
-                            return check_acknowledgement(reply.payload()).map(|()| payloads);
+                            return check_acknowledgement(&reply).map(|()| payloads);
                         }
                         _ => payloads.push(reply.payload().to_vec()),
                     }
@@ -157,8 +164,8 @@ impl NetlinkSocket {
 /// dozens of other attributes.
 fn parse_link(payload: &[u8]) -> Result<LinkState, DecodeError> {
     let header = LinkHeader::parse(payload)?;
-    let mut attributes = NlasIterator::new(&payload[header.buffer_len()..]).map_while(Result::ok);
-    let address = attributes.find(|attribute| attribute.kind() == IFLA_ADDRESS);
+    let mut attributes = NlasIterator::new(&payload[LINK_HEADER_LEN..])?;
+    let address = attributes.find(|attribute| attribute.kind_bare() == IFLA_ADDRESS);
     let hardware = address.and_then(|attribute| attribute.value().try_into().ok());
     Ok(LinkState {
         hardware: hardware.filter(|_| header.link_layer_type == LinkLayerType::Ether),
@@ -198,9 +205,9 @@ fn host_address_message(index: u32, address: IpAddr) -> AddressMessage {
 }
 
 /// Converts the kernel's acknowledgement of a request, which has 0 or a negative error number.
-fn check_acknowledgement(payload: &[u8]) -> io::Result<()> {
-    match ErrorBuffer::new_checked(payload).map_err(io::Error::other)?.code() {
-        None => Ok(()),
-        Some(code) => Err(io::Error::from_raw_os_error(code.get().wrapping_neg())),
+fn check_acknowledgement(reply: &NetlinkBuffer<&[u8]>) -> io::Result<()> {
+    match ErrorBuffer::new(reply.payload(), reply.flags()).map_err(io::Error::other)?.code() {
+        0 => Ok(()),
+        code => Err(io::Error::from_raw_os_error(code.wrapping_neg())),
     }
 }

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_cluster::ports::Clock;
+use holdfast_cluster::tls::crypto_provider;
 use holdfast_host::certificates::{
     CertificateInfo, EXPIRY_WARNING_PERIOD, format_date, parse_der_certificate, read_private,
     read_public,
 };
 use holdfast_host::config::QuicSettings;
 use parking_lot::Mutex;
-use rustls::crypto::ring::default_provider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{ClientHello, ResolvesServerCert};
@@ -135,7 +135,7 @@ impl ServerCredentials {
                 "this is no unencrypted private key in PEM format; `openssl pkey` writes one",
             )
         })?;
-        match CertifiedKey::from_der(chain, key, &default_provider()) {
+        match CertifiedKey::from_der(chain, key, &crypto_provider()) {
             Ok(key) => Ok(ServerCredentials { key: Arc::new(key), info }),
             Err(rustls::Error::InconsistentKeys(_)) => Err(unusable_key(
                 "this key does not belong to the first certificate of quic.certificate; put the \

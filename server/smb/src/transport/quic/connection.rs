@@ -38,7 +38,7 @@ const LINGER_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// The TLS and transport parameters of all connections.
 pub(super) fn server_config(certificate: Arc<dyn ResolvesServerCert>) -> ServerConfig {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = holdfast_cluster::tls::crypto_provider();
     let mut tls = rustls::ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])
         .expect("ring supports TLS 1.3")

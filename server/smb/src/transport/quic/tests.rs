@@ -105,7 +105,11 @@ impl QuicFixture {
         let mut roots = rustls::RootCertStore::empty();
         roots.add(self.trusted.clone()).unwrap();
         let mut tls =
-            rustls::ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+            rustls::ClientConfig::builder_with_provider(holdfast_cluster::tls::crypto_provider())
+                .with_safe_default_protocol_versions()
+                .unwrap()
+                .with_root_certificates(roots)
+                .with_no_client_auth();
         tls.alpn_protocols = vec![protocol.to_vec()];
         let config = ClientConfig::new(Arc::new(QuicClientConfig::try_from(tls).unwrap()));
         let endpoint = Endpoint::client(loopback()).unwrap();
