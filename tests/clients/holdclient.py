@@ -22,7 +22,7 @@ from smbprotocol.create_contexts import (
     SMB2CreateDurableHandleRequestV2,
     SMB2CreateRequestLeaseV2,
 )
-from smbprotocol.header import Commands
+from smbprotocol.header import Commands, SMB2HeaderRequest
 from smbprotocol.open import (
     CreateDisposition,
     CreateOptions,
@@ -93,18 +93,14 @@ class LeaseBreakAck(Structure):
         super().__init__()
 
 
-class _Reserved:
-    def get_value(self):
-        return 0
-
-
 class _Notification:
     """Stands where smbprotocol looks for the request that a message answers: a break answers
     none."""
 
     def __init__(self, heard):
         self.heard, self.session_id, self.async_id, self.response = heard, 0, None, None
-        self.message = {"reserved": _Reserved()}
+        self.message, self.encrypted = SMB2HeaderRequest(), False
+        self.message["command"] = Commands.SMB2_OPLOCK_BREAK
         self.response_event_lock = threading.Lock()
         self.response_event = self
 

@@ -71,7 +71,7 @@ class QuicTransport(Tcp):
         if self.udp in ready:
             self._receive(self.udp.recv(65536))
         # aioquic reports this event only after the draining period.
-        if closed := self.quic._close_event:
+        if closed := self.quic._closing_event:
             self.end_reason = f"closed with code {closed.error_code} {closed.reason_phrase}"
         if self.relay in ready and not self.end_reason:
             if data := self.relay.recv(1 << 20):
