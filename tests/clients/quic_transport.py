@@ -80,7 +80,7 @@ class QuicTransport(Tcp):
                 self.end_reason = "closed by the client"
 
     def _receive(self, datagram):
-        # RFC 9000, 10.3.1. aioquic stores the token that the server has issued, but does not look for it.
+        # RFC 9000, 10.3.1. Checked before aioquic does, so that tests can tell a reset from a close.
         if len(datagram) >= 21 and datagram[-16:] == self.quic._peer_cid.stateless_reset_token:
             self.end_reason = STATELESS_RESET
             return

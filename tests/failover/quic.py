@@ -60,6 +60,7 @@ class QuicStage(Stage):
 
     def issue(self, algorithm):
         request = f"req -x509 -nodes -days 90 -subj /CN={SERVER_NAME} -addext subjectAltName=DNS:{SERVER_NAME}"
+        request += " -addext basicConstraints=critical,CA:FALSE"
         run("openssl", *f"{request} -newkey {algorithm}".split(), "-keyout", self.key, "-out", self.certificate)
 
     def settle(self, node):
