@@ -27,6 +27,7 @@ const LAYERS: &[&str] = &[
     "shared_ticks",
     "signal",
     "task",
+    "tls",
     "members",
     "peer",
     "peer_address",
