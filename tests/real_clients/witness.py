@@ -16,6 +16,7 @@ import time
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "clients"))
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "failover"))
 
+from administration import wait_until
 from devcluster import DevCluster, binary, free_port
 from emulated_device import await_owner
 from impacket.dcerpc.v5 import epm, rpcrt, transport
@@ -171,6 +172,11 @@ def strangers_are_refused(cluster, port):
 
 
 def addresses_are_listed(cluster, port):
+    def witness_count():
+        return sum(bool(flags & IS_WITNESS) for _, _, flags in Client(cluster, port, 2).interfaces().values())
+
+    # If the first exchange of reports after the start fails, the next one follows 2 s later.
+    wait_until("node 2 knows the other witnesses", lambda: witness_count() >= cluster.count - 1, seconds=10)
     for level in rpcrt.RPC_C_AUTHN_LEVEL_PKT_INTEGRITY, rpcrt.RPC_C_AUTHN_LEVEL_PKT_PRIVACY:
         found = Client(cluster, port, 2, level=level).interfaces()
         expected = {
