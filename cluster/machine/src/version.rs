@@ -23,10 +23,13 @@ pub const RELEASE_0_3: u32 = 22;
 pub const RELEASE_0_4: u32 = 23;
 /// The version of release 0.5.0.
 pub const RELEASE_0_5: u32 = 24;
+/// The version of release 0.6.0.
+pub const RELEASE_0_6: u32 = 25;
 /// The newest version that this program supports.
-pub const NEWEST: u32 = RELEASE_0_5;
+pub const NEWEST: u32 = RELEASE_0_6;
 /// The versions that can be active, in ascending order. No release has used the numbers between them.
-pub const ALL: [u32; 6] = [FIRST, RELEASE_0_1, RELEASE_0_2, RELEASE_0_3, RELEASE_0_4, RELEASE_0_5];
+pub const ALL: [u32; 7] =
+    [FIRST, RELEASE_0_1, RELEASE_0_2, RELEASE_0_3, RELEASE_0_4, RELEASE_0_5, RELEASE_0_6];
 
 /// The newest of [`ALL`] that a program with support for `supported` can run.
 pub fn newest_up_to(supported: u32) -> u32 {
