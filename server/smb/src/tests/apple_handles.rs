@@ -1,4 +1,4 @@
-//! Persistent opens of Macs, in the shapes that the source of Apple's client (SMBClient 494) sends.
+//! Persistent opens of Macs, in the shapes that the source of Apple's client (macOS 14, 15 and 26) sends.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -68,6 +68,24 @@ fn reconnect(name: &str, file_id: FileId) -> CreateRequest {
         flags: DurableHandleFlags::PERSISTENT,
     });
     request
+}
+
+/// Adds a lease context without the oplock level that requests it, as macOS 26 does.
+fn with_lease_context(mut request: CreateRequest, key: u8) -> CreateRequest {
+    request.contexts.lease = Some(LeaseContext {
+        lease_key: Guid([key; 16]),
+        lease_state: LeaseState::RWH,
+        flags: LeaseFlags::NONE,
+        v2: Some(LeaseV2::default()),
+    });
+    request
+}
+
+fn leased(request: CreateRequest) -> CreateRequest {
+    CreateRequest {
+        requested_oplock_level: OplockLevel::LEASE,
+        ..with_lease_context(request, 0xC2)
+    }
 }
 
 async fn disconnect(node: &Arc<Node>, client: WireClient) {
@@ -162,16 +180,6 @@ async fn an_open_through_a_link_is_reconnected_by_the_name_of_the_link() {
     let mut settings = node.cluster.state().share_by_name("data").unwrap().settings.clone();
     settings.follow_links = true;
     cluster.apply(Command::Cluster(ClusterCommand::PutShare { settings, replace: true }));
-    let leased = |mut request: CreateRequest| {
-        request.requested_oplock_level = OplockLevel::LEASE;
-        request.contexts.lease = Some(LeaseContext {
-            lease_key: Guid([0xC2; 16]),
-            lease_state: LeaseState::RWH,
-            flags: LeaseFlags::NONE,
-            v2: Some(LeaseV2::default()),
-        });
-        request
-    };
 
     let windows = client_with_guid(&node, 1).await;
     let original = open_and_sleep(&node, windows, leased(persistent_open("link", SHARE_ALL))).await;
@@ -183,4 +191,34 @@ async fn an_open_through_a_link_is_reconnected_by_the_name_of_the_link() {
         open_and_sleep(&node, mac(&node, 2).await, persistent_open("link", SHARE_ALL)).await;
     let reclaimed = expect_created(&mut mac(&node, 2).await, reopen("link")).await.file_id;
     assert_eq!(reclaimed.persistent, original.persistent);
+}
+
+#[tokio::test]
+async fn a_lease_context_that_has_requested_nothing_does_not_cost_a_mac_its_open() {
+    let (node, _) = node();
+    let request = with_lease_context(persistent_open("a", SHARE_ALL), 1);
+    let original = open_and_sleep(&node, mac(&node, 1).await, request).await;
+    for key in 1..=3 {
+        let mut client = mac(&node, 1).await;
+        let request = with_lease_context(reconnect("a", original), key);
+        let response = expect_created(&mut client, request).await;
+        assert_eq!(response.file_id.persistent, original.persistent);
+        assert_eq!(durable_flags(&response), Some(DurableHandleFlags::NONE));
+        assert_eq!(response.contexts.lease, None);
+        disconnect(&node, client).await;
+    }
+    let request = with_lease_context(reconnect("a", original), 1);
+    let status = status_of(&mut client_with_guid(&node, 1).await, request).await;
+    assert_eq!(status, NtStatus::OBJECT_NAME_NOT_FOUND, "only for a Mac");
+}
+
+#[tokio::test]
+async fn a_mac_has_to_name_a_lease_that_it_has() {
+    let (node, _) = node();
+    let request = leased(persistent_open("a", SHARE_ALL));
+    let original = open_and_sleep(&node, mac(&node, 1).await, request).await;
+    let mut client = mac(&node, 1).await;
+    let with_other_key = with_lease_context(reconnect("a", original), 1);
+    assert_eq!(status_of(&mut client, with_other_key).await, NtStatus::OBJECT_NAME_NOT_FOUND);
+    expect_created(&mut client, leased(reconnect("a", original))).await;
 }

@@ -120,6 +120,6 @@ async fn serve(ctx: RequestContext, mut request: CreateRequest) -> HandlerResult
                 result => result,
             }
         }
-        CreatePlan::Reconnect(plan) => Box::pin(reconnect::run(&ctx, &plan)).await,
+        CreatePlan::Reconnect(plan) => Box::pin(reconnect::run(&ctx, *plan)).await,
     }
 }

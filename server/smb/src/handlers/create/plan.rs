@@ -285,14 +285,10 @@ fn reconnect(
             (None, Some(v1)) => (Some(v1.file_id), None, false),
             (None, None) => (None, Some(apple_reconnect_guid(request, caller, tree)?), true),
         };
-    let is_apple_reconnect = caller.is_apple_client && persistent && contexts.lease.is_none();
     let response_options = ResponseOptions {
         max_access: contexts.max_access,
         on_disk_id: false,
-        durable: match is_apple_reconnect {
-            true => DurableContextVersion::AppleReconnect,
-            false => DurableContextVersion::None,
-        },
+        durable: DurableContextVersion::None,
         oplock: OplockLevel::BATCH,
         apple: contexts.apple,
     };

@@ -17,22 +17,38 @@ use holdfast_vfs::{VfsError, name_matches};
 
 use super::links::{self, FinalLink};
 use super::open_path::CreateAttempt;
-use super::plan::{ReconnectPlan, ResponseOptions};
+use super::plan::{DurableContextVersion, ReconnectPlan, ResponseOptions};
 use super::{owner_requests, register_open, submit};
 
 /// How often an open may change its owner or place before the client has to try again later.
 const OWNER_CHANGES_MAX: usize = 16;
 
 /// Serves a CREATE that reconnects to an open.
-pub async fn run(ctx: &RequestContext, plan: &ReconnectPlan) -> HandlerResult {
+pub async fn run(ctx: &RequestContext, mut plan: ReconnectPlan) -> HandlerResult {
     ctx.connection.record_recovery_step();
     let id = match plan.file_id {
         Some(file_id) => id_in_log(ctx, OpenId(file_id.persistent)),
-        None => find_by_create_guid(ctx, plan).await?,
+        None => find_by_create_guid(ctx, &plan).await?,
     };
+    if ctx.session.has_negotiated_aapl() {
+        adapt_to_mac(ctx, &mut plan, id);
+    }
+    let plan = &plan;
     let command =
         || async move { Ok(reconnect_command(ctx, plan, id, path(ctx, plan, id).await?)) };
     Ok(reclaim(ctx, id, command, plan.response_options).await?.0)
+}
+
+/// Ignores the lease context for an open without a lease. macOS 26 sends one with every CREATE, under an oplock level that does not
+/// request it, and not always with the same key.
+fn adapt_to_mac(ctx: &RequestContext, plan: &mut ReconnectPlan, id: OpenId) {
+    // This replica has the open, because it has applied the logon that followed it.
+    if ctx.node.cluster.state().open(id).is_some_and(|open| open.lease_key.is_none()) {
+        plan.lease = None;
+    }
+    if plan.persistent && plan.lease.is_none() {
+        plan.response_options.durable = DurableContextVersion::AppleReconnect;
+    }
 }
 
 /// Submits the reconnect that `command` builds, and adds the open to the session. Returns the response, and the open unless
