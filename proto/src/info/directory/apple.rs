@@ -51,7 +51,7 @@ pub(super) fn encode(entry: &DirectoryEntry, apple: &AppleAttributes, w: &mut Wr
         w.u16(SHORT_NAME as u16);
         w.u64(apple.resource_fork_size);
         apple.finder_info.encode_compressed(w);
-        // The Unix mode, which counts only with UNIX_BASED.
+        // The Unix mode. A Mac takes 0 for "unknown", and goes by the access rights.
         w.u16(0);
         w.u64(entry.file_id as u64);
     });

@@ -107,3 +107,9 @@ async fn a_listing_reveals_no_streams_of_an_unreadable_file() {
     put_metadata(&mut mac, "f").await;
     assert_eq!(listed(&mut mac, "f").await, (unreadable, Bytes::from_static(&[0; 24])));
 }
+
+#[tokio::test]
+async fn a_mac_learns_that_it_need_not_set_the_size_after_a_write() {
+    let (node, _) = node();
+    negotiate(&mut WireClient::on_share(&node, "data").await, AppleCapabilities::UNIX_BASED).await;
+}

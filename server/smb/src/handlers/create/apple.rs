@@ -2,7 +2,7 @@
 //! them, and with it backups.
 //!
 //! Only features that exist are reported. There are no POSIX modes in access control lists
-//! (NFS_ACE), and no files by id (RESOLVE_ID). With UNIX_BASED clients would expect Unix names.
+//! (NFS_ACE), and no files by id (RESOLVE_ID).
 
 use holdfast_proto::msg::create::{
     AppleAnswer, AppleCapabilities, AppleQuery, AppleTopics, AppleVolumeCapabilities,
@@ -11,8 +11,11 @@ use holdfast_proto::msg::create::{
 /// Model name that the server reports.
 const MODEL: &str = "Holdfast";
 
-const SERVER_CAPABILITIES: AppleCapabilities =
-    AppleCapabilities::READ_DIR_ATTR.union(AppleCapabilities::OSX_COPYFILE);
+/// Without UNIX_BASED, a Mac sets the size that it knows after it has extended a file. That would cut off what another client has
+/// appended meanwhile.
+const SERVER_CAPABILITIES: AppleCapabilities = AppleCapabilities::READ_DIR_ATTR
+    .union(AppleCapabilities::OSX_COPYFILE)
+    .union(AppleCapabilities::UNIX_BASED);
 
 /// The capabilities that both sides have. None if the client has not asked for them.
 pub(super) fn common_capabilities(query: AppleQuery) -> Option<AppleCapabilities> {
