@@ -11,7 +11,7 @@ use holdfast_node::Node;
 use holdfast_node::ports::Vfs;
 use holdfast_node::testing;
 use holdfast_proto::NtStatus;
-use holdfast_proto::info::file::FileBasicInformation;
+use holdfast_proto::info::file::{FileBasicInformation, FileEndOfFileInformation};
 use holdfast_proto::info::{FileInformationClass as Class, Information};
 use holdfast_proto::msg::query_info::{InfoType, QueryInfoRequest};
 use holdfast_proto::msg::{FileId, Response, WriteRequest};
@@ -24,7 +24,7 @@ use holdfast_vfs::memory::{
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
-use crate::tests::helpers::{encoded, node, open_file, set_info_request, write};
+use crate::tests::helpers::{close, encoded, node, open_file, set_info_request, status_of, write};
 use crate::wire_client::WireClient;
 
 const FREEZE: FileTime = FileTime(-1i64 as u64);
@@ -46,6 +46,11 @@ async fn write_and_query_times(client: &mut WireClient, file_id: FileId) -> (Fil
     let data = Bytes::from_static(b"news");
     let (header, _) = client.call(WriteRequest { file_id, data, ..Default::default() }).await;
     assert_eq!(header.status, NtStatus::SUCCESS);
+    query_times(client, file_id).await
+}
+
+/// LastWriteTime and ChangeTime.
+async fn query_times(client: &mut WireClient, file_id: FileId) -> (FileTime, FileTime) {
     let query = QueryInfoRequest {
         info_type: InfoType::FILE,
         file_info_class: Class::BASIC.0,
@@ -130,4 +135,22 @@ async fn no_write_begins_after_the_node_lease_has_expired_while_times_were_read(
     assert_eq!(writes_before_renewal, 0);
     assert_eq!(status, NtStatus::SUCCESS);
     assert_eq!(storage.writes.load(Ordering::Relaxed), 1);
+}
+
+#[tokio::test]
+async fn setting_the_size_that_a_file_has_keeps_its_date() {
+    let date = FileTime::from_unix(1_000_000_000, 0);
+    let (node, _) = node();
+    let mut client = WireClient::on_share(&node, "data").await;
+    let file_id = open_file(&mut client, "copy").await;
+    assert_eq!(write(&mut client, file_id, 0, b"data").await, NtStatus::SUCCESS);
+    set_times(&mut client, file_id, date, date).await;
+    close(&mut client, file_id).await;
+    let file_id = open_file(&mut client, "copy").await;
+    for (end_of_file, is_date_kept) in [(4, true), (5, false)] {
+        let size = encoded(&FileEndOfFileInformation { end_of_file });
+        let request = set_info_request(file_id, Class::END_OF_FILE, size);
+        assert_eq!(status_of(&mut client, request).await, NtStatus::SUCCESS);
+        assert_eq!(query_times(&mut client, file_id).await.0 == date, is_date_kept);
+    }
 }

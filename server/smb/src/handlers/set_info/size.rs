@@ -2,7 +2,8 @@
 //! ([MS-FSCC] 2.4.14, 2.4.4, 2.4.50).
 
 use holdfast_node::gate::IoKind;
-use holdfast_node::opens::{file_access, gated_io};
+use holdfast_node::opens::file_access::{self, FileGuard};
+use holdfast_node::opens::gated_io;
 use holdfast_node::request::{RequestContext, RequestFailure};
 use holdfast_node::session::LocalOpen;
 use holdfast_proto::NtStatus;
@@ -78,13 +79,31 @@ async fn set(
     }
     require_access(open, AccessMask::WRITE_DATA)?;
     let (file, broken) = gated_io::begin_io(ctx, open, &IoKind::Resize).await?;
-    let change = apply(&*file, size, open.stable_writes);
-    let result = held_times::preserve_during(open, &file, change).await;
-    open.descriptor.record_data_change(open.stable_writes && result.is_ok());
+    let result = apply_unless_unchanged(open, &file, size).await;
     file.leave().await?;
     result?;
     broken.wait_until_breaks_sent(ctx).await;
     Ok(())
+}
+
+/// [MS-FSA] 2.1.5.15.5: the size that the file has already changes nothing, not even its times.
+async fn apply_unless_unchanged(
+    open: &LocalOpen,
+    file: &FileGuard<'_>,
+    size: SizeChange,
+) -> VfsResult<()> {
+    if let SizeChange::EndOfFile(length) = size {
+        let is_unchanged = file.stat().await?.len == length;
+        held_times::wait_for_node_lease(file).await?;
+        if is_unchanged {
+            // The request may repeat one that has set the size, and was cut off before its sync.
+            return if open.stable_writes { file.sync().await } else { Ok(()) };
+        }
+    }
+    let change = apply(&**file, size, open.stable_writes);
+    let result = held_times::preserve_during(open, file, change).await;
+    open.descriptor.record_data_change(open.stable_writes && result.is_ok());
+    result
 }
 
 async fn apply(file: &dyn VfsFile, size: SizeChange, stable: bool) -> VfsResult<()> {
