@@ -231,7 +231,7 @@ impl AdmittedRequest {
     /// written through persistent opens is stable before the response to a WRITE.
     pub fn start_flush(self) -> Result<StartedHandler, RequestFailure> {
         let request: FlushRequest = self.decode()?;
-        if self.awaits_reconnect(request.file_id) {
+        if self.awaits_reconnect(self.current_file_id(request.file_id)) {
             let response = HandlerResponse::success(FlushResponse);
             return Ok(StartedHandler::new(std::future::ready(Ok(response))));
         }
@@ -324,11 +324,26 @@ impl AdmittedRequest {
     /// 3.3.5.2.7.2: a related request uses the FileId of the request before it, whatever its own is.
     fn effective_file_id(&self, requested: FileId) -> Result<FileId, RequestFailure> {
         match self.inherited_file_id {
-            Some(inherited) => Ok(inherited),
+            Some(inherited) => Ok(self.current_file_id(inherited)),
             None if self.info.related && requested == FileId::ANY => {
                 Err(NtStatus::INVALID_HANDLE.into())
             }
-            None => Ok(requested),
+            None => Ok(self.current_file_id(requested)),
+        }
+    }
+
+    /// Replaces an earlier FileId of an open that a Mac has reclaimed in this session. The calls that were under way during its
+    /// reconnect keep the FileId with which they began.
+    fn current_file_id(&self, named: FileId) -> FileId {
+        let Some(session) = self.session.as_ref().filter(|session| session.has_negotiated_aapl())
+        else {
+            return named;
+        };
+        let state = self.node.cluster.state();
+        let reclaimed = state.open(OpenId(named.persistent)).filter(|open| open.is_reattached());
+        match reclaimed.and_then(|open| session.file_open(open.open_ref())) {
+            Some(open) => FileId { volatile: open.volatile, ..named },
+            None => named,
         }
     }
 

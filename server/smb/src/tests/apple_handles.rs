@@ -222,3 +222,46 @@ async fn a_mac_has_to_name_a_lease_that_it_has() {
     assert_eq!(status_of(&mut client, with_other_key).await, NtStatus::OBJECT_NAME_NOT_FOUND);
     expect_created(&mut client, leased(reconnect("a", original))).await;
 }
+
+#[tokio::test]
+async fn calls_under_way_keep_their_file_id_through_each_reconnect() {
+    let (node, _) = node();
+    let original =
+        open_and_sleep(&node, mac(&node, 1).await, persistent_open("a", SHARE_ALL)).await;
+    let mut file_ids = vec![original];
+    for request in [reopen("a"), reconnect("a", original)] {
+        let mut client = mac(&node, 1).await;
+        assert_eq!(write(&mut client, original, 0, b"x").await, NtStatus::FILE_CLOSED);
+        file_ids.push(expect_created(&mut client, request).await.file_id);
+        for &file_id in &file_ids {
+            assert_eq!(write(&mut client, file_id, 0, b"x").await, NtStatus::SUCCESS);
+        }
+        disconnect(&node, client).await;
+    }
+    let mut client = mac(&node, 1).await;
+    expect_created(&mut client, reconnect("a", original)).await;
+    close(&mut client, original).await;
+    assert_eq!(node.cluster.state().open_count(), 0);
+}
+
+#[tokio::test]
+async fn an_earlier_file_id_works_only_where_a_mac_has_reclaimed_its_open() {
+    let (node, _) = node();
+    let mut client = mac(&node, 1).await;
+    let fresh = expect_created(&mut client, persistent_open("a", SHARE_ALL)).await.file_id;
+    let guessed = FileId { volatile: fresh.volatile + 100, ..fresh };
+    assert_eq!(write(&mut client, guessed, 0, b"x").await, NtStatus::FILE_CLOSED);
+    disconnect(&node, client).await;
+
+    let mut windows = client_with_guid(&node, 1).await;
+    expect_created(&mut windows, reconnect("a", fresh)).await;
+    assert_eq!(write(&mut windows, fresh, 0, b"x").await, NtStatus::FILE_CLOSED);
+    disconnect(&node, windows).await;
+
+    let mut client = mac(&node, 1).await;
+    expect_created(&mut client, reconnect("a", fresh)).await;
+    let mut other_session = mac(&node, 1).await;
+    assert_eq!(write(&mut other_session, fresh, 0, b"x").await, NtStatus::FILE_CLOSED);
+    assert_eq!(client.tree_connect("data").await, NtStatus::SUCCESS);
+    assert_eq!(write(&mut client, fresh, 0, b"x").await, NtStatus::FILE_CLOSED, "another tree");
+}

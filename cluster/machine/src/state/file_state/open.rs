@@ -170,7 +170,12 @@ impl Open {
     /// the CREATE again ([MS-SMB2] 3.3.5.9.10), or it had the open before.
     pub fn is_recoverable_without_response(&self) -> bool {
         let is_replayable = self.create_guid.is_some() && (!self.used || self.is_persistent());
-        is_replayable || self.generation > 1
+        is_replayable || self.is_reattached()
+    }
+
+    /// True once a reconnect or a replay has bound the open to another session.
+    pub fn is_reattached(&self) -> bool {
+        self.generation > 1
     }
 
     /// FILE_DELETE_ON_CLOSE was requested at its CREATE.
