@@ -462,6 +462,9 @@ fn encode_unsolicited(
     let mut header = Header::request(Opcode::OPLOCK_BREAK, UNSOLICITED);
     header.flags = HeaderFlags::SERVER_TO_REDIR;
     header.session_id = session;
+    // The connection's window of message ids does not grow, so a client that used a credit from here would be disconnected.
+    header.credits = 0;
+    header.credit_charge = 0;
     let response = Response::OplockBreak(body);
     let frames = encode_frames(vec![OutgoingResponse { header, response, protection }]);
     let frame: Vec<u8> = frames.into_iter().flatten().flatten().collect();

@@ -274,6 +274,7 @@ impl WireClient {
         };
         let message = self.received.split_to(length).freeze();
         self.last_message = message.clone();
+        assert!(header.message_id != UNSOLICITED || header.credits == 0, "a break grants credits");
         self.credits += u64::from(header.credits);
         if header.command == Opcode::SESSION_SETUP && header.status == NtStatus::SUCCESS {
             self.keys = self.pending_keys.take();
