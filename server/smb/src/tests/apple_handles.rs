@@ -13,7 +13,8 @@ use holdfast_proto::msg::create::{
 use holdfast_proto::msg::lock::LockFlags;
 use holdfast_proto::msg::{CreateRequest, CreateResponse};
 use holdfast_proto::types::{
-    AccessMask, CreateDisposition, FileId, Guid, LeaseState, OplockLevel, ShareAccess, VolumeId,
+    AccessMask, CreateAction, CreateDisposition, FileId, Guid, LeaseState, OplockLevel,
+    ShareAccess, VolumeId,
 };
 use holdfast_vfs::Vfs;
 use holdfast_vfs::local::LocalVolume;
@@ -264,4 +265,38 @@ async fn an_earlier_file_id_works_only_where_a_mac_has_reclaimed_its_open() {
     assert_eq!(write(&mut other_session, fresh, 0, b"x").await, NtStatus::FILE_CLOSED);
     assert_eq!(client.tree_connect("data").await, NtStatus::SUCCESS);
     assert_eq!(write(&mut client, fresh, 0, b"x").await, NtStatus::FILE_CLOSED, "another tree");
+}
+
+#[tokio::test]
+async fn a_create_whose_response_was_lost_gets_its_open_without_the_replay_flag() {
+    let exclusive =
+        |request| CreateRequest { create_disposition: CreateDisposition::CREATE, ..request };
+    for request in [exclusive(persistent_open("a", SHARE_ALL)), exclusive(leased(reopen("a")))] {
+        let (node, _) = node();
+        let mut client = mac(&node, 1).await;
+        let lost = expect_created(&mut client, request.clone()).await;
+        disconnect(&node, client).await;
+        let mut client = mac(&node, 1).await;
+        let repeated = expect_created(&mut client, request).await;
+        assert_eq!(repeated.file_id.persistent, lost.file_id.persistent);
+        assert_eq!(repeated.create_action, CreateAction::Created);
+        close(&mut client, repeated.file_id).await;
+        assert_eq!(node.cluster.state().open_count(), 0);
+    }
+}
+
+#[tokio::test]
+async fn only_the_same_create_of_a_mac_that_was_away_counts_as_repeated() {
+    let (node, _) = node();
+    let request = persistent_open("a", SHARE_ALL);
+    let mut client = mac(&node, 1).await;
+    expect_created(&mut client, request.clone()).await;
+    assert_eq!(status_of(&mut client, request.clone()).await, NtStatus::DUPLICATE_OBJECTID);
+    disconnect(&node, client).await;
+    let status = status_of(&mut client_with_guid(&node, 1).await, request).await;
+    assert_eq!(status, NtStatus::DUPLICATE_OBJECTID);
+    let mut client = mac(&node, 1).await;
+    for other in [persistent_open("b", SHARE_ALL), persistent_open("a", ShareAccess::READ)] {
+        assert_eq!(status_of(&mut client, other).await, NtStatus::DUPLICATE_OBJECTID);
+    }
 }

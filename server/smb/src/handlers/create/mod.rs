@@ -108,6 +108,9 @@ async fn serve(ctx: RequestContext, mut request: CreateRequest) -> HandlerResult
         CreatePlan::Open(mut plan) => {
             plan.terms.is_apple_client =
                 caller.is_apple_client && ctx.node.cluster.state().version() >= APPLE_OPENS;
+            if caller.is_apple_client && !caller.is_replay {
+                plan.terms.replay = repetition::is_repeated_by_mac(&ctx, &plan).await?;
+            }
             replay::record_used_opens(&ctx, &plan).await?;
             if let Some(lease) = plan.terms.lease {
                 let id = LeaseId { client_guid: caller.client_guid, key: lease.key.into() };

@@ -34,8 +34,11 @@ pub async fn run(ctx: &RequestContext, mut plan: ReconnectPlan) -> HandlerResult
         adapt_to_mac(ctx, &mut plan, id);
     }
     let plan = &plan;
-    let command =
-        || async move { Ok(reconnect_command(ctx, plan, id, path(ctx, plan, id).await?)) };
+    let is_name_checked = plan.lease.is_some() || plan.file_id.is_none();
+    let command = || async move {
+        let path = path(ctx, &plan.components, id, is_name_checked).await?;
+        Ok(reconnect_command(ctx, plan, id, path))
+    };
     Ok(reclaim(ctx, id, command, plan.response_options).await?.0)
 }
 
@@ -142,7 +145,17 @@ async fn find_by_create_guid(
     });
     drop(state);
     let id = id.ok_or(NtStatus::OBJECT_NAME_NOT_FOUND)?;
-    let path = path(ctx, plan, id).await?;
+    let is_named = is_named_by(ctx, id, &plan.components).await?;
+    is_named.then_some(id).ok_or_else(|| NtStatus::INVALID_PARAMETER.into())
+}
+
+/// False if the client cannot know the open by this path.
+pub(super) async fn is_named_by(
+    ctx: &RequestContext,
+    id: OpenId,
+    components: &[String],
+) -> Result<bool, RequestFailure> {
+    let path = path(ctx, components, id, true).await?;
     // A client knows a renamed file by any of its names.
     let may_be_named = || {
         ctx.node.cluster.state().open_with_file(id).is_none_or(|(_, file, open)| {
@@ -152,14 +165,15 @@ async fn find_by_create_guid(
     if !may_be_named() {
         ctx.node.cluster.read_index().await?;
     }
-    may_be_named().then_some(id).ok_or_else(|| NtStatus::INVALID_PARAMETER.into())
+    Ok(may_be_named())
 }
 
-/// The requested path, spelled as in the storage if it leads to the open.
+/// The requested path, spelled as in the storage if it leads to the open. Links are followed only if `is_name_checked`.
 async fn path(
     ctx: &RequestContext,
-    plan: &ReconnectPlan,
+    components: &[String],
     id: OpenId,
+    is_name_checked: bool,
 ) -> Result<String, RequestFailure> {
     let in_volume = |components: &[String]| -> Vec<String> {
         ctx.tree
@@ -170,7 +184,7 @@ async fn path(
             .chain(components.iter().cloned())
             .collect()
     };
-    let requested = in_volume(&plan.components);
+    let requested = in_volume(components);
     let stored = ctx
         .node
         .cluster
@@ -186,11 +200,8 @@ async fn path(
         return Ok(stored);
     }
     // The log has the path to which links have led.
-    let is_name_checked = !was_renamed && (plan.lease.is_some() || plan.file_id.is_none());
-    if is_name_checked && ctx.tree.settings.follow_links {
-        match links::follow(ctx, &*ctx.namespace().await?, &plan.components, FinalLink::Follow)
-            .await
-        {
+    if is_name_checked && !was_renamed && ctx.tree.settings.follow_links {
+        match links::follow(ctx, &*ctx.namespace().await?, components, FinalLink::Follow).await {
             Ok(target) if is_stored(&in_volume(&target.path)) => return Ok(stored),
             Ok(_) | Err(VfsError::NotFound | VfsError::PathNotFound) => {}
             Err(error) => return Err(error.into()),

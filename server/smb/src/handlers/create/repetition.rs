@@ -1,21 +1,43 @@
-//! An exclusive CREATE that Linux repeats because its response was lost.
+//! A CREATE that is repeated without the replay flag because its response was lost.
 //!
-//! With `hard`, the kernel uses a new CreateGuid and no replay flag. The program would get EEXIST, and its file would stay blocked
-//! by an open that nobody reclaims. The kernel draws a lease key for each exclusive create, so that key identifies the first attempt.
+//! A Mac repeats any CREATE unchanged. With `hard`, Linux repeats an exclusive one, and uses a new CreateGuid. It draws a lease key
+//! for each exclusive create, so that key identifies the first attempt. Either program would get an error, and its file would stay
+//! blocked by an open that nobody reclaims.
 
 use holdfast_cluster::command::{Command, OpenTerms};
 use holdfast_cluster::outcome::Outcome;
 use holdfast_cluster::sometimes;
-use holdfast_cluster::state::{ClusterState, LeaseId, Open};
+use holdfast_cluster::state::{ClusterState, GuidUse, LeaseId, Open};
 use holdfast_node::request::{HandlerResult, RequestContext, RequestFailure};
 use holdfast_proto::NtStatus;
 use holdfast_proto::types::{CreateAction, FoldedName, OpenId};
 
-use super::open_path;
 use super::plan::OpenPlan;
 use super::unreclaimed::awaits_reclaim;
+use super::{open_path, reconnect};
 
-/// Replays the first attempt if `failure` is the collision with its file.
+/// True if a Mac's CREATE has the CreateGuid, name and parameters of an open that waits for that Mac.
+pub(super) async fn is_repeated_by_mac(
+    ctx: &RequestContext,
+    plan: &OpenPlan,
+) -> Result<bool, RequestFailure> {
+    let Some(guid) = plan.terms.create_guid else { return Ok(false) };
+    let first_attempt = {
+        // This replica has the open, because it has applied the logon that followed it.
+        let state = ctx.node.cluster.state();
+        let is_first_attempt =
+            |open: &&Open| has_parameters(open, &plan.terms) && awaits_reclaim(ctx, &state, open);
+        state.create_guid_uses(guid).find_map(|(_, guid_use)| match guid_use {
+            GuidUse::Open(id) => state.open(id).filter(is_first_attempt).map(|open| open.id),
+            GuidUse::Intent(_) | GuidUse::Wait(_) => None,
+        })
+    };
+    let Some(id) = first_attempt else { return Ok(false) };
+    sometimes!("mac_repeats_its_create");
+    Box::pin(reconnect::is_named_by(ctx, id, &plan.components)).await
+}
+
+/// Replays the first attempt of a Linux client if `failure` is the collision with its file.
 pub(super) async fn replay_or_fail(
     ctx: &RequestContext,
     plan: &mut OpenPlan,
@@ -55,17 +77,17 @@ fn first_attempt(ctx: &RequestContext, state: &ClusterState, plan: &OpenPlan) ->
     let path =
         plan.components.iter().fold(ctx.tree.root.path.clone(), |path, name| path.join(name));
     let has_same_name = FoldedName::new(&open.location.path) == FoldedName::new(path.as_str());
-    (has_same_name && is_made_by(open, &plan.terms) && awaits_reclaim(ctx, state, open))
+    let has_created = open.action == CreateAction::Created && has_parameters(open, &plan.terms);
+    (has_same_name && has_created && open.is_persistent() && awaits_reclaim(ctx, state, open))
         .then_some(open.id)
 }
 
-fn is_made_by(open: &Open, terms: &OpenTerms) -> bool {
-    open.action == CreateAction::Created
-        && (open.disposition, open.desired_access_raw, open.share_access, open.create_options_raw)
-            == (
-                terms.disposition,
-                terms.desired_access_raw,
-                terms.share_access,
-                terms.create_options_raw,
-            )
+fn has_parameters(open: &Open, terms: &OpenTerms) -> bool {
+    (open.disposition, open.desired_access_raw, open.share_access, open.create_options_raw)
+        == (
+            terms.disposition,
+            terms.desired_access_raw,
+            terms.share_access,
+            terms.create_options_raw,
+        )
 }

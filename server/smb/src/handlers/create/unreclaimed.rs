@@ -52,8 +52,13 @@ pub async fn query(
 async fn find(ctx: &RequestContext, file_id: FileId) -> Result<OpenId, RequestFailure> {
     let id = OpenId(file_id.persistent);
     // This replica has the open, because it has applied the logon that followed it.
-    let at_arrival =
-        ctx.node.cluster.state().open(id).filter(|it| is_own(ctx, it)).map(Open::open_ref);
+    let at_arrival = ctx
+        .node
+        .cluster
+        .state()
+        .open(id)
+        .filter(|open| open.is_persistent() && is_own(ctx, open))
+        .map(Open::open_ref);
     if at_arrival.is_some_and(|open| ctx.session.file_open(open).is_none()) {
         // The client may have reclaimed it on another node, or lost that connection, a moment ago.
         ctx.node.cluster.read_index().await?;
@@ -68,13 +73,12 @@ async fn find(ctx: &RequestContext, file_id: FileId) -> Result<OpenId, RequestFa
 }
 
 fn is_own(ctx: &RequestContext, open: &Open) -> bool {
-    open.is_persistent()
-        && open.client_guid == ctx.session.client_guid
+    open.client_guid == ctx.session.client_guid
         && *open.owner == ctx.session.sid
         && open.share == ctx.tree.share
 }
 
-/// True for a persistent open of this client, user and share that no reconnect has returned to it yet.
+/// True for an open of this client, user and share that no reconnect has returned to it yet.
 pub(super) fn awaits_reclaim(ctx: &RequestContext, state: &ClusterState, open: &Open) -> bool {
     is_own(ctx, open)
         && state.is_unreclaimed_by(open, ctx.session.id)
