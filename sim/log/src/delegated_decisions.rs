@@ -34,8 +34,8 @@ pub fn check_decision(
     }
     check_lookup(command, outcome, tree)?;
     let needs_log = |terms: &OpenTerms| {
-        let records_first =
-            before.share(terms.share).is_some_and(|share| share.settings.record_durable_first);
+        let records_first = terms.is_apple_client
+            || before.share(terms.share).is_some_and(|share| share.settings.record_durable_first);
         terms.has_hard_links
             || terms.replay
             || records_first && terms.durability != OpenDurability::None

@@ -137,7 +137,9 @@ impl DelegatedMachine {
         require!(!terms.has_hard_links, HardLinks);
         require!(!terms.replay && terms.app_instance.is_none(), Failover);
         let share = self.replicated.share(terms.share);
-        let records_first = share.is_some_and(|share| share.settings.record_durable_first);
+        // A Mac revokes a file whose handle is lost, and Time Machine gives up its whole volume.
+        let records_first =
+            terms.is_apple_client || share.is_some_and(|share| share.settings.record_durable_first);
         require!(terms.durability == OpenDurability::None || !records_first, DurableOpen);
         require!(!deletes_on_close(terms) || self.may_delete_on(terms.share), Deletion);
         Ok(())

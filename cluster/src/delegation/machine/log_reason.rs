@@ -10,7 +10,7 @@ pub enum LogReason {
     CommandKind,
     /// The open must survive its node.
     PersistentOpen,
-    /// The share has durable opens recorded before their response.
+    /// The durable open is recorded before its response, because its share demands that or its client is a Mac.
     DurableOpen,
     HardLinks,
     /// The CREATE is a replay, or belongs to an application instance.

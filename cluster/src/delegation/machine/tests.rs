@@ -237,6 +237,15 @@ fn a_share_can_have_durable_opens_recorded_first() {
 }
 
 #[test]
+fn the_durable_open_of_a_mac_is_recorded_first() {
+    let mut machine = machine(false);
+    let mut command = durable_open(&machine, false);
+    let Command::OpenFile { terms, .. } = &mut command else { panic!("{command:?}") };
+    terms.is_apple_client = true;
+    assert!(is_routed_to_log(&mut machine, command));
+}
+
+#[test]
 fn a_published_state_never_changes_for_its_readers() {
     let mut machine = machine(false);
     let mut published = machine.merged_state();
