@@ -95,6 +95,7 @@ const NODE_LAYERS: &[&str] = &[
     "time_machine",
     "planned_stop",
     "service",
+    "mac_reconnect",
     "witness",
     "request",
     "logon",

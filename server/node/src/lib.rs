@@ -18,6 +18,7 @@ pub mod locations;
 pub mod lock_holders;
 pub mod logon;
 pub mod lost_names;
+pub mod mac_reconnect;
 mod managed_directories;
 pub mod metrics;
 pub mod moving_volumes;

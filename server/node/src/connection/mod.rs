@@ -117,6 +117,7 @@ pub struct Connection {
     logged_misuses: AtomicU32,
     /// [`Self::record_recovery_step`] was called since [`Self::take_is_recovering`].
     is_recovering: AtomicBool,
+    is_mac_reconnecting: AtomicBool,
     pub intake: RequestIntake,
     requests: Mutex<ActiveRequests>,
     load: Arc<NodeLoad>,
@@ -195,6 +196,7 @@ impl Connection {
             logon_failures: AtomicU32::new(0),
             logged_misuses: AtomicU32::new(0),
             is_recovering: AtomicBool::new(false),
+            is_mac_reconnecting: AtomicBool::new(false),
             intake: RequestIntake::default(),
             requests: Mutex::default(),
             load,
@@ -220,6 +222,15 @@ impl Connection {
     pub fn take_is_recovering(&self) -> bool {
         self.is_recovering.swap(false, Ordering::Relaxed)
             || !self.core(|core| core.is_authenticated())
+    }
+
+    pub fn set_mac_reconnecting(&self, is_reconnecting: bool) {
+        self.is_mac_reconnecting.store(is_reconnecting, Ordering::SeqCst);
+    }
+
+    /// True from the NEGOTIATE of a Mac's reconnect until the first request of one of its programs.
+    pub fn is_mac_reconnecting(&self) -> bool {
+        self.is_mac_reconnecting.load(Ordering::SeqCst)
     }
 
     /// True if the connection runs over QUIC.

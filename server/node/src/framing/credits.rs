@@ -19,6 +19,8 @@ pub struct MessageWindow {
     used: VecDeque<bool>,
     /// Number of ids that are granted and unused.
     available: usize,
+    /// An unused id is withdrawn when it keeps the window from advancing.
+    expects_skipped_ids: bool,
 }
 
 impl Default for MessageWindow {
@@ -30,7 +32,13 @@ impl Default for MessageWindow {
 impl MessageWindow {
     /// The window of a new connection: id 0, for the NEGOTIATE.
     pub fn new() -> MessageWindow {
-        MessageWindow { lowest_unused: 0, used: VecDeque::from([false]), available: 1 }
+        let used = VecDeque::from([false]);
+        MessageWindow { lowest_unused: 0, used, available: 1, expects_skipped_ids: false }
+    }
+
+    /// For a client that never uses an id that it has skipped, and would get no credits any more after [`SPAN_MAX`] further ids.
+    pub fn expect_skipped_ids(&mut self) {
+        self.expects_skipped_ids = true;
     }
 
     /// Uses `charge` consecutive ids from `id` on; 0 counts as 1. Uses all of them or none. Returns
@@ -50,9 +58,12 @@ impl MessageWindow {
         }
         self.used.range_mut(first..end).for_each(|used| *used = true);
         self.available -= charge;
-        while self.used.front() == Some(&true) {
+        while let Some(&is_used) = self.used.front()
+            && (is_used || self.expects_skipped_ids && self.used.len() >= SPAN_MAX)
+        {
             self.used.pop_front();
             self.lowest_unused += 1;
+            self.available -= usize::from(!is_used);
         }
         true
     }
@@ -111,6 +122,18 @@ mod tests {
             assert!(window.consume(id, 1));
         }
         assert_eq!(window.grant(0, 0), 1, "the last one is always given");
+    }
+
+    #[test]
+    fn an_id_that_is_expected_to_be_skipped_does_not_end_the_credits() {
+        let mut window = MessageWindow::new();
+        window.expect_skipped_ids();
+        for id in 1..3 * SPAN_MAX as u64 {
+            assert_eq!(window.grant(1, 16), 1);
+            assert!(window.consume(id, 1) && window.used.len() <= SPAN_MAX);
+        }
+        assert_eq!(window.available(), 0);
+        assert!(!window.consume(0, 1), "withdrawn");
     }
 
     #[test]

@@ -166,6 +166,11 @@ impl ProtocolState {
         self.window.grant(requested, limit)
     }
 
+    /// See [`MessageWindow::expect_skipped_ids`].
+    pub fn expect_skipped_ids(&mut self) {
+        self.window.expect_skipped_ids();
+    }
+
     /// Stores the result of NEGOTIATE. `request` is its message.
     pub fn set_negotiated(
         &mut self,

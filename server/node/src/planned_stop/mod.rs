@@ -65,6 +65,13 @@ impl Node {
         }
     }
 
+    /// True if a stop may close a connection that has no tree connect yet.
+    pub(crate) fn is_stop_due_for(&self, connection: &Connection) -> bool {
+        let address = connection.path.map(|path| StopScope::Address(path.address));
+        let volumes = self.storage_health.moving_volumes().into_iter().map(StopScope::Volume);
+        volumes.chain(address).chain([StopScope::Node]).any(|scope| scope.is_due(self))
+    }
+
     /// [`Node::are_clients_at_rest`] for a moving volume.
     pub(crate) fn are_volume_clients_at_rest(self: &Arc<Node>, volume: VolumeId) -> bool {
         self.are_clients_at_rest(StopScope::Volume(volume))
@@ -121,6 +128,7 @@ impl StopScope {
                 StopScope::Volume(id) => {
                     address.and_then(|address| node.volume_followed_by(address)) == Some(id)
                         || connection.sessions().iter().any(|session| session.uses_volume(id))
+                        || obstacle::is_reconnecting(connection)
                 }
                 StopScope::Address(moving) => address == Some(moving),
             }

@@ -13,6 +13,8 @@ use crate::session::LocalOpen;
 const WORK_GAP_MAX: Duration = Duration::from_secs(1);
 /// A connection with requests that makes no progress for this long is awaited while all others are still served.
 const SLOW_AFTER: Duration = Duration::from_millis(250);
+/// A Mac has finished its reconnect once it has been silent for this long.
+const RECONNECT_GAP_MAX: Duration = Duration::from_secs(3);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum StopObstacle {
@@ -22,6 +24,8 @@ pub(super) enum StopObstacle {
     WorkWithoutReconnect,
     /// Linux takes the loss of its connection for the end of the directory.
     Listing,
+    /// A Mac has only one try for its logon and its reclaims.
+    Reconnect,
     RunningRequest,
     UnreadResponses,
     /// A Linux client keeps sending requests that it would not repeat.
@@ -31,6 +35,9 @@ pub(super) enum StopObstacle {
 impl StopObstacle {
     /// What has to end while all clients are still served.
     pub fn find(connection: &Connection, state: &ClusterState) -> Option<StopObstacle> {
+        if is_reconnecting(connection) {
+            return Some(StopObstacle::Reconnect);
+        }
         let silence = connection.intake.activity().silence;
         if let Some(unanswered) =
             StopObstacle::unanswered(connection).filter(|_| silence >= SLOW_AFTER)
@@ -82,11 +89,18 @@ impl fmt::Display for StopObstacle {
             }
             StopObstacle::WorkWithoutReconnect => f.write_str("at work, and may not reconnect"),
             StopObstacle::Listing => f.write_str("listing a directory"),
+            StopObstacle::Reconnect => f.write_str("reconnecting"),
             StopObstacle::RunningRequest => f.write_str("a request is still running"),
             StopObstacle::UnreadResponses => f.write_str("responses are not delivered"),
             StopObstacle::NoSilence => f.write_str("does not fall silent"),
         }
     }
+}
+
+pub(super) fn is_reconnecting(connection: &Connection) -> bool {
+    let activity = connection.intake.activity();
+    let is_active = activity.running_frames > 0 || activity.silence < RECONNECT_GAP_MAX;
+    is_active && connection.is_mac_reconnecting()
 }
 
 /// True if a listing, or the flush before the acknowledgement of a break, may depend on the requests that would be held.

@@ -42,7 +42,7 @@ mod reparse_point;
 mod resiliency;
 mod server_copy;
 pub mod session_setup;
-mod session_steps;
+pub(crate) mod session_steps;
 pub mod set_info;
 mod sparse;
 pub mod tree_connect;

@@ -13,7 +13,7 @@ use holdfast_proto::types::{SessionId, ShareId, VolumeId};
 use tokio::time::timeout;
 
 /// How long a client waits for the end of a session. One that is refused too often gives up its handles.
-pub(super) const END_TIMEOUT: Duration = Duration::from_secs(40);
+pub(crate) const END_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// Whose request has begun a storage step or a close, and where.
 pub(super) struct StepOrigin {

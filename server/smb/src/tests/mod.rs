@@ -5,6 +5,7 @@ mod alternative_names;
 mod app_instance;
 mod apple;
 mod apple_handles;
+mod apple_reconnect;
 mod barrier;
 mod break_delivery;
 mod breaks;

@@ -21,12 +21,13 @@ use holdfast_node::connection::small_messages::SignatureLookahead;
 use holdfast_node::connection::{Connection, FrameKind, OutboundFrame};
 use holdfast_node::framing::{
     ClientMisuse, InboundFrame, InboundProtection, InboundRequest, OutgoingProtection,
-    OutgoingResponse, ProtocolViolation, SessionSecurity, decode_frame, encode_frames,
+    OutgoingResponse, ProtocolViolation, decode_frame, encode_frames,
 };
-use holdfast_node::limits;
 use holdfast_node::opens::end::end_session;
+use holdfast_node::{limits, mac_reconnect};
 use holdfast_proto::frame::direct_tcp::{PREFIX_SIZE, decode_prefix};
 use holdfast_proto::opcode::Opcode;
+use holdfast_proto::types::ClientGuid;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::time::{Instant, timeout};
 use tracing::warn;
@@ -34,6 +35,7 @@ use tracing::warn;
 use super::frame_writer::write_frames;
 use super::held_frames::{HeldFrames, RequestFrame};
 use super::linux_repetition::LinuxRepetition;
+use super::mac_requests;
 use crate::dispatch::run_compound;
 use crate::handlers::negotiate;
 
@@ -51,6 +53,8 @@ enum ReadStopReason {
     Closed,
     #[error("no user logged on in time")]
     LogonTimeout,
+    #[error("a Mac is to repeat its reconnect, which could not succeed now")]
+    ReconnectDeferred,
     #[error("the client supports only old dialects")]
     OldDialects,
     #[error("{0}")]
@@ -125,7 +129,18 @@ impl FrameReader<'_> {
             if connection.take_is_recovering() {
                 super::client_threads::pace_recovery().await;
             }
-            self.process_frame(frame, verified_with)?;
+            let mut frame = decode_frame(frame, |session| connection.security(session))?;
+            if let InboundFrame::Requests(requests) = &mut frame
+                && let [request] = &mut requests[..]
+            {
+                request.verified_with = verified_with;
+                if let Some(client) = mac_requests::reconnecting_client(request) {
+                    Box::pin(self.admit_mac(client)).await?;
+                    request.header.credits = mac_requests::NEGOTIATE_CREDITS;
+                    connection.core(|core| core.expect_skipped_ids());
+                }
+            }
+            self.process_frame(frame)?;
             // The response of a cancelled request comes before that of the next request.
             if std::mem::take(&mut self.has_cancelled) && cfg!(not(madsim)) {
                 tokio::task::yield_now().await;
@@ -151,14 +166,22 @@ impl FrameReader<'_> {
         }
     }
 
-    /// Begins to process a frame. `verified_with` has the keys with which it is known to be authentic as one message.
-    fn process_frame(
-        &mut self,
-        frame: BytesMut,
-        verified_with: Option<Arc<SessionSecurity>>,
-    ) -> Result<(), ReadStopReason> {
+    /// Nothing is read meanwhile, so a client without a logon has only this one request waiting.
+    async fn admit_mac(&self, client: ClientGuid) -> Result<(), ReadStopReason> {
+        let admitted = mac_reconnect::admit(self.node, self.connection, client);
+        tokio::select! {
+            biased;
+            () = self.connection.wait_closed() => Err(ReadStopReason::Closed),
+            admitted = timeout(mac_requests::NEGOTIATE_WAIT_MAX, admitted) => {
+                admitted.map_err(|_| ReadStopReason::ReconnectDeferred)
+            }
+        }
+    }
+
+    /// Begins to process a frame.
+    fn process_frame(&mut self, frame: InboundFrame) -> Result<(), ReadStopReason> {
         let connection = self.connection;
-        match decode_frame(frame, |session| connection.security(session))? {
+        match frame {
             InboundFrame::Smb1Negotiate(request) => {
                 connection.core(|core| core.admit_smb1_negotiate())?;
                 let credits = connection.grant_credits(1);
@@ -175,9 +198,11 @@ impl FrameReader<'_> {
                 }
                 Ok(())
             }
-            InboundFrame::Requests(mut requests) => {
-                if let [request] = &mut requests[..] {
-                    request.verified_with = verified_with;
+            InboundFrame::Requests(requests) => {
+                if connection.is_mac_reconnecting()
+                    && !requests.iter().all(mac_requests::may_belong_to_reconnect)
+                {
+                    connection.set_mac_reconnecting(false);
                 }
                 self.start_or_hold(RequestFrame::new(requests))
             }

@@ -1,0 +1,110 @@
+//! A Mac has one try for what follows its NEGOTIATE.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_cluster::command::{ClusterCommand, Command, FenceProof};
+use holdfast_cluster::outcome::Outcome;
+use holdfast_node::planned_stop::StopScope;
+use holdfast_node::testing::{PASSWORD, USER};
+use holdfast_node::{Node, service};
+use holdfast_proto::NtStatus;
+use holdfast_proto::header::Header;
+use holdfast_proto::msg::{EchoRequest, NegotiateRequest};
+use holdfast_proto::opcode::Opcode;
+use holdfast_proto::types::{Dialect, Guid, NodeId, SessionId};
+use tokio::time::timeout;
+
+use crate::tests::helpers::{log_on_at_new_node, node, status_of, wait_until};
+use crate::wire_client::WireClient;
+
+const MAC: Guid = Guid([0xA1; 16]);
+
+/// Sends the NEGOTIATE of a Mac's reconnect.
+async fn begin_reconnect(node: &Arc<Node>) -> WireClient {
+    let mut client = WireClient::connect(node);
+    let header = Header { credits: 0, credit_charge: 0, ..client.header(Opcode::NEGOTIATE) };
+    let request = NegotiateRequest {
+        client_guid: MAC,
+        dialects: vec![Dialect::SMB_3_1_1],
+        ..WireClient::negotiate_request()
+    };
+    client.send(vec![(header, request.into())]).await;
+    client
+}
+
+async fn assert_unanswered(client: &mut WireClient) {
+    let received = timeout(Duration::from_millis(100), client.receive()).await;
+    assert!(received.is_err(), "{received:?}");
+}
+
+async fn assert_answered(client: &mut WireClient) {
+    assert_eq!(client.receive().await.expect("a response").0.status, NtStatus::SUCCESS);
+}
+
+async fn begin_drain(node: &Arc<Node>) {
+    assert!(!service::withdraw(node, Duration::ZERO).await);
+}
+
+fn is_awaited(node: &Node, reason: &str) -> bool {
+    node.planned_stops.progress().awaited_clients.iter().any(|client| client.contains(reason))
+}
+
+#[tokio::test]
+async fn a_mac_may_skip_a_message_id_before_its_logon() {
+    let (node, _) = node();
+    let mut mac = begin_reconnect(&node).await;
+    assert_answered(&mut mac).await;
+    mac.skip_ids(1);
+    assert_eq!(mac.log_on(USER, PASSWORD, SessionId(0)).await, NtStatus::SUCCESS);
+}
+
+#[tokio::test]
+async fn only_a_mac_waits_at_negotiate_for_a_quorum() {
+    let (node, cluster) = node();
+    cluster.set_leaderless(true);
+    let mut mac = begin_reconnect(&node).await;
+    WireClient::negotiated(&node, Dialect::SMB_3_1_1).await;
+    assert_unanswered(&mut mac).await;
+    cluster.set_leaderless(false);
+    assert_answered(&mut mac).await;
+}
+
+#[tokio::test]
+async fn a_negotiate_that_cannot_succeed_ends_with_its_connection_and_no_response() {
+    let (node, cluster) = node();
+    cluster.set_leaderless(true);
+    assert!(begin_reconnect(&node).await.receive().await.is_none());
+    wait_until(|| node.connections().is_empty()).await;
+}
+
+#[tokio::test]
+async fn a_mac_waits_at_negotiate_for_the_fence_of_its_node() {
+    let (node, cluster) = node();
+    let (incarnation, _) = log_on_at_new_node(&cluster, NodeId(2), MAC);
+    let suspicion = ClusterCommand::SuspectNode { incarnation, fencer: NodeId(1) };
+    assert_eq!(cluster.apply(Command::Cluster(suspicion)), Outcome::Done);
+    let mut mac = begin_reconnect(&node).await;
+    assert_unanswered(&mut mac).await;
+    let proof = FenceProof::Command { exit_status: 0 };
+    let fence = ClusterCommand::FenceNode { incarnation, proof, volumes: Vec::new() };
+    assert_eq!(cluster.apply(Command::Cluster(fence)), Outcome::Done);
+    assert_answered(&mut mac).await;
+}
+
+#[tokio::test]
+async fn a_stop_waits_for_a_reconnect_that_has_begun_and_admits_no_other() {
+    let (node, _) = node();
+    let mut mac = begin_reconnect(&node).await;
+    assert_answered(&mut mac).await;
+    begin_drain(&node).await;
+    wait_until(|| is_awaited(&node, "reconnecting")).await;
+    let mut late_mac = begin_reconnect(&node).await;
+    assert_unanswered(&mut late_mac).await;
+    assert_eq!(mac.log_on(USER, PASSWORD, SessionId(0)).await, NtStatus::SUCCESS);
+    assert_eq!(mac.tree_connect("data").await, NtStatus::SUCCESS);
+    assert!(!node.are_clients_at_rest(StopScope::Node));
+    assert_eq!(status_of(&mut mac, EchoRequest).await, NtStatus::SUCCESS);
+    wait_until(|| node.are_clients_at_rest(StopScope::Node)).await;
+    assert_eq!(node.planned_stops.progress().cut_off_clients, [""; 0]);
+}
