@@ -36,7 +36,7 @@ pub enum HoldReason {
     NewWatch(u64),
 }
 
-/// What a frame of requests means for a Linux client that loses its connection.
+/// What a frame of requests means for a Linux client or a Mac that loses its connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum FrameKind {
     /// Every kernel sends the frame again on its next connection, and no program notices.
@@ -47,7 +47,7 @@ pub enum FrameKind {
 }
 
 impl FrameKind {
-    /// The kind as far as the opcodes show it. Other fields can make a repeatable frame a [`FrameKind::Other`].
+    /// The kind for a Linux client, as far as the opcodes show it. Other fields can make a repeatable frame a [`FrameKind::Other`].
     pub fn of(opcodes: impl Iterator<Item = Opcode>) -> FrameKind {
         let mut opcodes = opcodes.fuse();
         match std::array::from_fn(|_| opcodes.next()) {

@@ -434,6 +434,11 @@ impl Connection {
         self.negotiated().is_some_and(|negotiated| negotiated.offers_posix_extensions)
     }
 
+    /// True if a session of the connection has negotiated Apple's extensions.
+    pub fn is_apple_client(&self) -> bool {
+        self.sessions.lock().values().any(|channel| channel.session.has_negotiated_aapl())
+    }
+
     /// Handles CANCEL ([MS-SMB2] 3.3.5.16): cancels the request that it names, if that still runs.
     ///
     /// Unless it signs with AES-GMAC, Samba's client (seen with 4.17) sends MessageId 0 for a

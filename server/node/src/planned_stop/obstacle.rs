@@ -28,7 +28,7 @@ pub(super) enum StopObstacle {
     Reconnect,
     RunningRequest,
     UnreadResponses,
-    /// A Linux client keeps sending requests that it would not repeat.
+    /// A Linux client or a Mac keeps sending requests that it would not repeat.
     NoSilence,
 }
 
@@ -109,7 +109,8 @@ pub(super) fn needs_all_requests(connection: &Connection, state: &ClusterState) 
         let lease = state.open_by_ref(open.open_ref).and_then(|it| state.lease(it.lease_id()?));
         lease.is_some_and(|(_, lease)| lease.breaking.is_some())
     };
-    file_opens(connection).iter().any(|open| is_listing(open) || is_breaking(open))
+    let is_linux = connection.is_linux_client();
+    file_opens(connection).iter().any(|open| is_linux && is_listing(open) || is_breaking(open))
 }
 
 fn file_opens(connection: &Connection) -> Vec<Arc<LocalOpen>> {

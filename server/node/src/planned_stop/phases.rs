@@ -18,6 +18,8 @@ const DEFERRED_CLOSE_WAIT: Duration = Duration::from_millis(1300);
 /// After a hold of this length, a client whose programs keep waking up need only be silent for [`SILENCE_MIN`].
 const SILENCE_WAIT_MAX: Duration = Duration::from_millis(3500);
 const SILENCE_MIN: Duration = Duration::from_millis(100);
+/// The programs of a Mac get this long to run into a held request.
+const MAC_SILENCE: Duration = Duration::from_millis(300);
 /// Limits of the phases that follow the administrator's grace period.
 const QUIETING_MAX: Duration = Duration::from_secs(5);
 const SEALING_MAX: Duration = Duration::from_secs(4);
@@ -33,7 +35,7 @@ const CLIENTS_NAMED_MAX: usize = 100;
 enum StopPhase {
     /// All requests are served, so that clients can finish what they could not continue.
     Finishing,
-    /// Linux clients get no answer to the requests that they repeat, so that their programs come to rest there.
+    /// Linux clients and Macs get no answer to the requests that they repeat, so that their programs come to rest there.
     Quieting {
         since: Instant,
     },
@@ -92,7 +94,9 @@ impl PlannedStop<'_> {
         }
         let state = self.node.cluster.state();
         let mut restless = Obstacles::new();
-        for connection in connections.iter().filter(|it| it.is_linux_client()) {
+        for connection in
+            connections.iter().filter(|it| it.is_linux_client() || it.is_apple_client())
+        {
             let is_exempt = needs_all_requests(connection, &state);
             let hold = if is_exempt { RequestHold::Nothing } else { RequestHold::Repeatable };
             connection.intake.set_hold(HoldReason::Stop(self.scope), hold);
@@ -179,11 +183,12 @@ impl PlannedStop<'_> {
     }
 }
 
-/// True if the programs of a Linux client, whose requests have been held for `hold_time`, are at rest.
+/// True if the programs of a client, whose requests have been held for `hold_time`, are at rest.
 fn is_silent(connection: &Connection, hold_time: Duration) -> bool {
     let activity = connection.intake.activity();
-    let has_closed_all = activity.foreground_silence.min(hold_time) >= DEFERRED_CLOSE_WAIT;
-    (has_closed_all || hold_time >= SILENCE_WAIT_MAX)
+    let awaited = if connection.is_linux_client() { DEFERRED_CLOSE_WAIT } else { MAC_SILENCE };
+    let is_at_rest = activity.foreground_silence.min(hold_time) >= awaited;
+    (is_at_rest || hold_time >= SILENCE_WAIT_MAX)
         && activity.silence >= SILENCE_MIN
         && StopObstacle::unanswered(connection).is_none()
 }

@@ -1,4 +1,4 @@
-//! A Mac has one try for what follows its NEGOTIATE.
+//! What a node does so that the one try of a Mac's reconnect succeeds.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,12 +10,16 @@ use holdfast_node::testing::{PASSWORD, USER};
 use holdfast_node::{Node, service};
 use holdfast_proto::NtStatus;
 use holdfast_proto::header::Header;
-use holdfast_proto::msg::{EchoRequest, NegotiateRequest};
+use holdfast_proto::msg::create::{AppleCapabilities, DurableHandleFlags, DurableHandleRequestV2};
+use holdfast_proto::msg::{EchoRequest, NegotiateRequest, WriteRequest};
 use holdfast_proto::opcode::Opcode;
-use holdfast_proto::types::{Dialect, Guid, NodeId, SessionId};
+use holdfast_proto::types::{AccessMask, CreateDisposition, Dialect, Guid, NodeId, SessionId};
 use tokio::time::timeout;
 
-use crate::tests::helpers::{log_on_at_new_node, node, status_of, wait_until};
+use crate::tests::apple::negotiate;
+use crate::tests::helpers::{
+    close, expect_created, log_on_at_new_node, node, open_request, status_of, wait_until,
+};
 use crate::wire_client::WireClient;
 
 const MAC: Guid = Guid([0xA1; 16]);
@@ -106,5 +110,34 @@ async fn a_stop_waits_for_a_reconnect_that_has_begun_and_admits_no_other() {
     assert!(!node.are_clients_at_rest(StopScope::Node));
     assert_eq!(status_of(&mut mac, EchoRequest).await, NtStatus::SUCCESS);
     wait_until(|| node.are_clients_at_rest(StopScope::Node)).await;
+    assert_eq!(node.planned_stops.progress().cut_off_clients, [""; 0]);
+}
+
+#[tokio::test]
+async fn a_stop_leaves_a_mac_only_requests_after_which_time_machine_reconnects() {
+    let (node, _) = node();
+    let mut mac = WireClient::on_share(&node, "data").await;
+    negotiate(&mut mac, AppleCapabilities::NONE).await;
+    let band = |number: u8| {
+        let mut request = open_request(&format!("band{number}"));
+        request.create_disposition = CreateDisposition::CREATE;
+        request.desired_access = AccessMask::WRITE_DATA;
+        request.contexts.durable_request_v2 = Some(DurableHandleRequestV2 {
+            timeout: 0,
+            flags: DurableHandleFlags::PERSISTENT,
+            create_guid: Guid([number; 16]),
+        });
+        request
+    };
+    let file_id = expect_created(&mut mac, band(1)).await.file_id;
+    begin_drain(&node).await;
+    wait_until(|| is_awaited(&node, "does not fall silent")).await;
+    let write = WriteRequest { file_id, data: "x".into(), ..WriteRequest::default() };
+    let header = mac.header(Opcode::WRITE);
+    mac.send(vec![(header, write.into())]).await;
+    let next_band = expect_created(&mut mac, band(2)).await.file_id;
+    close(&mut mac, next_band).await;
+    wait_until(|| node.are_clients_at_rest(StopScope::Node)).await;
+    assert_unanswered(&mut mac).await;
     assert_eq!(node.planned_stops.progress().cut_off_clients, [""; 0]);
 }

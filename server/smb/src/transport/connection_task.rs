@@ -219,12 +219,17 @@ impl FrameReader<'_> {
     fn start_or_hold(&mut self, mut frame: RequestFrame) -> Result<(), ReadStopReason> {
         let connection = self.connection;
         self.repetition.record_frame(&frame.requests);
+        let is_stopping_mac = connection.intake.is_stopping() && connection.is_apple_client();
+        if is_stopping_mac {
+            frame.kind = mac_requests::frame_kind(&frame.requests);
+        }
         loop {
             self.start_released()?;
             if connection.intake.try_begin_frame(frame.kind) {
                 return self.start_requests(frame);
             }
             if frame.kind == FrameKind::Repeatable
+                && !is_stopping_mac
                 && !self.repetition.is_repeated(connection, &frame.requests)
             {
                 frame.kind = FrameKind::Other;
