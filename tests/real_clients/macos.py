@@ -1,60 +1,26 @@
-"""A Mac's kinds of open survive three failovers in a row on the default share, with their locks.
+"""The opens and locks of macOS 14, 15 and 26 survive failovers in a row on the default share, with calls under way.
 
-No Mac takes part. smbprotocol sends the requests that the source of Apple's client (SMBClient 494) builds."""
+No Mac takes part. smbprotocol sends the requests that Apple's client sends."""
 
+import concurrent.futures
 import contextlib
-import enum
+import os
 import pathlib
-import struct
+import signal
 import sys
+import threading
 import time
-import uuid
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "clients"))
-from administration import restart
+from administration import holdfast, restart
 from devcluster import DevCluster
 from holdclient import STATUS_LOCK_NOT_GRANTED, STATUS_SHARING_VIOLATION, refused
-from runner import new_client
-from smbprotocol.create_contexts import SMB2CreateContextRequest
-from smbprotocol.open import CreateDisposition, CreateOptions, ImpersonationLevel, LockFlags, Open, SMB2LockElement
+from mac import READ_ATTRIBUTES, VERSIONS, CallUnderWay, Mac, MacFile
+from smbprotocol.open import LockFlags, SMB2LockElement
 
-READ_ATTRIBUTES = 0x80
-READ_WRITE = 0x12019F
-PERSISTENT = 2
-# Name, share access, whether the file is read, whether it is locked.
-KINDS = [
-    ("unread", 7, False, False),
-    ("read", 7, True, False),
-    ("O_SHLOCK", 5, True, False),
-    ("O_EXLOCK", 0, True, False),
-    ("flock", 7, True, True),
-]
-
-
-class NextCreate(enum.Enum):
-    """What a Mac sends for a file. The flags of the last DH2Q response decide it."""
-
-    REQUEST = "DH2Q, persistent"
-    REPEAT = "DH2Q, flags 0"
-    RECONNECT = "DH2C, persistent"
-
-
-def create(client, name, access, share, disposition, options, contexts=()):
-    packed = []
-    for tag, data in contexts:
-        packed.append(SMB2CreateContextRequest())
-        packed[-1]["buffer_name"], packed[-1]["buffer_data"] = tag, data
-    handle = Open(client.tree, name)
-    responses = handle.create(ImpersonationLevel.Impersonation, access, 0x80, share, disposition, options, packed)
-    return handle, {type(response).__name__: response for response in responses or []}
-
-
-def mac(cluster, node, guid=None):
-    client = new_client(cluster, node, guid=guid)
-    query = (b"AAPL", struct.pack("<IIQQ", 1, 0, 7, 1))
-    directory = CreateOptions.FILE_DIRECTORY_FILE
-    create(client, "", READ_ATTRIBUTES, 7, CreateDisposition.FILE_OPEN, directory, [query])[0].close()
-    return client
+# The share access of each kind of open.
+KINDS = {"unread": 7, "written": 7, "O_SHLOCK": 5, "O_EXLOCK": 0, "flock": 7}
+OUTAGE_SECONDS = 5
 
 
 def lock(handle):
@@ -64,65 +30,103 @@ def lock(handle):
     handle.lock([element])
 
 
-class MacFile:
-    def __init__(self, name, share):
-        self.name, self.share = name, share
-        self.guid = uuid.uuid4().bytes
-        self.next, self.handle = NextCreate.REQUEST, None
+class WorkingMac:
+    """A Mac with one open of each kind."""
 
-    def open(self, client):
-        is_new = self.next is NextCreate.REQUEST
-        if self.next is NextCreate.RECONNECT:
-            contexts = [(b"DH2C", self.handle.file_id + self.guid + struct.pack("<I", PERSISTENT))]
-        else:
-            contexts = [(b"MxAc", b""), (b"DH2Q", struct.pack("<IIQ", 0, PERSISTENT * is_new, 0) + self.guid)]
-        disposition = CreateDisposition.FILE_OPEN_IF if is_new else CreateDisposition.FILE_OPEN
-        options = CreateOptions.FILE_NON_DIRECTORY_FILE
-        handle, responses = create(client, self.name, READ_WRITE, self.share, disposition, options, contexts)
-        assert is_new or handle.file_id[:8] == self.handle.file_id[:8], f"{self.name}: another open"
-        # With any other response, the Mac would not reconnect the open next time.
-        flags = responses["SMB2CreateDurableHandleResponseV2"]["flags"].get_value()
-        assert flags == PERSISTENT * is_new, f"{self.name}: {self.next.value} gets the flags {flags}"
-        self.next = NextCreate.REPEAT if is_new else NextCreate.RECONNECT
-        self.handle = handle
+    def __init__(self, cluster, version, node):
+        self.mac = Mac(cluster, version).connect(node)
+        self.files = {kind: MacFile(self.mac, f"{version}-{kind}", share).open() for kind, share in KINDS.items()}
+        lock(self.files["flock"].handle)
+
+    def begin_calls(self):
+        self.data = os.urandom(16)
+        # The Mac does not get the response to this CREATE.
+        self.new_file = MacFile(self.mac, self.data.hex()).open()
+        self.write = CallUnderWay(self.files["written"], self.data)
+
+    def reconnect(self, node, before_reclaim=lambda: None):
+        self.mac.connect(node)
+        for file in self.files.values():
+            before_reclaim()
+            file.reclaim()
+
+    def finish_calls(self):
+        self.write.repeat()
+        assert self.files["written"].handle.read(0, len(self.data)) == self.data
+        self.new_file.open().handle.close()
+
+    def check_opens(self, colleague):
+        for file in self.files.values():
+            colleague.create(file.name, READ_ATTRIBUTES)[0].close()
+        for kind in ("O_SHLOCK", "O_EXLOCK"):
+            refused(lambda kind=kind: colleague.create(self.files[kind].name), STATUS_SHARING_VIOLATION)
+        with contextlib.closing(colleague.create(self.files["flock"].name)[0]) as handle:
+            refused(lambda: lock(handle), STATUS_LOCK_NOT_GRANTED)
 
 
-def open_plainly(client, name, access=READ_WRITE):
-    return create(client, name, access, 7, CreateDisposition.FILE_OPEN, CreateOptions.FILE_NON_DIRECTORY_FILE)[0]
+def for_each(macs, action):
+    with concurrent.futures.ThreadPoolExecutor(len(macs)) as pool:
+        list(pool.map(action, macs))
 
 
-def check_locks(colleague):
-    for name in ("O_SHLOCK", "O_EXLOCK"):
-        refused(lambda name=name: open_plainly(colleague, name), STATUS_SHARING_VIOLATION)
-    with contextlib.closing(open_plainly(colleague, "flock")) as handle:
-        refused(lambda: lock(handle), STATUS_LOCK_NOT_GRANTED)
+def node_is_killed(cluster, macs, node, next_node):
+    restart(cluster, node)
+    colleague = Mac(cluster, 15).connect(node)
+    for mac in macs:
+        colleague.create(mac.files["written"].name)[0].close()
+    for_each(macs, lambda mac: mac.reconnect(next_node))
+
+
+def second_drain_during_the_reclaims(cluster, macs, node, next_node):
+    (third_node,) = {1, 2, 3} - {node, next_node}
+    holdfast(cluster, "node", "drain", node)
+    holdfast(cluster, "node", "resume", node)
+    with concurrent.futures.ThreadPoolExecutor(1) as pool:
+        drains = []
+        all_logged_on = threading.Barrier(
+            len(macs), lambda: drains or drains.append(pool.submit(holdfast, cluster, "node", "drain", third_node))
+        )
+
+        def reclaim_slowly():
+            all_logged_on.wait(60)
+            time.sleep(0.4)
+
+        for_each(macs, lambda mac: mac.reconnect(third_node, reclaim_slowly))
+        drains[0].result()
+    holdfast(cluster, "node", "resume", third_node)
+    for_each(macs, lambda mac: mac.reconnect(next_node))
+
+
+def quorum_is_lost_before_the_negotiate(cluster, macs, _node, next_node):
+    others = [cluster.pid(node) for node in (1, 2, 3) if node != next_node]
+    for pid in others:
+        os.kill(pid, signal.SIGSTOP)
+    outage = threading.Timer(OUTAGE_SECONDS, lambda: [os.kill(pid, signal.SIGCONT) for pid in others])
+    outage.start()
+    try:
+        for_each(macs, lambda mac: mac.reconnect(next_node))
+    finally:
+        outage.join()
+    cluster.wait_all()
 
 
 def main():
+    faults = [node_is_killed] * 3 + [second_drain_during_the_reclaims, quorum_is_lost_before_the_negotiate]
     with DevCluster() as cluster:
-        client = mac(cluster, 1)
-        files = [MacFile(name, share) for name, share, _, _ in KINDS]
-        for file, (_, _, is_read, is_locked) in zip(files, KINDS, strict=True):
-            file.open(client)
-            if is_read:
-                file.handle.write(b"0")
-                assert file.handle.read(0, 1) == b"0"
-            if is_locked:
-                lock(file.handle)
-        for lost, node in ((1, 2), (2, 3), (3, 1)):
+        node = 1
+        macs = [WorkingMac(cluster, version, node) for version in VERSIONS]
+        for fault in faults:
             started = time.monotonic()
-            restart(cluster, lost)
-            colleague = mac(cluster, lost)
-            for file in files:
-                open_plainly(colleague, file.name, READ_ATTRIBUTES).close()
-            open_plainly(colleague, "read").close()
-            client = mac(cluster, node, client.guid)
-            for file in files:
-                file.open(client)
-                file.handle.write(str(lost).encode())
-            check_locks(colleague)
-            print(f"  node {lost} killed: the same {len(files)} opens on node {node}", end="")
-            print(f", with their locks ({time.monotonic() - started:.1f} s)", flush=True)
+            next_node = node % 3 + 1
+            for_each(macs, WorkingMac.begin_calls)
+            fault(cluster, macs, node, next_node)
+            for_each(macs, WorkingMac.finish_calls)
+            colleague = Mac(cluster, 15).connect(next_node)
+            for mac in macs:
+                mac.check_opens(colleague)
+            colleague.disconnect()
+            print(f"  {fault.__name__}: the same opens and locks ({time.monotonic() - started:.1f} s)", flush=True)
+            node = next_node
 
 
 if __name__ == "__main__":
