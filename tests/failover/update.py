@@ -34,7 +34,7 @@ from linux_client import lacks
 from mounts import enter_own_network
 
 # The state machine version of each release, by its commit.
-VERSIONS = {"85730b2": 3, "85973d1f": 8, "ee82748e": 22, "7f5044a8": 23}
+VERSIONS = {"85730b2": 3, "85973d1f": 8, "ee82748e": 22, "7f5044a8": 23, "7b92eb78": 24}
 
 
 def is_alive(pid):

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from . import REPOSITORY
 
-PREVIOUS_COMMIT = "7f5044a8"
+PREVIOUS_COMMIT = "7b92eb78"
 CODE_BLOCK = re.compile(r"^```\w*\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 SETUP_PAGES = ("drbd.md", "shared-disk.md", "first-cluster.md", "hosts.md", "offsite-backup.md")
 
