@@ -54,8 +54,8 @@ impl StopObstacle {
             return opens.iter().any(|open| is_listing(open)).then_some(StopObstacle::Listing);
         }
         let sessions = connection.sessions();
-        let cannot_reconnect =
-            sessions.iter().any(|it| it.tree_count() > 0 && !it.has_had_reclaimable_open());
+        let cannot_reconnect = !connection.is_apple_client()
+            && sessions.iter().any(|it| it.tree_count() > 0 && !it.has_had_reclaimable_open());
         (cannot_reconnect && silence < WORK_GAP_MAX).then_some(StopObstacle::WorkWithoutReconnect)
     }
 

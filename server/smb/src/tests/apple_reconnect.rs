@@ -9,9 +9,12 @@ use holdfast_node::planned_stop::StopScope;
 use holdfast_node::testing::{PASSWORD, USER};
 use holdfast_node::{Node, service};
 use holdfast_proto::NtStatus;
-use holdfast_proto::header::Header;
+use holdfast_proto::header::{Header, HeaderFlags};
+use holdfast_proto::info::directory::DirectoryClass;
 use holdfast_proto::msg::create::{AppleCapabilities, DurableHandleFlags, DurableHandleRequestV2};
-use holdfast_proto::msg::{EchoRequest, NegotiateRequest, WriteRequest};
+use holdfast_proto::msg::{
+    EchoRequest, FileId, NegotiateRequest, QueryDirectoryRequest, Response, WriteRequest,
+};
 use holdfast_proto::opcode::Opcode;
 use holdfast_proto::types::{AccessMask, CreateDisposition, Dialect, Guid, NodeId, SessionId};
 use tokio::time::timeout;
@@ -139,5 +142,40 @@ async fn a_stop_leaves_a_mac_only_requests_after_which_time_machine_reconnects()
     close(&mut mac, next_band).await;
     wait_until(|| node.are_clients_at_rest(StopScope::Node)).await;
     assert_unanswered(&mut mac).await;
+    assert_eq!(node.planned_stops.progress().cut_off_clients, [""; 0]);
+}
+
+#[tokio::test]
+async fn a_stop_ends_the_listings_of_a_mac_between_two_of_them() {
+    let (node, _) = node();
+    let mut mac = WireClient::on_share(&node, "data").await;
+    negotiate(&mut mac, AppleCapabilities::NONE).await;
+    let query = |file_id| QueryDirectoryRequest {
+        file_information_class: DirectoryClass::IdBoth.class().0,
+        file_id,
+        file_name: "*".to_owned(),
+        output_buffer_length: 4096,
+        ..QueryDirectoryRequest::default()
+    };
+    let listing = async {
+        loop {
+            let create = (mac.header(Opcode::CREATE), open_request("").into());
+            let mut related = mac.header(Opcode::QUERY_DIRECTORY);
+            related.flags |= HeaderFlags::RELATED_OPERATIONS;
+            mac.send(vec![create, (related, query(FileId::ANY).into())]).await;
+            let Some((_, Response::Create(directory))) = mac.receive().await else { panic!() };
+            assert_answered(&mut mac).await;
+            let end = status_of(&mut mac, query(directory.file_id)).await;
+            assert_eq!(end, NtStatus::NO_MORE_FILES);
+            close(&mut mac, directory.file_id).await;
+        }
+    };
+    begin_drain(&node).await;
+    tokio::select! {
+        biased;
+        () = wait_until(|| node.are_clients_at_rest(StopScope::Node)) => {}
+        () = listing => {}
+    }
+    assert!(node.sessions.all().iter().all(|session| session.file_opens().is_empty()));
     assert_eq!(node.planned_stops.progress().cut_off_clients, [""; 0]);
 }

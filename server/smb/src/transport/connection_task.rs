@@ -35,6 +35,7 @@ use tracing::warn;
 use super::frame_writer::write_frames;
 use super::held_frames::{HeldFrames, RequestFrame};
 use super::linux_repetition::LinuxRepetition;
+use super::mac_repetition::MacRepetition;
 use super::mac_requests;
 use crate::dispatch::run_compound;
 use crate::handlers::negotiate;
@@ -77,6 +78,7 @@ where
             connection: &connection,
             held: HeldFrames::default(),
             repetition: LinuxRepetition::default(),
+            mac_repetition: MacRepetition::default(),
             has_cancelled: false,
         };
         let Err(stop) = reading.run(reader).await;
@@ -109,6 +111,7 @@ struct FrameReader<'a> {
     connection: &'a Arc<Connection>,
     held: HeldFrames,
     repetition: LinuxRepetition,
+    mac_repetition: MacRepetition,
     /// The last frame has cancelled a request.
     has_cancelled: bool,
 }
@@ -221,7 +224,9 @@ impl FrameReader<'_> {
         self.repetition.record_frame(&frame.requests);
         let is_stopping_mac = connection.intake.is_stopping() && connection.is_apple_client();
         if is_stopping_mac {
-            frame.kind = mac_requests::frame_kind(&frame.requests);
+            frame.kind = self.mac_repetition.frame_kind(&frame.requests);
+        } else {
+            self.mac_repetition = MacRepetition::default();
         }
         loop {
             self.start_released()?;

@@ -1,8 +1,7 @@
-//! What the requests of a Mac mean for its reconnects. `docs/design/reconnects-of-macs.md` has the reasons.
+//! What the requests of a Mac show about its reconnect. `docs/design/reconnects-of-macs.md` has the reasons.
 
 use std::time::Duration;
 
-use holdfast_node::connection::FrameKind;
 use holdfast_node::framing::InboundRequest;
 use holdfast_node::limits;
 use holdfast_proto::msg::negotiate::GlobalCapabilities;
@@ -52,18 +51,4 @@ pub(super) fn may_belong_to_reconnect(request: &InboundRequest) -> bool {
             | Opcode::CLOSE
             | Opcode::OPLOCK_BREAK
     )
-}
-
-/// Repeatable frames are those after which even Time Machine reconnects. A listing is not one: the Mac would begin it again and
-/// skip as many entries as it has had.
-pub(super) fn frame_kind(requests: &[InboundRequest]) -> FrameKind {
-    let opcodes: Vec<Opcode> = requests.iter().map(|request| request.header.command).collect();
-    let is_idempotent = |opcode: &Opcode| {
-        matches!(*opcode, Opcode::READ | Opcode::WRITE | Opcode::FLUSH | Opcode::QUERY_INFO)
-    };
-    let is_repeatable = match &opcodes[..] {
-        [Opcode::CREATE, Opcode::QUERY_DIRECTORY, Opcode::CLOSE] => true,
-        [Opcode::CREATE, others @ .., Opcode::CLOSE] | others => others.iter().all(is_idempotent),
-    };
-    if is_repeatable { FrameKind::Repeatable } else { FrameKind::Other }
 }

@@ -9,6 +9,7 @@ mod frame_writer;
 mod held_frames;
 mod linux_repetition;
 mod listener;
+mod mac_repetition;
 mod mac_requests;
 #[cfg(not(madsim))]
 pub mod quic;
