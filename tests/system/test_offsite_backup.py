@@ -148,6 +148,37 @@ def test_a_new_cluster_gets_all_files_users_and_limits(backup, program, tmp_path
         assert not (new.volume / ".holdfast/backup/settings.json").exists()
 
 
+def test_the_recovery_key_changes_only_on_request(backup):
+    node, file = backup.node, backup.recovery_key
+
+    def set_again(*options):
+        return node.attempt("backup", "set", backup.site.destination, "--every", "2h", *backup.state, *options)
+
+    def opens_next_copy(key):
+        backup.copy()
+        settings = backup.site.copies_directory / backup.site.copies()[-1] / "settings.toml.age"
+        return subprocess.run(["age", "--decrypt", "--identity", key, settings], capture_output=True).returncode == 0
+
+    safe = file.rename(node.directory / "safe.key")
+    fingerprint = run("age-keygen", "-y", safe).strip()
+    repeated = set_again("--recovery-key", file)
+    assert opens_next_copy(safe) and not file.exists()
+    assert repeated.returncode == 0 and f"stays {fingerprint}" in repeated.stdout
+    assert f"stays {fingerprint}" in set_again().stdout
+
+    run("age-keygen", "-o", file)
+    refused = set_again("--recovery-key", file)
+    assert refused.returncode == 1 and "--replace-recovery-key" in refused.stdout
+    assert opens_next_copy(safe)
+
+    file.unlink()
+    assert f"earlier key {fingerprint}" in set_again("--recovery-key", file, "--replace-recovery-key").stdout
+    assert opens_next_copy(file)
+
+    node.command("backup", "stop", *backup.state)
+    assert "A new recovery key" in set_again("--recovery-key", node.directory / "third.key", "--yes").stdout
+
+
 def test_the_size_of_a_copy_follows_the_change(backup):
     data, rows = backup.node.volume / "data", []
     for count in (2_000, 20_000):

@@ -6,6 +6,7 @@ mod archive;
 mod authorization;
 mod manifest;
 mod receiver;
+mod recovery_key;
 mod remote;
 mod restore;
 mod sender;

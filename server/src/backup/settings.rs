@@ -21,6 +21,7 @@ use serde::{Deserialize, Serialize};
 
 use super::manifest::PartName;
 use super::receiver::LIST;
+use super::recovery_key::{ChosenKey, RecoveryKeyArguments, check_recipient};
 use super::remote::{RemoteHost, parse_destination};
 use super::{BackupVolume, now_micros};
 
@@ -38,10 +39,8 @@ pub struct SetBackupArguments {
     /// The interval, such as 1h or 1d
     #[arg(long, value_name = "TIME", value_parser = parse_interval)]
     every: u64,
-    /// The file with the key that decrypts the settings of a copy. It is created if it is missing. Keep it off the cluster and off
-    /// the other site [default: the key of the present schedule]
-    #[arg(long, value_name = "FILE")]
-    recovery_key: Option<PathBuf>,
+    #[command(flatten)]
+    recovery_key: RecoveryKeyArguments,
     /// Do not ask whether the host's key is the right one
     #[arg(long)]
     yes: bool,
@@ -173,26 +172,6 @@ fn ssh_keygen(arguments: &[&str]) -> anyhow::Result<String> {
     Ok(Program::system("ssh-keygen", "openssh-client", arguments)?.run()?)
 }
 
-/// Another kind of recipient would make age run a plugin.
-fn check_recipient(recipient: &str) -> CommandResult {
-    let is_native = |key: &str| key.chars().all(|c| c.is_ascii_alphanumeric() && c != '1');
-    if !recipient.strip_prefix("age1").is_some_and(is_native) {
-        bail!("the recovery key is no X25519 key of age");
-    }
-    Ok(())
-}
-
-/// Creates the recovery key if it is missing, and returns its public half.
-fn recipient_of(recovery_key: &Path) -> anyhow::Result<String> {
-    let file = std::path::absolute(recovery_key)?.display().to_string();
-    if !recovery_key.exists() {
-        Program::system("age-keygen", "age", &["-o", &file])?.run()?;
-        fs::File::open(recovery_key)?.sync_all()?;
-    }
-    let recipient = Program::system("age-keygen", "age", &["-y", &file])?.run()?.trim().to_owned();
-    check_recipient(&recipient).map(|()| recipient)
-}
-
 pub fn set(arguments: &SetBackupArguments) -> CommandResult {
     let SetBackupArguments { target, every, recovery_key, yes, volume } = arguments;
     let context = volume.open()?;
@@ -203,13 +182,8 @@ pub fn set(arguments: &SetBackupArguments) -> CommandResult {
     }
     let _lock = context.volume.take_lock_over()?;
     let directory = BackupDirectory::open(&context.volume.root)?;
-    let recipient = match (recovery_key, directory.settings()?) {
-        (Some(file), _) => recipient_of(file)?,
-        (None, Some(present)) => present.recipient,
-        (None, None) => bail!(
-            "name a file for the key that protects the passwords in a copy: --recovery-key FILE"
-        ),
-    };
+    let present = directory.settings()?.map(|settings| settings.recipient);
+    let ChosenKey { recipient, explanation } = recovery_key.choose(present)?;
     let key = directory.public_key()?;
     directory.learn_host_key(target, *yes)?;
     let settings = BackupSettings {
@@ -226,13 +200,7 @@ pub fn set(arguments: &SetBackupArguments) -> CommandResult {
         context.volume.id,
         format_interval(*every)
     );
-    if let Some(file) = recovery_key {
-        println!(
-            "Move {} to a safe place, off the cluster and off the other site. Without it, a copy yields its files, but \
-             no users and settings.",
-            file.display()
-        );
-    }
+    println!("{explanation}");
     print_success(format_args!(
         "\nAt the other site, as root, with a directory on btrfs:\n  holdfast backup accept /srv/backup/files --key {key}"
     ))
