@@ -23,13 +23,16 @@ use holdfast_vfs::name_rules::is_internal_directory;
 
 use crate::directory_access::directory_of;
 use crate::share::find_share;
+use crate::share::quota::limit_of;
+use crate::tree_copy::preflight::{self, ShareLimit};
 use crate::volume_job::{ServedVolume, run_until_terminated};
 use crate::{snapshot, tree_copy};
 
 pub const LONG_ABOUT: &str = "Put all files of a share back to what they were in a snapshot.\n\n\
     Run this as root on a host that serves the share's volume, while a denial keeps all users out of the share. The command \
-    closes the share's open files, and takes another snapshot, which keeps the present files. It then replaces them by those of \
-    the older snapshot, with their ACLs, streams and times. Other shares of the volume go on working.\n\n\
+    closes the share's open files, checks that nothing is in the way, and takes another snapshot, which keeps the present files. \
+    It then replaces them by those of the older snapshot, with their ACLs, streams and times. Other shares of the volume go on \
+    working.\n\n\
     After an interruption, the share is incomplete: run the command again.";
 
 pub const EXAMPLE: &str = "Example:\n  \
@@ -63,7 +66,11 @@ pub fn run(arguments: RestoreSnapshotArguments) -> CommandResult {
     run_until_terminated(move || {
         let restoration = block_on(Restoration::prepare(&arguments))?;
         let _lock = restoration.volume.take_lock_over()?;
-        let latest = block_on(restoration.keep_present_files(&arguments.node))?;
+        // Comes before the check, because a rename through an open file can make a path too long.
+        block_on(restoration.close_files(&arguments.node))?;
+        restoration.check_files()?;
+        let create = Change::Create(pb::Done {});
+        let latest = block_on(snapshot::change(&arguments.node, restoration.volume.id, create))?;
         println!("The present files are in the snapshot {latest}.");
         restoration.replace_files(&arguments.node).map_err(|error| {
             anyhow!(
@@ -145,8 +152,7 @@ impl Restoration {
         Ok(files)
     }
 
-    /// Ends the clients' access, and returns the name of a new snapshot.
-    async fn keep_present_files(&self, node: &NodeSelector) -> anyhow::Result<String> {
+    async fn close_files(&self, node: &NodeSelector) -> CommandResult {
         let mut client = node.connect().await?;
         for file in self.open_files(&mut client).await? {
             // Its client may have closed it meanwhile.
@@ -156,19 +162,36 @@ impl Restoration {
                 return Err(error.into());
             }
         }
-        snapshot::change(node, self.volume.id, Change::Create(pb::Done {})).await
+        Ok(())
     }
 
-    fn replace_files(&self, node: &NodeSelector) -> CommandResult {
+    /// The predicate for the entries of the share's directory that belong to the server.
+    fn exclusion(&self) -> impl Fn(&OsStr) -> bool {
         let root = &self.volume.root;
         let destination = self.destination();
         let has_internal_directories =
             destination == *root || subvolumes::is_subvolume(&destination);
         let snapshots = self.snapshot.path.split('/').next().filter(|_| destination == *root);
-        let is_excluded = |name: &OsStr| {
+        move |name: &OsStr| {
             let is_internal = |name| Some(name) == snapshots || is_internal_directory(name);
             has_internal_directories && name.to_str().is_some_and(is_internal)
+        }
+    }
+
+    fn check_files(&self) -> CommandResult {
+        let root = &self.volume.root;
+        let limit = |share: &pb::Share| {
+            let directory = directory_of(root, share);
+            Some(ShareLimit { share: share.name.clone(), directory, bytes: limit_of(share)? })
         };
+        let limits: Vec<ShareLimit> = self.affected.iter().filter_map(limit).collect();
+        preflight::check(&self.source(), &self.destination(), &self.exclusion(), root, &limits)
+    }
+
+    fn replace_files(&self, node: &NodeSelector) -> CommandResult {
+        let root = &self.volume.root;
+        let destination = self.destination();
+        let is_excluded = self.exclusion();
         tree_copy::replace_content(&self.source(), &destination, &is_excluded)?;
         let salt = u128::from(HostRandom.next_u64()) << 64 | u128::from(HostRandom.next_u64());
         restore_external_streams(root, &self.snapshot_root(), &destination, &is_excluded, salt)?;

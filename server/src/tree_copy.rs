@@ -1,5 +1,7 @@
 //! Replaces the content of a directory by that of another one, with all metadata. No client may use the directory meanwhile.
 
+pub mod preflight;
+
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File, FileTimes};
 use std::io;
@@ -21,7 +23,7 @@ const ATTRIBUTE_BYTES_MAX: usize = 64 << 10;
 const ENTRIES_PER_COPY: usize = 5000;
 
 /// `is_excluded` names entries of the two top directories that are neither removed nor copied. Subvolumes in `destination` stay,
-/// with their quotas, and get the new content.
+/// with their quotas, and get the new content. The removal comes first, so run [`preflight::check`] on a destination with files.
 pub fn replace_content(
     source: &Path,
     destination: &Path,

@@ -12,8 +12,12 @@ use holdfast_host::data_directory::with_path;
 use holdfast_mounter::EvictableLock;
 use holdfast_proto::types::VolumeId;
 use holdfast_vfs::local::VolumeIdFile;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
+
+/// Room for a recursive walk of the deepest tree that a path can name.
+const STACK_BYTES: usize = 32 << 20;
 
 /// The epoch of this node's grant if it serves a moving volume, and 0 for a volume that does not move.
 pub fn served_epoch(config: &NodeConfig, status: &pb::StatusReply, volume: u64) -> Option<u64> {
@@ -66,10 +70,14 @@ impl ServedVolume {
 pub fn run_until_terminated(
     work: impl FnOnce() -> CommandResult + Send + 'static,
 ) -> CommandResult {
+    // A walk holds descriptors for each level of a tree, and clients can nest 2,000 levels.
+    let descriptors = getrlimit(Resource::Nofile);
+    setrlimit(Resource::Nofile, Rlimit { current: descriptors.maximum, ..descriptors })?;
     block_on(async {
         let mut terminate = signal(SignalKind::terminate())?;
         let (sender, result) = oneshot::channel();
-        thread::Builder::new().name("job".to_owned()).spawn(move || sender.send(work()))?;
+        let job = thread::Builder::new().name("job".to_owned()).stack_size(STACK_BYTES);
+        job.spawn(move || sender.send(work()))?;
         tokio::select! {
             biased;
             result = result => result?,
