@@ -45,6 +45,11 @@ pub(crate) const EXAMPLE_CONFIG: &str = r#"A configuration file:
 
   [smb]                            # optional
   listen = ["192.0.2.1:445"]       # for clients; default: 0.0.0.0:445
+  public_addresses = []            # what clients use instead, behind NAT or a
+                                   # published port, such as "203.0.113.7". The
+                                   # node then offers no multichannel
+  proxies = []                     # addresses from which proxies connect. Their
+                                   # clients get no multichannel
 
   [quic]                           # optional: SMB over QUIC; see docs/quic.md
   listen = ["192.0.2.1:443"]       # UDP; default: 0.0.0.0:443

@@ -306,6 +306,7 @@ impl JoinedProcess<'_> {
         }
         let listen_addresses = self.config.smb_listen.iter().map(SocketAddr::ip).collect();
         node.addresses.set_host(Arc::new(HostInterfaces), listen_addresses);
+        node.addresses.set_forwarding(self.config.forwarding.clone());
         let report = trouble_report(
             self.config.clone(),
             self.raft_node.clone(),

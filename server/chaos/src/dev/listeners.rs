@@ -8,9 +8,8 @@ use clap::Args;
 use tokio::net::TcpListener;
 
 use crate::live::PageEndpoint;
+use crate::local_cluster::layout::PROXY_IP;
 
-/// The proxy's address on loopback. Nodes have lower ones.
-const PROXY_IP: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 100);
 const TOKEN_LENGTHS: std::ops::RangeInclusive<usize> = 16..=128;
 
 #[derive(Args)]

@@ -19,7 +19,7 @@ use holdfast_host::certificates::{
 };
 use holdfast_host::cluster_identity::{DEFAULT_NAME, new_cluster_id};
 use holdfast_host::config::{
-    FenceSettings, MaintenanceSettings, NodeConfig, NodeTimers, WitnessSettings,
+    FenceSettings, Forwarding, MaintenanceSettings, NodeConfig, NodeTimers, WitnessSettings,
 };
 use holdfast_host::data_directory::{DataDirectory, InitMode, write_atomically};
 use holdfast_host::random::HostRandom;
@@ -35,6 +35,8 @@ use super::ports::ReservedPort;
 const NODES_DEFAULT: u8 = 3;
 /// File with the settings that a dev cluster keeps from one run to the next.
 pub const DEV_STATE_FILE: &str = "dev.toml";
+/// The proxy's address on loopback, from which it also connects to the nodes. They have lower ones.
+pub const PROXY_IP: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 100);
 const VOLUME: VolumeId = VolumeId(1);
 
 /// The ports for clients. They are the same on every node.
@@ -227,6 +229,7 @@ impl ClusterLayout {
             name: format!("node{}", node.0),
             data_directory: self.data_directory(node).path().to_owned(),
             smb_listen: vec![self.address(node)],
+            forwarding: Forwarding { proxies: vec![PROXY_IP.into()], ..Forwarding::default() },
             quic: None,
             address_interface: None,
             metrics: None,

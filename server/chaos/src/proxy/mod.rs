@@ -16,7 +16,7 @@ use std::time::Duration;
 use holdfast_proto::auth::ntlmv2::NtHash;
 use holdfast_proto::types::NodeId;
 use parking_lot::Mutex;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::{Notify, RwLock};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -24,6 +24,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use super::timeline::{RoundTimeline, TimelineEvent};
 use crate::fault::Fault;
 use crate::fault_injector::FaultInjector;
+use crate::local_cluster::layout::PROXY_IP;
 use crate::scheduled_fault::{FaultTrigger, ScheduledFault};
 use crate::trigger_point::{MessageCounts, MessageKind, TriggerPoint};
 use connection::ProxyConnection;
@@ -201,6 +202,16 @@ async fn serve(client: TcpStream, shared: Arc<ProxyState>) {
     shared.timeline.record(TimelineEvent::Disconnected);
 }
 
+/// The nodes of a local cluster recognize the proxy by its address, and offer its clients no multichannel.
+async fn connect_to_node(address: SocketAddr) -> io::Result<TcpStream> {
+    if !(address.is_ipv4() && address.ip().is_loopback()) {
+        return TcpStream::connect(address).await;
+    }
+    let socket = TcpSocket::new_v4()?;
+    socket.bind((PROXY_IP, 0).into())?;
+    socket.connect(address).await
+}
+
 impl ProxyState {
     /// Connects to the node that serves clients now, or else to the next one.
     async fn connect(&self) -> Option<(NodeId, TcpStream)> {
@@ -219,7 +230,7 @@ impl ProxyState {
     async fn try_connect(&self) -> Option<(NodeId, TcpStream)> {
         let preferred_node = self.round.lock().preferred_node;
         for (node, address) in self.cluster.addresses_from(preferred_node) {
-            if let Ok(Ok(server)) = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
+            if let Ok(Ok(server)) = timeout(CONNECT_TIMEOUT, connect_to_node(address)).await {
                 self.round.lock().preferred_node = node;
                 return Some((node, server));
             }

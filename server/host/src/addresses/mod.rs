@@ -21,6 +21,8 @@ use holdfast_cluster::command::ClientPath;
 use parking_lot::Mutex;
 use tracing::warn;
 
+use crate::config::Forwarding;
+
 pub use conflict::AddressProbe;
 pub use selection::{fixed_addresses, multichannel_addresses};
 
@@ -122,6 +124,7 @@ pub struct NodeAddresses {
     host: OnceLock<(Arc<dyn InterfaceSource>, Vec<IpAddr>)>,
     /// The interface that carries floating addresses. Not set if this node takes none.
     port: OnceLock<Arc<dyn FloatingAddressPort>>,
+    forwarding: Mutex<Forwarding>,
 }
 
 impl NodeAddresses {
@@ -133,6 +136,15 @@ impl NodeAddresses {
     /// Sets the host's interfaces and the addresses at which the node listens. Must be called only once.
     pub fn set_host(&self, interfaces: Arc<dyn InterfaceSource>, listen_addresses: Vec<IpAddr>) {
         assert!(self.host.set((interfaces, listen_addresses)).is_ok(), "a node is on one host");
+    }
+
+    pub fn set_forwarding(&self, forwarding: Forwarding) {
+        *self.forwarding.lock() = forwarding;
+    }
+
+    /// False if the client of this connection may have used an address that the node does not have.
+    pub fn offers_multichannel(&self, path: Option<ClientPath>) -> bool {
+        !path.is_some_and(|path| self.forwarding.lock().may_hide_address(path))
     }
 
     /// Sets the interface that carries floating addresses. Must be called only once.

@@ -14,6 +14,7 @@
 mod console;
 mod device;
 mod fence;
+mod forwarding;
 mod maintenance;
 mod metrics;
 mod problem;
@@ -35,6 +36,7 @@ pub use fence::{
     AgentParameters, CephFsFenceSettings, FenceAgent, FenceCommand, FenceMethod, FencePolicy,
     FenceSettings, VolumeFence, WatchdogSettings,
 };
+pub use forwarding::Forwarding;
 use holdfast_cluster::peer_address::PeerAddress;
 use holdfast_cluster::state::limits;
 use holdfast_device::{DeviceKind, DeviceSettings};
@@ -67,6 +69,8 @@ pub struct NodeConfig {
     pub data_directory: PathBuf,
     /// Addresses at which clients connect.
     pub smb_listen: Vec<SocketAddr>,
+    /// NAT and proxies in front of those addresses.
+    pub forwarding: Forwarding,
     /// SMB over QUIC. `None`: it is not offered.
     pub quic: Option<QuicSettings>,
     /// Address at which other nodes connect.
@@ -157,9 +161,10 @@ impl NodeConfig {
             quoted(&self.data_directory.to_string_lossy()),
         );
         if !self.is_arbiter() {
-            let listen: Vec<String> =
-                self.smb_listen.iter().map(|address| format!("\"{address}\"")).collect();
-            text += &format!("\n[smb]\nlisten = [{}]\n", listen.join(", "));
+            text += "\n[smb]\n";
+            text += &list_to_toml("listen", &self.smb_listen);
+            text += &list_to_toml("public_addresses", &self.forwarding.public_addresses);
+            text += &list_to_toml("proxies", &self.forwarding.proxies);
         }
         text += &format!("\n[cluster]\nlisten = \"{}\"\n", self.peer_listen);
         if let Some(directory) = &self.certificates {
@@ -205,6 +210,34 @@ pub fn quoted(text: &str) -> String {
     toml::Value::String(text.to_owned()).to_string()
 }
 
+/// The line of a setting with a list of addresses. An empty list has none.
+fn list_to_toml(key: &str, addresses: &[impl ToString]) -> String {
+    if addresses.is_empty() {
+        return String::new();
+    }
+    let entries: Vec<String> = addresses.iter().map(|it| quoted(&it.to_string())).collect();
+    format!("{key} = [{}]\n", entries.join(", "))
+}
+
+/// Reads `[smb]`: the addresses at which the node listens, and what is in front of them.
+fn read_smb(smb: &ConfigSection<'_>, is_arbiter: bool) -> (Option<Vec<SocketAddr>>, Forwarding) {
+    let listen = smb.optional("listen", |value| value.addresses()).or_else(|| {
+        smb.is_absent("listen").then(|| DEFAULT_SMB_LISTEN.parse().ok().into_iter().collect())
+    });
+    let addresses = |key| smb.optional(key, |value| value.ip_addresses()).unwrap_or_default();
+    let forwarding = Forwarding {
+        public_addresses: addresses("public_addresses"),
+        proxies: addresses("proxies"),
+    };
+    for key in ["listen", "public_addresses", "proxies"] {
+        if is_arbiter && !smb.is_absent(key) {
+            smb.reject(key, "this node is an arbiter and takes no clients: leave the setting out");
+        }
+    }
+    smb.reject_unknown_keys();
+    (listen, forwarding)
+}
+
 /// Reads the whole file. Problems are recorded in the document.
 fn read_config(root: &ConfigSection<'_>, base: &Path) -> Option<NodeConfig> {
     let node = root.section("node");
@@ -222,14 +255,7 @@ fn read_config(root: &ConfigSection<'_>, base: &Path) -> Option<NodeConfig> {
     cluster.reject_unknown_keys();
     let is_arbiter = id.is_some_and(|id| arbiters.contains(&id));
 
-    let smb = root.section("smb");
-    let smb_listen = smb.optional("listen", |value| value.addresses()).or_else(|| {
-        smb.is_absent("listen").then(|| DEFAULT_SMB_LISTEN.parse().ok().into_iter().collect())
-    });
-    if is_arbiter && !smb.is_absent("listen") {
-        smb.reject("listen", "this node is an arbiter and takes no clients: leave the setting out");
-    }
-    smb.reject_unknown_keys();
+    let (smb_listen, forwarding) = read_smb(&root.section("smb"), is_arbiter);
 
     let mut fence = FenceSettings::read(&root.section("fence"));
     let VolumeSections { paths: volumes, snapshots, devices } =
@@ -259,6 +285,7 @@ fn read_config(root: &ConfigSection<'_>, base: &Path) -> Option<NodeConfig> {
         name: name.unwrap_or_else(|| format!("node{}", id.0)),
         data_directory: data_directory?,
         smb_listen: if is_arbiter { Vec::new() } else { smb_listen? },
+        forwarding,
         quic: quic?.into_option(),
         peer_listen: peer_listen?,
         peers: peers?,

@@ -4,7 +4,7 @@
 //! file. Reading continues after a problem, so that all of them are reported.
 
 use std::cell::RefCell;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
@@ -340,6 +340,23 @@ impl ConfigValue<'_> {
             ));
         }
         list.iter().map(|entry| ConfigValue(entry.get_ref()).address()).collect()
+    }
+
+    /// A list of addresses of single hosts, without ports. It may be empty.
+    pub fn ip_addresses(&self) -> Result<Vec<IpAddr>, InvalidSetting> {
+        let Some(list) = self.0.as_array() else {
+            return Err(invalid_setting!(
+                "{} is not a list of addresses: [\"203.0.113.7\"]",
+                self.type_description()
+            ));
+        };
+        let parse = |text: String| match text.parse::<IpAddr>().map(|ip| ip.to_canonical()) {
+            Ok(address) if !address.is_unspecified() => Ok(address),
+            _ => Err(invalid_setting!(
+                "{text:?} is not the IP address of one host, without a port: \"203.0.113.7\""
+            )),
+        };
+        list.iter().map(|entry| parse(ConfigValue(entry.get_ref()).text()?)).collect()
     }
 
     /// A list of strings, which may be empty.

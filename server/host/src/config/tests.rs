@@ -55,6 +55,20 @@ fn a_good_file_is_read_and_written_back() {
 }
 
 #[test]
+fn public_addresses_and_proxies_are_addresses_of_single_hosts() {
+    let with = |line: &str| VALID_CONFIG.replace("[smb]", &format!("[smb]\n{line}"));
+    let path = Path::new("/etc/holdfast/node.toml");
+    let text = with("public_addresses = [\"2001:db8::7\"]\nproxies = [\"::ffff:192.0.2.8\"]");
+    let config = NodeConfig::parse(path, &text).unwrap();
+    assert_eq!(config.forwarding.public_addresses[0].to_string(), "2001:db8::7");
+    assert_eq!(config.forwarding.proxies[0].to_string(), "192.0.2.8");
+    assert_eq!(NodeConfig::parse(path, &config.to_toml()).unwrap(), config);
+    for wrong in ["\"192.0.2.8\"", "[\"192.0.2.8:445\"]", "[\"0.0.0.0\"]", "[\"files\"]", "[7]"] {
+        assert_refused(&with(&format!("public_addresses = {wrong}")), "7: smb.public_addresses");
+    }
+}
+
+#[test]
 fn delegation_is_on_unless_it_is_switched_off() {
     let path = Path::new("/etc/holdfast/node.toml");
     assert!(NodeConfig::parse(path, VALID_CONFIG).unwrap().delegation);

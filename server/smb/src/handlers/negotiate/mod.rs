@@ -60,6 +60,9 @@ struct NegotiatePlan {
 pub async fn handle(context: ConnectionContext, request: NegotiateRequest) -> HandlerResult {
     let mut plan = plan(&request)?;
     plan.capabilities |= dfs_capability(&context.node);
+    if !context.node.addresses.offers_multichannel(context.connection.path) {
+        plan.capabilities = plan.capabilities.without(GlobalCapabilities::MULTI_CHANNEL);
+    }
     let identity = ServerIdentity::from_state(&context.node.cluster.state())
         .ok_or(RequestFailure::NotReady)?;
     let response = respond(&context.node, &identity, &plan);
