@@ -57,17 +57,7 @@ pub fn run(command: PrivilegeCommand) -> CommandResult {
                 print_success(message)
             }
             PrivilegeCommand::Revoke(PrivilegeChange { account, privileges, node }) => {
-                let message = format!(
-                    "Revoked from \"{account}\": {}. This applies from the next logon.",
-                    privileges.join(", ")
-                );
-                let request = pb::ChangePrivilegesRequest {
-                    account,
-                    granted: Vec::new(),
-                    revoked: privileges,
-                };
-                node.connect().await?.change_privileges(request).await?;
-                print_success(message)
+                revoke(&account, privileges, &node).await
             }
             PrivilegeCommand::List { format, node } => {
                 format.print_columns(
@@ -79,4 +69,21 @@ pub fn run(command: PrivilegeCommand) -> CommandResult {
             }
         }
     })
+}
+
+async fn revoke(account: &str, revoked: Vec<String>, node: &NodeSelector) -> CommandResult {
+    let names = revoked.join(", ");
+    let mut client = node.connect().await?;
+    let before = client.list_privileges().await?;
+    let request =
+        pb::ChangePrivilegesRequest { account: account.to_owned(), granted: Vec::new(), revoked };
+    client.change_privileges(request).await?;
+    if client.list_privileges().await? == before {
+        return print_success(format_args!(
+            "Nothing was revoked: \"{account}\" has not been granted {names}. `holdfast privilege list` shows who has."
+        ));
+    }
+    print_success(format_args!(
+        "Revoked from \"{account}\": {names}. This applies from the next logon."
+    ))
 }

@@ -9,10 +9,11 @@ use crate::pb;
 use crate::policy_values::parse_privileges;
 use crate::share_access::PrincipalResolver;
 
-pub(crate) async fn change_command(
+/// The commands for a change. There are none for a revocation of privileges that the account does not have.
+pub(crate) async fn commands(
     node: &Node,
     request: &pb::ChangePrivilegesRequest,
-) -> Result<ClusterCommand, Status> {
+) -> Result<Vec<ClusterCommand>, Status> {
     let parse = |names| -> Result<Privileges, Status> {
         parse_privileges(names).map_err(|error| Status::invalid_argument(error.to_string()))
     };
@@ -23,14 +24,25 @@ pub(crate) async fn change_command(
     let revoked = parse(&request.revoked)?;
     let grants = state.cluster().map_or(&[][..], |cluster| &cluster.privileges);
     let loses_privilege = |sid: &Sid| {
-        let held = grants.iter().find(|grant| grant.sid == *sid).map(|grant| grant.privileges);
-        granted.is_empty() && held.is_some_and(|held| held.without(revoked) != held)
+        grants.iter().any(|it| it.sid == *sid && it.privileges.without(revoked) != it.privileges)
     };
-    let sid = match resolver.resolve_for_removal(&request.account, loses_privilege)? {
-        Some(sid) => sid,
-        None => resolver.resolve_name(&request.account)?,
-    };
-    Ok(ClusterCommand::ChangePrivileges { sid, granted, revoked })
+    let account = &request.account;
+    let revocation =
+        |sid| ClusterCommand::ChangePrivileges { sid, granted: Privileges::NONE, revoked };
+    let losers = resolver.resolve_for_removal(account, loses_privilege)?;
+    let mut commands: Vec<ClusterCommand> = losers.into_iter().map(revocation).collect();
+    if !granted.is_empty() {
+        let sid = resolver.resolve_name(account)?;
+        commands.push(ClusterCommand::ChangePrivileges { sid, granted, revoked: Privileges::NONE });
+    }
+    if commands.is_empty()
+        && let Some(groups) = resolver.describe_groups(account, loses_privilege)
+    {
+        return Err(Status::failed_precondition(format!(
+            "nothing was revoked: \"{account}\" has that only through {groups}. Revoke it there, or end the membership"
+        )));
+    }
+    Ok(commands)
 }
 
 pub(crate) async fn list(node: &Node) -> Result<pb::PrivilegeList, Status> {

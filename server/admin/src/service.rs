@@ -186,6 +186,9 @@ impl Admin for AdminService {
         }
         let settings = users::merge_settings(request, before.as_ref(), own)?;
         let settings = settings.for_version(self.cluster()?.state().version());
+        if replace {
+            users::ensure_denials_stay(&self.cluster()?.state(), &settings)?;
+        }
         let sid = settings.sid.as_ref().map(|sid| format!("another user with {sid}"));
         let explain_refusal = |refusal: CommandRefusal| match refusal {
             CommandRefusal::InUse => {
@@ -693,8 +696,10 @@ impl Admin for AdminService {
         request: Request<pb::ChangePrivilegesRequest>,
     ) -> Result<Response<pb::Done>, Status> {
         self.catch_up().await?;
-        let command = privileges::change_command(&self.joined()?.node, request.get_ref()).await?;
-        self.submit(command, "an account with privileges").await
+        for command in privileges::commands(&self.joined()?.node, request.get_ref()).await? {
+            self.submit(command, "an account with privileges").await?;
+        }
+        Ok(Response::new(pb::Done {}))
     }
 
     async fn list_privileges(

@@ -14,6 +14,7 @@ use tonic::Status;
 use super::built_in_names::{self, NameUse};
 use super::pb;
 use super::refusals::refusal_status;
+use super::users::sids_of_account;
 
 /// Translates between the names and the SIDs of users and groups.
 pub(super) struct PrincipalResolver<'a> {
@@ -60,22 +61,46 @@ impl<'a> PrincipalResolver<'a> {
     /// cluster this is the SID of the cluster, which the user keeps whatever other SID the settings
     /// name.
     pub(super) fn resolve_name(&self, name: &str) -> Result<Sid, Status> {
-        Ok(self.resolve_name_for(name, NameUse::Other)?.swap_remove(0))
+        self.resolve_meaning(&built_in_names::meanings(self.state, name, NameUse::Other)[0])
     }
 
-    /// The SID of each of the [meanings](built_in_names::meanings) of a name.
-    fn resolve_name_for(&self, name: &str, name_use: NameUse) -> Result<Vec<Sid>, Status> {
-        let meanings = built_in_names::meanings(self.state, name, name_use);
-        meanings.iter().map(|meaning| self.resolve_meaning(meaning)).collect()
+    /// All SIDs that one meaning of a name stands for, beginning with that of new entries. A SID stands only for itself.
+    fn sids_of_meaning(&self, meaning: &str) -> Result<Vec<Sid>, Status> {
+        let sid = self.resolve_meaning(meaning)?;
+        Ok(if meaning.parse::<Sid>().is_ok() {
+            vec![sid]
+        } else {
+            sids_of_account(self.state, &sid)
+        })
     }
 
-    /// The SID whose entry is removed for a name. None if the name has no entry.
+    /// The SIDs whose entries are removed for a name: those of its first meaning that has any. Empty if the name has no entry.
     pub(super) fn resolve_for_removal(
         &self,
         name: &str,
         has_entry: impl Fn(&Sid) -> bool,
-    ) -> Result<Option<Sid>, Status> {
-        Ok(self.resolve_name_for(name, NameUse::Removal)?.into_iter().find(has_entry))
+    ) -> Result<Vec<Sid>, Status> {
+        for meaning in built_in_names::meanings(self.state, name, NameUse::Removal) {
+            let mut sids = self.sids_of_meaning(&meaning)?;
+            sids.retain(&has_entry);
+            if !sids.is_empty() {
+                return Ok(sids);
+            }
+        }
+        Ok(Vec::new())
+    }
+
+    /// Lists the groups of a user of the cluster that have an entry, for a message. None if there are none.
+    pub(super) fn describe_groups(
+        &self,
+        name: &str,
+        has_entry: impl Fn(&Sid) -> bool,
+    ) -> Option<String> {
+        let user = self.state.user_by_name(built_in_names::account_name(name))?;
+        let groups = groups_of_user(self.state, self.identity.cluster_id, user);
+        let name_of = |sid: Sid| self.resolve_sid(&sid).unwrap_or_else(|| sid.to_string());
+        let names: Vec<String> = groups.into_iter().filter(has_entry).map(name_of).collect();
+        (!names.is_empty()).then(|| names.join(", "))
     }
 
     fn resolve_meaning(&self, name: &str) -> Result<Sid, Status> {
@@ -117,7 +142,7 @@ impl<'a> PrincipalResolver<'a> {
             let visible = self
                 .with_context(|facts| principals::by_name(facts, meaning))
                 .map(|principal| principal.sid);
-            Ok(visible.into_iter().chain([self.resolve_meaning(meaning)?]).collect())
+            Ok(visible.into_iter().chain(self.sids_of_meaning(meaning)?).collect())
         };
         built_in_names::meanings(self.state, name, name_use).iter().map(sids_of).collect()
     }
@@ -155,13 +180,14 @@ pub(super) async fn change_command(
     resolver.look_up(node, request.names.iter().chain(&request.removed), [].iter()).await;
     let access = AccessMask(request.access) & AccessMask::FILE_ALL;
     let mut entries = Vec::new();
+    let mut removed = Vec::new();
     for name in &request.names {
-        let sids = resolver.resolve_name_for(name, NameUse::of_entry(request.denied))?;
-        entries.extend(sids.into_iter().map(|sid| ShareEntry {
-            sid,
-            access,
-            denied: request.denied,
-        }));
+        for meaning in built_in_names::meanings(&state, name, NameUse::of_entry(request.denied)) {
+            let mut sids = resolver.sids_of_meaning(&meaning)?;
+            entries.push(ShareEntry { sid: sids.remove(0), access, denied: request.denied });
+            // The new entry also replaces those for the account's other SIDs.
+            removed.extend(sids);
+        }
     }
     if !entries.is_empty() && access == AccessMask::NONE {
         return Err(Status::invalid_argument("an entry has to name a right"));
@@ -172,13 +198,17 @@ pub(super) async fn change_command(
     let share = state
         .share_by_name(&request.share)
         .ok_or_else(|| refusal_status(CommandRefusal::NotFound, &subject))?;
-    let mut removed = Vec::new();
+    let has_entry = |sid: &Sid| share.access.iter().any(|entry| entry.sid == *sid);
+    removed.retain(has_entry);
     for name in &request.removed {
-        let has_entry = |sid: &Sid| share.access.iter().any(|entry| entry.sid == *sid);
-        let Some(sid) = resolver.resolve_for_removal(name, has_entry)? else {
-            return Err(Status::not_found(format!("{subject} has no entry for \"{name}\"")));
-        };
-        removed.push(sid);
+        let sids = resolver.resolve_for_removal(name, has_entry)?;
+        if sids.is_empty() {
+            let groups = resolver.describe_groups(name, has_entry);
+            let hint = groups.map(|groups| format!(", whose rights there come through {groups}"));
+            let hint = hint.unwrap_or_default();
+            return Err(Status::not_found(format!("{subject} has no entry for \"{name}\"{hint}")));
+        }
+        removed.extend(sids);
     }
     Ok(ClusterCommand::ChangeShareAccess {
         share: request.share,

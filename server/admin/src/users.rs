@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_auth::{sid_of_group, sid_of_user};
-use holdfast_cluster::command::{ClusterCommand, KerberosKeys, UserSettings};
+use holdfast_auth::{cluster_sid, groups_of_user, sid_of_group, sid_of_user};
+use holdfast_cluster::command::{ClusterCommand, KerberosKeys, ShareEntry, UserSettings};
 use holdfast_cluster::state::{ClusterState, GroupRecord, UserRecord};
 use holdfast_proto::types::{Guid, Sid};
 use tonic::Status;
@@ -48,6 +48,61 @@ pub(super) fn merge_settings(
         }
     }
     Ok(settings)
+}
+
+/// All SIDs of the user or group of the cluster that has `sid`, which comes first. Any other SID stands for itself.
+pub(super) fn sids_of_account(state: &ClusterState, sid: &Sid) -> Vec<Sid> {
+    let cluster_id = state.cluster().map(|cluster| cluster.cluster_id).unwrap_or_default();
+    let users = state.users().map(|user| (user.rid, &user.settings.sid));
+    let groups = state.groups().map(|group| (group.rid, &group.sid));
+    let is_its_own = |(rid, given): &(u32, &Option<Sid>)| {
+        given.as_ref() == Some(sid)
+            || sid.sub_authorities.last() == Some(rid) && cluster_sid(cluster_id, *rid) == *sid
+    };
+    let mut sids = vec![sid.clone()];
+    if let Some((rid, given)) = users.chain(groups).find(is_its_own) {
+        let all = given.iter().cloned().chain([cluster_sid(cluster_id, rid)]);
+        sids.extend(all.filter(|other| other != sid));
+    }
+    sids
+}
+
+/// Refuses new settings of a user that would end a denial which may be meant for that very user.
+///
+/// An import by release 0.5 left the entries of shares with the SIDs of the former cluster, which a user holds only by its `sid` or
+/// among its `groups`. Such a SID is told from a real group only in that no other user has it.
+pub(super) fn ensure_denials_stay(
+    state: &ClusterState,
+    settings: &UserSettings,
+) -> Result<(), Status> {
+    let (Some(user), Some(cluster)) = (state.user_by_name(&settings.name), state.cluster()) else {
+        return Ok(());
+    };
+    let changed = UserRecord { settings: settings.clone(), ..user.clone() };
+    let mut kept = groups_of_user(state, cluster.cluster_id, &changed);
+    kept.push(sid_of_user(cluster.cluster_id, &changed));
+    let may_be_former_sid = |sid: &Sid| {
+        matches!((sid.authority, &sid.sub_authorities[..]), (5, [21, _, _, _, _]))
+            && state.groups().all(|group| sid_of_group(cluster.cluster_id, group) != *sid)
+            && state.users().all(|it| it.rid == user.rid || !it.settings.groups.contains(sid))
+    };
+    let had = user.settings.sid.iter().chain(&user.settings.groups);
+    let lost: Vec<&Sid> = had.filter(|sid| !kept.contains(sid) && may_be_former_sid(sid)).collect();
+    for share in state.configured_shares() {
+        let denials = || share.access.iter().filter(|entry| entry.denied);
+        let stays = |denial: &ShareEntry| {
+            denials().any(|other| kept.contains(&other.sid) && other.access.contains(denial.access))
+        };
+        if let Some(denial) = denials().find(|it| lost.contains(&&it.sid) && !stays(it)) {
+            let (share, user) = (&share.settings.name, &settings.name);
+            return Err(Status::failed_precondition(format!(
+                "the share \"{share}\" denies \"{user}\" by the SID {}, which this change would take from the user. First deny \
+                 the user by name, which you can revoke afterwards: holdfast share deny {share} {user}",
+                denial.sid
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Every user, by name.

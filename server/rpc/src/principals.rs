@@ -12,7 +12,7 @@ use super::RpcContext;
 
 /// Last part of the SID of the group that contains all users of the cluster, as in
 /// [`holdfast_node::access::AccessToken`].
-const USERS_GROUP: u32 = 513;
+pub const USERS_GROUP: u32 = 513;
 const USERS_GROUP_NAME: &str = "Domain Users";
 
 /// Stands for the cluster's own domain, whatever its name is, as in `.\jane` on Windows.

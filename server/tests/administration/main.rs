@@ -10,6 +10,7 @@ mod host_checks;
 mod input_files;
 mod limits;
 mod overlapping_shares;
+mod restored_cluster;
 mod service;
 mod settings_import;
 mod support;

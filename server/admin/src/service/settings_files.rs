@@ -53,7 +53,7 @@ impl AdminService {
             let changes = format!("{} changes", plan.commands().count());
             auditor
                 .record_started(AdminAction::new("import settings", String::new()).change(changes));
-            settings::execute(&plan, submit).await?;
+            settings::execute(cluster, &plan, submit).await?;
         }
         Ok(plan.to_reply())
     }

@@ -8,12 +8,13 @@ use std::net::IpAddr;
 use holdfast_auth::{groups_in_settings, keytab, sid_of_group, sid_of_user};
 use holdfast_cluster::command::{DomainSettings, KerberosKeys, Keytab, NtlmRule, UserSettings};
 use holdfast_cluster::ports::RandomSource;
-use holdfast_cluster::state::{ClusterState, GroupRecord, UserRecord};
+use holdfast_cluster::state::{ClusterState, GroupRecord, ShareRecord, UserRecord};
 use holdfast_host::random::HostRandom;
 use holdfast_proto::types::{Guid, Sid};
 use serde::{Deserialize, Serialize};
 
 use super::formats::{hex, hex_bytes, is_default, optional_sid};
+use super::former_sids::exported_group_sids;
 use super::problems::FileLines;
 use super::share_section::{ShareSection, account_names};
 use crate::audit::{self, UnknownAuditKind};
@@ -77,7 +78,7 @@ pub(super) struct ClusterSection {
     #[serde(default)]
     name: String,
     #[serde(default)]
-    id: String,
+    pub id: String,
     /// The last log entry that the settings contain.
     #[serde(default, skip_serializing_if = "is_default")]
     entry: u64,
@@ -165,6 +166,13 @@ impl SettingsFile {
     /// The settings in a state, whose last entry is `entry`. None if the state has no cluster.
     pub fn from_state(state: &ClusterState, entry: u64) -> Option<SettingsFile> {
         let cluster = state.cluster()?;
+        let group_sids = exported_group_sids(state, cluster.cluster_id);
+        let exported = |sid: &Sid| group_sids.get(sid).unwrap_or(sid).clone();
+        let share_section = |record: &ShareRecord| {
+            let mut record = record.clone();
+            record.access.iter_mut().for_each(|entry| entry.sid = exported(&entry.sid));
+            ShareSection::from_record(&record)
+        };
         Some(SettingsFile {
             format: FORMAT_VERSION,
             program: env!("CARGO_PKG_VERSION").to_owned(),
@@ -183,12 +191,12 @@ impl SettingsFile {
                 .users()
                 .map(|user| UserSection::from_record(user, cluster.cluster_id))
                 .collect(),
-            shares: state.configured_shares().map(ShareSection::from_record).collect(),
+            shares: state.configured_shares().map(share_section).collect(),
             privileges: cluster
                 .privileges
                 .iter()
                 .map(|grant| PrivilegeSection {
-                    account: grant.sid.to_string(),
+                    account: exported(&grant.sid).to_string(),
                     grant: grant.privileges.names(),
                 })
                 .collect(),

@@ -17,6 +17,7 @@ const CONCURRENT_SUBMITS: usize = 32;
 /// # Errors
 /// The cluster does not reply, or was changed concurrently. The import can be repeated.
 pub async fn execute<F>(
+    cluster: &dyn Cluster,
     plan: &SettingsPlan,
     submit: impl Fn(ClusterCommand, String) -> F,
 ) -> Result<(), Status>
@@ -25,11 +26,11 @@ where
 {
     let changes = plan.steps.iter().filter(|step| !step.commands.is_empty());
     let (dependent, independent): (Vec<&PlanStep>, Vec<&PlanStep>) =
-        changes.partition(|step| step.needs_users());
+        changes.partition(|step| step.needs_users(&plan.expected_users));
     let mut completed = 0;
     for batch in independent.chunks(CONCURRENT_SUBMITS).chain(dependent.chunks(CONCURRENT_SUBMITS))
     {
-        let submitted = batch.iter().map(|step| execute_step(step, &submit));
+        let submitted = batch.iter().map(|step| execute_step(cluster, plan, step, &submit));
         for outcome in join_all(submitted).await {
             outcome.map_err(|status| {
                 let reason = status.message();
@@ -56,6 +57,8 @@ pub async fn submit(
 }
 
 async fn execute_step<F>(
+    cluster: &dyn Cluster,
+    plan: &SettingsPlan,
     step: &PlanStep,
     submit: &impl Fn(ClusterCommand, String) -> F,
 ) -> Result<(), Status>
@@ -63,26 +66,28 @@ where
     F: Future<Output = Result<(), Status>>,
 {
     for command in &step.commands {
-        submit(command.clone(), step.item.subject.clone()).await?;
+        let command = plan.expected_users.correct(command.clone(), &cluster.state())?;
+        submit(command, step.item.subject.clone()).await?;
     }
     Ok(())
 }
 
 #[cfg(test)]
 mod tests {
-    use holdfast_auth::groups_of_user;
+    use holdfast_auth::{cluster_sid, groups_of_user};
     use holdfast_cluster::command::{DomainSettings, Keytab, NtlmRule, ShareEntry, ShareSettings};
     use holdfast_node::testing::SingleNodeCluster;
     use holdfast_proto::types::AccessMask;
 
     use super::*;
     use crate::pb::import_step::Kind;
+    use crate::settings::file::PrivilegeSection;
     use crate::settings::{PlanMode, SettingsFile, SettingsProblems};
     use holdfast_auth::sid_of_group;
     use holdfast_cluster::command::UserSettings;
     use holdfast_cluster::outcome::CommandRefusal;
     use holdfast_cluster::state::ClusterState;
-    use holdfast_proto::types::Sid;
+    use holdfast_proto::types::{Guid, Sid};
 
     /// One key for `f@R`.
     const KEYTAB: &[u8] =
@@ -100,7 +105,7 @@ mod tests {
     }
 
     async fn execute(cluster: &dyn Cluster, plan: &SettingsPlan) -> Result<(), Status> {
-        super::execute(plan, |command, subject| submit(cluster, command, subject)).await
+        super::execute(cluster, plan, |command, subject| submit(cluster, command, subject)).await
     }
 
     fn cluster() -> SingleNodeCluster {
@@ -167,6 +172,26 @@ mod tests {
         );
         execute(&new, &SettingsPlan::new(&file, &new.state(), true).unwrap()).await.unwrap();
         assert!(!holds("jim"));
+    }
+
+    #[tokio::test]
+    async fn a_right_follows_a_user_who_gets_another_number_than_planned() {
+        let old = cluster();
+        let own_sid = |cluster: &SingleNodeCluster, id| {
+            cluster_sid(id, cluster.state().user_by_name("jim").unwrap().rid)
+        };
+        let former_id = Guid([9; 16]);
+        let mut file = SettingsFile::from_state(&old.state(), 1).unwrap();
+        file.cluster.as_mut().unwrap().id = former_id.to_string();
+        file.users[1].sid = Some(own_sid(&old, former_id));
+        let account = own_sid(&old, former_id).to_string();
+        file.privileges.push(PrivilegeSection { account, grant: vec!["backup".to_owned()] });
+        let new = SingleNodeCluster::new();
+        let plan = SettingsPlan::new(&file, &new.state(), false).unwrap();
+        new.apply(ClusterCommand::PutGroup { name: "meanwhile".to_owned() }.into());
+        execute(&new, &plan).await.unwrap();
+        let settings = new.state().cluster().unwrap().clone();
+        assert_eq!(settings.privileges[0].sid, own_sid(&new, settings.cluster_id));
     }
 
     fn kinds(plan: &SettingsPlan) -> Vec<Kind> {

@@ -5,6 +5,7 @@ mod changes;
 mod dry_run;
 mod file;
 mod formats;
+mod former_sids;
 mod import;
 mod parsing;
 mod plan;

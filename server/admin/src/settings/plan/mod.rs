@@ -16,6 +16,7 @@ use holdfast_cluster::state::ClusterState;
 use holdfast_proto::types::{FoldedName, Guid, Sid};
 
 use super::dry_run::DryRun;
+use super::former_sids::{self, ExpectedUsers};
 use super::problems::SectionLines;
 use super::{SettingsFile, SettingsProblems};
 use crate::exceeded_limits;
@@ -39,6 +40,7 @@ pub struct SettingsPlan {
     pub steps: Vec<PlanStep>,
     /// The plan's SIDs of new accounts assume this value of [`ClusterState::next_rid`].
     pub next_rid: u32,
+    pub expected_users: ExpectedUsers,
 }
 
 /// One item, compared with the cluster.
@@ -74,8 +76,11 @@ impl PlanItem {
 
 impl PlanStep {
     /// True if the commands must run after those that add users.
-    pub fn needs_users(&self) -> bool {
-        self.commands.iter().any(|command| matches!(command, ClusterCommand::ChangeMembers { .. }))
+    pub fn needs_users(&self, expected: &ExpectedUsers) -> bool {
+        self.commands.iter().any(|command| {
+            matches!(command, ClusterCommand::ChangeMembers { .. })
+                || expected.are_named_by(command)
+        })
     }
 }
 
@@ -94,6 +99,7 @@ impl SettingsPlan {
             dry_run: DryRun::new(state),
             steps: Vec::new(),
             subjects: BTreeSet::new(),
+            successors: BTreeMap::new(),
             problems: SettingsProblems::default(),
         };
         // Deletions free names and SIDs, and shares need the SIDs of accounts.
@@ -101,12 +107,16 @@ impl SettingsPlan {
         builder.plan_cluster();
         builder.plan_users();
         builder.plan_groups();
+        builder.successors = former_sids::successors(file, &builder.dry_run.state);
         builder.plan_shares();
         builder.plan_domain();
         builder.plan_addresses();
         builder.plan_privileges();
         builder.plan_schedules();
-        (SettingsPlan { steps: builder.steps, next_rid: state.next_rid() }, builder.problems)
+        let expected_users = ExpectedUsers::new(state, &builder.dry_run.state, builder.cluster_id);
+        let plan =
+            SettingsPlan { steps: builder.steps, next_rid: state.next_rid(), expected_users };
+        (plan, builder.problems)
     }
 
     /// All commands of the plan, in order.
@@ -138,12 +148,19 @@ struct PlanBuilder<'a> {
     steps: Vec<PlanStep>,
     /// The items so far, to find those that the file has twice.
     subjects: BTreeSet<FoldedName>,
+    /// See [`former_sids::successors`]. Empty until the users are planned.
+    successors: BTreeMap<Sid, Sid>,
     problems: SettingsProblems,
 }
 
 impl PlanBuilder<'_> {
     fn item(&self, subject: String, section: &str, index: usize) -> PlanItem {
         PlanItem { subject, lines: self.file.lines.section(section, index).cloned() }
+    }
+
+    /// The SID by which this cluster's rights name the account that the file names by `sid`.
+    fn stored_sid(&self, sid: &Sid) -> Sid {
+        self.successors.get(sid).unwrap_or(sid).clone()
     }
 
     fn compare<T>(&self, existing: Option<T>, is_equal: impl FnOnce(T) -> bool) -> Kind {

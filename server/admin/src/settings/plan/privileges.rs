@@ -9,6 +9,7 @@ use super::{PlanBuilder, PlanStep};
 use crate::built_in_names::NameUse;
 use crate::policy_values::parse_privileges;
 use crate::settings::share_section::account_names;
+use crate::users::sids_of_account;
 
 impl PlanBuilder<'_> {
     pub(super) fn plan_privileges(&mut self) {
@@ -22,17 +23,27 @@ impl PlanBuilder<'_> {
                 self.resolve_accounts(&item, "account", &section.account, NameUse::Other).pop();
             let granted = self.check(&item, "grant", parse_privileges(&section.grant));
             let (Some(sid), Some(granted)) = (sid, granted) else { continue };
+            let sid = self.stored_sid(&sid);
             let held = unlisted.remove(&sid).unwrap_or_default();
-            let is_set = held == granted || !held.is_empty();
+            let mut commands = vec![ClusterCommand::ChangePrivileges {
+                sid: sid.clone(),
+                granted,
+                revoked: held.without(granted),
+            }];
+            let mut held_in_all = held;
+            for other in self.other_sids(&sid, &section.account) {
+                let Some(revoked) = unlisted.remove(&other) else { continue };
+                held_in_all |= revoked;
+                let granted = Privileges::NONE;
+                commands.push(ClusterCommand::ChangePrivileges { sid: other, granted, revoked });
+            }
+            let is_equal = held == granted && commands.len() == 1;
+            let is_set = is_equal || !held_in_all.is_empty();
             self.add_step(PlanStep {
                 item,
-                kind: self.compare(is_set.then_some(held), |held| held == granted),
-                commands: vec![ClusterCommand::ChangePrivileges {
-                    sid,
-                    granted,
-                    revoked: held.without(granted),
-                }],
-                details: vec![format!("grant: {:?} -> {:?}", held.names(), granted.names())],
+                kind: self.compare(is_set.then_some(()), |()| is_equal),
+                commands,
+                details: vec![format!("grant: {:?} -> {:?}", held_in_all.names(), granted.names())],
             });
         }
         let names = account_names(self.before);
@@ -44,5 +55,19 @@ impl PlanBuilder<'_> {
             )
         });
         self.plan_missing(missing.collect());
+    }
+
+    /// The other SIDs that the section of `account` stands for, unless they have sections of their own. `sid` is the stored one.
+    fn other_sids(&self, sid: &Sid, account: &str) -> Vec<Sid> {
+        let mut sids = match account.parse::<Sid>() {
+            Ok(written) => vec![written],
+            Err(_) => sids_of_account(&self.dry_run.state, sid),
+        };
+        let has_own_section = |other: &Sid| {
+            let text = other.to_string();
+            self.file.privileges.iter().any(|it| it.account == text && it.account != account)
+        };
+        sids.retain(|other| other != sid && !has_own_section(other));
+        sids
     }
 }

@@ -105,6 +105,7 @@ impl PlanBuilder<'_> {
             }));
         }
         let mut entries = share.access(entries);
+        entries.iter_mut().for_each(|entry| entry.sid = self.stored_sid(&entry.sid));
         if entries.len() > limits::SHARE_ENTRIES {
             self.problems.push(item.problem(
                 "",
