@@ -22,6 +22,12 @@ pub enum InvalidValue {
         "{0:?} is no privilege: write backup, restore, security, manage-volume or backup-operator"
     )]
     Privilege(String),
+    #[error(
+        "{written:?} would be one pattern. For several, write {parts:?} in a file, and '{}' in a command. In one name, ? stands for \
+         any character",
+        parts.join(",")
+    )]
+    PatternList { written: String, parts: Vec<String> },
 }
 
 /// Parses a number of bytes with its unit.
@@ -48,6 +54,27 @@ pub fn parse_network(text: &str) -> Result<IpNet, InvalidValue> {
     // Clients' addresses are compared as IPv4, so a network of IPv4-mapped addresses would match nobody.
     let network = network.filter(|network| network.addr() == network.addr().to_canonical());
     network.map(|network| network.trunc()).ok_or_else(|| InvalidValue::Network(text.to_owned()))
+}
+
+/// Refuses a pattern for names that looks like a list of several, because it would match none of those names.
+pub fn check_single_pattern(pattern: &str) -> Result<(), InvalidValue> {
+    let split = |separators: &[char]| -> Vec<String> {
+        let parts = pattern.split(separators).map(str::trim).filter(|part| !part.is_empty());
+        parts.map(str::to_owned).collect()
+    };
+    let punctuated = split(&[',', ';', '|']);
+    let words = split(&[',', ';', '|', ' ']);
+    // Single patterns may have these characters, too, as `*,v` and `Copy of *` do.
+    let parts = if words.len() > 1 && words.iter().all(|word| word.starts_with("*.")) {
+        words
+    } else if punctuated.iter().filter(|part| part.contains(['*', '.'])).count() > 1
+        || [", ", "; "].iter().any(|separator| pattern.contains(separator))
+    {
+        punctuated
+    } else {
+        return Ok(());
+    };
+    Err(InvalidValue::PatternList { written: pattern.to_owned(), parts })
 }
 
 /// Parses the interval of a schedule, and returns its seconds.
@@ -87,6 +114,21 @@ mod tests {
         }
         for text in ["", "5", "0d", "1500ms", "-1d"] {
             assert!(parse_interval(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_list_in_one_pattern_is_refused_with_its_right_spelling() {
+        for list in ["*.exe, *.bat", "*.exe,*.bat", "*.exe;*.bat", "*.exe *.bat", "*.exe | *.bat"] {
+            let message = check_single_pattern(list).unwrap_err().to_string();
+            assert!(message.contains(r#"["*.exe", "*.bat"] in a file"#), "{message}");
+        }
+        for list in ["Thumbs.db,desktop.ini", "core, tmp"] {
+            assert!(check_single_pattern(list).is_err(), "{list}");
+        }
+        for pattern in ["*.exe", "*,v", "Copy of *.doc", "Network Trash Folder", "a?b", "* - *.tmp"]
+        {
+            assert!(check_single_pattern(pattern).is_ok(), "{pattern}");
         }
     }
 

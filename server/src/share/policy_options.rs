@@ -3,7 +3,7 @@
 use anyhow::Context;
 use clap::Args;
 use holdfast_admin::pb;
-use holdfast_admin::policy_values::{format_size, parse_size};
+use holdfast_admin::policy_values::{InvalidValue, check_single_pattern, format_size, parse_size};
 use holdfast_cli::argument_values::parse_yes_or_no;
 use holdfast_proto::types::FoldedName;
 use serde_json::{Value, json};
@@ -72,13 +72,13 @@ pub(super) struct PolicyOptions {
     #[arg(long, group = "ShareChanges", value_name = "DAYS|none", value_parser = |text: &str| parse_optional(text, str::parse::<u32>))]
     recycle_days: Option<OptionalNumber<u32>>,
     /// Delete files permanently if their name or that of a directory above them matches, such as '*.tmp'
-    #[arg(long, group = "ShareChanges", value_name = "PATTERN,...|none", value_delimiter = ',')]
+    #[arg(long, group = "ShareChanges", value_name = "PATTERN,...|none", value_delimiter = ',', value_parser = parse_pattern)]
     recycle_exclude: Option<Vec<String>>,
     /// Give the attribute "hidden" to matching names, such as '.*'
-    #[arg(long, group = "ShareChanges", value_name = "PATTERN,...|none", value_delimiter = ',')]
+    #[arg(long, group = "ShareChanges", value_name = "PATTERN,...|none", value_delimiter = ',', value_parser = parse_pattern)]
     hidden_names: Option<Vec<String>>,
     /// Do not let clients list, open or create matching names, such as '*.exe'
-    #[arg(long, group = "ShareChanges", value_name = "PATTERN,...|none", value_delimiter = ',')]
+    #[arg(long, group = "ShareChanges", value_name = "PATTERN,...|none", value_delimiter = ',', value_parser = parse_pattern)]
     forbidden_names: Option<Vec<String>>,
     /// Let users delete a directory that contains only forbidden names. These are deleted permanently with it
     #[arg(long, group = "ShareChanges", value_name = "yes|no", num_args = 0..=1, default_missing_value = "true", value_parser = parse_yes_or_no)]
@@ -110,6 +110,10 @@ pub(super) struct PolicyOptions {
     /// The size of the disk that Time Machine sees, such as 500GiB
     #[arg(long, group = "ShareChanges", value_name = "SIZE|none", value_parser = |text: &str| parse_optional(text, parse_size))]
     time_machine_limit: Option<OptionalNumber<u64>>,
+}
+
+fn parse_pattern(text: &str) -> Result<String, InvalidValue> {
+    check_single_pattern(text).map(|()| text.to_owned())
 }
 
 impl PolicyOptions {

@@ -114,3 +114,19 @@ fn every_error_is_named_with_its_line_and_nothing_changes() {
     }
     assert_eq!(settings(&host), before);
 }
+
+#[test]
+fn spellings_that_would_mean_something_else_are_refused_with_the_right_one() {
+    let host = TestHost::serving();
+    let with = |line: &str| apply(&host, FILE.replace("recycle_days = 30", line), "--yes");
+    for (line, advice) in [
+        (r#"forbidden_names = ["*.exe, *.bat"]"#, r#"write ["*.exe", "*.bat"]"#),
+        (r#"hidden_names = ["*.tmp;*.bak"]"#, r#"write ["*.tmp", "*.bak"]"#),
+        (r#"deny = ["OFFICE\nina"]"#, r"Use single quotes: 'OFFICE\nina'"),
+        (r#"dfs_links = { old = ["\\server\temp"] }"#, r"Use single quotes: '\\server\temp'"),
+    ] {
+        assert!(assert_failure(with(line), advice).contains("line 17"), "{line}");
+    }
+    assert_success(with(r#"comment = "one\ttwo""#));
+    assert_failure(host.run("share set plans --forbidden-names *.exe;*.bat"), "'*.exe,*.bat'");
+}

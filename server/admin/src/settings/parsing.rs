@@ -61,6 +61,10 @@ impl SettingsFile {
         let mut root = parser.parse_syntax(body)?;
         let lines = parser.locate_sections(&root);
         check_format(&root)?;
+        let is_export = root.get("program").is_some();
+        for (key, value) in root.iter() {
+            parser.check_escapes(body, key.get_ref(), value, is_export);
+        }
         let users = parser.take_sections(&mut root, "user");
         let shares = parser.take_sections(&mut root, "share");
         let groups = parser.take_sections(&mut root, "group");
@@ -202,6 +206,43 @@ impl SectionParser {
             (name.get_ref().to_string(), lines)
         });
         FileLines(sections.collect())
+    }
+
+    /// Reports texts in which a backslash, as in `"OFFICE\nina"`, has become a control character.
+    fn check_escapes(
+        &mut self,
+        body: &str,
+        key: &str,
+        value: &Spanned<DeValue<'_>>,
+        is_export: bool,
+    ) {
+        // A comment may have several lines, an existing directory any name, and a secret must not be quoted.
+        if matches!(key, "comment" | "password_hash" | "kerberos_keys" | "keytab")
+            || key == "path" && is_export
+        {
+            return;
+        }
+        match value.get_ref() {
+            DeValue::Table(table) => {
+                for (key, value) in table.iter() {
+                    self.check_escapes(body, key.get_ref(), value, is_export);
+                }
+            }
+            DeValue::Array(values) => {
+                values.iter().for_each(|value| self.check_escapes(body, key, value, is_export));
+            }
+            DeValue::String(text) if text.contains(char::is_control) => {
+                let written = body.get(value.span()).unwrap_or_default();
+                if written.starts_with('"') && written.contains('\\') {
+                    self.problems.push(format!(
+                        "line {}: between double quotes, this backslash stands for a control character. Use single quotes: '{}'",
+                        self.lines.line_of(value.span().start),
+                        written.trim_matches('"').replace(char::is_control, " ")
+                    ));
+                }
+            }
+            _ => {}
+        }
     }
 
     /// Removes the `[[name]]` sections from the table, and returns the valid ones.

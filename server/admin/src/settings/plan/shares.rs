@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_cluster::command::{ClusterCommand, ShareEntry, ShareSettings};
+use holdfast_cluster::command::{ClusterCommand, ShareEntry, SharePolicy, ShareSettings};
 use holdfast_cluster::state::{ShareRecord, limits};
 use holdfast_proto::types::{ShareId, Sid};
 
 use super::{PlanBuilder, PlanItem, PlanMode, PlanStep};
 use crate::built_in_names::{self, NameUse};
+use crate::policy_values::check_single_pattern;
 use crate::settings::SettingsFile;
 use crate::settings::changes::differences;
 use crate::settings::share_section::{ShareSection, account_names, account_sid};
@@ -22,6 +23,16 @@ impl SettingsFile {
             .chain(self.privileges.iter().map(|section| &section.account))
             .collect()
     }
+}
+
+/// All patterns for names, each with its key.
+fn patterns(policy: &SharePolicy) -> impl Iterator<Item = (&'static str, &String)> {
+    let lists = [
+        ("recycle_exclude", &policy.recycle_exclude),
+        ("hidden_names", &policy.hidden_names),
+        ("forbidden_names", &policy.forbidden_names),
+    ];
+    lists.into_iter().flat_map(|(key, list)| list.iter().map(move |pattern| (key, pattern)))
 }
 
 impl PlanBuilder<'_> {
@@ -47,6 +58,13 @@ impl PlanBuilder<'_> {
         settings.file_mode = self.check(item, "file_mode", file_mode).and(settings.file_mode);
         settings.directory_mode =
             self.check(item, "directory_mode", settings.check_modes()).and(settings.directory_mode);
+        let stored = self.before.share_by_name(&settings.name).map(|it| &it.settings.policy);
+        let stored: Vec<&String> =
+            stored.into_iter().flat_map(patterns).map(|(_, it)| it).collect();
+        // The export of a share that has such a pattern already must stay a file without changes.
+        for (key, pattern) in patterns(&settings.policy).filter(|(_, it)| !stored.contains(it)) {
+            self.check(item, key, check_single_pattern(pattern));
+        }
         for problem in settings.policy.problems() {
             self.problems.push(item.problem(problem.key(), &problem));
             settings.policy = Default::default();
