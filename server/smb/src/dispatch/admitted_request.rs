@@ -19,11 +19,13 @@ use holdfast_proto::NtStatus;
 use holdfast_proto::fsctl::CtlCode;
 use holdfast_proto::header::Header;
 use holdfast_proto::msg::flush::{FlushRequest, FlushResponse};
-use holdfast_proto::msg::{CloseRequest, FileId, IoctlRequest, Message, QueryInfoRequest};
+use holdfast_proto::msg::{
+    CloseRequest, CloseResponse, FileId, IoctlRequest, Message, QueryInfoRequest, Response,
+};
 use holdfast_proto::types::OpenId;
 
-use super::RequestWithFileId;
 use super::request_on_open::RequestOnOpen;
+use super::{RequestWithFileId, earlier_file_id};
 use crate::dfs;
 use crate::handlers::create::unreclaimed;
 #[cfg(feature = "smbtorture")]
@@ -64,6 +66,11 @@ enum OpenTarget {
 impl StartedHandler {
     fn new(future: impl Future<Output = HandlerResult> + Send + 'static) -> StartedHandler {
         StartedHandler { file_id: None, future: Box::pin(future) }
+    }
+
+    /// For a request that succeeds without any effect.
+    fn answered(response: impl Into<Response>) -> StartedHandler {
+        StartedHandler::new(std::future::ready(Ok(HandlerResponse::success(response))))
     }
 }
 
@@ -161,6 +168,9 @@ impl AdmittedRequest {
     /// Starts a CLOSE. If another task is closing its open, it fails only when that has ended.
     pub fn start_close(self) -> Result<StartedHandler, RequestFailure> {
         let request: CloseRequest = self.decode()?;
+        if earlier_file_id::is_mistaken_close(&self, &request) {
+            return Ok(StartedHandler::answered(CloseResponse::default()));
+        }
         let file_id = self.effective_file_id(request.file_id)?;
         if self.names_foreign_persistent_open(file_id) {
             return self.start_unreclaimed(file_id, |context| {
@@ -232,8 +242,7 @@ impl AdmittedRequest {
     pub fn start_flush(self) -> Result<StartedHandler, RequestFailure> {
         let request: FlushRequest = self.decode()?;
         if self.awaits_reconnect(self.current_file_id(request.file_id)) {
-            let response = HandlerResponse::success(FlushResponse);
-            return Ok(StartedHandler::new(std::future::ready(Ok(response))));
+            return Ok(StartedHandler::answered(FlushResponse));
         }
         self.start_with_open(flush::handle, crate::pipes::flush)
     }
@@ -332,19 +341,10 @@ impl AdmittedRequest {
         }
     }
 
-    /// Replaces an earlier FileId of an open that a Mac has reclaimed in this session. The calls that were under way during its
-    /// reconnect keep the FileId with which they began.
+    /// Replaces an earlier FileId of an open that a Mac has reclaimed.
     fn current_file_id(&self, named: FileId) -> FileId {
-        let Some(session) = self.session.as_ref().filter(|session| session.has_negotiated_aapl())
-        else {
-            return named;
-        };
-        let state = self.node.cluster.state();
-        let reclaimed = state.open(OpenId(named.persistent)).filter(|open| open.is_reattached());
-        match reclaimed.and_then(|open| session.file_open(open.open_ref())) {
-            Some(open) => FileId { volatile: open.volatile, ..named },
-            None => named,
-        }
+        let open = earlier_file_id::find_open(self, named);
+        open.map_or(named, |open| FileId { volatile: open.volatile, ..named })
     }
 
     /// Finds the open in the session. Both parts of the FileId and the tree connect have to match.

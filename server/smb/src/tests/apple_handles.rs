@@ -6,12 +6,13 @@ use std::sync::Arc;
 use holdfast_cluster::command::{ClusterCommand, Command};
 use holdfast_node::{Node, testing};
 use holdfast_proto::NtStatus;
+use holdfast_proto::msg::close::CloseFlags;
 use holdfast_proto::msg::create::{
     AppleCapabilities, DurableHandleFlags, DurableHandleReconnectV2, DurableHandleRequestV2,
     LeaseContext, LeaseFlags, LeaseV2,
 };
 use holdfast_proto::msg::lock::LockFlags;
-use holdfast_proto::msg::{CreateRequest, CreateResponse};
+use holdfast_proto::msg::{CloseRequest, CreateRequest, CreateResponse};
 use holdfast_proto::types::{
     AccessMask, CreateAction, CreateDisposition, FileId, Guid, LeaseState, OplockLevel,
     ShareAccess, VolumeId,
@@ -299,4 +300,19 @@ async fn only_the_same_create_of_a_mac_that_was_away_counts_as_repeated() {
     for other in [persistent_open("b", SHARE_ALL), persistent_open("a", ShareAccess::READ)] {
         assert_eq!(status_of(&mut client, other).await, NtStatus::DUPLICATE_OBJECTID);
     }
+}
+
+#[tokio::test]
+async fn a_call_that_has_borrowed_an_earlier_file_id_does_not_close_the_file() {
+    let (node, _) = node();
+    let mut request = persistent_open("a", SHARE_ALL);
+    request.desired_access |= AccessMask::READ_CONTROL;
+    let original = open_and_sleep(&node, mac(&node, 1).await, request).await;
+    let mut client = mac(&node, 1).await;
+    let reclaimed = expect_created(&mut client, reopen("a")).await.file_id;
+    close(&mut client, original).await;
+    assert_eq!(write(&mut client, reclaimed, 0, b"x").await, NtStatus::SUCCESS);
+    let of_program = CloseRequest { file_id: original, flags: CloseFlags::POSTQUERY_ATTRIB };
+    assert_eq!(status_of(&mut client, of_program).await, NtStatus::SUCCESS);
+    assert_eq!(node.cluster.state().open_count(), 0);
 }
