@@ -46,6 +46,8 @@ pub enum CompoundOpenUse {
     Queried,
     /// Closes it, after no other queries than those that need only the file's directory entry.
     EntryQueried,
+    /// Begins with a WRITE of no data behind the beginning of the file.
+    EmptyWrite,
 }
 
 /// Context of opcodes that need no session.

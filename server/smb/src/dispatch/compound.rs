@@ -21,7 +21,9 @@ use holdfast_node::session::{LocalOpen, SessionOpen};
 use holdfast_proto::NtStatus;
 use holdfast_proto::crypto::Sender;
 use holdfast_proto::header::{Header, HeaderFlags, HeaderForm};
-use holdfast_proto::msg::{CloseRequest, ErrorResponse, FileId, QueryInfoRequest, Response};
+use holdfast_proto::msg::{
+    CloseRequest, ErrorResponse, FileId, QueryInfoRequest, Response, WriteRequest,
+};
 use holdfast_proto::opcode::Opcode;
 use holdfast_proto::types::{Dialect, SessionId};
 use tracing::debug;
@@ -153,6 +155,12 @@ fn classify_open_use(following: &[(InboundRequest, Arc<PendingRequest>)]) -> Com
                 Some(_) => open_use = CompoundOpenUse::Queried,
                 None => break,
             },
+            Opcode::WRITE
+                if decode_if_inherits_open::<WriteRequest>(request)
+                    .is_some_and(|write| write.data.is_empty() && write.offset > 0) =>
+            {
+                return CompoundOpenUse::EmptyWrite;
+            }
             _ => break,
         }
     }

@@ -12,7 +12,7 @@ use holdfast_proto::msg::create::{
     LeaseContext, LeaseFlags, LeaseV2,
 };
 use holdfast_proto::msg::lock::LockFlags;
-use holdfast_proto::msg::{CloseRequest, CreateRequest, CreateResponse};
+use holdfast_proto::msg::{CloseRequest, CreateRequest, CreateResponse, WriteRequest};
 use holdfast_proto::types::{
     AccessMask, CreateAction, CreateDisposition, FileId, Guid, LeaseState, OplockLevel,
     ShareAccess, VolumeId,
@@ -21,8 +21,9 @@ use holdfast_vfs::Vfs;
 use holdfast_vfs::local::LocalVolume;
 
 use crate::tests::apple::negotiate;
+use crate::tests::compound::send_related;
 use crate::tests::helpers::{
-    SHARE_ALL, client_with_guid, close, expect_created, lock_request, node, open_request,
+    SHARE_ALL, client_with_guid, close, expect_created, lock_request, node, open_request, read,
     status_of, wait_until, write,
 };
 use crate::wire_client::WireClient;
@@ -315,4 +316,29 @@ async fn a_call_that_has_borrowed_an_earlier_file_id_does_not_close_the_file() {
     let of_program = CloseRequest { file_id: original, flags: CloseFlags::POSTQUERY_ATTRIB };
     assert_eq!(status_of(&mut client, of_program).await, NtStatus::SUCCESS);
     assert_eq!(node.cluster.state().open_count(), 0);
+}
+
+#[tokio::test]
+async fn an_attribute_that_is_set_again_without_its_data_fails_and_keeps_its_value() {
+    let (node, _) = node();
+    let mut client = mac(&node, 1).await;
+    let set_attribute = |offset, data: &'static str| {
+        let create = CreateRequest {
+            create_disposition: CreateDisposition::OVERWRITE_IF,
+            ..plain("a:tag", AccessMask::WRITE_DATA)
+        };
+        let file_id = FileId::ANY;
+        let write = WriteRequest { file_id, offset, data: data.into(), ..WriteRequest::default() };
+        vec![create.into(), write.into(), CloseRequest { file_id, flags: CloseFlags::NONE }.into()]
+    };
+    for value in ["", "red"] {
+        let statuses = send_related(&mut client, set_attribute(0, value)).await;
+        assert_eq!(statuses, [NtStatus::SUCCESS; 3]);
+    }
+    let statuses = send_related(&mut client, set_attribute(3, "")).await;
+    assert_eq!(statuses, [NtStatus::UNEXPECTED_IO_ERROR; 3]);
+    let stream = expect_created(&mut client, plain("a:tag", AccessMask::READ_DATA)).await.file_id;
+    assert_eq!(read(&mut client, stream).await, "red");
+    let statuses = send_related(&mut client_with_guid(&node, 2).await, set_attribute(3, "")).await;
+    assert_eq!(statuses, [NtStatus::SUCCESS; 3], "only for a Mac");
 }

@@ -19,17 +19,17 @@ pub(super) struct MacRepetition {
 impl MacRepetition {
     pub fn frame_kind(&mut self, requests: &[InboundRequest]) -> FrameKind {
         let opcodes: Vec<Opcode> = requests.iter().map(|request| request.header.command).collect();
-        let is_idempotent = |opcode: &Opcode| {
-            matches!(*opcode, Opcode::READ | Opcode::WRITE | Opcode::FLUSH | Opcode::QUERY_INFO)
-        };
+        let changes_nothing =
+            |opcode: &Opcode| matches!(*opcode, Opcode::READ | Opcode::FLUSH | Opcode::QUERY_INFO);
         let is_repeatable = match &opcodes[..] {
-            [Opcode::CREATE, Opcode::QUERY_DIRECTORY, Opcode::CLOSE] => true,
+            // A WRITE in a compound would be repeated without its data.
+            [Opcode::WRITE] | [Opcode::CREATE, Opcode::QUERY_DIRECTORY, Opcode::CLOSE] => true,
             // A program that only lists has to rest here: the continuation of a listing would fail.
             [Opcode::CREATE, Opcode::QUERY_DIRECTORY] => {
                 self.first_listing_at.get_or_insert_with(Instant::now).elapsed() >= LISTING_TIME
             }
             [Opcode::CREATE, others @ .., Opcode::CLOSE] | others => {
-                others.iter().all(is_idempotent)
+                others.iter().all(changes_nothing)
             }
         };
         if is_repeatable { FrameKind::Repeatable } else { FrameKind::Other }

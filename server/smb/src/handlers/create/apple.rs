@@ -4,6 +4,8 @@
 //! Only features that exist are reported. There are no POSIX modes in access control lists
 //! (NFS_ACE), and no files by id (RESOLVE_ID).
 
+use holdfast_node::request::{CompoundOpenUse, RequestContext};
+use holdfast_proto::NtStatus;
 use holdfast_proto::msg::create::{
     AppleAnswer, AppleCapabilities, AppleQuery, AppleTopics, AppleVolumeCapabilities,
 };
@@ -33,4 +35,13 @@ pub(super) fn response_context(query: AppleQuery) -> AppleAnswer {
             .then_some(AppleVolumeCapabilities::FULL_SYNC),
         model: is_requested(AppleTopics::MODEL).then(|| MODEL.to_owned()),
     }
+}
+
+/// After a reconnect, a Mac repeats the compound that sets an extended attribute without the data. That would empty the stream,
+/// and its program would be told of a success.
+pub(super) fn refuse_lost_write(ctx: &RequestContext) -> Result<(), NtStatus> {
+    if ctx.info.open_use == CompoundOpenUse::EmptyWrite && ctx.session.has_negotiated_aapl() {
+        return Err(NtStatus::UNEXPECTED_IO_ERROR);
+    }
+    Ok(())
 }

@@ -81,6 +81,7 @@ async fn serve(ctx: RequestContext, mut request: CreateRequest) -> HandlerResult
     if let Some(query) = contexts.apple {
         ctx.session.record_aapl(apple::common_capabilities(query).unwrap_or_default());
     }
+    apple::refuse_lost_write(&ctx)?;
     let negotiated = ctx.connection.negotiated();
     if negotiated.is_none_or(|negotiated| !negotiated.is_smb3()) {
         // 3.3.5.9.11: before 3.0 there is no version 2 of a lease.

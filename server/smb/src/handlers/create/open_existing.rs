@@ -101,7 +101,8 @@ pub(super) async fn run(
         directory: existing.stat.kind == FileKind::Directory,
     };
     if let Some(open) = TransientOpen::from_command(&command).filter(|open| {
-        ctx.info.open_use != CompoundOpenUse::Other || is_of_permanent_root(ctx, open)
+        matches!(ctx.info.open_use, CompoundOpenUse::Queried | CompoundOpenUse::EntryQueried)
+            || is_of_permanent_root(ctx, open)
     }) && ctx.node.cluster.allows_transient_open(&command).await?
     {
         let known = existing.observed.as_ref().and_then(|observed| observed.if_current(ctx));
