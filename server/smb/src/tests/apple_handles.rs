@@ -342,3 +342,15 @@ async fn an_attribute_that_is_set_again_without_its_data_fails_and_keeps_its_val
     let statuses = send_related(&mut client_with_guid(&node, 2).await, set_attribute(3, "")).await;
     assert_eq!(statuses, [NtStatus::SUCCESS; 3], "only for a Mac");
 }
+
+#[tokio::test]
+async fn a_mac_that_asks_for_no_caching_gets_no_lease() {
+    let (node, _) = node();
+    let mut request = leased(plain("a", AccessMask::READ_ATTRIBUTES));
+    request.create_disposition = CreateDisposition::OPEN_IF;
+    request.contexts.lease.as_mut().unwrap().lease_state = LeaseState::NONE;
+    let response = expect_created(&mut mac(&node, 1).await, request.clone()).await;
+    assert_eq!((response.oplock_level, response.contexts.lease), (OplockLevel::NONE, None));
+    let response = expect_created(&mut client_with_guid(&node, 2).await, request).await;
+    assert_eq!(response.oplock_level, OplockLevel::LEASE);
+}

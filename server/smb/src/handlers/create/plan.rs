@@ -156,6 +156,9 @@ pub struct ResponseOptions {
     /// RequestedOplockLevel: the response to a replayed CREATE reports no higher level.
     pub oplock: OplockLevel,
     pub apple: Option<AppleQuery>,
+    /// A lease that allows no caching is left out. A Mac asks for one every 30 s for each persistent open. If it gets that, it
+    /// stops caching without writing its changed pages, and its `fsync` no longer writes them.
+    pub hides_empty_lease: bool,
 }
 
 /// The context by which the client requests a durable open. The response uses the same one.
@@ -237,6 +240,7 @@ pub fn plan(
         is_apple_client: false,
         looked_up_at: None,
     };
+    let response_options = response_options(request, caller, &terms, durable_version);
     let plan = OpenPlan {
         name: request.name.clone(),
         components,
@@ -245,7 +249,7 @@ pub fn plan(
         desired_access,
         privileges,
         new_file: new_file_contexts(request),
-        response_options: response_options(request, durable_version),
+        response_options,
         created_base_file: None,
     };
     Ok(CreatePlan::Open(Box::new(plan)))
@@ -260,7 +264,12 @@ fn new_file_contexts(request: &CreateRequest) -> NewFileContexts {
     }
 }
 
-fn response_options(request: &CreateRequest, durable: DurableContextVersion) -> ResponseOptions {
+fn response_options(
+    request: &CreateRequest,
+    caller: &CreateCaller<'_>,
+    terms: &OpenTerms,
+    durable: DurableContextVersion,
+) -> ResponseOptions {
     let contexts = &request.contexts;
     ResponseOptions {
         max_access: contexts.max_access,
@@ -268,6 +277,9 @@ fn response_options(request: &CreateRequest, durable: DurableContextVersion) -> 
         durable,
         oplock: oplock(request.requested_oplock_level),
         apple: contexts.apple,
+        hides_empty_lease: caller.is_apple_client
+            && terms.continuously_available
+            && terms.lease.is_some_and(|lease| lease.state == LeaseState::NONE),
     }
 }
 
@@ -291,6 +303,7 @@ fn reconnect(
         durable: DurableContextVersion::None,
         oplock: OplockLevel::BATCH,
         apple: contexts.apple,
+        hides_empty_lease: false,
     };
     Some(ReconnectPlan {
         file_id,

@@ -75,7 +75,14 @@ fn response(
     metadata: ResponseMetadata,
 ) -> CreateResponse {
     let ResponseMetadata { stat, serial_number, max_access } = metadata;
-    let oplock_level = oplock_level(grant, response_options);
+    let is_hidden =
+        |lease: &LeaseGrant| response_options.hides_empty_lease && lease.state == LeaseState::NONE;
+    let lease = grant.lease.filter(|lease| !is_hidden(lease));
+    let oplock_level = match lease {
+        Some(_) => OplockLevel::LEASE,
+        // Levels are numbered in the order of what they allow.
+        None => OplockLevel(grant.oplock.min(response_options.oplock.0)),
+    };
     let durability = match grant.durability {
         // A replayed CREATE with a lower oplock level gets what that level would have given.
         OpenDurability::Durable { .. }
@@ -99,7 +106,7 @@ fn response(
                 })
             }
         },
-        lease: grant.lease.as_ref().map(lease_context),
+        lease: lease.as_ref().map(lease_context),
         max_access,
         query_on_disk_id: response_options.on_disk_id.then(|| OnDiskId {
             disk_file_id: stat.index_number(),
@@ -145,14 +152,6 @@ async fn maximal_access(
             .map_err(|status| FileAccessError::Cluster(status.into()))?;
     let maximal_access = rights.grantable() & ctx.tree.maximal_access;
     Ok(MaximalAccessResponse { query_status: NtStatus::SUCCESS, maximal_access })
-}
-
-/// The oplock level to report. Levels are numbered in the order of what they allow.
-fn oplock_level(grant: &OpenGrant, response_options: ResponseOptions) -> OplockLevel {
-    match &grant.lease {
-        Some(_) => OplockLevel::LEASE,
-        None => OplockLevel(grant.oplock.min(response_options.oplock.0)),
-    }
 }
 
 /// 3.3.5.9.10: only a durable open gets this context.
