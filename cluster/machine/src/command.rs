@@ -320,6 +320,12 @@ pub enum Command {
         reclaimed: Vec<OpenRef>,
         unclaimed: Vec<OpenRef>,
     },
+    /// Records the syncs of files whose opens have outlived a process of the submitter's host. Clients can then reclaim the
+    /// `stable` opens. The `lost` ones are closed.
+    RecordSyncs {
+        stable: Vec<OpenRef>,
+        lost: Vec<OpenRef>,
+    },
     /// Detaches an open from the node that served it, after the node has sealed it and drained its I/O. A durable open
     /// stays for its client.
     ReleaseOpen {

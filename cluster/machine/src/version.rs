@@ -297,6 +297,7 @@ impl Command {
             Command::EndLostSessions { .. }
             | Command::BeginTakeover { .. }
             | Command::EndTakeover { .. } => TAKEOVER_BY_CLIENT,
+            Command::RecordSyncs { .. } => RELEASE_0_6,
             Command::ReservePath { .. } => GUARDS,
             Command::AdoptCreateGuid { .. } => QUIET_FAILOVER,
             Command::NarrowDelegation { .. } => PROMPT_RECALLS,

@@ -111,6 +111,8 @@ pub struct Node {
     /// Directory watches of this node's clients.
     pub watches: Arc<DirectoryWatches>,
     name_syncs: lost_names::NameSyncs,
+    /// Held by the task that syncs the files of an ended process.
+    cached_write_syncs: tokio::sync::Mutex<()>,
     /// Names that were removed recently, for file name tunneling.
     pub tunnel_cache: Arc<TunnelCache>,
     /// Work items that tasks of this node are finishing.
@@ -197,6 +199,7 @@ impl Node {
             planned_stops: PlannedStops::default(),
             coherence_status: CoherenceStatus::default(),
             name_syncs: lost_names::NameSyncs::default(),
+            cached_write_syncs: tokio::sync::Mutex::default(),
             storage_health: StorageHealth::new(volumes.keys().copied()),
             volume_conditions: VolumeConditions::default(),
             metrics: NodeMetrics::default(),

@@ -48,3 +48,4 @@ pub const QUIET_FAILOVER: u32 = 24;
 pub const PROMPT_RECALLS: u32 = 24;
 pub const ADDRESS_MOVES_AT_FENCE: u32 = 24;
 pub const FORWARDED_CHANGES: u32 = 24;
+pub const SYNCS_AFTER_A_PROCESS: u32 = 25;

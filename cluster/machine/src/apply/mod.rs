@@ -106,6 +106,7 @@ impl<'a> StateTransition<'a> {
                 let outcome = self.execute(command);
                 if command.is_administrative() || command.is_internal() {
                     self.settle_volumes();
+                    self.settle_unsynced_opens();
                 }
                 self.record_outcome(command, &outcome);
                 self.resolve_waits();
@@ -243,6 +244,7 @@ impl<'a> StateTransition<'a> {
             Command::EndTakeover { reclaimed, unclaimed } => {
                 self.end_takeover(reclaimed, unclaimed)
             }
+            Command::RecordSyncs { stable, lost } => self.record_syncs(stable, lost),
             Command::AfterSteps { intents, duties, command } => {
                 self.after_steps(intents, duties, command)
             }

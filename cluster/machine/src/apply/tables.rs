@@ -85,6 +85,7 @@ impl StateTransition<'_> {
         if let Some((_, session)) = open.bound_to() {
             self.state.remove_provisional(session, id);
         }
+        self.state.remove_unsynced(id);
         Some((file, open))
     }
 

@@ -94,6 +94,7 @@ impl Command {
             | Command::EndCreate { .. }
             | Command::ReleaseOpen { .. }
             | Command::EndTakeover { .. }
+            | Command::RecordSyncs { .. }
             | Command::CloseOpen { .. }
             | Command::CloseDisconnected { .. }
             | Command::ReportChanges { .. }

@@ -67,6 +67,7 @@ choice!(Command => pb::Command, pb::command::Kind {
     EndLostSessions(pb::EndLostSessions) { session: opt },
     BeginTakeover(pb::BeginTakeover) { session: bare, opens: many },
     EndTakeover(pb::EndTakeover) { reclaimed: many, unclaimed: many },
+    RecordSyncs(pb::RecordSyncs) { stable: many, lost: many },
     AfterSteps(pb::AfterSteps) { intents: many, duties: many, command: one },
     DelegateShared(pb::DelegateShared) { dir: msg, location: msg },
     DelegateTree(pb::DelegateTree) { dir: msg, location: msg },

@@ -24,7 +24,9 @@ use crate::state::{
     SubmitHistoryParts, UnfitVolume, UserRecord, VolumeGuidRecord, WaitNumber, WaitTarget,
     WaitingRequest,
 };
-use crate::state::{MovingVolume, NameChangeHistory, NameDigest, PrivilegeGrant, StagedSettings};
+use crate::state::{
+    MovingVolume, NameChangeHistory, NameDigest, PageCache, PrivilegeGrant, StagedSettings,
+};
 
 record!(ClusterInfo => pb::ClusterInfo {
     cluster_id: bare, server_guid: bare, name: bare, timers: msg, encrypt_data: bare,
@@ -340,6 +342,19 @@ fn provisional_opens_from_pb(
     sessions
 }
 
+fn page_cache_to_pb((cache, opens): (&PageCache, &OrdSet<OpenId>)) -> pb::PageCache {
+    pb::PageCache {
+        boot_id: cache.boot_id.clone(),
+        volume: cache.volume.to_pb(),
+        opens: opens.iter().map(|open| open.0).collect(),
+    }
+}
+
+fn page_cache_from_pb(row: pb::PageCache) -> Result<(PageCache, OrdSet<OpenId>), EncodingError> {
+    let cache = PageCache { boot_id: row.boot_id, volume: ProtobufCodec::from_pb(row.volume)? };
+    Ok((cache, row.opens.into_iter().map(OpenId).collect()))
+}
+
 /// Decodes the rows of a table. `entry` returns the key and the value of a row.
 fn table<R: ProtobufCodec, K: Ord + Clone, V: Clone>(
     rows: Vec<R::Pb>,
@@ -416,6 +431,7 @@ pub fn encode_snapshot(state: &ClusterState) -> Bytes {
         last_holder_loss: state.last_holder_loss,
         tree_members: state.tree_members.iter().map(|(dir, top)| (*dir, *top).to_pb()).collect(),
         moving_volumes: state.moving_volumes().map(ProtobufCodec::to_pb).collect(),
+        unsynced_opens: state.unsynced_opens.iter().map(page_cache_to_pb).collect(),
         ..pb::Snapshot::default()
     };
     bytes.extend(after_files.encode_to_vec());
@@ -445,6 +461,11 @@ fn state_from_pb(message: pb::Snapshot) -> Result<ClusterState, EncodingError> {
         counters: required(message.counters, "counters")?,
         replay_cache: replay_cache_from_pb(message.authenticators, forgotten_before)?,
         provisional_opens: provisional_opens_from_pb(message.provisional_opens),
+        unsynced_opens: message
+            .unsynced_opens
+            .into_iter()
+            .map(page_cache_from_pb)
+            .collect::<Result<_, _>>()?,
         lost_incarnations: table(message.lost_incarnations, |lost: LostIncarnation| {
             (lost.incarnation, lost)
         })?,

@@ -7,7 +7,7 @@ mod sole_current_copy;
 mod step_waits;
 
 use crate::state::ClusterState;
-use crate::version::{RELEASE_0_2, RELEASE_0_3, RELEASE_0_4, RELEASE_0_5};
+use crate::version::{RELEASE_0_2, RELEASE_0_3, RELEASE_0_4, RELEASE_0_5, RELEASE_0_6};
 
 /// What the state machine did before a release.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -81,6 +81,8 @@ pub(crate) enum LegacyRule {
     HolderLossSparesLeases,
     /// Each change beneath the watch of a tree needs its own entry: other nodes hold no delegation there, and no create is staged.
     TreeWatchNeedsEntries,
+    /// An open that has outlived its process can be reclaimed although no node has synced its writes.
+    PageCacheIsTrusted,
 }
 
 impl LegacyRule {
@@ -122,6 +124,7 @@ impl LegacyRule {
             | MoveForgetsConnections
             | HolderLossSparesLeases
             | TreeWatchNeedsEntries => RELEASE_0_5,
+            PageCacheIsTrusted => RELEASE_0_6,
         }
     }
 }

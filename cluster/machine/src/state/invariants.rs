@@ -51,6 +51,7 @@ impl ClusterState {
         self.check_tree_members()?;
         self.check_promised_deletions()?;
         self.check_provisional_opens()?;
+        self.check_unsynced_opens()?;
         for (incarnation, _) in &self.submit_histories {
             if !self.is_active(*incarnation) {
                 return Err(violation!("{incarnation:?} is not active, and has a submit history"));

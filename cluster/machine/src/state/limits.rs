@@ -59,6 +59,8 @@ pub const RECORDED_FILES: usize = 1_024;
 pub const LOST_OPENS_PER_ENTRY: usize = 1_024;
 /// Opens in one entry of a takeover.
 pub const TAKEOVER_OPENS: usize = 256;
+/// Opens whose syncs one entry records.
+pub const SYNCED_OPENS: usize = 256;
 /// Users.
 pub const USERS: usize = 65_536;
 /// Groups of a user.

@@ -37,6 +37,7 @@ mod transient_open;
 mod tree_delegation;
 mod tree_members;
 mod tree_watches;
+mod unsynced_opens;
 mod volume_health;
 mod volume_snapshots;
 mod wait;
@@ -93,6 +94,7 @@ pub(crate) use submit_history::SubmitHistoryParts;
 pub use submit_history::{SubmitHistory, SubmitLookup};
 pub use transient_open::TransientOpen;
 pub use tree_watches::TreeWatch;
+pub use unsynced_opens::PageCache;
 pub use volume_snapshots::{SnapshotCatalog, SnapshotRecord, SnapshotStatus, SnapshotWorker};
 pub use wait::{NameKey, NameReservation, WaitNumber, WaitTarget, WaitingRequest};
 
@@ -154,6 +156,8 @@ pub struct ClusterState {
     pub(crate) lost_incarnations: OrdMap<NodeIncarnation, LostIncarnation>,
     /// Opens that a takeover has bound to each session, with the deadlines that they had before.
     pub(crate) provisional_opens: OrdMap<SessionId, OrdMap<OpenId, LogTime>>,
+    /// Disconnected opens whose writes may be only in a page cache.
+    pub(crate) unsynced_opens: OrdMap<PageCache, OrdSet<OpenId>>,
     /// The end of the last outage. Each disconnected open has its whole timeout from then on.
     pub(crate) timeouts_restarted_at: Option<LogTime>,
     pub(crate) name_changes: NameChangeHistory,

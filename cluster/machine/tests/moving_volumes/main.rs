@@ -59,6 +59,17 @@ impl TestCluster {
         cluster
     }
 
+    fn open_durably_for_writing(&mut self) -> OpenId {
+        let mut open = self.open(1, 10, in_dir("file"));
+        if let Command::OpenFile { terms, .. } = &mut open {
+            terms.durability = OpenDurability::Durable { timeout_millis: 60_000 };
+            terms.create_guid = Some(Guid([7; 16]));
+            terms.access = AccessMask::WRITE_DATA;
+            terms.lease = Some(lease_request(Guid([8; 16]), LeaseState::READ | LeaseState::HANDLE));
+        }
+        self.expect_grant(1, open).open.open
+    }
+
     fn serve(&mut self, node: u64) {
         let generation = Some(next_generation(self.volume()));
         self.run(&[(node, VolumeStep::Serve { generation })]);
@@ -164,14 +175,7 @@ fn a_restarted_owner_keeps_its_grant_only_on_the_same_kernel() {
 fn opens_with_cached_writes_are_closed_if_the_volume_moves_before_its_sync() {
     for is_synced in [false, true] {
         let mut cluster = TestCluster::serving(false);
-        let mut open = cluster.open(1, 10, in_dir("file"));
-        if let Command::OpenFile { terms, .. } = &mut open {
-            terms.durability = OpenDurability::Durable { timeout_millis: 60_000 };
-            terms.create_guid = Some(Guid([7; 16]));
-            terms.access = AccessMask::WRITE_DATA;
-            terms.lease = Some(lease_request(Guid([8; 16]), LeaseState::READ | LeaseState::HANDLE));
-        }
-        let open = cluster.expect_grant(1, open).open.open;
+        let open = cluster.open_durably_for_writing();
         cluster.submit(1, join_on_kernel(1, "first"));
         assert!(cluster.state.open(open).is_some());
         if is_synced {
@@ -180,6 +184,19 @@ fn opens_with_cached_writes_are_closed_if_the_volume_moves_before_its_sync() {
         cluster.fence_first_node();
         assert_eq!(cluster.state.open(open).is_some(), is_synced);
     }
+}
+
+#[test]
+fn opens_with_cached_writes_are_closed_if_the_volume_leaves_the_host_of_an_ended_process() {
+    let mut cluster = TestCluster::serving(false);
+    let open = cluster.open_durably_for_writing();
+    cluster.submit(3, join_on_kernel(3, "first"));
+    let incarnation = cluster.incarnation_of(1);
+    let proof = FenceProof::ProcessEnded { pid: 7, lock_dropped: true };
+    let fence = ClusterCommand::FenceNode { incarnation, proof, volumes: Vec::new() };
+    assert_eq!(cluster.submit(3, Command::Cluster(fence)), Outcome::Done);
+    assert_eq!(cluster.owner(), Some((2, OwnerPhase::Attaching)));
+    assert!(cluster.state.open(open).is_none());
 }
 
 #[test]

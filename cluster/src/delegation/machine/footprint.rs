@@ -149,6 +149,7 @@ impl FootprintBuilder<'_> {
             | Command::AdoptCreateGuid { .. }
             | Command::BeginTakeover { .. }
             | Command::EndTakeover { .. }
+            | Command::RecordSyncs { .. }
             // These commands refer to no file.
             | Command::Delegate { .. }
             | Command::DelegateShared { .. }

@@ -547,7 +547,7 @@ mod tests {
                 "format time counters nodes sessions files intents duties waits windows carriers removed_nodes \
                  delegations domain_users authenticators authenticators_forgotten_before lost_incarnations \
                  provisional_opens shared_delegations name_changes timeouts_restarted_at promised_deletions \
-                 last_holder_loss tree_members moving_volumes",
+                 last_holder_loss tree_members moving_volumes unsynced_opens",
             ),
         ];
         for (file, message, kept, left_out) in exported {

@@ -3,8 +3,9 @@
 use std::ops::Deref;
 use std::sync::Arc;
 
-use holdfast_cluster::command::FileLocation;
+use holdfast_cluster::command::{FileLocation, OpenRef};
 use holdfast_cluster::state::ClusterState;
+use holdfast_proto::types::FileKey;
 use holdfast_vfs::{FileStat, IoIssuer, OpenAccess, VfsError, VfsFile};
 use tokio::time::timeout;
 
@@ -296,7 +297,7 @@ impl<'a> FileLocator<'a> {
         self.node.cluster.read_index().await.map_err(|why| FileAccessError::Cluster(why.into()))?;
         let state = self.node.cluster.state();
         let location = state.open_by_ref(self.open.open_ref).map(|open| &open.location);
-        let is_moving = is_being_moved(&state, self.open);
+        let is_moving = is_being_moved(&state, self.open.file, self.open.open_ref);
         let has_moved =
             location.is_some_and(|location| Some(location) != self.last_location.as_ref());
         drop(state);
@@ -309,7 +310,8 @@ impl<'a> FileLocator<'a> {
         self.attempts = 0;
         let has_settled = self.node.cluster.wait_for_state(|state| {
             let location = state.open_by_ref(self.open.open_ref).map(|open| &open.location);
-            !is_being_moved(state, self.open) || location != self.last_location.as_ref()
+            !is_being_moved(state, self.open.file, self.open.open_ref)
+                || location != self.last_location.as_ref()
         });
         // The client then loses its connection, and so learns nothing about the file.
         timeout(limits::NO_LEADER_TIMEOUT, has_settled)
@@ -319,8 +321,8 @@ impl<'a> FileLocator<'a> {
 }
 
 /// True while a storage step may be changing the path of the open.
-fn is_being_moved(state: &ClusterState, open: &LocalOpen) -> bool {
-    let record = state.open_by_ref(open.open_ref);
-    state.file(open.file).is_some_and(|file| file.duty().is_some())
+pub(super) fn is_being_moved(state: &ClusterState, file: FileKey, open: OpenRef) -> bool {
+    let record = state.open_by_ref(open);
+    state.file(file).is_some_and(|file| file.duty().is_some())
         || record.is_some_and(|record| state.moving_directory_above(&record.location).is_some())
 }

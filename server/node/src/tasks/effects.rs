@@ -9,6 +9,7 @@ use holdfast_cluster::effect::{Effect, EffectId};
 use holdfast_cluster::task;
 use tracing::debug;
 
+use crate::opens::cached_writes;
 use crate::{Node, duties, lost_names};
 
 /// Starts to carry out one effect, if it is for this node.
@@ -34,7 +35,7 @@ pub fn start(node: &Arc<Node>, id: EffectId, effect: Effect) {
             let node = Arc::clone(node);
             task::spawn(async move { duties::resolve_intent(&node, intent).await });
         }
-        Effect::IncarnationEnded { .. } => lost_names::start_due_syncs(node),
+        Effect::IncarnationEnded { .. } => start_due_syncs(node),
         // The cluster handle processes outcomes of waits, and the Raft layer processes fences.
         // The rest is for other nodes.
         _ => {}
@@ -44,7 +45,7 @@ pub fn start(node: &Arc<Node>, id: EffectId, effect: Effect) {
 /// Carries out all effects that are due to this node according to the state, whichever it has
 /// missed. Called after a start.
 pub fn start_due(node: &Arc<Node>) {
-    lost_names::start_due_syncs(node);
+    start_due_syncs(node);
     let state = node.cluster.state();
     let index = node.cluster.applied_index();
     for (ordinal, effect) in
@@ -52,4 +53,10 @@ pub fn start_due(node: &Arc<Node>) {
     {
         start(node, EffectId { index, ordinal: ordinal as u32 }, effect);
     }
+}
+
+/// Begins to make stable what an ended incarnation has left unsynced.
+fn start_due_syncs(node: &Arc<Node>) {
+    lost_names::start_due_syncs(node);
+    cached_writes::start_due_syncs(node);
 }

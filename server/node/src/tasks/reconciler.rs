@@ -23,6 +23,7 @@ use holdfast_proto::types::SessionId;
 use tracing::{info, warn};
 
 use crate::active_work::WorkItem;
+use crate::opens::cached_writes;
 use crate::opens::end::{end_session, end_unserved_session};
 use crate::{Node, duties, takeover};
 
@@ -57,6 +58,7 @@ impl WorkReconciler {
         node.gate.prune_seals();
         end_revoked_sessions(node);
         takeover::resume_unattended(node);
+        cached_writes::start_due_syncs(node);
         let before = std::mem::take(&mut self.scan_counts);
         for (item, scans_required) in unattended_items(node) {
             let scans = before.get(&item).map_or(1, |scans| scans + 1);

@@ -9,6 +9,7 @@ mod apple_reconnect;
 mod barrier;
 mod break_delivery;
 mod breaks;
+mod cached_writes;
 mod change_notify;
 mod channel_sequence;
 mod compound;

@@ -273,7 +273,22 @@ pub fn reconnect(source: &mut CommandSource<'_>) -> Option<Command> {
     })
 }
 
+/// Reports syncs for the opens that wait for one, also from a node of another host.
+fn record_syncs(source: &mut CommandSource<'_>) -> Option<Command> {
+    let opens =
+        source.view.opens().filter(|(_, open)| source.view.page_cache_of(open.id).is_some());
+    let unsynced: Vec<_> = opens.map(|(_, open)| open.open_ref()).collect();
+    let first = *unsynced.first()?;
+    let (mut stable, lost): (Vec<_>, Vec<_>) =
+        unsynced.into_iter().partition(|_| source.percent(80));
+    stable.resize(source.size_up_to(stable.len(), limits::SYNCED_OPENS - lost.len()), first);
+    Some(Command::RecordSyncs { stable, lost })
+}
+
 pub fn take_over(source: &mut CommandSource<'_>) -> Option<Command> {
+    if let Some(command) = record_syncs(source) {
+        return Some(command);
+    }
     let (session, _) = source.session()?;
     let (mut reclaimed, unclaimed): (Vec<_>, Vec<_>) =
         source.view.provisional_opens(session).partition(|_| source.percent(50));

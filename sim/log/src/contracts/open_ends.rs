@@ -8,11 +8,12 @@ use holdfast_cluster::command::{
     ClusterCommand, Command, FenceProof, NodeIncarnation, OpenDurability, SessionEndReason,
 };
 use holdfast_cluster::log_time::LogTime;
-use holdfast_cluster::state::{Open, OpenBinding};
-use holdfast_proto::types::{AccessMask, CreateOptions, FileKey, LeaseState};
+use holdfast_cluster::state::{ClusterState, Open, OpenBinding};
+use holdfast_proto::types::{AccessMask, CreateOptions, FileKey, LeaseState, NodeId};
 
 use super::{LogTransition, caches, creates, lease_of};
 use crate::commands::VOLUMES;
+use crate::since;
 
 /// What happens to an open that a session serves.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -22,9 +23,19 @@ enum OpenFate {
     Ends,
 }
 
-/// The incarnations whose last fence may have cost their host its unwritten data.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum SyncResult {
+    Stable,
+    Lost,
+}
+
 #[derive(Default)]
-pub struct LostPageCaches(BTreeSet<NodeIncarnation>);
+pub struct LostPageCaches {
+    /// The incarnations that have had no chance to sync their files.
+    fenced: BTreeSet<NodeIncarnation>,
+    /// Those whose last fence may have cost their host its unwritten data.
+    lost: BTreeSet<NodeIncarnation>,
+}
 
 impl LostPageCaches {
     pub fn check_open_ends(&mut self, step: &LogTransition<'_>) -> Result<()> {
@@ -39,6 +50,7 @@ impl LostPageCaches {
             }
             let expiry = now.map(|now| step.after.expiry_of(now));
             let expected = match self.fate_of(step, file, open) {
+                None if self.loses_unsynced_writes(step, open) => None,
                 None => expected_expiry(step, file, open).map(Some),
                 // A takeover has a contract of its own.
                 Some(_) if matches!(step.command(), Command::EndTakeover { .. }) => expiry,
@@ -51,6 +63,9 @@ impl LostPageCaches {
                 "the expiry of {} is {expiry:?}, not {expected:?} (None: closed)",
                 open.id
             );
+            if let Some(now) = now {
+                self.check_wait_for_sync(step, open, now)?;
+            }
             let is_fenced =
                 matches!(step.command(), Command::Cluster(ClusterCommand::FenceNode { .. }))
                     && !open.is_disconnected()
@@ -67,7 +82,38 @@ impl LostPageCaches {
         Ok(())
     }
 
+    /// True if the entry shows that the writes of a disconnected open may never reach the storage.
+    fn loses_unsynced_writes(&self, step: &LogTransition<'_>, open: &Open) -> bool {
+        let Some(cache) = step.before.page_cache_of(open.id) else { return false };
+        let is_host_fenced = step.before.nodes().any(|(node, record)| {
+            let incarnation = record.node_incarnation(node);
+            let is_fenced_now = !record.has_ended()
+                && (step.after.has_ended(incarnation)
+                    || step.after.node(node).map(|now| &now.unfenced_volumes)
+                        != Some(&record.unfenced_volumes));
+            record.identity.boot_id == cache.boot_id
+                && is_fenced_now
+                && self.lost.contains(&incarnation)
+        });
+        recorded_sync(step, open) == Some(SyncResult::Lost)
+            || is_host_fenced
+            || !has_active_node(step.after, &cache.boot_id)
+    }
+
+    /// Sessions that outlast the record of their node cannot be traced to a kernel.
+    fn record_changes_of_kernel(&mut self, step: &LogTransition<'_>) {
+        let servers = step.before.sessions().map(|(_, session)| session.incarnation);
+        let has_other_kernel = |server: &NodeIncarnation| {
+            boot_id_of(step.before, server.node) != boot_id_of(step.after, server.node)
+        };
+        if step.has_version(since::SYNCS_AFTER_A_PROCESS) {
+            let fenced: Vec<_> = servers.filter(|server| self.fenced.contains(server)).collect();
+            self.lost.extend(fenced.into_iter().filter(has_other_kernel));
+        }
+    }
+
     pub fn record_fence(&mut self, step: &LogTransition<'_>) {
+        self.record_changes_of_kernel(step);
         let (node, proof, boot_id) = match step.successful_command() {
             Some(Command::Cluster(ClusterCommand::FenceNode { incarnation, proof, .. })) => {
                 (incarnation.node, proof, None)
@@ -85,10 +131,33 @@ impl LostPageCaches {
         };
         let is_same_kernel = matches!(proof, FenceProof::ProcessEnded { .. })
             || *proof == FenceProof::Rejoined && boot_id == Some(&record.identity.boot_id);
+        self.fenced.insert(record.node_incarnation(node));
         match is_same_kernel {
-            true => self.0.remove(&record.node_incarnation(node)),
-            false => self.0.insert(record.node_incarnation(node)),
+            true => self.lost.remove(&record.node_incarnation(node)),
+            false => self.lost.insert(record.node_incarnation(node)),
         };
+    }
+
+    /// True for an open of a fenced process that must be synced before its client gets it back.
+    fn needs_sync(&self, step: &LogTransition<'_>, open: &Open) -> bool {
+        step.has_version(since::SYNCS_AFTER_A_PROCESS)
+            && open.bound_to().is_some_and(|(server, _)| self.fenced.contains(&server))
+            && !open.is_persistent()
+            && may_cache_writes(open)
+    }
+
+    /// An open waits for a sync from the end of its session until its own kernel reports one.
+    fn check_wait_for_sync(&self, step: &LogTransition<'_>, open: &Open, now: &Open) -> Result<()> {
+        let expected = match open.bound_to() {
+            Some((server, _)) if now.is_disconnected() && self.needs_sync(step, open) => {
+                boot_id_of(step.before, server.node)
+            }
+            _ if recorded_sync(step, open).is_some() => None,
+            _ => step.before.page_cache_of(open.id).map(|cache| cache.boot_id.as_str()),
+        };
+        let found = step.after.page_cache_of(open.id).map(|cache| cache.boot_id.as_str());
+        ensure!(found == expected, "{} waits for a sync by {found:?}, not {expected:?}", open.id);
+        Ok(())
     }
 
     /// None if the open is disconnected already.
@@ -115,9 +184,11 @@ impl LostPageCaches {
             }
             _ => return Some(OpenFate::StaysBound),
         };
-        let may_have_lost_writes = self.0.contains(&node)
-            && open.access.contains(AccessMask::WRITE_DATA)
-            && !open.create_options.contains(CreateOptions::WRITE_THROUGH);
+        let has_no_syncer = self.needs_sync(step, open)
+            && boot_id_of(step.before, node.node)
+                .is_none_or(|boot_id| !has_active_node(step.after, boot_id));
+        let may_have_lost_writes =
+            self.lost.contains(&node) && may_cache_writes(open) || has_no_syncer;
         let keeps_handle = caches(step.before, open, LeaseState::HANDLE)
             && lease_of(step.before, open).is_some_and(|lease| lease.breaking.is_none());
         let survives = match (reason, open.durability) {
@@ -127,6 +198,34 @@ impl LostPageCaches {
             (_, OpenDurability::Durable { .. }) => !may_have_lost_writes && keeps_handle,
         };
         Some(if survives { OpenFate::Disconnects } else { OpenFate::Ends })
+    }
+}
+
+fn may_cache_writes(open: &Open) -> bool {
+    open.access.contains(AccessMask::WRITE_DATA)
+        && !open.create_options.contains(CreateOptions::WRITE_THROUGH)
+}
+
+fn boot_id_of(state: &ClusterState, node: NodeId) -> Option<&str> {
+    state.node(node).map(|record| record.identity.boot_id.as_str())
+}
+
+fn has_active_node(state: &ClusterState, boot_id: &str) -> bool {
+    state.nodes().any(|(node, record)| {
+        record.identity.boot_id == boot_id && state.is_active(record.node_incarnation(node))
+    })
+}
+
+/// What the entry reports about the writes of the open, if it comes from the kernel that has them.
+fn recorded_sync(step: &LogTransition<'_>, open: &Open) -> Option<SyncResult> {
+    let Command::RecordSyncs { stable, lost } = step.successful_command()? else { return None };
+    let cache = step.before.page_cache_of(open.id)?;
+    if boot_id_of(step.before, step.submitter().node)? != cache.boot_id {
+        return None;
+    }
+    match lost.contains(&open.open_ref()) {
+        true => Some(SyncResult::Lost),
+        false => stable.contains(&open.open_ref()).then_some(SyncResult::Stable),
     }
 }
 

@@ -21,12 +21,13 @@ fn session_of(open: &Open) -> Option<SessionId> {
     open.bound_to().map(|(_, session)| session)
 }
 
-/// True while a new node might not find the file, or the log cannot tell who has the open.
+/// True while a new node might not find the file, or the log cannot tell who has the open, or whether its writes are lost.
 fn is_unsettled(state: &ClusterState, file: FileKey, open: &Open) -> bool {
     names::is_being_renamed(state, file)
         || state.moving_directory_above(&open.location).is_some()
         || state.staged_intent(file).is_some()
         || state.takeover_of(file).is_some()
+        || state.page_cache_of(open.id).is_some()
 }
 
 /// Returns true if an earlier CREATE with the same CreateGuid decides this one ([MS-SMB2] 3.3.5.9.10).
@@ -93,6 +94,9 @@ pub fn add_obstacles(step: &LogTransition<'_>, obstacles: &mut Obstacles) {
         }
         Command::EndTakeover { reclaimed, unclaimed } => obstacles
             .add_if(reclaimed.len() + unclaimed.len() > limits::TAKEOVER_OPENS, InvalidParameter),
+        Command::RecordSyncs { stable, lost } => {
+            obstacles.add_if(stable.len() + lost.len() > limits::SYNCED_OPENS, InvalidParameter)
+        }
         Command::ReconnectOpen { open: id, session, path, create_guid, persistent, .. } => {
             let by_guid = || {
                 state.opens().find(|(_, open)| {

@@ -51,6 +51,7 @@ pub fn required_by(command: &Command) -> u32 {
         AdoptCreateGuid { .. } => since::QUIET_FAILOVER,
         BreakDirectoryLeases { .. } => since::HOST_ACCESS,
         EndLostSessions { .. } | BeginTakeover { .. } | EndTakeover { .. } => since::TAKEOVERS,
+        RecordSyncs { .. } => since::SYNCS_AFTER_A_PROCESS,
         BreakHandles { .. } => since::SECURITY_BREAKS,
         _ => FIRST,
     }

@@ -37,6 +37,9 @@ impl StateTransition<'_> {
             was_fenced: proof.is_some(),
             lost_page_cache: survival == SurvivalRule::ReclaimableIfStable,
         };
+        if lost.lost_page_cache {
+            self.close_opens_cached_at(incarnation.node);
+        }
         self.end_or_defer_sessions(lost);
         self.reassign_orphaned_steps();
         self.emit(Effect::IncarnationEnded { incarnation });
@@ -70,8 +73,12 @@ impl StateTransition<'_> {
         let opens: Vec<OpenId> =
             self.state.node_opens(incarnation).filter(is_on_fenced_volume).collect();
         self.report_lost_changes(&opens);
-        let (_, duties) =
-            self.detach_or_close(opens, survival_rule(proof, HostBoot::OtherOrUnknown));
+        let survival = survival_rule(proof, HostBoot::OtherOrUnknown);
+        if survival == SurvivalRule::ReclaimableIfStable {
+            self.close_opens_cached_at(incarnation.node);
+        }
+        let (detached, duties) = self.detach_or_close(opens, survival);
+        self.await_syncs(incarnation.node, &detached);
         let sessions =
             self.state.node_sessions(incarnation).filter_map(|id| self.state.session(id));
         let clients: BTreeSet<ClientGuid> = sessions.map(|session| session.client_guid).collect();

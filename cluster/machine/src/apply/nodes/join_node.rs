@@ -48,6 +48,9 @@ impl StateTransition<'_> {
         } else if self.state.nodes.len() >= limits::NODES {
             return Err(CommandRefusal::InsufficientResources);
         }
+        if previous.as_ref().is_some_and(|record| record.identity.boot_id != identity.boot_id) {
+            self.forget_kernel_of(node);
+        }
         let restarted = previous.as_ref().is_some_and(|record| !record.has_ended());
         if let Some(record) = previous.filter(|record| !record.has_ended()) {
             sometimes!("join_ends_an_earlier_life");

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_proto::types::{ClientGuid, OpenId, SessionId};
+use holdfast_proto::types::{ClientGuid, NodeId, OpenId, SessionId};
 
 use crate::apply::opens::open_end::SurvivalRule;
 use crate::apply::{CommandResult, StateTransition};
@@ -53,6 +53,20 @@ impl StateTransition<'_> {
         Ok(Outcome::Done)
     }
 
+    /// Records for the selected lost incarnations of a node that writes which were not stable may be lost.
+    pub(in crate::apply) fn mark_page_cache_lost(
+        &mut self,
+        node: NodeId,
+        is_selected: impl Fn(&LostIncarnation) -> bool,
+    ) {
+        for lost in self.state.lost_incarnations.clone().values() {
+            if lost.incarnation.node == node && is_selected(lost) {
+                let marked = LostIncarnation { lost_page_cache: true, ..*lost };
+                self.state.lost_incarnations.insert(lost.incarnation, marked);
+            }
+        }
+    }
+
     /// A session is never divided: clients must not see some of its opens closed, and others still in use.
     fn next_sessions_of(&self, lost: LostIncarnation) -> BTreeSet<SessionId> {
         let mut sessions = BTreeSet::new();
@@ -78,7 +92,10 @@ impl StateTransition<'_> {
             true => SurvivalRule::ReclaimableIfStable,
             false => SurvivalRule::Reclaimable,
         };
-        let (_, duties) = self.detach_or_close(opens, survival);
+        let (detached, duties) = self.detach_or_close(opens, survival);
+        if lost.was_fenced {
+            self.await_syncs(lost.incarnation.node, &detached);
+        }
         self.remove_sessions(sessions);
         for duty in duties {
             self.dispatch_duty(duty);

@@ -28,6 +28,7 @@ impl StateTransition<'_> {
                 return Err(CommandRefusal::InUse);
             }
             self.end_incarnation(incarnation, IncarnationEnd::Left, SurvivalRule::Reclaimable);
+            self.forget_kernel_of(node);
             self.state.nodes.remove(&node);
         }
         if let Some(cluster) = &mut self.state.cluster {

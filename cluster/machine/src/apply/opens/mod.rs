@@ -18,6 +18,7 @@ pub mod reattachment;
 pub mod reconnect_open;
 pub mod record_open_used;
 pub mod record_search_position;
+pub mod record_syncs;
 pub mod release_open;
 pub mod replay;
 pub mod set_position;

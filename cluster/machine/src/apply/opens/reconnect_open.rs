@@ -106,8 +106,9 @@ impl ClusterState {
     pub(super) fn reattachment_blocker(&self, open: OpenId) -> Option<WaitTarget> {
         let file = self.file_of_open(open)?;
         let is_provisional = self.takeover_of(file).is_some();
+        let is_unsynced = self.page_cache_of(open).is_some();
         self.legacy_wait(|steps| steps.for_reattachment(open))
-            .or_else(|| is_provisional.then_some(WaitTarget::File(file)))
+            .or_else(|| (is_provisional || is_unsynced).then_some(WaitTarget::File(file)))
     }
 
     /// Finds the open by FileId.Persistent, and a persistent open by its CreateGuid, too.

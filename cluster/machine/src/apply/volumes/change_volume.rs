@@ -97,6 +97,9 @@ impl StateTransition<'_> {
             volume.advance_generation(generation.unwrap_or(unchanged))?;
             volume.record_server(owner.incarnation.node);
         }
+        if owner.phase == OwnerPhase::Resuming {
+            self.record_sync_of_volume(volume.id);
+        }
         volume.owner = Some(VolumeOwner { phase: OwnerPhase::Serving, is_forced: false, ..owner });
         self.store_volume(volume);
         self.extend_reconnect_deadlines();

@@ -79,13 +79,7 @@ impl StateTransition<'_> {
     /// The opens have survived the end of a process because its host kept their data. Their clients would now flush through
     /// another mount, and get a success response for data that is lost.
     fn close_opens_with_cached_writes(&mut self, volume: VolumeId, host: NodeId) {
-        let lost_incarnations: Vec<_> =
-            self.state.lost_incarnations.keys().filter(|lost| lost.node == host).copied().collect();
-        for incarnation in lost_incarnations {
-            if let Some(lost) = self.state.lost_incarnations.get_mut(&incarnation) {
-                lost.lost_page_cache = true;
-            }
-        }
+        self.mark_page_cache_lost(host, |_| true);
         self.close_opens_on(volume, |open| open.is_disconnected() && !open.writes_are_stable());
     }
 

@@ -181,6 +181,7 @@ impl ClusterState {
             | Command::CloseOpen { .. }
             | Command::CloseOpens { .. }
             | Command::CloseDisconnected { .. }
+            | Command::RecordSyncs { .. }
             | Command::ReleaseOpen { .. }
             | Command::EndSession { .. }
             | Command::EndLostSessions { .. }
