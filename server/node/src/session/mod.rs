@@ -8,6 +8,7 @@ mod activity;
 mod channel_sequence;
 mod client_signing;
 mod frozen_times;
+mod lingering;
 mod local_open;
 mod logon_state;
 mod memberships;
@@ -25,7 +26,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use holdfast_cluster::command::{NodeIncarnation, OpenRef};
+use holdfast_cluster::command::OpenRef;
 use holdfast_cluster::signal::OnceSignal;
 use holdfast_cluster::state::{ClusterState, PrivilegeGrant};
 use holdfast_proto::msg::create::AppleCapabilities;
@@ -35,6 +36,7 @@ use parking_lot::Mutex;
 pub use channel_sequence::{ChannelSequenceState, OutstandingRequest};
 pub use client_signing::ClientSigning;
 pub use frozen_times::FrozenTimes;
+pub use lingering::LingeringSessions;
 pub use local_open::{LocalOpen, LocalOpenState, SearchState};
 use logon_state::LogonState;
 use memberships::{GroupMemberships, MembershipHistory};
@@ -101,14 +103,6 @@ impl LoggedOnUser {
     pub fn domain_sid(&self) -> Option<&Sid> {
         (self.account == AccountKind::Domain).then_some(&self.sid)
     }
-}
-
-/// Earlier sessions of a client that its logon has replaced, although their nodes were not yet fenced on all volumes.
-#[derive(Debug)]
-pub struct LingeringSessions {
-    pub owners: BTreeMap<SessionId, NodeIncarnation>,
-    /// The time of the logon, by the boot clock.
-    pub replaced_at: Duration,
 }
 
 /// A session of this node.

@@ -30,6 +30,7 @@ use tracing::debug;
 
 use super::admit::{self, RequestIds, RequestSender};
 use super::admitted_request::{self, HandlerFuture};
+use super::held_request::HeldRequest;
 use super::request_with_file_id::explicit_file_id;
 use super::response_protection::ResponseProtection;
 use super::undelivered_opens::UndeliveredOpens;
@@ -341,7 +342,8 @@ impl CompoundRunner {
         let repeats_interim = header.command != Opcode::CHANGE_NOTIFY
             && admitted.session.as_ref().is_some_and(|session| session.has_negotiated_aapl());
         let resolver = admitted_request::OpenResolver::new(&admitted);
-        let StartedHandler { file_id, future } = match (entry.start)(admitted) {
+        let held = HeldRequest::of(&admitted);
+        let StartedHandler { file_id, mut future } = match (entry.start)(admitted) {
             Ok(started) => started,
             Err(failure) => {
                 // 3.3.5.2.7.2: the FileId is passed on although the request has failed, so that a
@@ -358,6 +360,9 @@ impl CompoundRunner {
             if entry.response_requires_open { resolver.resolve(file_id) } else { None };
         if file_id.is_some() {
             self.context.file_id = file_id;
+            if let Some(held) = held {
+                future = held.delay(future);
+            }
         }
         let (result, is_async) = if entry.allows_interim {
             self.await_with_interim(future, pending, header, protection, repeats_interim).await

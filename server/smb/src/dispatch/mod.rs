@@ -7,6 +7,7 @@ mod admit;
 mod admitted_request;
 mod compound;
 mod earlier_file_id;
+mod held_request;
 mod request_on_open;
 mod request_with_file_id;
 mod response_protection;

@@ -24,7 +24,7 @@ pub mod force_unacked_timeout;
 pub mod held_times;
 mod integrity;
 pub mod ioctl;
-mod lingering_sessions;
+pub(crate) mod lingering_sessions;
 pub mod lock;
 pub mod logoff;
 mod lookup_attempts;

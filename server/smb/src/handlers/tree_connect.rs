@@ -62,7 +62,7 @@ pub async fn handle(context: SessionContext, request: TreeConnectRequest) -> Han
     {
         return Err(NtStatus::ACCESS_DENIED.into());
     }
-    lingering_sessions::wait_on_volume(&context, settings.volume).await?;
+    lingering_sessions::wait_at_tree_connect(&context, settings.volume).await?;
     let (volume, root) = open_root(&context, &settings).await?;
     let tree = context.session.insert_tree(|tree_id| {
         TreeConnect::Disk(Arc::new(DiskTree {

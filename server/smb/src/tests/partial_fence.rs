@@ -13,7 +13,10 @@ use holdfast_node::Node;
 use holdfast_node::ports::Cluster;
 use holdfast_node::testing::{PASSWORD, SingleNodeCluster, USER, advance_clocks};
 use holdfast_proto::NtStatus;
-use holdfast_proto::msg::{Request, TreeConnectRequest};
+use holdfast_proto::msg::create::{
+    DurableHandleFlags, DurableHandleReconnectV2, DurableHandleRequestV2,
+};
+use holdfast_proto::msg::{CreateRequest, Request, TreeConnectRequest, WriteRequest};
 use holdfast_proto::types::{
     CreateDisposition, FileKey, Guid, LeaseState, NodeId, SessionId, VolumeId,
 };
@@ -22,8 +25,8 @@ use tokio::time::timeout;
 use super::barrier::{send_and_cancel, send_until_pending};
 use super::duties::create_terms;
 use super::helpers::{
-    assert_status_after, assert_waits_for, close, final_response, log_on_at_new_node, node,
-    open_file, shared_request,
+    assert_waits_for, client_with_guid, close, expect_open, final_response, log_on_at_new_node,
+    node, open_file, shared_request, wait_until,
 };
 use crate::wire_client::WireClient;
 
@@ -104,6 +107,33 @@ impl PartialFenceTest {
         assert_eq!(self.cluster.apply(command), Outcome::Done);
     }
 
+    /// Opens a file through this node, and loses that connection. Returns the request that reclaims the open.
+    async fn leave_persistent_open(&self, name: &str) -> CreateRequest {
+        let mut client = client_with_guid(&self.node, CLIENT.0[0]).await;
+        let flags = DurableHandleFlags::PERSISTENT;
+        let create_guid = Guid([2; 16]);
+        let mut request = shared_request(name);
+        request.contexts.durable_request_v2 =
+            Some(DurableHandleRequestV2 { timeout: 0, flags, create_guid });
+        let file_id = expect_open(&mut client, request).await;
+        client.disconnect().await;
+        wait_until(|| self.cluster.state().disconnected_opens(CLIENT).next().is_some()).await;
+        let mut reconnect = shared_request(name);
+        reconnect.contexts.durable_reconnect_v2 =
+            Some(DurableHandleReconnectV2 { file_id, create_guid, flags });
+        reconnect
+    }
+
+    /// Connects to the share `data`, whose volume is still in use at the lost node.
+    async fn connect_during_the_fence(&mut self) -> WireClient {
+        self.open(FileKey { file: 77, ..self.file }, self.terms.clone());
+        self.open_persistently_on_other_volume();
+        self.fence(OTHER_VOLUME);
+        let mut client = self.log_on_again().await;
+        assert_eq!(client.tree_connect("data").await, NtStatus::SUCCESS);
+        client
+    }
+
     async fn log_on_again(&mut self) -> WireClient {
         let mut client = WireClient::connect(&self.node);
         client.client_guid = CLIENT;
@@ -136,27 +166,45 @@ async fn a_tree_connect_does_not_wait_for_the_fence_of_another_volume() {
 }
 
 #[tokio::test]
-async fn a_share_is_unavailable_while_its_fence_hangs() {
+async fn while_a_fence_hangs_the_requests_wait_in_place_of_the_tree_connect() {
     let mut test = PartialFenceTest::with_unfenced_open().await;
-    let client = test.log_on_again().await;
-    let let_time_pass = || advance_clocks(Duration::from_secs(15));
-    assert_status_after(client, tree_connect_request(), NtStatus::SHARE_UNAVAILABLE, let_time_pass)
-        .await;
+    let mut client = test.log_on_again().await;
+    advance_clocks(Duration::from_secs(15));
+    assert_eq!(client.tree_connect("data").await, NtStatus::SUCCESS);
+    assert_waits_for(client, shared_request("unused").into(), || test.fence(DATA_VOLUME)).await;
 }
 
 #[tokio::test]
-async fn a_client_with_opens_to_reclaim_elsewhere_waits_only_for_the_files_that_it_had_open() {
+async fn a_client_with_opens_to_reclaim_elsewhere_connects_at_once_and_its_creates_wait() {
     let mut test = PartialFenceTest::new().await;
     test.open(test.file, test.terms.clone());
     test.open_persistently_on_other_volume();
     test.fence(OTHER_VOLUME);
     let mut client = test.log_on_again().await;
     assert_eq!(client.tree_connect("data").await, NtStatus::SUCCESS);
-    open_file(&mut client, "unused").await;
 
-    send_and_cancel(&mut client, shared_request("f")).await;
+    send_and_cancel(&mut client, shared_request("unused")).await;
     assert_eq!(final_response(&mut client).await.0.status, NtStatus::CANCELLED);
-    assert_waits_for(client, shared_request("f").into(), || test.fence(DATA_VOLUME)).await;
+    assert_waits_for(client, shared_request("unused").into(), || test.fence(DATA_VOLUME)).await;
+}
+
+#[tokio::test]
+async fn a_reclaim_passes_but_requests_on_its_open_wait() {
+    let mut test = PartialFenceTest::new().await;
+    let reconnect = test.leave_persistent_open("kept").await;
+    let mut client = test.connect_during_the_fence().await;
+    let file_id = expect_open(&mut client, reconnect).await;
+    let write = WriteRequest { file_id, data: "x".into(), ..Default::default() };
+    assert_waits_for(client, write.into(), || test.fence(DATA_VOLUME)).await;
+}
+
+#[tokio::test]
+async fn a_reclaim_waits_if_the_previous_session_has_the_same_file_open() {
+    let mut test = PartialFenceTest::new().await;
+    test.open(test.file, test.terms.clone());
+    let reconnect = test.leave_persistent_open("f").await;
+    let client = test.connect_during_the_fence().await;
+    assert_waits_for(client, reconnect.into(), || test.fence(DATA_VOLUME)).await;
 }
 
 #[tokio::test]

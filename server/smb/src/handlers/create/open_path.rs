@@ -41,6 +41,9 @@ pub(super) enum CreateAttempt {
 
 /// Serves a CREATE that makes a new open.
 pub async fn run(ctx: &RequestContext, plan: &mut OpenPlan) -> HandlerResult {
+    if lingering_sessions::holds_requests(&ctx.session, ctx.tree.settings.volume) {
+        Box::pin(lingering_sessions::hold_request(ctx)).await?;
+    }
     let mut attempts = LookupAttempts::new(ctx);
     loop {
         let path = plan.stream().map_or(&plan.components[..], |(_, path)| path);
@@ -272,10 +275,6 @@ pub(super) async fn open_or_overwrite(
     check_kind(leaf.stat.kind, terms)?;
     if leaf.stat.kind == FileKind::File {
         plan.check_trailing_backslash()?;
-        if lingering_sessions::have_open(ctx, leaf.stat.key) {
-            Box::pin(lingering_sessions::wait_on_file(ctx, leaf.stat.key)).await?;
-            return Ok(CreateAttempt::RetryLookup);
-        }
     }
     let location = locations::child(&resolved.parent, &leaf.name);
     let existing = ExistingFile { stat: leaf.stat, location, observed };

@@ -31,6 +31,7 @@ use super::open_path::CreateAttempt;
 use super::owner_requests;
 use super::plan::ResponseOptions;
 use super::respond::{self, ResponseMetadata};
+use crate::handlers::lingering_sessions;
 
 /// Opens the file of a grant for this session, passes the grant's barrier, and responds. If that
 /// fails, the open is closed, unless its client may reclaim it.
@@ -148,6 +149,9 @@ async fn register(
         !grant.reattached && !grant.open.is_transient() && ctx.tree.settings.continuously_available;
     if relies_on_name && lost_names::is_sync_due(&ctx.node, grant.file.volume) {
         Box::pin(sync_lost_names(ctx)).await?;
+    }
+    if grant.reattached {
+        Box::pin(lingering_sessions::hold_reclaim(ctx, grant.file)).await?;
     }
     let is_late_overwrite = is_overwrite_during_break(grant);
     let mut local = new_local_open(ctx, grant);

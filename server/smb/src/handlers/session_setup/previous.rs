@@ -69,7 +69,7 @@ pub(super) async fn end_previous_session(
         PreviousSession::Gone => owners.remove(&previous),
         PreviousSession::Lingering(owner) => owners.insert(previous, owner),
     };
-    Ok((!owners.is_empty()).then(|| LingeringSessions { owners, replaced_at: node.clock.boot() }))
+    Ok((!owners.is_empty()).then(|| LingeringSessions::new(owners, node.clock.boot())))
 }
 
 /// The user's sessions from this client that no node serves any more. A client that logs on several times during a partial
