@@ -110,3 +110,41 @@ fn a_rename_respects_the_delete_on_close_of_an_open_that_it_closes() {
         assert!(cluster.state.delete_pending(key(10)));
     }
 }
+
+#[test]
+fn a_reconnect_may_have_another_lease_version_or_the_flag_for_persistence() {
+    let refusals = [
+        (true, 2, CommandRefusal::InvalidParameter),
+        (false, 1, CommandRefusal::ObjectNameNotFound),
+    ];
+    for (persistent, lease_version, old_refusal) in refusals {
+        for (version, is_refused) in [(24, true), (25, false)] {
+            let mut cluster = TestCluster::in_version(version);
+            let session = cluster.session(1);
+            let open = cluster.expect_grant(1, exclusive_open(session)).open;
+            cluster.submit(
+                1,
+                Command::EndSession { session, reason: SessionEndReason::ConnectionLost },
+            );
+            let lease = lease_request(Guid([7; 16]), LeaseState::RH);
+            let reconnect = Command::ReconnectOpen {
+                open: open.open,
+                session: cluster.log_on(2, 2, client(1)),
+                client_guid: client(1),
+                owner: Sid::new(5, &[18]),
+                share: ShareId(1),
+                create_guid: Some(Guid::ZERO),
+                persistent,
+                lease: Some(LeaseRequest { version: lease_version, ..lease }),
+                path: in_dir("a").path,
+                channel_sequence: 0,
+            };
+            match cluster.submit(2, reconnect) {
+                Outcome::Granted(_) => assert!(!is_refused),
+                outcome => {
+                    assert!(is_refused && outcome == Outcome::Refused(old_refusal), "{outcome:?}")
+                }
+            }
+        }
+    }
+}

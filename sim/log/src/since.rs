@@ -49,3 +49,4 @@ pub const PROMPT_RECALLS: u32 = 24;
 pub const ADDRESS_MOVES_AT_FENCE: u32 = 24;
 pub const FORWARDED_CHANGES: u32 = 24;
 pub const SYNCS_AFTER_A_PROCESS: u32 = 25;
+pub const TOLERANT_RECONNECTS: u32 = 25;

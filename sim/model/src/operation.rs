@@ -19,6 +19,28 @@ pub struct HistoryClientId(pub u8);
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct HistoryHandleId(pub u16);
 
+/// How the reconnect of an open that is only durable differs from its CREATE. [MS-SMB2] 3.3.5.9.12 recommends to refuse both
+/// differences, but does not demand it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ReconnectForm {
+    Exact,
+    /// With the flag for persistence, as Linux sends it.
+    PersistentFlag,
+    /// With a lease context of version 1, if the open has a lease.
+    OtherLeaseVersion,
+}
+
+impl HistoryHandleId {
+    /// The form follows from the handle, so that a history needs no further parameter.
+    pub fn reconnect_form(self) -> ReconnectForm {
+        match self.0 % 3 {
+            1 => ReconnectForm::Exact,
+            2 => ReconnectForm::PersistentFlag,
+            _ => ReconnectForm::OtherLeaseVersion,
+        }
+    }
+}
+
 /// A lease key of one client.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct LeaseNumber(pub u16);

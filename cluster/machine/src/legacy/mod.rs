@@ -83,6 +83,9 @@ pub(crate) enum LegacyRule {
     TreeWatchNeedsEntries,
     /// An open that has outlived its process can be reclaimed although no node has synced its writes.
     PageCacheIsTrusted,
+    /// A reconnect must have the version of its lease, and no flag for persistence unless its open is persistent. One that only
+    /// its CreateGuid identifies must repeat the name and the lease, too.
+    ExactReconnect,
 }
 
 impl LegacyRule {
@@ -124,7 +127,7 @@ impl LegacyRule {
             | MoveForgetsConnections
             | HolderLossSparesLeases
             | TreeWatchNeedsEntries => RELEASE_0_5,
-            PageCacheIsTrusted => RELEASE_0_6,
+            PageCacheIsTrusted | ExactReconnect => RELEASE_0_6,
         }
     }
 }

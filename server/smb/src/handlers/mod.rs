@@ -38,6 +38,7 @@ pub mod query_directory;
 pub mod query_info;
 pub mod read;
 mod reclaim_hold;
+mod reclaim_retries;
 mod reparse_point;
 mod resiliency;
 mod server_copy;

@@ -53,7 +53,8 @@ pub(super) fn begin(context: &SessionContext, share: ShareId) {
     }
 }
 
-fn unreclaimed_opens(
+/// The disconnected opens of this client and user on the share.
+pub(super) fn unreclaimed_opens(
     context: &SessionContext,
     state: &ClusterState,
     share: ShareId,

@@ -21,7 +21,7 @@ use holdfast_rpc::IPC_SHARE;
 use holdfast_vfs::{DirRef, VfsError, VolumePath};
 use tracing::{error, info};
 
-use crate::handlers::{audit, lingering_sessions, reclaim_hold};
+use crate::handlers::{audit, lingering_sessions, reclaim_hold, reclaim_retries};
 
 /// The longest name of a share ([MS-FSCC] 2.1.6).
 const SHARE_NAME_MAX: usize = 80;
@@ -63,7 +63,9 @@ pub async fn handle(context: SessionContext, request: TreeConnectRequest) -> Han
         return Err(NtStatus::ACCESS_DENIED.into());
     }
     lingering_sessions::wait_at_tree_connect(&context, settings.volume).await?;
-    let (volume, root) = open_root(&context, &settings).await?;
+    let opened = open_root(&context, &settings).await;
+    let (volume, root) =
+        opened.map_err(|failure| reclaim_retries::tree_connect_failure(&context, id, failure))?;
     let tree = context.session.insert_tree(|tree_id| {
         TreeConnect::Disk(Arc::new(DiskTree {
             id: tree_id,

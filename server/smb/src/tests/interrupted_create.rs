@@ -187,7 +187,7 @@ async fn a_reconnect_that_failed_can_be_sent_again() {
     let mut second = WireClient::on_share(&node, "data").await;
     *storage.failing.lock() = Some(VfsError::TooManyOpenFiles);
     let failed = status_of(&mut second, reconnect_request("f", file)).await;
-    assert_eq!(failed, NtStatus::INSUFFICIENT_RESOURCES);
+    assert_eq!(failed, NtStatus::FILE_NOT_AVAILABLE);
     *storage.failing.lock() = None;
     // On the same session the reconnect succeeds, but not a second time.
     assert_eq!(status_of(&mut second, reconnect_request("f", file)).await, NtStatus::SUCCESS);
@@ -201,7 +201,7 @@ async fn a_reconnect_that_failed_can_be_sent_again() {
     let mut third = WireClient::on_share(&node, "data").await;
     *storage.failing.lock() = Some(VfsError::TooManyOpenFiles);
     let failed = status_of(&mut third, reconnect_request("f", file)).await;
-    assert_eq!(failed, NtStatus::INSUFFICIENT_RESOURCES);
+    assert_eq!(failed, NtStatus::FILE_NOT_AVAILABLE);
     *storage.failing.lock() = None;
     let mut fourth = WireClient::on_share(&node, "data").await;
     assert_eq!(status_of(&mut fourth, reconnect_request("f", file)).await, NtStatus::SUCCESS);

@@ -52,6 +52,7 @@ mod pipelining;
 mod previous_versions;
 mod privileges;
 mod protection;
+mod reconnect_refusals;
 mod recycle_bin;
 mod refusal_statuses;
 mod requests_on_one_open;

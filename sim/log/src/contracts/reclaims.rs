@@ -112,7 +112,8 @@ pub fn add_obstacles(step: &LogTransition<'_>, obstacles: &mut Obstacles) {
             obstacles.add_if(session_of(open).is_some_and(|other| other != *session), OtherSession);
             obstacles.add_if(!is_reclaimable(state, open), ObjectNameNotFound);
             obstacles.allow_if(open.id != *id, ObjectNameNotFound);
-            obstacles.add_if(!is_known_by(state, open, path), InvalidParameter);
+            let needs_name = open.id == *id || !step.has_version(since::TOLERANT_RECONNECTS);
+            obstacles.add_if(needs_name && !is_known_by(state, open, path), InvalidParameter);
         }
         _ => {}
     }

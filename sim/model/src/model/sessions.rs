@@ -11,7 +11,7 @@ use crate::deviation::ModelTolerances;
 use crate::event::{HistoryRequestId, ModelResponse, ServerMessage};
 use crate::operation::{
     ClientOperation, HandleOperation, HistoryClientId, HistoryHandleId, ModelDurability,
-    ModelLeaseId, OpenParameters, ShareKind,
+    ModelLeaseId, OpenParameters, ReconnectForm, ShareKind,
 };
 use crate::path::ModelPath;
 
@@ -262,8 +262,24 @@ impl ModelStep<'_> {
         let is_renamed = self.tree.resolve(&path.names) != Some(open.link);
         // A Mac names the file instead of the open.
         let is_name_checked = open.is_of_mac || matches!(open.lease, Some(ModelLeaseId::Key(..)));
+        let recommended_refusal = match (open.durability, handle.reconnect_form(), open.lease) {
+            (ModelDurability::Durable, ReconnectForm::PersistentFlag, _) => {
+                Some(NtStatus::INVALID_PARAMETER)
+            }
+            (
+                ModelDurability::Durable,
+                ReconnectForm::OtherLeaseVersion,
+                Some(ModelLeaseId::Key(..)),
+            ) => Some(NtStatus::OBJECT_NAME_NOT_FOUND),
+            _ => None,
+        };
         if is_renamed && is_name_checked && self.either_way() {
             return refuse(NtStatus::INVALID_PARAMETER);
+        }
+        if let Some(status) = recommended_refusal
+            && self.other_server_may()
+        {
+            return refuse(status);
         }
         self.reattach(handle)
     }

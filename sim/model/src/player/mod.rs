@@ -439,7 +439,7 @@ impl HistoryPlayer<'_> {
                 self.fail_connection(client);
             }
             ConnectionEvent::Event(event) => {
-                if self.expects_exhaustion && is_exhaustion(&event) {
+                if self.expects_exhaustion && is_exhaustion(&event, &self.clients) {
                     self.undecided_reason.get_or_insert(UndecidedReason::OutOfDescriptors);
                 }
                 let client_that_left = match &event {
@@ -528,14 +528,17 @@ impl HistoryPlayer<'_> {
     }
 }
 
-fn is_exhaustion(event: &HistoryEvent) -> bool {
-    matches!(
-        event,
-        HistoryEvent::Received(
-            _,
-            ServerMessage::Response(_, ModelResponse::Status(NtStatus::INSUFFICIENT_RESOURCES))
-        )
-    )
+/// True for the response to a request that has met a limit. A reconnect is then told to try again.
+fn is_exhaustion(event: &HistoryEvent, clients: &ClientTracker) -> bool {
+    let HistoryEvent::Received(_, ServerMessage::Response(id, ModelResponse::Status(status))) =
+        event
+    else {
+        return false;
+    };
+    let is_reconnect =
+        matches!(clients.requests.get(id), Some((_, ClientOperation::Reconnect(..))));
+    *status == NtStatus::INSUFFICIENT_RESOURCES
+        || is_reconnect && *status == NtStatus::FILE_NOT_AVAILABLE
 }
 
 /// True if a status says that the node cannot serve the client, and not the outcome of the request.

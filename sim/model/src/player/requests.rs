@@ -38,7 +38,7 @@ use crate::history::ClientTracker;
 use crate::operation::{
     BlockRange, CachingRequest, ClientOperation, HandleOperation, HistoryClientId, HistoryHandleId,
     LeaseNumber, LockSequenceNumber, ModelDurability, ModelFileKind, ModelLeaseId, OpenParameters,
-    WatchFilter,
+    ReconnectForm, WatchFilter,
 };
 use crate::path::ModelPath;
 
@@ -280,6 +280,10 @@ impl WireCodec {
         }
         let mut request = self.create(handle.client, id, &open);
         let file_id = self.handles[&id].file_id;
+        let form = match handle.durability {
+            ModelDurability::Durable => id.reconnect_form(),
+            _ => ReconnectForm::Exact,
+        };
         if handle.durability == ModelDurability::Resilient {
             request.contexts.durable_reconnect = Some(DurableHandleReconnect { file_id });
             // [MS-SMB2] 3.3.5.9.13 is skipped only for the reconnect context of version 2.
@@ -289,8 +293,15 @@ impl WireCodec {
             request.contexts.durable_reconnect_v2 = Some(DurableHandleReconnectV2 {
                 file_id,
                 create_guid: self.guid(GuidKind::Create, handle.client, id.0),
-                flags: durable_flags(handle.durability),
+                flags: match form {
+                    ReconnectForm::PersistentFlag => DurableHandleFlags::PERSISTENT,
+                    _ => durable_flags(handle.durability),
+                },
             });
+        }
+        if let (ReconnectForm::OtherLeaseVersion, Some(lease)) = (form, &mut request.contexts.lease)
+        {
+            *lease = LeaseContext { flags: LeaseFlags::NONE, v2: None, ..*lease };
         }
         if !handle.has_lease {
             request.contexts.lease = None;

@@ -65,16 +65,13 @@ impl KeptOpen {
             _ if self.granted().is_none() => Some(not_found),
             OtherUser => Some(NtStatus::ACCESS_DENIED),
             OtherShare | LeaseMismatch => Some(not_found),
-            OtherClient | OtherLeaseKey | OtherLeaseVersion => {
-                self.has_lease().then_some(not_found)
-            }
+            OtherClient | OtherLeaseKey => self.has_lease().then_some(not_found),
             OtherName => self.has_lease().then_some(NtStatus::INVALID_PARAMETER),
             OtherCreateGuid => self.uses_reconnect_v2().then_some(not_found),
-            OtherPersistence if self.is_persistent() => Some(not_found),
-            OtherPersistence => self.uses_reconnect_v2().then_some(NtStatus::INVALID_PARAMETER),
+            OtherPersistence => self.is_persistent().then_some(not_found),
             // A persistent open is also found by its CreateGuid.
             OtherFileId => (!self.is_persistent()).then_some(not_found),
-            Nothing | OtherAccess | OtherSharing | OtherOptions => None,
+            Nothing | OtherLeaseVersion | OtherAccess | OtherSharing | OtherOptions => None,
         }
     }
 

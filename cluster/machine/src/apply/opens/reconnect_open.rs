@@ -138,6 +138,7 @@ impl ClusterState {
         command: &Command,
     ) -> Result<(), CommandRefusal> {
         let Command::ReconnectOpen {
+            open: named,
             client_guid,
             owner,
             share,
@@ -159,15 +160,22 @@ impl ClusterState {
             sometimes!("reclaim_of_what_is_another_clients", foreign_lease);
             return Err(CommandRefusal::ObjectNameNotFound);
         }
+        let must_be_exact = self.has_legacy_rule(LegacyRule::ExactReconnect);
         match (open.is_persistent(), persistent) {
             (true, false) if create_guid.is_some() => {
                 return Err(CommandRefusal::ObjectNameNotFound);
             }
-            (false, true) => return Err(CommandRefusal::InvalidParameter),
+            // Linux sets the flag for every open of a mount with persistent handles, whatever it was granted.
+            (false, true) if must_be_exact => return Err(CommandRefusal::InvalidParameter),
             _ => {}
         }
-        self.check_reconnect_lease(open, lease.as_ref())?;
-        self.check_reconnect_name(open, path)?;
+        // Of an open that is found by its CreateGuid, 3.3.5.9.12 compares neither the name nor whether it has a lease.
+        if open.id == *named || must_be_exact {
+            self.check_reconnect_lease(open, lease.as_ref())?;
+            self.check_reconnect_name(open, path)?;
+        } else if open.lease_key.zip(*lease).is_some_and(|(key, request)| key != request.key) {
+            return Err(CommandRefusal::ObjectNameNotFound);
+        }
         if *open.owner != *owner {
             sometimes!("reclaim_by_another_user");
             return Err(CommandRefusal::AccessDenied);
@@ -184,9 +192,9 @@ impl ClusterState {
     ) -> Result<(), CommandRefusal> {
         let held = open.lease_id().and_then(|id| self.lease(id)).map(|(_, lease)| lease);
         let version = held.filter(|_| open.lease_key.is_some()).map(|lease| lease.version);
-        if open.lease_key != request.map(|request| request.key)
-            || version != request.map(|request| request.version)
-        {
+        let has_other_version = version != request.map(|request| request.version)
+            && self.has_legacy_rule(LegacyRule::ExactReconnect);
+        if open.lease_key != request.map(|request| request.key) || has_other_version {
             return Err(CommandRefusal::ObjectNameNotFound);
         }
         match open.durability {

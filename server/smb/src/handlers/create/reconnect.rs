@@ -19,6 +19,7 @@ use super::links::{self, FinalLink};
 use super::open_path::CreateAttempt;
 use super::plan::{DurableContextVersion, ReconnectPlan, ResponseOptions};
 use super::{owner_requests, register_open, submit};
+use crate::handlers::reclaim_retries::gives_up_at_limit;
 
 /// How often an open may change its owner or place before the client has to try again later.
 const OWNER_CHANGES_MAX: usize = 16;
@@ -39,7 +40,13 @@ pub async fn run(ctx: &RequestContext, mut plan: ReconnectPlan) -> HandlerResult
         let path = path(ctx, &plan.components, id, is_name_checked).await?;
         Ok(reconnect_command(ctx, plan, id, path))
     };
-    Ok(reclaim(ctx, id, command, plan.response_options).await?.0)
+    match reclaim(ctx, id, command, plan.response_options).await {
+        Ok((response, _)) => Ok(response),
+        Err(failure) if gives_up_at_limit(&ctx.connection, &failure) => {
+            Err(NtStatus::FILE_NOT_AVAILABLE.into())
+        }
+        Err(failure) => Err(failure),
+    }
 }
 
 /// Ignores the lease context for an open without a lease. macOS 26 sends one with every CREATE, under an oplock level that does not
