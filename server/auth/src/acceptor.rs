@@ -146,7 +146,7 @@ pub enum AuthStep {
     /// The client sent a Kerberos ticket. The caller must verify it and continue with
     /// [`AuthAcceptor::continue_with_ticket`].
     Ticket(Vec<u8>),
-    /// The client has proven to be the user of this ticket. The second value is the last token.
+    /// The client has proven to be the user of this ticket. The second value is the last token, which may be empty.
     Authenticated(Box<KerberosTicket>, Vec<u8>),
 }
 
@@ -239,6 +239,8 @@ struct TokenContent<'a> {
     /// The message of the chosen mechanism.
     message: Option<&'a [u8]>,
     list_mic: Option<&'a [u8]>,
+    /// The client says "accept-completed": it expects no further token (RFC 4178 4.2.2).
+    is_last: bool,
 }
 
 impl AuthAcceptor {
@@ -262,7 +264,7 @@ impl AuthAcceptor {
         if self.rounds > limits::LOGON_ROUNDS_MAX {
             return Err(AuthError::TooManyRounds);
         }
-        let TokenContent { message, list_mic } = self.unwrap_token(token, offer)?;
+        let TokenContent { message, list_mic, is_last } = self.unwrap_token(token, offer)?;
         let list_mic = list_mic.filter(|mic| !mic.is_empty()).map(<[u8]>::to_vec);
         match (message, std::mem::replace(&mut self.stage, AuthStage::Finished)) {
             (Some(message), AuthStage::Start) if self.uses_kerberos() => {
@@ -292,7 +294,9 @@ impl AuthAcceptor {
             }
             (None, AuthStage::AwaitingMechListMic(mut ticket)) => {
                 self.verify_mech_list_mic(&mut ticket, list_mic.as_deref())?;
-                Ok(AuthStep::Authenticated(ticket, self.final_token_without_mic()))
+                // Windows with IAKerb fails the logon if a token follows its last one.
+                let token = if is_last { Vec::new() } else { self.final_token_without_mic() };
+                Ok(AuthStep::Authenticated(ticket, token))
             }
             (Some(message), AuthStage::AwaitingKerberosReply(unfinished)) => {
                 let ticket = Box::new(unfinished.finish(message)?);
@@ -311,7 +315,8 @@ impl AuthAcceptor {
         token: &'a [u8],
         offer: OfferedMechanisms,
     ) -> Result<TokenContent<'a>, AuthError> {
-        let bare = |message| TokenContent { message: Some(message), list_mic: None };
+        let bare =
+            |message| TokenContent { message: Some(message), list_mic: None, is_last: false };
         if matches!(self.envelope, TokenEnvelope::Unknown)
             && kerberos_token::ap_request(token).is_ok()
         {
@@ -349,6 +354,7 @@ impl AuthAcceptor {
                 Ok(TokenContent {
                     message: init.mech_token.filter(|_| !mic_needed),
                     list_mic: init.mech_list_mic.filter(|_| !mic_needed),
+                    is_last: false,
                 })
             }
             (Token::Resp(resp), TokenEnvelope::Spnego { .. }) => {
@@ -356,7 +362,8 @@ impl AuthAcceptor {
                     AuthStage::AwaitingMechListMic(_) => None,
                     _ => Some(resp.response_token.ok_or(AuthError::OutOfOrder)?),
                 };
-                Ok(TokenContent { message, list_mic: resp.mech_list_mic })
+                let is_last = resp.state == Some(NegState::AcceptCompleted);
+                Ok(TokenContent { message, list_mic: resp.mech_list_mic, is_last })
             }
             (Token::RawNtlm(_) | Token::Init(_) | Token::Resp(_), _) => Err(AuthError::OutOfOrder),
         }

@@ -269,3 +269,25 @@ fn a_ticket_that_was_not_preferred_needs_a_signed_list() {
     assert_eq!(sign(Some(b"\0\0")).unwrap_err(), AuthError::MechListMic);
     assert_eq!(sign(None).unwrap_err(), AuthError::MechListMic);
 }
+
+#[test]
+fn no_token_follows_a_signature_with_which_the_client_has_completed() {
+    let list = [Mechanism::NEGOEX, Mechanism::KERBEROS];
+    let der = spnego::encode_mech_types(&list);
+    let finish = |state, signature: &[u8]| {
+        let (mut acceptor, _) = with_ticket(&list, b"ticket");
+        let resp = NegTokenResp {
+            state: Some(state),
+            mech_list_mic: Some(signature),
+            ..Default::default()
+        };
+        match acceptor.step(&resp.encode(), OfferedMechanisms::NTLM, &names(), [0; 8], NOW)? {
+            AuthStep::Authenticated(_, token) => Ok(token),
+            step => panic!("{step:?}"),
+        }
+    };
+    assert_eq!(finish(NegState::AcceptCompleted, &der), Ok(Vec::new()));
+    assert_eq!(finish(NegState::AcceptCompleted, b"\0\0"), Err(AuthError::MechListMic));
+    let token = finish(NegState::AcceptIncomplete, &der).unwrap();
+    assert_eq!(NegTokenResp::decode(&token).unwrap().state, Some(NegState::AcceptCompleted));
+}
