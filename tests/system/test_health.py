@@ -1,7 +1,9 @@
 """`status --check` on every running host names a part that has failed, and is OK again after the repair."""
 
+import contextlib
 import json
 import signal
+import socket
 
 import pytest
 
@@ -51,6 +53,18 @@ def test_an_arbiter_that_hangs_is_not_taken_for_running(cluster):
     cluster.await_verdict(SERVERS, "WARNING", "node 3, the arbiter", DETECTION_SECONDS)
     cluster.processes[ARBITER].send_signal(signal.SIGCONT)
     cluster.await_verdict(NODES, "OK")
+
+
+def test_silent_connections_give_way_to_monitoring(cluster):
+    cluster.create()
+    with contextlib.ExitStack() as stack:
+        address = ("127.0.0.1", cluster.metrics_port)
+        silent = [stack.enter_context(socket.create_connection(address)) for _ in range(32)]
+        assert cluster.metrics(1)
+        # The server's timeout for a request would have closed both.
+        assert silent[0].recv(1) == b""
+        silent[-1].sendall(b"GET /health/live HTTP/1.1\r\nHost: node\r\n\r\n")
+        assert silent[-1].recv(12) == b"HTTP/1.1 200"
 
 
 def test_a_total_outage_is_critical_on_the_arbiter(cluster):

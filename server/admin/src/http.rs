@@ -1,7 +1,6 @@
 //! The HTTP server of the metrics page and the console: one request for each connection, and limits on all of them.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -14,8 +13,9 @@ use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
+
+use crate::connection_slots::{ConnectionSlots, RequestMark};
 
 /// How long a client may take to send its request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -32,16 +32,16 @@ pub type HttpResponse = Response<Full<Bytes>>;
 
 /// Serves connections until the process exits. Errors are logged and never stop the node.
 ///
-/// `section` is that of the configuration file. Connections beyond `connections_max` wait in the listen backlog.
+/// `section` is that of the configuration file.
 pub async fn listen<F>(
     section: &'static str,
     address: SocketAddr,
     connections_max: usize,
-    serve: impl Fn(TcpStream, SocketAddr) -> F,
+    serve: impl Fn(TcpStream, SocketAddr, RequestMark) -> F,
 ) where
     F: Future<Output = ()> + Send + 'static,
 {
-    let slots = Arc::new(Semaphore::new(connections_max));
+    let mut slots = ConnectionSlots::new(connections_max);
     let listener = loop {
         match TcpListener::bind(address).await {
             Ok(listener) => break listener,
@@ -50,29 +50,35 @@ pub async fn listen<F>(
         sleep(LISTEN_RETRY_DELAY).await;
     };
     tracing::info!(%address, "serving {section}");
-    while let Ok(permit) = slots.clone().acquire_owned().await {
-        let connection = match listener.accept().await {
-            Ok((stream, peer)) => serve(stream, peer),
+    loop {
+        let (stream, peer) = match listener.accept().await {
+            Ok(accepted) => accepted,
             Err(error) => {
                 tracing::warn!(%error, "{section}: cannot accept a connection");
                 sleep(LISTEN_RETRY_DELAY).await;
                 continue;
             }
         };
-        tokio::spawn(async move {
-            if timeout(CONNECTION_TIMEOUT, connection).await.is_err() {
-                tracing::debug!("{section}: a connection did not end in time");
-            }
-            drop(permit);
-        });
+        let serve_in_time = |mark| {
+            timeout(CONNECTION_TIMEOUT, serve(stream, peer, mark)).map(move |served| {
+                if served.is_err() {
+                    tracing::debug!("{section}: a connection did not end in time");
+                }
+            })
+        };
+        slots.spawn(serve_in_time).await;
     }
 }
 
 pub async fn serve_request<F: Future<Output = HttpResponse>>(
     stream: impl AsyncRead + AsyncWrite + Unpin,
+    mark: RequestMark,
     handle: impl Fn(Request<Incoming>) -> F,
 ) {
-    let handler = service_fn(|request| handle(request).map(Ok::<_, !>));
+    let handler = service_fn(|request| {
+        mark.set();
+        handle(request).map(Ok::<_, !>)
+    });
     let served = http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(REQUEST_TIMEOUT)

@@ -10,6 +10,7 @@ mod addresses;
 mod audit;
 mod built_in_names;
 mod client;
+pub mod connection_slots;
 pub mod console;
 mod contacts;
 mod doctor;

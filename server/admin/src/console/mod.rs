@@ -33,6 +33,7 @@ use self::api::ApiRequest;
 use self::client_addresses::ClientAddresses;
 use self::failovers::FailoverHistory;
 use self::logon_limit::LogonLimiter;
+use crate::connection_slots::RequestMark;
 use crate::http::{self, HttpResponse, respond, text_response};
 use crate::{AdminService, AuditActor};
 
@@ -87,20 +88,20 @@ pub fn spawn(settings: Option<&ConsoleSettings>, service: &Arc<AdminService>) {
     tokio::spawn(failovers::observe(server.clone()));
     tokio::spawn(activity::observe(server.clone()));
     tokio::spawn(client_addresses::observe(server.clone()));
-    let serve = move |stream, peer: std::net::SocketAddr| {
-        server.clone().serve(stream, peer.ip().to_canonical())
+    let serve = move |stream, peer: std::net::SocketAddr, mark| {
+        server.clone().serve(stream, peer.ip().to_canonical(), mark)
     };
     tokio::spawn(http::listen("console", settings.listen, CONNECTIONS_MAX, serve));
 }
 
 impl ConsoleServer {
-    async fn serve(self: Arc<Self>, stream: TcpStream, client: IpAddr) {
+    async fn serve(self: Arc<Self>, stream: TcpStream, client: IpAddr, mark: RequestMark) {
         let handle = |request| self.handle(request, client);
         let Some(certificate) = &self.settings.tls else {
-            return http::serve_request(stream, handle).await;
+            return http::serve_request(stream, mark, handle).await;
         };
         match tls::accept(certificate.clone(), stream).await {
-            Ok(stream) => http::serve_request(stream, handle).await,
+            Ok(stream) => http::serve_request(stream, mark, handle).await,
             Err(error) => tracing::debug!(%client, %error, "console: no TLS connection"),
         }
     }

@@ -1,7 +1,4 @@
 //! The HTTP endpoint for monitoring systems and load balancers, enabled by the `[metrics]` section.
-//!
-//! A stalled client occupies one of a few connection slots for some seconds, and delays nothing
-//! else.
 
 mod page;
 mod takeovers;
@@ -20,20 +17,27 @@ use super::service::AdminService;
 pub use page::LogMetrics;
 pub use takeovers::measure_takeovers;
 
-/// Maximum concurrent connections. Further ones wait in the listen backlog.
-const CONNECTIONS_MAX: usize = 8;
+const CONNECTIONS_MAX: usize = 32;
 
 /// Starts the endpoint if it is configured. The task runs until the process exits.
 pub fn spawn(settings: Option<&MetricsSettings>, service: &Arc<AdminService>) {
     let Some(settings) = settings.cloned() else { return };
     let service = service.clone();
-    tokio::spawn(http::listen("metrics", settings.listen, CONNECTIONS_MAX, move |stream, _| {
-        let token = settings.token.clone();
-        let service = service.clone();
-        async move {
-            http::serve_request(stream, |request| handle_request(request, &token, &service)).await
-        }
-    }));
+    tokio::spawn(http::listen(
+        "metrics",
+        settings.listen,
+        CONNECTIONS_MAX,
+        move |stream, _, mark| {
+            let token = settings.token.clone();
+            let service = service.clone();
+            async move {
+                http::serve_request(stream, mark, |request| {
+                    handle_request(request, &token, &service)
+                })
+                .await
+            }
+        },
+    ));
 }
 
 async fn handle_request(

@@ -16,6 +16,7 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_admin::connection_slots::{ConnectionSlots, RequestMark};
 use holdfast_cluster::ports::RandomSource as _;
 use holdfast_host::random::HostRandom;
 use hyper::body::Incoming;
@@ -25,7 +26,6 @@ use hyper::service::service_fn;
 use hyper::{Method, Request, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -39,7 +39,6 @@ pub use sections::FailoverBoard;
 use snapshot::SnapshotCache;
 
 const PAGE: &str = include_str!("page.html");
-/// Maximum concurrent connections. Further ones wait in the listen backlog.
 const CONNECTIONS_MAX: usize = 64;
 /// For how long a client may keep a connection without having shown the token.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -116,26 +115,21 @@ impl LivePage {
 }
 
 async fn accept(listener: TcpListener, state: Arc<PageState>) {
-    let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     // Dropped with this task, so that no connection outlives the page.
-    let mut connections = JoinSet::new();
+    let mut connections = ConnectionSlots::new(CONNECTIONS_MAX);
     loop {
-        while connections.try_join_next().is_some() {}
-        let Ok(permit) = Arc::clone(&slots).acquire_owned().await else { return };
         let Ok((stream, _)) = listener.accept().await else {
             sleep(RETRY_DELAY).await;
             continue;
         };
         let state = Arc::clone(&state);
-        connections.spawn(async move {
-            serve_connection(stream, &state).await;
-            drop(permit);
-        });
+        connections.spawn(|mark| serve_connection(stream, state, mark)).await;
     }
 }
 
-async fn serve_connection(stream: TcpStream, state: &PageState) {
+async fn serve_connection(stream: TcpStream, state: Arc<PageState>, mark: RequestMark) {
     let handler = service_fn(async |request| {
+        mark.set();
         Ok::<_, !>(state.handle(&request).await.unwrap_or_else(HttpError::into_response))
     });
     let served = http1::Builder::new()
