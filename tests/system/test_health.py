@@ -51,6 +51,8 @@ def test_an_arbiter_that_hangs_is_not_taken_for_running(cluster):
     cluster.create(arbiter=ARBITER)
     cluster.processes[ARBITER].send_signal(signal.SIGSTOP)
     cluster.await_verdict(SERVERS, "WARNING", "node 3, the arbiter", DETECTION_SECONDS)
+    frozen = cluster.run(ARBITER, "status", "--check")
+    assert frozen.returncode == 2 and frozen.stdout.startswith("CRITICAL: the node has not answered within 5 s")
     cluster.processes[ARBITER].send_signal(signal.SIGCONT)
     cluster.await_verdict(NODES, "OK")
 
