@@ -60,6 +60,11 @@ pub async fn handle(context: SessionContext, request: TreeConnectRequest) -> Han
         && !context.session.security.can_encrypt()
         && context.node.cluster.state().rejects_unencrypted()
     {
+        let session = &context.session;
+        info!(session = %session.id, user = %session.user, share = %settings.name,
+            peer = %context.connection.peer, dialect = %session.security.terms().dialect,
+            "tree connect refused: the share demands encryption, and the client offers no cipher");
+        audit::record_refused_share(&context, &settings.name, audit);
         return Err(NtStatus::ACCESS_DENIED.into());
     }
     lingering_sessions::wait_at_tree_connect(&context, settings.volume).await?;
