@@ -104,8 +104,7 @@ fn limits_table(title: &str, rows: &[(&str, usize)]) -> String {
     table
 }
 
-#[test]
-fn the_page_of_limits_is_current() {
+fn cluster_limits() -> String {
     let of_cluster = [
         ("nodes", NODES_MAX),
         ("volumes", cluster::VOLUME_GUIDS),
@@ -130,24 +129,36 @@ fn the_page_of_limits_is_current() {
         ("requests that wait for a lease break or a lock", cluster::WAITS),
         ("delegated directories; further ones use the log", cluster::DELEGATIONS),
     ];
+    limits_table("Cluster", &of_cluster)
+}
+
+#[test]
+fn the_page_of_limits_is_current() {
     let of_node = [
         ("connections", node::CONNECTIONS_MAX),
         ("sessions", node::SESSIONS_MAX),
-        ("sessions of a connection", node::SESSIONS_PER_CONNECTION_MAX),
-        ("credits of a connection", node::CREDITS_MAX.into()),
         ("witness registrations", node::WITNESS_REGISTRATIONS_MAX),
         ("witness registrations from one address", node::WITNESS_REGISTRATIONS_PER_CLIENT_MAX),
         ("offload tokens of one user", node::OFFLOAD_TOKENS_PER_USER_MAX),
+    ];
+    let of_connection = [
+        ("sessions", node::SESSIONS_PER_CONNECTION_MAX),
+        ("credits", node::CREDITS_MAX.into()),
+        (
+            "requests that wait, such as watches of directories and locks; one for each 64 KiB of a larger request",
+            node::ASYNC_CHARGES_MAX as usize,
+        ),
     ];
     let of_session = [
         ("channels", node::CHANNELS_PER_SESSION_MAX),
         ("tree connects", node::TREES_PER_SESSION_MAX),
         ("opens", node::OPENS_PER_SESSION_MAX),
-        ("watched directories", node::WATCHES_PER_SESSION_MAX),
+        ("watched directories, over all its connections", node::WATCHES_PER_SESSION_MAX),
         ("named pipes", node::PIPES_PER_SESSION_MAX),
     ];
     let of_file = [
         ("byte-range locks", cluster::FILE_LOCKS),
+        ("requests that wait for a lock or a lease break", cluster::FILE_WAITS),
         ("directories above it", cluster::ANCESTORS),
         ("bytes of its path in UTF-8", cluster::PATH_BYTES),
     ];
@@ -164,8 +175,9 @@ fn the_page_of_limits_is_current() {
          Other pages have the limits of [input files](input-files.md#size-limits) and of \
          [names](names-and-links.md), and [what is not supported](features.md).\n"
             .to_owned(),
-        limits_table("Cluster", &of_cluster),
+        cluster_limits(),
         limits_table("Node", &of_node),
+        limits_table("Connection", &of_connection),
         limits_table("Session", &of_session),
         limits_table("File", &of_file),
         limits_table("Request", &of_request),
