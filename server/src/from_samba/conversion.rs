@@ -11,14 +11,14 @@ use super::accounts::SambaAccounts;
 use super::parameters::ParameterStatus;
 use super::shares::{self, ConvertedShare};
 use super::smb_conf::{ConfParameter, SambaConfig};
-use super::warnings;
+use super::{usershares, warnings};
 
 pub struct SambaConversion {
     config: SambaConfig,
     accounts: SambaAccounts,
     /// In the order of the sections. An error is the reason why one is left out.
     shares: Vec<anyhow::Result<ConvertedShare>>,
-    warnings: Vec<&'static str>,
+    warnings: Vec<String>,
 }
 
 impl SambaConversion {
@@ -40,13 +40,15 @@ impl SambaConversion {
             .filter(|(_, share)| share.is_ok())
             .map(|(section, _)| section)
             .collect();
+        let usershares = usershares::warning(&config);
         ensure!(
             !converted.is_empty(),
             "no section can become a share, so nothing was written:\n  {}",
-            share_notes(&config, &shares).join("\n  ")
+            [share_notes(&config, &shares), Vec::from_iter(usershares)].concat().join("\n  ")
         );
         let mut warnings = warnings::differing_defaults(&config, &converted);
         warnings.extend(accounts.is_none().then_some(UNCHECKED_NAMES));
+        let warnings = warnings.into_iter().map(str::to_owned).chain(usershares).collect();
         let in_effect: BTreeSet<usize> = converted
             .into_iter()
             .chain([&config.global])

@@ -14,6 +14,7 @@ mod shares;
 mod smb_conf;
 #[cfg(test)]
 mod tests;
+mod usershares;
 mod warnings;
 
 use std::collections::BTreeMap;

@@ -65,8 +65,9 @@ impl SambaConfig {
         ensure!(
             !config.shares.is_empty(),
             "{} defines no share, so nothing was written. Pass Samba's smb.conf; if its shares are in the registry, \
-             include a file with the output of `net conf list`",
-            path.display()
+             include a file with the output of `net conf list`{}",
+            path.display(),
+            super::usershares::warning(&config).map(|it| format!(". {it}")).unwrap_or_default()
         );
         if !config.is_domain_member() {
             let unused = config.parameters.iter_mut().filter(|parameter| {

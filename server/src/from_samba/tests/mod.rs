@@ -196,6 +196,26 @@ fn the_report_warns_of_sambas_defaults_unless_they_were_changed() {
 }
 
 #[test]
+fn usershares_are_named_although_no_parameter_switches_them_on() {
+    let state = tempfile::tempdir().unwrap();
+    let global = format!("state directory = {}", state.path().display());
+    let report =
+        |more| convert(&format!("{global}\n{more}\n[data]\npath = /tank")).unwrap().report();
+    assert!(!report("").contains("net usershare"));
+    std::fs::create_dir(state.path().join("usershares")).unwrap();
+    for name in ["scans", "photos"] {
+        std::fs::write(state.path().join("usershares").join(name), "#VERSION 2\n").unwrap();
+    }
+    let warning = "usershares are left out: photos, scans.";
+    assert!(report("").contains(warning));
+    for no_share in ["", "[elsewhere]\npath = /elsewhere"] {
+        let error = convert(&format!("{global}\n{no_share}")).err().unwrap();
+        assert!(error.to_string().contains(warning), "{error}");
+    }
+    assert!(!report("usershare max shares = 0").contains("net usershare"));
+}
+
+#[test]
 fn msdfs_links_at_any_depth_become_dfs_links() {
     let volume = tempfile::tempdir().unwrap();
     std::fs::create_dir(volume.path().join("teams")).unwrap();
