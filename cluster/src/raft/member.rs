@@ -2,6 +2,7 @@
 //! its peers.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -91,6 +92,7 @@ impl ClusterMember {
             self.transfer_leadership().await;
             return Ok(());
         }
+        self.submitter.is_leaving.store(true, Ordering::Relaxed);
         let command = Command::Cluster(ClusterCommand::LeaveNode { incarnation: self.incarnation });
         let result = self.submitter.submit(command, LEAVE_TIMEOUT).await.map(drop);
         self.transfer_leadership().await;

@@ -11,8 +11,10 @@ use tracing_subscriber::EnvFilter;
 
 use super::journal::StandardError;
 
-/// Log levels, unless the environment sets others.
-const DEFAULT_LOG_FILTER: &str = "info,openraft=error";
+/// Log levels, unless the environment sets others. The two modules of openraft that are off report each call that meets a stopped
+/// Raft as an error, also in an orderly stop. The cause of any other stop is logged where it occurs.
+const DEFAULT_LOG_FILTER: &str =
+    "info,openraft=error,openraft::raft=off,openraft::core::heartbeat=off";
 /// Environment variable with the log levels.
 const LOG_VARIABLE: &str = "HOLDFAST_LOG";
 /// The crates that the log target `holdfast_server` includes, as `holdfast_NAME`.

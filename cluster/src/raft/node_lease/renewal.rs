@@ -1,6 +1,7 @@
 //! The holder's side: renews the lease at the leader at regular intervals.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -106,9 +107,12 @@ impl LeaseRenewer {
                 lease.set_connected(true);
             }
             RenewalVerdict::Ended => {
-                tracing::error!(
-                    "the cluster has fenced this node, or has begun to: it must restart"
-                );
+                // A renewal that follows this node's own leave gets the same verdict.
+                if !self.submitter.is_leaving.load(Ordering::Relaxed) {
+                    tracing::error!(
+                        "the cluster has fenced this node, or has begun to: it must restart"
+                    );
+                }
                 lease.set_fenced();
                 lease.set_connected(false);
             }

@@ -399,6 +399,7 @@ impl MemberStartup {
             sequence: AtomicU64::new(self.ports.random.next_u64() >> 1),
             deferred_ends: Arc::default(),
             delegation_request_lock: Default::default(),
+            is_leaving: AtomicBool::new(false),
             limiter: SubmitLimiter::new({
                 let log = log.clone();
                 let raft = raft.clone();

@@ -5,7 +5,7 @@
 
 use std::future::Future;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -50,6 +50,8 @@ pub struct CommandSubmitter {
     pub deferred_ends: Arc<DeferredEnds>,
     /// Locked while the outcome of a [`Command::Delegate`] of this node is unknown.
     pub delegation_request_lock: tokio::sync::Mutex<()>,
+    /// Set before this node asks the log to end its incarnation.
+    pub is_leaving: AtomicBool,
     pub clock: Arc<dyn Clock>,
     /// How long commands of this node took until they were applied here.
     pub commit_latencies: Arc<DurationHistogram>,
