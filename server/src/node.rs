@@ -133,10 +133,7 @@ pub fn run(command: NodeCommand) -> CommandResult {
             NodeCommand::Replace(arguments) => members::replace(arguments).await,
             NodeCommand::Fence(arguments) => fence(arguments).await,
             NodeCommand::Drain(arguments) => drain(arguments).await,
-            NodeCommand::Resume { number, node } => {
-                node.connect().await?.resume_node(number).await?;
-                print_success(format_args!("node {number} serves clients again"))
-            }
+            NodeCommand::Resume { number, node } => resume(number, &node).await,
         }
     })
 }
@@ -171,7 +168,7 @@ async fn drain(arguments: DrainArguments) -> CommandResult {
     let DrainArguments { number, force, wait, node } = arguments;
     let mut client = node.connect().await?;
     let mut progress = ProgressPoller::start(wait);
-    let request = pb::DrainNodeRequest { node: number, force };
+    let request = pb::DrainNodeRequest { node: number, force, has_begun: false };
     let warn = |warning: &str| eprintln!("warning: {warning}");
     drain_until_done(&mut client, request, &mut progress, warn).await?;
     print_success(format_args!(
@@ -180,10 +177,19 @@ async fn drain(arguments: DrainArguments) -> CommandResult {
     ))
 }
 
+async fn resume(number: u64, node: &NodeSelector) -> CommandResult {
+    let pb::ResumeNodeReply { warning } = node.connect().await?.resume_node(number).await?;
+    if warning.is_empty() {
+        return print_success(format_args!("node {number} serves clients again"));
+    }
+    eprintln!("warning: {warning}");
+    print_success(format_args!("node {number} is no longer drained"))
+}
+
 /// Calls `on_quorum_risk` at most once, if the node must not be stopped afterwards.
 pub async fn drain_until_done(
     client: &mut AdminClient,
-    request: pb::DrainNodeRequest,
+    mut request: pb::DrainNodeRequest,
     progress: &mut ProgressPoller,
     on_quorum_risk: impl FnOnce(&str),
 ) -> CommandResult {
@@ -191,6 +197,7 @@ pub async fn drain_until_done(
     let mut on_quorum_risk = Some(on_quorum_risk);
     loop {
         let reply = client.drain_node(request).await?;
+        request.has_begun = reply.has_begun;
         if let Some(warn) = on_quorum_risk.take_if(|_| !reply.warning.is_empty()) {
             warn(&reply.warning);
         }

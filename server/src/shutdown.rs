@@ -52,7 +52,7 @@ pub async fn run(arguments: ShutdownArguments) -> CommandResult {
     );
     confirm(&prompt, arguments.yes)?;
     for node in &servers {
-        let request = pb::DrainNodeRequest { node: node.id, force: true };
+        let request = pb::DrainNodeRequest { node: node.id, force: true, has_begun: false };
         drain_until_done(&mut client, request, &mut ProgressPoller::without_limit(), |_| {})
             .await?;
         println!("Node {} is drained.", node.id);

@@ -1,11 +1,13 @@
 """A drain lets clients finish that cannot reconnect, but only for a limited time."""
 
+import json
 import os
 import signal
 import subprocess
 
 import pytest
 
+from .dev.control import dev_cluster
 from .loop_node import run
 from .share_clients import PASSWORD, SHARE, USER, VOLATILE, sharing_cluster
 from .three_nodes import PATIENCE_SECONDS, until
@@ -72,3 +74,33 @@ def test_a_client_that_can_reclaim_its_open_is_not_waited_for(program, tmp_path)
         handle = client.open("held")
         assert "cut off" not in cluster.nodes.administer(2, "node", "drain", 1).stderr
         handle.reconnect(client.connect("127.0.0.2", timeout=PATIENCE_SECONDS)).close()
+
+
+def test_a_resume_ends_a_running_drain_command_and_keeps_the_client(program, tmp_path):
+    with sharing_cluster(program, tmp_path, settings="[timers]\ndrain_grace_ms = 240000") as cluster:
+        handle = cluster.client(1).open("held", **VOLATILE)
+        with cluster.nodes.spawn(2, "node", "drain", 1, "--wait", 30) as drain:
+            assert any("waiting for" in line for line in drain.stdout)
+            assert "serves clients again" in cluster.nodes.administer(3, "node", "resume", 1).stdout
+            assert "the drain of node 1 was cancelled" in drain.stdout.read()
+        assert drain.returncode == 1 and not cluster.nodes.status(1)["withdrawn"]
+        handle.write(0, b"still open")
+
+
+def test_a_resume_says_that_the_volume_leaves_nevertheless(program, tmp_path):
+    with dev_cluster(program, tmp_path, "--moving-volume") as cluster:
+        node = ("--node-dir", cluster.info["nodes"][0]["directory"])
+
+        def volume():
+            return json.loads(run(program, "volume", "list", "--json", *node))[0]
+
+        owner = str(volume()["owner"])
+        client = cluster.new_client().connect(cluster.info["address"], timeout=PATIENCE_SECONDS)
+        handle = client.open("held", **VOLATILE)
+        served = volume()["state"]
+        with subprocess.Popen([program, "node", "drain", owner, *node]):
+            until("the volume begins to leave", lambda: volume()["state"] != served)
+            resumed = subprocess.run([program, "node", "resume", owner, *node], capture_output=True, text=True)
+            handle.close()
+        assert resumed.returncode == 0 and "serves clients again" not in resumed.stdout
+        assert "too late to cancel the move of volume 1" in resumed.stderr

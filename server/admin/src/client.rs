@@ -571,9 +571,8 @@ impl AdminClient {
     }
 
     /// Puts a node back into service.
-    pub async fn resume_node(&mut self, node: u64) -> Result<(), AdminError> {
-        self.stub.resume_node(pb::ResumeNodeRequest { node }).await?;
-        Ok(())
+    pub async fn resume_node(&mut self, node: u64) -> Result<pb::ResumeNodeReply, AdminError> {
+        Ok(self.stub.resume_node(pb::ResumeNodeRequest { node }).await?.into_inner())
     }
 
     /// Which nodes allow faults.

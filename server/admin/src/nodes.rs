@@ -9,11 +9,12 @@ use holdfast_cluster::handle::Cluster;
 use holdfast_cluster::members::MemberInfo;
 use holdfast_cluster::outcome::Outcome;
 use holdfast_cluster::peer::{PeerReply, PeerRequest};
-use holdfast_cluster::state::{ClusterState, IncarnationEnd, NodeRecord, NodeStatus};
+use holdfast_cluster::state::{ClusterState, IncarnationEnd, NodeRecord, NodeStatus, OwnerPhase};
 use holdfast_doctor::peer_requests;
 use holdfast_host::fence::FenceHistory;
 use holdfast_proto::pb::doctor::Serving;
 use holdfast_proto::types::NodeId;
+use tokio::time::timeout;
 use tonic::Status;
 
 use super::contacts;
@@ -168,20 +169,32 @@ async fn drain(
     let node = NodeId(request.node);
     let state = cluster.state();
     let incarnation = current_incarnation(&state, node)?;
+    let before = match request.has_begun {
+        true => query_serving(cluster, node).await.1,
+        false => None,
+    };
+    ensure_not_cancelled(node, before.as_ref())?;
     if !request.force && !crate::moving_volumes::ensure_standbys_for(&state, node)? {
         ensure_another_node_serves(node, &query_all_serving(cluster).await)?;
     }
-    let reply = cluster.request_peer(node, PeerRequest::Withdraw, REPLY_TIMEOUT).await;
-    let serving = query_serving(cluster, node).await.1.unwrap_or_default();
+    // A repeated request would undo a resume that it has just missed, so it is sent only to confirm the end.
+    let has_clients = before.is_some() && state.node_sessions(incarnation).next().is_some();
+    let reply = match has_clients {
+        true => None,
+        false => cluster.request_peer(node, PeerRequest::Withdraw, REPLY_TIMEOUT).await.ok(),
+    };
+    let serving = query_serving(cluster, node).await.1;
     let state = cluster.state();
     if !state.is_current(incarnation) {
         return Err(Status::aborted(format!("node {} has ended meanwhile", node.0)));
     }
     let sessions = state.node_sessions(incarnation).count();
+    let serving = serving.unwrap_or_default();
     let opens = state.node_open_count(incarnation);
     Ok(pb::DrainNodeReply {
         // This node's replica may lag behind that of the drained node.
-        drained: reply == Ok(PeerReply::Done) && sessions == 0,
+        drained: reply == Some(PeerReply::Done) && sessions == 0,
+        has_begun: request.has_begun || reply.is_some() || serving.withdrawn,
         sessions: sessions as u64,
         opens: opens as u64,
         warning: String::new(),
@@ -190,13 +203,59 @@ async fn drain(
     })
 }
 
-/// Lets the node serve clients again.
-pub(super) async fn resume(cluster: &dyn Cluster, node: NodeId) -> Result<(), Status> {
-    node_record(&cluster.state(), node)?;
-    match cluster.request_peer(node, PeerRequest::ResumeServing, REPLY_TIMEOUT).await {
-        Ok(PeerReply::Done) => Ok(()),
-        Ok(_) | Err(_) => Err(Status::unavailable(format!("node {} does not answer", node.0))),
+/// `serving` is the report of a node whose drain had begun. None if it has not replied.
+fn ensure_not_cancelled(node: NodeId, serving: Option<&Serving>) -> Result<(), Status> {
+    if serving.is_some_and(|serving| !serving.withdrawn) {
+        return Err(Status::aborted(format!(
+            "the drain of node {} was cancelled, by `holdfast node resume` or a restart",
+            node.0
+        )));
     }
+    Ok(())
+}
+
+/// Lets the node serve clients again. The reply warns of the moves that go on nevertheless.
+pub(super) async fn resume(
+    cluster: &dyn Cluster,
+    node: NodeId,
+) -> Result<pb::ResumeNodeReply, Status> {
+    node_record(&cluster.state(), node)?;
+    let reply = cluster.request_peer(node, PeerRequest::ResumeServing, REPLY_TIMEOUT).await;
+    if reply != Ok(PeerReply::Done) {
+        return Err(Status::unavailable(format!("node {} does not answer", node.0)));
+    }
+    if query_serving(cluster, node).await.1.is_some_and(|serving| serving.withdrawn) {
+        return Err(Status::aborted(format!(
+            "it is too late: node {} is draining again, as it does when its process is being stopped",
+            node.0
+        )));
+    }
+    // The node may have begun a move a moment ago. Without a quorum, it cannot have.
+    if let Ok(Err(error)) = timeout(REPLY_TIMEOUT, cluster.read_index()).await {
+        tracing::debug!(%error, "cannot catch up with the log after a resume");
+    }
+    Ok(pb::ResumeNodeReply { warning: ongoing_moves(&cluster.state(), node).unwrap_or_default() })
+}
+
+/// Describes the volumes and addresses that are leaving a node. The log cannot take that back. None if nothing is leaving.
+fn ongoing_moves(state: &ClusterState, node: NodeId) -> Option<String> {
+    let incarnation = state.node(node)?.node_incarnation(node);
+    let volumes = state.moving_volumes().filter(|volume| {
+        matches!(volume.phase_of(incarnation), Some(OwnerPhase::Draining | OwnerPhase::Detaching))
+    });
+    let mut leaving: Vec<String> = volumes.map(|it| format!("volume {}", it.id.0)).collect();
+    for (address, record) in state.addresses().iter() {
+        if record.holder == Some(incarnation) && record.moving_to.is_some() {
+            leaving.push(format!("address {address}"));
+        }
+    }
+    (!leaving.is_empty()).then(|| {
+        format!(
+            "It is too late to cancel the move of {}. Clients there must reconnect. Those that cannot are cut off unless they \
+             finish within timers.drain_grace_ms.",
+            leaving.join(", ")
+        )
+    })
 }
 
 pub(super) fn node_record(state: &ClusterState, node: NodeId) -> Result<&NodeRecord, Status> {
@@ -408,7 +467,7 @@ mod tests {
     #[tokio::test]
     async fn the_last_live_node_is_drained_only_by_force() {
         let cluster = SingleNodeCluster::new();
-        let request = |node, force| pb::DrainNodeRequest { node, force };
+        let request = |node, force| pb::DrainNodeRequest { node, force, has_begun: false };
         let refused = drain(&cluster, &request(1, false)).await.unwrap_err();
         assert_eq!(refused.code(), Code::FailedPrecondition);
         assert_eq!(drain(&cluster, &request(9, false)).await.unwrap_err().code(), Code::NotFound);
@@ -422,7 +481,7 @@ mod tests {
     async fn the_last_serving_node_is_not_drained_without_force() {
         let (node, cluster) = testing::node(BTreeMap::new());
         cluster.join(NodeId(2));
-        let request = |node, force| pb::DrainNodeRequest { node, force };
+        let request = |node, force| pb::DrainNodeRequest { node, force, has_begun: false };
         let listening = node.service.register_listener("127.0.0.1:445".parse().unwrap());
         assert!(drain(&*cluster, &request(2, false)).await.is_ok(), "node 1 serves");
         let withdrawn = async || {
@@ -439,6 +498,18 @@ mod tests {
         assert_eq!(refused.code(), Code::FailedPrecondition);
         assert!(refused.message().contains("is the last one that serves"), "{refused}");
         assert!(drain(&*cluster, &request(2, true)).await.is_ok());
+    }
+
+    #[tokio::test]
+    async fn the_repeated_request_of_a_drain_does_not_undo_a_resume() {
+        let (node, cluster) = testing::node(BTreeMap::new());
+        let mut request = pb::DrainNodeRequest { node: 1, force: true, has_begun: false };
+        request.has_begun = drain(&*cluster, &request).await.unwrap().has_begun;
+        assert!(drain(&*cluster, &request).await.unwrap().drained);
+        node.service.resume();
+        let cancelled = drain(&*cluster, &request).await.unwrap_err();
+        assert!(cancelled.message().contains("was cancelled"), "{cancelled}");
+        assert!(!node.service.is_draining());
     }
 
     #[test]

@@ -563,7 +563,7 @@ impl Admin for AdminService {
     ) -> Result<Response<pb::DrainNodeReply>, Status> {
         self.catch_up().await?;
         let drained = nodes::drain_and_warn(self.joined()?, request.get_ref()).await?;
-        let pb::DrainNodeRequest { node, force } = *request.get_ref();
+        let pb::DrainNodeRequest { node, force, .. } = *request.get_ref();
         self.audit_once(AdminAction::on_node("drain node", node, &[("force", force)])).await;
         Ok(Response::new(drained))
     }
@@ -571,11 +571,10 @@ impl Admin for AdminService {
     async fn resume_node(
         &self,
         request: Request<pb::ResumeNodeRequest>,
-    ) -> Result<Response<pb::Done>, Status> {
+    ) -> Result<Response<pb::ResumeNodeReply>, Status> {
         let node = NodeId(request.get_ref().node);
         let action = AdminAction::on_node("resume node", node.0, &[]);
-        self.audited(action, nodes::resume(self.cluster()?, node)).await?;
-        Ok(Response::new(pb::Done {}))
+        self.audited(action, nodes::resume(self.cluster()?, node)).await.map(Response::new)
     }
 
     async fn change_members(

@@ -134,7 +134,7 @@ impl FaultInjector {
         let mut refusal = Some("the cluster has no leader".to_owned());
         let drained = async {
             loop {
-                let request = pb::DrainNodeRequest { node: node.0, force: false };
+                let request = pb::DrainNodeRequest { node: node.0, force: false, has_begun: false };
                 match self.admin().await.drain_node(request).await {
                     Ok(reply) if reply.drained => return refusal = None,
                     Ok(_) => refusal = None,
@@ -216,7 +216,7 @@ impl FaultInjector {
         loop {
             let Some(node) = self.drained.lock().first().copied() else { return };
             match self.admin().await.resume_node(node.0).await {
-                Ok(()) => drop(self.drained.lock().remove(&node)),
+                Ok(_) => drop(self.drained.lock().remove(&node)),
                 Err(_) => sleep(POLL_INTERVAL).await,
             }
         }

@@ -230,7 +230,7 @@ impl HostChange {
         for owned in status.moving_volumes.iter().filter(|it| it.owner == old) {
             volume::move_to(client, owned, Some(status.node)).await?;
         }
-        let request = pb::DrainNodeRequest { node: old, force: false };
+        let request = pb::DrainNodeRequest { node: old, force: false, has_begun: false };
         drain_until_done(client, request, &mut ProgressPoller::without_limit(), |_| {}).await
     }
 }

@@ -87,12 +87,18 @@ impl ApiRequest {
             }
             ApiRequest::DrainNode(node) => {
                 let reply = service
-                    .drain_node(Request::new(pb::DrainNodeRequest { node, force: false }))
+                    .drain_node(Request::new(pb::DrainNodeRequest {
+                        node,
+                        force: false,
+                        has_begun: false,
+                    }))
                     .await?;
                 Ok(json!({ "done": reply.get_ref().drained, "warning": reply.get_ref().warning }))
             }
             ApiRequest::ResumeNode(node) => {
-                service.resume_node(Request::new(pb::ResumeNodeRequest { node })).await.map(done)
+                let reply =
+                    service.resume_node(Request::new(pb::ResumeNodeRequest { node })).await?;
+                Ok(json!({ "done": true, "warning": reply.get_ref().warning }))
             }
             ApiRequest::CloseFile(id) => {
                 service.close_file(Request::new(pb::CloseFileRequest { id })).await.map(done)
