@@ -12,7 +12,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     files.retain(|path| path.extension().is_some_and(|ext| ext == "proto"));
     files.sort();
     let descriptors = protox::compile(&files, ["proto"])?;
-    // Entries share their bytes with the log instead of copying them.
-    prost_build::Config::new().bytes([".holdfast.raft_log"]).compile_fds(descriptors)?;
+    let mut config = prost_build::Config::new();
+    // Entries share their bytes with the log instead of copying them. Maps have the same order in every run.
+    config.bytes([".holdfast.raft_log"]).btree_map(["."]).compile_fds(descriptors)?;
     Ok(())
 }

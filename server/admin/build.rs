@@ -13,6 +13,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let descriptors = PathBuf::from(env::var("OUT_DIR")?).join("admin.descriptors");
     fs::write(&descriptors, protox::compile([DEFINITION], [INCLUDE])?.encode_to_vec())?;
     tonic_build::configure()
+        .btree_map(["."])
         .skip_protoc_run()
         .file_descriptor_set_path(&descriptors)
         .compile_protos(&[DEFINITION], &[INCLUDE])?;

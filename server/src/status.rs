@@ -360,6 +360,8 @@ fn volume_condition_json(condition: &pb::VolumeCondition) -> Value {
         "used_bytes": json::nonzero(condition.used_bytes),
         "full": is_measured.then(|| condition.is_full()),
         "snapshot_failure": json::nonempty(&condition.snapshot_failure),
+        "unreadable_entries": condition.unreadable_entries,
+        "unreadable_count": condition.unreadable_count,
     })
 }
 

@@ -45,7 +45,7 @@ fn format_voters(status: &pb::StatusReply, now: Duration) -> String {
     text
 }
 
-/// Full volumes and failing snapshots, as each node reports them.
+/// Full volumes, failing snapshots and unreadable files, as each node reports them.
 fn format_volume_conditions(status: &pb::StatusReply) -> String {
     let mut text = String::new();
     for pb::Node { id, volume_conditions, .. } in &status.nodes {
@@ -60,6 +60,10 @@ fn format_volume_conditions(status: &pb::StatusReply) -> String {
             if !condition.snapshot_failure.is_empty() {
                 let failure = printable(&condition.snapshot_failure);
                 text += &format!("SNAPSHOTS of volume {volume} fail on node {id}: {failure}\n");
+            }
+            for (path, reason) in &condition.unreadable_entries {
+                let entry = printable(&format!("/{path}: {reason}"));
+                text += &format!("VOLUME    {volume} on node {id} cannot read {entry}\n");
             }
         }
     }

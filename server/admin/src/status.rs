@@ -385,9 +385,15 @@ fn node_to_proto(state: &ClusterState, id: NodeId, record: &NodeRecord) -> pb::N
 }
 
 fn condition_to_proto(condition: &VolumeCondition) -> pb::VolumeCondition {
-    let VolumeCondition { volume, available_bytes, total_bytes, snapshot_failure, used_bytes } =
-        condition.clone();
-    pb::VolumeCondition { volume, available_bytes, total_bytes, snapshot_failure, used_bytes }
+    pb::VolumeCondition {
+        volume: condition.volume,
+        available_bytes: condition.available_bytes,
+        total_bytes: condition.total_bytes,
+        used_bytes: condition.used_bytes,
+        snapshot_failure: condition.snapshot_failure.clone(),
+        unreadable_entries: condition.unreadable_entries.clone(),
+        unreadable_count: condition.unreadable_count,
+    }
 }
 
 fn volume_trouble_to_proto(trouble: &VolumeTrouble) -> pb::VolumeTrouble {

@@ -265,6 +265,9 @@ pub async fn handle_request(
     encode_reply(kind)
 }
 
+/// Number of a volume's unreadable entries that a report names. The node's log has the others.
+const UNREADABLE_ENTRIES_MAX: usize = 10;
+
 /// What a node reports about itself. Only the admin service knows its lost voters and its maintenance.
 pub fn serving_report(node: &Node) -> pb::Serving {
     let now = node.clock.boot();
@@ -273,12 +276,20 @@ pub fn serving_report(node: &Node) -> pb::Serving {
     let condition = |volume: VolumeId| {
         let condition = node.volume_conditions.get(volume, now);
         let space = condition.space;
+        let unreadable = node.volume(volume).map(|volume| volume.unreadable_entries());
+        let unreadable = unreadable.unwrap_or_default();
         pb::VolumeCondition {
             volume: volume.0,
             available_bytes: space.map_or(0, |space| space.available),
             total_bytes: space.map_or(0, |space| space.total),
             used_bytes: space.map_or(0, |space| space.total.saturating_sub(space.free)),
             snapshot_failure: condition.snapshot_failure.unwrap_or_default(),
+            unreadable_count: unreadable.len() as u64,
+            unreadable_entries: unreadable
+                .into_iter()
+                .take(UNREADABLE_ENTRIES_MAX)
+                .map(|entry| (entry.path, entry.reason))
+                .collect(),
         }
     };
     let volumes = node.storage_health.volumes().into_iter();

@@ -11,8 +11,8 @@ use std::sync::Arc;
 use holdfast_proto::types::{FileKey, VolumeId};
 use holdfast_vfs::unix_rights::StrictPermissions;
 use holdfast_vfs::{
-    IoIssuer, NameChange, ProbeDepth, SnapshotError, SnapshotProvider, VfsResult, VolumeStatistics,
-    WatchScope,
+    IoIssuer, NameChange, ProbeDepth, SnapshotError, SnapshotProvider, UnreadableEntry, VfsResult,
+    VolumeStatistics, WatchScope,
 };
 use parking_lot::RwLock;
 
@@ -127,6 +127,15 @@ impl Volume {
     /// Takes no permit, because the call changes nothing: on stalled storage it must not keep the gate from draining.
     pub(crate) async fn probe_space(&self, issuer: IoIssuer) -> VfsResult<VolumeStatistics> {
         self.vfs.statistics(issuer).await
+    }
+
+    /// Takes no permit, like [`Volume::probe_space`].
+    pub(crate) async fn recheck_unreadable_entries(&self, issuer: IoIssuer) -> VfsResult<()> {
+        self.vfs.recheck_unreadable_entries(issuer).await
+    }
+
+    pub fn unreadable_entries(&self) -> Vec<UnreadableEntry> {
+        self.vfs.unreadable_entries()
     }
 
     /// Snapshots take minutes and concern no name, so they do not count as in flight.

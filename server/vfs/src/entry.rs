@@ -121,6 +121,25 @@ pub struct DirEntry {
     /// Size of the object's extended attributes in a listing; see [`ea_size`]. The entry that resolving a path
     /// returns may have 0 instead.
     pub ea_size: u32,
+    /// The metadata cannot be read, so the object cannot be opened. Only the kind in `stat` is certain. Set only by
+    /// listings.
+    pub is_unreadable: bool,
+}
+
+impl DirEntry {
+    /// A readable entry without extended attributes.
+    pub fn new(name: String, stat: FileStat) -> DirEntry {
+        DirEntry { name, stat, ea_size: 0, is_unreadable: false }
+    }
+}
+
+/// A file or directory that a listing could not read, for administrators.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct UnreadableEntry {
+    /// The path from the root of the volume.
+    pub path: String,
+    /// The error of the storage.
+    pub reason: String,
 }
 
 /// EaSize ([MS-FSCC] 2.4.12) of extended attributes, given the lengths of each name and value. This

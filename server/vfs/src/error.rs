@@ -82,6 +82,12 @@ pub enum VfsError {
     /// The server has too many file descriptors open.
     #[error("too many open files")]
     TooManyOpenFiles,
+    /// The kernel lacks memory for the call.
+    #[error("out of memory")]
+    OutOfMemory,
+    /// The names of a file's extended attributes, which include its streams, exceed the 64 KiB that Linux can list.
+    #[error("it has more streams and extended attributes than Linux can list")]
+    TooManyAttributes,
     /// An offset, a size or a value beyond what the volume can hold.
     #[error("an offset, a size or a value is too large for the volume")]
     TooLarge,
@@ -121,5 +127,11 @@ impl VfsError {
     /// True if a path no longer leads to the file or directory that a call was meant for.
     pub fn is_gone(&self) -> bool {
         matches!(self, VfsError::NotFound | VfsError::PathNotFound | VfsError::Replaced { .. })
+    }
+
+    /// True if the error says nothing about the object of the call: it concerns this node, or the whole volume.
+    pub fn is_transient(&self) -> bool {
+        use VfsError::{Fenced, OutOfMemory, TooManyOpenFiles, Unavailable};
+        matches!(self, Fenced | OutOfMemory | TooManyOpenFiles | Unavailable)
     }
 }

@@ -173,6 +173,18 @@ pub trait VfsFile: Send + Sync + fmt::Debug {
     /// The extended attributes that clients may see, in order of name.
     async fn extended_attributes(&self) -> VfsResult<Vec<(String, Bytes)>>;
 
+    /// EaSize of [`VfsFile::extended_attributes`]. 0 if they are too many to list: clients ask for the size with every `stat`,
+    /// and could not even delete the file.
+    async fn ea_size(&self) -> VfsResult<u32> {
+        match self.extended_attributes().await {
+            Ok(all) => {
+                Ok(crate::ea_size(all.iter().map(|(name, value)| (name.len(), value.len()))))
+            }
+            Err(VfsError::TooManyAttributes) => Ok(0),
+            Err(error) => Err(error),
+        }
+    }
+
     /// Value of one extended attribute. Its name is matched case-insensitively.
     async fn extended_attribute(&self, name: &str) -> VfsResult<Bytes>;
 
@@ -190,7 +202,8 @@ pub trait VfsFile: Send + Sync + fmt::Debug {
     /// directory again from its beginning.
     ///
     /// Names that clients cannot use and the server's own directories are left out. Entries that are added
-    /// or removed during a listing may be missing or present. All others are returned exactly once.
+    /// or removed during a listing may be missing or present. All others are returned exactly once, even if they are
+    /// [unreadable](DirEntry::is_unreadable).
     async fn list(&self, after: Option<&str>, limit: usize) -> VfsResult<DirListing>;
 
     /// Lists like [`VfsFile::list`], but may leave out names that `filter` rejects, without reading their attributes.

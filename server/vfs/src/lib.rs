@@ -71,7 +71,7 @@ pub use creation::{
 };
 pub use entry::{
     DirEntry, DirListing, FSCTL_ATTRIBUTES, FileKind, FileStat, FileTimes, SETTABLE_ATTRIBUTES,
-    SetTimes, StreamInfo, VolumeStatistics, client_attributes, ea_size,
+    SetTimes, StreamInfo, UnreadableEntry, VolumeStatistics, client_attributes, ea_size,
 };
 pub use error::{VfsError, VfsResult};
 pub use file::VfsFile;
@@ -631,6 +631,16 @@ pub trait Vfs: Send + Sync + fmt::Debug {
     /// [`VfsError::Unavailable`].
     async fn probe(&self, issuer: IoIssuer, _depth: ProbeDepth) -> VfsResult<()> {
         self.statistics(issuer).await.map(drop)
+    }
+
+    /// The current files and directories that this node's listings could not read, in order of path. Must not block.
+    fn unreadable_entries(&self) -> Vec<UnreadableEntry> {
+        Vec::new()
+    }
+
+    /// Removes what was repaired or deleted from [`Vfs::unreadable_entries`]. Changes nothing on the storage.
+    async fn recheck_unreadable_entries(&self, _issuer: IoIssuer) -> VfsResult<()> {
+        Ok(())
     }
 
     /// Capacity and free space of the volume.

@@ -123,6 +123,10 @@ fn volume_rows(status: &pb::StatusReply, state: &ClusterState) -> Vec<TableRow> 
                 let failure = &condition.snapshot_failure;
                 report(condition.volume, format!("snapshots fail on node {}: {failure}", node.id));
             }
+            for path in condition.unreadable_entries.keys() {
+                let path = printable(path);
+                report(condition.volume, format!("node {} cannot read /{path}", node.id));
+            }
         }
     }
     for moving in &status.moving_volumes {

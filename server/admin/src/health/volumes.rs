@@ -1,8 +1,9 @@
-//! Problems of volumes that are served: little free space, and failing snapshots.
+//! Problems of volumes that are served: little free space, failing snapshots, and unreadable files.
 
 use std::collections::BTreeMap;
 
 use holdfast_doctor::format_bytes;
+use holdfast_input::printable;
 
 use super::problems::{Problem, Urgency, with_full_stop};
 use crate::pb;
@@ -32,6 +33,7 @@ impl pb::VolumeCondition {
 pub(super) fn problems(status: &pb::StatusReply) -> Vec<Problem> {
     let mut full = BTreeMap::new();
     let mut without_snapshots = BTreeMap::new();
+    let mut unreadable = BTreeMap::new();
     for node in &status.nodes {
         for condition in &node.volume_conditions {
             if condition.is_full() || condition.is_nearly_full() {
@@ -41,9 +43,15 @@ pub(super) fn problems(status: &pb::StatusReply) -> Vec<Problem> {
                 let problem = || failing_snapshots(node.id, condition);
                 without_snapshots.entry(condition.volume).or_insert_with(problem);
             }
+            if let Some(problem) = unreadable_entries(node.id, condition) {
+                unreadable.entry(condition.volume).or_insert(problem);
+            }
         }
     }
-    full.into_values().chain(without_snapshots.into_values()).collect()
+    full.into_values()
+        .chain(without_snapshots.into_values())
+        .chain(unreadable.into_values())
+        .collect()
 }
 
 fn full_volume(condition: &pb::VolumeCondition) -> Problem {
@@ -76,6 +84,24 @@ fn failing_snapshots(node: u64, condition: &pb::VolumeCondition) -> Problem {
     }
 }
 
+fn unreadable_entries(node: u64, condition: &pb::VolumeCondition) -> Option<Problem> {
+    let volume = condition.volume;
+    let (path, reason) = condition.unreadable_entries.first_key_value()?;
+    let entries = match condition.unreadable_count.saturating_sub(1) {
+        0 => format!("/{}", printable(path)),
+        others => format!("/{} and {others} more", printable(path)),
+    };
+    Some(Problem {
+        urgency: Urgency::Degradation,
+        finding: format!("volume {volume} has unreadable files on node {node}: {entries}"),
+        advice: format!(
+            "Node {node} cannot read {entries} in volume {volume}: {} Repair or delete what is damaged, or replace a dead \
+             mount there.",
+            with_full_stop(reason)
+        ),
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -97,6 +123,20 @@ mod tests {
         let with_used = |used_bytes| pb::VolumeCondition { used_bytes, ..condition(10, 1000) };
         assert!(with_used(90).is_nearly_full() && !with_used(89).is_nearly_full());
         assert!(!condition(0, 0).is_nearly_full(), "not measured");
+    }
+
+    #[test]
+    fn the_first_unreadable_file_is_named_on_one_line() {
+        let damaged = pb::VolumeCondition {
+            unreadable_entries: [("d/a\nb".to_owned(), "I/O error".to_owned())].into(),
+            unreadable_count: 3,
+            ..condition(0, 0)
+        };
+        assert_eq!(
+            unreadable_entries(2, &damaged).unwrap().finding,
+            "volume 1 has unreadable files on node 2: /d/a\u{fffd}b and 2 more"
+        );
+        assert!(unreadable_entries(2, &condition(0, 0)).is_none());
     }
 
     #[test]

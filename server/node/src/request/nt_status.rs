@@ -74,7 +74,7 @@ pub fn from_vfs_error(error: &VfsError) -> NtStatus {
         VfsError::QuotaExceeded => NtStatus::DISK_FULL,
         VfsError::ReadOnly => NtStatus::MEDIA_WRITE_PROTECTED,
         VfsError::AccessDenied => NtStatus::ACCESS_DENIED,
-        VfsError::TooManyOpenFiles => NtStatus::INSUFFICIENT_RESOURCES,
+        VfsError::TooManyOpenFiles | VfsError::OutOfMemory => NtStatus::INSUFFICIENT_RESOURCES,
         VfsError::TooLarge => NtStatus::INVALID_PARAMETER,
         VfsError::NoSuchAttribute => NtStatus::NONEXISTENT_EA_ENTRY,
         VfsError::NotSupported => NtStatus::NOT_SUPPORTED,
@@ -82,7 +82,7 @@ pub fn from_vfs_error(error: &VfsError) -> NtStatus {
         VfsError::SyncFailed(_) => NtStatus::DATA_ERROR,
         VfsError::Fenced => NtStatus::SERVER_UNAVAILABLE,
         VfsError::Unavailable => NtStatus::FILE_NOT_AVAILABLE,
-        VfsError::Io { .. } => NtStatus::UNEXPECTED_IO_ERROR,
+        VfsError::Io { .. } | VfsError::TooManyAttributes => NtStatus::UNEXPECTED_IO_ERROR,
     }
 }
 

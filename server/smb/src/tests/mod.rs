@@ -68,6 +68,7 @@ mod sparse;
 mod stable_writes;
 mod storage_outage;
 mod stream;
+mod unreadable_entries;
 mod virtual_disks;
 
 use std::time::Duration;

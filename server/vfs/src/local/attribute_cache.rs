@@ -83,8 +83,7 @@ impl<T: Clone> AttributeCache<T> {
         }
         let value = read()?;
         let change_time = last_change(statx);
-        if self.has_multigrain_timestamps || change_time.0.saturating_add(CLOCK_TICK_MAX) < now().0
-        {
+        if self.has_multigrain_timestamps || is_settled(change_time) {
             self.generations
                 .lock()
                 .insert(inode(statx), CacheEntry { change_time, value: value.clone() });
@@ -100,6 +99,11 @@ impl<T> CacheGenerations<T> {
         }
         self.current.insert(inode, cached);
     }
+}
+
+/// True if a change time is so old that the next change gets another one.
+pub(super) fn is_settled(change_time: FileTime) -> bool {
+    change_time.0.saturating_add(CLOCK_TICK_MAX) < now().0
 }
 
 /// Changes an attribute of `target` many times within one clock tick. True if each change has a distinct ctime.

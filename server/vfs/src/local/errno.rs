@@ -21,6 +21,8 @@ pub(super) fn errno_to_vfs_error(operation: &'static str, errno: Errno) -> VfsEr
         Errno::ROFS => VfsError::ReadOnly,
         Errno::ACCESS | Errno::PERM => VfsError::AccessDenied,
         Errno::MFILE | Errno::NFILE => VfsError::TooManyOpenFiles,
+        Errno::NOMEM | Errno::NOBUFS => VfsError::OutOfMemory,
+        Errno::TOOBIG => VfsError::TooManyAttributes,
         Errno::OVERFLOW => VfsError::TooLarge,
         Errno::NAMETOOLONG => VfsError::InvalidName(NameError::TooLong),
         Errno::XDEV => VfsError::LeavesVolume,

@@ -15,10 +15,12 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use holdfast_proto::types::{FileKey, FoldedName};
 
 use super::closing::is_temporary_name;
+use super::fs_object::FsObject;
+use super::unreadable::{Absence, dangling_error};
 use super::volume::VolumeState;
 use super::walk::for_each_name;
 use crate::name_rules::is_listable;
-use crate::{DirListing, NameFilter, VfsResult};
+use crate::{DirListing, NameFilter, VfsError, VfsResult};
 
 /// Maximum number of names in the window of one descriptor.
 const WINDOW_NAMES_MAX: usize = 16_384;
@@ -166,6 +168,9 @@ impl VolumeState {
         limit: usize,
     ) -> VfsResult<DirListing> {
         let listing = self.list_from_window(dir, key, window, after, limit);
+        if let Err(error @ VfsError::Io { .. }) = &listing {
+            self.report_unreadable(&FsObject::Open(dir), error);
+        }
         let is_finished = listing.as_ref().map_or(true, |listing| listing.is_at_end);
         if !is_finished && window.reservation.is_none() {
             window.reservation = self.window_budget.reserve(window.names.len(), CACHED_NAMES_MAX);
@@ -194,7 +199,7 @@ impl VolumeState {
             window.clear();
         }
         let mut listing = DirListing::default();
-        loop {
+        'windows: loop {
             let mut index = match window.position(after.as_ref()) {
                 Some(index) => index,
                 None => {
@@ -208,7 +213,22 @@ impl VolumeState {
                 if is_temporary_name(name) {
                     self.close_queues.wait_for_closes(dir)?;
                 }
-                listing.entries.extend(self.entry(dir, name)?);
+                match self.listed_entry(dir, name)? {
+                    Some(entry) => listing.entries.push(entry),
+                    None => match self.explain_absence(dir, name)? {
+                        Absence::Recent => {}
+                        Absence::Dangling => {
+                            let entry = self.unreadable_entry(dir, name, &dangling_error())?;
+                            listing.entries.extend(entry);
+                        }
+                        // Each further name that was removed would cost a search of the directory.
+                        Absence::Outdated => {
+                            after = Some(window.names[index].clone());
+                            window.clear();
+                            continue 'windows;
+                        }
+                    },
+                }
                 index += 1;
             }
             let at_end = index == window.names.len();
@@ -253,7 +273,9 @@ mod tests {
 
     use holdfast_proto::types::VolumeId;
 
+    use super::super::attribute_cache::is_settled;
     use super::super::tests::ScratchDirectory;
+    use super::super::volume::last_change;
     use super::*;
 
     #[test]
@@ -288,6 +310,33 @@ mod tests {
         assert_eq!(list(Some("3"), 4), (4, false, 0));
         drop((others, short));
         assert_eq!(list(Some("3"), 4), (4, false, 6));
+    }
+
+    #[tokio::test]
+    async fn names_that_were_removed_since_the_window_was_read_are_left_out() {
+        let scratch = ScratchDirectory::new();
+        let volume = scratch.volume_state();
+        let path = scratch.path().join("directory");
+        std::fs::create_dir(&path).unwrap();
+        for name in ["a", "b", "c", "d", "e", "f"] {
+            std::fs::write(path.join(name), "").unwrap();
+        }
+        let opened = std::fs::File::open(&path).unwrap();
+        let key = FileKey { volume: VolumeId(7), file: 1 };
+        let mut window = ListingWindow::default();
+        let mut list = |after, limit| -> Vec<String> {
+            let listing = volume.list(opened.as_fd(), key, &mut window, after, limit).unwrap();
+            listing.entries.into_iter().map(|entry| entry.name).collect()
+        };
+        assert_eq!(list(None, 1), ["a"]);
+        for name in ["c", "e"] {
+            std::fs::remove_file(path.join(name)).unwrap();
+        }
+        while !is_settled(last_change(&FsObject::Open(opened.as_fd()).statx().unwrap())) {
+            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+        }
+        assert_eq!(list(Some("a"), 10), ["b", "d", "f"]);
+        assert_eq!(volume.unreadable.all(), []);
     }
 
     #[test]

@@ -25,6 +25,11 @@ use crate::{
 /// Prefix that Linux requires in the names of clients' attributes.
 const CLIENT_PREFIX: &str = "user.";
 
+/// Linux lists the names of a file's attributes only up to this size, although XFS and btrfs store more.
+const ATTRIBUTE_LIST_MAX: usize = 64 << 10;
+/// The part of [`ATTRIBUTE_LIST_MAX`] that is kept for the server's own attributes, and for those that it cannot see.
+const ATTRIBUTE_LIST_RESERVE: usize = 4 << 10;
+
 impl VolumeState {
     /// Stores the metadata of a new object, whose stat data is `statx`, and allocates its space.
     pub(super) fn store_initial_metadata(
@@ -260,8 +265,9 @@ pub(super) fn read_ea_size(target: &FsObject<'_>) -> VfsResult<u32> {
 /// Value of one extended attribute of clients, found case-insensitively.
 pub(super) fn extended_attribute(target: &FsObject<'_>, name: &str) -> VfsResult<Bytes> {
     check_attribute_name(name)?;
-    let full_name = stored_attribute_name(target, name)?.ok_or(VfsError::NoSuchAttribute)?;
-    let value = target.attribute(&full_name).map_err(os_error("read an attribute"))?;
+    let names = target.attribute_names().map_err(os_error("list attributes"))?;
+    let full_name = stored_attribute_name(&names, name).ok_or(VfsError::NoSuchAttribute)?;
+    let value = target.attribute(full_name).map_err(os_error("read an attribute"))?;
     value.map(Bytes::from).ok_or(VfsError::NoSuchAttribute)
 }
 
@@ -272,30 +278,40 @@ pub(super) fn set_extended_attribute(
     value: &[u8],
 ) -> VfsResult<()> {
     check_attribute_name(name)?;
-    let stored = stored_attribute_name(target, name)?;
+    let names = target.attribute_names().map_err(os_error("list attributes"))?;
+    let stored = stored_attribute_name(&names, name);
     if value.is_empty() {
         return match stored {
             Some(full_name) => {
-                target.remove_attribute(&full_name).map_err(os_error("remove an attribute"))
+                target.remove_attribute(full_name).map_err(os_error("remove an attribute"))
             }
             None => Ok(()),
         };
     }
-    let full_name = stored.unwrap_or_else(|| format!("{CLIENT_PREFIX}{name}"));
+    let full_name = stored.map_or_else(|| format!("{CLIENT_PREFIX}{name}"), str::to_owned);
+    if stored.is_none() && !has_room_for_attribute(&names, &full_name) {
+        return Err(VfsError::TooLarge);
+    }
     target
         .set_attribute(&full_name, value, XattrFlags::empty())
         .map_err(attribute_error("set an attribute"))
 }
 
-/// The full name under which a client's attribute is stored, found case-insensitively.
-fn stored_attribute_name(target: &FsObject<'_>, name: &str) -> VfsResult<Option<String>> {
-    let names = target.attribute_names().map_err(os_error("list attributes"))?;
-    Ok(names.into_iter().find(|full_name| {
+/// True if a client may add the attribute `new` to a file that has those with the full names `names`.
+pub(super) fn has_room_for_attribute(names: &[String], new: &str) -> bool {
+    let size: usize =
+        names.iter().map(String::as_str).chain([new]).map(|name| name.len() + 1).sum();
+    size <= ATTRIBUTE_LIST_MAX - ATTRIBUTE_LIST_RESERVE
+}
+
+/// The one of the full names `names` under which a client's attribute is stored, found case-insensitively.
+fn stored_attribute_name<'n>(names: &'n [String], name: &str) -> Option<&'n str> {
+    names.iter().map(String::as_str).find(|full_name| {
         let stored = full_name.strip_prefix(CLIENT_PREFIX);
         stored.is_some_and(|stored| {
             stored.eq_ignore_ascii_case(name) && !is_internal_attribute(stored)
         })
-    }))
+    })
 }
 
 /// Converts errors of setting an attribute. File systems have several errors for a value that does not fit.

@@ -62,6 +62,7 @@ mod sync_group;
 pub(crate) mod tests;
 mod thread_role;
 mod tree_walk;
+mod unreadable;
 mod unsynced_parent;
 mod volume;
 mod volume_id_file;
@@ -71,7 +72,7 @@ mod write_times;
 use std::ops::Range;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
 use async_trait::async_trait;
 use holdfast_proto::types::{FileKey, FileTime, VolumeId};
@@ -80,8 +81,8 @@ use super::{
     CreateParams, CreatedFile, DirEntry, DirRef, EntryRef, FileKind, FileRef, FileStat, HostChange,
     IntentMarker, IoIssuer, LinkTarget, LockHolderSource, MarkedObject, MountReport, NameChange,
     OpenAccess, RemoveResult, RenameMode, RenameResult, ResolvedPath, SnapshotError,
-    SnapshotPattern, SnapshotProgram, SnapshotProvider, StagedObject, StorageLock, Vfs, VfsError,
-    VfsFile, VfsResult, VolumePath, VolumeStatistics, WatchScope,
+    SnapshotPattern, SnapshotProgram, SnapshotProvider, StagedObject, StorageLock, UnreadableEntry,
+    Vfs, VfsError, VfsFile, VfsResult, VolumePath, VolumeStatistics, WatchScope,
 };
 use crate::unix_rights::StrictPermissions;
 use crate::{DirectoryQuota, QuotaError, RangeCloneId};
@@ -97,9 +98,8 @@ pub use quota::projects;
 use snapshots::{SnapshotMethod, VolumeSnapshots};
 pub use streams::restore_external_streams;
 pub use subvolume_staging::remove_orphans_of_subvolumes;
-use sync_group::SyncGroup;
 pub use thread_role::mark_connection_thread;
-use volume::{StatFields, VolumeState, VolumeView};
+use volume::{VolumeState, VolumeView};
 pub use volume_id_file::VolumeIdFile;
 use walk::ResolvePurpose;
 
@@ -233,18 +233,6 @@ impl LocalVolume {
             })
         })
         .await
-    }
-
-    /// The group that lets concurrent syncs of one directory share one sync.
-    fn directory_sync_group(&self, key: FileKey) -> Arc<SyncGroup> {
-        let mut groups = self.state.dir_syncs.lock();
-        if let Some(group) = groups.get(&key).and_then(Weak::upgrade) {
-            return group;
-        }
-        groups.retain(|_, group| group.strong_count() > 0);
-        let group = Arc::new(SyncGroup::default());
-        groups.insert(key, Arc::downgrade(&group));
-        group
     }
 }
 
@@ -632,27 +620,7 @@ impl Vfs for LocalVolume {
     }
 
     async fn sync_dir(&self, _issuer: IoIssuer, dir: &DirRef) -> VfsResult<()> {
-        let group = self.directory_sync_group(dir.key);
-        let volume = Arc::clone(self.volume_of(&dir.path));
-        let location = dir.file_ref();
-        let kept = volume.take_parent_for_sync(dir.key);
-        // The directory is opened by the job, so that callers who share another's sync make no call at all.
-        let sync = move || {
-            let (handle, kind) = match kept {
-                Some(handle) => (handle, FileKind::Directory),
-                None => {
-                    let (handle, statx) =
-                        volume.open_handle_with(&location, StatFields::Identity)?;
-                    // A file can have names, too: those of its streams.
-                    (handle, volume::kind_of(&statx).ok_or(VfsError::NotADirectory)?)
-                }
-            };
-            let fd = open_fd::reopen(handle.as_fd(), kind, FdAccess::ReadOnly)
-                .map_err(os_error("open"))?;
-            sync_calls::fsync(&fd)
-        };
-        let view = self.volume_of(&dir.path);
-        group.sync(&view.dir_sync_failure, || view.pool.sync(sync)).await
+        self.volume_of(&dir.path).sync_dir(dir).await
     }
 
     async fn sync_all_names(&self, _issuer: IoIssuer) -> VfsResult<()> {
@@ -744,6 +712,18 @@ impl Vfs for LocalVolume {
         let probed = Arc::clone(mount);
         let result = self.state.pool.run(move || probed.probe(issuer.node, depth)).await;
         mount.require_alive().and(result)
+    }
+
+    fn unreadable_entries(&self) -> Vec<UnreadableEntry> {
+        self.state.unreadable.all()
+    }
+
+    async fn recheck_unreadable_entries(&self, _issuer: IoIssuer) -> VfsResult<()> {
+        self.run(|volume| {
+            volume.recheck_unreadable();
+            Ok(())
+        })
+        .await
     }
 
     async fn statistics(&self, issuer: IoIssuer) -> VfsResult<VolumeStatistics> {

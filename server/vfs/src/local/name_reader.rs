@@ -58,7 +58,8 @@ impl SearchedDirectory for LocalDirectory<'_> {
         match FsObject::Child(self.fd, name).statx() {
             Ok(_) => Ok(true),
             Err(rustix::io::Errno::NOENT) => Ok(false),
-            Err(errno) => Err(os_error("statx")(errno)),
+            // Whoever examines the entry gets this error again, and knows whether it concerns only the entry.
+            Err(_) => Ok(true),
         }
     }
 

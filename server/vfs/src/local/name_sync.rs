@@ -1,16 +1,56 @@
-//! Makes every name of a volume stable, when it is not known which directories have changed.
+//! Makes names stable: those of one directory, or all of a volume when it is not known which directories have changed.
+
+use std::os::fd::AsFd;
+use std::sync::{Arc, Weak};
 
 use holdfast_mounts::MountTable;
+use holdfast_proto::types::FileKey;
 use rustix::fs::{Mode, OFlags, Timespec, Timestamps, UTIME_NOW};
 use rustix::io::Errno;
 
 use super::errno::os_error;
 use super::node_staging::open_directory;
+use super::open_fd::{FdAccess, reopen};
 use super::sync_calls;
-use super::volume::VolumeState;
-use crate::VfsResult;
+use super::sync_group::SyncGroup;
+use super::volume::{StatFields, VolumeState, kind_of};
+use crate::{DirRef, FileKind, VfsError, VfsResult};
 
 impl VolumeState {
+    pub(super) async fn sync_dir(self: &Arc<Self>, dir: &DirRef) -> VfsResult<()> {
+        let group = self.directory_sync_group(dir.key);
+        let volume = Arc::clone(self);
+        let location = dir.file_ref();
+        let kept = volume.take_parent_for_sync(dir.key);
+        // The directory is opened by the job, so that callers who share another's sync make no call at all.
+        let sync = move || {
+            let (handle, kind) = match kept {
+                Some(handle) => (handle, FileKind::Directory),
+                None => {
+                    let (handle, statx) =
+                        volume.open_handle_with(&location, StatFields::Identity)?;
+                    // A file can have names, too: those of its streams.
+                    (handle, kind_of(&statx).ok_or(VfsError::NotADirectory)?)
+                }
+            };
+            let fd = reopen(handle.as_fd(), kind, FdAccess::ReadOnly).map_err(os_error("open"))?;
+            sync_calls::fsync(&fd)
+        };
+        group.sync(&self.dir_sync_failure, || self.pool.sync(sync)).await
+    }
+
+    /// The group that lets concurrent syncs of one directory share one sync.
+    fn directory_sync_group(&self, key: FileKey) -> Arc<SyncGroup> {
+        let mut groups = self.dir_syncs.lock();
+        if let Some(group) = groups.get(&key).and_then(Weak::upgrade) {
+            return group;
+        }
+        groups.retain(|_, group| group.strong_count() > 0);
+        let group = Arc::new(SyncGroup::default());
+        groups.insert(key, Arc::downgrade(&group));
+        group
+    }
+
     /// A change that is synced commits all earlier ones in the same journal. That also reaches the journal of a file server, where
     /// `syncfs` covers only this host's own changes. `syncfs` writes all dirty data too, so it is left out where the journal is
     /// known to suffice.

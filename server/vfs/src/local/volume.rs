@@ -41,6 +41,7 @@ use super::security::{ObjectSecurity, has_stored_descriptor};
 use super::sparse;
 use super::sync_group::{SyncFailure, SyncGroup};
 use super::thread_role::debug_assert_may_call_storage;
+use super::unreadable::UnreadableEntries;
 use super::unsynced_parent::UnsyncedParent;
 use super::volume_id_file::VolumeIdFile;
 use crate::byte_names::{decode_name, encode_name};
@@ -61,6 +62,8 @@ pub(super) const XFS_MAGIC: u64 = 0x5846_5342;
 pub(super) const BTRFS_MAGIC: u64 = 0x9123_683e;
 pub(super) const TMPFS_MAGIC: u64 = 0x0102_1994;
 pub(super) const ZFS_MAGIC: u64 = 0x2fc1_2fc1;
+/// File systems on which every change of a file updates its ctime.
+pub(super) const EXACT_CHANGE_TIME_TYPES: [u64; 3] = [EXT4_MAGIC, XFS_MAGIC, BTRFS_MAGIC];
 const LOCAL_TYPES: [u64; 4] = [EXT4_MAGIC, XFS_MAGIC, BTRFS_MAGIC, TMPFS_MAGIC];
 
 /// An attribute of the staging directory that tests what the file system can do.
@@ -137,6 +140,7 @@ pub(super) struct VolumeState {
     pub(super) close_queues: CloseQueues,
     /// Counts the names that listings have read ahead.
     pub(super) window_budget: WindowBudget,
+    pub(super) unreadable: UnreadableEntries,
     /// Cached names of large directories.
     pub(super) name_cache: NameCache,
     pub(super) name_reader: NameReader,
@@ -183,8 +187,7 @@ impl VolumeState {
             id_scheme.for_profile(profile).file_id(&target, &statx).map_err(no_attributes)?;
         id_scheme.check_supported(has_birth_time(&statx))?;
         let root_id = root_id | if view == VolumeView::Snapshots { SNAPSHOT_BIT } else { 0 };
-        let has_exact_change_time =
-            has_file_system_type(root.as_fd(), &[EXT4_MAGIC, XFS_MAGIC, BTRFS_MAGIC]);
+        let has_exact_change_time = has_file_system_type(root.as_fd(), &EXACT_CHANGE_TIME_TYPES);
         let is_multigrain = has_exact_change_time
             && has_multigrain_timestamps(&FsObject::Open(staging.as_fd()), PROBE_ATTRIBUTE);
         let has_acls = posix_acl::is_supported(staging.as_fd());
@@ -220,6 +223,7 @@ impl VolumeState {
             staging_renewal: StagingRenewal::default(),
             unsynced_parent: Mutex::default(),
             window_budget: WindowBudget::default(),
+            unreadable: UnreadableEntries::default(),
             name_cache: NameCache::new(),
             name_reader: NameReader::new(profile, &statx),
             host_watches: Mutex::default(),
@@ -315,17 +319,30 @@ impl VolumeState {
                 stored => stored?,
             },
         };
-        let stored = dos.attributes.unwrap_or(match kind {
-            FileKind::File => FileAttributes::ARCHIVE,
-            _ => FileAttributes::NONE,
-        });
         let reparse_tag = match kind {
             FileKind::Symlink => ReparseTag::SYMLINK,
-            _ if stored.contains(FileAttributes::REPARSE_POINT) => {
+            _ if dos.attributes.unwrap_or_default().contains(FileAttributes::REPARSE_POINT) => {
                 reparse::stored_reparse_point(target)?.map_or(ReparseTag::NONE, |point| point.tag)
             }
             _ => ReparseTag::NONE,
         };
+        Ok(Some(self.stat_from(target, statx, key, kind, dos, reparse_tag)))
+    }
+
+    /// Puts the metadata of an object together from its stat data and its stored attributes.
+    pub(super) fn stat_from(
+        &self,
+        target: &FsObject<'_>,
+        statx: &Statx,
+        key: FileKey,
+        kind: FileKind,
+        dos: DosAttributes,
+        reparse_tag: ReparseTag,
+    ) -> FileStat {
+        let stored = dos.attributes.unwrap_or(match kind {
+            FileKind::File => FileAttributes::ARCHIVE,
+            _ => FileAttributes::NONE,
+        });
         let stored = match reparse_tag {
             ReparseTag::NONE => stored.without(FileAttributes::REPARSE_POINT),
             _ => stored,
@@ -333,7 +350,7 @@ impl VolumeState {
         let is_file = kind == FileKind::File;
         let write = last_write(statx);
         let own_change = last_change(statx);
-        Ok(Some(FileStat {
+        FileStat {
             key,
             file_key: key,
             kind,
@@ -357,7 +374,7 @@ impl VolumeState {
             } else {
                 statx.stx_nlink
             },
-        }))
+        }
     }
 
     /// True if what is read from the attributes of this object may be cached: only a local file system has an exact
@@ -656,7 +673,11 @@ pub(super) fn retry_if_removed<T>(mut call: impl FnMut() -> VfsResult<T>) -> Vfs
 
 /// The kind of an object. `None` for objects that clients do not see.
 pub(super) fn kind_of(statx: &Statx) -> Option<FileKind> {
-    match FileType::from_raw_mode(statx.stx_mode.into()) {
+    kind_of_type(FileType::from_raw_mode(statx.stx_mode.into()))
+}
+
+pub(super) fn kind_of_type(file_type: FileType) -> Option<FileKind> {
+    match file_type {
         FileType::RegularFile => Some(FileKind::File),
         FileType::Directory => Some(FileKind::Directory),
         FileType::Symlink => Some(FileKind::Symlink),

@@ -1,14 +1,13 @@
 //! Resolution of a client's path to a file. Each component is matched exactly first, and then by
 //! other names for which it may stand.
 
-use std::ffi::CStr;
 use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
 use bytes::Bytes;
 use holdfast_proto::fsctl::{ReparsePoint, ReparseTag};
 use holdfast_proto::types::FileKey;
-use rustix::fs::{Mode, OFlags, RawDir, SeekFrom, Statx};
+use rustix::fs::{Mode, OFlags, RawDir, RawDirEntry, SeekFrom, Statx};
 use rustix::io::Errno;
 
 use super::errno::os_error;
@@ -16,6 +15,7 @@ use super::fs_object::FsObject;
 use super::in_memory;
 use super::reparse::{self, reparse_point};
 use super::subvolumes::is_subvolume_root;
+use super::unreadable::{confirm_error, dangling_error};
 use super::volume::{StatFields, VolumeState, kind_of, open_beneath, retry_if_removed};
 use crate::byte_names::decode_name;
 use crate::name_cache::MissPolicy;
@@ -99,9 +99,12 @@ impl VolumeState {
             if matches!(step, Err(VfsError::PathNotFound)) {
                 self.check_not_reparse_point(fd.as_fd(), component)?;
             }
-            let (next, stored_name) = step?;
+            let (next, stored_name) =
+                step.map_err(|error| confirm_error(fd.as_fd(), requested, error))?;
             let target = FsObject::Handle(next.as_fd());
-            statx = self.statx_after_lookup(&target, StatFields::Permissions)?;
+            statx = self
+                .statx_after_lookup(&target, StatFields::Permissions)
+                .map_err(|error| confirm_error(fd.as_fd(), &stored_name, error))?;
             dir = dir.child_dir(&stored_name, self.key_of(&target, &statx)?);
             fd = next;
         }
@@ -214,7 +217,14 @@ impl VolumeState {
         name: &str,
     ) -> VfsResult<Option<DirEntry>> {
         check_name(name)?;
-        self.find(dir, key, name, MissPolicy::Confirm, VolumeState::entry)
+        match self.find(dir, key, name, MissPolicy::Confirm, VolumeState::listed_entry) {
+            Err(error) if error == dangling_error() => {
+                let reader = self.name_reader.of(dir);
+                let stored_name = self.name_cache.find(reader, key, name, MissPolicy::Confirm)?;
+                stored_name.map_or(Ok(None), |name| self.unreadable_entry(dir, &name, &error))
+            }
+            found => found,
+        }
     }
 
     /// Opens the directory that a component of a path denotes. Also returns its stored name.
@@ -247,7 +257,10 @@ impl VolumeState {
         let stored_name = stored_name
             .filter(|stored_name| !self.is_hidden(key, stored_name))
             .ok_or(VfsError::PathNotFound)?;
-        let fd = open(&stored_name)?.ok_or(VfsError::PathNotFound)?;
+        let Some(fd) = open(&stored_name)? else {
+            self.require_absent(dir, &stored_name)?;
+            return Err(VfsError::PathNotFound);
+        };
         Ok((fd, stored_name))
     }
 
@@ -263,13 +276,19 @@ impl VolumeState {
         if self.is_hidden(key, requested) {
             return Ok(None);
         }
-        if let Some(found) = examine(self, dir, requested)? {
+        let examine =
+            |name: &str| examine(self, dir, name).map_err(|error| confirm_error(dir, name, error));
+        if let Some(found) = examine(requested)? {
             return Ok(Some(found));
         }
         match self.name_cache.find(self.name_reader.of(dir), key, requested, miss_policy)? {
             // Hidden directories have short names, too.
             Some(stored_name) if !self.is_hidden(key, &stored_name) => {
-                examine(self, dir, &stored_name)
+                let found = examine(&stored_name)?;
+                if found.is_none() {
+                    self.require_absent(dir, &stored_name)?;
+                }
+                Ok(found)
             }
             _ => Ok(None),
         }
@@ -325,6 +344,7 @@ impl VolumeState {
             Some((fd, statx)) => self.descriptor_of(&FsObject::Handle(fd.as_fd()), &statx, None),
             None => Ok(None),
         })
+        .map_err(|error| confirm_error(dir, name, error))
     }
 
     /// The security descriptor that applies to an object. Links and devices have none.
@@ -368,6 +388,11 @@ impl VolumeState {
         match self.ea_size(target, statx) {
             Ok(ea_size) => Ok(Some(DirEntry { ea_size, ..entry })),
             Err(VfsError::AccessDenied) => Ok(Some(entry)),
+            // Everything works with such a file that does not list its attributes, so its user can delete it.
+            Err(error @ VfsError::TooManyAttributes) => {
+                self.report_unreadable(target, &error);
+                Ok(Some(entry))
+            }
             Err(failure) => Err(failure),
         }
     }
@@ -384,7 +409,7 @@ impl VolumeState {
             return Ok(None);
         }
         let stat = self.stat_of(target, statx, self.key_of(target, statx)?)?;
-        Ok(stat.map(|stat| DirEntry { name: name.to_owned(), stat, ea_size: 0 }))
+        Ok(stat.map(|stat| DirEntry::new(name.to_owned(), stat)))
     }
 
     /// The key and kind of the object with exactly this name, hidden or not.
@@ -457,8 +482,8 @@ pub(super) fn for_each_name_from(
     offset: u64,
     mut visit: impl FnMut(&str),
 ) -> VfsResult<()> {
-    for_each_entry(dir, offset, |name| {
-        visit(&decode_name(name.to_bytes()));
+    for_each_entry(dir, offset, |entry| {
+        visit(&decode_name(entry.file_name().to_bytes()));
         true
     })
 }
@@ -466,7 +491,8 @@ pub(super) fn for_each_name_from(
 /// True if a directory has no entries and can be removed. The staging directory of a subvolume is removed with it.
 pub(super) fn is_empty(dir: BorrowedFd<'_>) -> VfsResult<bool> {
     let mut is_empty = true;
-    for_each_entry(dir, 0, |name| {
+    for_each_entry(dir, 0, |entry| {
+        let name = entry.file_name();
         is_empty = matches!(name.to_bytes(), b"." | b"..")
             || name.to_bytes() == STAGING_DIRECTORY.as_bytes() && is_subvolume_root(dir);
         is_empty
@@ -476,10 +502,10 @@ pub(super) fn is_empty(dir: BorrowedFd<'_>) -> VfsResult<bool> {
 
 /// Calls `visit` for each entry of a directory until it returns false. The directory is read from
 /// `offset` on, through a descriptor of its own.
-fn for_each_entry(
+pub(super) fn for_each_entry(
     dir: BorrowedFd<'_>,
     offset: u64,
-    mut visit: impl FnMut(&CStr) -> bool,
+    mut visit: impl FnMut(&RawDirEntry<'_>) -> bool,
 ) -> VfsResult<()> {
     const OPERATION: &str = "read a directory";
     if in_memory::miss_if_attempting() {
@@ -494,7 +520,7 @@ fn for_each_entry(
     let mut entries = RawDir::new(fd, &mut buffer);
     while let Some(entry) = entries.next() {
         match entry {
-            Ok(entry) if !visit(entry.file_name()) => break,
+            Ok(entry) if !visit(&entry) => break,
             Ok(_) => {}
             Err(Errno::INTR) => {}
             Err(errno) => return Err(os_error(OPERATION)(errno)),

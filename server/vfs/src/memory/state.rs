@@ -209,7 +209,7 @@ impl StorageState {
     pub(super) fn entry(&self, name: String, id: InodeId) -> VfsResult<DirEntry> {
         let extended = self.metadata_of(id)?.extended_attributes.iter();
         let ea_size = ea_size(extended.map(|(name, value)| (name.len(), value.len())));
-        Ok(DirEntry { name, stat: self.stat(id)?, ea_size })
+        Ok(DirEntry { ea_size, ..DirEntry::new(name, self.stat(id)?) })
     }
 
     /// The entry that a name denotes in a directory, as clients see it.

@@ -112,7 +112,7 @@ pub async fn resolve_new_name(
     }
 }
 
-/// Returns what a link in a directory leads to, under the link's own name, and where that is. None
+/// Returns what a link in a directory leads to, under the link's own name, and where that is. Fails
 /// if it leads to nothing within the share. `dir` is the directory's path from the root of the
 /// volume.
 pub async fn target_entry(
@@ -120,23 +120,23 @@ pub async fn target_entry(
     vfs: &dyn Vfs,
     dir: &str,
     link: &DirEntry,
-) -> Option<(DirEntry, FileRef)> {
-    let dir = VolumePath::parse(dir).ok()?;
-    let mut path = relative_to_share(&ctx.tree, dir.as_str())?;
+) -> VfsResult<(DirEntry, FileRef)> {
+    let dir = VolumePath::parse(dir)?;
+    let mut path = relative_to_share(&ctx.tree, dir.as_str()).ok_or(VfsError::PathNotFound)?;
     path.push(name_translation::to_client_name(&link.name).into_owned());
-    let path = follow(ctx, vfs, &path, FinalLink::Follow).await.ok()?.path;
+    let path = follow(ctx, vfs, &path, FinalLink::Follow).await?.path;
     let (found, location) = match path.is_empty() {
         true => {
-            let stat = vfs.stat(ctx.node.issuer(), &ctx.tree.root.file_ref()).await.ok()?;
-            (DirEntry { name: String::new(), stat, ea_size: 0 }, ctx.tree.root.file_ref())
+            let stat = vfs.stat(ctx.node.issuer(), &ctx.tree.root.file_ref()).await?;
+            (DirEntry::new(String::new(), stat), ctx.tree.root.file_ref())
         }
         false => {
-            let resolved = resolve(ctx, vfs, &path).await.ok()?;
-            let location = resolved.file_ref()?;
-            (resolved.leaf?, location)
+            let resolved = resolve(ctx, vfs, &path).await?;
+            let location = resolved.file_ref();
+            resolved.leaf.zip(location).ok_or(VfsError::NotFound)?
         }
     };
-    Some((DirEntry { name: link.name.clone(), ..found }, location))
+    Ok((DirEntry { name: link.name.clone(), ..found }, location))
 }
 
 /// True if a path leads to a directory, through any number of links.

@@ -11,6 +11,7 @@ use holdfast_proto::info::directory::{AFP_INFO_SIZE, AppleAttributes, FinderInfo
 use holdfast_proto::types::AccessMask;
 use holdfast_vfs::Vfs;
 use holdfast_vfs::{DirRef, FileRef, OpenAccess, PathSecurity, VfsError, VfsFile, VfsResult};
+use tracing::warn;
 
 use super::{ListedEntry, is_dot_entry};
 use crate::handlers::create::rights::{self, EffectiveRights};
@@ -63,20 +64,31 @@ impl AttributeReader<'_> {
             Ok(attributes) => attributes,
             // The server itself may not open the file, so no client can.
             Err(VfsError::AccessDenied) => AppleAttributes::default(),
-            // The file was replaced or removed meanwhile. A Mac would not even try to open a name
-            // that is listed without rights.
-            Err(error) if error.is_gone() => {
-                AppleAttributes { maximal_access: self.share_access, ..AppleAttributes::default() }
+            // The file was replaced or removed meanwhile.
+            Err(error) if error.is_gone() => self.unknown(),
+            Err(error) if error.is_transient() => return Err(error),
+            Err(error) => {
+                let path = self.directory.path.join(&listed.entry.name);
+                warn!(path = path.as_str(), %error, "a file is listed without its attributes for Macs");
+                self.unknown()
             }
-            Err(error) => return Err(error),
         });
         Ok(())
+    }
+
+    /// The attributes of a file that cannot be examined. A Mac would not even try to open a name that is listed without
+    /// rights, and so would not learn what is wrong with it.
+    fn unknown(&self) -> AppleAttributes {
+        AppleAttributes { maximal_access: self.share_access, ..AppleAttributes::default() }
     }
 
     async fn read(&self, listed: &ListedEntry) -> VfsResult<AppleAttributes> {
         let entry = &listed.entry;
         if is_dot_entry(&entry.name) {
             return Ok(self.with_access(listed, self.directory_security.clone()));
+        }
+        if entry.is_unreadable {
+            return Ok(self.unknown());
         }
         if entry.stat.kind.is_link_or_special() || entry.stat.reparse_tag != ReparseTag::NONE {
             return Ok(self.with_access(listed, None));

@@ -43,7 +43,7 @@ pub(super) async fn merge(
     for (folded, name) in links {
         let index = batch.partition_point(|listed| FoldedName::new(&listed.entry.name) < folded);
         let stat = name_policy::stat_of_entry(&ctx.tree, &name, link_stat(directory_stat, &folded));
-        batch.insert(index, ListedEntry::new(DirEntry { name, stat, ea_size: 0 }));
+        batch.insert(index, ListedEntry::new(DirEntry::new(name, stat)));
     }
     Ok(())
 }

@@ -30,10 +30,10 @@ use holdfast_proto::types::{AccessMask, Privileges};
 use holdfast_vfs::Vfs;
 use holdfast_vfs::short_names::short_name;
 use holdfast_vfs::{
-    DirEntry, FileKind, FileRef, FileStat, NameFilter, VfsFile, VfsResult, check_name, ea_size,
+    DirEntry, FileKind, FileRef, FileStat, NameFilter, VfsFile, VfsResult, check_name,
     name_translation,
 };
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use crate::handlers::create::links;
 use crate::handlers::name_policy;
@@ -54,6 +54,9 @@ const PERMIT_HOLD_MAX: Duration = Duration::from_secs(1);
 /// length of the pattern, and `COMPARISONS_PER_NAME` more.
 const COMPARISONS_PER_YIELD: usize = 16_384;
 const COMPARISONS_PER_NAME: usize = 256;
+
+/// Pause before a listing is tried again for which the node lacked memory or file descriptors.
+const SHORTAGE_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The rights without which a share can hide an entry. Windows also demands the right to read
 /// attributes, although whoever may list the directory has it.
@@ -87,7 +90,7 @@ pub async fn handle(
     let (mut search, is_first) = search_position(&open, &request)?;
     let resumed_after = search.last_name.clone();
     // A request that fails leaves the position as it was.
-    let listing = fill_listing(&ctx, &open, &mut search, class, &request).await?;
+    let listing = fill_despite_shortages(&ctx, &open, &mut search, class, &request).await?;
     let pattern = search.pattern.clone();
     let had_position = open.state.lock().search.replace(search).is_some();
     if listing.is_empty() {
@@ -144,6 +147,27 @@ fn search_position(
             SearchState { pattern: requested_pattern.to_owned(), ..SearchState::default() },
             true,
         )),
+    }
+}
+
+/// Repeats [`fill_listing`] while memory or file descriptors are lacking. Linux would take the error for the end of the directory.
+async fn fill_despite_shortages(
+    ctx: &RequestContext,
+    open: &LocalOpen,
+    search: &mut SearchState,
+    class: DirectoryClass,
+    request: &QueryDirectoryRequest,
+) -> Result<Listing, RequestFailure> {
+    let start = search.clone();
+    loop {
+        match fill_listing(ctx, open, search, class, request).await {
+            Err(RequestFailure::Status { status: NtStatus::INSUFFICIENT_RESOURCES, .. }) => {}
+            result => return result,
+        }
+        if timeout(SHORTAGE_RETRY_DELAY, ctx.pending.cancelled()).await.is_ok() {
+            return Err(NtStatus::CANCELLED.into());
+        }
+        search.clone_from(&start);
     }
 }
 
@@ -243,6 +267,7 @@ fn report_subdirectories(ctx: &RequestContext, open: &LocalOpen, batch: &[Listed
     let is_subdirectory = |listed: &&ListedEntry| {
         listed.entry.stat.kind == FileKind::Directory
             && !listed.is_hidden
+            && !listed.entry.is_unreadable
             && listed.link_target.is_none()
             && !is_dot_entry(&listed.entry.name)
     };
@@ -275,7 +300,7 @@ async fn entries_for_client(
             || name_policy::is_forbidden(&ctx.tree, &entry.name);
         let is_followed = ctx.tree.settings.follow_links && entry.stat.kind == FileKind::Symlink;
         let mut listed = match is_followed {
-            true => follow_link(ctx, vfs, open, entry).await,
+            true => follow_link(ctx, vfs, open, entry).await?,
             false => ListedEntry::new(entry),
         };
         let entry = &mut listed.entry;
@@ -300,10 +325,11 @@ async fn hidden_flags(
         return Ok(None);
     }
     let names = entries.iter().map(|entry| entry.name.clone()).collect();
-    let stored = directory.entry_security_descriptors(names).await?;
+    let stored = entry_descriptors(directory, names).await?;
     let is_hidden = |(entry, stored): (&DirEntry, VfsResult<Option<Bytes>>)| {
         let descriptor = stored
             .ok()
+            .filter(|_| !entry.is_unreadable)
             .and_then(|stored| access::stored_or_default_descriptor(stored.as_ref()).ok());
         let may_read = descriptor
             .is_some_and(|it| access::granted_access(&it, token).contains(VISIBILITY_ACCESS));
@@ -312,20 +338,34 @@ async fn hidden_flags(
     Ok(Some(entries.iter().zip(stored).map(is_hidden).collect()))
 }
 
-/// Replaces a link by what it leads to. A link that leads out of the share, or nowhere, is listed itself, so that it can
-/// be deleted.
+/// The security descriptors of entries. An error that is not the entry's own fails the whole call, because it must not decide
+/// whether the entry is shown.
+async fn entry_descriptors(
+    directory: &dyn VfsFile,
+    names: Vec<String>,
+) -> VfsResult<Vec<VfsResult<Option<Bytes>>>> {
+    let stored = directory.entry_security_descriptors(names).await?;
+    match stored.iter().filter_map(|read| read.as_ref().err()).find(|error| error.is_transient()) {
+        Some(error) => Err(error.clone()),
+        None => Ok(stored),
+    }
+}
+
+/// Replaces a link by what it leads to. A link that leads out of the share, nowhere, or to something unreadable is listed
+/// itself, so that it can be deleted.
 async fn follow_link(
     ctx: &RequestContext,
     vfs: &dyn Vfs,
     open: &LocalOpen,
     entry: DirEntry,
-) -> ListedEntry {
+) -> VfsResult<ListedEntry> {
     let dir = open.state.lock().location.path.clone();
     match links::target_entry(ctx, vfs, &dir, &entry).await {
-        Some((target, location)) => {
-            ListedEntry { link_target: Some(location), ..ListedEntry::new(target) }
+        Ok((target, location)) => {
+            Ok(ListedEntry { link_target: Some(location), ..ListedEntry::new(target) })
         }
-        None => ListedEntry::new(entry),
+        Err(error) if error.is_transient() => Err(error),
+        Err(_) => Ok(ListedEntry::new(entry)),
     }
 }
 
@@ -355,10 +395,13 @@ async fn read_ahead(
     };
     if !dots.is_empty() {
         let stat = directory.stat().await?;
-        let extended = directory.extended_attributes().await?;
-        let ea_size = ea_size(extended.iter().map(|(name, value)| (name.len(), value.len())));
-        let dots = dots.iter().map(|name| DirEntry { name: (*name).to_owned(), stat, ea_size });
-        return Ok(dots.collect());
+        let ea_size = match directory.ea_size().await {
+            // The directory's own attributes must not hide its entries.
+            Err(error) if !error.is_transient() => 0,
+            size => size?,
+        };
+        let dot = |name: &&str| DirEntry { ea_size, ..DirEntry::new((*name).to_owned(), stat) };
+        return Ok(dots.iter().map(dot).collect());
     }
     let after = search.last_name.as_deref().filter(|name| !is_dot_entry(name));
     let batch = directory

@@ -7,7 +7,7 @@ use holdfast_node::session::{LocalOpen, SearchState};
 use holdfast_proto::types::Privileges;
 use holdfast_vfs::{VfsFile, check_name};
 
-use super::ListedEntry;
+use super::{ListedEntry, entry_descriptors};
 
 /// Hides the bins that the server has created, and the directories of other users in a bin. Users who may restore a
 /// backup see both, because they can create both.
@@ -32,7 +32,7 @@ pub(super) async fn hide(
             listed.is_hidden |= !recycle_bin::is_reachable(path.into_iter(), token);
         }
         if recycle_bin::is_bin_name(name) && !is_search_for_one_name {
-            let stored = directory.entry_security_descriptors(vec![name.to_owned()]).await?;
+            let stored = entry_descriptors(directory, vec![name.to_owned()]).await?;
             // A directory whose descriptor cannot be read may be a user's own, so it stays visible.
             listed.is_hidden |= matches!(
                 stored.first(),

@@ -11,7 +11,7 @@ use holdfast_proto::msg::query_info::{InfoType, QueryInfoRequest};
 use holdfast_proto::types::{AccessMask, Dialect};
 use holdfast_vfs::name_translation;
 use holdfast_vfs::short_names::short_name;
-use holdfast_vfs::{FileStat, StreamInfo, VfsFile, ea_size, is_stream};
+use holdfast_vfs::{FileStat, StreamInfo, VfsFile, is_stream};
 
 use super::link_count::{self, NameStatus};
 use super::{QueryOutput, encode_within_buffer, extended_attributes, serial_number};
@@ -96,7 +96,7 @@ async fn read_from_descriptor(
     class: Class,
 ) -> Result<FileMetadata, RequestFailure> {
     let ea_size = match class {
-        Class::EA | Class::ALL_INFORMATION => read_ea_size(file).await?,
+        Class::EA | Class::ALL_INFORMATION => file.ea_size().await?,
         _ => 0,
     };
     Ok(FileMetadata { stat: file.stat().await?, ea_size })
@@ -182,12 +182,6 @@ fn standard(open: &LocalOpen, stat: &FileStat, names: &NameStatus) -> FileStanda
 
 fn internal(stat: &FileStat) -> FileInternalInformation {
     FileInternalInformation { index_number: stat.index_number() }
-}
-
-async fn read_ea_size(file: &dyn VfsFile) -> Result<u32, RequestFailure> {
-    let attributes = file.extended_attributes().await?;
-    let lengths = attributes.iter().map(|(name, value)| (name.len(), value.len()));
-    Ok(ea_size(lengths))
 }
 
 fn position(open: &LocalOpen) -> FilePositionInformation {

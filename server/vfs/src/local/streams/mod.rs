@@ -134,15 +134,25 @@ impl StreamOwner<'_> {
 
     /// All named streams, in order of name.
     fn streams(&self) -> VfsResult<Vec<NamedStream>> {
+        self.streams_in(&self.attribute_names()?)
+    }
+
+    /// The named streams that are stored in these attributes, in order of name.
+    fn streams_in(&self, attributes: &[String]) -> VfsResult<Vec<NamedStream>> {
+        let stored_names = attributes.iter().filter_map(|stored| attribute::stream_name(stored));
         let names: BTreeSet<String> =
-            self.stored_names()?.iter().map(|stored| attribute::client_name(stored)).collect();
+            stored_names.map(|stored| attribute::client_name(&stored)).collect();
         let found = names.iter().map(|name| self.find_exact(name));
         found.filter_map(Result::transpose).collect()
     }
 
+    fn attribute_names(&self) -> VfsResult<Vec<String>> {
+        self.target().attribute_names().map_err(os_error("list attributes"))
+    }
+
     /// The names of all streams, as their attributes spell them.
     fn stored_names(&self) -> VfsResult<Vec<String>> {
-        let attributes = self.target().attribute_names().map_err(os_error("list attributes"))?;
+        let attributes = self.attribute_names()?;
         Ok(attributes.iter().filter_map(|attribute| attribute::stream_name(attribute)).collect())
     }
 

@@ -9,6 +9,7 @@ use super::attribute::{self, StreamContent, StreamPointer};
 use super::{NamedStream, StreamOwner, stream_attribute_error};
 use crate::local::errno::os_error;
 use crate::local::fs_object::FsObject;
+use crate::local::metadata::has_room_for_attribute;
 use crate::local::names::OwnedEntryRef;
 use crate::local::open_fd::FdAccess;
 use crate::local::staging::{decode_marker, encode_marker};
@@ -24,6 +25,14 @@ const MARKER_PREFIX: &str = "user.holdfast.intent.";
 
 fn marker_attribute(id: u64) -> String {
     format!("{MARKER_PREFIX}{id:016x}")
+}
+
+/// Fails unless a file with these attributes may get another stream.
+fn require_room(attributes: &[String], name: &str) -> VfsResult<()> {
+    match has_room_for_attribute(attributes, &attribute::attribute(name)) {
+        true => Ok(()),
+        false => Err(VfsError::NoSpace),
+    }
 }
 
 impl StreamOwner<'_> {
@@ -65,7 +74,8 @@ impl VolumeState {
         check_stream_name(name)?;
         let owner = self.open_owner(file, FdAccess::ReadOnly)?;
         let Some(stream) = owner.find_ignoring_case(name)? else { return Ok(None) };
-        Ok(Some(DirEntry { stat: owner.stat(&stream)?, name: stream.name, ea_size: 0 }))
+        let stat = owner.stat(&stream)?;
+        Ok(Some(DirEntry::new(stream.name, stat)))
     }
 
     /// Metadata of the stream at `location`.
@@ -101,10 +111,12 @@ impl VolumeState {
     ) -> VfsResult<FileKey> {
         check_stream_name(name)?;
         let owner = self.open_owner(file, FdAccess::ReadWrite)?;
-        let others = owner.streams()?;
+        let attributes = owner.attribute_names()?;
+        let others = owner.streams_in(&attributes)?;
         if others.iter().any(|other| other.name == name) {
             return Err(VfsError::AlreadyExists);
         }
+        require_room(&attributes, name)?;
         let taken = |id: u64| {
             attribute::stream_key(owner.key, id) == owner.key
                 || others.iter().any(|other| other.id == id)
@@ -196,6 +208,9 @@ impl VolumeState {
         };
         if stream.name == name {
             return Ok(RenameResult::AlreadyMoved);
+        }
+        if target.is_none() && name.len() > stream.name.len() {
+            require_room(&owner.attribute_names()?, name)?;
         }
         let replaced = target.filter(|_| !target_is_source);
         match (&replaced, mode) {
