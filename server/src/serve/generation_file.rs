@@ -9,6 +9,7 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use holdfast_device::GenerationStamp;
+use holdfast_vfs::local::wait_for_mirror;
 use holdfast_vfs::name_rules::STAGING_DIRECTORY;
 use rustix::fs::OFlags;
 
@@ -55,7 +56,7 @@ pub fn write(root: &Path, stamp: GenerationStamp) -> io::Result<()> {
     if stamp.previous.is_none() {
         File::open(root.join(STAGING_DIRECTORY))?.sync_all()?;
     }
-    Ok(())
+    wait_for_mirror(root)
 }
 
 #[cfg(test)]

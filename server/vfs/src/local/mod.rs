@@ -31,6 +31,7 @@ mod io_buffers;
 mod journal;
 mod listing;
 mod metadata;
+mod mirror_barrier;
 mod mount_monitor;
 pub(crate) mod name_reader;
 mod name_sync;
@@ -48,6 +49,7 @@ mod removable;
 mod reparse;
 mod reservation;
 mod security;
+mod shared_call;
 mod shutdown_check;
 mod snapshots;
 mod sparse;
@@ -90,6 +92,8 @@ use errno::os_error;
 use file::LocalFile;
 use fs_object::FsObject;
 pub use identity::ID_ATTRIBUTE;
+use mirror_barrier::MirrorBarrier;
+pub use mirror_barrier::wait_for_mirror;
 use names::OwnedEntryRef;
 pub use open_error::VolumeOpenError;
 use open_fd::FdAccess;
@@ -138,8 +142,11 @@ impl LocalVolume {
         let hidden = pattern.as_ref().map(|pattern| pattern.hidden_directory().to_owned());
         volume.view = VolumeView::Current { snapshots: hidden };
         volume.remove_leftovers();
-        let mount = mount_monitor::MountMonitor::new(&volume).map_err(|error| {
-            VolumeOpenError::Root { path: root.to_owned(), reason: error.to_string() }
+        let mount = MirrorBarrier::if_needed(volume.staging())
+            .and_then(|barrier| mount_monitor::MountMonitor::new(&volume, barrier));
+        let mount = mount.map_err(|error| VolumeOpenError::Root {
+            path: root.to_owned(),
+            reason: error.to_string(),
         })?;
         let mount = volume.pool.mount.get_or_init(|| Arc::new(mount));
         let snapshots = match pattern {

@@ -3,7 +3,8 @@
 //! No errno is specific to that. A dead FUSE mount returns ENOTCONN, an evicted CephFS client ESHUTDOWN, EACCES or EIO,
 //! NFS ESTALE, XFS after its shutdown EIO, and ext4 after an abort EROFS. Most of these can also concern a single file.
 //! After such an error a probe decides, before the caller gets a result. A successful sync counts only if the
-//! [journal](super::shutdown_check) still works afterwards.
+//! [journal](super::shutdown_check) still works afterwards, and on DRBD only after the
+//! [write that follows it](super::mirror_barrier).
 //!
 //! Invariant: a mount that was found dead is never used again, even if it recovers. It may have dropped written data.
 
@@ -11,16 +12,16 @@ use std::cell::Cell;
 use std::io;
 use std::os::fd::AsFd;
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use holdfast_proto::types::NodeId;
-use parking_lot::Mutex;
 use rustix::fs::OFlags;
 use rustix::io::Errno;
 
 use super::closing::{CloseQueues, StorageFd};
 use super::fs_object::FsObject;
+use super::mirror_barrier::MirrorBarrier;
 use super::profile::FileSystemProfile;
+use super::shared_call::SharedCall;
 use super::shutdown_check::ShutdownCheck;
 use super::volume::{FILE_MODE, VolumeState, open_beneath, retry};
 use crate::{ProbeDepth, VfsError, VfsResult};
@@ -91,15 +92,17 @@ pub(super) struct MountMonitor {
     shutdown_check: Option<ShutdownCheck>,
     /// This node's own file for probes. It stays open, because looking it up may wait for other hosts.
     probe_file: OnceLock<StorageFd>,
-    write_probes_requested: AtomicU64,
-    /// The last request that a write probe has served, and its result. Locked during a probe, because only one of two
-    /// overlapping syncs would get an error.
-    last_write_probe: Mutex<(u64, VfsResult<()>)>,
+    /// One probe runs at a time, because only one of two overlapping syncs would get an error.
+    write_probes: SharedCall<VfsResult<()>>,
+    mirror_barrier: Option<MirrorBarrier>,
     fatal_error: OnceLock<Errno>,
 }
 
 impl MountMonitor {
-    pub(super) fn new(volume: &VolumeState) -> io::Result<MountMonitor> {
+    pub(super) fn new(
+        volume: &VolumeState,
+        mirror_barrier: Option<MirrorBarrier>,
+    ) -> io::Result<MountMonitor> {
         let staging = volume.staging();
         let statx = FsObject::Open(staging).statx()?;
         Ok(MountMonitor {
@@ -108,8 +111,8 @@ impl MountMonitor {
             may_become_writable_again: volume.profile != FileSystemProfile::Other,
             shutdown_check: ShutdownCheck::for_file_system(staging),
             probe_file: OnceLock::new(),
-            write_probes_requested: AtomicU64::new(0),
-            last_write_probe: Mutex::new((0, Ok(()))),
+            write_probes: SharedCall::new(),
+            mirror_barrier,
             fatal_error: OnceLock::new(),
         })
     }
@@ -122,6 +125,12 @@ impl MountMonitor {
         }
         HAS_SYNCED.set(false);
         let (result, is_suspicious) = self.observe(job);
+        if let Some(barrier) = self.mirror_barrier.as_ref().filter(|_| HAS_SYNCED.get())
+            && let Err(errno) = barrier.wait()
+        {
+            // No error would be true of a job that has changed a name. The next mount finds out what is stable.
+            self.fatal_error.get_or_init(|| errno);
+        }
         let verdict = if is_suspicious {
             self.write_probe()
         } else if HAS_SYNCED.get() {
@@ -154,9 +163,12 @@ impl MountMonitor {
         self.fatal_error.get().is_some()
     }
 
-    /// True if the journal works. False if it has failed, or if asking may block.
-    pub(super) fn is_journal_known_to_work(&self) -> bool {
-        self.shutdown_check == Some(ShutdownCheck::Xfs) && self.check_journal().is_ok()
+    /// True if a sync that has just succeeded counts. False if the journal has failed, or if the steps that follow a sync may
+    /// block.
+    pub(super) fn confirms_sync_at_once(&self) -> bool {
+        self.mirror_barrier.is_none()
+            && self.shutdown_check == Some(ShutdownCheck::Xfs)
+            && self.check_journal().is_ok()
     }
 
     /// Tests whether the storage replies. Blocks.
@@ -210,16 +222,12 @@ impl MountMonitor {
 
     /// The result of a write probe that began after this call. Concurrent callers share one.
     fn write_probe(&self) -> VfsResult<()> {
-        let request = self.write_probes_requested.fetch_add(1, Ordering::SeqCst) + 1;
-        let mut last_probe = self.last_write_probe.lock();
-        self.require_alive()?;
-        if last_probe.0 < request {
-            let last_served = self.write_probes_requested.load(Ordering::SeqCst);
-            let written = self.evaluate_probe(self.write_and_sync());
-            let verdict = written.and_then(|()| self.evaluate_probe(self.check_journal()));
-            *last_probe = (last_served, verdict);
-        }
-        last_probe.1.clone()
+        let verdict = self.write_probes.run(|| {
+            self.require_alive()?;
+            self.evaluate_probe(self.write_and_sync())?;
+            self.evaluate_probe(self.check_journal())
+        });
+        self.require_alive().and(verdict)
     }
 
     /// Reaches the servers of both data and metadata.
@@ -252,7 +260,10 @@ mod tests {
     use super::*;
 
     fn mount(scratch: &ScratchDirectory) -> MountMonitor {
-        MountMonitor { is_local: false, ..MountMonitor::new(&scratch.volume_state()).unwrap() }
+        MountMonitor {
+            is_local: false,
+            ..MountMonitor::new(&scratch.volume_state(), None).unwrap()
+        }
     }
 
     #[test]

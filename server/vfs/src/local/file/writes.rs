@@ -87,7 +87,7 @@ impl LocalFile {
         let opened = &self.0;
         let pool = &opened.volume.pool;
         let is_finished = || {
-            pool.mount.get().is_some_and(|mount| mount.is_journal_known_to_work())
+            pool.mount.get().is_some_and(|mount| mount.confirms_sync_at_once())
                 && metadata::lacks_archive_flag(&opened.target()) == Ok(false)
         };
         let mut archive_was_set = false;
