@@ -22,6 +22,7 @@ mod file;
 mod file_system;
 mod fs_object;
 mod hidden_directories;
+mod holes;
 mod host_changes;
 mod identity;
 pub(crate) mod in_memory;

@@ -8,6 +8,7 @@ use rustix::fs::{FallocateFlags, SeekFrom};
 use rustix::io::Errno;
 
 use super::errno::os_error;
+use super::holes::for_each_hole;
 use super::volume::retry;
 use crate::{VfsError, VfsResult};
 
@@ -33,12 +34,30 @@ fn allocate(fd: BorrowedFd<'_>, range: Range<u64>, modes: &[FallocateFlags]) -> 
     }
     check_free_space(fd, &range)?;
     for mode in modes {
-        match retry(|| rustix::fs::fallocate(fd, *mode, range.start, range.end - range.start)) {
+        match allocate_holes(fd, range.clone(), *mode) {
             Err(Errno::OPNOTSUPP | Errno::NOSYS) => {}
             result => return result.map_err(os_error("allocate space")),
         }
     }
     Ok(())
+}
+
+/// XFS demands free space for the whole range of a call, even for the parts that are allocated already.
+fn allocate_holes(
+    fd: BorrowedFd<'_>,
+    range: Range<u64>,
+    mode: FallocateFlags,
+) -> Result<(), Errno> {
+    let fallocate = |range: Range<u64>| {
+        retry(|| rustix::fs::fallocate(fd, mode, range.start, range.end - range.start))
+    };
+    match fallocate(range.clone()) {
+        Err(full @ (Errno::NOSPC | Errno::DQUOT)) => match for_each_hole(fd, range, fallocate) {
+            Err(Errno::OPNOTSUPP | Errno::NOTTY) => Err(full),
+            result => result,
+        },
+        result => result,
+    }
 }
 
 /// Refuses a range that cannot fit. A failed `fallocate` keeps what it has got, which would leave
