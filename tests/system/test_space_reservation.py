@@ -4,14 +4,17 @@ import struct
 
 import pytest
 from holdclient import Client, refused
+from smbprotocol.ioctl import IOCTLFlags, SMB2IOCTLRequest
 
-from .file_changes import END_OF_FILE, set_info
+from .file_changes import END_OF_FILE, exchange, set_info
 from .loop_node import loop_node
 
 pytestmark = pytest.mark.root
 
 ALLOCATION = 19
 STATUS_DISK_FULL = 0xC000007F
+STATUS_NOT_SUPPORTED = 0xC00000BB
+FSCTL_SET_ZERO_DATA = 0x000980C8
 MIB = 1 << 20
 
 
@@ -40,3 +43,17 @@ def test_space_that_a_file_has_already_is_not_demanded_again(node, handle):
     assert refused(lambda: set_size(END_OF_FILE, 700), STATUS_DISK_FULL)
     stat = (node.volume / "file").stat()
     assert stat.st_size == 320 * MIB <= stat.st_blocks * 512
+
+
+@pytest.mark.parametrize("file_system", ["ext4"])
+def test_zeros_are_never_written_in_place_of_a_hole(node, handle):
+    """A write would extend a file that another client truncates meanwhile."""
+    request = SMB2IOCTLRequest()
+    request["ctl_code"], request["flags"] = FSCTL_SET_ZERO_DATA, IOCTLFlags.SMB2_0_IOCTL_IS_FSCTL
+    request["file_id"], request["buffer"] = handle.open.file_id, struct.pack("<QQ", 1, 3)
+    handle.write(0, b"data")
+    with node.injected("fallocate", "error=EOPNOTSUPP", node.volume / "file"):
+        assert refused(lambda: exchange(handle, request), STATUS_NOT_SUPPORTED)
+    assert handle.read(0, 4) == b"data"
+    exchange(handle, request)
+    assert handle.read(0, 4) == b"d\0\0a"

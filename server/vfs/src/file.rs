@@ -111,8 +111,10 @@ pub trait VfsFile: Send + Sync + fmt::Debug {
     async fn set_sparse(&self, sparse: bool) -> VfsResult<()>;
 
     /// Makes `range` read as zeros, up to the end of the file. The size of the file does not change.
-    async fn zero_range(&self, range: Range<u64>) -> VfsResult<()> {
-        zeros::write(self, range).await
+    ///
+    /// [`VfsError::NotSupported`] if the storage could only write zeros: that would extend a file that is truncated meanwhile.
+    async fn zero_range(&self, _range: Range<u64>) -> VfsResult<()> {
+        Err(VfsError::NotSupported)
     }
 
     /// The parts of `range` that have space allocated, in order, at most `limit`. For a file that

@@ -160,7 +160,14 @@ async fn write_token(
     let data_end = target.start + length;
     let padding = data_end..data_end.next_multiple_of(SECTOR).min(target.end);
     if !padding.is_empty() {
-        sparse::zero_range(ctx, open, padding).await?;
+        match sparse::zero_range(ctx, open, padding.clone()).await {
+            // The zeros complete the sector that was just written, so they can be written like its data.
+            Err(RequestFailure::Status { status: NtStatus::NOT_SUPPORTED, .. }) => {
+                let zeros = vec![0; (padding.end - padding.start) as usize].into();
+                write_or_append(ctx, open, padding.start, zeros, WriteStability::Deferred).await?;
+            }
+            result => result?,
+        }
     }
     if open.stable_writes {
         syncs::flush(&ctx.node, open).await?;

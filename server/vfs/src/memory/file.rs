@@ -199,6 +199,19 @@ fn check_end(offset: u64, len: usize) -> VfsResult<()> {
     end.map(|_| ()).ok_or(VfsError::TooLarge)
 }
 
+/// Number of zeros that are written at once.
+const ZERO_CHUNK_SIZE: u64 = 1 << 20;
+
+/// The writes that fill `range` with zeros: their offsets and data.
+fn zero_chunks(range: Range<u64>) -> impl Iterator<Item = (u64, Bytes)> {
+    let end = range.end;
+    let length_at = move |offset: u64| ZERO_CHUNK_SIZE.min(end - offset) as usize;
+    let zeros = Bytes::from(vec![0; length_at(range.start)]);
+    range
+        .step_by(ZERO_CHUNK_SIZE as usize)
+        .map(move |offset| (offset, zeros.slice(..length_at(offset))))
+}
+
 #[async_trait]
 impl VfsFile for MemoryFile {
     fn key(&self) -> FileKey {
@@ -230,9 +243,9 @@ impl VfsFile for MemoryFile {
 
     async fn zero_range(&self, range: Range<u64>) -> VfsResult<()> {
         // Like the punching of a hole, a short range is one call to the storage.
-        let is_short = range.end.saturating_sub(range.start) <= zeros::CHUNK_SIZE;
+        let is_short = range.end.saturating_sub(range.start) <= ZERO_CHUNK_SIZE;
         let len = if is_short { range.end } else { self.stat().await?.len };
-        for (offset, zeros) in zeros::chunks(zeros::clamp_to_len(&range, len)) {
+        for (offset, zeros) in zero_chunks(zeros::clamp_to_len(&range, len)) {
             self.write(offset, zeros, false, WritePlacement::WithinFile).await?;
         }
         Ok(())

@@ -39,7 +39,7 @@ use super::write_times::WriteTimes;
 use crate::unix_rights::{StrictPermissions, UnixRights};
 use crate::{
     DirEntry, DirListing, FileKind, FileRef, FileStat, NameFilter, OpenAccess, OverwriteParams,
-    SETTABLE_ATTRIBUTES, SetTimes, StreamInfo, VfsError, VfsFile, VfsResult, zeros,
+    SETTABLE_ATTRIBUTES, SetTimes, StreamInfo, VfsError, VfsFile, VfsResult,
 };
 
 /// The longest read that is tried without blocking: copying it takes some tens of microseconds.
@@ -395,11 +395,7 @@ impl VfsFile for LocalFile {
 
     async fn zero_range(&self, range: Range<u64>) -> VfsResult<()> {
         self.require_writable()?;
-        let requested = range.clone();
-        match self.modify_data(move |opened| sparse::zero_range(opened.fd(), requested)).await {
-            Err(VfsError::NotSupported) => zeros::write(self, range).await,
-            result => result.map(|_| ()),
-        }
+        self.modify_data(move |opened| sparse::zero_range(opened.fd(), range)).await.map(drop)
     }
 
     async fn allocated_ranges(
