@@ -378,7 +378,7 @@ async fn expect_stop(
     expect("the error", SymlinkError::decode(error.error_data()), Ok(expected))
 }
 
-/// A listing shows what each link leads to, and the link itself if that is nothing.
+/// A listing shows the file to which a link leads, and otherwise the link itself.
 async fn check_listing(client: &RuleClient, tree: &LinkTree, directory: &[String]) -> RuleResult {
     let open = client.open(open_request(directory, PathUse::Read)).await?;
     let output = client.output_of(requests::list(open.file_id, QueryDirectoryFlags::NONE)).await?;
@@ -388,7 +388,7 @@ async fn check_listing(client: &RuleClient, tree: &LinkTree, directory: &[String
     for name in ["l", "m"] {
         let expected = match tree.resolve(&[directory, &[name.to_owned()]].concat(), true) {
             PathTarget::File(_) => FileAttributes::NONE,
-            PathTarget::Directory(_) => FileAttributes::DIRECTORY,
+            PathTarget::Directory(_) => FileAttributes::DIRECTORY | FileAttributes::REPARSE_POINT,
             _ => FileAttributes::REPARSE_POINT,
         };
         let entry = entries.iter().find(|entry| entry.name == name);

@@ -13,8 +13,9 @@ use holdfast_proto::NtStatus;
 use holdfast_proto::fsctl::{FsctlPayload, ReparsePoint, ReparseTag};
 use holdfast_proto::msg::ioctl::IoctlRequest;
 use holdfast_proto::types::{AccessMask, CompletionFilter};
-use holdfast_vfs::VfsFile;
+use holdfast_vfs::{VfsError, VfsFile};
 
+use super::create::links;
 use super::ioctl::reply;
 
 /// Maximum size of a reparse point in bytes.
@@ -29,7 +30,12 @@ pub(super) async fn get(
     let file = file_access::enter(&ctx.node, open, &IoKind::Other).await?;
     let point = file.reparse_point().await;
     file.leave().await?;
-    let point = point?.ok_or(NtStatus::NOT_A_REPARSE_POINT)?;
+    let point = match point {
+        Err(VfsError::AccessDenied) => {
+            links::relative_reparse_point(ctx, open).await?.ok_or(NtStatus::ACCESS_DENIED)?
+        }
+        point => point?.ok_or(NtStatus::NOT_A_REPARSE_POINT)?,
+    };
     let capacity = request.max_output_response as usize;
     if capacity < point.head_size() {
         return Err(NtStatus::BUFFER_TOO_SMALL.into());

@@ -1,6 +1,7 @@
 //! Files on the host that no SMB client has made: symbolic links, names in other character sets,
 //! pipes and sockets.
 
+mod directory_links;
 mod former_samba;
 mod programs;
 mod recycle_bin;
@@ -14,7 +15,7 @@ use std::os::unix::net::UnixListener;
 use std::sync::Arc;
 
 use holdfast_cluster::command::{ClusterCommand, Command, ShareSettings};
-use holdfast_node::testing;
+use holdfast_node::{Node, testing};
 use holdfast_proto::NtStatus;
 use holdfast_proto::fsctl::{CtlCode, FsctlPayload, ReparsePoint, SymbolicLink};
 use holdfast_proto::info::FileInformationClass;
@@ -36,6 +37,11 @@ use crate::wire_client::WireClient;
 
 /// Connects a client to a share. `follow_links` is set if the server follows links there.
 async fn client(scratch: &TempDir, follow_links: bool) -> WireClient {
+    WireClient::on_share(&node(scratch, follow_links), "tree").await
+}
+
+/// A node with the share "tree".
+fn node(scratch: &TempDir, follow_links: bool) -> Arc<Node> {
     let volume = LocalVolume::open(scratch.path(), VolumeId(1)).expect("a volume");
     let volume: Arc<dyn Vfs> = Arc::new(volume);
     let (node, cluster) = testing::node(BTreeMap::from([(VolumeId(1), volume)]));
@@ -47,7 +53,7 @@ async fn client(scratch: &TempDir, follow_links: bool) -> WireClient {
         ..ShareSettings::default()
     };
     cluster.apply(Command::Cluster(ClusterCommand::PutShare { settings, replace: false }));
-    WireClient::on_share(&node, "tree").await
+    node
 }
 
 async fn try_open_shared(
@@ -192,9 +198,10 @@ async fn links_within_the_share_are_followed_for_clients() {
         assert_eq!(read_file(&mut client, name).await.as_deref(), content, "{name}");
     }
     let listed = list(&mut client, "").await;
+    let link_to_dir = FileAttributes::DIRECTORY | FileAttributes::REPARSE_POINT;
     for (name, attributes, len) in [
-        ("folder", FileAttributes::DIRECTORY, 0),
-        ("absolute", FileAttributes::DIRECTORY, 0),
+        ("folder", link_to_dir, 0),
+        ("absolute", link_to_dir, 0),
         ("document", FileAttributes::ARCHIVE, 7),
     ] {
         assert_eq!(
@@ -210,7 +217,6 @@ async fn links_within_the_share_are_followed_for_clients() {
         ..open_request("folder")
     };
     let Response::Create(opened) = client.call(itself).await.1 else { panic!("no link") };
-    let link_to_dir = FileAttributes::DIRECTORY | FileAttributes::REPARSE_POINT;
     assert_eq!(opened.file_attributes, link_to_dir);
     try_close(&mut client, opened.file_id).await;
     // A file that is created below a link is created in the link's target.

@@ -8,14 +8,14 @@
 
 use holdfast_node::gate::GateError;
 use holdfast_node::recycle_bin;
-use holdfast_node::request::RequestContext;
+use holdfast_node::request::{RequestContext, RequestFailure};
 use holdfast_node::session::{DiskTree, LocalOpen};
-use holdfast_proto::fsctl::ReparseTag;
+use holdfast_proto::fsctl::{ReparsePoint, ReparseTag};
 use holdfast_proto::types::FileAttributes;
 use holdfast_vfs::Vfs;
 use holdfast_vfs::{
     DirEntry, FileKind, FileRef, FileStat, LinkTarget, ResolvedPath, VfsError, VfsResult,
-    VolumePath, name_translation,
+    VolumePath, name_translation, symlink_reparse_point,
 };
 
 /// Maximum number of links on one path, including those that other links lead to. Linux has the
@@ -164,10 +164,38 @@ pub async fn client_stat(
     let volume_path = open.state.lock().location.path.clone();
     let Some(path) = relative_to_share(&ctx.tree, &volume_path) else { return Ok(stat) };
     let is_directory = leads_to_directory(ctx, &*ctx.namespace().await?, &path).await;
-    Ok(match is_directory {
-        true => FileStat { attributes: stat.attributes | FileAttributes::DIRECTORY, ..stat },
-        false => stat,
-    })
+    Ok(if is_directory { as_directory_link(stat) } else { stat })
+}
+
+/// The metadata of a link that leads to a directory.
+pub fn as_directory_link(link: FileStat) -> FileStat {
+    FileStat { attributes: link.attributes | FileAttributes::DIRECTORY, ..link }
+}
+
+/// The reparse point of an open link whose own target is not disclosed, because it is a path of the host. It has the relative path
+/// to what the server would find, so that Macs can follow the link. `None` if the server would not follow it.
+pub async fn relative_reparse_point(
+    ctx: &RequestContext,
+    open: &LocalOpen,
+) -> Result<Option<ReparsePoint>, RequestFailure> {
+    let volume_path = open.state.lock().location.path.clone();
+    let path = relative_to_share(&ctx.tree, &volume_path);
+    let Some(path) = path.filter(|_| ctx.tree.settings.follow_links) else { return Ok(None) };
+    let target = match follow(ctx, &*ctx.namespace().await?, &path, FinalLink::Follow).await {
+        Ok(followed) if followed.path != path => followed.path,
+        Err(error) if error.is_transient() => return Err(error.into()),
+        _ => return Ok(None),
+    };
+    let directory = &path[..path.len().saturating_sub(1)];
+    Ok(symlink_reparse_point(&relative_path(directory, &target)))
+}
+
+/// The path from one directory of a share to `target`, with `/` as its separator.
+fn relative_path(directory: &[String], target: &[String]) -> String {
+    let common = directory.iter().zip(target).take_while(|(one, other)| one == other).count();
+    let upwards = directory[common..].iter().map(|_| "..");
+    let steps: Vec<&str> = upwards.chain(target[common..].iter().map(String::as_str)).collect();
+    if steps.is_empty() { ".".to_owned() } else { steps.join("/") }
 }
 
 async fn resolve(ctx: &RequestContext, vfs: &dyn Vfs, path: &[String]) -> VfsResult<ResolvedPath> {
