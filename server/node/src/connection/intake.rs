@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use holdfast_proto::opcode::Opcode;
-use holdfast_proto::types::{ShareId, VolumeId};
+use holdfast_proto::types::{SessionId, ShareId, VolumeId};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
@@ -16,6 +16,8 @@ pub enum StopScope {
     Node,
     Volume(VolumeId),
     Address(IpAddr),
+    /// The ticket of a Mac's session has expired.
+    Session(SessionId),
 }
 
 /// Which requests are neither carried out nor answered for now. The strictest one is last.

@@ -1,5 +1,5 @@
-//! Brings clients to rest before their connections are closed on purpose: for a drain, a shutdown, or the move of an
-//! address or a volume. `docs/design/planned-stops.md` has the reasons.
+//! Brings clients to rest before their connections are closed on purpose: for a drain, a shutdown, the move of an
+//! address or a volume, or the end of a Mac's ticket. `docs/design/planned-stops.md` has the reasons.
 //!
 //! Invariant: once a stop is ready, every request on its connections was either carried out and answered, or will never
 //! be carried out. The exceptions are the clients that the stop names as cut off.
@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use holdfast_cluster::state::OwnerPhase;
 use holdfast_cluster::task;
-use holdfast_proto::types::VolumeId;
+use holdfast_proto::types::{SessionId, VolumeId};
 use parking_lot::Mutex;
 
 use crate::Node;
@@ -63,6 +63,11 @@ impl Node {
                 false
             }
         }
+    }
+
+    /// Brings the client of a session whose ticket has expired to rest, and closes its connections.
+    pub fn stop_session(self: &Arc<Node>, session: SessionId) {
+        self.are_clients_at_rest(StopScope::Session(session));
     }
 
     /// True if a stop may close a connection that has no tree connect yet.
@@ -115,6 +120,9 @@ impl StopScope {
                 let record = state.addresses().get(address);
                 record.is_some_and(|it| it.holder == Some(own) && it.moving_to.is_some())
             }
+            StopScope::Session(id) => node.sessions.get(id).is_some_and(|session| {
+                !session.is_closing() && session.time_since_ticket_expiry(node).is_some()
+            }),
         };
         has_cause && !node.cluster.node_lease().is_fenced()
     }
@@ -131,6 +139,7 @@ impl StopScope {
                         || obstacle::is_reconnecting(connection)
                 }
                 StopScope::Address(moving) => address == Some(moving),
+                StopScope::Session(id) => connection.session(id).is_some(),
             }
         });
         connections

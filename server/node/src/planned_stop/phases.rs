@@ -143,6 +143,12 @@ impl PlannedStop<'_> {
     /// Clients can still connect until the address or the listener is gone.
     fn keep_sealed(&self, connections: &[Arc<Connection>]) -> StopPhase {
         self.hold_all(connections, RequestHold::Everything);
+        // All other causes close the connections themselves.
+        if matches!(self.scope, StopScope::Session(_)) {
+            connections
+                .iter()
+                .for_each(|connection| connection.close("a Mac's ticket has expired"));
+        }
         StopPhase::Ready
     }
 

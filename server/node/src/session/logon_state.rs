@@ -75,6 +75,11 @@ impl LogonState {
         self.expired || self.expires.is_some_and(|end| now >= end)
     }
 
+    /// The time since the ticket has expired. None while it is valid, and without a ticket.
+    pub(super) fn time_since_ticket_expiry(&self, now: Duration) -> Option<Duration> {
+        now.checked_sub(self.expires?)
+    }
+
     /// True if the cluster no longer accepts the account, so that no logon can succeed.
     pub(super) fn is_account_revoked(&self, user: &str, state: &ClusterState) -> bool {
         !self.account.is_valid(user, state)

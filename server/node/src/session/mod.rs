@@ -216,6 +216,11 @@ impl Session {
         self.logon.lock().is_expired(&self.user, node.clock.boot(), || node.cluster.state())
     }
 
+    /// None unless the logon has a ticket that has expired.
+    pub fn time_since_ticket_expiry(&self, node: &Node) -> Option<Duration> {
+        self.logon.lock().time_since_ticket_expiry(node.clock.boot())
+    }
+
     /// True if the user was removed or disabled.
     pub fn is_account_revoked(&self, state: &ClusterState) -> bool {
         self.logon.lock().is_account_revoked(&self.user, state)

@@ -291,15 +291,17 @@ fn may_be_unencrypted(node: &Node, session: &Session) -> bool {
 
 /// Checks Session.State ([MS-SMB2] 3.3.5.2.9). After the session has expired, its client may only
 /// release what it has. After an anonymous reauthentication, it may not begin anything new.
-fn check_session_state(node: &Node, session: &Session, opcode: Opcode) -> Result<(), NtStatus> {
+fn check_session_state(
+    node: &Arc<Node>,
+    session: &Session,
+    opcode: Opcode,
+) -> Result<(), RequestFailure> {
     if matches!(opcode, Opcode::LOGOFF | Opcode::CLOSE | Opcode::LOCK) {
         return Ok(());
     }
-    if session.is_expired(node) {
-        return Err(NtStatus::NETWORK_SESSION_EXPIRED);
-    }
+    super::expiry::check(node, session)?;
     if session.is_anonymous() && matches!(opcode, Opcode::TREE_CONNECT | Opcode::CREATE) {
-        return Err(NtStatus::ACCESS_DENIED);
+        return Err(NtStatus::ACCESS_DENIED.into());
     }
     Ok(())
 }

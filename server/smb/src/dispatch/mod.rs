@@ -7,6 +7,7 @@ mod admit;
 mod admitted_request;
 mod compound;
 mod earlier_file_id;
+pub(crate) mod expiry;
 mod held_request;
 mod request_on_open;
 mod request_with_file_id;

@@ -15,6 +15,8 @@ use holdfast_proto::msg::lock::{LockElement, LockFlags, LockRequest, LockRespons
 use holdfast_proto::msg::negotiate::GlobalCapabilities;
 use holdfast_proto::types::AccessMask;
 
+use crate::dispatch::expiry;
+
 /// What a LOCK requests.
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum LockPlan {
@@ -45,11 +47,9 @@ pub async fn handle(
     let sequence =
         lock_sequence(&request, || supports_multichannel(&ctx) || is_reconnectable(&ctx, &open));
     match plan(&request)? {
-        // 3.3.5.2.9: after the session has expired, its client may only release locks.
-        LockPlan::Lock { .. } if ctx.session.is_expired(&ctx.node) => {
-            return Err(NtStatus::NETWORK_SESSION_EXPIRED.into());
-        }
         LockPlan::Lock { ranges, fail_immediately } => {
+            // 3.3.5.2.9: after the session has expired, its client may only release locks.
+            expiry::check(&ctx.node, &ctx.session)?;
             let command = Command::Lock { open: open.open_ref, ranges, fail_immediately, sequence };
             execute(&ctx, &open, command).await?;
         }

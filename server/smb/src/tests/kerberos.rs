@@ -28,13 +28,14 @@ use holdfast_proto::auth::ntlmv2::NtHash;
 use holdfast_proto::auth::spnego::{Mechanism, NegTokenInit};
 use holdfast_proto::crypto::SessionKey;
 use holdfast_proto::msg::create::{
-    DurableHandleFlags, DurableHandleReconnectV2, DurableHandleRequestV2,
+    AppleCapabilities, DurableHandleFlags, DurableHandleReconnectV2, DurableHandleRequestV2,
 };
 use holdfast_proto::msg::{CreateContexts, CreateRequest, EchoRequest, Response};
 use holdfast_proto::types::{AccessMask, CreateDisposition, Dialect, Guid, SessionId, Sid};
 use tracing::level_filters::LevelFilter;
 
-use crate::tests::helpers::{node, open_request};
+use crate::tests::apple;
+use crate::tests::helpers::{node, open_request, status_of};
 use crate::tests::logon_and_unix_rights::accept_unsigned;
 use crate::wire_client::{SESSION_KEY, WireClient};
 
@@ -167,6 +168,32 @@ async fn a_ticket_opens_a_session_until_it_expires() {
     let other = client.log_on_with_ticket(b"bob@HF.TEST 600", SessionId(0)).await;
     assert_eq!(other, NtStatus::ACCESS_DENIED);
     assert!(node.sessions.is_empty());
+}
+
+async fn mac_whose_ticket_has_expired(node: &Arc<Node>, seconds_ago: u64) -> WireClient {
+    let (mut mac, _) = log_on(node, "alice@HF.TEST 600").await;
+    assert_eq!(mac.tree_connect("data").await, NtStatus::SUCCESS);
+    apple::negotiate(&mut mac, AppleCapabilities::NONE).await;
+    testing::advance_clocks(Duration::from_secs(600 + seconds_ago));
+    mac
+}
+
+#[tokio::test]
+async fn a_mac_is_brought_to_rest_and_disconnected_when_its_ticket_expires() {
+    let (node, _) = domain_member(DomainSettings::default());
+    let mut mac = mac_whose_ticket_has_expired(&node, 1).await;
+    assert_eq!(status_of(&mut mac, open_request("f")).await, NtStatus::OBJECT_NAME_NOT_FOUND);
+    assert!(mac.receive().await.is_none());
+}
+
+#[tokio::test]
+async fn a_mac_is_not_served_long_after_its_ticket_or_without_its_account() {
+    let (node, cluster) = domain_member(DomainSettings::default());
+    let mut mac = mac_whose_ticket_has_expired(&node, 30).await;
+    assert!(mac.try_call(open_request("f")).await.is_none());
+    let mut mac = mac_whose_ticket_has_expired(&node, 1).await;
+    cluster.apply(Command::Cluster(ClusterCommand::SetDomain { settings: None }));
+    assert_eq!(status_of(&mut mac, open_request("f")).await, NtStatus::NETWORK_SESSION_EXPIRED);
 }
 
 #[tokio::test]
