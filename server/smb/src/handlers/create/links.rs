@@ -164,11 +164,14 @@ pub async fn client_stat(
     let volume_path = open.state.lock().location.path.clone();
     let Some(path) = relative_to_share(&ctx.tree, &volume_path) else { return Ok(stat) };
     let is_directory = leads_to_directory(ctx, &*ctx.namespace().await?, &path).await;
-    Ok(if is_directory { as_directory_link(stat) } else { stat })
+    Ok(if is_directory { as_directory_link(ctx, stat) } else { stat })
 }
 
-/// The metadata of a link that leads to a directory.
-pub fn as_directory_link(link: FileStat) -> FileStat {
+/// The metadata of a link that leads to a directory. Linux would take it for that directory by the attribute.
+pub fn as_directory_link(ctx: &RequestContext, link: FileStat) -> FileStat {
+    if ctx.connection.is_linux_client() {
+        return link;
+    }
     FileStat { attributes: link.attributes | FileAttributes::DIRECTORY, ..link }
 }
 
@@ -181,9 +184,33 @@ pub async fn relative_reparse_point(
     let volume_path = open.state.lock().location.path.clone();
     let path = relative_to_share(&ctx.tree, &volume_path);
     let Some(path) = path.filter(|_| ctx.tree.settings.follow_links) else { return Ok(None) };
-    let target = match follow(ctx, &*ctx.namespace().await?, &path, FinalLink::Follow).await {
+    Ok(reparse_point_to_target(ctx, &*ctx.namespace().await?, &path).await?)
+}
+
+/// The reparse point by which Linux follows a link to a directory itself. `None` unless `path` ends in such a link.
+///
+/// Linux takes the kind of a name from an open. If the server followed the link, `rm -r` would empty its target.
+pub async fn reparse_point_for_linux(
+    ctx: &RequestContext,
+    vfs: &dyn Vfs,
+    path: &[String],
+) -> VfsResult<Option<ReparsePoint>> {
+    let link = follow(ctx, vfs, path, FinalLink::NoFollow).await?;
+    if !link.ends_in_link || !leads_to_directory(ctx, vfs, &link.path).await {
+        return Ok(None);
+    }
+    reparse_point_to_target(ctx, vfs, &link.path).await
+}
+
+/// A relative link to what the server finds by following the link at `path`.
+async fn reparse_point_to_target(
+    ctx: &RequestContext,
+    vfs: &dyn Vfs,
+    path: &[String],
+) -> VfsResult<Option<ReparsePoint>> {
+    let target = match follow(ctx, vfs, path, FinalLink::Follow).await {
         Ok(followed) if followed.path != path => followed.path,
-        Err(error) if error.is_transient() => return Err(error.into()),
+        Err(error) if error.is_transient() => return Err(error),
         _ => return Ok(None),
     };
     let directory = &path[..path.len().saturating_sub(1)];

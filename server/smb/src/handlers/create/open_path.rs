@@ -177,6 +177,13 @@ async fn plan_without_links(
     let final_link =
         if opens_link_itself && stream.is_none() { FinalLink::NoFollow } else { FinalLink::Follow };
     let namespace = ctx.namespace().await?;
+    if !opens_link_itself
+        && stream.is_none()
+        && ctx.connection.is_linux_client()
+        && let Some(point) = links::reparse_point_for_linux(ctx, &*namespace, path).await?
+    {
+        return Err(symlink::reparse_point_failure(&plan.name, path.len() - 1, Some(&point)));
+    }
     let mut followed = links::follow(ctx, &*namespace, path, final_link).await?;
     if followed.ends_in_link {
         options |= CreateOptions::OPEN_REPARSE_POINT;

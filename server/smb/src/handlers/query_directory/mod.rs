@@ -354,8 +354,7 @@ async fn entry_descriptors(
 /// Replaces a link by what it leads to. A link that leads out of the share, nowhere, or to something unreadable is listed
 /// itself, so that it can be deleted.
 ///
-/// So is a link to a directory, or a program that deletes a tree would empty the link's target. Linux is the exception: it takes
-/// the kind of a name from an open, which follows the link, so a listing could only contradict that.
+/// So is a link to a directory, or a program that deletes a tree would empty the link's target.
 async fn follow_link(
     ctx: &RequestContext,
     vfs: &dyn Vfs,
@@ -364,10 +363,8 @@ async fn follow_link(
 ) -> VfsResult<ListedEntry> {
     let dir = open.state.lock().location.path.clone();
     match links::target_entry(ctx, vfs, &dir, &entry).await {
-        Ok((target, _))
-            if target.stat.kind == FileKind::Directory && !ctx.connection.is_linux_client() =>
-        {
-            let stat = links::as_directory_link(entry.stat);
+        Ok((target, _)) if target.stat.kind == FileKind::Directory => {
+            let stat = links::as_directory_link(ctx, entry.stat);
             Ok(ListedEntry::new(DirEntry { stat, ..entry }))
         }
         Ok((target, location)) => {

@@ -81,7 +81,7 @@ async fn a_mac_gets_links_that_it_can_follow() {
 }
 
 #[tokio::test]
-async fn linux_gets_the_directory_that_its_opens_find() {
+async fn linux_is_stopped_at_a_link_that_ends_its_path() {
     let scratch = tree_with_links();
     let mut linux = WireClient::connect(&node(&scratch, true));
     let mut offer = WireClient::negotiate_request();
@@ -91,7 +91,11 @@ async fn linux_gets_the_directory_that_its_opens_find() {
     linux.call(offer).await;
     linux.log_on(testing::USER, testing::PASSWORD, SessionId(0)).await;
     assert_eq!(linux.tree_connect("tree").await, NtStatus::SUCCESS);
-    let listed = &list(&mut linux, "old").await["relative"];
-    let target = &list(&mut linux, "").await["kept"];
-    assert_eq!((listed.attributes, listed.file_id), (target.attributes, target.file_id));
+    for (name, entry) in list(&mut linux, "old").await {
+        let kinds = FileAttributes::DIRECTORY | FileAttributes::REPARSE_POINT;
+        assert_eq!(entry.attributes & kinds, FileAttributes::REPARSE_POINT, "{name}");
+        let opened = try_open_shared(&mut linux, open_request(&format!(r"old\{name}"))).await;
+        assert_eq!(opened, Err(NtStatus::STOPPED_ON_SYMLINK), "{name}");
+    }
+    assert_eq!(read_file(&mut linux, r"old\absolute\file").await.as_deref(), Ok(&b"content"[..]));
 }
