@@ -5,6 +5,7 @@
 //! [`LogonAttempt`] connects either to a share.
 
 pub mod connection;
+mod credits;
 mod logon;
 mod offer;
 
@@ -19,6 +20,7 @@ use holdfast_proto::{NtStatus, Opcode};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 
+pub use credits::CreditAccount;
 pub use logon::{LogonAttempt, LogonError, LogonStep, ShareSession};
 pub use offer::{ClientOffer, NegotiatedParameters};
 

@@ -36,6 +36,8 @@ pub struct ClientOffer<'a> {
     pub expects_cluster: bool,
     /// Send the context of the POSIX extensions, by which a server recognizes Linux.
     pub offers_posix_extensions: bool,
+    /// Offer the capabilities that every Mac has.
+    pub has_mac_capabilities: bool,
 }
 
 impl ClientOffer<'static> {
@@ -49,10 +51,17 @@ impl ClientOffer<'static> {
         multichannel: false,
         expects_cluster: true,
         offers_posix_extensions: false,
+        has_mac_capabilities: false,
     };
 }
 
 impl ClientOffer<'_> {
+    /// This offer as a Mac repeats it after a lost connection: with only the dialect that it had, which is the newest.
+    pub fn of_reconnecting_mac(self) -> Self {
+        let dialects = &self.dialects[self.dialects.len().saturating_sub(1)..];
+        ClientOffer { dialects, has_mac_capabilities: true, ..self }
+    }
+
     /// The NEGOTIATE that makes this offer. With `prefers_gmac`, it offers AES-GMAC before AES-CMAC.
     pub fn negotiate_request(
         &self,
@@ -73,6 +82,9 @@ impl ClientOffer<'_> {
         };
         if self.multichannel {
             capabilities |= GlobalCapabilities::MULTI_CHANNEL;
+        }
+        if self.has_mac_capabilities {
+            capabilities |= GlobalCapabilities::DFS | GlobalCapabilities::ENCRYPTION;
         }
         NegotiateRequest {
             security_mode: SecurityMode::SIGNING_ENABLED,

@@ -158,6 +158,7 @@ impl BenchClient {
                 multichannel: false,
                 expects_cluster: false,
                 offers_posix_extensions: false,
+                has_mac_capabilities: false,
             },
             workstation: "HOLDFAST-BENCH",
             client_guid: guid,

@@ -11,7 +11,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use holdfast_client::{NoResponse, RawResponse, ResponseTimeouts, SentRequest, SmbConnection};
+use holdfast_client::{
+    CreditAccount, NoResponse, RawResponse, ResponseTimeouts, SentRequest, SmbConnection,
+};
 use holdfast_proto::crypto::{Sender, SigningKey};
 use holdfast_proto::frame::compound;
 use holdfast_proto::frame::direct_tcp::{encode_prefix, take_frame};
@@ -56,8 +58,7 @@ struct PendingRequest {
 }
 
 struct ConnectionState {
-    next_id: u64,
-    credits: u32,
+    credits: CreditAccount,
     pending: BTreeMap<u64, PendingRequest>,
     signing: Option<Arc<SigningKey>>,
     /// Header fields for acknowledgements and for writes from the cache.
@@ -96,8 +97,7 @@ impl SimConnection {
         let (reader, mut writer) = tokio::io::split(stream);
         let (frames, mut frames_rx) = mpsc::unbounded_channel::<Bytes>();
         let state = ConnectionState {
-            next_id: 0,
-            credits: 1,
+            credits: CreditAccount::probing(),
             pending: BTreeMap::new(),
             signing: None,
             background_envelope: Envelope::default(),
@@ -250,20 +250,20 @@ impl SharedConnection {
         limit: Duration,
     ) -> Result<Vec<SentRequest>, NoResponse> {
         let deadline = Instant::now() + limit;
-        let charge = requests.len() as u32;
-        while self.state.lock().credits < charge {
-            if self.is_closed() || Instant::now() >= deadline {
+        let charge = requests.len() as u64;
+        let ids = loop {
+            if self.is_closed() {
+                return Err(NoResponse);
+            }
+            if let Some(first) = self.state.lock().credits.spend(charge) {
+                break first..first + charge;
+            }
+            if Instant::now() >= deadline {
                 return Err(NoResponse);
             }
             sleep(Duration::from_millis(2)).await;
-        }
-        if self.is_closed() {
-            return Err(NoResponse);
-        }
+        };
         let mut state = self.state.lock();
-        state.credits -= charge;
-        let ids = state.next_id..state.next_id + u64::from(charge);
-        state.next_id = ids.end;
         // NEGOTIATE belongs to no session.
         let signing = state.signing.as_deref().filter(|_| envelope.session != SessionId(0));
         let message = envelope.compound(requests, ids.start, CREDITS_REQUESTED, signing);
@@ -353,7 +353,7 @@ impl SharedConnection {
     fn handle_response(&self, header: Header, message: Bytes) {
         let interim = header.status == NtStatus::PENDING;
         let mut state = self.state.lock();
-        state.credits += u32::from(header.credits);
+        state.credits.grant(header.credits);
         // A logon checks the signatures of its responses itself.
         let is_logon = [Opcode::NEGOTIATE, Opcode::SESSION_SETUP].contains(&header.command);
         let signing = state.signing.clone().filter(|_| !is_logon);
@@ -403,6 +403,7 @@ impl SharedConnection {
     }
 
     fn handle_break(self: &Arc<Self>, header: &Header, message: &Bytes) {
+        self.state.lock().credits.grant_unsolicited(header.credits);
         match Response::decode(header, message) {
             Ok(Response::OplockBreak(OplockBreakResponse::LeaseNotification(notification))) => {
                 let leases = self.leases.lock();
@@ -440,7 +441,7 @@ impl SharedConnection {
         self.recorder
             .record_client_event(self.client, ClientEvent::BreakDeferred { key, to, epoch });
         // A number that differs between breaks, but not between two runs of a plan.
-        let number = u64::from(notification.new_epoch) * 7 + self.state.lock().next_id * 13;
+        let number = u64::from(notification.new_epoch) * 7 + self.state.lock().credits.spent() * 13;
         let delay = number % delay_max;
         let inner = Arc::clone(self);
         tokio::spawn(async move {
@@ -479,10 +480,7 @@ impl SharedConnection {
             lease_state: state,
         });
         let mut connection = self.state.lock();
-        let id = connection.next_id;
-        // This may exceed the credits, but only by those that responses in flight will grant.
-        connection.credits = connection.credits.saturating_sub(1);
-        connection.next_id += 1;
+        let id = connection.credits.spend_or_borrow();
         let (responses, _) = mpsc::unbounded_channel();
         let acknowledges = Some((key, epoch));
         connection

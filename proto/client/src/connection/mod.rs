@@ -20,7 +20,7 @@ use holdfast_proto::crypto::{CipherKeys, SigningKey};
 use holdfast_proto::frame::compound;
 use holdfast_proto::frame::direct_tcp::{PREFIX_SIZE, decode_prefix, encode_prefix, take_frame};
 use holdfast_proto::header::{Header, HeaderFlags, HeaderForm};
-use holdfast_proto::msg::{CancelRequest, Envelope, Request};
+use holdfast_proto::msg::{CancelRequest, EchoRequest, Envelope, Request};
 use holdfast_proto::types::SessionId;
 use holdfast_proto::wire::EncodedMessage;
 use parking_lot::Mutex;
@@ -28,7 +28,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, timeout};
 
-use super::{NoResponse, RawResponse, SentRequest, SmbConnection};
+use super::{CreditAccount, NoResponse, RawResponse, SentRequest, SmbConnection};
 use batches::{BATCHED_BYTES_MIN, QueuedFrame};
 pub use leases::{CachedBlock, LeaseCache};
 use protection::MessageProtection;
@@ -63,6 +63,13 @@ pub enum CloseMode {
     Silent,
 }
 
+/// How a Mac begins the connection that replaces a lost one. Its NEGOTIATE asks for no credits.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct MacReconnect {
+    /// Message ids after NEGOTIATE that are never sent. Calls that begin during a reconnect take them.
+    pub skipped_ids: u8,
+}
+
 /// Selects whether the connection or its owner handles lease and oplock breaks.
 enum BreakHandler {
     /// The connection records leases, and acknowledges their breaks at once.
@@ -78,14 +85,25 @@ struct PendingRequest {
 }
 
 struct ConnectionState {
-    next_message_id: u64,
-    credits: u32,
+    credits: CreditAccount,
+    /// Set if the client is a Mac that reconnects.
+    mac_reconnect: Option<MacReconnect>,
     pending: BTreeMap<u64, PendingRequest>,
     protection: MessageProtection,
     /// The protection of the session that this connection is about to join as a further channel.
     binding: Option<MessageProtection>,
     /// Header fields for acknowledgements of lease breaks.
     acknowledgment_envelope: Envelope,
+}
+
+impl ConnectionState {
+    /// Records that a request is being sent. Its responses arrive in the returned queue.
+    fn expect_response(&mut self, header: &Header) -> mpsc::UnboundedReceiver<RawResponse> {
+        let (responses, receiver) = mpsc::unbounded_channel();
+        self.pending
+            .insert(header.message_id, PendingRequest { command: header.command, responses });
+        receiver
+    }
 }
 
 /// A connection to a node. Clones are the same connection.
@@ -127,6 +145,11 @@ impl ClientConnection {
         self.0.state.lock().binding = Some(protection);
     }
 
+    /// Prepares the logon of a Mac that reconnects. Its offer must be [`ClientOffer::of_reconnecting_mac`](crate::ClientOffer).
+    pub fn prepare_mac_reconnect(&self, reconnect: MacReconnect) {
+        self.0.state.lock().mac_reconnect = Some(reconnect);
+    }
+
     /// Like [`SmbConnection::send_all`], for requests that do not depend on each other.
     ///
     /// # Errors
@@ -138,6 +161,24 @@ impl ClientConnection {
         limit: Duration,
     ) -> Result<Vec<SentRequest>, NoResponse> {
         self.0.send_all(requests, envelope, HeaderFlags::NONE, limit).await
+    }
+
+    /// Sends ECHOs that together cost every credit of the connection, and ask for as many as the server grants.
+    pub fn echo_with_all_credits(&self, envelope: Envelope) -> Vec<SentRequest> {
+        let mut state = self.0.state.lock();
+        let mut sent = Vec::new();
+        for ids in state.credits.spend_all() {
+            for message_id in ids.clone().step_by(u16::MAX.into()) {
+                let charge = u16::try_from(ids.end - message_id).unwrap_or(u16::MAX);
+                let mut header = envelope.header(Opcode::ECHO, message_id, u16::MAX);
+                header.credit_charge = charge;
+                let responses = state.expect_response(&header);
+                let message = encode_request(&EchoRequest.into(), header, &state.protection);
+                let message = self.0.send_frame(&state, &[message]);
+                sent.push(SentRequest { message_id, message, responses });
+            }
+        }
+        sent
     }
 
     /// Closes the connection in the given mode.
@@ -218,8 +259,13 @@ impl SharedConnection {
     ) -> (Arc<SharedConnection>, mpsc::UnboundedReceiver<QueuedFrame>) {
         let (frames, frames_rx) = mpsc::unbounded_channel();
         let state = ConnectionState {
-            next_message_id: 0,
-            credits: 1,
+            // Only the simulator tests its server's account. Other servers get ids in the order that real clients use.
+            credits: if cfg!(madsim) {
+                CreditAccount::probing()
+            } else {
+                CreditAccount::ascending()
+            },
+            mac_reconnect: None,
             pending: BTreeMap::new(),
             binding: None,
             protection: MessageProtection::None,
@@ -275,7 +321,7 @@ impl SharedConnection {
         limit: Duration,
     ) -> Result<Vec<SentRequest>, NoResponse> {
         let deadline = Instant::now() + limit;
-        let charge: u32 = requests.iter().map(|request| u32::from(credit_charge(request))).sum();
+        let charge: u64 = requests.iter().map(|request| u64::from(credit_charge(request))).sum();
         loop {
             let credits_granted = self.credits_granted.notified();
             tokio::pin!(credits_granted);
@@ -293,41 +339,39 @@ impl SharedConnection {
         requests: &[Request],
         envelope: Envelope,
         later_flags: HeaderFlags,
-        charge: u32,
+        charge: u64,
     ) -> Result<Option<Vec<SentRequest>>, NoResponse> {
         let mut state = self.state.lock();
         // Checked under the lock: `close_with` first sets `close_mode` and then clears the pending requests.
         if self.is_closed() {
             return Err(NoResponse);
         }
-        if state.credits < charge {
-            return Ok(None);
-        }
-        state.credits -= charge;
+        let Some(mut message_id) = state.credits.spend(charge) else { return Ok(None) };
         if let ([Request::SessionSetup(_)], Some(binding)) = (requests, &state.binding) {
             state.protection = binding.clone();
         }
         let mut receivers = Vec::with_capacity(requests.len());
         let mut messages = Vec::with_capacity(requests.len());
         for request in requests {
-            let mut header =
-                envelope.header(request.opcode(), state.next_message_id, CREDITS_REQUESTED);
+            let mut header = envelope.header(request.opcode(), message_id, CREDITS_REQUESTED);
             header.credit_charge = credit_charge(request);
             header.credits = header.credits.saturating_add(header.credit_charge - 1);
+            if let (Request::Negotiate(_), Some(reconnect)) = (request, state.mac_reconnect) {
+                header.credits = 0;
+                for _ in 0..reconnect.skipped_ids {
+                    state.credits.spend_or_borrow();
+                }
+            }
             if !messages.is_empty() {
                 header.flags |= later_flags;
             }
-            state.next_message_id += u64::from(header.credit_charge);
-            let (responses_tx, responses) = mpsc::unbounded_channel();
-            let command = request.opcode();
-            state
-                .pending
-                .insert(header.message_id, PendingRequest { command, responses: responses_tx });
+            message_id += u64::from(header.credit_charge);
+            let responses = state.expect_response(&header);
             messages.push(encode_request(request, header, &state.protection));
             receivers.push((header.message_id, responses));
         }
         compound::join(&mut messages);
-        // Sent under the lock, so that messages are in the order of their ids.
+        // Sent under the lock, so that messages are in the order in which they got their ids.
         let message = self.send_frame(&state, &messages);
         drop(state);
         let sent = |(message_id, responses)| SentRequest {

@@ -12,12 +12,9 @@ use holdfast_proto::msg::oplock_break::{
 };
 use holdfast_proto::{NtStatus, Opcode};
 use parking_lot::Mutex;
-use tokio::sync::mpsc;
 
 use super::protection::MessageProtection;
-use super::{
-    BreakHandler, CREDITS_REQUESTED, LeaseCache, PendingRequest, SharedConnection, encode_request,
-};
+use super::{BreakHandler, CREDITS_REQUESTED, LeaseCache, SharedConnection, encode_request};
 use crate::RawResponse;
 
 impl SharedConnection {
@@ -56,7 +53,7 @@ impl SharedConnection {
     ) {
         let is_interim = header.status == NtStatus::PENDING;
         let mut state = self.state.lock();
-        state.credits += u32::from(header.credits);
+        state.credits.grant(header.credits);
         let protection = state.protection.clone();
         // The last response of a binding has the signature of the new channel, which the logon checks.
         let is_binding = state.binding.is_some();
@@ -109,6 +106,7 @@ impl SharedConnection {
     }
 
     fn process_break(&self, header: Header, message: Bytes) {
+        self.state.lock().credits.grant_unsolicited(header.credits);
         let leases = match &self.break_handler {
             BreakHandler::Cache(leases) => leases,
             BreakHandler::Observer(observe) => return observe(RawResponse { header, message }),
@@ -135,18 +133,14 @@ impl SharedConnection {
         let acknowledgement =
             OplockBreakAcknowledgment::Lease(LeaseBreak { flags: 0, lease_key, lease_state });
         let mut state = self.state.lock();
+        let message_id = state.credits.spend_or_borrow();
         let header = state.acknowledgment_envelope.header(
             Opcode::OPLOCK_BREAK,
-            state.next_message_id,
+            message_id,
             CREDITS_REQUESTED,
         );
-        // This may exceed the credits, but only by those that responses in flight will grant.
-        state.credits = state.credits.saturating_sub(1);
-        state.next_message_id += 1;
-        let (responses, _) = mpsc::unbounded_channel();
-        state
-            .pending
-            .insert(header.message_id, PendingRequest { command: Opcode::OPLOCK_BREAK, responses });
+        // Nobody waits for the response.
+        drop(state.expect_response(&header));
         let message = encode_request(&acknowledgement.into(), header, &state.protection);
         self.send_frame(&state, &[message]);
     }
