@@ -91,6 +91,22 @@ deviations! {
         "CLOSE, QUERY_INFO and FLUSH are served with the FileId of a persistent open that its client has not reclaimed.";
     RepeatedCreate, "repeated-create", "[MS-SMB2] 3.3.5.9.10",
         "An exclusive CREATE that Linux repeats with its lease key, but with a new CreateGuid, counts as a replay.";
+    ReclaimByDurableRequest, "reclaim-by-durable-request", "[MS-SMB2] 3.3.5.9.10",
+        "A Mac reclaims a persistent open by repeating its DH2Q without the flag for persistence.";
+    ReclaimIgnoresLease, "reclaim-ignores-lease", "[MS-SMB2] 3.3.5.9.12",
+        "The lease context in a Mac's reclaim is ignored if the open has no lease.";
+    DurableResponseAtReclaim, "durable-response-at-reclaim", "[MS-SMB2] 3.3.5.9.12",
+        "The response to a Mac's reclaim of a persistent open without a lease has a DH2Q.";
+    OldFileIdAfterReclaim, "old-file-id-after-reclaim", "[MS-SMB2] 3.3.5.10",
+        "An open that a Mac has reclaimed is also found by the FileId that it had before.";
+    ReplayWithoutFlag, "replay-without-flag", "[MS-SMB2] 3.3.5.9.10",
+        "A CREATE that a Mac repeats with its CreateGuid on a new session is a replay, although it lacks the flag.";
+    CloseByOldFileId, "close-by-old-file-id", "[MS-SMB2] 3.3.5.10",
+        "A Mac's CLOSE with an old FileId that asks for no attributes succeeds, but leaves an open with READ_CONTROL as it is.";
+    EmptyLeaseUnreported, "empty-lease-unreported", "[MS-SMB2] 3.3.5.9.11",
+        "On a continuously available share, a Mac that asks for a lease without caching gets no lease context.";
+    RepeatedWriteWithoutData, "repeated-write-without-data", "[MS-SMB2] 3.3.5.13",
+        "A Mac's compound of a CREATE and an empty WRITE at an offset above 0 fails at the CREATE.";
     SecurityWithoutBreak, "security-without-break", "[MS-FSA] 2.1.5.17",
         "A change of a file's permissions does not break the handles that others cache.";
     LeaseWithoutRead, "lease-without-read", "[MS-FSA] 2.1.5.18",
@@ -139,6 +155,14 @@ impl Deviation {
         Deviation::WatchDespiteDeleteOnClose,
         Deviation::RequestBeforeReclaim,
         Deviation::RepeatedCreate,
+        Deviation::ReclaimByDurableRequest,
+        Deviation::ReclaimIgnoresLease,
+        Deviation::DurableResponseAtReclaim,
+        Deviation::OldFileIdAfterReclaim,
+        Deviation::ReplayWithoutFlag,
+        Deviation::CloseByOldFileId,
+        Deviation::EmptyLeaseUnreported,
+        Deviation::RepeatedWriteWithoutData,
     ];
 }
 

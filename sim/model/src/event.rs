@@ -181,6 +181,8 @@ pub enum HistoryEvent {
     Sent(HistoryClientId, HistoryRequestId, ClientOperation),
     /// The requests that were just sent are one compound.
     Compounded(SentCompound),
+    /// The request that was just sent has the FileId from before the first reclaim of its open.
+    UsedOldFileId(HistoryRequestId),
     Cancelled(HistoryClientId, HistoryRequestId),
     Received(HistoryClientId, ServerMessage),
     /// The interim response to a CHANGE_NOTIFY. From now on, changes must be reported.

@@ -19,28 +19,6 @@ pub struct HistoryClientId(pub u8);
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct HistoryHandleId(pub u16);
 
-/// How the reconnect of an open that is only durable differs from its CREATE. [MS-SMB2] 3.3.5.9.12 recommends to refuse both
-/// differences, but does not demand it.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum ReconnectForm {
-    Exact,
-    /// With the flag for persistence, as Linux sends it.
-    PersistentFlag,
-    /// With a lease context of version 1, if the open has a lease.
-    OtherLeaseVersion,
-}
-
-impl HistoryHandleId {
-    /// The form follows from the handle, so that a history needs no further parameter.
-    pub fn reconnect_form(self) -> ReconnectForm {
-        match self.0 % 3 {
-            1 => ReconnectForm::Exact,
-            2 => ReconnectForm::PersistentFlag,
-            _ => ReconnectForm::OtherLeaseVersion,
-        }
-    }
-}
-
 /// A lease key of one client.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct LeaseNumber(pub u16);
@@ -81,6 +59,31 @@ pub struct ModelAppInstance {
     pub version: Option<u8>,
 }
 
+/// The releases of macOS, as far as their requests differ.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum MacRelease {
+    /// A persistent open has no lease context. Its first reclaim repeats the DH2Q, and the Mac takes the response for a new open.
+    MacOs14And15,
+    /// The CREATE of a persistent open and each of its reclaims have a lease context, but the oplock level NONE.
+    MacOs26,
+}
+
+/// The contexts with which a client asks for a disconnected open.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum ReconnectForm {
+    /// DH2C or DHnC, and the lease of the open if it has one ([MS-SMB2] 3.2.4.4).
+    Exact,
+    /// With the flag for persistence although the open is only durable, as Linux sends it. [MS-SMB2] 3.3.5.9.12 recommends to
+    /// refuse this form and the next, but does not demand it.
+    PersistentFlag,
+    /// With a lease context of version 1, if the durable open has a lease.
+    OtherLeaseVersion,
+    /// The DH2Q of the open's CREATE, without the flag for persistence.
+    RepeatedRequest,
+    /// DH2C and a lease context, although the open has no lease.
+    WithUngrantedLease,
+}
+
 /// The parameters of a CREATE.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct OpenParameters {
@@ -99,7 +102,7 @@ pub struct OpenParameters {
     /// The open also asks for WRITE_DAC. `access` is not empty then.
     pub write_dac: bool,
     /// The client is a Mac. It negotiates Apple's extensions, and reconnects in its own way.
-    pub apple: bool,
+    pub apple: Option<MacRelease>,
 }
 
 impl OpenParameters {
@@ -117,8 +120,15 @@ impl OpenParameters {
             app_instance: None,
             attributes: FileAttributes::NONE,
             write_dac: false,
-            apple: false,
+            apple: None,
         }
+    }
+
+    /// The release of a Mac that asks for persistence in its own way, which is without a lease.
+    pub fn persistent_mac(&self) -> Option<MacRelease> {
+        self.apple.filter(|_| {
+            self.durability == ModelDurability::Persistent && self.caching == CachingRequest::None
+        })
     }
 
     /// The lease on the file's directory that the open names as its client's own.
@@ -273,9 +283,9 @@ pub enum ClientOperation {
     DisconnectTree,
     Echo,
     Open(HistoryHandleId, OpenParameters),
-    /// A CREATE that is sent again because its response was lost.
+    /// A CREATE that is sent again because its response was lost. That of a Mac lacks SMB2_FLAGS_REPLAY_OPERATION.
     Replay(HistoryHandleId, OpenParameters),
-    Reconnect(HistoryHandleId, ModelPath),
+    Reconnect(HistoryHandleId, ModelPath, ReconnectForm),
     /// A compound that opens a file or directory for its attributes, queries them and closes it.
     Stat(HistoryHandleId, ModelPath),
     Acknowledge(ModelLeaseId, LeaseState),
@@ -330,7 +340,7 @@ impl ClientOperation {
         match self {
             ClientOperation::Open(handle, _)
             | ClientOperation::Replay(handle, _)
-            | ClientOperation::Reconnect(handle, _)
+            | ClientOperation::Reconnect(handle, ..)
             | ClientOperation::Stat(handle, _)
             | ClientOperation::OnHandle(handle, _) => Some(*handle),
             _ => None,

@@ -1,6 +1,7 @@
 //! The judge accepts what the specification allows, and nothing else. Histories survive their text.
 
 mod compounds;
+mod macs;
 mod metadata;
 mod other_servers;
 mod pipelining;
@@ -74,7 +75,11 @@ impl TestDialogue {
         let HistoryStep::Act(client, command, _) = &history.steps[0] else { panic!("{line}") };
         let operation =
             self.clients.operation_for(*client, command, &ServerModel::default()).unwrap();
-        self.submit(*client, operation)
+        let id = self.submit(*client, operation);
+        if self.clients.uses_old_file_id(command) {
+            self.add(HistoryEvent::UsedOldFileId(id));
+        }
+        id
     }
 
     fn respond(&mut self, id: HistoryRequestId, response: ModelResponse) -> &mut TestDialogue {

@@ -9,8 +9,8 @@ use super::{ClientCommand, CompoundCommand};
 use crate::event::{HistoryEvent, HistoryRequestId, ModelResponse, ModelValue, ServerMessage};
 use crate::model::ServerModel;
 use crate::operation::{
-    BLOCKS_MAX, ClientOperation, HandleOperation, HistoryClientId, HistoryHandleId,
-    ModelDurability, ModelFileKind, ModelLeaseId, OpenParameters,
+    BLOCKS_MAX, ClientOperation, HandleOperation, HistoryClientId, HistoryHandleId, MacRelease,
+    ModelDurability, ModelFileKind, ModelLeaseId, OpenParameters, ReconnectForm,
 };
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -30,9 +30,29 @@ pub struct TrackedHandle {
     pub state: HandleState,
     pub durability: ModelDurability,
     pub has_lease: bool,
+    /// A reconnect of the open has succeeded.
+    was_reclaimed: bool,
 }
 
 impl TrackedHandle {
+    /// The release of the client, if that is a Mac and has got the persistent open that it asked for.
+    fn persistent_mac(&self) -> Option<MacRelease> {
+        self.request.persistent_mac().filter(|_| self.durability == ModelDurability::Persistent)
+    }
+
+    fn reconnect_form(&self, id: HistoryHandleId) -> ReconnectForm {
+        use ReconnectForm::{Exact, OtherLeaseVersion, PersistentFlag};
+        if self.durability == ModelDurability::Durable && self.request.apple.is_none() {
+            // The form follows from the handle, so that a history needs no further parameter.
+            return [OtherLeaseVersion, Exact, PersistentFlag][usize::from(id.0 % 3)];
+        }
+        match self.persistent_mac() {
+            Some(MacRelease::MacOs14And15) if !self.was_reclaimed => ReconnectForm::RepeatedRequest,
+            Some(MacRelease::MacOs26) => ReconnectForm::WithUngrantedLease,
+            Some(MacRelease::MacOs14And15) | None => Exact,
+        }
+    }
+
     fn awaits_reclaim(&self) -> bool {
         self.state == HandleState::Disconnected && self.durability == ModelDurability::Persistent
     }
@@ -66,6 +86,7 @@ impl ClientTracker {
             HistoryEvent::Disconnected(client) => self.disconnect(*client),
             HistoryEvent::Compounded(compound) => self.compounded.extend(compound.requests()),
             HistoryEvent::Cancelled(..)
+            | HistoryEvent::UsedOldFileId(_)
             | HistoryEvent::Watching(..)
             | HistoryEvent::RecycleBinRead(_)
             | HistoryEvent::SessionAtRisk(_) => {}
@@ -113,7 +134,9 @@ impl ClientTracker {
                     HandleState::Unanswered => {
                         Some(ClientOperation::Replay(*id, handle.request.clone()))
                     }
-                    HandleState::Disconnected => Some(ClientOperation::Reconnect(*id, path())),
+                    HandleState::Disconnected => {
+                        Some(ClientOperation::Reconnect(*id, path(), handle.reconnect_form(*id)))
+                    }
                     HandleState::Opening | HandleState::Open => None,
                 }
             }
@@ -133,6 +156,7 @@ impl ClientTracker {
             // Appends that overlap must still fit.
             ClientCommand::OnHandle(id, HandleOperation::Append(_))
             | ClientCommand::Pipelined(id, HandleOperation::Append(_))
+            | ClientCommand::Resent(id, HandleOperation::Append(_))
             | ClientCommand::OnSecondChannel(id, HandleOperation::Append(_))
                 if server.size_in_blocks(*id) + self.requests.len() >= usize::from(BLOCKS_MAX) =>
             {
@@ -140,6 +164,7 @@ impl ClientTracker {
             }
             ClientCommand::OnHandle(id, operation)
             | ClientCommand::Pipelined(id, operation)
+            | ClientCommand::Resent(id, operation)
             | ClientCommand::OnSecondChannel(id, operation) => {
                 own(id).filter(|handle| {
                     handle.state == HandleState::Open && applies_to(operation, &handle.request)
@@ -149,6 +174,26 @@ impl ClientTracker {
                     .then(|| ClientOperation::OnHandle(*id, operation.clone()))
             }
         }
+    }
+
+    /// True if the request for a command has the FileId from before the first reclaim of its open.
+    pub fn uses_old_file_id(&self, command: &ClientCommand) -> bool {
+        let ClientCommand::Resent(id, _) = command else { return false };
+        self.handles.get(id).is_some_and(|handle| {
+            handle.was_reclaimed && handle.persistent_mac() == Some(MacRelease::MacOs14And15)
+        })
+    }
+
+    /// The commands with which a Mac sends its unanswered requests on opens again, once it has reclaimed those.
+    pub fn calls_under_way(&self, client: HistoryClientId) -> Vec<ClientCommand> {
+        let is_of_mac = |id| self.handles.get(id).is_some_and(|it| it.request.apple.is_some());
+        let calls = self.requests.values().filter_map(|(sender, operation)| match operation {
+            ClientOperation::OnHandle(id, operation) if *sender == client && is_of_mac(id) => {
+                Some(ClientCommand::Resent(*id, operation.clone()))
+            }
+            _ => None,
+        });
+        calls.collect()
     }
 
     /// True if the unanswered requests on the open allow another one.
@@ -238,7 +283,14 @@ impl ClientTracker {
                 let state = HandleState::Opening;
                 self.handles.insert(
                     *handle,
-                    TrackedHandle { client, request, state, durability, has_lease: false },
+                    TrackedHandle {
+                        client,
+                        request,
+                        state,
+                        durability,
+                        has_lease: false,
+                        was_reclaimed: false,
+                    },
                 );
             }
             ClientOperation::Acknowledge(lease, _) => {
@@ -282,13 +334,15 @@ impl ClientTracker {
                     handle.durability = durability;
                 }
             }
-            (ClientOperation::Reconnect(id, _), ModelResponse::Opened(_)) => {
-                self.handles.get_mut(&id).expect("it was disconnected").state = HandleState::Open;
+            (ClientOperation::Reconnect(id, ..), ModelResponse::Opened(_)) => {
+                let handle = self.handles.get_mut(&id).expect("it was disconnected");
+                handle.state = HandleState::Open;
+                handle.was_reclaimed = true;
             }
             (
                 ClientOperation::Open(id, _)
                 | ClientOperation::Replay(id, _)
-                | ClientOperation::Reconnect(id, _)
+                | ClientOperation::Reconnect(id, ..)
                 | ClientOperation::OnHandle(
                     id,
                     HandleOperation::Close | HandleOperation::CloseWithSize,
@@ -336,7 +390,7 @@ fn applies_to(operation: &HandleOperation, open: &OpenParameters) -> bool {
         }
         // A Mac may rename a directory in which it has opens, which the model does not know.
         HandleOperation::Rename { to, .. } => {
-            has_own_name && to.stream.is_none() && (is_file || !open.apple)
+            has_own_name && to.stream.is_none() && (is_file || open.apple.is_none())
         }
         HandleOperation::Link(to) => has_own_name && is_file && to.stream.is_none(),
         HandleOperation::ListStreams | HandleOperation::SetAttributes(_) => has_own_name && is_file,

@@ -12,7 +12,8 @@ use crate::event::{
 };
 use crate::operation::{
     BlockRange, CachingRequest, HandleOperation, HistoryClientId, HistoryHandleId,
-    LockSequenceNumber, ModelDurability, ModelFileKind, ModelLeaseId, OpenParameters, WatchFilter,
+    LockSequenceNumber, MacRelease, ModelDurability, ModelFileKind, ModelLeaseId, OpenParameters,
+    WatchFilter,
 };
 
 pub(super) const DISPOSITIONS: [(&str, CreateDisposition); 6] = [
@@ -116,6 +117,7 @@ impl Display for ClientCommand {
             ClientCommand::BeforeReclaim(handle, operation) => {
                 write!(f, "{handle} {operation} unreclaimed")
             }
+            ClientCommand::Resent(handle, operation) => write!(f, "{handle} {operation} resent"),
             ClientCommand::Compound(handle, compound) => write!(f, "{handle} {compound}"),
         }
     }
@@ -142,7 +144,11 @@ impl Display for OpenParameters {
         )?;
         f.write_str(&attributes(self.attributes))?;
         f.write_str(&flag(self.write_dac, "write-dac"))?;
-        f.write_str(&flag(self.apple, "apple"))?;
+        f.write_str(match self.apple {
+            None => "",
+            Some(MacRelease::MacOs14And15) => " apple",
+            Some(MacRelease::MacOs26) => " apple=26",
+        })?;
         match self.caching {
             CachingRequest::None => {}
             CachingRequest::Oplock(state) => write!(f, " oplock={}", letters(CACHING, state.0))?,

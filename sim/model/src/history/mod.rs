@@ -81,6 +81,9 @@ pub enum ClientCommand {
     OnSecondChannel(HistoryHandleId, HandleOperation),
     /// Sent on a new session for a persistent open that is not reclaimed, as Linux does.
     BeforeReclaim(HistoryHandleId, HandleOperation),
+    /// Pipelined, as a call that was under way during a reconnect. macOS 14 and 15 send it with the first FileId of a
+    /// persistent open.
+    Resent(HistoryHandleId, HandleOperation),
     /// Skipped while another request on the open is unanswered.
     Compound(HistoryHandleId, CompoundCommand),
 }
@@ -90,6 +93,17 @@ impl History {
     pub fn multichannel_clients(&self) -> BTreeSet<HistoryClientId> {
         let clients = self.steps.iter().filter_map(|step| match step {
             HistoryStep::Act(client, ClientCommand::OnSecondChannel(..), _) => Some(*client),
+            _ => None,
+        });
+        clients.collect()
+    }
+
+    /// The clients that open something as a Mac.
+    pub fn macs(&self) -> BTreeSet<HistoryClientId> {
+        let clients = self.steps.iter().filter_map(|step| match step {
+            HistoryStep::Act(client, ClientCommand::Open(_, open), _) => {
+                open.apple.map(|_| *client)
+            }
             _ => None,
         });
         clients.collect()

@@ -13,7 +13,7 @@ use super::dialogue::{
 use super::{ClientCommand, CompoundCommand, History, HistoryStep, StepPacing};
 use crate::operation::{
     BLOCKS_MAX, BlockRange, CachingRequest, HandleOperation, HistoryClientId, HistoryHandleId,
-    LeaseNumber, LockSequenceNumber, ModelAppInstance, ModelDurability, ModelFileKind,
+    LeaseNumber, LockSequenceNumber, MacRelease, ModelAppInstance, ModelDurability, ModelFileKind,
     OpenParameters, RangeLockRequest, WatchFilter,
 };
 
@@ -95,6 +95,13 @@ impl<'a> LineWords<'a> {
         self.number("batch").map(BlockRange::lock_batch).or_else(|| self.range())
     }
 
+    fn mac_release(&mut self) -> Option<MacRelease> {
+        if self.flag("apple") {
+            return Some(MacRelease::MacOs14And15);
+        }
+        self.flag("apple=26").then_some(MacRelease::MacOs26)
+    }
+
     fn lock_sequence(&mut self) -> Option<LockSequenceNumber> {
         let parse = |value: &str| value.parse().ok().filter(|number| *number <= LOCK_SEQUENCE_MAX);
         self.setting("sequence", parse).map(LockSequenceNumber)
@@ -168,6 +175,7 @@ fn command(words: &mut LineWords<'_>) -> Option<ClientCommand> {
         _ if words.flag("unreclaimed") => {
             ClientCommand::BeforeReclaim(handle, handle_operation(verb, words)?)
         }
+        _ if words.flag("resent") => ClientCommand::Resent(handle, handle_operation(verb, words)?),
         _ if words.flag("pipelined") => {
             ClientCommand::Pipelined(handle, handle_operation(verb, words)?)
         }
@@ -228,7 +236,7 @@ fn open_request(
             .then(|| ModelAppInstance { version: words.number("version") }),
         attributes: FileAttributes(words.letters("attributes", ATTRIBUTES).unwrap_or(0)),
         write_dac: words.flag("write-dac"),
-        apple: words.flag("apple"),
+        apple: words.mac_release(),
     };
     // The model has no rules for invalid parameters, and its directory must stay.
     let may_delete = request.access.contains(AccessMask::DELETE);

@@ -188,6 +188,7 @@ fn state_after(model: &ServerModel, event: &HistoryEvent) -> Option<ServerModel>
             changed(&|next| next.submit(*client, *id, operation.clone()))
         }
         HistoryEvent::Compounded(compound) => changed(&|next| next.join_compound(*compound)),
+        HistoryEvent::UsedOldFileId(id) => changed(&|next| next.mark_old_file_id(*id)),
         HistoryEvent::Cancelled(_, id) => changed(&|next| next.cancel(*id)),
         HistoryEvent::RecycleBinRead(files) => {
             (model.recycled_files() == *files).then(|| model.clone())

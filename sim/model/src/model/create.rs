@@ -83,7 +83,7 @@ impl ModelStep<'_> {
             parent_lease: self.parent_lease_of_open(&creation),
             durability: ModelDurability::Volatile,
             app_instance: request.app_instance,
-            is_of_mac: request.apple,
+            is_of_mac: request.apple.is_some(),
             lock_sequence: None,
             is_replay_eligible: !request.access.is_empty(),
             is_connected: true,
@@ -197,7 +197,7 @@ impl ModelStep<'_> {
             size: self.size_of(open.stream),
             caching,
             durability: if is_reconnect {
-                ModelValue::Any
+                self.durability_after_reclaim(&open)
             } else {
                 ModelValue::Is(open.durability)
             },
@@ -395,5 +395,5 @@ fn keeps_out(absent: &Open, stream: StreamId, request: &OpenParameters) -> bool 
         _ => request.access | AccessMask::WRITE_DATA,
     };
     let mode = ShareMode { stream, access, share: request.share };
-    !(absent.is_of_mac || request.apple) || mode.conflicts_with(absent.share_mode())
+    !(absent.is_of_mac || request.apple.is_some()) || mode.conflicts_with(absent.share_mode())
 }

@@ -104,13 +104,17 @@ impl ModelStep<'_> {
         size: usize,
     ) -> StepResult {
         self.require(handle, AccessMask::WRITE_DATA)?;
-        if !(self.blocks(handle).len() == size && self.deviates(Deviation::SameSizeWithoutBreak)) {
+        let is_unchanged = self.size_in_blocks(handle) == size;
+        if !(is_unchanged && self.deviates(Deviation::SameSizeWithoutBreak)) {
             self.break_for_change(id, handle)?;
         }
-        if self.size_in_blocks(handle) != size {
-            self.report_modified(handle);
-        }
         self.record_unacknowledged(id, handle);
+        if !is_unchanged {
+            self.report_modified(handle);
+        } else if !self.other_server_may() {
+            // The section ends here, before it changes a time.
+            return Ok(());
+        }
         self.update_write_time(id, handle);
         self.blocks(handle).resize(size, 0);
         let stream = self.opens[&handle].stream;

@@ -13,6 +13,7 @@ mod data;
 mod grants;
 mod leases;
 mod locks;
+mod macs;
 mod metadata_watches;
 mod names;
 mod permissions;
@@ -82,6 +83,8 @@ struct PendingRequest {
     keeps_own_oplock: bool,
     /// No other request was unanswered at any time since this query was sent.
     is_undisturbed_query: bool,
+    /// The request has the FileId from before the first reclaim of its open.
+    has_old_file_id: bool,
     compound: Option<SentCompound>,
     /// The error of the related request before this one, until this one has begun.
     inherited_error: Option<NtStatus>,
@@ -186,6 +189,7 @@ impl ServerModel {
                 overlaps_break: false,
                 keeps_own_oplock: false,
                 is_undisturbed_query,
+                has_old_file_id: false,
                 compound: None,
                 inherited_error: None,
             },

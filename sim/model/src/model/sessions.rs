@@ -253,16 +253,19 @@ impl ModelStep<'_> {
         &mut self,
         handle: HistoryHandleId,
         path: &ModelPath,
+        form: ReconnectForm,
     ) -> StepResult<ModelResponse> {
+        self.check_reconnect_form(form)?;
         let is_reclaimable = |open: &&Open| !open.is_connected && self.is_reclaimable(open);
         let Some(open) = self.opens.get(&handle).filter(is_reclaimable) else {
             return refuse(NtStatus::OBJECT_NAME_NOT_FOUND);
         };
         // The name must be that of the lease. The section does not say whether renames by others change that.
         let is_renamed = self.tree.resolve(&path.names) != Some(open.link);
-        // A Mac names the file instead of the open.
-        let is_name_checked = open.is_of_mac || matches!(open.lease, Some(ModelLeaseId::Key(..)));
-        let recommended_refusal = match (open.durability, handle.reconnect_form(), open.lease) {
+        // A repeated DH2Q names the file instead of the open.
+        let is_name_checked = form == ReconnectForm::RepeatedRequest
+            || matches!(open.lease, Some(ModelLeaseId::Key(..)));
+        let recommended_refusal = match (open.durability, form, open.lease) {
             (ModelDurability::Durable, ReconnectForm::PersistentFlag, _) => {
                 Some(NtStatus::INVALID_PARAMETER)
             }
@@ -325,6 +328,7 @@ impl ModelStep<'_> {
         };
         let is_eligible = open.durability == ModelDurability::Persistent || open.is_replay_eligible;
         if is_eligible || self.either_way() {
+            self.check_replay_flag(request)?;
             return self.reattach(handle);
         }
         self.orphan(handle);

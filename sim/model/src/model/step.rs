@@ -262,7 +262,7 @@ impl ModelStep<'_> {
             ClientOperation::Echo => Ok(ModelResponse::SUCCESS),
             ClientOperation::Open(handle, open) => self.create(id, client, *handle, open),
             ClientOperation::Replay(handle, open) => self.replay(id, client, *handle, open),
-            ClientOperation::Reconnect(handle, path) => self.reconnect(*handle, path),
+            ClientOperation::Reconnect(handle, path, form) => self.reconnect(*handle, path, *form),
             ClientOperation::Stat(handle, path) => self.stat(id, client, *handle, path),
             ClientOperation::Acknowledge(lease, state) => self.acknowledge(*lease, *state),
             ClientOperation::OnHandle(handle, operation) => self.on_handle(id, *handle, operation),
@@ -275,6 +275,7 @@ impl ModelStep<'_> {
         handle: HistoryHandleId,
         operation: &HandleOperation,
     ) -> StepResult<ModelResponse> {
+        self.check_file_id(id)?;
         if let Some(response) = self.serve_before_reclaim(id, handle, operation) {
             return response;
         }

@@ -16,7 +16,7 @@ use super::requests::{GuidKind, WireCodec};
 use super::responses::BadMessage;
 use super::target::{ChannelRole, ConnectError, LoggedOnConnection, LogonParameters, TargetServer};
 use crate::event::{HistoryEvent, HistoryRequestId, SentCompound, ServerMessage};
-use crate::history::ClientTracker;
+use crate::history::{ClientCommand, ClientTracker, History};
 use crate::operation::{ClientOperation, HandleOperation, HistoryClientId};
 
 /// What happens on a connection.
@@ -28,7 +28,7 @@ pub(super) enum ConnectionEvent {
 
 /// One of the connections of a session. Each one has message ids of its own.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Channel {
+enum Channel {
     First,
     Second,
 }
@@ -129,6 +129,7 @@ pub(super) struct ClientConnections<'a> {
     pool: &'a mut SessionPool,
     codec: WireCodec,
     multichannel_clients: BTreeSet<HistoryClientId>,
+    macs: BTreeSet<HistoryClientId>,
     /// The current session of each client, by the number of its connection.
     sessions: BTreeMap<u32, ClientSession>,
     /// Connections that clients have left without notice. The server still sees them as open.
@@ -142,13 +143,14 @@ impl<'a> ClientConnections<'a> {
         target: &'a TargetServer,
         pool: &'a mut SessionPool,
         codec: WireCodec,
-        multichannel_clients: BTreeSet<HistoryClientId>,
+        history: &History,
     ) -> ClientConnections<'a> {
         ClientConnections {
             target,
             pool,
             codec,
-            multichannel_clients,
+            multichannel_clients: history.multichannel_clients(),
+            macs: history.macs(),
             sessions: BTreeMap::new(),
             abandoned: Vec::new(),
             last_session_ids: BTreeMap::new(),
@@ -207,7 +209,8 @@ impl<'a> ClientConnections<'a> {
         let new_guid = self.codec.guid(GuidKind::Client, client, 0);
         let client_guid = *self.client_guids.entry(client).or_insert(new_guid);
         let session = self.last_session_ids.entry(client).or_insert(SessionId(0));
-        let login = LogonParameters { node, share, client_guid, session, channel: role };
+        let is_mac = self.macs.contains(&client);
+        let login = LogonParameters { node, share, client_guid, session, channel: role, is_mac };
         let channel = match role {
             ChannelRole::Only | ChannelRole::First => Channel::First,
             ChannelRole::Second(_) => Channel::Second,
@@ -253,25 +256,33 @@ impl<'a> ClientConnections<'a> {
         }
     }
 
-    /// Sends an operation. If that fails, the end of the connection follows as an event.
+    /// Sends the operation for a command. If that fails, the end of the connection follows as an event.
     pub async fn send(
         &mut self,
         client: HistoryClientId,
         id: HistoryRequestId,
         operation: &ClientOperation,
-        channel: Channel,
+        command: &ClientCommand,
         clients: &ClientTracker,
     ) {
-        let requests = self.codec.requests(client, operation, clients);
+        let requests = match command {
+            ClientCommand::Resent(handle, resent) if clients.uses_old_file_id(command) => {
+                self.codec.requests_with_old_file_id(client, *handle, resent)
+            }
+            _ => self.codec.requests(client, operation, clients),
+        };
         let limit = self.target.timeouts.response;
         let Some(session) = self.session_of(client) else { return };
         if matches!(operation, ClientOperation::LogOff | ClientOperation::DisconnectTree) {
             session.pending.clear();
             session.is_listening = false;
         }
-        let replay = matches!(operation, ClientOperation::Replay(..));
+        let replay = matches!(operation, ClientOperation::Replay(_, open) if open.apple.is_none());
         let envelope = Envelope { replay, ..session.link.envelope() };
-        let channel = if session.second_link.is_some() { channel } else { Channel::First };
+        let channel = match command {
+            ClientCommand::OnSecondChannel(..) if session.second_link.is_some() => Channel::Second,
+            _ => Channel::First,
+        };
         match session.connection(channel).send_all(&requests, envelope, limit).await {
             Ok(sent) => {
                 session.pending.insert(id, SentOperation::new(operation, channel, &sent));

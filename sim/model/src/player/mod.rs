@@ -22,7 +22,7 @@ use crate::history::{ClientCommand, ClientTracker, History, HistoryStep, StepPac
 use crate::judge::{JudgeRejection, SearchLimits, ServerActivity};
 use crate::operation::{ClientOperation, HistoryClientId};
 pub use connections::SessionPool;
-use connections::{Channel, ClientConnections, ConnectionEvent};
+use connections::{ClientConnections, ConnectionEvent};
 use requests::WireCodec;
 pub use target::{ConnectError, PlayerTimeouts, TargetServer, TargetShare};
 pub use transcript::HistoryViolation;
@@ -84,11 +84,11 @@ pub async fn play(
         expects_failures: tolerances.failures,
         expects_exhaustion: tolerances.scarce_descriptors,
         keeps_abandoned_connections: tolerances.server_is_holdfast,
-        connections: ClientConnections::new(target, pool, codec, history.multichannel_clients()),
+        connections: ClientConnections::new(target, pool, codec, history),
         clients: ClientTracker::default(),
         transcript: HistoryTranscript::new(history, tolerances),
         last_logons: BTreeMap::new(),
-        failed_clients: BTreeSet::new(),
+        failed_clients: BTreeMap::new(),
         failures: 0,
         next_request: 0,
         deadline: Instant::now() + target.timeouts.history,
@@ -145,8 +145,8 @@ struct HistoryPlayer<'a> {
     clients: ClientTracker,
     transcript: HistoryTranscript,
     last_logons: BTreeMap<HistoryClientId, LogonTarget>,
-    /// Clients whose connection has failed, and that have not logged on again.
-    failed_clients: BTreeSet<HistoryClientId>,
+    /// Clients whose connection has failed, and that have not logged on again, with the calls that they will send again.
+    failed_clients: BTreeMap<HistoryClientId, Vec<ClientCommand>>,
     failures: usize,
     next_request: u32,
     deadline: Instant,
@@ -264,11 +264,10 @@ impl HistoryPlayer<'_> {
                     self.record_departure(client);
                 }
                 let id = self.submit(client, operation.clone());
-                let channel = match command {
-                    ClientCommand::OnSecondChannel(..) => Channel::Second,
-                    _ => Channel::First,
-                };
-                self.connections.send(client, id, &operation, channel, &self.clients).await;
+                if self.clients.uses_old_file_id(command) {
+                    self.record(HistoryEvent::UsedOldFileId(id));
+                }
+                self.connections.send(client, id, &operation, command, &self.clients).await;
             }
         }
     }
@@ -480,8 +479,8 @@ impl HistoryPlayer<'_> {
     fn fail_connection(&mut self, client: HistoryClientId) {
         self.connections.close(client);
         self.transcript.suspect_failure(client);
+        self.failed_clients.insert(client, self.clients.calls_under_way(client));
         self.record(HistoryEvent::Disconnected(client));
-        self.failed_clients.insert(client);
         self.failures += 1;
     }
 
@@ -505,10 +504,10 @@ impl HistoryPlayer<'_> {
         }
     }
 
-    /// Brings the clients whose connections have failed to the next node, and reclaims their opens.
+    /// Brings the clients whose connections have failed to the next node, reclaims their opens, and resends the calls of Macs.
     async fn recover(&mut self) {
         while !self.is_decided()
-            && let Some(client) = self.failed_clients.pop_first()
+            && let Some((client, calls)) = self.failed_clients.pop_first()
         {
             let LogonTarget { node, share } = self.last_logons[&client];
             let log_on = ClientCommand::LogOn {
@@ -516,13 +515,9 @@ impl HistoryPlayer<'_> {
                 share,
             };
             self.step(&HistoryStep::Act(client, log_on, StepPacing::Settle)).await;
-            for handle in self.clients.handles.keys().copied().collect::<Vec<_>>() {
-                self.step(&HistoryStep::Act(
-                    client,
-                    ClientCommand::Reclaim(handle),
-                    StepPacing::Settle,
-                ))
-                .await;
+            let reclaims = self.clients.handles.keys().copied().map(ClientCommand::Reclaim);
+            for command in Vec::from_iter(reclaims.chain(calls)) {
+                self.step(&HistoryStep::Act(client, command, StepPacing::Settle)).await;
             }
         }
     }

@@ -37,8 +37,8 @@ use super::target::{TargetServer, TargetShare};
 use crate::history::ClientTracker;
 use crate::operation::{
     BlockRange, CachingRequest, ClientOperation, HandleOperation, HistoryClientId, HistoryHandleId,
-    LeaseNumber, LockSequenceNumber, ModelDurability, ModelFileKind, ModelLeaseId, OpenParameters,
-    ReconnectForm, WatchFilter,
+    LeaseNumber, LockSequenceNumber, MacRelease, ModelDurability, ModelFileKind, ModelLeaseId,
+    OpenParameters, ReconnectForm, WatchFilter,
 };
 use crate::path::ModelPath;
 
@@ -69,6 +69,8 @@ pub(super) enum GuidKind {
     Lease,
     Create,
     AppInstance,
+    /// The key in a lease context under the oplock level NONE.
+    UngrantedLease,
 }
 
 /// An open as the server knows it.
@@ -76,6 +78,8 @@ pub(super) enum GuidKind {
 pub(super) struct WireHandle {
     pub client: HistoryClientId,
     pub file_id: FileId,
+    /// The FileId that the client got first, before any reclaim.
+    pub first_file_id: FileId,
     /// The level of the oplock, which its break notification does not name.
     pub oplock: LeaseState,
 }
@@ -138,8 +142,8 @@ impl WireCodec {
             ClientOperation::Open(handle, open) | ClientOperation::Replay(handle, open) => {
                 self.create(client, *handle, open).into()
             }
-            ClientOperation::Reconnect(handle, path) => {
-                self.reconnect(*handle, path, clients).into()
+            ClientOperation::Reconnect(handle, path, form) => {
+                self.reconnect(*handle, path, *form, clients).into()
             }
             ClientOperation::Stat(handle, path) => {
                 let open =
@@ -167,6 +171,16 @@ impl WireCodec {
             }
         };
         vec![request]
+    }
+
+    /// The requests of an operation on an open, with the FileId from before its first reclaim.
+    pub fn requests_with_old_file_id(
+        &self,
+        client: HistoryClientId,
+        handle: HistoryHandleId,
+        operation: &HandleOperation,
+    ) -> Vec<Request> {
+        vec![self.on_handle(client, self.handles[&handle].first_file_id, operation)]
     }
 
     /// The requests of a compound. A related one uses the open of the one before it.
@@ -217,7 +231,7 @@ impl WireCodec {
         if open.write_dac {
             request.desired_access |= AccessMask::WRITE_DAC;
         }
-        request.contexts.apple = open.apple.then_some(AppleQuery {
+        request.contexts.apple = open.apple.map(|_| AppleQuery {
             topics: AppleTopics::SERVER_CAPABILITIES,
             capabilities: AppleCapabilities::NONE,
         });
@@ -225,6 +239,10 @@ impl WireCodec {
             request.create_options |= CreateOptions::DELETE_ON_CLOSE;
         }
         match open.caching {
+            CachingRequest::None if open.persistent_mac() == Some(MacRelease::MacOs26) => {
+                request.contexts.lease =
+                    Some(self.ungranted_lease(client, handle.0, LeaseState::RWH));
+            }
             CachingRequest::None => {}
             CachingRequest::Oplock(state) => request.requested_oplock_level = oplock_level(state),
             CachingRequest::Lease { key, state, parent } => {
@@ -257,10 +275,26 @@ impl WireCodec {
         request
     }
 
+    /// The lease context that macOS 26 sends under the oplock level NONE.
+    fn ungranted_lease(
+        &self,
+        client: HistoryClientId,
+        key: u16,
+        lease_state: LeaseState,
+    ) -> LeaseContext {
+        LeaseContext {
+            lease_key: self.guid(GuidKind::UngrantedLease, client, key),
+            lease_state,
+            flags: LeaseFlags::NONE,
+            v2: Some(LeaseV2 { parent_lease_key: Guid::ZERO, epoch: 0 }),
+        }
+    }
+
     fn reconnect(
         &self,
         id: HistoryHandleId,
         path: &ModelPath,
+        form: ReconnectForm,
         clients: &ClientTracker,
     ) -> CreateRequest {
         let handle = &clients.handles[&id];
@@ -269,21 +303,13 @@ impl WireCodec {
             durability: ModelDurability::Volatile,
             ..handle.request.clone()
         };
-        if open.apple
-            && handle.durability == ModelDurability::Persistent
-            && open.caching == CachingRequest::None
-        {
-            // A Mac repeats its DH2Q, without the flag for persistence.
+        if form == ReconnectForm::RepeatedRequest {
             let durability = ModelDurability::Durable;
             let open = OpenParameters { durability, disposition: CreateDisposition::OPEN, ..open };
             return self.create(handle.client, id, &open);
         }
         let mut request = self.create(handle.client, id, &open);
         let file_id = self.handles[&id].file_id;
-        let form = match handle.durability {
-            ModelDurability::Durable => id.reconnect_form(),
-            _ => ReconnectForm::Exact,
-        };
         if handle.durability == ModelDurability::Resilient {
             request.contexts.durable_reconnect = Some(DurableHandleReconnect { file_id });
             // [MS-SMB2] 3.3.5.9.13 is skipped only for the reconnect context of version 2.
@@ -306,6 +332,12 @@ impl WireCodec {
         if !handle.has_lease {
             request.contexts.lease = None;
             request.requested_oplock_level = OplockLevel::NONE;
+        }
+        if form == ReconnectForm::WithUngrantedLease {
+            // The key of a file that the Mac has created differs from that in its CREATE.
+            let key = if handle.request.disposition.creates() { !id.0 } else { id.0 };
+            request.contexts.lease =
+                Some(self.ungranted_lease(handle.client, key, LeaseState::NONE));
         }
         request
     }

@@ -157,8 +157,10 @@ impl WireCodec {
             Some(_) => ModelDurability::Durable,
             None => ModelDurability::Volatile,
         };
+        let file_id = create.file_id;
+        let first_file_id = self.handles.get(&handle).map_or(file_id, |known| known.first_file_id);
         self.handles
-            .insert(handle, WireHandle { client, file_id: create.file_id, oplock: caching.state });
+            .insert(handle, WireHandle { client, file_id, first_file_id, oplock: caching.state });
         Ok(CreateGrant {
             action: ModelValue::Is(create.create_action),
             size: self.size(create.end_of_file),

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_client::connection::{ClientConnection, ConnectionMonitor};
+use holdfast_client::connection::{ClientConnection, ConnectionMonitor, MacReconnect};
 use holdfast_client::{
     ClientOffer, LogonAttempt, LogonError, RandomSource, RawResponse, ShareSession, SmbConnection,
 };
@@ -115,6 +115,7 @@ pub(super) struct LogonParameters<'a> {
     /// The client's last session. A logon replaces it, even if it fails later.
     pub session: &'a mut SessionId,
     pub channel: ChannelRole<'a>,
+    pub is_mac: bool,
 }
 
 /// What a connection is to its session.
@@ -174,7 +175,7 @@ impl TargetServer {
                 (SessionId(0), first.logged_on.session)
             }
         };
-        let logon = LogonAttempt {
+        let mut logon = LogonAttempt {
             user: &self.user,
             password: &self.password,
             share: &self.share(login.share).name,
@@ -195,6 +196,10 @@ impl TargetServer {
             negotiate_timeout: response_timeout,
             response_timeout,
         };
+        if login.is_mac && previous_session != SessionId(0) {
+            connection.prepare_mac_reconnect(MacReconnect::default());
+            logon.offer = logon.offer.of_reconnecting_mac();
+        }
         match logon.run(&connection, &mut KeyRandom(self.fill_random), login.session).await {
             Ok(logged_on) => Ok(LoggedOnConnection { connection, logged_on }),
             Err(error) => {

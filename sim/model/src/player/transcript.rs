@@ -302,6 +302,7 @@ impl DialoguePrinter {
             HistoryEvent::Disconnected(client) => {
                 self.comment(&format!("{client} is disconnected"))
             }
+            HistoryEvent::UsedOldFileId(_) => self.comment("with the old FileId"),
             HistoryEvent::Cancelled(..) | HistoryEvent::Watching(..) => {}
         }
     }

@@ -73,6 +73,7 @@ impl<'a> DirectorySession<'a> {
             client_guid: target.new_guid(),
             session: &mut SessionId(0),
             channel: ChannelRole::Only,
+            is_mac: false,
         };
         let link = target.log_on(login, Arc::new(IgnoringWatcher), |_| {}).await?;
         Ok(DirectorySession { target, link })
@@ -101,7 +102,8 @@ impl<'a> DirectorySession<'a> {
         let client_guid = self.target.new_guid();
         let log_on = async |channel| {
             let session = &mut SessionId(0);
-            let login = LogonParameters { node: 0, share: 0, client_guid, session, channel };
+            let login =
+                LogonParameters { node: 0, share: 0, client_guid, session, channel, is_mac: false };
             self.target.log_on(login, Arc::new(IgnoringWatcher), |_| {}).await
         };
         let first = log_on(ChannelRole::First).await?;

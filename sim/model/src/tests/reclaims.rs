@@ -7,7 +7,7 @@ const NOT_GRANTED: ModelResponse = ModelResponse::Status(NtStatus::LOCK_NOT_GRAN
 
 impl TestDialogue {
     /// True if the request may get the first response, and not the second.
-    fn demands(&self, line: &str, right: ModelResponse, wrong: ModelResponse) -> bool {
+    pub(super) fn demands(&self, line: &str, right: ModelResponse, wrong: ModelResponse) -> bool {
         self.clone().exchange(line, right).is_accepted()
             && !self.clone().exchange(line, wrong).is_accepted()
     }
@@ -196,17 +196,4 @@ fn a_break_may_arrive_after_the_end_of_its_lease_only_on_a_connection_from_befor
         dialogue.add(break_of_first_lease(LeaseState::RWH, LeaseState::RH));
         assert_eq!(dialogue.is_accepted(), logs_on_early);
     }
-}
-
-#[test]
-fn only_share_modes_keep_others_from_the_file_of_an_absent_mac() {
-    const NOT_AVAILABLE: ModelResponse = ModelResponse::Status(NtStatus::FILE_NOT_AVAILABLE);
-    let mut dialogue = TestDialogue::new();
-    let durability = ModelValue::Is(ModelDurability::Persistent);
-    let persistent =
-        ModelResponse::Opened(CreateGrant { durability, ..grant(CreateAction::Created) });
-    dialogue.exchange("c0 h1 create a access=r share=r apple persistent", persistent);
-    dialogue.add(HistoryEvent::Disconnected(HistoryClientId(0)));
-    assert!(dialogue.demands("c1 h2 open a access=r share=rwd", opened(), NOT_AVAILABLE));
-    assert!(dialogue.demands("c1 h2 open a access=w share=rwd", NOT_AVAILABLE, opened()));
 }

@@ -136,7 +136,7 @@ impl HistoryGenerator<'_> {
                 .then(|| ModelAppInstance { version: self.pick(&[None, None, Some(1), Some(2)]) }),
             attributes: self.initial_attributes(kind),
             write_dac: self.uses(ServerFeature::Permissions) && !access.is_empty(),
-            apple: false,
+            apple: None,
             path,
         };
         Some(ClientCommand::Open(handle, request))

@@ -25,7 +25,7 @@ impl HistoryGenerator<'_> {
         let (handle, compound) = match &command {
             ClientCommand::Open(handle, open) => {
                 let operations = vec![self.operation_after_create(open), Close];
-                let open = Some(OpenParameters { apple: self.is_mac(client), ..open.clone() });
+                let open = Some(OpenParameters { apple: self.mac_release(client), ..open.clone() });
                 (*handle, CompoundCommand { open, operations, is_related: true })
             }
             ClientCommand::OnHandle(handle, operation) => {

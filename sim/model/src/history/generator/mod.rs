@@ -4,6 +4,7 @@ mod commands;
 mod compounds;
 mod departures;
 mod locks;
+mod macs;
 mod metadata;
 mod name_races;
 mod overtaken_changes;
@@ -24,11 +25,11 @@ use crate::deviation::ModelTolerances;
 use crate::event::{HistoryEvent, HistoryRequestId};
 use crate::model::ServerModel;
 use crate::operation::{
-    CachingRequest, ClientOperation, HandleOperation, HistoryClientId, HistoryHandleId,
-    ModelDurability, OpenParameters, ShareKind,
+    ClientOperation, HandleOperation, HistoryClientId, HistoryHandleId, OpenParameters, ShareKind,
 };
 use crate::path::ModelPath;
 use fastrand::Rng;
+use macs::MacClients;
 use profile::{GeneratorProfile, HistoryFocus};
 use prologues::PROLOGUE_CLIENTS;
 pub use race_rounds::RACE_HEAD_START;
@@ -74,8 +75,8 @@ struct HistoryGenerator<'a> {
     profile: GeneratorProfile,
     /// The share of each client.
     shares: Vec<u8>,
-    /// Every second client is a Mac.
-    has_macs: bool,
+    /// None if no client is a Mac.
+    macs: Option<MacClients>,
     model: ServerModel,
     clients: ClientTracker,
     steps: Vec<HistoryStep>,
@@ -115,7 +116,7 @@ pub fn generate(seed: u64, mode: GenerationMode, topology: &ServerTopology) -> H
         topology,
         profile,
         shares,
-        has_macs: topology.allows_macs && Rng::with_seed(seed.rotate_left(7)).u8(..4) == 0,
+        macs: MacClients::draw(Rng::with_seed(seed.rotate_left(7)), topology),
         model: ServerModel::default(),
         clients: ClientTracker::default(),
         steps: Vec::new(),
@@ -144,10 +145,6 @@ impl HistoryGenerator<'_> {
 
     fn pick<T: Clone>(&mut self, items: &[T]) -> T {
         items[self.random.usize(..items.len())].clone()
-    }
-
-    fn is_mac(&self, client: HistoryClientId) -> bool {
-        self.has_macs && client.0.is_multiple_of(2)
     }
 
     fn new_handle(&mut self) -> HistoryHandleId {
@@ -180,6 +177,7 @@ impl HistoryGenerator<'_> {
                 self.burst_paths.clear();
                 length += self.maybe_lock_batches();
                 self.maybe_change_node_with_opens();
+                length += self.maybe_reconnect_mac(overlap_percent > 0);
                 if overlap_percent > 0 {
                     self.maybe_race_for_name();
                     self.maybe_race_for_empty_directory();
@@ -304,19 +302,10 @@ impl HistoryGenerator<'_> {
     fn append_step(
         &mut self,
         client: HistoryClientId,
-        mut command: ClientCommand,
+        command: ClientCommand,
         pace: StepPacing,
     ) -> bool {
-        if let ClientCommand::Open(_, open) = &mut command
-            && self.is_mac(client)
-        {
-            open.apple = true;
-            // A Mac asks for persistence where it can, and then for no lease.
-            if open.durability != ModelDurability::Volatile {
-                open.durability = ModelDurability::Persistent;
-                open.caching = CachingRequest::None;
-            }
-        }
+        let command = self.adapt_to_mac(client, command);
         let command = self.maybe_pipelined(command);
         match &command {
             ClientCommand::LogOn { share, .. } => {
