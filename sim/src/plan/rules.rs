@@ -14,7 +14,7 @@ const WITHOUT_DELEGATION_ONE_IN: u64 = 4;
 /// The default backoff after the recall of a delegation.
 pub(super) const DELEGATION_BACKOFF: Duration = Duration::from_secs(2);
 
-/// A group of rules.
+/// A group of rules. Its position selects its random numbers, so a new one belongs at the end.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RuleTopic {
@@ -39,6 +39,9 @@ pub enum RuleTopic {
     Settings,
     LogEntries,
     Limits,
+    Credits,
+    MacReconnects,
+    MacRequests,
 }
 
 /// The name in plan files.

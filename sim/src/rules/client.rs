@@ -7,12 +7,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use fastrand::Rng;
-use holdfast_client::connection::{ClientConnection, ConnectionMonitor};
+use holdfast_client::connection::{ClientConnection, ConnectionMonitor, MacReconnect};
 use holdfast_client::{
     ClientOffer, LogonAttempt, LogonError, RandomSource, RawResponse, ResponseTimeouts,
     ShareSession, SmbConnection,
 };
-use holdfast_proto::NtStatus;
 use holdfast_proto::header::UNSOLICITED;
 use holdfast_proto::info::Information;
 use holdfast_proto::info::file::FileAllInformation;
@@ -21,6 +20,7 @@ use holdfast_proto::msg::{
 };
 use holdfast_proto::types::{AccessMask, ClientGuid, FileId, FileTime, SessionId};
 use holdfast_proto::wire::Reader;
+use holdfast_proto::{NtStatus, Opcode};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -48,6 +48,8 @@ pub struct LogonRequest {
     pub client_guid: ClientGuid,
     pub previous_session: SessionId,
     pub offer: ClientOffer<'static>,
+    /// Set if the client is a Mac that reconnects.
+    pub mac_reconnect: Option<MacReconnect>,
 }
 
 /// The status with which a request was refused, or its response.
@@ -102,6 +104,7 @@ impl RuleRun {
             client_guid: self.new_guid(),
             previous_session: SessionId(0),
             offer: ClientOffer { expects_cluster: false, ..ClientOffer::FOR_CLUSTER },
+            mac_reconnect: None,
         }
     }
 
@@ -121,6 +124,15 @@ impl RuleRun {
         &mut self,
         logon: LogonRequest,
     ) -> RuleResult<Result<RuleClient, LogonError>> {
+        self.try_log_on_and_observe(logon, || {}).await
+    }
+
+    /// Like [`Self::try_log_on`]. Calls `on_negotiated` when the response to NEGOTIATE arrives.
+    pub(super) async fn try_log_on_and_observe(
+        &mut self,
+        logon: LogonRequest,
+        on_negotiated: impl Fn() + Send + Sync + 'static,
+    ) -> RuleResult<Result<RuleClient, LogonError>> {
         let stream = TcpStream::connect(SocketAddr::new(node_ip(logon.node), SMB_PORT)).await;
         let stream = stream.map_err(|error| RuleViolation(format!("cannot connect: {error}")))?;
         let (notifications_tx, notifications) = mpsc::unbounded_channel();
@@ -128,16 +140,23 @@ impl RuleRun {
             if message.header.message_id == UNSOLICITED {
                 // The receiver is gone only when the client is.
                 let _ = notifications_tx.send(message);
+            } else if message.header.command == Opcode::NEGOTIATE {
+                on_negotiated();
             }
         };
         let recorder = self.world.recorder.clone();
         let monitor = Arc::new(ProtocolMonitor { recorder, is_logged_on: AtomicBool::new(false) });
         let connection = ClientConnection::with_observer(stream, monitor.clone(), observer);
+        let mut offer = logon.offer;
+        if let Some(reconnect) = logon.mac_reconnect {
+            connection.prepare_mac_reconnect(reconnect);
+            offer = offer.of_reconnecting_mac();
+        }
         let attempt = LogonAttempt {
             user: &logon.user,
             password: &logon.password,
             share: &logon.share,
-            offer: logon.offer,
+            offer,
             workstation: "RULES",
             client_guid: logon.client_guid,
             previous_session: logon.previous_session,
@@ -208,12 +227,34 @@ impl RuleClient {
 
     /// Sends a compound whose requests must all succeed.
     pub async fn perform_compound(&self, requests: &[Request]) -> RuleResult {
+        let mut statuses = self.compound_statuses(requests).await?.into_iter();
+        statuses.try_for_each(|status| expect("a status in a compound", status, NtStatus::SUCCESS))
+    }
+
+    /// Sends a compound, and returns the status of each request.
+    pub async fn compound_statuses(&self, requests: &[Request]) -> RuleResult<Vec<NtStatus>> {
         let responses =
             self.connection.request_compound(requests, self.envelope(), self.timeouts()).await;
         let responses =
             responses.map_err(|_| RuleViolation("a compound gets no response".to_owned()))?;
-        let mut statuses = responses.into_iter().map(|(status, _)| status);
-        statuses.try_for_each(|status| expect("a status in a compound", status, NtStatus::SUCCESS))
+        Ok(responses.into_iter().map(|(status, _)| status).collect())
+    }
+
+    /// Spends every credit that the client has counted on ECHOs, which must succeed. Returns the credits of their responses.
+    pub async fn spend_all_credits(&self) -> RuleResult<u64> {
+        let mut granted = 0;
+        for sent in self.connection.echo_with_all_credits(self.envelope()) {
+            let response =
+                self.connection.final_response(sent, self.envelope(), self.timeouts()).await;
+            let (response, _) = response.map_err(|_| {
+                RuleViolation(
+                    "an ECHO gets no response, although its credits were granted".to_owned(),
+                )
+            })?;
+            expect("the status of an ECHO", response.header.status, NtStatus::SUCCESS)?;
+            granted += u64::from(response.header.credits);
+        }
+        Ok(granted)
     }
 
     pub async fn try_open(&self, request: CreateRequest) -> RuleResult<SmbResult<CreateResponse>> {

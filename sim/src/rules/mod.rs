@@ -6,6 +6,7 @@
 
 mod breaks;
 mod client;
+mod credits;
 mod crowds;
 mod directory_leases;
 mod file_work;
@@ -14,6 +15,9 @@ mod locks;
 mod log_budget;
 mod log_simulation;
 mod logons;
+mod mac_reconnects;
+mod mac_requests;
+mod node_faults;
 mod parameters;
 mod planned_stops;
 mod power_cuts;
@@ -85,6 +89,9 @@ const TOPICS: &[(RuleTopic, ReplicaLag, TopicFn)] = &[
     (RuleTopic::Volumes, Excluded, |run| Box::pin(volumes::check(run))),
     (RuleTopic::Repetitions, Tolerated, |run| Box::pin(repetitions::check(run))),
     (RuleTopic::PlannedStops, Excluded, |run| Box::pin(planned_stops::check(run))),
+    (RuleTopic::Credits, Tolerated, |run| Box::pin(credits::check(run))),
+    (RuleTopic::MacRequests, Tolerated, |run| Box::pin(mac_requests::check(run))),
+    (RuleTopic::MacReconnects, Excluded, |run| Box::pin(mac_reconnects::check(run))),
     (RuleTopic::Settings, Excluded, |run| Box::pin(settings::check(run))),
     (RuleTopic::LogEntries, Excluded, |run| Box::pin(ready(log_simulation::check_entries(run)))),
     (RuleTopic::Limits, Excluded, |run| Box::pin(ready(log_simulation::check_limit(run)))),
@@ -109,9 +116,10 @@ pub async fn check_all(world: Arc<SimWorld>, activity: Arc<Mutex<String>>) {
         run.world.delays.clear();
         return run.report(shortcut.to_string(), result);
     }
+    // A change of one topic, or a new one, leaves the cases of the others alone.
+    let seeds = Vec::from_iter(TOPICS.iter().map(|_| seeds.next_u64()));
     for &(topic, lag, check) in TOPICS {
-        // A change of one topic leaves the cases of the others alone.
-        run.random.seed(seeds.next_u64());
+        run.random.seed(seeds[topic as usize]);
         if run.world.plan.options.topic.is_some_and(|only| only != topic) {
             continue;
         }

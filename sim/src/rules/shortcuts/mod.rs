@@ -18,15 +18,14 @@ use holdfast_proto::NtStatus;
 use holdfast_proto::msg::change_notify::ChangeNotifyFlags;
 use holdfast_proto::msg::{ChangeNotifyRequest, CreateRequest};
 use holdfast_proto::types::{AccessMask, CompletionFilter, FileId, LeaseState, OplockLevel};
-use tokio::time::{Instant, sleep};
 
 use super::client::{LogonRequest, RuleClient};
 use super::log_simulation::check_cases;
+use super::node_faults::{expect_within, separate};
 use super::{RuleResult, RuleRun, RuleViolation, requests};
 use crate::plan::Shortcut;
-use crate::world::{CrashKind, SimWorld};
+use crate::world::CrashKind;
 
-const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// Longer than any case, and than an open needs to be taken over, in milliseconds.
 const HANDLE_TIMEOUT: u32 = 60_000;
 const RESTART_DELAY: Duration = Duration::from_millis(50);
@@ -66,10 +65,6 @@ pub async fn check(run: &mut RuleRun, shortcut: Shortcut) -> RuleResult {
 }
 
 impl RuleRun {
-    fn other_nodes(&self, node: u64) -> Vec<u64> {
-        (1..=self.world.plan.nodes).filter(|other| *other != node).collect()
-    }
-
     async fn leader(&self) -> RuleResult<u64> {
         self.world.leader().await.ok_or_else(|| RuleViolation("no node leads".to_owned()))
     }
@@ -109,15 +104,6 @@ impl RuleRun {
     }
 }
 
-/// Holds back what `node` and `others` send to each other, until the network is healed.
-fn separate(world: &SimWorld, node: u64, others: &[u64]) {
-    let id = |number| world.machine(number).id();
-    for other in others {
-        world.network.cut(id(node), id(*other));
-        world.network.cut(id(*other), id(node));
-    }
-}
-
 /// The status with which a request for changes of names and sizes ends.
 async fn watch(client: &RuleClient, file_id: FileId, is_tree: bool) -> RuleResult<NtStatus> {
     Ok(client.request(watch_request(file_id, is_tree)).await?.0)
@@ -130,16 +116,4 @@ fn watch_request(file_id: FileId, is_tree: bool) -> ChangeNotifyRequest {
         file_id,
         completion_filter: CompletionFilter::NAMES | CompletionFilter::SIZE,
     }
-}
-
-/// Waits until `is_done`, which must take no longer than `limit`.
-async fn expect_within(subject: &str, limit: Duration, is_done: impl Fn() -> bool) -> RuleResult {
-    let deadline = Instant::now() + limit;
-    while !is_done() {
-        if Instant::now() >= deadline {
-            return Err(RuleViolation(format!("{subject} takes longer than {limit:?}")));
-        }
-        sleep(POLL_INTERVAL).await;
-    }
-    Ok(())
 }
