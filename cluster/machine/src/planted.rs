@@ -482,6 +482,24 @@ planted_bugs! {
     HolderLossSparesLeases = "holder-loss-spares-leases",
     /// A node keeps the cached names of a directory that a lost node has changed.
     NamesOutliveHolder = "names-outlive-holder",
+    /// The lease context in a Mac's reclaim counts although the open has no lease.
+    UngrantedLeaseCounts = "ungranted-lease-counts",
+    /// The response to a Mac's reclaim lacks the DH2Q without which the Mac does not reclaim again.
+    ReclaimLacksDurableResponse = "reclaim-lacks-durable-response",
+    /// An open that a Mac has reclaimed is not found by its old FileId.
+    OldFileIdRefused = "old-file-id-refused",
+    /// A CREATE that a Mac repeats without the replay flag is refused as a duplicate.
+    MacRepetitionRefused = "mac-repetition-refused",
+    /// A break notification grants a credit that the connection does not have.
+    BreakGrantsCredit = "break-grants-credit",
+    /// A Mac's NEGOTIATE is answered by a node that has no quorum.
+    MacAdmittedWithoutQuorum = "mac-admitted-without-quorum",
+    /// A Mac's NEGOTIATE is answered although its logon must wait for a fence.
+    MacAdmittedBeforeFence = "mac-admitted-before-fence",
+    /// A planned stop does not wait for the logon and the reclaims of a Mac.
+    StopCutsMacReconnect = "stop-cuts-mac-reconnect",
+    /// A message id that a Mac has skipped keeps the window from advancing.
+    SkippedIdEndsCredits = "skipped-id-ends-credits",
 }
 
 impl PlantedBug {

@@ -85,7 +85,7 @@ const SEGMENT_BUGS: [PlantedBug; 2] =
     [PlantedBug::SegmentNamedBeforeSync, PlantedBug::SegmentRemovedBeforePurge];
 
 /// Bugs that the cases of one topic of rules show.
-const RULE_BUGS: [(PlantedBug, RuleTopic); 9] = [
+const RULE_BUGS: [(PlantedBug, RuleTopic); 13] = [
     (PlantedBug::StopCutsRunningRequests, RuleTopic::PlannedStops),
     (PlantedBug::OldFileIdOfAnyClient, RuleTopic::Repetitions),
     (PlantedBug::NestedRootUnrecorded, RuleTopic::LogBudget),
@@ -95,6 +95,20 @@ const RULE_BUGS: [(PlantedBug, RuleTopic); 9] = [
     (PlantedBug::PreviousSessionOverlooked, RuleTopic::Logons),
     (PlantedBug::PathNeverReserved, RuleTopic::Starvation),
     (PlantedBug::TakenNameAccepted, RuleTopic::LogEntries),
+    (PlantedBug::MacAdmittedWithoutQuorum, RuleTopic::MacReconnects),
+    (PlantedBug::MacAdmittedBeforeFence, RuleTopic::MacReconnects),
+    (PlantedBug::StopCutsMacReconnect, RuleTopic::MacReconnects),
+    (PlantedBug::SkippedIdEndsCredits, RuleTopic::MacReconnects),
+];
+
+/// Bugs that random histories show without a fault.
+const HEALTHY_HISTORY_BUGS: [PlantedBug; 6] = [
+    PlantedBug::OutdatedEmptinessAccepted,
+    PlantedBug::UngrantedLeaseCounts,
+    PlantedBug::ReclaimLacksDurableResponse,
+    PlantedBug::OldFileIdRefused,
+    PlantedBug::MacRepetitionRefused,
+    PlantedBug::BreakGrantsCredit,
 ];
 
 /// Bugs that need storage which stalls, or whose mounts a fence evicts.
@@ -270,7 +284,7 @@ impl Plan {
             plan.options.jitter = false;
         }
         plan = plan.with_pairs_of_planted_bug().with_failure_case_of_planted_bug();
-        if planted == Some(PlantedBug::OutdatedEmptinessAccepted) {
+        if planted.is_some_and(|bug| HEALTHY_HISTORY_BUGS.contains(&bug)) {
             plan = plan.for_histories();
             plan.faults.clear();
         }
