@@ -350,9 +350,14 @@ fn page_cache_to_pb((cache, opens): (&PageCache, &OrdSet<OpenId>)) -> pb::PageCa
     }
 }
 
-fn page_cache_from_pb(row: pb::PageCache) -> Result<(PageCache, OrdSet<OpenId>), EncodingError> {
-    let cache = PageCache { boot_id: row.boot_id, volume: ProtobufCodec::from_pb(row.volume)? };
-    Ok((cache, row.opens.into_iter().map(OpenId).collect()))
+fn unsynced_opens_from_pb(
+    rows: Vec<pb::PageCache>,
+) -> Result<OrdMap<PageCache, OrdSet<OpenId>>, EncodingError> {
+    let entry = |row: pb::PageCache| {
+        let cache = PageCache { boot_id: row.boot_id, volume: ProtobufCodec::from_pb(row.volume)? };
+        Ok((cache, OrdSet::from_iter(row.opens.into_iter().map(OpenId))))
+    };
+    rows.into_iter().map(entry).collect()
 }
 
 /// Decodes the rows of a table. `entry` returns the key and the value of a row.
@@ -461,11 +466,7 @@ fn state_from_pb(message: pb::Snapshot) -> Result<ClusterState, EncodingError> {
         counters: required(message.counters, "counters")?,
         replay_cache: replay_cache_from_pb(message.authenticators, forgotten_before)?,
         provisional_opens: provisional_opens_from_pb(message.provisional_opens),
-        unsynced_opens: message
-            .unsynced_opens
-            .into_iter()
-            .map(page_cache_from_pb)
-            .collect::<Result<_, _>>()?,
+        unsynced_opens: unsynced_opens_from_pb(message.unsynced_opens)?,
         lost_incarnations: table(message.lost_incarnations, |lost: LostIncarnation| {
             (lost.incarnation, lost)
         })?,
