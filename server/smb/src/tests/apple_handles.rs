@@ -166,10 +166,11 @@ async fn only_conflicts_keep_others_from_an_absent_client_if_either_is_a_mac() {
             status_of(&mut other, lock_request(reader, EXCLUSIVE)).await,
             NtStatus::LOCK_NOT_GRANTED
         );
-        assert_eq!(
-            status_of(&mut other, plain("a", AccessMask::WRITE_DATA)).await,
-            NtStatus::FILE_NOT_AVAILABLE
-        );
+        let refusal = match is_contender_mac {
+            true => NtStatus::SHARING_VIOLATION,
+            false => NtStatus::FILE_NOT_AVAILABLE,
+        };
+        assert_eq!(status_of(&mut other, plain("a", AccessMask::WRITE_DATA)).await, refusal);
     }
 }
 

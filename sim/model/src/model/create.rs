@@ -388,12 +388,13 @@ impl ModelStep<'_> {
     }
 }
 
-/// True if a disconnected persistent open may keep a CREATE from its file. If either client is a Mac, only share modes count.
+/// True if a disconnected persistent open may keep a CREATE from its file. For that of a Mac, only share modes count. The CREATE
+/// of a Mac is judged as if the client were present.
 fn keeps_out(absent: &Open, stream: StreamId, request: &OpenParameters) -> bool {
     let access = match request.disposition {
         CreateDisposition::OPEN => request.access,
         _ => request.access | AccessMask::WRITE_DATA,
     };
     let mode = ShareMode { stream, access, share: request.share };
-    !(absent.is_of_mac || request.apple.is_some()) || mode.conflicts_with(absent.share_mode())
+    request.apple.is_none() && (!absent.is_of_mac || mode.conflicts_with(absent.share_mode()))
 }

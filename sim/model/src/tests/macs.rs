@@ -94,4 +94,6 @@ fn only_share_modes_keep_others_from_the_file_of_an_absent_mac() {
     dialogue.add(HistoryEvent::Disconnected(HistoryClientId(0)));
     assert!(dialogue.demands("c1 h2 open a access=r share=rwd", opened(), NOT_AVAILABLE));
     assert!(dialogue.demands("c1 h2 open a access=w share=rwd", NOT_AVAILABLE, opened()));
+    let violation = ModelResponse::Status(NtStatus::SHARING_VIOLATION);
+    assert!(dialogue.demands("c1 h2 open a access=w share=rwd apple", violation, NOT_AVAILABLE));
 }

@@ -124,6 +124,10 @@ pub(super) async fn refuse_unless_stale(
     if refusal == PlaceChanged {
         return Ok(CreateAttempt::OutdatedLookup);
     }
+    // A Mac never tries again, and has no better error than EIO for this status.
+    let is_new_open_of_mac = ctx.session.has_negotiated_aapl() && !plan.terms.replay;
+    let refusal =
+        if refusal == FileNotAvailable && is_new_open_of_mac { SharingViolation } else { refusal };
     // After a reservation the refusal stands, because the name may change again at once.
     let was_reserved = plan.terms.looked_up_at.is_some_and(|version| version.reservation.is_some());
     if matches!(refusal, SharingViolation | FileNotAvailable | DeletePending | InvalidParameter)
