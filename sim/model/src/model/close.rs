@@ -84,7 +84,12 @@ impl ModelStep<'_> {
                 true => ModelValue::Any,
                 false => self.size_of(self.opens[&handle].stream),
             };
-            self.request_mut(id).queried = Some(ModelResponse::Closed(size));
+            // The section closes the open without attributes if the storage does not return them.
+            let is_unreadable = self.tolerances.failures && self.either_way();
+            self.request_mut(id).queried = Some(match is_unreadable {
+                true => ModelResponse::SUCCESS,
+                false => ModelResponse::Closed(size),
+            });
             if !is_alone && self.either_way() {
                 return Err(StepInterruption::Waits);
             }

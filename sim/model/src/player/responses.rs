@@ -8,7 +8,7 @@ use holdfast_proto::info::file::{FileAllInformation, FileStreamInformation};
 use holdfast_proto::info::notify::{FileAction, decode_changes};
 use holdfast_proto::msg::create::{DurableHandleFlags, LeaseFlags};
 use holdfast_proto::msg::oplock_break::LeaseBreakFlags;
-use holdfast_proto::msg::{CreateResponse, OplockBreakResponse, Response};
+use holdfast_proto::msg::{CloseResponse, CreateResponse, OplockBreakResponse, Response};
 use holdfast_proto::types::{FileAttributes, FileTime, LeaseState, OplockLevel};
 use holdfast_proto::wire::{DecodeError, Reader};
 
@@ -76,7 +76,9 @@ impl WireCodec {
             (
                 Response::Close(close),
                 ClientOperation::OnHandle(_, HandleOperation::CloseWithSize),
-            ) => ModelResponse::Closed(self.size(close.end_of_file)),
+            ) if close != CloseResponse::default() => {
+                ModelResponse::Closed(self.size(close.end_of_file))
+            }
             (Response::Read(read), _) => ModelResponse::Data(self.blocks(&read.data)?),
             (
                 Response::Write(write),

@@ -4,6 +4,7 @@ use holdfast_proto::NtStatus;
 use holdfast_proto::types::FileAttributes;
 
 use super::{TestDialogue, created, history_in_mode, opened};
+use crate::deviation::ModelTolerances;
 use crate::event::{ModelFileInfo, ModelResponse, ModelValue};
 use crate::history::GenerationMode;
 
@@ -28,6 +29,16 @@ fn the_size_of_a_close_has_exactly_the_writes_of_its_open_that_succeed() {
         dialogue.respond(write, written.clone());
         assert_eq!(dialogue.is_accepted(), is_right, "{written:?}, {size}");
     }
+}
+
+#[test]
+fn a_close_may_lack_its_attributes_only_if_the_storage_can_fail() {
+    let mut dialogue = TestDialogue::new();
+    dialogue.exchange("c0 h1 create a access=rw share=rwd", created());
+    dialogue.exchange("c0 h1 close with-size", ModelResponse::SUCCESS);
+    assert!(!dialogue.is_accepted());
+    let with_failures = ModelTolerances { failures: true, ..ModelTolerances::of_holdfast() };
+    assert!(dialogue.is_accepted_with(with_failures));
 }
 
 #[test]
