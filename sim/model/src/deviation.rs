@@ -107,6 +107,10 @@ deviations! {
         "On a continuously available share, a Mac that asks for a lease without caching gets no lease context.";
     RepeatedWriteWithoutData, "repeated-write-without-data", "[MS-SMB2] 3.3.5.13",
         "A Mac's compound of a CREATE and an empty WRITE at an offset above 0 fails at the CREATE.";
+    ExpiryClosesConnection, "expiry-closes-connection", "[MS-SMB2] 3.3.5.2.9",
+        "A Mac is served for a moment after the end of its ticket, and then loses its connection.";
+    SkippedIdWithdrawn, "skipped-id-withdrawn", "[MS-SMB2] 3.3.1.1",
+        "A message id that a reconnecting Mac has skipped leaves the window unused.";
     SecurityWithoutBreak, "security-without-break", "[MS-FSA] 2.1.5.17",
         "A change of a file's permissions does not break the handles that others cache.";
     LeaseWithoutRead, "lease-without-read", "[MS-FSA] 2.1.5.18",
@@ -163,6 +167,8 @@ impl Deviation {
         Deviation::CloseByOldFileId,
         Deviation::EmptyLeaseUnreported,
         Deviation::RepeatedWriteWithoutData,
+        Deviation::ExpiryClosesConnection,
+        Deviation::SkippedIdWithdrawn,
     ];
 }
 
