@@ -33,7 +33,7 @@ enum SyncResult {
 pub struct LostPageCaches {
     /// The incarnations that have had no chance to sync their files.
     fenced: BTreeSet<NodeIncarnation>,
-    /// Those whose last fence may have cost their host its unwritten data.
+    /// The nodes whose last fence may have cost their host its unwritten data.
     lost: BTreeSet<NodeIncarnation>,
 }
 

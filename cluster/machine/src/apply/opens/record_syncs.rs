@@ -34,7 +34,7 @@ impl StateTransition<'_> {
         }
     }
 
-    /// Those of the opens whose writes are in the submitter's kernel. An open in a later generation has later writes.
+    /// Selects the opens whose writes are in the submitter's kernel. An open in a later generation has later writes.
     fn cached_at_submitter(&self, opens: &[OpenRef]) -> Vec<OpenId> {
         let boot_id = self.state.node(self.submit.node).map(|record| &record.identity.boot_id);
         let is_cached_there = |open: &&OpenRef| {
