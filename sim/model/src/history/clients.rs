@@ -144,10 +144,8 @@ impl ClientTracker {
                 let handle = own(id).filter(|handle| handle.state == HandleState::Open)?;
                 let lease = handle.request.lease_id(client, *id)?;
                 let state = *self.breaks.get(&lease)?;
-                Some(ClientOperation::Acknowledge(
-                    lease,
-                    if *give_up { LeaseState::NONE } else { state },
-                ))
+                let kept = if *give_up { LeaseState::NONE } else { state };
+                Some(ClientOperation::Acknowledge(lease, kept))
             }
             ClientCommand::BeforeReclaim(id, operation) => {
                 own(id).filter(|it| it.awaits_reclaim() && self.may_send(*id, operation, false))?;
