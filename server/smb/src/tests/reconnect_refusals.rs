@@ -141,7 +141,7 @@ async fn a_share_whose_directory_is_missing_is_only_unavailable_to_a_client_with
 }
 
 #[tokio::test]
-async fn a_reconnect_that_meets_a_limit_is_told_to_try_again() {
+async fn a_reconnect_that_meets_a_limit_gets_a_status_for_trying_again() {
     let (node, cluster) = node();
     let request = reconnect_request(leave_open(&node, "data").await);
     let mut client = connect(&node, "data").await;

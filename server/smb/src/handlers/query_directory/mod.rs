@@ -354,7 +354,7 @@ async fn entry_descriptors(
 /// Replaces a link by what it leads to. A link that leads out of the share, nowhere, or to something unreadable is listed
 /// itself, so that it can be deleted.
 ///
-/// So is a link to a directory, or a program that deletes a tree would empty the link's target.
+/// A link to a directory is listed itself too, or a program that deletes a tree would empty the link's target.
 async fn follow_link(
     ctx: &RequestContext,
     vfs: &dyn Vfs,
