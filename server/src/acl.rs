@@ -6,12 +6,12 @@ use anyhow::{Context, anyhow};
 use clap::{Args, Subcommand};
 use holdfast_admin::pb::{self, acl_change::Base};
 use holdfast_admin::{AdminClient, access_name};
-use holdfast_cli::confirmation::confirm;
-use holdfast_cli::node_selector::{NodeSelector, print_success};
-use holdfast_cli::{CommandResult, block_on, json};
 use holdfast_node::access::{SHARE_CHANGE, SHARE_READ};
 use holdfast_proto::types::AccessMask;
 use holdfast_proto::types::security_descriptor::AceFlags;
+use holdfast_terminal::confirmation::confirm;
+use holdfast_terminal::node_selector::{NodeSelector, print_success};
+use holdfast_terminal::{CommandResult, block_on, json};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
@@ -194,7 +194,7 @@ fn print(acl: &pb::FileAcl, format: &ListFormat) -> CommandResult {
         );
         return Ok(());
     }
-    println!("Owner: {}", holdfast_input::printable(&acl.owner));
+    println!("Owner: {}", holdfast_system::input::printable(&acl.owner));
     format.print(&acl.entries, entry_json, COLUMNS, |entry| {
         COLUMNS.iter().map(|(_, cell)| cell(entry)).collect::<Vec<_>>().join("  ")
     });

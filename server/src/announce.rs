@@ -8,8 +8,8 @@ use std::fmt::Write;
 
 use anyhow::{anyhow, bail};
 use clap::Args;
-use holdfast_cli::CommandResult;
-use holdfast_cli::node_selector::NodeSelector;
+use holdfast_terminal::CommandResult;
+use holdfast_terminal::node_selector::NodeSelector;
 
 pub const LONG_ABOUT: &str = "Print a service file for Avahi, so that clients find the cluster by themselves.\n\n\
     Macs and Linux desktops show servers that are announced by multicast DNS. Save the output as \

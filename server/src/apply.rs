@@ -6,11 +6,11 @@ use anyhow::bail;
 use clap::Args;
 use holdfast_admin::AdminError;
 use holdfast_admin::pb::{self, import_step::Kind};
-use holdfast_cli::confirmation::confirm;
-use holdfast_cli::node_selector::{NodeSelector, print_success};
-use holdfast_cli::{CommandResult, block_on};
-use holdfast_input::SizeLimit;
-use holdfast_input::printable;
+use holdfast_system::input::SizeLimit;
+use holdfast_system::input::printable;
+use holdfast_terminal::confirmation::confirm;
+use holdfast_terminal::node_selector::{NodeSelector, print_success};
+use holdfast_terminal::{CommandResult, block_on};
 
 use crate::settings::{error_in_file, format_step, is_change};
 use crate::share_overlap;
@@ -59,7 +59,7 @@ pub struct ApplyArguments {
 
 pub fn run(arguments: &ApplyArguments) -> CommandResult {
     let ApplyArguments { file, delete, dry_run, yes, node } = arguments;
-    let text = holdfast_input::read_text_file(file, SizeLimit::SETTINGS)
+    let text = holdfast_system::input::read_text_file(file, SizeLimit::SETTINGS)
         .map_err(|error| error_in_file(file, error))?;
     let request = pb::ApplySettingsRequest { text, delete: *delete, confirmed: Vec::new() };
     block_on(async {

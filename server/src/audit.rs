@@ -3,10 +3,10 @@
 use anyhow::bail;
 use clap::{Args, Subcommand};
 use holdfast_admin::pb;
-use holdfast_cli::json;
-use holdfast_cli::node_selector::{NodeSelector, print_success};
-use holdfast_cli::{CommandResult, block_on};
 use holdfast_host::audit::AuditKind;
+use holdfast_terminal::json;
+use holdfast_terminal::node_selector::{NodeSelector, print_success};
+use holdfast_terminal::{CommandResult, block_on};
 use serde_json::{Value, json};
 
 use super::listing::{ListFormat, TableColumns};

@@ -6,10 +6,6 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{anyhow, bail};
 use clap::{Args, Subcommand};
-use holdfast_cli::CommandResult;
-use holdfast_cli::argument_values::{parse_days, parse_new_node_id};
-use holdfast_cli::json;
-use holdfast_cli::node_selector::{ConfigFileArgument, print_success};
 use holdfast_cluster::clock::HostClock;
 use holdfast_cluster::ports::Clock;
 use holdfast_host::certificates::{
@@ -20,6 +16,10 @@ use holdfast_host::cluster_identity::new_cluster_id;
 use holdfast_host::config::NodeConfig;
 use holdfast_host::random::HostRandom;
 use holdfast_proto::types::{Guid, NodeId};
+use holdfast_terminal::CommandResult;
+use holdfast_terminal::argument_values::{parse_days, parse_new_node_id};
+use holdfast_terminal::json;
+use holdfast_terminal::node_selector::{ConfigFileArgument, print_success};
 use serde_json::{Value, json};
 
 use super::cluster::parse_cluster_id;

@@ -4,10 +4,6 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{anyhow, bail};
 use clap::{Subcommand, ValueEnum};
-use holdfast_cli::argument_values::parse_volume_id;
-use holdfast_cli::confirmation::{confirm, confirm_on_terminal};
-use holdfast_cli::node_selector::{ConfigFileArgument, NodeSelector, print_success};
-use holdfast_cli::{CommandResult, block_on};
 use holdfast_cluster::clock::HostClock;
 use holdfast_host::certificates::{CertificateAuthority, CertificateDirectory, NODE_VALIDITY_DAYS};
 use holdfast_host::cluster_identity::{DEFAULT_NAME, new_cluster_id};
@@ -15,6 +11,10 @@ use holdfast_host::config::NodeConfig;
 use holdfast_host::data_directory::{DataDirectory, InitMode, create_private_directory_owned_like};
 use holdfast_host::random::HostRandom;
 use holdfast_proto::types::Guid;
+use holdfast_terminal::argument_values::parse_volume_id;
+use holdfast_terminal::confirmation::{confirm, confirm_on_terminal};
+use holdfast_terminal::node_selector::{ConfigFileArgument, NodeSelector, print_success};
+use holdfast_terminal::{CommandResult, block_on};
 
 use super::certificates::{self, CertificatesCommand};
 use super::config::describe_initial_members;

@@ -5,8 +5,6 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{anyhow, bail};
 use clap::Subcommand;
-use holdfast_cli::node_selector::{ConfigFileArgument, DEFAULT_CONFIG_FILE, print_success};
-use holdfast_cli::{CommandResult, block_on};
 use holdfast_cluster::clock::HostClock;
 use holdfast_cluster::ports::Clock;
 use holdfast_host::certificates::CertificateDirectory;
@@ -15,6 +13,8 @@ use holdfast_host::data_directory::DataDirectory;
 use holdfast_host::fence::{FenceContext, NodeFencer, missing};
 use holdfast_host::own_address::{self, is_address_of_this_host};
 use holdfast_smb::transport::quic::QuicService;
+use holdfast_terminal::node_selector::{ConfigFileArgument, DEFAULT_CONFIG_FILE, print_success};
+use holdfast_terminal::{CommandResult, block_on};
 use rustix::fs::Access;
 
 use crate::node_account::{FULL_DIRECTORY_ACCESS, NodeAccount, is_denied};

@@ -5,7 +5,7 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
-use holdfast_mounts::{MountEntry, MountTable};
+use holdfast_system::mounts::{MountEntry, MountTable};
 use rustix::process::{
     DumpableBehavior, Resource, Rlimit, getrlimit, set_dumpable_behavior, setrlimit,
 };

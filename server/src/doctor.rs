@@ -12,8 +12,6 @@ use std::time::Duration;
 use clap::Args;
 use holdfast_admin::{AdminClient, AdminError, finding_from_wire, health, pb};
 use holdfast_chaos::dev;
-use holdfast_cli::node_selector::NodeSelector;
-use holdfast_cli::{block_on, json};
 use holdfast_cluster::clock::HostClock;
 use holdfast_cluster::ports::Clock;
 use holdfast_doctor::{
@@ -21,6 +19,8 @@ use holdfast_doctor::{
 };
 use holdfast_host::config::NodeConfig;
 use holdfast_host::data_directory::DataDirectory;
+use holdfast_terminal::node_selector::NodeSelector;
+use holdfast_terminal::{block_on, json};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 

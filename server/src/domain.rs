@@ -11,13 +11,13 @@ use std::time::Duration;
 use anyhow::{anyhow, bail};
 use clap::{Subcommand, ValueEnum};
 use holdfast_admin::{AdminClient, pb};
-use holdfast_cli::argument_values::{parse_days, parse_yes_or_no};
-use holdfast_cli::json;
-use holdfast_cli::node_selector::{NodeSelector, print_success};
-use holdfast_cli::{CommandResult, block_on, password};
 use holdfast_cluster::ports::RandomSource;
 use holdfast_host::random::HostRandom;
-use holdfast_input::SizeLimit;
+use holdfast_system::input::SizeLimit;
+use holdfast_terminal::argument_values::{parse_days, parse_yes_or_no};
+use holdfast_terminal::json;
+use holdfast_terminal::node_selector::{NodeSelector, print_success};
+use holdfast_terminal::{CommandResult, block_on, password};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
@@ -189,7 +189,7 @@ pub fn run(command: DomainCommand) -> CommandResult {
                 upload_keytab(&mut client, request).await
             }
             DomainCommand::Keytab { file, map_names, drop_old_keys, node } => {
-                let keytab = holdfast_input::read_file(&file, SizeLimit::KEYTAB)
+                let keytab = holdfast_system::input::read_file(&file, SizeLimit::KEYTAB)
                     .map_err(|error| anyhow!("{}: {error}", file.display()))?;
                 let request = pb::PutKeytabRequest {
                     keytab,
@@ -355,7 +355,7 @@ impl ComputerAccount {
         if !run_with_password(&mut join, &password)?.status.success() {
             bail!("adcli has failed; nothing was changed in the cluster");
         }
-        Ok(holdfast_input::read_file(&keytab, SizeLimit::KEYTAB)?)
+        Ok(holdfast_system::input::read_file(&keytab, SizeLimit::KEYTAB)?)
     }
 
     /// True if the domain has an account with the name of the cluster.

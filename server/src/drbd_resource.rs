@@ -5,9 +5,9 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
-use holdfast_cli::CommandResult;
 use holdfast_host::data_directory::{with_path, write_atomically};
 use holdfast_mounter::Program;
+use holdfast_terminal::CommandResult;
 
 pub const RESOURCE_DIRECTORY: &str = "/etc/drbd.d";
 const SECTOR_BYTES: u64 = 512;

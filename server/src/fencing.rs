@@ -2,8 +2,8 @@
 
 use holdfast_admin::pb;
 use holdfast_admin::pb::fencing::Means;
-use holdfast_cli::json;
 use holdfast_proto::types::{DateTime, FileTime};
+use holdfast_terminal::json;
 use serde_json::{Value, json};
 
 /// A line for each proof, and for each incarnation without one.

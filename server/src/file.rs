@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use anyhow::bail;
 use clap::Subcommand;
 use holdfast_admin::{AdminClient, pb};
-use holdfast_cli::node_selector::{NodeSelector, print_success};
-use holdfast_cli::{CommandResult, block_on};
 use holdfast_proto::types::{AccessMask, FoldedName, ShareAccess};
+use holdfast_terminal::node_selector::{NodeSelector, print_success};
+use holdfast_terminal::{CommandResult, block_on};
 use serde_json::{Value, json};
 
 use super::file_paths;

@@ -2,10 +2,10 @@
 
 use clap::Args;
 use holdfast_admin::pb;
-use holdfast_cli::CommandResult;
-use holdfast_cli::json;
-use holdfast_cli::node_selector::NodeSelector;
-use holdfast_input::printable;
+use holdfast_system::input::printable;
+use holdfast_terminal::CommandResult;
+use holdfast_terminal::json;
+use holdfast_terminal::node_selector::NodeSelector;
 use serde_json::{Value, json};
 
 use super::file::{format_access, format_serving_node, resolve_paths};

@@ -3,9 +3,9 @@
 use anyhow::anyhow;
 use clap::Subcommand;
 use holdfast_admin::pb;
-use holdfast_cli::node_selector::{NodeSelector, print_success};
-use holdfast_cli::{CommandResult, block_on};
 use holdfast_proto::types::FoldedName;
+use holdfast_terminal::node_selector::{NodeSelector, print_success};
+use holdfast_terminal::{CommandResult, block_on};
 use serde_json::{Value, json};
 
 use super::listing::{ListFormat, TableColumns};

@@ -6,10 +6,10 @@ use std::time::Duration;
 use anyhow::bail;
 use holdfast_admin::health::{Health, HealthState, assess, has_quorum};
 use holdfast_admin::{AdminClient, pb};
-use holdfast_cli::block_on;
-use holdfast_cli::node_selector::NodeSelector;
 use holdfast_cluster::clock::HostClock;
 use holdfast_cluster::ports::Clock;
+use holdfast_terminal::block_on;
+use holdfast_terminal::node_selector::NodeSelector;
 use tokio::time::{Instant, timeout};
 
 /// How long the node may take to report its status. That is longer than it waits for a quorum.

@@ -4,8 +4,8 @@
 use std::io::{self, IsTerminal};
 
 use clap::Args;
-use holdfast_cli::json;
-use holdfast_input::printable;
+use holdfast_system::input::printable;
+use holdfast_terminal::json;
 use serde_json::Value;
 
 /// Headings of a table, each with a function that returns the cell of an item.

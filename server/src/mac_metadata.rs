@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{anyhow, bail};
 use clap::Args;
-use holdfast_cli::node_selector::print_success;
-use holdfast_cli::{CommandResult, block_on};
 use holdfast_proto::types::VolumeId;
+use holdfast_terminal::node_selector::print_success;
+use holdfast_terminal::{CommandResult, block_on};
 use holdfast_vfs::byte_names::encode_name;
 use holdfast_vfs::local::{LocalVolume, VolumeIdFile};
 use holdfast_vfs::mac_metadata::{ScanOptions, scan};

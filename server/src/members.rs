@@ -6,14 +6,14 @@ use anyhow::bail;
 use clap::Args;
 use holdfast_admin::pb::change_members_request::Change;
 use holdfast_admin::{AdminClient, pb};
-use holdfast_cli::CommandResult;
-use holdfast_cli::argument_values::{
-    parse_new_node_id, parse_node_address, parse_node_id, parse_seconds,
-};
-use holdfast_cli::node_selector::{NodeSelector, print_success};
 use holdfast_cluster::peer_address::PeerAddress;
 use holdfast_doctor::reachability;
 use holdfast_proto::types::NodeId;
+use holdfast_terminal::CommandResult;
+use holdfast_terminal::argument_values::{
+    parse_new_node_id, parse_node_address, parse_node_id, parse_seconds,
+};
+use holdfast_terminal::node_selector::{NodeSelector, print_success};
 
 use crate::progress_poller::ProgressPoller;
 

@@ -8,8 +8,6 @@ use std::time::Duration;
 use anyhow::{anyhow, bail};
 use clap::Args;
 use futures::future::join_all;
-use holdfast_cli::node_selector::{ConfigFileArgument, print_success};
-use holdfast_cli::{CommandResult, block_on};
 use holdfast_device::DeviceKind;
 use holdfast_host::config::NodeConfig;
 use holdfast_host::data_directory::DataDirectory;
@@ -17,6 +15,8 @@ use holdfast_host::fence::unfence;
 use holdfast_host::mounts::{self, RemountRequest, UnmountMode};
 use holdfast_mounter::{MovingVolume, NodeIds, Risk, SOCKET, check_configuration_access};
 use holdfast_proto::types::VolumeId;
+use holdfast_terminal::node_selector::{ConfigFileArgument, print_success};
+use holdfast_terminal::{CommandResult, block_on};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::sleep;
 

@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
-use holdfast_cli::node_selector::DEFAULT_CONFIG_FILE;
 use holdfast_host::cluster_identity::DEFAULT_NAME;
 use holdfast_host::config::NodeConfig;
 use holdfast_host::data_directory::DataDirectory;
 use holdfast_proto::types::Guid;
+use holdfast_terminal::node_selector::DEFAULT_CONFIG_FILE;
 
 use crate::node_account::NodeAccount;
 

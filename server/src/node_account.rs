@@ -118,8 +118,10 @@ pub const FULL_DIRECTORY_ACCESS: Access =
 /// The groups of the node's process, which include those that only its unit gives it. None if no process of `user` has
 /// the recorded id.
 fn groups_of_running_node(directory: &DataDirectory, user: u32) -> Option<(u32, Vec<u32>)> {
-    let pid =
-        holdfast_input::read_text_file(&directory.pid_file(), holdfast_input::SizeLimit::ANSWER);
+    let pid = holdfast_system::input::read_text_file(
+        &directory.pid_file(),
+        holdfast_system::input::SizeLimit::ANSWER,
+    );
     let pid: u32 = pid.ok()?.trim().parse().ok()?;
     let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
     let ids = |key: &str| -> Option<Vec<u32>> {

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use anyhow::anyhow;
 use clap::{Args, Command};
 use clap_complete::Shell;
-use holdfast_cli::CommandResult;
+use holdfast_terminal::CommandResult;
 
 pub const COMPLETIONS_HELP: &str = "For the current shell:\n  source <(holdfast completions bash)\n\n\
     For good:\n  \

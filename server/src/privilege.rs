@@ -2,9 +2,9 @@
 
 use clap::{Args, Subcommand};
 use holdfast_admin::pb;
-use holdfast_cli::node_selector::{NodeSelector, print_success};
-use holdfast_cli::{CommandResult, block_on};
 use holdfast_proto::types::Privileges;
+use holdfast_terminal::node_selector::{NodeSelector, print_success};
+use holdfast_terminal::{CommandResult, block_on};
 use serde_json::json;
 
 use crate::listing::{ListFormat, TableColumns};

@@ -7,9 +7,6 @@ use std::time::Duration;
 use anyhow::anyhow;
 use clap::Args;
 use holdfast_admin::{ActionOutcome, AdminAction, AuditActor, format_age, format_timestamp};
-use holdfast_cli::CommandResult;
-use holdfast_cli::confirmation::confirm;
-use holdfast_cli::node_selector::{ConfigFileArgument, print_success};
 use holdfast_cluster::clock::HostClock;
 use holdfast_cluster::ports::{Clock, RandomSource};
 use holdfast_cluster::raft::SurvivingNode;
@@ -21,6 +18,9 @@ use holdfast_host::config::NodeConfig;
 use holdfast_host::data_directory::{DataDirectory, DataDirectoryLock, chown_to_directory_owner};
 use holdfast_host::random::HostRandom;
 use holdfast_proto::types::{Guid, NodeId, VolumeId};
+use holdfast_terminal::CommandResult;
+use holdfast_terminal::confirmation::confirm;
+use holdfast_terminal::node_selector::{ConfigFileArgument, print_success};
 use holdfast_vfs::local::VolumeIdFile;
 
 pub const LONG_ABOUT: &str = "Continue with one node after most nodes are lost for good.\n\n\

@@ -2,9 +2,9 @@
 
 use clap::Subcommand;
 use holdfast_admin::pb;
-use holdfast_cli::argument_values::{parse_node_id, parse_session_id};
-use holdfast_cli::node_selector::{NodeSelector, print_success};
-use holdfast_cli::{CommandResult, block_on};
+use holdfast_terminal::argument_values::{parse_node_id, parse_session_id};
+use holdfast_terminal::node_selector::{NodeSelector, print_success};
+use holdfast_terminal::{CommandResult, block_on};
 use serde_json::{Value, json};
 
 use super::listing::{ListFormat, TableColumns};

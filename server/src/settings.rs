@@ -6,11 +6,11 @@ use anyhow::anyhow;
 use clap::Args;
 use holdfast_admin::pb;
 use holdfast_admin::pb::import_step::Kind;
-use holdfast_cli::CommandResult;
-use holdfast_cli::confirmation::confirm;
-use holdfast_cli::node_selector::{NodeSelector, print_success};
 use holdfast_host::data_directory::write_atomically;
-use holdfast_input::SizeLimit;
+use holdfast_system::input::SizeLimit;
+use holdfast_terminal::CommandResult;
+use holdfast_terminal::confirmation::confirm;
+use holdfast_terminal::node_selector::{NodeSelector, print_success};
 
 pub const EXPORT_HELP: &str = "Write users, shares, floating addresses and settings of the cluster to a file.\n\n\
     The file contains the password hashes of the users: keep it secret. Only you can read it. People can edit it, and \
@@ -70,7 +70,7 @@ pub async fn export(arguments: ExportSettingsArguments) -> CommandResult {
 
 pub async fn import(arguments: ImportSettingsArguments) -> CommandResult {
     let ImportSettingsArguments { file, replace, dry_run, yes, node } = arguments;
-    let text = holdfast_input::read_text_file(&file, SizeLimit::SETTINGS)
+    let text = holdfast_system::input::read_text_file(&file, SizeLimit::SETTINGS)
         .map_err(|error| error_in_file(&file, error))?;
     let mut client = node.connect().await?;
     let mut request = pb::ImportSettingsRequest { text, replace, ..Default::default() };
@@ -104,7 +104,7 @@ pub fn is_change(step: &pb::ImportStep) -> bool {
 }
 
 pub fn format_step(step: &pb::ImportStep) -> String {
-    let what = holdfast_input::printable(&step.what);
+    let what = holdfast_system::input::printable(&step.what);
     match step.kind() {
         Kind::Adds => format!("add      {what}"),
         Kind::Replaces => format!("change   {what}"),

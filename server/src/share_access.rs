@@ -2,11 +2,11 @@
 
 use clap::Args;
 use holdfast_admin::pb;
-use holdfast_cli::CommandResult;
-use holdfast_cli::json;
-use holdfast_cli::node_selector::{NodeSelector, print_success};
 use holdfast_node::access::{SHARE_CHANGE, SHARE_READ};
 use holdfast_proto::types::AccessMask;
+use holdfast_terminal::CommandResult;
+use holdfast_terminal::json;
+use holdfast_terminal::node_selector::{NodeSelector, print_success};
 use serde_json::{Value, json};
 
 use super::listing::{ListFormat, TableColumns};
@@ -142,7 +142,9 @@ fn format_entry(entry: &pb::ShareAccessEntry) -> String {
     let right = if entry.denied { "denied" } else { access_name(entry.access) };
     match entry.name.is_empty() {
         true => format!("{}  {right}", entry.sid),
-        false => format!("{}  {right}  ({})", holdfast_input::printable(&entry.name), entry.sid),
+        false => {
+            format!("{}  {right}  ({})", holdfast_system::input::printable(&entry.name), entry.sid)
+        }
     }
 }
 

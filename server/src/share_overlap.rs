@@ -7,8 +7,8 @@ use std::collections::btree_map::Entry;
 
 use holdfast_admin::{AdminClient, AdminError, pb};
 use holdfast_doctor::DoctorFinding;
-use holdfast_input::printable;
 use holdfast_proto::types::{AccessMask, FoldedName, Sid};
+use holdfast_system::input::printable;
 use holdfast_vfs::VolumePath;
 use ipnet::IpNet;
 

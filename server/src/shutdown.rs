@@ -3,10 +3,10 @@
 use anyhow::bail;
 use clap::Args;
 use holdfast_admin::{health, pb};
-use holdfast_cli::CommandResult;
-use holdfast_cli::confirmation::confirm;
-use holdfast_cli::node_selector::{NodeSelector, print_success};
-use holdfast_cli::plural::pluralize;
+use holdfast_terminal::CommandResult;
+use holdfast_terminal::confirmation::confirm;
+use holdfast_terminal::node_selector::{NodeSelector, print_success};
+use holdfast_terminal::plural::pluralize;
 
 use crate::node::drain_until_done;
 use crate::progress_poller::ProgressPoller;

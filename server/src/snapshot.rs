@@ -7,10 +7,10 @@ use clap::{Args, Subcommand};
 use holdfast_admin::pb::change_snapshots_request::Change;
 use holdfast_admin::policy_values::{format_interval, parse_interval};
 use holdfast_admin::{AdminClient, pb};
-use holdfast_cli::argument_values::parse_volume_id;
-use holdfast_cli::confirmation::confirm;
-use holdfast_cli::node_selector::{NodeSelector, print_success};
-use holdfast_cli::{CommandResult, block_on};
+use holdfast_terminal::argument_values::parse_volume_id;
+use holdfast_terminal::confirmation::confirm;
+use holdfast_terminal::node_selector::{NodeSelector, print_success};
+use holdfast_terminal::{CommandResult, block_on};
 use serde_json::json;
 
 use crate::listing::{ListFormat, TableColumns};

@@ -5,14 +5,14 @@ use clap::Args;
 use holdfast_admin::health::{self, describe_volume_trouble, volume_troubles};
 use holdfast_admin::pb::node::Standing;
 use holdfast_admin::{AdminError, pb};
-use holdfast_cli::json;
-use holdfast_cli::node_selector::NodeSelector;
-use holdfast_cli::plural::pluralize;
-use holdfast_cli::{CommandResult, block_on};
 use holdfast_cluster::clock::HostClock;
 use holdfast_cluster::ports::Clock;
 use holdfast_host::certificates::{CertificateDirectory, format_date, parse_pem_certificates};
 use holdfast_proto::types::Guid;
+use holdfast_terminal::json;
+use holdfast_terminal::node_selector::NodeSelector;
+use holdfast_terminal::plural::pluralize;
+use holdfast_terminal::{CommandResult, block_on};
 use serde_json::{Value, json};
 
 use super::listing::{Headings, TableColumns, format_table};

@@ -9,7 +9,7 @@ use holdfast_admin::pb;
 use holdfast_admin::pb::node::Standing;
 use holdfast_host::build_info;
 use holdfast_host::certificates::{EXPIRY_WARNING_PERIOD, format_date};
-use holdfast_input::printable;
+use holdfast_system::input::printable;
 use serde_json::{Value, json};
 
 const SECONDS_PER_DAY: u64 = 24 * 60 * 60;

@@ -5,10 +5,10 @@ use std::io::{Read, Seek, SeekFrom, Write};
 use std::process::{Child, Command, Stdio};
 
 use anyhow::{Context, anyhow, bail};
-use holdfast_cli::CommandResult;
 use holdfast_doctor::format_bytes;
-use holdfast_input::printable;
 use holdfast_mounter::Program;
+use holdfast_system::input::printable;
+use holdfast_terminal::CommandResult;
 use rustix::fs::MemfdFlags;
 
 use crate::progress_poller::ProgressPoller;

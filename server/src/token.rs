@@ -8,9 +8,6 @@ use std::time::Duration;
 
 use anyhow::{anyhow, bail};
 use clap::Args;
-use holdfast_cli::CommandResult;
-use holdfast_cli::argument_values::{parse_days, parse_hours, parse_new_node_id};
-use holdfast_cli::node_selector::ConfigFileArgument;
 use holdfast_cluster::clock::HostClock;
 use holdfast_cluster::raft::fetch_parcel;
 use holdfast_host::certificates::{
@@ -21,8 +18,11 @@ use holdfast_host::config::NodeConfig;
 use holdfast_host::data_directory::DataDirectory;
 use holdfast_host::own_address;
 use holdfast_host::random::HostRandom;
-use holdfast_input::SizeLimit;
 use holdfast_proto::types::{Guid, NodeId};
+use holdfast_system::input::SizeLimit;
+use holdfast_terminal::CommandResult;
+use holdfast_terminal::argument_values::{parse_days, parse_hours, parse_new_node_id};
+use holdfast_terminal::node_selector::ConfigFileArgument;
 use zeroize::Zeroizing;
 
 use super::certificates::parse_peer_name;
@@ -155,6 +155,6 @@ pub fn read_token() -> io::Result<Zeroizing<String>> {
     if io::stdin().is_terminal() {
         return rpassword::prompt_password("Token: ").map(Zeroizing::new);
     }
-    holdfast_input::read_line(io::stdin().lock(), SizeLimit::TOKEN)
+    holdfast_system::input::read_line(io::stdin().lock(), SizeLimit::TOKEN)
         .map_err(|error| io::Error::other(format!("standard input: {error}")))
 }

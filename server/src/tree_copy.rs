@@ -8,8 +8,8 @@ use std::io;
 use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::Path;
 
-use holdfast_cli::CommandResult;
 use holdfast_host::data_directory::with_path;
+use holdfast_terminal::CommandResult;
 use holdfast_vfs::local::subvolumes;
 use holdfast_vfs::name_rules::STAGING_DIRECTORY;
 use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags, XattrFlags};

@@ -3,10 +3,10 @@
 use anyhow::{anyhow, bail};
 use clap::{Args, Subcommand};
 use holdfast_admin::{check_stored_user_name, check_user_name, pb};
-use holdfast_cli::argument_values::parse_yes_or_no;
-use holdfast_cli::node_selector::{NodeSelector, print_success};
-use holdfast_cli::{CommandResult, block_on, password};
 use holdfast_proto::types::FoldedName;
+use holdfast_terminal::argument_values::parse_yes_or_no;
+use holdfast_terminal::node_selector::{NodeSelector, print_success};
+use holdfast_terminal::{CommandResult, block_on, password};
 use serde_json::{Value, json};
 
 use super::listing::{ListFormat, TableColumns};

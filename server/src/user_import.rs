@@ -6,10 +6,10 @@ use std::path::PathBuf;
 use anyhow::{Context, anyhow, bail};
 use clap::Args;
 use holdfast_admin::{check_stored_user_name, check_user_name, pb};
-use holdfast_cli::CommandResult;
-use holdfast_cli::node_selector::{NodeSelector, print_success};
-use holdfast_input::SizeLimit;
 use holdfast_proto::types::FoldedName;
+use holdfast_system::input::SizeLimit;
+use holdfast_terminal::CommandResult;
+use holdfast_terminal::node_selector::{NodeSelector, print_success};
 
 pub const LONG_ABOUT: &str = "Add users of a Samba server with their passwords, from the output of `pdbedit -Lw`.\n\n\
     Either all users of the file are added or none. Accounts of computers and accounts without a password are left out, \
@@ -57,7 +57,7 @@ pub enum AccountLine {
 
 pub async fn run(arguments: ImportUsersArguments) -> CommandResult {
     let ImportUsersArguments { file, replace, node } = arguments;
-    let content = holdfast_input::read_text_file(&file, SizeLimit::USER_LIST)
+    let content = holdfast_system::input::read_text_file(&file, SizeLimit::USER_LIST)
         .map_err(|error| anyhow!("{}: {error}", file.display()))?;
     let ParsedAccounts { accounts, skipped } = parse(&content)?;
     let mut client = node.connect().await?;
@@ -96,7 +96,7 @@ fn parse(content: &str) -> anyhow::Result<ParsedAccounts> {
     let mut errors = Vec::new();
     let mut line_by_name = BTreeMap::new();
     for (line, text) in (1..).zip(content.lines()) {
-        let text = holdfast_input::trim_line(text);
+        let text = holdfast_system::input::trim_line(text);
         if text.is_empty() || text.starts_with('#') {
             continue;
         }

@@ -8,11 +8,11 @@ use clap::{Args, Subcommand};
 use holdfast_admin::moving_volumes::state;
 use holdfast_admin::pb::change_volume_request::Action;
 use holdfast_admin::{AdminClient, pb};
-use holdfast_cli::argument_values::{parse_node_id, parse_volume_id};
-use holdfast_cli::node_selector::{NodeSelector, print_success};
-use holdfast_cli::plural::pluralize;
-use holdfast_cli::{CommandResult, block_on, json};
-use holdfast_input::printable;
+use holdfast_system::input::printable;
+use holdfast_terminal::argument_values::{parse_node_id, parse_volume_id};
+use holdfast_terminal::node_selector::{NodeSelector, print_success};
+use holdfast_terminal::plural::pluralize;
+use holdfast_terminal::{CommandResult, block_on, json};
 use serde_json::{Value, json};
 
 use self::disk_replacement::ReplaceDiskArguments;

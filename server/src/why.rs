@@ -3,9 +3,9 @@
 use anyhow::bail;
 use clap::Args;
 use holdfast_admin::pb;
-use holdfast_cli::json;
-use holdfast_cli::node_selector::NodeSelector;
-use holdfast_cli::{CommandResult, block_on};
+use holdfast_terminal::json;
+use holdfast_terminal::node_selector::NodeSelector;
+use holdfast_terminal::{CommandResult, block_on};
 use serde_json::{Value, json};
 
 use super::file_paths;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::{anyhow, bail};
 use holdfast_cluster::planted::PlantedBug;
-use holdfast_input::SizeLimit;
+use holdfast_system::input::SizeLimit;
 use madsim::runtime::Runtime;
 use parking_lot::Mutex;
 
@@ -74,7 +74,7 @@ fn arguments() -> Option<WorkerArguments> {
 }
 
 fn plan() -> anyhow::Result<Plan> {
-    let text = holdfast_input::read_text(std::io::stdin(), SizeLimit::PLAN)?;
+    let text = holdfast_system::input::read_text(std::io::stdin(), SizeLimit::PLAN)?;
     let plan = PlanFile::new("the worker's plan", text).plan(None, None)?;
     match plan.planted {
         Some(bug) if !plant(bug) => bail!("this worker was built without planted bugs"),

@@ -23,7 +23,7 @@ const NEVER_KNOWS: &[(&str, &[&str], &str)] = &[
     ("server/node/src/gate", &["NtStatus", "holdfast_proto::msg"], "the gate knows no messages"),
     ("server/node/src/access", &["NtStatus"], "access control lists are pure"),
     ("proto/client", PRODUCT_CRATES, "clients must be able to disagree with the server"),
-    ("sim/model", PRODUCT_CRATES, "a mistake that model and server share is invisible"),
+    ("proto/model", PRODUCT_CRATES, "a mistake that model and server share is invisible"),
     ("sim/src/clients", SERVER_CRATES, "clients must be able to disagree with the server"),
     ("sim/src", COMMAND_LINE_CRATES, "the simulator does not compile the command line"),
     ("tests/src", PRODUCT_CRATES, "runners judge from outside"),
@@ -34,7 +34,7 @@ const PRODUCT_CRATES: &[&str] = &[
     "holdfast_server",
     "holdfast_chaos",
     "holdfast_bench",
-    "holdfast_cli",
+    "holdfast_terminal",
     "holdfast_mounter",
     "holdfast_admin",
     "holdfast_smb",
@@ -45,13 +45,12 @@ const PRODUCT_CRATES: &[&str] = &[
     "holdfast_host",
     "holdfast_device",
     "holdfast_vfs",
-    "holdfast_input",
-    "holdfast_mounts",
+    "holdfast_system",
     "holdfast_cluster",
     "holdfast_machine",
 ];
 const COMMAND_LINE_CRATES: &[&str] = PRODUCT_CRATES.split_at(6).0;
-const SERVER_CRATES: &[&str] = PRODUCT_CRATES.split_at(16).0;
+const SERVER_CRATES: &[&str] = PRODUCT_CRATES.split_at(15).0;
 
 /// The top-level modules of a crate, from the lowest layer to the highest. A module imports from no higher layer.
 /// [`OTHER_MODULES`] stands for the root of the crate and all modules that are not named. Cargo keeps the order of the crates

@@ -81,7 +81,7 @@ pub fn check_single_pattern(pattern: &str) -> Result<(), InvalidValue> {
 pub fn parse_interval(text: &str) -> Result<u64, InvalidValue> {
     let seconds = match text.trim().strip_suffix('d') {
         Some(days) => days.parse::<u32>().ok().map(|days| u64::from(days) * 86_400),
-        None => holdfast_input::parse_duration(text)
+        None => holdfast_system::duration::parse_duration(text)
             .filter(|it| it.subsec_nanos() == 0)
             .map(|it| it.as_secs()),
     };

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{anyhow, bail};
-use holdfast_cli::share_address::ServerAddress;
 use holdfast_client::connection::{ClientConnection, ConnectionMonitor, LeaseCache};
 use holdfast_client::{
     ClientOffer, LogonAttempt, LogonError, LogonStep, ResponseTimeouts, ShareSession, SmbConnection,
@@ -24,6 +23,7 @@ use holdfast_proto::types::{
     LeaseKey, LeaseState, OplockLevel, SessionId, ShareAccess,
 };
 use holdfast_proto::{NtStatus, Opcode};
+use holdfast_terminal::share_address::ServerAddress;
 use parking_lot::Mutex;
 use tokio::net::lookup_host;
 use tokio::time::timeout;

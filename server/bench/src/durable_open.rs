@@ -1,11 +1,11 @@
 //! An open that outlives the connection of its client.
 
-use holdfast_cli::share_address::ServerAddress;
 use holdfast_proto::msg::CreateRequest;
 use holdfast_proto::msg::create::{
     DurableHandleFlags, DurableHandleReconnectV2, DurableHandleRequestV2,
 };
 use holdfast_proto::types::{CreateGuid, FileId, LeaseKey, OplockLevel};
+use holdfast_terminal::share_address::ServerAddress;
 
 use super::client::{
     BenchClient, LogonSettings, RequestError, new_guid, open_request, rwh_lease_context,

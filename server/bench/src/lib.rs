@@ -22,11 +22,11 @@ use std::time::Duration;
 
 use anyhow::{anyhow, bail};
 use clap::{Args, ValueEnum};
-use holdfast_cli::share_address::{self, ShareAddress};
-use holdfast_cli::stop_signal::StopToken;
-use holdfast_cli::{CommandResult, argument_values, json, password};
 use holdfast_proto::NtStatus;
 use holdfast_proto::types::SessionId;
+use holdfast_terminal::share_address::{self, ShareAddress};
+use holdfast_terminal::stop_signal::StopToken;
+use holdfast_terminal::{CommandResult, argument_values, json, password};
 use tokio::time::{Instant, sleep};
 use work_directory::WorkDirectory;
 

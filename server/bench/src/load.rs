@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use holdfast_cli::stop_signal::StopToken;
+use holdfast_terminal::stop_signal::StopToken;
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -106,7 +106,7 @@ async fn join_workers(mut tasks: JoinSet<Result<(), RequestError>>) -> Result<()
 
 #[cfg(test)]
 mod tests {
-    use holdfast_cli::share_address::ServerAddress;
+    use holdfast_terminal::share_address::ServerAddress;
 
     use super::*;
 

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 use futures::future::{join_all, try_join_all};
-use holdfast_cli::share_address::ServerAddress;
-use holdfast_cli::stop_signal::StopToken;
 use holdfast_proto::types::SessionId;
+use holdfast_terminal::share_address::ServerAddress;
+use holdfast_terminal::stop_signal::StopToken;
 
 use super::client::{BenchClient, LogonSettings, RequestError, new_guid};
 use super::disk_io::{self, DiskWorkload};

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use bytes::Bytes;
-use holdfast_cli::share_address::ServerAddress;
 use holdfast_proto::msg::create::DurableHandleFlags;
 use holdfast_proto::msg::lock::{LockElement, LockFlags};
 use holdfast_proto::msg::{LockRequest, ReadRequest, Response, WriteRequest};
 use holdfast_proto::types::{AccessMask, CreateOptions, SessionId};
 use holdfast_proto::{NtStatus, Opcode};
+use holdfast_terminal::share_address::ServerAddress;
 use tokio::time::Instant;
 
 use super::client::{BenchClient, LogonSettings, RequestError, create_request, new_guid};

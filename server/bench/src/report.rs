@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use holdfast_cli::json;
 use holdfast_client::ShareSession;
 use holdfast_proto::crypto::{Cipher, SigningAlgorithm};
 use holdfast_proto::msg::tree_connect::ShareCapabilities;
 use holdfast_proto::types::Dialect;
+use holdfast_terminal::json;
 use serde_json::{Value, json};
 
 use super::measurement::{

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 
 use anyhow::{Context, anyhow, bail};
 use clap::{Args, Subcommand};
-use holdfast_cli::CommandResult;
-use holdfast_input::SizeLimit;
+use holdfast_system::input::SizeLimit;
+use holdfast_terminal::CommandResult;
 use http_body_util::{BodyExt, Empty, Limited};
 use hyper::body::Bytes;
 use hyper::header::HOST;
@@ -129,9 +129,10 @@ impl FaultCommand {
 impl FaultArguments {
     fn control_url(&self) -> anyhow::Result<String> {
         if let Some(file) = &self.info_file {
-            let text = holdfast_input::read_text_file(file, SizeLimit::CONFIGURATION).map_err(
-                |error| anyhow!("{}: {error}; does `holdfast dev` run?", file.display()),
-            )?;
+            let text = holdfast_system::input::read_text_file(file, SizeLimit::CONFIGURATION)
+                .map_err(|error| {
+                    anyhow!("{}: {error}; does `holdfast dev` run?", file.display())
+                })?;
             let info: Value = serde_json::from_str(&text).unwrap_or_default();
             let url = info["control"].as_str().map(str::to_owned);
             return url.with_context(|| {
@@ -146,7 +147,7 @@ impl FaultArguments {
 pub fn run(arguments: &FaultArguments) -> CommandResult {
     let (method, route) = arguments.command.request();
     let url = format!("{}/{route}", arguments.control_url()?.trim_end_matches('/'));
-    let response = holdfast_cli::block_on(send(method, &url))?;
+    let response = holdfast_terminal::block_on(send(method, &url))?;
     let lines = if arguments.json {
         vec![response.to_string()]
     } else {

@@ -42,12 +42,12 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
 use clap::Args;
-use holdfast_cli::node_selector::ExplicitNodeSelector;
-use holdfast_cli::{CommandResult, argument_values};
 use holdfast_cluster::ports::RandomSource as _;
 use holdfast_host::config::NODES_MAX;
 use holdfast_host::data_directory::DataDirectory;
 use holdfast_host::random::HostRandom;
+use holdfast_terminal::node_selector::ExplicitNodeSelector;
+use holdfast_terminal::{CommandResult, argument_values};
 use scheduled_fault::ScheduledFault;
 use tokio::net::TcpListener;
 use tokio::time::Instant;

@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use anyhow::{anyhow, bail};
 use holdfast_host::config::NODES_MAX;
-use holdfast_input::{SizeLimit, parse_duration};
 use holdfast_proto::types::NodeId;
+use holdfast_system::duration::parse_duration;
+use holdfast_system::input::SizeLimit;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
@@ -55,7 +56,7 @@ impl ChaosPlan {
     /// The first error, with its line and a remedy.
     pub fn read(file: &Path) -> anyhow::Result<ChaosPlan> {
         let name = file.display().to_string();
-        let text = holdfast_input::read_text_file(file, SizeLimit::PLAN)
+        let text = holdfast_system::input::read_text_file(file, SizeLimit::PLAN)
             .map_err(|error| anyhow!("{name}: {error}"))?;
         ChaosPlan::parse(&name, &text)
     }
@@ -66,7 +67,7 @@ impl ChaosPlan {
             let span = error.span().unwrap_or_default();
             source.error_at(
                 &span,
-                holdfast_input::explain_syntax_error(text, span.start, error.message()),
+                holdfast_system::input::explain_syntax_error(text, span.start, error.message()),
             )
         })?;
         let mut plan = ChaosPlan::default();

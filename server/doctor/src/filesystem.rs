@@ -1,6 +1,6 @@
 //! Evaluates a file system by its type and options.
 
-use holdfast_mounts::MountEntry;
+use holdfast_system::mounts::MountEntry;
 use holdfast_vfs::MountReport;
 
 use super::finding::DoctorFinding;
@@ -215,7 +215,7 @@ pub fn evaluate_watches(subject: &str, mount: &MountEntry) -> Option<DoctorFindi
 mod tests {
     use std::path::Path;
 
-    use holdfast_mounts::MountTable;
+    use holdfast_system::mounts::MountTable;
 
     use super::super::finding::Severity;
     use super::*;

@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 
 use anyhow::bail;
 use clap::Args;
-use holdfast_cli::CommandResult;
 use holdfast_host::data_directory::{with_path, write_atomically};
 use holdfast_mounter::Program;
+use holdfast_terminal::CommandResult;
 use holdfast_vfs::local::subvolumes;
 
 use super::names_in;

@@ -4,7 +4,7 @@ use std::io;
 use std::path::Path;
 
 use anyhow::{anyhow, bail};
-use holdfast_input::printable;
+use holdfast_system::input::printable;
 use holdfast_vfs::VolumePath;
 use serde::{Deserialize, Serialize};
 

@@ -18,11 +18,11 @@ use std::path::{Path, PathBuf};
 use anyhow::bail;
 use clap::{Args, Subcommand};
 use holdfast_admin::pb;
-use holdfast_cli::argument_values::parse_volume_id;
-use holdfast_cli::{CommandResult, block_on};
 use holdfast_cluster::clock::HostClock;
 use holdfast_cluster::ports::Clock;
 use holdfast_host::config::NodeConfig;
+use holdfast_terminal::argument_values::parse_volume_id;
+use holdfast_terminal::{CommandResult, block_on};
 use holdfast_vfs::local::subvolumes;
 
 pub use self::settings::is_configured;

@@ -9,12 +9,12 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use anyhow::{anyhow, bail};
-use holdfast_cli::CommandResult;
 use holdfast_cluster::clock::HostClock;
 use holdfast_cluster::ports::Clock;
 use holdfast_doctor::format_bytes;
 use holdfast_host::data_directory::with_path;
 use holdfast_mounter::EvictableLock;
+use holdfast_terminal::CommandResult;
 use holdfast_vfs::SnapshotAccess;
 use holdfast_vfs::local::subvolumes;
 

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::bail;
 use clap::Args;
-use holdfast_cli::CommandResult;
 use holdfast_mounter::Program;
+use holdfast_terminal::CommandResult;
 
 #[derive(Args)]
 pub struct RecoveryKeyArguments {

@@ -10,10 +10,10 @@ use anyhow::{Context, anyhow, bail};
 use clap::Args;
 use holdfast_admin::format_timestamp;
 use holdfast_chaos::shell::shell_quote;
-use holdfast_cli::confirmation::confirm;
-use holdfast_cli::{CommandResult, block_on};
 use holdfast_host::data_directory::{DataDirectory, with_path, write_atomically};
-use holdfast_input::printable;
+use holdfast_system::input::printable;
+use holdfast_terminal::confirmation::confirm;
+use holdfast_terminal::{CommandResult, block_on};
 use holdfast_vfs::byte_names::encode_name;
 use holdfast_vfs::local::{remove_orphans_of_subvolumes, subvolumes};
 use holdfast_vfs::name_rules::{

@@ -10,11 +10,11 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
 use holdfast_admin::pb;
-use holdfast_cli::{CommandResult, block_on};
 use holdfast_doctor::format_bytes;
 use holdfast_host::data_directory::DataDirectory;
-use holdfast_input::printable;
 use holdfast_proto::types::VolumeId;
+use holdfast_system::input::printable;
+use holdfast_terminal::{CommandResult, block_on};
 use holdfast_vfs::SnapshotAccess;
 use holdfast_vfs::byte_names::encode_name;
 use holdfast_vfs::local::subvolumes;

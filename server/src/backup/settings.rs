@@ -9,12 +9,12 @@ use anyhow::{Context, anyhow, bail};
 use clap::Args;
 use holdfast_admin::pb;
 use holdfast_admin::policy_values::{format_interval, parse_interval};
-use holdfast_cli::CommandResult;
-use holdfast_cli::confirmation::confirm;
-use holdfast_cli::node_selector::print_success;
 use holdfast_host::data_directory::{with_path, write_atomically};
-use holdfast_input::{SizeLimit, printable};
 use holdfast_mounter::Program;
+use holdfast_system::input::{SizeLimit, printable};
+use holdfast_terminal::CommandResult;
+use holdfast_terminal::confirmation::confirm;
+use holdfast_terminal::node_selector::print_success;
 use holdfast_vfs::local::subvolumes;
 use holdfast_vfs::name_rules::BACKUP_DIRECTORY;
 use serde::{Deserialize, Serialize};
@@ -110,7 +110,7 @@ impl BackupDirectory {
             return Ok(None);
         }
         let read = || {
-            let text = holdfast_input::read_text_file(&file, SizeLimit::CONFIGURATION)?;
+            let text = holdfast_system::input::read_text_file(&file, SizeLimit::CONFIGURATION)?;
             let settings: BackupSettings = serde_json::from_str(&text)?;
             parse_destination(&settings.target)?;
             check_recipient(&settings.recipient)?;

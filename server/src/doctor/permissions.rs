@@ -5,8 +5,8 @@ use std::path::Path;
 use holdfast_admin::pb;
 use holdfast_doctor::DoctorFinding;
 use holdfast_host::config::NodeConfig;
-use holdfast_input::printable;
 use holdfast_proto::types::VolumeId;
+use holdfast_system::input::printable;
 use holdfast_vfs::name_rules::{DOCTOR_DIRECTORY, STAGING_DIRECTORY};
 
 use crate::directory_access;

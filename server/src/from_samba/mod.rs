@@ -22,10 +22,10 @@ use std::path::PathBuf;
 
 use anyhow::{anyhow, ensure};
 use clap::Args;
-use holdfast_cli::node_selector::{ConfigFileArgument, print_success};
-use holdfast_cli::{CommandResult, json};
 use holdfast_host::data_directory::write_atomically;
 use holdfast_proto::types::VolumeId;
+use holdfast_terminal::node_selector::{ConfigFileArgument, print_success};
+use holdfast_terminal::{CommandResult, json};
 
 use self::accounts::SambaAccounts;
 use self::conversion::SambaConversion;

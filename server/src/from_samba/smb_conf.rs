@@ -6,7 +6,7 @@ use std::path::Path;
 
 use anyhow::{anyhow, bail, ensure};
 use holdfast_cluster::state::limits;
-use holdfast_input::{InputError, SizeLimit};
+use holdfast_system::input::{InputError, SizeLimit};
 
 use super::parameter_tables::UNKNOWN;
 use super::parameters::{self, ParameterStatus, key_of};
@@ -263,9 +263,9 @@ impl ConfReader {
 
 /// Old files have comments in Latin-1. A value with such bytes is refused later, if it matters.
 fn read_text(path: &Path) -> Result<String, InputError> {
-    let bytes = holdfast_input::read_file(path, SizeLimit::CONFIGURATION)?;
-    holdfast_input::decode(&bytes)
-        .or_else(|_| holdfast_input::decode(String::from_utf8_lossy(&bytes).as_bytes()))
+    let bytes = holdfast_system::input::read_file(path, SizeLimit::CONFIGURATION)?;
+    holdfast_system::input::decode(&bytes)
+        .or_else(|_| holdfast_system::input::decode(String::from_utf8_lossy(&bytes).as_bytes()))
 }
 
 /// Joins continued lines, and shortens each run of white space to its first character. A comment is never continued.

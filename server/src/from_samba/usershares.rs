@@ -5,7 +5,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use holdfast_input::printable;
+use holdfast_system::input::printable;
 
 use super::smb_conf::SambaConfig;
 use crate::tree_copy::entry_names;

@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use anyhow::{anyhow, bail};
 use holdfast_admin::pb;
-use holdfast_cli::CommandResult;
 use holdfast_cluster::clock::HostClock;
 use holdfast_cluster::ports::Clock;
 use holdfast_host::config::NodeConfig;
+use holdfast_terminal::CommandResult;
 
 use super::StateDirectory;
 use crate::backup;

@@ -7,7 +7,7 @@ use holdfast_admin::health::{self, HealthState};
 use holdfast_admin::{AdminError, format_timestamp, pb};
 use holdfast_host::config::NodeConfig;
 use holdfast_host::notification::Notification;
-use holdfast_input::printable;
+use holdfast_system::input::printable;
 
 use super::incident::{Incident, Occasion, topic_of};
 

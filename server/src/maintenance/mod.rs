@@ -15,11 +15,11 @@ use std::time::Duration;
 use anyhow::{anyhow, bail};
 use clap::{Args, Subcommand};
 use holdfast_admin::{AdminClient, AdminError, pb};
-use holdfast_cli::node_selector::ConfigFileArgument;
-use holdfast_cli::{CommandResult, block_on};
 use holdfast_host::config::NodeConfig;
 use holdfast_host::data_directory::DataDirectory;
-use holdfast_input::printable;
+use holdfast_system::input::printable;
+use holdfast_terminal::node_selector::ConfigFileArgument;
+use holdfast_terminal::{CommandResult, block_on};
 use tokio::time::sleep;
 
 use self::backup::BackupScheduler;

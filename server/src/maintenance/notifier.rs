@@ -5,11 +5,11 @@ use std::time::Duration;
 use futures::future::join_all;
 use holdfast_admin::health::HealthState;
 use holdfast_admin::{AdminError, pb};
-use holdfast_cli::CommandResult;
 use holdfast_cluster::clock::HostClock;
 use holdfast_cluster::ports::Clock;
 use holdfast_doctor::reachability;
 use holdfast_host::config::NodeConfig;
+use holdfast_terminal::CommandResult;
 
 use super::incident::{Incident, Occasion, TopicHistory, elect};
 use super::message::Verdict;

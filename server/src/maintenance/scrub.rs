@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
 use holdfast_admin::pb;
-use holdfast_cli::{CommandResult, block_on};
 use holdfast_cluster::clock::HostClock;
 use holdfast_cluster::ports::Clock;
 use holdfast_host::config::NodeConfig;
-use holdfast_input::printable;
 use holdfast_mounter::MovingVolume;
 use holdfast_mounter::scrub::{self, ScrubOutcome};
+use holdfast_system::input::printable;
+use holdfast_terminal::{CommandResult, block_on};
 
 use super::{MaintenanceArguments, StateDirectory, read_status};
 use crate::mount_helper::moving_volumes;

@@ -9,9 +9,9 @@ use std::time::{Duration, UNIX_EPOCH};
 use anyhow::bail;
 use clap::Args;
 use holdfast_admin::{VolumeRecord, pb};
-use holdfast_cli::CommandResult;
 use holdfast_host::data_directory::{with_path, write_atomically};
 use holdfast_host::notification::Delivery;
+use holdfast_terminal::CommandResult;
 use prost::Message;
 
 use super::incident::Incident;

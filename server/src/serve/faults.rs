@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
-use holdfast_cli::{CommandResult, block_on};
 use holdfast_host::fence::{
     FenceEvidence, FenceHistory, FenceRecord, ProcessHandle, Signal, process_start_time,
 };
 use holdfast_node::faults::{FencedNode, NodeFault, NodeFaultInjector};
+use holdfast_terminal::{CommandResult, block_on};
 use rustix::process::{getpid, kill_process};
 use tokio::time::{sleep, timeout};
 

@@ -24,8 +24,6 @@ use std::time::Duration;
 
 use anyhow::{anyhow, bail};
 use clap::Args;
-use holdfast_cli::CommandResult;
-use holdfast_cli::node_selector::ConfigFileArgument;
 use holdfast_cluster::clock::HostClock;
 use holdfast_cluster::command::NodeIdentity;
 use holdfast_cluster::ports::Clock;
@@ -38,6 +36,8 @@ use holdfast_host::data_directory::{
 use holdfast_host::fence::declared_watchdog_seconds;
 use holdfast_host::random::HostRandom;
 use holdfast_proto::types::VolumeId;
+use holdfast_terminal::CommandResult;
+use holdfast_terminal::node_selector::ConfigFileArgument;
 use holdfast_vfs::local::BLOCKING_THREADS_MAX;
 use tokio::signal::unix::{SignalKind, signal};
 

@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
 use clap::Args;
-use holdfast_cli::confirmation::ask;
 use holdfast_cluster::peer_address::{DnsName, PeerHost};
 use holdfast_host::addresses::InterfaceSource;
 use holdfast_host::addresses::linux::HostInterfaces;
@@ -17,6 +16,7 @@ use holdfast_host::own_address::{
     DISTANT_ADDRESS, is_address_of_this_host, source_address_towards,
 };
 use holdfast_host::random::HostRandom;
+use holdfast_terminal::confirmation::ask;
 use serde::{Deserialize, Serialize};
 
 use super::fence_choice::{FenceChoice, FenceOptions};

@@ -4,12 +4,12 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::bail;
-use holdfast_cli::confirmation::confirm;
-use holdfast_cli::node_selector::DEFAULT_CONFIG_FILE;
-use holdfast_cli::{CommandResult, block_on};
 use holdfast_cluster::raft::SurvivingNode;
 use holdfast_host::config::NodeConfig;
 use holdfast_host::data_directory::{DataDirectory, DataDirectoryLock, chown_to_directory_owner};
+use holdfast_terminal::confirmation::confirm;
+use holdfast_terminal::node_selector::DEFAULT_CONFIG_FILE;
+use holdfast_terminal::{CommandResult, block_on};
 
 use super::choices::SetupChoices;
 use super::installation;

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, bail};
 use holdfast_doctor::format_bytes;
-use holdfast_input::printable;
 use holdfast_mounter::Program;
+use holdfast_system::input::printable;
 use rustix::fs::{Mode, OFlags};
 use serde::Deserialize;
 

@@ -6,9 +6,9 @@ use std::path::Path;
 
 use anyhow::{Context, anyhow, bail};
 use clap::Args;
-use holdfast_cli::confirmation::ask;
 use holdfast_cluster::peer_address::PeerHost;
 use holdfast_host::config::quoted;
+use holdfast_terminal::confirmation::ask;
 use serde::{Deserialize, Serialize};
 
 use super::storage::StorageKind;

@@ -7,8 +7,6 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use anyhow::{Context, anyhow, bail};
-use holdfast_cli::node_selector::DEFAULT_CONFIG_FILE;
-use holdfast_cli::{CommandResult, block_on};
 use holdfast_cluster::clock::HostClock;
 use holdfast_host::addresses::InterfaceSource;
 use holdfast_host::addresses::linux::HostInterfaces;
@@ -20,8 +18,10 @@ use holdfast_host::config::{ConfigError, NodeConfig};
 use holdfast_host::data_directory::{DataDirectory, InitMode, with_path, write_atomically};
 use holdfast_host::notification::SENDMAIL;
 use holdfast_host::random::HostRandom;
-use holdfast_input::{SizeLimit, printable};
 use holdfast_proto::types::Guid;
+use holdfast_system::input::{SizeLimit, printable};
+use holdfast_terminal::node_selector::DEFAULT_CONFIG_FILE;
+use holdfast_terminal::{CommandResult, block_on};
 use holdfast_vfs::local::VolumeIdFile;
 use holdfast_vfs::name_rules::STAGING_DIRECTORY;
 use rustix::net::netdevice;
@@ -77,7 +77,7 @@ fn ensure_configuration_is_replaceable(own_text: Option<&str>) -> CommandResult 
     if !file.try_exists().map_err(|error| with_path(file, &error))? {
         return Ok(());
     }
-    let read = |file| holdfast_input::read_text_file(file, SizeLimit::CONFIGURATION);
+    let read = |file| holdfast_system::input::read_text_file(file, SizeLimit::CONFIGURATION);
     let found = read(file).map_err(|error| anyhow!("{DEFAULT_CONFIG_FILE}: {error}"))?;
     let is_example = read(Path::new(EXAMPLE_CONFIG_FILE)).is_ok_and(|example| example == found);
     if !is_example && own_text != Some(&found) {

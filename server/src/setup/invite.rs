@@ -10,13 +10,13 @@ use clap::Args;
 use holdfast_admin::pb::change_members_request::Change;
 use holdfast_admin::pb::contact::State;
 use holdfast_admin::{AdminClient, health, pb};
-use holdfast_cli::argument_values::parse_node_id;
-use holdfast_cli::confirmation::confirm;
-use holdfast_cli::node_selector::{DEFAULT_CONFIG_FILE, print_success};
-use holdfast_cli::{CommandResult, block_on};
 use holdfast_cluster::peer_address::PeerHost;
 use holdfast_host::config::NodeConfig;
 use holdfast_host::data_directory::DataDirectory;
+use holdfast_terminal::argument_values::parse_node_id;
+use holdfast_terminal::confirmation::confirm;
+use holdfast_terminal::node_selector::{DEFAULT_CONFIG_FILE, print_success};
+use holdfast_terminal::{CommandResult, block_on};
 use tokio::time::sleep;
 
 use super::choices::{DEFAULT_AUTHORITY, parse_other_host};

@@ -12,13 +12,13 @@ use std::{fmt, io};
 use anyhow::{Context, bail};
 use clap::ValueEnum;
 use holdfast_admin::drill::MIRROR_PORT;
-use holdfast_cli::CommandResult;
-use holdfast_cli::confirmation::ask;
 use holdfast_cluster::ports::RandomSource;
 use holdfast_doctor::format_bytes;
 use holdfast_host::data_directory::{with_path, write_atomically};
 use holdfast_host::random::HostRandom;
 use holdfast_mounter::Program;
+use holdfast_terminal::CommandResult;
+use holdfast_terminal::confirmation::ask;
 use serde::{Deserialize, Serialize};
 
 use super::empty_disk::{Disk, Signature};

@@ -7,12 +7,12 @@ mod choices;
 mod correction;
 mod empty_disk;
 mod fence_choice;
+mod firewalls;
 mod installation;
 mod invitation;
 mod invite;
 mod mirror;
 mod plan;
-mod port_test;
 mod record;
 mod root_service;
 mod service;
@@ -24,12 +24,12 @@ use std::path::Path;
 
 use anyhow::{anyhow, bail};
 use clap::Args;
-use holdfast_cli::confirmation::confirm;
-use holdfast_cli::node_selector::DEFAULT_CONFIG_FILE;
-use holdfast_cli::{CommandResult, block_on};
 use holdfast_doctor::Severity;
 use holdfast_host::certificates::JoinToken;
 use holdfast_host::config::NodeConfig;
+use holdfast_terminal::confirmation::confirm;
+use holdfast_terminal::node_selector::DEFAULT_CONFIG_FILE;
+use holdfast_terminal::{CommandResult, block_on};
 
 use crate::doctor::{self, ExaminationScope};
 use crate::token;
@@ -198,7 +198,7 @@ fn complete(
         // It is saved only after the confirmation.
         record.disk = mirror.as_ref().map(|half| half.stable_path.clone());
         let installation = installation::Installation::prepare(&record, mirror)?;
-        block_on(port_test::check_before_installation(&record))?;
+        block_on(firewalls::check_before_installation(&record))?;
         print!("{}", installation.describe());
         confirm("Set up this host?", is_confirmed)?;
         record.save(lock)?;
@@ -216,7 +216,7 @@ fn complete(
     let severity = doctor::report_after_setup(&config, scope)?;
     println!("\nNode {} is set up and running.", record.node);
     let standby = block_on(async { Ok(service::find_standby(&config, &record.plan).await) })?;
-    let firewalls = block_on(port_test::find_firewalls(&record, &config))?;
+    let firewalls = block_on(firewalls::find_firewalls(&record, &config))?;
     firewalls.iter().for_each(|problem| println!("FAIL  firewall: {problem}."));
     let has_failed = severity == Severity::Fail || !firewalls.is_empty();
     if !(has_failed && absent_hosts.is_empty()) {

@@ -5,11 +5,11 @@ use std::path::Path;
 use std::{fmt, io};
 
 use anyhow::{Context, anyhow, bail};
-use holdfast_cli::CommandResult;
-use holdfast_cli::node_selector::DEFAULT_CONFIG_FILE;
 use holdfast_cluster::raft::ParcelId;
 use holdfast_host::data_directory::{with_path, write_atomically};
-use holdfast_input::SizeLimit;
+use holdfast_system::input::SizeLimit;
+use holdfast_terminal::CommandResult;
+use holdfast_terminal::node_selector::DEFAULT_CONFIG_FILE;
 use serde::{Deserialize, Serialize};
 
 use super::choices::SetupChoices;
@@ -95,7 +95,7 @@ impl SetupRecord {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             opened => opened.map_err(|error| anyhow!("{RECORD_FILE}: {error}"))?,
         };
-        let text = holdfast_input::read_text(file, SizeLimit::CONFIGURATION);
+        let text = holdfast_system::input::read_text(file, SizeLimit::CONFIGURATION);
         let text = text.map_err(|error| anyhow!("{RECORD_FILE}: {error}"))?;
         serde_json::from_str(&text).map(Some).map_err(|error| {
             anyhow!("{RECORD_FILE} is damaged: {error}. If no node has run on this host, remove the file")

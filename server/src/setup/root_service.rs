@@ -5,10 +5,10 @@ use std::os::unix::fs::{MetadataExt, chown};
 use std::path::{Path, PathBuf};
 
 use anyhow::bail;
-use holdfast_cli::CommandResult;
-use holdfast_cli::confirmation::ask;
 use holdfast_host::data_directory::with_path;
-use holdfast_input::printable;
+use holdfast_system::input::printable;
+use holdfast_terminal::CommandResult;
+use holdfast_terminal::confirmation::ask;
 
 use super::plan::{CERTIFICATE_DIRECTORY, DATA_DIRECTORY};
 use super::service::write_drop_in;

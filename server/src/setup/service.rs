@@ -9,7 +9,6 @@ use futures::future::join_all;
 use holdfast_admin::health::{self, HealthState};
 use holdfast_admin::moving_volumes::state;
 use holdfast_admin::{AdminClient, AdminError, pb};
-use holdfast_cli::CommandResult;
 use holdfast_cluster::clock::HostClock;
 use holdfast_cluster::peer_address::PeerAddress;
 use holdfast_cluster::ports::Clock;
@@ -17,7 +16,8 @@ use holdfast_doctor::reachability;
 use holdfast_host::config::NodeConfig;
 use holdfast_host::data_directory::{DataDirectory, with_path, write_atomically};
 use holdfast_host::own_address;
-use holdfast_mounts::MountTable;
+use holdfast_system::mounts::MountTable;
+use holdfast_terminal::CommandResult;
 
 use super::plan::{ClusterPlan, PlannedHost};
 use super::storage::DEFAULT_VOLUME;

@@ -4,7 +4,7 @@ use std::fmt;
 use std::path::Path;
 
 use anyhow::{anyhow, bail};
-use holdfast_mounts::{MountEntry, MountTable};
+use holdfast_system::mounts::{MountEntry, MountTable};
 
 pub const DEFAULT_VOLUME: &str = "/srv/holdfast";
 

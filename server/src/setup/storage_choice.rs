@@ -4,8 +4,8 @@ use std::path::Path;
 
 use anyhow::{Context, anyhow, bail};
 use clap::{Args, ValueEnum};
-use holdfast_cli::confirmation::ask;
-use holdfast_mounts::MountTable;
+use holdfast_system::mounts::MountTable;
+use holdfast_terminal::confirmation::ask;
 use serde::{Deserialize, Serialize};
 
 use super::choices::parse_absolute_path;

@@ -4,8 +4,8 @@ use anyhow::Context;
 use clap::Args;
 use holdfast_admin::pb;
 use holdfast_admin::policy_values::{InvalidValue, check_single_pattern, format_size, parse_size};
-use holdfast_cli::argument_values::parse_yes_or_no;
 use holdfast_proto::types::FoldedName;
+use holdfast_terminal::argument_values::parse_yes_or_no;
 use serde_json::{Value, json};
 
 /// The value that switches a setting off, or empties a list.

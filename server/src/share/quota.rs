@@ -4,12 +4,12 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, bail};
 use holdfast_admin::{AdminClient, AdminError, pb};
-use holdfast_cli::CommandResult;
-use holdfast_cli::node_selector::NodeSelector;
-use holdfast_input::printable;
 use holdfast_mounter::Program;
-use holdfast_mounts::MountTable;
 use holdfast_proto::types::VolumeId;
+use holdfast_system::input::printable;
+use holdfast_system::mounts::MountTable;
+use holdfast_terminal::CommandResult;
+use holdfast_terminal::node_selector::NodeSelector;
 use holdfast_vfs::QuotaError;
 use holdfast_vfs::local::{projects, subvolumes};
 

@@ -5,8 +5,8 @@ use clap::Args;
 use holdfast_admin::pb;
 use holdfast_admin::pb::change_snapshots_request::Change;
 use holdfast_admin::policy_values::{format_interval, parse_interval};
-use holdfast_cli::CommandResult;
-use holdfast_cli::node_selector::NodeSelector;
+use holdfast_terminal::CommandResult;
+use holdfast_terminal::node_selector::NodeSelector;
 
 use crate::snapshot;
 

@@ -8,10 +8,10 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::bail;
-use holdfast_cli::CommandResult;
 use holdfast_doctor::format_bytes;
-use holdfast_input::printable;
 use holdfast_mounter::Program;
+use holdfast_system::input::printable;
+use holdfast_terminal::CommandResult;
 use holdfast_vfs::local::subvolumes;
 use holdfast_vfs::name_rules::STAGING_DIRECTORY;
 use rustix::fs::{

@@ -13,16 +13,16 @@ use std::time::Duration;
 use anyhow::{anyhow, bail};
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use clap::{Args, ValueEnum};
-use holdfast_cli::share_address::{self, ShareAddress};
-use holdfast_cli::stop_signal::StopToken;
-use holdfast_cli::{argument_values, password};
 use holdfast_cluster::ports::RandomSource;
 use holdfast_host::random::HostRandom;
-use holdfast_input::SizeLimit;
 use holdfast_model::campaign::HistoryCampaign;
 use holdfast_model::deviation::Deviation;
 use holdfast_model::history::{GenerationMode, History, ServerFeature, ServerTopology, generate};
 use holdfast_model::player::HistoryViolation;
+use holdfast_system::input::SizeLimit;
+use holdfast_terminal::share_address::{self, ShareAddress};
+use holdfast_terminal::stop_signal::StopToken;
+use holdfast_terminal::{argument_values, password};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
@@ -154,7 +154,7 @@ impl HistorySource {
             });
         }
         let read = |path: &PathBuf| -> anyhow::Result<History> {
-            Ok(holdfast_input::read_text_file(path, SizeLimit::DIALOGUE)?.parse()?)
+            Ok(holdfast_system::input::read_text_file(path, SizeLimit::DIALOGUE)?.parse()?)
         };
         let named = |path: &PathBuf| match read(path) {
             Ok(history) => Ok((path.display().to_string(), history)),
@@ -192,7 +192,7 @@ pub fn run(arguments: &VerifyArguments) -> ExitCode {
                 .map_err(|error| anyhow!("cannot create {}: {error}", directory.display()))?;
         }
         let password = password::read(&arguments.user)?;
-        holdfast_cli::block_on(verify(arguments, password, &source))
+        holdfast_terminal::block_on(verify(arguments, password, &source))
     });
     match verified {
         Ok(tally) if tally.is_violated() => ExitCode::from(EXIT_VIOLATION),

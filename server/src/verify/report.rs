@@ -4,12 +4,12 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use holdfast_cli::stop_signal::StopToken;
 use holdfast_model::deviation::ModelTolerances;
 use holdfast_model::history::{ServerFeature, ServerTopology};
 use holdfast_model::player::{
     HistoryOutcome, HistoryVerdict, HistoryViolation, UndecidedReason, WorkspaceError,
 };
+use holdfast_terminal::stop_signal::StopToken;
 
 /// Prints a line, and requests a stop if standard output is closed.
 pub fn print(line: &str, stop: &StopToken) {

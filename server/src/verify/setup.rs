@@ -5,13 +5,13 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::{anyhow, bail};
-use holdfast_cli::share_address::ServerAddress;
 use holdfast_cluster::ports::RandomSource;
 use holdfast_host::random::HostRandom;
 use holdfast_model::campaign::HistoryCampaign;
 use holdfast_model::deviation::ModelTolerances;
 use holdfast_model::operation::ShareKind;
 use holdfast_model::player::{DirectorySession, PlayerTimeouts, TargetServer, TargetShare};
+use holdfast_terminal::share_address::ServerAddress;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 

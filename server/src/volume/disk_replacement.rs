@@ -8,14 +8,14 @@ use anyhow::{Context, bail};
 use clap::Args;
 use holdfast_admin::moving_volumes::state;
 use holdfast_admin::{AdminClient, pb};
-use holdfast_cli::CommandResult;
-use holdfast_cli::argument_values::parse_volume_id;
-use holdfast_cli::confirmation::confirm;
-use holdfast_cli::node_selector::NodeSelector;
 use holdfast_device::DeviceKind;
 use holdfast_doctor::format_bytes;
 use holdfast_mounter::Program;
 use holdfast_proto::types::VolumeId;
+use holdfast_terminal::CommandResult;
+use holdfast_terminal::argument_values::parse_volume_id;
+use holdfast_terminal::confirmation::confirm;
+use holdfast_terminal::node_selector::NodeSelector;
 
 use crate::drbd_resource::{DrbdResource, disk_bytes_for};
 use crate::progress_poller::ProgressPoller;

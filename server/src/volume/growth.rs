@@ -4,14 +4,14 @@ use std::path::Path;
 
 use anyhow::{Context, bail};
 use clap::Args;
-use holdfast_cli::CommandResult;
-use holdfast_cli::argument_values::parse_volume_id;
-use holdfast_cli::node_selector::{NodeSelector, print_success};
 use holdfast_device::DeviceKind;
 use holdfast_doctor::format_bytes;
 use holdfast_mounter::Program;
-use holdfast_mounts::{MountEntry, MountTable};
 use holdfast_proto::types::VolumeId;
+use holdfast_system::mounts::{MountEntry, MountTable};
+use holdfast_terminal::CommandResult;
+use holdfast_terminal::argument_values::parse_volume_id;
+use holdfast_terminal::node_selector::{NodeSelector, print_success};
 
 use crate::drbd_resource::DrbdResource;
 use crate::volume_job::ServedVolume;

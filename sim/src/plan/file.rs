@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use holdfast_cluster::disk::sim::SimRandom;
 use holdfast_cluster::planted::PlantedBug;
-use holdfast_input::SizeLimit;
+use holdfast_system::input::SizeLimit;
 use serde::{Deserialize, Serialize};
 use toml::Spanned;
 use toml::de::{DeTable, DeValue, Error, ValueDeserializer};
@@ -58,9 +58,10 @@ impl PlanFile {
     /// The file cannot be read.
     pub fn read(path: &Path) -> Result<PlanFile, PlanError> {
         let name = path.display().to_string();
-        let text = holdfast_input::read_text_file(path, SizeLimit::PLAN).map_err(|error| {
-            PlanError::Unreadable { file: name.clone(), reason: error.to_string() }
-        })?;
+        let text =
+            holdfast_system::input::read_text_file(path, SizeLimit::PLAN).map_err(|error| {
+                PlanError::Unreadable { file: name.clone(), reason: error.to_string() }
+            })?;
         Ok(PlanFile { name, text })
     }
 

@@ -61,7 +61,8 @@ pub fn format_duration(time: Duration) -> String {
 /// Parses what [`format_duration`] writes, and forms such as "2 min". The simulator computes with durations as
 /// 64-bit numbers of nanoseconds, so longer ones are refused.
 pub fn parse_duration(text: &str) -> Option<Duration> {
-    holdfast_input::parse_duration(text).filter(|time| u64::try_from(time.as_nanos()).is_ok())
+    holdfast_system::duration::parse_duration(text)
+        .filter(|time| u64::try_from(time.as_nanos()).is_ok())
 }
 
 const DURATION_VISITOR: ScalarVisitor<Duration> = ScalarVisitor {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use holdfast_cluster::clock::HostClock;
 use holdfast_cluster::ports::Clock;
 use holdfast_cluster::state::ClusterState;
-use holdfast_input::printable;
+use holdfast_system::input::printable;
 use serde_json::{Value, json};
 
 use super::tables::TableRow;

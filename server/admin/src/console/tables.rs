@@ -27,7 +27,7 @@ pub(super) struct TableRow {
 
 /// Browsers obey direction controls even in text nodes, so that a name could show as another one.
 fn serialize_printable<S: Serializer>(texts: &[String], serializer: S) -> Result<S::Ok, S::Error> {
-    serializer.collect_seq(texts.iter().map(|text| holdfast_input::printable(text)))
+    serializer.collect_seq(texts.iter().map(|text| holdfast_system::input::printable(text)))
 }
 
 #[derive(Deserialize)]

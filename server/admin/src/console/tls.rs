@@ -30,7 +30,7 @@ pub(super) fn acceptor(certificate: &ConsoleCertificate) -> io::Result<TlsAccept
 }
 
 fn read<T>(path: &Path, parse: impl FnOnce(&[u8]) -> Result<T, pem::Error>) -> io::Result<T> {
-    let text = File::open(path).and_then(|file| Ok(holdfast_input::read_pem(file)?));
+    let text = File::open(path).and_then(|file| Ok(holdfast_system::input::read_pem(file)?));
     // The parser's errors can quote a line of the key.
     let parsed = text.and_then(|text| {
         parse(text.as_bytes()).map_err(|_| io::Error::other("not the expected PEM file"))

@@ -9,9 +9,9 @@ mod voters;
 use std::time::Duration;
 
 use holdfast_host::fence::FENCE_TROUBLE_PREFIX;
-use holdfast_input::printable;
 use holdfast_node::coherence_status::COHERENCE_PROBLEM_PREFIX;
 use holdfast_node::service::QUIC_PROBLEM_PREFIX;
+use holdfast_system::input::printable;
 
 pub use self::problems::Problem;
 pub use self::voters::{QuorumMargin, examine_voters};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use holdfast_doctor::format_bytes;
-use holdfast_input::printable;
+use holdfast_system::input::printable;
 
 use super::problems::{Problem, Urgency, with_full_stop};
 use crate::pb;

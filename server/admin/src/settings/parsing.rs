@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_input::LineIndex;
+use holdfast_system::input::LineIndex;
 use serde::de::DeserializeOwned;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue, Error, ValueDeserializer};
@@ -183,7 +183,7 @@ impl SectionParser {
         for error in errors {
             let offset = error.span().map_or(0, |span| span.start);
             by_line.entry(self.lines.line_of(offset)).or_insert_with(|| {
-                holdfast_input::explain_syntax_error(body, offset, error.message())
+                holdfast_system::input::explain_syntax_error(body, offset, error.message())
             });
         }
         let mut problems = SettingsProblems::default();

@@ -15,13 +15,13 @@ use std::{fs, io};
 use anyhow::{anyhow, bail};
 use clap::Args;
 use holdfast_admin::{check_share_name, check_user_name};
-use holdfast_cli::CommandResult;
-use holdfast_cli::password;
 use holdfast_cluster::clock::HostClock;
 use holdfast_cluster::ports::Clock;
 use holdfast_host::config::{FenceCommand, FenceMethod, FencePolicy, FenceSettings, NODES_MAX};
 use holdfast_host::data_directory::write_atomically;
 use holdfast_proto::types::NodeId;
+use holdfast_terminal::CommandResult;
+use holdfast_terminal::password;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::child_nodes::ChildNodes;

@@ -1,7 +1,7 @@
 //! `holdfast drill`: fences a node of a running cluster while a client writes through it.
 
-mod fence_test;
-mod port_test;
+mod fence_probe;
+mod port_probe;
 mod route;
 mod setbacks;
 mod target;
@@ -16,18 +16,18 @@ use anyhow::{Context, anyhow, bail};
 use clap::Args;
 use holdfast_admin::{AdminClient, health, pb};
 use holdfast_bench::persistent_writer::{PersistentWriter, WriterLosses};
-use holdfast_cli::argument_values::{parse_node_id, parse_seconds};
-use holdfast_cli::block_on;
-use holdfast_cli::confirmation::confirm;
-use holdfast_cli::fence_wait::{OnUnknownOutcome, fence_and_wait};
-use holdfast_cli::node_selector::NodeSelector;
 use holdfast_cluster::clock::HostClock;
 use holdfast_cluster::ports::Clock;
 use holdfast_proto::types::NodeId;
+use holdfast_terminal::argument_values::{parse_node_id, parse_seconds};
+use holdfast_terminal::block_on;
+use holdfast_terminal::confirmation::confirm;
+use holdfast_terminal::fence_wait::{OnUnknownOutcome, fence_and_wait};
+use holdfast_terminal::node_selector::NodeSelector;
 use tokio::time::{Instant, sleep, timeout};
 
-use self::fence_test::FenceTest;
-use self::port_test::PortTest;
+use self::fence_probe::FenceTest;
+use self::port_probe::PortTest;
 use self::route::ClientRoute;
 use self::setbacks::Baseline;
 use crate::local_cluster::stop_signals::StopSignals;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use holdfast_admin::AdminClient;
 use holdfast_admin::moving_volumes::state;
 use holdfast_admin::pb::{self, contact::State, node::Standing};
-use holdfast_input::printable;
+use holdfast_system::input::printable;
 use tokio::time::sleep;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

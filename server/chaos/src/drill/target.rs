@@ -4,11 +4,11 @@ use anyhow::{Context, bail};
 use holdfast_admin::health::{self, HealthState};
 use holdfast_admin::moving_volumes;
 use holdfast_admin::pb::{self, node::Standing};
-use holdfast_cli::plural::pluralize;
 use holdfast_cluster::clock::HostClock;
 use holdfast_cluster::ports::Clock;
 use holdfast_host::fence::FENCE_TROUBLE_PREFIX;
-use holdfast_input::printable;
+use holdfast_system::input::printable;
+use holdfast_terminal::plural::pluralize;
 
 const LISTED_SESSIONS_MAX: usize = 20;
 

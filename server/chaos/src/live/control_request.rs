@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use holdfast_input::parse_duration;
+use holdfast_system::duration::parse_duration;
 use hyper::{Method, StatusCode};
 
 use super::response::HttpError;

@@ -274,7 +274,7 @@ fn table_html(
         format!("<h2>{title}</h2>\n<table>\n<thead><tr>{headings}</tr></thead>\n<tbody>\n");
     for row in rows.take(ROWS_MAX) {
         let cells = row
-            .map(|cell| format!("<td>{}</td>", escape(holdfast_input::printable(&cell))))
+            .map(|cell| format!("<td>{}</td>", escape(holdfast_system::input::printable(&cell))))
             .concat();
         let _ = writeln!(text, "<tr>{cells}</tr>");
     }

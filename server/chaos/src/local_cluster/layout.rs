@@ -23,9 +23,9 @@ use holdfast_host::config::{
 };
 use holdfast_host::data_directory::{DataDirectory, InitMode, write_atomically};
 use holdfast_host::random::HostRandom;
-use holdfast_input::SizeLimit;
 use holdfast_proto::rpc::epm;
 use holdfast_proto::types::{NodeId, VolumeId};
+use holdfast_system::input::SizeLimit;
 use parking_lot::Mutex;
 use rustix::fs::{FlockOperation, flock};
 use serde::{Deserialize, Serialize};
@@ -357,7 +357,9 @@ fn ensure_empty(root: &Path) -> anyhow::Result<()> {
 }
 
 fn read_state(file: &Path) -> anyhow::Result<Option<DevState>> {
-    match holdfast_input::read_text_file(file, SizeLimit::CONFIGURATION).map_err(io::Error::from) {
+    match holdfast_system::input::read_text_file(file, SizeLimit::CONFIGURATION)
+        .map_err(io::Error::from)
+    {
         Ok(text) => match toml::from_str(&text) {
             Ok(state) => Ok(Some(state)),
             Err(error) => Err(anyhow!("{}: {error}", file.display())),

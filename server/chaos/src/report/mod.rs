@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use anyhow::anyhow;
 use clap::Args;
-use holdfast_cli::CommandResult;
+use holdfast_terminal::CommandResult;
 
 use super::fault::Fault;
 use super::rounds::{BaselineRun, RoundResult, RoundVerdict};

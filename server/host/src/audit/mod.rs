@@ -158,7 +158,9 @@ pub fn write_json_string(to: &mut impl fmt::Write, text: &str) -> fmt::Result {
         match c {
             '"' | '\\' => write!(to, "\\{c}")?,
             // Control characters would act on the terminal of whoever reads the log.
-            c if holdfast_input::acts_on_display(c) => write!(to, "\\u{:04x}", u32::from(c))?,
+            c if holdfast_system::input::acts_on_display(c) => {
+                write!(to, "\\u{:04x}", u32::from(c))?
+            }
             c => write!(to, "{c}")?,
         }
     }

@@ -95,11 +95,11 @@ pub fn read_private(path: &Path) -> Result<String, CertificateError> {
     if mode & 0o077 != 0 {
         return Err(CertificateError::KeyReadableByOthers { path: path.to_owned(), mode });
     }
-    holdfast_input::read_pem(file).map_err(|error| io_error_at(path)(error.into()))
+    holdfast_system::input::read_pem(file).map_err(|error| io_error_at(path)(error.into()))
 }
 
 /// Reads a file that contains certificates only.
 pub fn read_public(path: &Path) -> Result<String, CertificateError> {
     let file = File::open(path).map_err(io_error_at(path))?;
-    holdfast_input::read_pem(file).map_err(|error| io_error_at(path)(error.into()))
+    holdfast_system::input::read_pem(file).map_err(|error| io_error_at(path)(error.into()))
 }

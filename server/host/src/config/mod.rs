@@ -40,8 +40,8 @@ pub use forwarding::Forwarding;
 use holdfast_cluster::peer_address::PeerAddress;
 use holdfast_cluster::state::limits;
 use holdfast_device::{DeviceKind, DeviceSettings};
-use holdfast_input::{InputError, SizeLimit};
 use holdfast_proto::types::{NodeId, VolumeId};
+use holdfast_system::input::{InputError, SizeLimit};
 pub use maintenance::{MaintenanceSettings, parse_mail_address};
 pub use metrics::MetricsSettings;
 use problem::invalid_setting;
@@ -112,7 +112,7 @@ impl NodeConfig {
     /// Reads and checks a configuration file. Relative paths in it start at the directory of the file.
     pub fn load(file: &Path) -> Result<NodeConfig, ConfigError> {
         let unreadable = |error| ConfigError::Unreadable { file: file.to_owned(), error };
-        let text = match holdfast_input::read_text_file(file, SizeLimit::CONFIGURATION) {
+        let text = match holdfast_system::input::read_text_file(file, SizeLimit::CONFIGURATION) {
             Ok(text) => text,
             Err(InputError::Encoding { line, problem }) => {
                 let problem =

@@ -9,7 +9,7 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
 use holdfast_cluster::peer_address::PeerAddress;
-use holdfast_input::LineIndex;
+use holdfast_system::input::LineIndex;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
@@ -30,7 +30,8 @@ impl<'t> ConfigDocument<'t> {
         let table = DeTable::parse(text).map_err(|error| {
             let offset = error.span().map_or(0, |span| span.start);
             let line = lines.line_of(offset);
-            let message = holdfast_input::explain_syntax_error(text, offset, error.message());
+            let message =
+                holdfast_system::input::explain_syntax_error(text, offset, error.message());
             let explanation = syntax_problem(text, line, &message);
             ConfigProblem { line, setting: String::new(), message: explanation }
         })?;

@@ -1,6 +1,6 @@
 //! The error of fence methods and of their checks.
 
-use holdfast_mounts::UnreadableTable;
+use holdfast_system::mounts::UnreadableTable;
 
 use crate::config::InvalidSetting;
 use crate::mounts::MountError;

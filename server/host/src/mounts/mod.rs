@@ -7,7 +7,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 
-use holdfast_mounts::{MountTable, UnreadableTable};
+use holdfast_system::mounts::{MountTable, UnreadableTable};
 pub use remount::{UnmountMode, mount, unmount};
 pub use request::RemountRequest;
 

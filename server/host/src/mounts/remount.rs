@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use holdfast_mounts::MountTable;
+use holdfast_system::mounts::MountTable;
 use tokio::time::sleep;
 
 use super::MountError;

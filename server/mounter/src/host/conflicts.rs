@@ -196,8 +196,9 @@ mod tests {
             has_journal: true,
         };
         let count = |line: &str| {
-            let lines =
-                mount_table::automatic_mounts_in(&holdfast_mounts::MountTable::parse_fstab(line));
+            let lines = mount_table::automatic_mounts_in(
+                &holdfast_system::mounts::MountTable::parse_fstab(line),
+            );
             in_fstab(&placement(), &lines, &[], Some(&superblock)).len()
         };
         for line in

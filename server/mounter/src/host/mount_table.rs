@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use holdfast_device::DeviceError;
-use holdfast_mounts::{MountEntry, UnreadableTable};
+use holdfast_system::mounts::{MountEntry, UnreadableTable};
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Mount {
@@ -20,14 +20,14 @@ pub struct MountTable(pub Vec<Mount>);
 
 impl MountTable {
     pub fn read() -> Result<MountTable, DeviceError> {
-        Ok(MountTable::of(&holdfast_mounts::MountTable::mounted().map_err(device_error)?))
+        Ok(MountTable::of(&holdfast_system::mounts::MountTable::mounted().map_err(device_error)?))
     }
 
     pub fn parse(mountinfo: &str) -> MountTable {
-        MountTable::of(&holdfast_mounts::MountTable::parse_mountinfo(mountinfo))
+        MountTable::of(&holdfast_system::mounts::MountTable::parse_mountinfo(mountinfo))
     }
 
-    fn of(table: &holdfast_mounts::MountTable) -> MountTable {
+    fn of(table: &holdfast_system::mounts::MountTable) -> MountTable {
         let mount = |entry: &MountEntry| Mount {
             device: rustix::fs::makedev(entry.device.0, entry.device.1),
             mount_point: entry.mount_point.clone(),
@@ -52,10 +52,10 @@ pub struct AutomaticMount {
 }
 
 pub fn automatic_mounts() -> Result<Vec<AutomaticMount>, DeviceError> {
-    Ok(automatic_mounts_in(&holdfast_mounts::MountTable::fstab().map_err(device_error)?))
+    Ok(automatic_mounts_in(&holdfast_system::mounts::MountTable::fstab().map_err(device_error)?))
 }
 
-pub fn automatic_mounts_in(fstab: &holdfast_mounts::MountTable) -> Vec<AutomaticMount> {
+pub fn automatic_mounts_in(fstab: &holdfast_system::mounts::MountTable) -> Vec<AutomaticMount> {
     // systemd mounts an automount point at the first access, whatever `noauto` says.
     let is_automatic =
         |it: &&MountEntry| !it.has_option("noauto") || it.has_option("x-systemd.automount");
@@ -91,7 +91,7 @@ mod tests {
 
     #[test]
     fn only_lines_that_mount_by_themselves_count() {
-        let lines = automatic_mounts_in(&holdfast_mounts::MountTable::parse_fstab(
+        let lines = automatic_mounts_in(&holdfast_system::mounts::MountTable::parse_fstab(
             "# /dev/a /a xfs defaults\n/dev/b /b xfs noauto 0 0\nLABEL=\"c\" /c xfs\n\n\
              /dev/d /d xfs noauto,x-systemd.automount\n",
         ));

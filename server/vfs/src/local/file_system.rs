@@ -11,7 +11,7 @@ use std::os::fd::BorrowedFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use holdfast_mounts::{MOUNTINFO, MountTable};
+use holdfast_system::mounts::{MOUNTINFO, MountTable};
 use parking_lot::Mutex;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{FileType, OFlags, Statx, major, makedev, minor};

@@ -3,8 +3,8 @@
 use std::os::fd::AsFd;
 use std::sync::{Arc, Weak};
 
-use holdfast_mounts::MountTable;
 use holdfast_proto::types::FileKey;
+use holdfast_system::mounts::MountTable;
 use rustix::fs::{Mode, OFlags, Timespec, Timestamps, UTIME_NOW};
 use rustix::io::Errno;
 

@@ -10,8 +10,8 @@ mod tests;
 use std::ops::RangeInclusive;
 use std::os::fd::BorrowedFd;
 
-use holdfast_mounts::MountEntry;
 use holdfast_proto::types::FileTime;
+use holdfast_system::mounts::MountEntry;
 use rustix::fs::OFlags;
 use rustix::io::Errno;
 

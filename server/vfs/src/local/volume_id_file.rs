@@ -10,8 +10,8 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-use holdfast_input::SizeLimit;
 use holdfast_proto::types::{Guid, VolumeId};
+use holdfast_system::input::SizeLimit;
 use rustix::fs::{AtFlags, CWD, Mode, OFlags, XattrFlags};
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
@@ -85,7 +85,10 @@ impl VolumeIdFile {
             Err(Errno::NOENT) => return Ok(None),
             opened => opened?,
         };
-        let text = holdfast_input::read_text(std::fs::File::from(file), SizeLimit::VOLUME_ID_FILE)?;
+        let text = holdfast_system::input::read_text(
+            std::fs::File::from(file),
+            SizeLimit::VOLUME_ID_FILE,
+        )?;
         let damaged =
             |reason: String| io::Error::new(ErrorKind::InvalidData, format!("{path}: {reason}"));
         let read: IdFileToml = toml::from_str(&text).map_err(|error| damaged(error.to_string()))?;

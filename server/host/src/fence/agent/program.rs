@@ -8,7 +8,7 @@ use std::io::BufReader;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use holdfast_input::SizeLimit;
+use holdfast_system::input::SizeLimit;
 use zeroize::Zeroizing;
 
 use super::metadata::AgentMetadata;
@@ -146,7 +146,7 @@ pub(super) async fn read_metadata(agent: &FenceCommand) -> Result<AgentMetadata,
 
 fn read_secret(path: &Path) -> Result<Zeroizing<String>, FenceMethodError> {
     let file = File::open(path).map_err(|error| unreadable_secret(path, &error))?;
-    let secret = holdfast_input::read_line(BufReader::new(file), SizeLimit::PASSWORD)
+    let secret = holdfast_system::input::read_line(BufReader::new(file), SizeLimit::PASSWORD)
         .map_err(|error| method_error!("{}: {error}", path.display()))?;
     match secret.trim().is_empty() {
         true => {

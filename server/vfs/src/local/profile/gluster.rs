@@ -6,7 +6,7 @@ use std::io::Read;
 use std::ops::RangeInclusive;
 use std::path::Path;
 
-use holdfast_mounts::MountEntry;
+use holdfast_system::mounts::MountEntry;
 
 /// The client treats the seconds of a Unix time as unsigned.
 pub(super) const TIME_RANGE_SECONDS: RangeInclusive<i64> = 0..=i64::MAX;

@@ -4,8 +4,8 @@ use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
-use holdfast_mounts::MountTable;
 use holdfast_proto::types::VolumeId;
+use holdfast_system::mounts::MountTable;
 use tempfile::TempDir;
 
 use super::super::file::{self, LocalFile};

@@ -5,8 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use holdfast_mounts::MountTable;
 use holdfast_proto::types::FileTime;
+use holdfast_system::mounts::MountTable;
 use rustix::fs::{AtFlags, OFlags};
 use rustix::io::Errno;
 

@@ -9,7 +9,7 @@ use anyhow::{Context, bail};
 use holdfast_admin::drill::{CANARY_DURATION_MAX, CANARY_FILE, CanaryRecord};
 use holdfast_admin::pb::drill_step_reply::Outcome;
 use holdfast_admin::{AdminClient, pb};
-use holdfast_input::printable;
+use holdfast_system::input::printable;
 use rustix::fs::{Advice, fadvise};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};

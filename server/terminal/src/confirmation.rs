@@ -3,7 +3,7 @@
 use std::io::{self, IsTerminal, Write};
 
 use anyhow::{anyhow, bail};
-use holdfast_input::SizeLimit;
+use holdfast_system::input::SizeLimit;
 
 /// The only input that confirms.
 const YES: &str = "yes";
@@ -66,7 +66,7 @@ pub fn ask<T>(
     loop {
         eprint!("{question}{hint}: ");
         io::stderr().flush()?;
-        let answer = holdfast_input::read_line(io::stdin().lock(), SizeLimit::ANSWER)?;
+        let answer = holdfast_system::input::read_line(io::stdin().lock(), SizeLimit::ANSWER)?;
         let answer = Some(answer.trim()).filter(|answer| !answer.is_empty()).or(proposal);
         attempts += 1;
         match parse(answer.unwrap_or_default()) {

@@ -4,7 +4,7 @@
 use std::io::{self, IsTerminal};
 
 use anyhow::{anyhow, bail};
-use holdfast_input::SizeLimit;
+use holdfast_system::input::SizeLimit;
 
 /// Maximum length in characters. Longer input is a mistake: a file was piped in.
 const PASSWORD_LENGTH_MAX: usize = 256;
@@ -24,7 +24,7 @@ pub fn read(user: &str) -> anyhow::Result<String> {
     let password = if io::stdin().is_terminal() {
         rpassword::prompt_password(format!("Password for \"{user}\": "))?
     } else {
-        let line = holdfast_input::read_line(io::stdin().lock(), SizeLimit::PASSWORD);
+        let line = holdfast_system::input::read_line(io::stdin().lock(), SizeLimit::PASSWORD);
         line.map_err(|error| anyhow!("standard input: {error}"))?.as_str().to_owned()
     };
     validate(&password)?;

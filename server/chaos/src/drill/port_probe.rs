@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::bail;
 use holdfast_admin::pb::drill_step_reply::Outcome;
 use holdfast_admin::{AdminClient, pb};
-use holdfast_input::printable;
+use holdfast_system::input::printable;
 use tokio::time::{Instant, sleep};
 
 /// How long the network may take to learn where a floating address has moved.

@@ -68,7 +68,7 @@ impl Formatter for LineFormatter {
         writer: &mut W,
         fragment: &str,
     ) -> io::Result<()> {
-        fragment.chars().try_for_each(|c| match holdfast_input::acts_on_display(c) {
+        fragment.chars().try_for_each(|c| match holdfast_system::input::acts_on_display(c) {
             true => write!(writer, "\\u{:04x}", u32::from(c)),
             false => write!(writer, "{c}"),
         })

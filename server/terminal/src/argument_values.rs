@@ -12,7 +12,7 @@ const CA_TIMEOUT_SECONDS: RangeInclusive<u64> = 1..=300;
 /// Parses a time in seconds: `60`, `90s`, `5m`, `1h` or `1m30s`.
 pub fn parse_seconds(text: &str) -> anyhow::Result<u64> {
     let with_units =
-        || holdfast_input::parse_duration(text).filter(|time| time.subsec_nanos() == 0);
+        || holdfast_system::duration::parse_duration(text).filter(|time| time.subsec_nanos() == 0);
     let parsed = text.parse::<u64>().ok().or_else(|| with_units().map(|time| time.as_secs()));
     parsed.ok_or_else(|| anyhow!("write seconds, such as 60, or a time such as 90s, 5m or 1h"))
 }

@@ -5,7 +5,6 @@
 
 mod decoding;
 mod display;
-mod duration;
 #[cfg(test)]
 mod tests;
 
@@ -18,7 +17,6 @@ use zeroize::Zeroizing;
 
 pub use decoding::{EncodingProblem, decode};
 pub use display::{acts_on_display, printable};
-pub use duration::parse_duration;
 
 /// The size limit of one kind of input. `docs/input-files.md` lists all of them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
