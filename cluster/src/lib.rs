@@ -4,8 +4,8 @@
 //! openraft.
 
 pub use holdfast_machine::{
-    change, command, coverage, effect, encoding, inconsistency, log_time, outcome, planted,
-    require, sometimes, state, version,
+    change, command, coverage, effect, encoding, inconsistency, invariant, log_time, outcome,
+    planted, require, sometimes, state, version,
 };
 
 // The simulation of the log runs it without a network.

@@ -525,6 +525,11 @@ pub const fn is(_bug: PlantedBug) -> bool {
     false
 }
 
+/// Whether any bug is planted in this process.
+pub(crate) fn is_any() -> bool {
+    PlantedBug::ALL.into_iter().any(is)
+}
+
 #[cfg(feature = "planted")]
 mod chosen {
     use super::PlantedBug;
